@@ -1,117 +1,119 @@
-//! Watches clusters and what belongs to them, and has a look where something happens. A watch says when to look and
-//! nothing else: what is done rests on what is read then.
+//! Code that the controllers share: their context, namespace scoping, events and error handling.
 
-use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use futures_util::StreamExt;
-use futures_util::future::ready;
-use holdfast_crds::names::LABEL_CLUSTER;
-use k8s_openapi::api::apps::v1::StatefulSet;
-use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
-use kube::api::PartialObjectMeta;
-use kube::runtime::controller::{self, Action, Controller};
-use kube::runtime::reflector::ObjectRef;
+use futures_util::future::join_all;
+use holdfast_crds::cluster::ImageSpec;
+use k8s_openapi::api::core::v1::ObjectReference;
+use kube::core::NamespaceResourceScope;
+use kube::runtime::controller::{self, Action};
+use kube::runtime::events::{Event, EventType, Recorder, Reporter};
 use kube::runtime::watcher;
-use kube::{Resource, ResourceExt};
+use kube::{Api, Resource};
 use tokio_util::sync::CancellationToken;
-use tracing::{debug, error, info, warn};
 
-use crate::entries::{run_in_each, within};
-use crate::metrics::Ended;
-use crate::reconcile::{Context, Guarded, ReconcileError, reconcile};
+use crate::kubernetes::{CallError, FIELD_MANAGER};
 
-/// How many clusters are looked at at the same time.
-const CONCURRENCY: u16 = 16;
-/// How long a look may take, with its step: two rounds of questions, and a change of the membership.
-const PATIENCE: Duration = Duration::from_secs(60);
-/// When to look again after something has changed under the operator's hands.
-const STALE_RETRY: Duration = Duration::from_millis(200);
-/// The longest time between two looks that fail.
-const RETRY_MAX: Duration = Duration::from_secs(30);
+/// Requeue delay after a concurrent modification.
+const STALE_RETRY: Duration = Duration::from_secs(1);
+/// Requeue delay after a failed request to the API server.
+const FAILURE_RETRY: Duration = Duration::from_secs(15);
+/// The API server's limit for the note of an event.
+pub(crate) const NOTE_BYTES_MAX: usize = 1_024;
 
-/// Looks after the clusters of these namespaces, or of all, until it is told to stop.
-pub(crate) async fn run(context: Arc<Context>, namespaces: &[String], stop: CancellationToken) {
-    tokio::select! {
-        () = run_in_each(namespaces, &stop, |scope| Box::pin(watch(Arc::clone(&context), scope))) => {}
-        () = Box::pin(context.monitor.run(&context.kube)) => {}
+/// The context of the `HoldfastConfig` and `HoldfastBackup` controllers.
+#[derive(Clone)]
+pub struct ControllerContext {
+    /// The Kubernetes client.
+    pub kube: kube::Client,
+    /// The namespaces to watch. Empty means all.
+    pub namespaces: Vec<String>,
+    /// The operator's own image, which backup Jobs run.
+    pub image: ImageSpec,
+}
+
+impl ControllerContext {
+    /// Creates an event recorder.
+    pub(crate) fn recorder(&self) -> Recorder {
+        Recorder::new(self.kube.clone(), Reporter::from(FIELD_MANAGER))
     }
 }
 
-async fn watch(context: Arc<Context>, scope: Option<String>) {
-    let (kube, scope) = (context.kube.clone(), scope.as_deref());
-    let of_clusters = || watcher::Config::default().labels(LABEL_CLUSTER);
-    let config = controller::Config::default().concurrency(CONCURRENCY);
-    let shared = Arc::clone(&context);
-    Controller::new(within::<Guarded>(&kube, scope), watcher::Config::default())
-        .with_config(config)
-        .watches(within::<PartialObjectMeta<StatefulSet>>(&kube, scope), of_clusters(), cluster_of)
-        .watches(within::<PartialObjectMeta<Pod>>(&kube, scope), of_clusters(), cluster_of)
-        .watches(within::<PartialObjectMeta<PersistentVolumeClaim>>(&kube, scope), of_clusters(), cluster_of)
-        .run(visit, after_failure, context)
-        .for_each(|ended| {
-            note(&shared, ended);
-            ready(())
-        })
-        .await;
+/// Runs one controller for each namespace, or one for all if none is given, until `stop`. Reconciles in
+/// progress are then dropped, which is safe at any point because the next one observes the state afresh.
+pub(crate) async fn run_per_namespace<Running: Future<Output = ()>>(
+    namespaces: &[String],
+    stop: &CancellationToken,
+    controller: impl Fn(Option<String>) -> Running,
+) {
+    let scopes: Vec<Option<String>> =
+        if namespaces.is_empty() { vec![None] } else { namespaces.iter().cloned().map(Some).collect() };
+    stop.run_until_cancelled(join_all(scopes.into_iter().map(controller))).await;
 }
 
-/// The cluster that an object says it belongs to.
-fn cluster_of<K: Resource>(object: PartialObjectMeta<K>) -> Option<ObjectRef<Guarded>> {
-    let cluster = object.labels().get(LABEL_CLUSTER)?;
-    Some(ObjectRef::new(cluster).within(&object.namespace()?))
+/// Returns the API for a kind of object in one namespace, or in all.
+pub(crate) fn scoped_api<K>(kube: &kube::Client, scope: Option<&str>) -> Api<K>
+where
+    K: Resource<Scope = NamespaceResourceScope>,
+    K::DynamicType: Default,
+{
+    match scope {
+        Some(namespace) => Api::namespaced(kube.clone(), namespace),
+        None => Api::all(kube.clone()),
+    }
 }
 
-async fn visit(cluster: Arc<Guarded>, context: Arc<Context>) -> Result<Action, ReconcileError> {
-    let (namespace, name) = (cluster.namespace().unwrap_or_default(), cluster.name_any());
-    let reference = cluster.object_ref(&());
-    let began = Instant::now();
-    let looked = tokio::time::timeout(PATIENCE, Box::pin(reconcile(&context, &namespace, &name))).await;
-    let looked = looked.unwrap_or(Err(ReconcileError::Silent(PATIENCE)));
-    let ended = match &looked {
-        Ok(_) => Ended::Ok,
-        Err(error) if error.is_stale() => Ended::Stale,
-        Err(_) => Ended::Error,
-    };
-    context.metrics.reconciled(ended, began.elapsed());
-    if let Err(error) = &looked
-        && ended == Ended::Error
-    {
-        context.warn(&reference, "ReconcileFailed", error.to_string()).await;
+/// Publishes an event about an object. A failure is only logged.
+pub(crate) async fn publish_event(
+    recorder: &Recorder,
+    about: &ObjectReference,
+    type_: EventType,
+    reason: &str,
+    note: &str,
+) {
+    let note = Some(truncate(note, NOTE_BYTES_MAX).to_owned());
+    let event = Event { type_, reason: reason.to_owned(), note, action: reason.to_owned(), secondary: None };
+    if let Err(error) = recorder.publish(&event, about).await {
+        tracing::debug!(%error, reason, "failed to write an event");
     }
-    if looked.is_ok() && 1 < context.memories.succeeded(&reference) {
-        info!(cluster = name, namespace, "reconcile succeeded after earlier failures");
-    }
-    Ok(looked?.map_or_else(Action::await_change, Action::requeue))
 }
 
-/// When to try again, and a word about it the first time.
-fn after_failure(cluster: Arc<Guarded>, error: &ReconcileError, context: Arc<Context>) -> Action {
-    if error.is_stale() {
-        return Action::requeue(STALE_RETRY);
-    }
-    let failures = context.memories.failed(&cluster.object_ref(&()));
-    let (name, namespace) = (cluster.name_any(), cluster.namespace());
-    if failures == 2 {
-        warn!(cluster = name, namespace, %error, "reconcile failed; retrying with backoff");
-    } else {
-        debug!(cluster = name, namespace, %error, failures, "reconcile failed");
-    }
-    Action::requeue(RETRY_MAX.min(Duration::from_secs(1 << failures.min(5))))
+/// Truncates a text to at most `bytes_max` bytes, at a character boundary.
+pub(crate) fn truncate(text: &str, bytes_max: usize) -> &str {
+    let end = (0..=bytes_max.min(text.len())).rev().find(|&end| text.is_char_boundary(end));
+    &text[..end.unwrap_or_default()]
 }
 
-/// Notes what a look came to where that is no cluster's own trouble.
-fn note<T>(context: &Context, ended: Result<T, controller::Error<ReconcileError, watcher::Error>>) {
+/// Returns the requeue action after a failed request to the API server.
+pub(crate) fn requeue_after_error(error: &CallError) -> Action {
+    Action::requeue(if error.is_stale() { STALE_RETRY } else { FAILURE_RETRY })
+}
+
+/// Logs the result of a reconcile. Only errors that may need user action are warnings.
+pub(crate) fn log_result<T>(ended: Result<T, controller::Error<CallError, watcher::Error>>) {
     match ended {
-        // Failed looks are told where they fail.
-        Ok(_) | Err(controller::Error::ReconcilerFailed(..)) => {}
-        // What belongs to a deleted cluster outlives it for a while.
-        Err(controller::Error::ObjectNotFound(gone)) => {
-            let namespace = gone.namespace.as_deref().unwrap_or_default();
-            context.memories.forget(namespace, &gone.name);
-            context.monitor.forget(namespace, &gone.name);
+        // An object may be deleted while it is queued.
+        Ok(_) | Err(controller::Error::ObjectNotFound(_)) => {}
+        Err(controller::Error::ReconcilerFailed(error, object)) if error.is_stale() => {
+            tracing::debug!(%object, %error, "object changed concurrently; retrying");
         }
-        Err(controller::Error::QueueError(error)) => debug!(%error, "Kubernetes watch failed; restarting it"),
-        Err(controller::Error::RunnerError(error)) => error!(%error, "cluster controller stopped"),
+        Err(controller::Error::ReconcilerFailed(error, object)) => {
+            tracing::warn!(%object, %error, "reconcile failed; retrying");
+        }
+        Err(controller::Error::QueueError(error)) => tracing::debug!(%error, "Kubernetes watch failed"),
+        Err(controller::Error::RunnerError(error)) => tracing::error!(%error, "controller stopped"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::truncate;
+
+    #[test]
+    fn a_note_is_truncated_at_a_character_boundary() {
+        assert_eq!(truncate("größe", 3), "gr");
+        assert_eq!(truncate("größe", 4), "grö");
+        assert_eq!(truncate("größe", 100), "größe");
+        assert_eq!(truncate("", 3), "");
     }
 }

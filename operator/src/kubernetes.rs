@@ -1,8 +1,10 @@
-//! The API server: how it is asked, what its refusals mean, and what it offers of what not every Kubernetes has.
+//! Access to the API server: the client, the classification of its errors, and the discovery of optional
+//! APIs.
 
 use std::error::Error;
 use std::time::{Duration, Instant};
 
+use jiff::Timestamp;
 use kube::Config;
 use kube::api::{ApiResource, PatchParams, PostParams};
 use kube::client::ClientBuilder;
@@ -11,67 +13,71 @@ use tokio::sync::Mutex;
 use tower::timeout::TimeoutLayer;
 use tracing::info;
 
-/// What the operator signs its changes with.
+/// The field manager of the operator's writes.
 pub const FIELD_MANAGER: &str = "holdfast-operator";
 
-/// How long the API server may take to begin an answer. When one of several servers loses its power, nothing ends the
-/// connections to it, and whoever asked there would wait for a quarter of an hour.
-const ANSWER: Duration = Duration::from_secs(30);
-/// How long it may be silent in the middle of an answer. A watch is a long one, which the server ends after 290 seconds.
-const SILENCE: Duration = Duration::from_secs(300);
-/// How long what the API server offers is remembered: kinds of resources may be installed later.
-const ABILITIES_REMEMBERED: Duration = Duration::from_secs(300);
+/// Timeout for the start of a response. If one of several API servers loses power, its connections are not
+/// closed, and a request would otherwise hang for 15 minutes.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
+/// Timeout for a pause within a response. It exceeds the 290 seconds after which the server ends a watch.
+const READ_TIMEOUT: Duration = Duration::from_secs(300);
+/// How long discovered APIs are cached. CRDs may be installed later.
+const CAPABILITIES_TTL: Duration = Duration::from_secs(300);
 
-/// The client of the operator and of the plugin.
+/// Creates the Kubernetes client of the operator and the plugin.
 ///
 /// # Errors
-/// [`kube::Error`] when the configuration is of no use.
+/// [`kube::Error`] if the configuration is unusable.
 pub(crate) fn client(mut config: Config) -> Result<kube::Client, kube::Error> {
-    // A disruption budget refuses an eviction with 429: that is an answer, and not to be asked for again and again.
+    // A disruption budget rejects an eviction with 429. That is a result, which the client must not retry.
     config.default_retry = false;
-    config.read_timeout = Some(SILENCE);
-    // A watch is answered when it begins, and looks by itself whether it still hears something.
-    Ok(ClientBuilder::try_from(config)?.with_layer(&TimeoutLayer::new(ANSWER)).build())
+    config.read_timeout = Some(READ_TIMEOUT);
+    // This does not limit a watch: its response starts at once, and it has an idle timeout of its own.
+    Ok(ClientBuilder::try_from(config)?.with_layer(&TimeoutLayer::new(RESPONSE_TIMEOUT)).build())
 }
 
-/// Signs what is made.
-pub(crate) fn making() -> PostParams {
+/// Returns the time in whole seconds. The API server stores no more, and new values are compared with stored
+/// ones.
+pub(crate) fn now() -> Timestamp {
+    Timestamp::from_second(Timestamp::now().as_second()).unwrap_or(Timestamp::UNIX_EPOCH)
+}
+
+/// Parameters of a create or replace, with the operator's field manager.
+pub(crate) fn post_params() -> PostParams {
     PostParams { field_manager: Some(FIELD_MANAGER.to_owned()), ..PostParams::default() }
 }
 
-/// Signs what is changed.
-pub(crate) fn changing() -> PatchParams {
+/// Parameters of a patch, with the operator's field manager.
+pub(crate) fn patch_params() -> PatchParams {
     PatchParams { field_manager: Some(FIELD_MANAGER.to_owned()), ..PatchParams::default() }
 }
 
-/// A call to the API server that failed.
+/// A failed request to the API server.
 #[derive(Debug, thiserror::Error)]
-#[error("{doing}: {}", account(.source))]
+#[error("{operation}: {}", describe_error(.source))]
 pub struct CallError {
-    /// What could not be done.
-    doing: &'static str,
-    /// Why.
+    operation: &'static str,
     #[source]
     source: Box<kube::Error>,
 }
 
-/// Names what a call was for, for [`Result::map_err`].
-pub(crate) fn failed(doing: &'static str) -> impl FnOnce(kube::Error) -> CallError {
-    move |error| CallError { doing, source: Box::new(error) }
+/// Returns a function for [`Result::map_err`] that adds the operation to an error.
+pub(crate) fn failed(operation: &'static str) -> impl FnOnce(kube::Error) -> CallError {
+    move |error| CallError { operation, source: Box::new(error) }
 }
 
-/// What is wrong, for people: the API server's own words, or what kept it from being asked.
-pub(crate) fn account(error: &kube::Error) -> String {
+/// Describes an error for users: the API server's message, or the cause of a failed connection.
+pub(crate) fn describe_error(error: &kube::Error) -> String {
     if let kube::Error::Api(status) = error
         && !status.message.is_empty()
     {
         return status.message.clone();
     }
-    // All that this one says by itself is "client error (Connect)".
+    // This variant displays only as "client error (Connect)".
     if matches!(error, kube::Error::Service(_)) { root_cause(error) } else { error.to_string() }
 }
 
-/// What is at the bottom of a failed connection, such as "Connection refused".
+/// Returns the innermost cause of an error, such as "Connection refused".
 pub(crate) fn root_cause(error: &dyn Error) -> String {
     let mut cause = error;
     while let Some(deeper) = cause.source() {
@@ -80,25 +86,25 @@ pub(crate) fn root_cause(error: &dyn Error) -> String {
     cause.to_string()
 }
 
-/// Whether the caller may not do this.
+/// Whether the request was forbidden.
 pub(crate) fn is_forbidden(error: &kube::Error) -> bool {
     matches!(error, kube::Error::Api(status) if status.is_forbidden())
 }
 
-/// Whether the server has no such object, or no such kind of object.
+/// Whether the object, or its kind, does not exist.
 pub(crate) fn is_not_found(error: &kube::Error) -> bool {
     matches!(error, kube::Error::Api(status) if status.is_not_found())
 }
 
 impl CallError {
-    /// Whether the object is gone, is another one or was changed by now: the next look will tell.
+    /// Whether the object was deleted, created or modified concurrently, which the next reconcile resolves.
     #[must_use]
     pub fn is_stale(&self) -> bool {
         let kube::Error::Api(status) = self.source.as_ref() else { return false };
         status.is_not_found() || status.is_conflict() || status.is_already_exists()
     }
 
-    /// Whether the caller may not do this.
+    /// Whether the request was forbidden.
     #[must_use]
     pub fn is_forbidden(&self) -> bool {
         is_forbidden(&self.source)
@@ -114,29 +120,29 @@ impl CallError {
             || (status.code == 500 && (names("webhook") || names("PodDisruptionBudget")))
     }
 
-    /// Whether the server refuses for the moment, as a disruption budget does.
+    /// Whether the status is 429, as when a disruption budget blocks an eviction.
     #[must_use]
     pub fn is_too_many_requests(&self) -> bool {
         matches!(self.source.as_ref(), kube::Error::Api(status) if status.code == 429)
     }
 }
 
-/// What this API server offers of what is optional.
+/// The optional APIs that the server offers.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Abilities {
-    /// Disruption budgets, in the newest version that there is.
+pub(crate) struct ApiCapabilities {
+    /// PodDisruptionBudget, in the newest version served.
     pub(crate) budgets: Option<ApiResource>,
-    /// What tells Prometheus what to ask.
+    /// ServiceMonitor, from the Prometheus operator.
     pub(crate) service_monitors: Option<ApiResource>,
 }
 
-impl Abilities {
-    /// From the names of API versions, such as `policy/v1`.
-    fn among(versions: &[String]) -> Self {
+impl ApiCapabilities {
+    /// Derives the capabilities from group versions such as `policy/v1`.
+    fn from_versions(versions: &[String]) -> Self {
         let kind = |version: &str, kind: &str| {
             let (group, number) = version.split_once('/')?;
-            let is_there = versions.iter().any(|offered| offered == version);
-            is_there.then(|| ApiResource::from_gvk(&GroupVersionKind::gvk(group, number, kind)))
+            let is_served = versions.iter().any(|offered| offered == version);
+            is_served.then(|| ApiResource::from_gvk(&GroupVersionKind::gvk(group, number, kind)))
         };
         Self {
             budgets: kind("policy/v1", "PodDisruptionBudget")
@@ -146,34 +152,36 @@ impl Abilities {
     }
 }
 
-/// Remembers for a while what the API server offers.
+/// Caches the capabilities of the API server.
 #[derive(Debug, Default)]
-pub(crate) struct KnownAbilities(Mutex<Option<(Instant, Abilities)>>);
+pub(crate) struct CapabilityCache(Mutex<Option<(Instant, ApiCapabilities)>>);
 
-impl KnownAbilities {
-    /// What it offers, asked again now and then.
+impl CapabilityCache {
+    /// Returns the capabilities, and refreshes them once they have expired.
     ///
     /// # Errors
-    /// [`CallError`] when it does not say and never said before.
-    pub(crate) async fn get(&self, kube: &kube::Client) -> Result<Abilities, CallError> {
+    /// [`CallError`] if discovery fails and nothing is cached.
+    pub(crate) async fn get(&self, kube: &kube::Client) -> Result<ApiCapabilities, CallError> {
         let mut known = self.0.lock().await;
-        if let Some((at, abilities)) = known.as_ref()
-            && at.elapsed() < ABILITIES_REMEMBERED
+        if let Some((at, capabilities)) = known.as_ref()
+            && at.elapsed() < CAPABILITIES_TTL
         {
-            return Ok(abilities.clone());
+            return Ok(capabilities.clone());
         }
         let groups = match (kube.list_api_groups().await, known.as_ref()) {
             (Ok(groups), _) => groups,
-            (Err(_), Some((_, abilities))) => return Ok(abilities.clone()),
+            (Err(_), Some((_, capabilities))) => return Ok(capabilities.clone()),
             (Err(error), None) => return Err(failed("list the API groups")(error)),
         };
         let versions = groups.groups.into_iter().flat_map(|group| group.versions);
-        let abilities = Abilities::among(&versions.map(|version| version.group_version).collect::<Vec<_>>());
-        if known.is_none() && abilities.budgets.as_ref().is_none_or(|budgets| budgets.version != "v1") {
+        let capabilities = ApiCapabilities::from_versions(
+            &versions.map(|version| version.group_version).collect::<Vec<_>>(),
+        );
+        if known.is_none() && capabilities.budgets.as_ref().is_none_or(|budgets| budgets.version != "v1") {
             info!("this Kubernetes version is older than the operator supports: policy/v1 is not available");
         }
-        *known = Some((Instant::now(), abilities.clone()));
-        Ok(abilities)
+        *known = Some((Instant::now(), capabilities.clone()));
+        Ok(capabilities)
     }
 }
 
@@ -181,18 +189,20 @@ impl KnownAbilities {
 mod tests {
     use kube::core::Status;
 
-    use super::{Abilities, account, failed};
+    use super::{ApiCapabilities, describe_error, failed};
 
-    fn refused(code: u16, reason: &str) -> super::CallError {
+    fn rejected(code: u16, reason: &str) -> super::CallError {
         let status = Status::failure("the object has been modified", reason).with_code(code);
         failed("update the status")(kube::Error::Api(status.boxed()))
     }
 
     #[test]
-    fn the_newest_version_of_budgets_is_taken() {
+    fn the_newest_disruption_budget_version_is_used() {
         let offered = |versions: &[&str]| {
             let versions: Vec<String> = versions.iter().map(|&version| version.to_owned()).collect();
-            Abilities::among(&versions).budgets.map(|budgets| (budgets.api_version, budgets.plural))
+            ApiCapabilities::from_versions(&versions)
+                .budgets
+                .map(|budgets| (budgets.api_version, budgets.plural))
         };
         let plural = "poddisruptionbudgets".to_owned();
         assert_eq!(
@@ -204,30 +214,30 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_says_what_was_tried_in_the_words_of_the_server() {
-        assert_eq!(refused(409, "Conflict").to_string(), "update the status: the object has been modified");
+    fn an_error_names_the_operation_and_quotes_the_server() {
+        assert_eq!(rejected(409, "Conflict").to_string(), "update the status: the object has been modified");
     }
 
     #[test]
-    fn a_call_that_never_reached_the_server_is_told_by_its_cause() {
+    fn a_connection_error_is_described_by_its_root_cause() {
         let error = anyhow::anyhow!("Connection refused").context("client error (Connect)");
-        assert_eq!(account(&kube::Error::Service(error.into())), "Connection refused");
+        assert_eq!(describe_error(&kube::Error::Service(error.into())), "Connection refused");
         let error = serde_json::from_str::<u8>("x").unwrap_err();
-        let text = account(&kube::Error::SerdeError(error));
+        let text = describe_error(&kube::Error::SerdeError(error));
         assert!(text.starts_with("Error deserializing response: "), "{text}");
     }
 
     #[test]
-    fn what_changed_in_the_meantime_is_stale_and_not_an_error_of_the_server() {
+    fn conflicts_and_missing_objects_are_stale() {
         for (code, reason) in [(404, "NotFound"), (409, "Conflict"), (409, "AlreadyExists")] {
-            assert!(refused(code, reason).is_stale(), "{code} {reason}");
+            assert!(rejected(code, reason).is_stale(), "{code} {reason}");
         }
         for (code, reason) in
             [(403, "Forbidden"), (422, "Invalid"), (429, "TooManyRequests"), (500, "InternalError")]
         {
-            assert!(!refused(code, reason).is_stale(), "{code} {reason}");
+            assert!(!rejected(code, reason).is_stale(), "{code} {reason}");
         }
-        assert!(refused(429, "TooManyRequests").is_too_many_requests());
-        assert!(refused(403, "Forbidden").is_forbidden());
+        assert!(rejected(429, "TooManyRequests").is_too_many_requests());
+        assert!(rejected(403, "Forbidden").is_forbidden());
     }
 }

@@ -1,23 +1,22 @@
-//! The log: one subscriber for the process, on standard error. A healthy operator is quiet.
+//! Logging to standard error, with one subscriber for the process. A healthy operator logs nothing.
 
 use std::backtrace::{Backtrace, BacktraceStatus};
 
 use clap::ValueEnum;
-use holdfast_api::log_queue::{Queue, dropped_lines};
+use holdfast_runtime::log_queue::{LogQueue, dropped_lines};
+pub(crate) use holdfast_runtime::log_queue::{flush, write_last_line};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::counter::ConstCounter;
 use tracing_subscriber::EnvFilter;
 
-use crate::ending::Ending;
+use crate::exit::FatalError;
 
-pub(crate) use holdfast_api::log_queue::{flush, write_last_line};
-
-/// The libraries below tell their errors to their callers as well, and some put whole objects into the log.
-const QUIET_BELOW: &str =
+/// Quiets libraries that also return their errors to the caller. Some of them would log whole objects.
+const LIBRARY_FILTER: &str =
     "kube_client=off,kube_runtime=error,hyper=warn,hyper_util=warn,reqwest=warn,tower=warn";
 
-/// How log lines look.
+/// Format of the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum LogFormat {
     /// Human-readable text.
@@ -28,10 +27,10 @@ pub(crate) enum LogFormat {
 
 /// Starts logging. A second call in one process changes nothing.
 pub(crate) fn start(level: &str, format: LogFormat) {
-    Queue::start();
+    LogQueue::start();
     let builder = tracing_subscriber::fmt()
-        .with_env_filter(EnvFilter::new(format!("{QUIET_BELOW},{level}")))
-        .with_writer(|| Queue)
+        .with_env_filter(EnvFilter::new(format!("{LIBRARY_FILTER},{level}")))
+        .with_writer(|| LogQueue)
         .with_target(false);
     let outcome = match format {
         LogFormat::Json => builder.json().flatten_event(true).with_current_span(false).try_init(),
@@ -40,7 +39,7 @@ pub(crate) fn start(level: &str, format: LogFormat) {
             builder.with_ansi(is_terminal && std::env::var_os("NO_COLOR").is_none()).try_init()
         }
     };
-    // There is a subscriber already.
+    // An error means that a subscriber is installed already.
     drop(outcome);
 }
 
@@ -51,7 +50,7 @@ pub(crate) fn exit_on_panic() {
         if backtrace.status() == BacktraceStatus::Captured {
             tracing::error!(%backtrace, "panic");
         }
-        let defect = Ending::Defect(panic.to_string().replace('\n', " "));
+        let defect = FatalError::Defect(panic.to_string().replace('\n', " "));
         defect.report();
         std::process::exit(defect.code().into());
     }));

@@ -1,14 +1,14 @@
-//! A steady load from inside a Kubernetes cluster, and its recorded history; it is the program `holdfast-load`.
+//! The program `holdfast-load`: runs a steady workload from a Kubernetes pod and records its history.
 //!
 //! ```text
-//!   run      works until there is a file `stop` in the folder, leaves the history there, and stays for questions
-//!   finish   makes that file, waits for the history, and prints it
+//!   run      works until the file `stop` appears in the folder, writes the history there, and keeps running
+//!   finish   creates that file, waits for the history, and prints it
 //! ```
 //!
-//! Both run in the same pod: whoever wants the history runs the second command there. The history is judged elsewhere.
+//! Both commands run in the same pod. The test executes `finish` there and checks the history itself.
 //!
-//! Every member starts with a writer that keeps one connection to it, so a member that stops serving always shows as a gap
-//! between that writer's acknowledged writes.
+//! Every member starts with a writer that keeps one connection to it, so a member that stops serving always shows as a
+//! gap between that writer's acknowledged writes.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -21,47 +21,47 @@ use clap::{Args, Parser, Subcommand};
 use holdfast_api::cluster::ClusterView;
 use tokio_util::sync::CancellationToken;
 
-use crate::harness::description::description;
-use crate::harness::{Seen, Workload, WorkloadOptions, poll, poll_every};
+use crate::harness::openapi::document;
+use crate::harness::{Polled, Workload, WorkloadOptions, poll, poll_every};
 use crate::history::{Header, Ledger, Recording};
 
-/// What `run` says when the load is under way.
+/// The line that `run` prints when the load has started.
 pub const WORKING: &str = "the load is under way";
 /// The default timeout of a call. A client that gives up early and reconnects would hide how long a member lets it hang.
 pub const TIMEOUT_SECONDS: u64 = 30;
 /// One for each member of the largest cluster under test.
 const WRITERS: u32 = 5;
-/// So many operations are a load.
+/// The number of operations after which the load counts as started.
 const WORKING_MIN: usize = 50;
-/// Bound on the time until then.
-const START_LIMIT: Duration = Duration::from_secs(60);
-/// Bound on the whole load, should nobody stop it.
-const RUN_LIMIT: Duration = Duration::from_secs(3_600);
-/// Bound on the time in which the clients end, and read back what they wrote.
-const FINISH_LIMIT: Duration = Duration::from_secs(120);
-/// Pause between two looks for a file.
-const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+/// Timeout for the load to start.
+const START_TIMEOUT: Duration = Duration::from_secs(60);
+/// Timeout of the whole run, in case it is never stopped.
+const RUN_TIMEOUT: Duration = Duration::from_secs(3_600);
+/// Timeout for the clients to finish and read back their writes.
+const FINISH_TIMEOUT: Duration = Duration::from_secs(120);
+/// Pause between two checks for a file.
+const FILE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 const STOP: &str = "stop";
 const HISTORY: &str = "history.jsonl";
 const UNFINISHED: &str = "history.partial";
 
-/// Works on a Holdfast cluster all the time, and records what came of it.
+/// Runs a continuous workload against a Holdfast cluster and records its history.
 #[derive(Clone, Debug, Parser)]
 #[command(name = "holdfast-load")]
 pub struct Options {
     #[command(subcommand)]
     command: Command,
-    /// Where both commands find each other
+    /// The directory that both commands share
     #[arg(long, value_name = "PATH", default_value = "/load", global = true)]
     folder: PathBuf,
 }
 
 #[derive(Clone, Debug, Subcommand)]
 enum Command {
-    /// Work until told to finish
+    /// Run the workload until it is stopped
     Run(RunArgs),
-    /// End the work, and print its history as JSON lines
+    /// Stop the workload and print its history as JSON lines
     Finish,
 }
 
@@ -70,7 +70,7 @@ struct RunArgs {
     /// The address that spreads connections over the members
     #[arg(long, value_name = "URL")]
     endpoint: String,
-    /// What the names of all keys and locks begin with; a cluster must not have seen it before
+    /// The prefix of all key and lock names; must be new to the cluster
     #[arg(long, value_name = "NAME")]
     scope: String,
     /// The seed of all choices
@@ -81,7 +81,7 @@ struct RunArgs {
     timeout: u64,
 }
 
-/// The load, which two cores can bear beside a Kubernetes.
+/// A workload that two cores can sustain alongside Kubernetes.
 pub fn workload(seed: u64, scope: &str) -> WorkloadOptions {
     WorkloadOptions {
         seed,
@@ -106,16 +106,16 @@ pub async fn main(options: Options) -> Result<()> {
 
 async fn run(args: RunArgs, folder: &Path) -> Result<()> {
     // Compiling the schemas takes a while. At the first response, that would count as an outage.
-    description();
+    document();
     let call_limit = Duration::from_secs(args.timeout);
     let pools = writer_pools(&args.endpoint, call_limit).await?;
     let options = WorkloadOptions { call_limit, ..workload(args.seed, &args.scope) };
     let work = Workload::new(options, vec![args.endpoint]).with_writer_pools(pools);
     let stop = CancellationToken::new();
     let order = async {
-        work.recorder().wait_telling(WORKING_MIN, START_LIMIT).await?;
+        work.recorder().wait_informative(WORKING_MIN, START_TIMEOUT).await?;
         writeln!(std::io::stdout(), "{WORKING}")?;
-        wait_for(&folder.join(STOP), RUN_LIMIT).await?;
+        wait_for(&folder.join(STOP), RUN_TIMEOUT).await?;
         stop.cancel();
         anyhow::Ok(())
     };
@@ -127,11 +127,11 @@ async fn run(args: RunArgs, folder: &Path) -> Result<()> {
     let file = File::create(&unfinished).with_context(|| format!("create {}", unfinished.display()))?;
     recording.write(BufWriter::new(file)).context("write the history")?;
     std::fs::rename(&unfinished, folder.join(HISTORY)).context("name the history")?;
-    // The pod ends when this process does, and with it the folder.
+    // Keep running: the pod and its folder disappear when this process exits.
     std::future::pending().await
 }
 
-/// A pool for each writer, with one open connection. Connects until every member has one of them.
+/// Returns a pool with one open connection for each writer. Connects until every member has one of them.
 async fn writer_pools(endpoint: &str, timeout: Duration) -> Result<Vec<reqwest::Client>> {
     let pool = || reqwest::Client::builder().no_proxy().timeout(timeout).build();
     let mut by_member = BTreeMap::new();
@@ -143,8 +143,9 @@ async fn writer_pools(endpoint: &str, timeout: Duration) -> Result<Vec<reqwest::
         ensure!(is_complete, "reached only {:?}", by_member.keys());
         Ok(())
     };
-    let look = async || connect().await.map_or_else(|error| Seen::NotYet(format!("{error:#}")), Seen::Ready);
-    poll("a connection to every member", START_LIMIT, look).await?;
+    let check =
+        async || connect().await.map_or_else(|error| Polled::NotYet(format!("{error:#}")), Polled::Ready);
+    poll("a connection to every member", START_TIMEOUT, check).await?;
     let connected = by_member.into_values().map(Ok).chain(std::iter::repeat_with(pool));
     Ok(connected.take(usize::try_from(WRITERS)?).collect::<reqwest::Result<_>>()?)
 }
@@ -153,7 +154,7 @@ async fn finish(folder: &Path) -> Result<()> {
     let stop = folder.join(STOP);
     std::fs::write(&stop, b"").with_context(|| format!("create {}", stop.display()))?;
     let history = folder.join(HISTORY);
-    wait_for(&history, FINISH_LIMIT).await?;
+    wait_for(&history, FINISH_TIMEOUT).await?;
     let mut file = File::open(&history).with_context(|| format!("open {}", history.display()))?;
     let mut out = std::io::stdout().lock();
     std::io::copy(&mut file, &mut out).context("print the history")?;
@@ -161,10 +162,10 @@ async fn finish(folder: &Path) -> Result<()> {
 }
 
 async fn wait_for(path: &Path, limit: Duration) -> Result<()> {
-    let look = async || {
-        if path.exists() { Seen::Ready(()) } else { Seen::NotYet("it is not there".to_owned()) }
+    let check = async || {
+        if path.exists() { Polled::Ready(()) } else { Polled::NotYet("it is not there".to_owned()) }
     };
-    poll_every(LOOK_INTERVAL, &path.display().to_string(), limit, look).await
+    poll_every(FILE_POLL_INTERVAL, &path.display().to_string(), limit, check).await
 }
 
 #[cfg(test)]
@@ -172,7 +173,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_load_is_described_by_its_command_line() {
+    fn the_command_line_is_parsed() {
         let line = ["holdfast-load", "run", "--endpoint", "http://a:7700", "--scope", "roll", "--seed", "7"];
         let options = Options::try_parse_from(line).unwrap();
         assert_eq!(options.folder, Path::new("/load"));
@@ -182,7 +183,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_history_is_printed_by_whoever_asks_for_it() {
+    async fn finish_creates_the_stop_file_and_prints_the_history() {
         let folder = tempfile::tempdir().unwrap();
         std::fs::write(folder.path().join(HISTORY), b"").unwrap();
         finish(folder.path()).await.unwrap();

@@ -1,4 +1,4 @@
-//! The rules on fields: each lets through what it should, and refuses what it should with its message at its field.
+//! Tests each CEL rule: it accepts valid resources, and rejects invalid ones with its message at its field.
 
 use std::collections::BTreeSet;
 
@@ -11,39 +11,40 @@ use serde_json::{Value, json};
 
 use crate::{nodes, schema_of};
 
-/// Finds the field and message of every rule that a resource breaks, given what was there before.
-type Judge = fn(&Value, Option<&Value>) -> Vec<(String, String)>;
+/// Returns the field and message of every rule that a resource violates, given its previous version.
+type Validator = fn(&Value, Option<&Value>) -> Vec<(String, String)>;
 
 /// One rule with examples.
-struct Case {
-    /// What it says; no two rules say the same.
+struct RuleCase {
+    /// The rule's message, which is unique among all rules.
     message: &'static str,
-    /// Where it says so. An API server knows the name of a resource, but has no field for it.
+    /// The field that the error names. Empty for rules on the resource's name, for which the API server names
+    /// none.
     field: &'static str,
-    /// How resources of its kind are judged.
-    judge: Judge,
-    /// What was there before, for a rule on changes.
+    /// The validator for the rule's kind of resource.
+    validate: Validator,
+    /// The previous resource, for a transition rule.
     before: Option<Value>,
-    /// What it lets through.
-    fine: Vec<Value>,
-    /// What it refuses, and no other rule does.
-    broken: Vec<Value>,
+    /// Resources that the rule accepts.
+    valid: Vec<Value>,
+    /// Resources that this rule rejects and all others accept.
+    invalid: Vec<Value>,
 }
 
-/// The field and message of every rule that a resource breaks.
-fn judge<Resource>(new: &Value, old: Option<&Value>) -> Vec<(String, String)>
+/// Returns the field and message of every rule that a resource violates.
+fn validate<Resource>(new: &Value, old: Option<&Value>) -> Vec<(String, String)>
 where
     Resource: CustomResourceExt + Serialize + DeserializeOwned,
 {
     let read = |value: &Value| {
         serde_json::from_value::<Resource>(value.clone()).unwrap_or_else(|error| panic!("{value}: {error}"))
     };
-    let judged = match old {
+    let result = match old {
         None => validate_cel(&read(new)),
         Some(old) => validate_cel_update(&read(new), &read(old)),
     };
-    let broken = judged.err().into_iter().flatten();
-    broken.map(|error| (error.field_path, error.message)).collect()
+    let invalid = result.err().into_iter().flatten();
+    invalid.map(|error| (error.field_path, error.message)).collect()
 }
 
 /// A cluster with this name.
@@ -51,7 +52,7 @@ fn named(name: &str) -> Value {
     json!({"metadata": {"name": name}, "spec": {}})
 }
 
-/// A resource with one part of its spec.
+/// A resource whose spec has one field.
 fn with(part: &str, value: Value) -> Value {
     json!({"metadata": {"name": "prod"}, "spec": {part: value}})
 }
@@ -65,20 +66,20 @@ fn config(fields: &Value) -> Value {
     json!({"metadata": {"name": "color"}, "spec": spec})
 }
 
-/// A `HoldfastConfig` whose value is elsewhere.
+/// A `HoldfastConfig` with `valueFrom`.
 fn config_from(value_from: &Value) -> Value {
     let spec = json!({"clusterRef": "prod", "key": "app/color", "valueFrom": value_from});
     json!({"metadata": {"name": "color"}, "spec": spec})
 }
 
-fn of_clusters() -> Vec<Case> {
-    let on_creation = |message, field, fine, broken| Case {
+fn of_clusters() -> Vec<RuleCase> {
+    let on_creation = |message, field, valid, invalid| RuleCase {
         message,
         field,
-        judge: judge::<HoldfastCluster>,
+        validate: validate::<HoldfastCluster>,
         before: None,
-        fine,
-        broken,
+        valid,
+        invalid,
     };
     let from_backup =
         |file: &str| with("bootstrap", json!({"fromBackup": {"claimName": "backups", "file": file}}));
@@ -139,92 +140,92 @@ fn of_clusters() -> Vec<Case> {
             vec![annotations("app.kubernetes.io/name")],
             vec![annotations("holdfast.dev/spec-hash")],
         ),
-        Case {
+        RuleCase {
             message: "bootstrap is immutable",
             field: "spec",
-            judge: judge::<HoldfastCluster>,
+            validate: validate::<HoldfastCluster>,
             before: Some(from_backup("a-1")),
-            fine: vec![from_backup("a-1")],
-            broken: vec![from_backup("a-2"), named("prod")],
+            valid: vec![from_backup("a-1")],
+            invalid: vec![from_backup("a-2"), named("prod")],
         },
-        Case {
+        RuleCase {
             message: "className is immutable",
             field: "spec.storage",
-            judge: judge::<HoldfastCluster>,
+            validate: validate::<HoldfastCluster>,
             before: Some(with("storage", json!({"className": "fast"}))),
-            fine: vec![with("storage", json!({"className": "fast", "adoptExisting": true}))],
-            broken: vec![with("storage", json!({"className": "slow"})), named("prod")],
+            valid: vec![with("storage", json!({"className": "fast", "adoptExisting": true}))],
+            invalid: vec![with("storage", json!({"className": "slow"})), named("prod")],
         },
     ]
 }
 
-fn of_others() -> Vec<Case> {
+fn of_others() -> Vec<RuleCase> {
     let key_ref = json!({"name": "colors", "key": "app"});
     let backup = |claim: &str| json!({"metadata": {"name": "nightly"}, "spec": {"clusterRef": "prod", "claimName": claim}});
     vec![
-        Case {
+        RuleCase {
             message: "key must not start or end with '/' or contain '//'",
             field: "spec.key",
-            judge: judge::<HoldfastConfig>,
+            validate: validate::<HoldfastConfig>,
             before: None,
-            fine: vec![config(&json!({"key": "color"})), config(&json!({"key": "a/b/c"}))],
-            broken: Vec::from(["/a", "a/", "a//b"].map(|key| config(&json!({"key": key})))),
+            valid: vec![config(&json!({"key": "color"})), config(&json!({"key": "a/b/c"}))],
+            invalid: Vec::from(["/a", "a/", "a//b"].map(|key| config(&json!({"key": key})))),
         },
-        Case {
+        RuleCase {
             message: "exactly one of value and valueFrom must be set",
             field: "spec",
-            judge: judge::<HoldfastConfig>,
+            validate: validate::<HoldfastConfig>,
             before: None,
-            fine: vec![config(&json!({"value": ""})), config_from(&json!({"secretKeyRef": key_ref}))],
-            broken: vec![
+            valid: vec![config(&json!({"value": ""})), config_from(&json!({"secretKeyRef": key_ref}))],
+            invalid: vec![
                 config(&json!({"valueFrom": {"configMapKeyRef": key_ref}})),
                 json!({"metadata": {"name": "color"}, "spec": {"clusterRef": "prod", "key": "app/color"}}),
             ],
         },
-        Case {
+        RuleCase {
             message: "exactly one of configMapKeyRef and secretKeyRef must be set",
             field: "spec.valueFrom",
-            judge: judge::<HoldfastConfig>,
+            validate: validate::<HoldfastConfig>,
             before: None,
-            fine: vec![config_from(&json!({"configMapKeyRef": key_ref}))],
-            broken: vec![
+            valid: vec![config_from(&json!({"configMapKeyRef": key_ref}))],
+            invalid: vec![
                 config_from(&json!({})),
                 config_from(&json!({"configMapKeyRef": key_ref, "secretKeyRef": key_ref})),
             ],
         },
-        Case {
+        RuleCase {
             message: "clusterRef, namespace and key are immutable; create a new HoldfastConfig",
             field: "spec",
-            judge: judge::<HoldfastConfig>,
+            validate: validate::<HoldfastConfig>,
             before: Some(config(&json!({}))),
-            fine: vec![config(&json!({"value": "blue", "namespace": "default"}))],
-            broken: vec![
+            valid: vec![config(&json!({"value": "blue", "namespace": "default"}))],
+            invalid: vec![
                 config(&json!({"clusterRef": "test"})),
                 config(&json!({"namespace": "team-a"})),
                 config(&json!({"key": "app/size"})),
             ],
         },
-        Case {
+        RuleCase {
             message: "spec is immutable; create a new HoldfastBackup",
             field: "spec",
-            judge: judge::<HoldfastBackup>,
+            validate: validate::<HoldfastBackup>,
             before: Some(backup("backups")),
-            fine: vec![backup("backups")],
-            broken: vec![backup("elsewhere")],
+            valid: vec![backup("backups")],
+            invalid: vec![backup("elsewhere")],
         },
     ]
 }
 
 #[test]
-fn each_rule_lets_through_and_refuses_what_it_should() {
+fn each_rule_accepts_its_valid_examples_and_rejects_its_invalid_ones() {
     for case in of_clusters().into_iter().chain(of_others()) {
-        for fine in &case.fine {
-            let broken = (case.judge)(fine, case.before.as_ref());
-            assert!(broken.is_empty(), "{fine} is refused: {broken:?}");
+        for valid in &case.valid {
+            let invalid = (case.validate)(valid, case.before.as_ref());
+            assert!(invalid.is_empty(), "{valid} is refused: {invalid:?}");
         }
-        let told = [(case.field.to_owned(), case.message.to_owned())];
-        for broken in &case.broken {
-            assert_eq!((case.judge)(broken, case.before.as_ref()), told, "{broken}");
+        let messages = [(case.field.to_owned(), case.message.to_owned())];
+        for invalid in &case.invalid {
+            assert_eq!((case.validate)(invalid, case.before.as_ref()), messages, "{invalid}");
         }
     }
 }
@@ -239,10 +240,11 @@ fn a_volume_size_may_be_a_number_of_bytes() {
     assert!(!is_valid((1 << 30) - 1));
 }
 
-/// `status` is written by the operator alone; the rules on it are those of a part that `spec` has too.
+/// Rules under `status` are skipped: only the operator writes it, and they belong to a type that `spec` has
+/// too.
 #[test]
 fn every_rule_has_examples() {
-    let mut told = BTreeSet::new();
+    let mut messages = BTreeSet::new();
     for definition in yaml::definitions() {
         let schema = schema_of(&definition);
         let nodes = nodes(&schema).into_iter().filter(|(path, _)| !path.starts_with(".status"));
@@ -251,9 +253,9 @@ fn every_rule_has_examples() {
         for rule in rules {
             let message =
                 rule["message"].as_str().unwrap_or_else(|| panic!("{rule} does not say what is wrong"));
-            assert!(told.insert(message.to_owned()), "two rules say {message:?}");
+            assert!(messages.insert(message.to_owned()), "two rules say {message:?}");
         }
     }
     let cases = of_clusters().into_iter().chain(of_others());
-    assert_eq!(told, cases.map(|case| case.message.to_owned()).collect());
+    assert_eq!(messages, cases.map(|case| case.message.to_owned()).collect());
 }

@@ -1,168 +1,167 @@
-//! What to do about one value, as a function of what is wanted, what is in the store, and what the status remembers.
+//! Decides the next action for a key, as a pure function of the desired value, the stored value and the status.
 //!
-//! ```text
-//!   the value that is there is the wanted one ─────────────────▶ in sync, whoever wrote it and whatever the status says
-//!   another one
-//!     ├─ ours: the version that the status names, or one with this resource's tag ─────▶ write
-//!     ├─ drifted: there was one of ours, and somebody wrote or restored another since ─▶ the drift policy
-//!     └─ foreign: there never was one of ours ─────────────────────────────────────────▶ the conflict policy
-//! ```
+//! | Stored value | Action |
+//! |---|---|
+//! | Equals the desired value, whatever its writer and the status | Report it as in sync. |
+//! | Ours: it has the revision in the status, or this resource's tag | Write. |
+//! | Drifted: it replaced one of ours, by a write or a restore | Follow `driftPolicy`. |
+//! | Foreign: the key never had one of ours | Follow `conflictPolicy`. |
 //!
-//! Every write names the version that it replaces, so a decision that is late changes nothing.
+//! Every write is conditional on the revision that it replaces, so a stale decision changes nothing.
 
 use holdfast_crds::cluster::Deletion;
 use holdfast_crds::config::{ConflictPolicy, DriftPolicy};
 use sha2::{Digest, Sha256};
 
-use crate::entries::Truth;
+use crate::condition::ConditionStatus;
 
-/// The longest tag that the service takes.
+/// The longest `managed_by` tag that the server accepts.
 const TAG_BYTES_MAX: usize = 256;
 
 /// A value with its media type.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Value {
+pub(super) struct TypedValue {
     pub(super) bytes: Vec<u8>,
     pub(super) content_type: String,
 }
 
-/// The version of a key that the store has.
+/// The current version of a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Found {
-    pub(super) value: Value,
+pub(super) struct StoredValue {
+    pub(super) value: TypedValue,
     /// The revision that wrote it.
     pub(super) revision: u64,
-    /// The tag of whoever manages it.
+    /// The tag of the client that manages it.
     pub(super) managed_by: Option<String>,
 }
 
-/// One look at a key.
+/// One read of a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Look {
-    /// The past of the store. After a restore it is another one, and revisions mean something else.
+pub(super) struct KeyObservation {
+    /// The store's history ID. A restore changes it, and revisions of different histories are not comparable.
     pub(super) history: String,
-    /// The store's revision at this look.
+    /// The store's revision at the time of the read.
     pub(super) revision: u64,
-    pub(super) found: Option<Found>,
+    pub(super) found: Option<StoredValue>,
 }
 
-/// What came of asking the store.
+/// Result of reading a key from its cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Store {
-    /// There is no such `HoldfastCluster`.
+pub(super) enum StoreState {
+    /// The `HoldfastCluster` does not exist.
     NoCluster,
-    /// It is being deleted.
+    /// The `HoldfastCluster` is being deleted.
     ClusterDeleting,
-    /// It did not answer, and why.
-    Silent(String),
-    /// It has no such namespace.
+    /// The cluster did not respond. Holds the cause.
+    Unavailable(String),
+    /// The Holdfast namespace does not exist.
     NoNamespace,
-    /// It will not tell, and why.
+    /// The cluster rejected the read. Holds the cause.
     Refused(String),
-    /// It told.
-    Seen(Look),
+    /// The read succeeded.
+    Observed(KeyObservation),
 }
 
-/// The version that was in sync last, as the status has it.
+/// The version that was last in sync, as recorded in the status.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Remembered {
+pub(super) struct SyncedVersion {
     pub(super) history: String,
     pub(super) revision: u64,
 }
 
-/// All that a decision rests on.
+/// All inputs of a decision.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) struct Case {
-    /// The tag of what is written for this resource.
+pub(super) struct ConfigInput {
+    /// The `managed_by` tag of this resource's writes.
     pub(super) owner: String,
     pub(super) on_conflict: ConflictPolicy,
     pub(super) on_drift: DriftPolicy,
     pub(super) on_deletion: Deletion,
     /// Whether the resource is being deleted.
     pub(super) is_deleting: bool,
-    /// Whether its deletion waits for the operator.
+    /// Whether the resource has the operator's finalizer.
     pub(super) has_finalizer: bool,
-    pub(super) remembered: Option<Remembered>,
-    /// An older resource for the same key.
-    pub(super) rival: Option<String>,
-    /// The tags of younger ones.
+    pub(super) last_synced: Option<SyncedVersion>,
+    /// The name of an older resource for the same key.
+    pub(super) older: Option<String>,
+    /// The tags of younger resources for the same key.
     pub(super) younger: Vec<String>,
-    pub(super) wanted: Result<Value, Hindrance>,
-    pub(super) store: Store,
+    pub(super) wanted: Result<TypedValue, SyncProblem>,
+    pub(super) store: StoreState,
 }
 
-/// What to do.
+/// The next action for a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[must_use]
-pub(super) enum Deed {
-    /// Nothing at all: the resource is going.
+pub(super) enum ConfigAction {
+    /// Nothing: the resource is being deleted and has no finalizer.
     Nothing,
-    /// Tell how the value does.
-    Tell(Standing),
-    /// Let the deletion of the resource wait for the operator. Comes before anything is written that would have to go with it.
-    Bind,
-    /// Let the deletion wait no longer.
-    Release(Release),
+    /// Report the sync state.
+    Report(SyncState),
+    /// Add the finalizer. This precedes any write whose value must be deleted with the resource.
+    AddFinalizer,
+    /// Remove the finalizer.
+    RemoveFinalizer(ReleaseReason),
     /// Write the value.
     Write {
-        /// The version that it replaces; none where there is no such key.
+        /// The revision to replace, or `None` if the key does not exist.
         over: Option<u64>,
-        /// The store's revision when that was so.
+        /// The store's revision when the key was read.
         seen_at: u64,
-        cause: Cause,
+        cause: WriteCause,
     },
-    /// Delete the key at this version.
+    /// Delete the key if it has this revision.
     Delete { revision: u64 },
 }
 
-/// How a value does.
+/// Whether a key is in sync.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Standing {
-    /// The store has what is wanted.
-    Synced(Remembered),
-    /// It has not, or nobody can say.
-    Hindered(Hindrance),
+pub(super) enum SyncState {
+    /// The key has the desired value.
+    Synced(SyncedVersion),
+    /// The key does not have the desired value, or its value is unknown.
+    OutOfSync(SyncProblem),
 }
 
-/// Why a value is not in sync.
+/// The cause for which a key is not in sync.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Hindrance {
-    pub(super) reason: Reason,
-    /// What is wrong, and what helps.
+pub(super) struct SyncProblem {
+    pub(super) reason: SyncReason,
+    /// The cause and the remedy.
     pub(super) message: String,
 }
 
-impl Hindrance {
-    pub(super) fn new(reason: Reason, message: impl Into<String>) -> Self {
+impl SyncProblem {
+    pub(super) fn new(reason: SyncReason, message: impl Into<String>) -> Self {
         Self { reason, message: message.into() }
     }
 }
 
-/// What keeps a value from being in sync.
+/// Reason of the `Synced` condition of a key that is not in sync.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Reason {
-    /// The key was there before.
+pub(super) enum SyncReason {
+    /// The key already existed with another value.
     Conflict,
-    /// Somebody changed it, and that is to be told only, or happens too often.
+    /// Another client changed the key, and the policy is `Report` or corrections are being delayed.
     Drifted,
-    /// An older resource keeps the same key.
+    /// An older resource manages the same key.
     Duplicate,
-    /// The spec makes no sense.
+    /// The spec is invalid.
     InvalidSpec,
-    /// There is no value where the spec says that it is.
+    /// The source in `valueFrom` does not exist.
     SourceMissing,
-    /// There is no such cluster, or not for long.
+    /// The cluster does not exist or is being deleted.
     ClusterNotFound,
-    /// The cluster does not answer.
+    /// The cluster does not respond.
     ClusterUnavailable,
-    /// The cluster has no such namespace.
+    /// The Holdfast namespace does not exist.
     NamespaceNotFound,
-    /// The cluster does not take the value.
+    /// The cluster rejected the request.
     Refused,
 }
 
-impl Reason {
-    /// The reason as conditions and events have it.
+impl SyncReason {
+    /// Returns the reason as it appears in conditions and events.
     pub(super) const fn name(self) -> &'static str {
         match self {
             Self::Conflict => "Conflict",
@@ -183,10 +182,10 @@ impl Reason {
         matches!(self, Self::Conflict | Self::Duplicate | Self::InvalidSpec | Self::Refused)
     }
 
-    /// Whether the value is in sync: a cluster that does not answer may well have it.
-    pub(super) const fn truth(self) -> Truth {
+    /// Returns the status of the `Synced` condition. An unavailable cluster may well have the desired value.
+    pub(super) const fn status(self) -> ConditionStatus {
         match self {
-            Self::ClusterUnavailable => Truth::Unknown,
+            Self::ClusterUnavailable => ConditionStatus::Unknown,
             Self::Conflict
             | Self::Drifted
             | Self::Duplicate
@@ -194,26 +193,26 @@ impl Reason {
             | Self::SourceMissing
             | Self::ClusterNotFound
             | Self::NamespaceNotFound
-            | Self::Refused => Truth::False,
+            | Self::Refused => ConditionStatus::False,
         }
     }
 }
 
-/// Why a value is written.
+/// The cause of a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Cause {
-    /// There was none.
+pub(super) enum WriteCause {
+    /// The key did not exist.
     Created,
-    /// The resource wants another one than before.
+    /// The desired value changed.
     Updated,
-    /// Somebody had changed or deleted it.
+    /// Another client changed or deleted the key.
     Corrected,
-    /// It was somebody else's, or a younger resource's.
+    /// The value was written by another client or a younger resource.
     TakenOver,
 }
 
-impl Cause {
-    /// The reason of the event.
+impl WriteCause {
+    /// Returns the reason of the event.
     pub(super) const fn name(self) -> &'static str {
         match self {
             Self::Created => "Created",
@@ -223,7 +222,7 @@ impl Cause {
         }
     }
 
-    /// The same in words.
+    /// Returns the note of the event.
     pub(super) const fn note(self) -> &'static str {
         match self {
             Self::Created => "created the key",
@@ -237,29 +236,29 @@ impl Cause {
     }
 }
 
-/// Why the deletion of a resource need not wait.
+/// The cause for removing the finalizer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Release {
-    /// The value is to stay.
+pub(super) enum ReleaseReason {
+    /// The deletion policy is `Retain`.
     Retained,
-    /// There is nothing to delete.
+    /// The key does not exist.
     Gone,
-    /// An older resource keeps the key.
+    /// An older resource manages the key.
     Duplicate,
-    /// The store is gone, or is going.
+    /// The cluster does not exist or is being deleted.
     ClusterGone,
-    /// The store has another past: what is in it was not written for this resource.
-    OtherPast,
-    /// Somebody else wrote what is there.
+    /// The store has another history ID, so its value was not written for this resource.
+    HistoryChanged,
+    /// Another client wrote the current value.
     Changed,
 }
 
-impl Release {
-    /// What people should know, if anything.
+impl ReleaseReason {
+    /// Returns the note of an event, if the user should know that the key was kept.
     pub(super) const fn note(self) -> Option<&'static str> {
         match self {
             Self::Retained | Self::Gone | Self::Duplicate | Self::ClusterGone => None,
-            Self::OtherPast => Some(
+            Self::HistoryChanged => Some(
                 "the key was not deleted: the cluster was restored or recreated after the value was written",
             ),
             Self::Changed => Some("the key was not deleted: its current value was written by another client"),
@@ -267,21 +266,21 @@ impl Release {
     }
 }
 
-/// Whose the version is that is there.
+/// The writer of the stored value, from this resource's point of view.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Whose {
+enum ValueOwner {
     Ours,
     Drifted,
     Foreign,
 }
 
-impl Whose {
-    fn of(found: &Found, case: &Case, look: &Look) -> Self {
-        // The tag alone tells where an answer was lost, or the status.
-        let is_tagged = found.managed_by.as_deref() == Some(case.owner.as_str());
-        match &case.remembered {
-            Some(remembered) if remembered.history != look.history => Self::Drifted,
-            Some(remembered) if remembered.revision == found.revision || is_tagged => Self::Ours,
+impl ValueOwner {
+    fn of(found: &StoredValue, input: &ConfigInput, observed: &KeyObservation) -> Self {
+        // If the response to a write or the status was lost, only the tag identifies the value as ours.
+        let is_tagged = found.managed_by.as_deref() == Some(input.owner.as_str());
+        match &input.last_synced {
+            Some(last_synced) if last_synced.history != observed.history => Self::Drifted,
+            Some(last_synced) if last_synced.revision == found.revision || is_tagged => Self::Ours,
             Some(_) => Self::Drifted,
             None if is_tagged => Self::Ours,
             None => Self::Foreign,
@@ -289,70 +288,73 @@ impl Whose {
     }
 }
 
-/// What to do about a value.
-pub(super) fn decide(case: &Case) -> Deed {
-    if case.is_deleting {
-        return if case.has_finalizer { let_go(case) } else { Deed::Nothing };
+/// Returns the next action for a key.
+pub(super) fn decide(input: &ConfigInput) -> ConfigAction {
+    if input.is_deleting {
+        return if input.has_finalizer { decide_deletion(input) } else { ConfigAction::Nothing };
     }
-    if case.has_finalizer && case.on_deletion == Deletion::Retain {
-        return Deed::Release(Release::Retained);
+    if input.has_finalizer && input.on_deletion == Deletion::Retain {
+        return ConfigAction::RemoveFinalizer(ReleaseReason::Retained);
     }
-    let deed = match reachable(case) {
-        Ok((wanted, look)) => keep(case, wanted, look),
-        Err(hindrance) => Deed::Tell(Standing::Hindered(hindrance)),
+    let action = match desired_and_observed(input) {
+        Ok((wanted, observed)) => decide_sync(input, wanted, observed),
+        Err(problem) => ConfigAction::Report(SyncState::OutOfSync(problem)),
     };
-    let leaves_a_value = matches!(deed, Deed::Write { .. } | Deed::Tell(Standing::Synced(_)));
-    if leaves_a_value && !case.has_finalizer && case.on_deletion == Deletion::Delete {
-        return Deed::Bind;
+    let leaves_a_value =
+        matches!(action, ConfigAction::Write { .. } | ConfigAction::Report(SyncState::Synced(_)));
+    if leaves_a_value && !input.has_finalizer && input.on_deletion == Deletion::Delete {
+        return ConfigAction::AddFinalizer;
     }
-    deed
+    action
 }
 
-/// The value that is wanted and the look at its key, where there are both.
-fn reachable(case: &Case) -> Result<(&Value, &Look), Hindrance> {
-    if let Some(rival) = &case.rival {
-        let message = format!("the older HoldfastConfig {rival} manages the same key; delete one of the two");
-        return Err(Hindrance::new(Reason::Duplicate, message));
+/// Returns the desired value and the observed key, or the problem that makes one of them unavailable.
+fn desired_and_observed(input: &ConfigInput) -> Result<(&TypedValue, &KeyObservation), SyncProblem> {
+    if let Some(older) = &input.older {
+        let message = format!("the older HoldfastConfig {older} manages the same key; delete one of the two");
+        return Err(SyncProblem::new(SyncReason::Duplicate, message));
     }
-    let wanted = case.wanted.as_ref().map_err(Clone::clone)?;
-    let (reason, message) = match &case.store {
-        Store::Seen(look) => return Ok((wanted, look)),
-        Store::NoCluster => (
-            Reason::ClusterNotFound,
+    let wanted = input.wanted.as_ref().map_err(Clone::clone)?;
+    let (reason, message) = match &input.store {
+        StoreState::Observed(observed) => return Ok((wanted, observed)),
+        StoreState::NoCluster => (
+            SyncReason::ClusterNotFound,
             "the HoldfastCluster in spec.clusterRef does not exist in this namespace".to_owned(),
         ),
-        Store::ClusterDeleting => {
-            (Reason::ClusterNotFound, "the HoldfastCluster is being deleted".to_owned())
+        StoreState::ClusterDeleting => {
+            (SyncReason::ClusterNotFound, "the HoldfastCluster is being deleted".to_owned())
         }
-        Store::Silent(why) => (Reason::ClusterUnavailable, format!("the cluster is unavailable: {why}")),
-        Store::NoNamespace => {
+        StoreState::Unavailable(why) => {
+            (SyncReason::ClusterUnavailable, format!("the cluster is unavailable: {why}"))
+        }
+        StoreState::NoNamespace => {
             let message = "the Holdfast namespace does not exist; create it with `holdfast namespace create`";
-            (Reason::NamespaceNotFound, message.to_owned())
+            (SyncReason::NamespaceNotFound, message.to_owned())
         }
-        Store::Refused(why) => (Reason::Refused, why.clone()),
+        StoreState::Refused(why) => (SyncReason::Refused, why.clone()),
     };
-    Err(Hindrance { reason, message })
+    Err(SyncProblem { reason, message })
 }
 
-/// What to do about a key whose resource stays.
-fn keep(case: &Case, wanted: &Value, look: &Look) -> Deed {
+/// Decides for a resource that is not being deleted.
+fn decide_sync(input: &ConfigInput, wanted: &TypedValue, observed: &KeyObservation) -> ConfigAction {
     let write = |cause| {
-        let over = look.found.as_ref().map(|found| found.revision);
-        Deed::Write { over, seen_at: look.revision, cause }
+        let over = observed.found.as_ref().map(|found| found.revision);
+        ConfigAction::Write { over, seen_at: observed.revision, cause }
     };
-    let drifted = |what: &str| match case.on_drift {
-        DriftPolicy::Correct => write(Cause::Corrected),
+    let drifted = |what: &str| match input.on_drift {
+        DriftPolicy::Correct => write(WriteCause::Corrected),
         DriftPolicy::Report => {
             let message = format!("{what}; set driftPolicy to Correct to restore the desired value");
-            Deed::Tell(Standing::Hindered(Hindrance::new(Reason::Drifted, message)))
+            ConfigAction::Report(SyncState::OutOfSync(SyncProblem::new(SyncReason::Drifted, message)))
         }
     };
-    let has_other_past =
-        case.remembered.as_ref().is_some_and(|remembered| remembered.history != look.history);
-    let Some(found) = &look.found else {
-        return match &case.remembered {
-            None => write(Cause::Created),
-            Some(_) if has_other_past => {
+    let has_other_history =
+        input.last_synced.as_ref().is_some_and(|last_synced| last_synced.history != observed.history);
+    let Some(found) = &observed.found else {
+        return match &input.last_synced {
+            None => write(WriteCause::Created),
+            Some(_) if has_other_history => {
                 drifted("the cluster was restored or recreated and does not have the key")
             }
             Some(_) => drifted("the key was deleted by another client"),
@@ -360,82 +362,84 @@ fn keep(case: &Case, wanted: &Value, look: &Look) -> Deed {
     };
     if found.value.bytes == wanted.bytes {
         if found.value.content_type == wanted.content_type {
-            let (history, revision) = (look.history.clone(), found.revision);
-            return Deed::Tell(Standing::Synced(Remembered { history, revision }));
+            let (history, revision) = (observed.history.clone(), found.revision);
+            return ConfigAction::Report(SyncState::Synced(SyncedVersion { history, revision }));
         }
-        // No value is lost by putting the media type right, so no policy has a say.
-        return write(Cause::Updated);
+        // Correcting the media type loses no value, so no policy applies.
+        return write(WriteCause::Updated);
     }
-    // It may have been seen first, if both were made in the same second.
-    let is_of_younger = found.managed_by.as_ref().is_some_and(|tag| case.younger.contains(tag));
-    match (Whose::of(found, case, look), case.on_conflict) {
-        (Whose::Ours, _) => write(Cause::Updated),
-        (Whose::Drifted, _) if has_other_past => {
+    // A younger resource created in the same second may have been reconciled first.
+    let is_of_younger = found.managed_by.as_ref().is_some_and(|tag| input.younger.contains(tag));
+    match (ValueOwner::of(found, input, observed), input.on_conflict) {
+        (ValueOwner::Ours, _) => write(WriteCause::Updated),
+        (ValueOwner::Drifted, _) if has_other_history => {
             drifted("the cluster was restored or recreated and has a different value")
         }
-        (Whose::Drifted, _) => drifted(&format!("the value was changed by {}", author(found))),
-        (Whose::Foreign, _) if is_of_younger => write(Cause::TakenOver),
-        (Whose::Foreign, ConflictPolicy::Overwrite) => write(Cause::TakenOver),
-        (Whose::Foreign, ConflictPolicy::Fail) => {
+        (ValueOwner::Drifted, _) => drifted(&format!("the value was changed by {}", author(found))),
+        (ValueOwner::Foreign, _) if is_of_younger => write(WriteCause::TakenOver),
+        (ValueOwner::Foreign, ConflictPolicy::Overwrite) => write(WriteCause::TakenOver),
+        (ValueOwner::Foreign, ConflictPolicy::Fail) => {
             let message = format!(
                 "the key already exists and was written by {}; set conflictPolicy to Overwrite to replace it",
                 author(found)
             );
-            Deed::Tell(Standing::Hindered(Hindrance::new(Reason::Conflict, message)))
+            ConfigAction::Report(SyncState::OutOfSync(SyncProblem::new(SyncReason::Conflict, message)))
         }
     }
 }
 
-fn author(found: &Found) -> &str {
+fn author(found: &StoredValue) -> &str {
     found.managed_by.as_deref().unwrap_or("another client")
 }
 
-/// What to do about a key whose resource is being deleted.
-fn let_go(case: &Case) -> Deed {
-    if case.on_deletion == Deletion::Retain {
-        return Deed::Release(Release::Retained);
+/// Decides for a resource that is being deleted.
+fn decide_deletion(input: &ConfigInput) -> ConfigAction {
+    if input.on_deletion == Deletion::Retain {
+        return ConfigAction::RemoveFinalizer(ReleaseReason::Retained);
     }
-    if case.rival.is_some() {
-        return Deed::Release(Release::Duplicate);
+    if input.older.is_some() {
+        return ConfigAction::RemoveFinalizer(ReleaseReason::Duplicate);
     }
     let wait = |reason, why: &str| {
         let message = format!(
             "cannot delete the key: {why}; set deletionPolicy to Retain to delete the resource and keep the \
              key"
         );
-        Deed::Tell(Standing::Hindered(Hindrance { reason, message }))
+        ConfigAction::Report(SyncState::OutOfSync(SyncProblem { reason, message }))
     };
-    let look = match &case.store {
-        Store::NoCluster | Store::ClusterDeleting => return Deed::Release(Release::ClusterGone),
-        Store::NoNamespace => return Deed::Release(Release::Gone),
-        Store::Silent(why) => return wait(Reason::ClusterUnavailable, why),
-        Store::Refused(why) => return wait(Reason::Refused, why),
-        Store::Seen(look) => look,
+    let observed = match &input.store {
+        StoreState::NoCluster | StoreState::ClusterDeleting => {
+            return ConfigAction::RemoveFinalizer(ReleaseReason::ClusterGone);
+        }
+        StoreState::NoNamespace => return ConfigAction::RemoveFinalizer(ReleaseReason::Gone),
+        StoreState::Unavailable(why) => return wait(SyncReason::ClusterUnavailable, why),
+        StoreState::Refused(why) => return wait(SyncReason::Refused, why),
+        StoreState::Observed(observed) => observed,
     };
-    if case.remembered.as_ref().is_some_and(|remembered| remembered.history != look.history) {
-        return Deed::Release(Release::OtherPast);
+    if input.last_synced.as_ref().is_some_and(|last_synced| last_synced.history != observed.history) {
+        return ConfigAction::RemoveFinalizer(ReleaseReason::HistoryChanged);
     }
-    let Some(found) = &look.found else { return Deed::Release(Release::Gone) };
-    match Whose::of(found, case, look) {
-        Whose::Ours => Deed::Delete { revision: found.revision },
-        Whose::Drifted | Whose::Foreign => Deed::Release(Release::Changed),
+    let Some(found) = &observed.found else { return ConfigAction::RemoveFinalizer(ReleaseReason::Gone) };
+    match ValueOwner::of(found, input, observed) {
+        ValueOwner::Ours => ConfigAction::Delete { revision: found.revision },
+        ValueOwner::Drifted | ValueOwner::Foreign => ConfigAction::RemoveFinalizer(ReleaseReason::Changed),
     }
 }
 
-/// The tag of what is written for a resource. A name that is too long for it is told by its hash.
+/// Returns the `managed_by` tag of a resource. A name that does not fit is replaced by its hash.
 pub(super) fn tag(cluster_uid: &str, namespace: &str, name: &str) -> String {
     let tag = |name: &str| format!("holdfast.dev/{cluster_uid}/{namespace}/{name}");
     let whole = tag(name);
     if whole.len() <= TAG_BYTES_MAX { whole } else { tag(&sha256(name.as_bytes())) }
 }
 
-/// The idempotency key of a write. It names the version that is replaced or, where there is none, the moment of the look: a key
-/// that was made and deleted before is made again, and not answered as the first time.
+/// Returns the idempotency key of a write. It includes the replaced revision or, for a new key, the revision
+/// of the read. Recreating a deleted key is therefore a new write and not a replay of the first.
 pub(super) fn idempotency_key(uid: &str, generation: i64, over: Option<u64>, seen_at: u64) -> String {
     format!("{uid}-{generation}-{}", over.unwrap_or(seen_at))
 }
 
-/// A SHA-256 in hex.
+/// Returns the SHA-256 of `bytes`, in hex.
 pub(super) fn sha256(bytes: &[u8]) -> String {
     format!("{:x}", Sha256::digest(bytes))
 }

@@ -1,28 +1,28 @@
-//! `HoldfastConfig`: a value in a store, kept as the resource says.
+//! The controller for `HoldfastConfig`: keeps a key in sync with its resource.
 //!
-//! ```text
-//!   HoldfastConfig ─┐                                    ┌─▶ the store: one write or deletion, of the version that was seen
-//!   ConfigMap       ├─ asks for a look ─▶ keeper ─ decide┼─▶ the finalizer
-//!   Secret          │                      ▲             └─▶ status and events
-//!   the store ──────┘ (hearing)            └─ look again after each step
+//! | Module | Job |
+//! |---|---|
+//! | `reconciler` | Reads the inputs, then writes or deletes the key and updates the finalizer and status. |
+//! | `decide` | Chooses the next action. Pure. |
+//! | `status` | Builds the status. Pure. |
+//! | `source` | Reads the desired value, and watches ConfigMaps and Secrets. |
+//! | `watch` | Watches the managed keys in the clusters. |
+//! | `connection` | Holds a client for each cluster. |
+//! | `rate_limit` | Limits the rate of writes. |
 //!
-//!   decide     what to do, as a function         source    the value that is wanted
-//!   pace       how fast                          link      the clients of the clusters
-//!   standing   what the status tells             hearing   changes in the stores
-//! ```
-//!
-//! What is heard only says when to look. A look reads everything anew: the resource, its cluster, the source of its value and the
-//! key. The one thing that is taken from memory is who else keeps the same key: an older resource is seen first. One that is not,
-//! because both were made in the same second, writes over what the younger one wrote.
+//! Watches only trigger reconciles. Each step reads its inputs afresh: the cluster, the source of the value and
+//! the key. Only the other resources for the same key come from a cache, where an older resource normally
+//! appears first. If two were created in the same second and the younger one wrote first, the older one
+//! overwrites its value.
 
 mod decide;
-mod pace;
-mod standing;
+mod rate_limit;
+mod status;
 
-mod hearing;
-mod keeper;
-mod link;
+mod connection;
+mod reconciler;
 mod source;
+mod watch;
 
 #[cfg(test)]
 mod decide_test;
@@ -42,55 +42,55 @@ use kube::runtime::{WatchStreamExt, applier, watcher};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-use crate::config::keeper::Keeper;
-use crate::entries::{EntriesContext, after, log, run_in_each, within};
+use crate::config::reconciler::ConfigReconciler;
+use crate::controller::{ControllerContext, log_result, requeue_after_error, run_per_namespace, scoped_api};
 use crate::kubernetes::CallError;
 
-/// A resource that may make no sense: one that does not is no reason to miss the others.
-type Guarded = DeserializeGuard<HoldfastConfig>;
+/// A resource that may fail to deserialize. One invalid object must not break the watch of the others.
+type GuardedConfig = DeserializeGuard<HoldfastConfig>;
 
-/// Lets the deletion of a `HoldfastConfig` wait until its value is deleted.
+/// Delays the deletion of a `HoldfastConfig` until its key is deleted.
 pub const FINALIZER: &str = "holdfast.dev/value";
 
-/// How many values are looked at in the same moment.
-const LOOKS_AT_ONCE: u16 = 16;
-/// Looks that were asked for and have not begun. Whoever asks for more waits.
-const LOOKS_WAITING: usize = 256;
+/// Limit of concurrent reconciles.
+const CONCURRENCY: u16 = 16;
+/// Limit of queued reconcile triggers. A key watch waits while the queue is full.
+const TRIGGER_QUEUE_MAX: usize = 256;
 
-/// Keeps the values of all `HoldfastConfig`s until `stop`.
-pub async fn run(context: EntriesContext, stop: CancellationToken) {
-    run_in_each(&context.namespaces, &stop, |scope| keep(context.clone(), scope)).await;
+/// Reconciles all `HoldfastConfig`s until `stop`.
+pub async fn run(context: ControllerContext, stop: CancellationToken) {
+    run_per_namespace(&context.namespaces, &stop, |scope| run_controller(context.clone(), scope)).await;
 }
 
-/// Keeps the values of one namespace, or of all. Never ends.
-async fn keep(context: EntriesContext, scope: Option<String>) {
+/// Runs the controller for one namespace, or for all. Never returns.
+async fn run_controller(context: ControllerContext, scope: Option<String>) {
     let (kube, scope) = (&context.kube, scope.as_deref());
-    let (objects, writer) = reflector::store::<Guarded>();
-    let watched = watcher(within::<Guarded>(kube, scope), watcher::Config::default());
+    let (objects, writer) = reflector::store::<GuardedConfig>();
+    let watched = watcher(scoped_api::<GuardedConfig>(kube, scope), watcher::Config::default());
     let watched = watched.default_backoff().reflect(writer).applied_objects();
-    let (looks, asked) = mpsc::channel::<ObjectRef<Guarded>>(LOOKS_WAITING);
-    let heard = stream::unfold(asked, |mut asked| async move {
-        let object = asked.recv().await?;
-        Some((Ok::<_, watcher::Error>(ReconcileRequest::from(object)), asked))
+    let (triggers, triggered) = mpsc::channel::<ObjectRef<GuardedConfig>>(TRIGGER_QUEUE_MAX);
+    let key_changes = stream::unfold(triggered, |mut triggered| async move {
+        let object = triggered.recv().await?;
+        Some((Ok::<_, watcher::Error>(ReconcileRequest::from(object)), triggered))
     });
     let queue = stream::select_all([
-        trigger_self::<Guarded, _>(watched, ()).boxed(),
+        trigger_self::<GuardedConfig, _>(watched, ()).boxed(),
         source::config_maps(kube, scope, objects.clone()),
         source::secrets(kube, scope, objects.clone()),
-        heard.boxed(),
+        key_changes.boxed(),
     ]);
-    let keeper = Arc::new(Keeper::new(&context, objects.clone()));
-    let looked = applier(
-        |object, context| Box::pin(keeper::look_after(object, context)),
-        |_: Arc<Guarded>, error: &CallError, _: Arc<Keeper>| after(error),
-        Arc::clone(&keeper),
+    let reconciler = Arc::new(ConfigReconciler::new(&context, objects.clone()));
+    let results = applier(
+        |object, context| Box::pin(reconciler::reconcile(object, context)),
+        |_: Arc<GuardedConfig>, error: &CallError, _: Arc<ConfigReconciler>| requeue_after_error(error),
+        Arc::clone(&reconciler),
         objects,
         queue,
-        Config::default().concurrency(LOOKS_AT_ONCE),
+        Config::default().concurrency(CONCURRENCY),
     );
-    let logged = looked.for_each(|looked| {
-        log(looked);
+    let logged = results.for_each(|result| {
+        log_result(result);
         ready(())
     });
-    tokio::join!(logged, hearing::hear(keeper, looks));
+    tokio::join!(logged, watch::watch_keys(reconciler, triggers));
 }

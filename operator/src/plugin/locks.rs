@@ -1,4 +1,4 @@
-//! `kubectl holdfast locks`: who holds locks, who waits, and for how long.
+//! `kubectl holdfast locks`: lists lock holders and waiters, with their durations.
 
 use holdfast_api::client::ClientError;
 use holdfast_api::duration;
@@ -6,23 +6,23 @@ use holdfast_api::locks::{HolderView, LockList, LockView, QUEUE_SHOWN_IN_LIST_MA
 use holdfast_api::query::{ListQuery, ReadQuery};
 use holdfast_api::terminal::table;
 
-use crate::plugin::ending::Failure;
-use crate::plugin::output::{self, Format};
-use crate::plugin::target::Place;
+use crate::plugin::error::PluginError;
+use crate::plugin::output::{self, OutputFormat};
+use crate::plugin::target::KubeTarget;
 
 /// Runs the command.
 ///
 /// # Errors
-/// [`Failure`] says what failed, and what to do.
+/// [`PluginError`] with the cause and the remedy.
 pub(super) async fn run(
-    place: &Place,
+    target: &KubeTarget,
     cluster: Option<&str>,
     namespace: &str,
     prefix: Option<String>,
-    format: Format,
-) -> Result<(), Failure> {
-    let cluster = place.cluster_name(cluster).await?;
-    let members = place.reach(&cluster).await?;
+    format: OutputFormat,
+) -> Result<(), PluginError> {
+    let cluster = target.cluster_name(cluster).await?;
+    let members = target.connect(&cluster).await?;
     let failed =
         |error: ClientError| members.failed(&format!("list the locks of namespace {namespace}"), &error);
     let mut query = ListQuery { prefix, ..ListQuery::default() };
@@ -33,23 +33,23 @@ pub(super) async fn run(
         list.items.extend(page.items);
         list.next_cursor = page.next_cursor;
     }
-    // A list has the first of those who wait; the lock itself has more.
+    // A list truncates long queues, so read those locks individually.
     for lock in list.items.iter_mut().filter(|lock| QUEUE_SHOWN_IN_LIST_MAX <= lock.queue.len()) {
         let whole = members.client.get_lock(namespace, &lock.name, &ReadQuery::default()).await;
         *lock = whole.map_err(failed)?.value;
     }
-    if format == Format::Table && list.items.iter().all(is_free) {
-        output::remark(&format!("no locks are held in namespace {namespace}"));
+    if format == OutputFormat::Table && list.items.iter().all(is_free) {
+        output::note(&format!("no locks are held in namespace {namespace}"));
         return Ok(());
     }
-    output::answer(format, &list, text)
+    output::print_result(format, &list, text)
 }
 
 const fn is_free(lock: &LockView) -> bool {
     lock.holders.is_empty() && lock.queue.is_empty()
 }
 
-/// One row for each holder, then one for each who waits, with the lock's name in each, so that `grep` finds all.
+/// Formats one row for each holder, then one for each waiter. Every row has the lock's name, for `grep`.
 fn text(list: &LockList) -> String {
     let rows = list.items.iter().flat_map(|lock| {
         let holders = lock.holders.iter().map(move |holder| held(lock, holder));

@@ -1,12 +1,15 @@
-//! `kubectl holdfast`: looks after clusters from a terminal. The operator's own program is it under the name
-//! `kubectl-holdfast`, because it has all that this needs: the resources, the evidence and the client of the members.
+//! `kubectl holdfast`, the plugin that inspects and manages clusters from a terminal.
 //!
-//! ```text
-//!   command_line ──▶ target ──▶ status · why                   the resource, and the evidence that the operator goes by
-//!                      └─ forward ──▶ locks · transfer · backup   the members, through the API server or directly
-//! ```
+//! It is the operator's binary under the name `kubectl-holdfast`, because that has all it needs: the resource
+//! types, the assessment of members and their client. It changes nothing that the operator decides.
 //!
-//! It changes nothing that the operator decides. `output` is the only place that prints, `ending` has the exit codes.
+//! | Module | Job |
+//! |---|---|
+//! | `command_line` | Parses the arguments. |
+//! | `target`, `forward` | Select the cluster, and reach its members through port-forwards or directly. |
+//! | `status`, `why`, `warnings` | Show the resource, the evidence and the plan. |
+//! | `locks`, `transfer`, `backup` | Send requests to the members. |
+//! | `output`, `error` | Print results, and map errors to exit codes. |
 
 mod command_line;
 
@@ -22,7 +25,7 @@ mod transfer;
 
 mod forward;
 
-mod ending;
+mod error;
 mod output;
 
 use std::ffi::OsString;
@@ -30,65 +33,69 @@ use std::process::ExitCode;
 
 use clap::Parser;
 
-use crate::plugin::command_line::{Command, CommandLine};
-use crate::plugin::ending::{Ending, Failure};
-use crate::plugin::target::Place;
+use crate::exit::ExitReason;
+use crate::plugin::command_line::{CommandLine, PluginCommand};
+use crate::plugin::error::PluginError;
+use crate::plugin::target::KubeTarget;
 
-/// The exit code of a command that was stopped by Ctrl-C, as shells have it.
+/// The exit code after Ctrl-C, by shell convention.
 const INTERRUPTED: u8 = 130;
 
-/// Runs the command that the arguments name. They begin after the name of the program.
+/// Runs the plugin. `arguments` excludes the program name.
 #[must_use]
 pub fn main(arguments: Vec<OsString>) -> ExitCode {
     let line = CommandLine::parse_from(arguments);
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => {
-            return end(&Failure::new(Ending::Refused, format!("cannot start the async runtime: {error}")));
+            return report_error(&PluginError::new(
+                ExitReason::Refused,
+                format!("cannot start the async runtime: {error}"),
+            ));
         }
     };
     let outcome = runtime.block_on(async {
         tokio::select! {
             outcome = Box::pin(run(line)) => Some(outcome),
-            // A command that is dropped removes what it has half written.
+            // Dropping the command removes its partial files.
             Ok(()) = tokio::signal::ctrl_c() => None,
         }
     });
-    // Nothing that is left of it is worth waiting for.
+    // No remaining task needs to finish.
     runtime.shutdown_background();
     match outcome {
         Some(Ok(())) => ExitCode::SUCCESS,
-        Some(Err(failure)) => end(&failure),
+        Some(Err(error)) => report_error(&error),
         None => ExitCode::from(INTERRUPTED),
     }
 }
 
-async fn run(CommandLine { globals, command }: CommandLine) -> Result<(), Failure> {
+async fn run(CommandLine { globals, command }: CommandLine) -> Result<(), PluginError> {
     let format = globals.output;
-    let place = Box::pin(Place::of(&globals));
+    let target = Box::pin(KubeTarget::of(&globals));
     match command {
-        Command::Status { cluster } => status::run(&place.await?, cluster.as_deref(), format).await,
-        Command::Why { cluster } => why::run(&place.await?, cluster.as_deref(), format).await,
-        Command::Locks { cluster, holdfast_namespace, prefix } => {
-            locks::run(&place.await?, cluster.as_deref(), &holdfast_namespace, prefix, format).await
+        PluginCommand::Status { cluster } => status::run(&target.await?, cluster.as_deref(), format).await,
+        PluginCommand::Why { cluster } => why::run(&target.await?, cluster.as_deref(), format).await,
+        PluginCommand::Locks { cluster, holdfast_namespace, prefix } => {
+            locks::run(&target.await?, cluster.as_deref(), &holdfast_namespace, prefix, format).await
         }
-        Command::TransferLeader { cluster, to } => {
-            transfer::run(&place.await?, cluster.as_deref(), to.as_deref(), format).await
+        PluginCommand::TransferLeader { cluster, to } => {
+            transfer::run(&target.await?, cluster.as_deref(), to.as_deref(), format).await
         }
-        Command::Backup(args) => {
+        PluginCommand::Backup(args) => {
             let (cluster, destination) = args.read().map_err(|why| {
                 let next = "see `kubectl holdfast backup --help` for examples";
-                Failure::with_advice(Ending::Usage, "take a backup", why, next)
+                PluginError::with_advice(ExitReason::Usage, "take a backup", why, next)
             })?;
-            backup::run(&place.await?, cluster.as_deref(), destination, format).await
+            backup::run(&target.await?, cluster.as_deref(), destination, format).await
         }
     }
 }
 
-/// Says why a command failed, and gives its exit code.
-fn end(failure: &Failure) -> ExitCode {
-    if failure.ending != Ending::ReaderGone {
-        output::remark(&format!("error: {failure}"));
+/// Prints an error and returns its exit code.
+fn report_error(error: &PluginError) -> ExitCode {
+    if error.exit != ExitReason::OutputClosed {
+        output::note(&format!("error: {error}"));
     }
-    ExitCode::from(failure.ending.code())
+    ExitCode::from(error.exit.code())
 }

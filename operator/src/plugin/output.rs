@@ -1,7 +1,7 @@
-//! What the commands print: the only place of the plugin that writes to standard output and standard error.
+//! The only module of the plugin that writes to standard output and standard error.
 //!
-//! Data goes to standard output, everything else to standard error. A reader that has gone away
-//! (`kubectl holdfast … | head`) ends the command without a complaint.
+//! Data goes to standard output, and everything else to standard error. A closed pipe (`kubectl holdfast … |
+//! head`) ends the command silently.
 
 use std::io::{ErrorKind, Write};
 
@@ -10,11 +10,12 @@ use holdfast_api::duration;
 use jiff::Timestamp;
 use serde::Serialize;
 
-use crate::plugin::ending::{Ending, Failure};
+use crate::exit::ExitReason;
+use crate::plugin::error::PluginError;
 
 /// The form of a command's output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub(super) enum Format {
+pub(super) enum OutputFormat {
     /// Human-readable tables.
     Table,
     /// JSON.
@@ -23,46 +24,48 @@ pub(super) enum Format {
     Yaml,
 }
 
-/// Prints a command's answer: for people as `text` words it, or as a document.
+/// Prints a command's result as JSON, as YAML, or as the table that `text` formats.
 ///
 /// # Errors
-/// [`Failure`] when standard output does not take it.
-pub(super) fn answer<T: Serialize>(
-    format: Format,
+/// [`PluginError`] if standard output cannot be written.
+pub(super) fn print_result<T: Serialize>(
+    format: OutputFormat,
     value: &T,
     text: impl FnOnce(&T) -> String,
-) -> Result<(), Failure> {
+) -> Result<(), PluginError> {
     print(&match format {
-        Format::Table => text(value),
-        Format::Json => serde_json::to_string_pretty(value).expect("the output serializes to JSON") + "\n",
-        Format::Yaml => serde_yaml::to_string(value).expect("the output serializes to YAML"),
+        OutputFormat::Table => text(value),
+        OutputFormat::Json => {
+            serde_json::to_string_pretty(value).expect("the output serializes to JSON") + "\n"
+        }
+        OutputFormat::Yaml => serde_yaml::to_string(value).expect("the output serializes to YAML"),
     })
 }
 
-fn print(text: &str) -> Result<(), Failure> {
+fn print(text: &str) -> Result<(), PluginError> {
     let mut out = std::io::stdout().lock();
     out.write_all(text.as_bytes()).and_then(|()| out.flush()).map_err(|error| {
         if error.kind() == ErrorKind::BrokenPipe {
-            Failure::new(Ending::ReaderGone, "standard output was closed")
+            PluginError::new(ExitReason::OutputClosed, "standard output was closed")
         } else {
-            Failure::new(Ending::Refused, format!("cannot write the output: {error}"))
+            PluginError::new(ExitReason::Refused, format!("cannot write the output: {error}"))
         }
     })
 }
 
 /// Prints to standard error.
-pub(super) fn remark(text: &str) {
-    // There is nobody left to tell when standard error is closed.
+pub(super) fn note(text: &str) {
+    // A failure to write to standard error cannot be reported.
     let _ = writeln!(std::io::stderr().lock(), "{text}");
 }
 
 /// Prints a warning to standard error.
 pub(super) fn warning(text: &str) {
-    remark(&format!("warning: {text}"));
+    note(&format!("warning: {text}"));
 }
 
-/// How long ago something was, in whole seconds: Kubernetes keeps no more of a time. The clocks of two machines differ, so
-/// what is yet to come was just now.
+/// Formats the time since `since` in whole seconds, the resolution of Kubernetes timestamps. A time in the
+/// future, caused by clock skew, counts as now.
 pub(super) fn age(since: Timestamp, now: Timestamp) -> String {
     let seconds = u64::try_from(now.duration_since(since).as_secs()).unwrap_or(0);
     if seconds == 0 { "0s".to_owned() } else { duration::brief(seconds.saturating_mul(1_000)) }

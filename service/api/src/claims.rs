@@ -143,7 +143,7 @@ pub struct ClaimRequest {
     pub label: Option<String>,
 }
 
-/// serde hands `skip_serializing_if` a reference.
+/// Takes a reference, as `skip_serializing_if` requires.
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "the signature that serde asks for")]
 const fn is_zero(number: &u64) -> bool {
     *number == 0
@@ -297,7 +297,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_reason_reads_back_from_its_text_and_its_json() {
+    fn every_reason_round_trips_through_text_and_json() {
         for reason in EndReason::ALL {
             assert_eq!(reason.as_str().parse(), Ok(reason));
             assert_eq!(serde_json::to_string(&reason).unwrap(), format!("\"{reason}\""));

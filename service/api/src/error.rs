@@ -336,14 +336,15 @@ impl ErrorCode {
     #[must_use]
     pub const fn default_retryable(self) -> bool {
         match self {
-            // Passing conditions of the node or of the cluster.
+            // Transient conditions of the node or the cluster.
             Self::QueueFull
             | Self::Overloaded
             | Self::NoLeader
             | Self::ShuttingDown
             | Self::NotBootstrapped
             | Self::RevisionNotReached => true,
-            // Passing conditions of what the request wants; a refused try leaves nothing behind, so its id stays usable.
+            // Transient conditions of the requested resource. A rejected request leaves no record, so its id
+            // stays usable.
             Self::LockHeld
             | Self::LockModeConflict
             | Self::IdempotencyInFlight
@@ -363,7 +364,7 @@ impl ErrorCode {
             | Self::UnsupportedMediaType
             | Self::OutOfRange
             | Self::IdempotencyKeyReused => false,
-            // Somebody has to decide what to do next.
+            // The caller has to decide what to do next.
             Self::NamespaceNotFound
             | Self::SessionNotFound
             | Self::ClaimNotFound
@@ -381,13 +382,13 @@ impl ErrorCode {
             | Self::TokenMismatch
             | Self::MembershipChanged
             | Self::DiskReserve => false,
-            // An id or a revision that is gone stays gone.
+            // An ended id or a compacted revision never comes back.
             Self::WaitTimeout
             | Self::ClaimEnded
             | Self::SessionExpired
             | Self::RevisionCompacted
             | Self::HistoryChanged => false,
-            // Depends on whether the request replays.
+            // Depends on whether the request is idempotent.
             Self::OutcomeUnknown => false,
         }
     }
@@ -442,7 +443,8 @@ pub struct Problem {
     status: u16,
     /// Human-readable explanation of this occurrence. The wording may change; match on `code` instead.
     pub detail: String,
-    code: ErrorCode,
+    #[cfg_attr(feature = "schema", schema(value_type = ErrorCode))]
+    code: WireCode,
     /// Whether the request was applied.
     pub applied: Applied,
     /// Whether retrying the identical request may succeed.
@@ -493,6 +495,14 @@ pub struct Problem {
     pub request_id: Option<String>,
 }
 
+/// The `code` of a problem document, which may come from a newer server.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(untagged)]
+enum WireCode {
+    Known(ErrorCode),
+    Unknown(String),
+}
+
 /// One wait in a deadlock cycle.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
@@ -516,7 +526,7 @@ impl Problem {
             title: code.title().to_owned(),
             status: code.status(),
             detail: detail.into(),
-            code,
+            code: WireCode::Known(code),
             applied: code.applied(),
             retryable: code.default_retryable(),
             pointer: None,
@@ -536,9 +546,39 @@ impl Problem {
     }
 
     /// Returns the error code.
+    ///
+    /// For a code that this version does not know, returns a generic code that says nothing about any key,
+    /// lock or session: `outcome-unknown` if the request may have been applied, and otherwise
+    /// `unauthenticated` for status 401, `forbidden` for 403, `overloaded` for 429 and 5xx, and
+    /// `invalid-field` for the rest. Use [`known_code`](Self::known_code) to detect that case.
     #[must_use]
     pub const fn code(&self) -> ErrorCode {
-        self.code
+        match (self.known_code(), self.applied, self.status) {
+            (Some(code), _, _) => code,
+            (None, Applied::Yes | Applied::Unknown, _) => ErrorCode::OutcomeUnknown,
+            (None, Applied::No, 401) => ErrorCode::Unauthenticated,
+            (None, Applied::No, 403) => ErrorCode::Forbidden,
+            (None, Applied::No, 429 | 500..) => ErrorCode::Overloaded,
+            (None, Applied::No, _) => ErrorCode::InvalidField,
+        }
+    }
+
+    /// Returns the error code, or `None` if it comes from a newer server and this version does not know it.
+    #[must_use]
+    pub const fn known_code(&self) -> Option<ErrorCode> {
+        match self.code {
+            WireCode::Known(code) => Some(code),
+            WireCode::Unknown(_) => None,
+        }
+    }
+
+    /// Returns the error code as the server sent it, whether or not this version knows it.
+    #[must_use]
+    pub fn code_text(&self) -> &str {
+        match &self.code {
+            WireCode::Known(code) => code.as_str(),
+            WireCode::Unknown(text) => text,
+        }
     }
 
     /// Returns the HTTP status.
@@ -630,7 +670,7 @@ impl Problem {
 
     /// Sets `type` to the code's page under the path at which a proxy publishes the API, such as `/holdfast`.
     pub fn with_type_prefix(mut self, prefix: &str) -> Self {
-        self.type_uri = format!("{prefix}/errors/{}", self.code);
+        self.type_uri = format!("{prefix}/errors/{}", self.code_text());
         self
     }
 
@@ -643,7 +683,7 @@ impl Problem {
 
 impl fmt::Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} ({}): {}", self.title, self.code, self.detail)
+        write!(f, "{} ({}): {}", self.title, self.code_text(), self.detail)
     }
 }
 
@@ -656,7 +696,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_code_reads_back_from_its_text_and_its_json() {
+    fn every_code_round_trips_through_text_and_json() {
         for code in ErrorCode::ALL {
             assert_eq!(code.as_str().parse(), Ok(code));
             let json = serde_json::to_string(&code).unwrap();
@@ -674,7 +714,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_504_leaves_the_effect_open() {
+    fn only_a_504_has_an_unknown_outcome() {
         for code in ErrorCode::ALL {
             let expected = if code.status() == 504 { Applied::Unknown } else { Applied::No };
             assert_eq!(code.applied(), expected, "{code}");
@@ -699,7 +739,7 @@ mod tests {
     }
 
     #[test]
-    fn members_that_a_newer_server_adds_are_ignored() {
+    fn fields_that_a_newer_server_adds_are_ignored() {
         let mut json = serde_json::to_value(Problem::new(ErrorCode::LockHeld, "held")).unwrap();
         json["something_else"] = serde_json::json!({"a": 1});
         let problem: Problem = serde_json::from_value(json).unwrap();

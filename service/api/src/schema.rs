@@ -1,7 +1,8 @@
-//! The bodies as JSON schemas (feature `schema`), which the description of the API is made of.
+//! JSON schemas of the bodies (feature `schema`), from which the OpenAPI document is built.
 //!
-//! Most types derive theirs. Here is what does not follow from the shape of a type: those that serde writes as another type,
-//! ids that are texts of a form, and the conditions of a transaction. Bounds are not here: this package does not know them.
+//! Most types derive their schema. This module covers the rest: types that serde converts to another type,
+//! ids that are strings with a pattern, and transaction conditions. Limits are added elsewhere, because this
+//! crate does not know them.
 
 use std::borrow::Cow;
 
@@ -14,7 +15,7 @@ use crate::config::{CompareOp, TxnCompare};
 use crate::watch::EventId;
 
 /// Gives a type the schema of the type that serde reads and writes in its place.
-macro_rules! written_as {
+macro_rules! same_schema_as {
     ($type:ty, $json:ty) => {
         impl utoipa::PartialSchema for $type {
             fn schema() -> utoipa::openapi::RefOr<utoipa::openapi::schema::Schema> {
@@ -33,7 +34,7 @@ macro_rules! written_as {
         }
     };
 }
-pub(crate) use written_as;
+pub(crate) use same_schema_as;
 
 fn text(description: &str, pattern: &str) -> ObjectBuilder {
     ObjectBuilder::new().schema_type(Type::String).description(Some(description)).pattern(Some(pattern))
@@ -64,19 +65,19 @@ impl PartialSchema for TxnCompare {
     fn schema() -> RefOr<Schema> {
         let number = || ObjectBuilder::new().schema_type(Type::Integer).minimum(Some(0));
         let any_op = || RefOr::Ref(Ref::from_schema_name(CompareOp::name()));
-        let numbers = of_key(
+        let numbers = key_condition(
             "Compares a revision or the version of a key. For a missing key, these are all 0.",
             &["mod_revision", "create_revision", "version"],
             any_op(),
         );
         let numbers = numbers.property("value", number()).required("value");
         let about = "Compares the value of a key byte by byte. Always false for a missing key.";
-        let value = || of_key(about, &["value"], any_op());
+        let value = || key_condition(about, &["value"], any_op());
         let as_text = value().property("value", ObjectBuilder::new().schema_type(Type::String));
         let base64 = ObjectBuilder::new().schema_type(Type::String).content_encoding("base64");
         let as_bytes = value().property("value_base64", base64).required("value_base64");
         let either = ObjectBuilder::new().schema_type(Type::String).enum_values(Some(["=", "!="]));
-        let exists = of_key("Checks whether a key exists.", &["exists"], either.into());
+        let exists = key_condition("Checks whether a key exists.", &["exists"], either.into());
         let exists = exists.property("value", ObjectBuilder::new().schema_type(Type::Boolean));
         let held = ObjectBuilder::new()
             .description(Some("Checks that a lock is held with exactly this fencing token."))
@@ -97,8 +98,8 @@ impl PartialSchema for TxnCompare {
     }
 }
 
-/// A condition on a key, without what it is compared with.
-fn of_key(about: &str, targets: &[&str], op: RefOr<Schema>) -> ObjectBuilder {
+/// Builds the schema of a condition on a key, without its operand.
+fn key_condition(about: &str, targets: &[&str], op: RefOr<Schema>) -> ObjectBuilder {
     let target = ObjectBuilder::new().schema_type(Type::String).enum_values(Some(targets.iter().copied()));
     ObjectBuilder::new()
         .description(Some(about))

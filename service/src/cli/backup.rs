@@ -1,4 +1,4 @@
-//! `holdfast backup`: takes a backup of a cluster, and says what is in one.
+//! `holdfast backup`: downloads a backup of a cluster, or verifies one.
 
 use std::fs::File;
 use std::io::{self, ErrorKind, IsTerminal, Read};
@@ -7,19 +7,21 @@ use std::path::{Path, PathBuf};
 use clap::{Args, Subcommand};
 use holdfast_api::draft::Draft;
 use holdfast_api::query::{Consistency, SnapshotQuery};
+use holdfast_cli::output;
+use holdfast_cli::progress::ByteProgress;
+use holdfast_cli::target::ClientTarget;
 use holdfast_core::NodeId;
 use holdfast_core::domain::Table;
+use holdfast_node::backup::{
+    BackupError, BackupItem, BackupSummary, Manifest, RestoreError, Unpacker, hex, read,
+};
+use holdfast_runtime::exit::{ExitReason, Fatal};
 use serde::Serialize;
 
-use crate::backup::{Fault, Manifest, Piece, RestoreError, Summary, Unpacker, hex, read};
-use crate::cli::output;
-use crate::cli::progress::BytesPassed;
 use crate::cli::restore;
-use crate::cli::target::Target;
-use crate::exit::{Ending, Fatal};
 
-/// What failures say that could not be done.
-const WHAT: &str = "back up the cluster";
+/// The operation that error messages name.
+const OPERATION: &str = "back up the cluster";
 
 /// The flags of `holdfast backup`.
 #[derive(Debug, Args)]
@@ -39,7 +41,7 @@ pub(super) struct BackupArgs {
     pub(super) command: Option<BackupCommand>,
 }
 
-/// What else there is to do with backups.
+/// The subcommands of `holdfast backup`.
 #[derive(Debug, Subcommand)]
 pub(super) enum BackupCommand {
     /// Verify a whole backup and print a summary, or the first error
@@ -57,17 +59,17 @@ pub(super) struct VerifyArgs {
     file: PathBuf,
 }
 
-/// A backup that was taken, for programs.
+/// The JSON and YAML output of a backup.
 #[derive(Serialize)]
-struct Taken<'a> {
+struct BackupOutput<'a> {
     #[serde(flatten)]
     manifest: &'a Manifest,
     size: u64,
     sha256: String,
 }
 
-/// Where a backup goes.
-enum Sink {
+/// The destination of a backup.
+enum BackupSink {
     Output,
     File(Draft),
 }
@@ -79,18 +81,18 @@ fn is_standard(file: &Path) -> bool {
 /// Takes a backup.
 ///
 /// # Errors
-/// [`Fatal`] says why there is none. A file with its name is always a whole one.
-pub(super) async fn run(args: BackupArgs, target: &Target) -> Result<(), Fatal> {
+/// [`Fatal`] if the backup fails. The file appears under its name only when it is complete.
+pub(super) async fn run(args: BackupArgs, target: &ClientTarget) -> Result<(), Fatal> {
     let BackupArgs { file, force, stale, command: _ } = args;
     let file = file.expect("it is required where no command is given");
-    let mut sink = Sink::open(&file, force)?;
+    let mut sink = BackupSink::open(&file, force)?;
     let query = SnapshotQuery { consistency: stale.then_some(Consistency::Stale) };
     let mut backup =
-        target.client().back_up(&query).await.map_err(|error| target.failed(WHAT, &error))?.value;
-    let mut passed = BytesPassed::start();
+        target.client().back_up(&query).await.map_err(|error| target.failed(OPERATION, &error))?.value;
+    let mut progress = ByteProgress::start();
     let (mut unpacker, mut bytes, mut rows_left) = (Unpacker::default(), 0, None);
     let advice = "retry; the data received so far is not a usable backup";
-    let broken = |why: &str| target.refused(Ending::Unavailable, WHAT, why, advice);
+    let broken = |why: &str| target.refused(ExitReason::Unavailable, OPERATION, why, advice);
     loop {
         let chunk = backup.chunk().await;
         let chunk =
@@ -98,41 +100,44 @@ pub(super) async fn run(args: BackupArgs, target: &Target) -> Result<(), Fatal> 
         let Some(chunk) = chunk else { break };
         let checked = unpacker.push(&chunk, |piece| {
             rows_left = match piece {
-                Piece::Manifest(manifest) => Some(manifest.rows_about),
-                Piece::Rows(rows) => rows_left.map(|left| left.saturating_sub(rows.len() as u64)),
+                BackupItem::Manifest(manifest) => Some(manifest.rows_about),
+                BackupItem::Rows(rows) => rows_left.map(|left| left.saturating_sub(rows.len() as u64)),
             };
-            Ok::<(), Fault>(())
+            Ok::<(), BackupError>(())
         });
         checked.map_err(|fault| broken(&fault.to_string()))?;
         sink.write(&file, &chunk)?;
         bytes += chunk.len() as u64;
-        passed.tell("received", bytes, rows_left);
+        progress.update("received", bytes, rows_left);
     }
     let summary = unpacker.finish().map_err(|fault| broken(&fault.to_string()))?;
-    drop(passed);
-    let text = account(&summary);
+    drop(progress);
+    let text = describe(&summary);
     match sink {
-        Sink::Output => {
-            output::complaint(text.trim_end());
+        BackupSink::Output => {
+            output::notice(text.trim_end());
             Ok(())
         }
-        Sink::File(draft) => {
+        BackupSink::File(draft) => {
             keep(draft, &summary).map_err(|error| not_written(&file, &error))?;
-            let taken =
-                Taken { manifest: &summary.manifest, size: summary.size, sha256: hex(&summary.sha256) };
-            output::answer(target.output, &taken, |_| output::bytes(text.as_bytes()))
+            let result = BackupOutput {
+                manifest: &summary.manifest,
+                size: summary.size,
+                sha256: hex(&summary.sha256),
+            };
+            output::result(target.output, &result, |_| output::bytes(text.as_bytes()))
         }
     }
 }
 
-impl Sink {
+impl BackupSink {
     fn open(file: &Path, force: bool) -> Result<Self, Fatal> {
         if !is_standard(file) {
             return Draft::begin(file, force).map(Self::File).map_err(|error| not_written(file, &error));
         }
         if io::stdout().is_terminal() {
             let why = "cannot write a backup to a terminal; give a file name or redirect standard output";
-            return Err(Fatal::new(Ending::Usage, why));
+            return Err(Fatal::new(ExitReason::Usage, why));
         }
         Ok(Self::Output)
     }
@@ -140,19 +145,19 @@ impl Sink {
     fn write(&mut self, file: &Path, bytes: &[u8]) -> Result<(), Fatal> {
         match self {
             Self::Output => output::bytes(bytes).map_err(|fatal| {
-                if fatal.ending != Ending::ReaderGone {
+                if fatal.exit != ExitReason::OutputClosed {
                     return fatal;
                 }
-                // Of anything else a reader may have had enough, but a part of a backup is of no use.
-                Fatal::new(Ending::Refused, "standard output was closed; the backup is incomplete")
+                // A closed pipe is normal for other output, but a partial backup is useless.
+                Fatal::new(ExitReason::Refused, "standard output was closed; the backup is incomplete")
             }),
             Self::File(draft) => draft.write(bytes).map_err(|error| not_written(file, &error)),
         }
     }
 }
 
-/// Gives a backup its name when the disk has what came in.
-fn keep(mut draft: Draft, summary: &Summary) -> io::Result<()> {
+/// Reads the file back from disk, and renames it to its target if it matches the download.
+fn keep(mut draft: Draft, summary: &BackupSummary) -> io::Result<()> {
     let written = read::<RestoreError>(draft.read_back()?, |_| (), |_| Ok(()));
     match written {
         Ok(written) if written == *summary => draft.keep(),
@@ -162,34 +167,35 @@ fn keep(mut draft: Draft, summary: &Summary) -> io::Result<()> {
 }
 
 fn not_written(file: &Path, error: &io::Error) -> Fatal {
-    let ending = if error.kind() == ErrorKind::AlreadyExists { Ending::Conflict } else { Ending::Refused };
-    Fatal::new(ending, format!("cannot write {}: {error}; the destination is unchanged", file.display()))
+    let exit_reason =
+        if error.kind() == ErrorKind::AlreadyExists { ExitReason::Conflict } else { ExitReason::Refused };
+    Fatal::new(exit_reason, format!("cannot write {}: {error}; the destination is unchanged", file.display()))
 }
 
 /// Checks a backup.
 ///
 /// # Errors
-/// [`Fatal`] says what is wrong with it.
+/// [`Fatal`] with the first defect.
 pub(super) fn verify(args: &VerifyArgs) -> Result<(), Fatal> {
     let VerifyArgs { file } = args;
-    let refused = |error: RestoreError| restore::unusable("verify", file, &error);
+    let unusable = |error: RestoreError| restore::unusable("verify", file, &error);
     let (from, size): (Box<dyn Read>, Option<u64>) = if is_standard(file) {
         (Box::new(output::stdin()), None)
     } else {
-        let opened = File::open(file).map_err(|error| refused(error.into()))?;
+        let opened = File::open(file).map_err(|error| unusable(error.into()))?;
         let size = opened.metadata().map(|file| file.len()).ok();
         (Box::new(opened), size)
     };
-    let mut passed = BytesPassed::start();
-    let tell = |bytes| passed.tell("checked", bytes, size.map(|size| size.saturating_sub(bytes)));
-    let summary = read::<RestoreError>(from, tell, |_| Ok(())).map_err(refused)?;
-    drop(passed);
-    output::bytes(account(&summary).as_bytes())?;
-    summary.manifest.check_readable().map_err(|fault| refused(fault.into()))
+    let mut progress = ByteProgress::start();
+    let on_progress = |bytes| progress.update("checked", bytes, size.map(|size| size.saturating_sub(bytes)));
+    let summary = read::<RestoreError>(from, on_progress, |_| Ok(())).map_err(unusable)?;
+    drop(progress);
+    output::bytes(describe(&summary).as_bytes())?;
+    summary.manifest.check_readable().map_err(|fault| unusable(fault.into()))
 }
 
-/// What a backup is of and what it holds, for people.
-fn account(summary: &Summary) -> String {
+/// Describes the origin and contents of a backup.
+fn describe(summary: &BackupSummary) -> String {
     let Manifest { version, made_at, node_id, cluster_id, revision, applied_index, term, stale, .. } =
         &summary.manifest;
     let node = NodeId::new(*node_id).map_or_else(|_| node_id.to_string(), |node| node.to_string());

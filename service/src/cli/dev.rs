@@ -1,6 +1,7 @@
 //! `holdfast dev`: a whole cluster in one process, to try things out.
 //!
-//! The nodes are those of `serve`, on fixed ports, and the cluster is formed over their own API, as anybody would form one.
+//! The nodes are the same as those of `serve`, on fixed ports, and the cluster is formed through the REST API
+//! like any other.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -8,26 +9,29 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use futures_util::future::{join_all, select_all};
 use holdfast_api::cluster::{BootstrapRequest, ClusterView, Phase};
+use holdfast_cli::membership::{ClusterClient, JoinGoal};
+use holdfast_cli::output;
+use holdfast_cli::signal::StopSignal;
+use holdfast_node::config::Hosts;
+use holdfast_node::config::{BootstrapArgs, LogFormat, NodeConfig, RaftArgs, ServeArgs};
+use holdfast_node::{ListenError, Node};
+use holdfast_runtime::exit::{ExitReason, Fatal};
 
-use crate::cli::banner::{self, Data, Place};
-use crate::cli::membership::{Cluster, Goal};
-use crate::cli::{StopSignal, output};
-use crate::config::{FoundingArgs, LogFormat, NodeConfig, RaftArgs, ServeArgs};
-use crate::exit::{Ending, Fatal};
-use crate::http::Hosts;
-use crate::node::{ListenError, Listeners, Node};
+use crate::cli::banner::{self, BannerNode, DataLocation};
+use crate::server::{self, Listeners};
 use crate::telemetry;
 
-/// From the ports of one node to those of the next.
+/// The distance between the ports of consecutive nodes.
 const PORTS_PER_NODE: u16 = 10;
-/// The most nodes that there can be, for the directories to look at.
+/// The largest cluster, which bounds the directories to check.
 const NODES_MAX: u16 = 5;
-/// What each node keeps back of the disk that they share: it is not the place to find out what happens when that is full.
+/// The disk reserve of each node. It is small because the nodes share one disk, and `dev` is not meant for
+/// testing a full one.
 const DISK_RESERVE_BYTES: u64 = 4 << 20;
-/// How long the nodes may take until all of them serve; elections on a loaded machine.
-const SERVING_PATIENCE: Duration = Duration::from_secs(60);
-/// Pause between two looks at the nodes.
-const LOOK_PERIOD: Duration = Duration::from_millis(50);
+/// The time for all nodes to start serving. It allows for elections on a loaded machine.
+const SERVING_TIMEOUT: Duration = Duration::from_secs(60);
+/// The interval at which the nodes' status is polled.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The flags of `holdfast dev`.
 #[derive(Debug, Clone, Args)]
@@ -57,42 +61,42 @@ fn node_count(text: &str) -> Result<u16, &'static str> {
     }
 }
 
-/// Runs the cluster until it is told to stop.
+/// Runs the cluster until a stop signal arrives.
 ///
 /// # Errors
-/// [`Fatal`] when a node cannot start or cannot go on; all nodes are stopped then.
+/// [`Fatal`] if a node cannot start or fails. All nodes are then stopped.
 pub(super) async fn run(args: DevArgs) -> Result<(), Fatal> {
     let mut stop = StopSignal::catch()?;
-    let home = Home::choose(args.data_dir.as_deref())?;
+    let data_dir = DevDataDir::choose(args.data_dir.as_deref())?;
     let configs: Vec<NodeConfig> =
-        (0..args.nodes).map(|index| node_config(&args, home.path(), index)).collect::<Result<_, _>>()?;
+        (0..args.nodes).map(|index| node_config(&args, data_dir.path(), index)).collect::<Result<_, _>>()?;
     telemetry::start(&args.log_level, LogFormat::Text);
-    refuse_left_out_nodes(home.path(), args.nodes)?;
+    check_node_count(data_dir.path(), args.nodes)?;
     let mut nodes = start_all(&configs).await?;
     let outcome = tokio::select! {
         () = stop.received() => Ok(()),
         fatal = any_failed(&nodes) => Err(fatal),
-        Err(fatal) = serve(&configs, &home) => Err(fatal),
+        Err(fatal) = serve(&configs, &data_dir) => Err(fatal),
     };
     join_all(nodes.iter_mut().map(Node::end)).await;
     drop(nodes);
-    home.leave();
+    data_dir.clean_up();
     outcome
 }
 
-/// Where the data is.
-enum Home {
-    Kept(PathBuf),
+/// The directory that contains the nodes' data directories.
+enum DevDataDir {
+    Persistent(PathBuf),
     Temporary(tempfile::TempDir),
 }
 
-impl Home {
+impl DevDataDir {
     fn choose(given: Option<&Path>) -> Result<Self, Fatal> {
         let failed = |error: std::io::Error| {
-            Fatal::new(Ending::DataUnwritable, format!("cannot set up the data directory: {error}"))
+            Fatal::new(ExitReason::DataUnwritable, format!("cannot set up the data directory: {error}"))
         };
         match given {
-            Some(path) => std::path::absolute(path).map(Self::Kept).map_err(failed),
+            Some(path) => std::path::absolute(path).map(Self::Persistent).map_err(failed),
             None => tempfile::Builder::new()
                 .prefix("holdfast-dev-")
                 .tempdir()
@@ -103,21 +107,21 @@ impl Home {
 
     fn path(&self) -> &Path {
         match self {
-            Self::Kept(path) => path,
+            Self::Persistent(path) => path,
             Self::Temporary(dir) => dir.path(),
         }
     }
 
-    fn data(&self) -> Data<'_> {
+    fn data(&self) -> DataLocation<'_> {
         match self {
-            Self::Kept(path) => Data::Kept(path),
-            Self::Temporary(dir) => Data::Temporary(dir.path()),
+            Self::Persistent(path) => DataLocation::Persistent(path),
+            Self::Temporary(dir) => DataLocation::Temporary(dir.path()),
         }
     }
 
-    fn leave(self) {
+    fn clean_up(self) {
         match self {
-            Self::Kept(_) => {}
+            Self::Persistent(_) => {}
             Self::Temporary(dir) => {
                 let path = dir.path().to_owned();
                 if let Err(error) = dir.close() {
@@ -132,12 +136,12 @@ fn node_name(index: u16) -> String {
     format!("n{}", index + 1)
 }
 
-fn node_config(args: &DevArgs, home: &Path, index: u16) -> Result<NodeConfig, Fatal> {
+fn node_config(args: &DevArgs, data_dir: &Path, index: u16) -> Result<NodeConfig, Fatal> {
     let name = node_name(index);
     let first = args.base_port + PORTS_PER_NODE * index;
     let address = |offset: u16| Some(format!("127.0.0.1:{}", first + offset));
     let flags = ServeArgs {
-        data_dir: Some(home.join(&name)),
+        data_dir: Some(data_dir.join(&name)),
         name: Some(name),
         api_addr: address(0),
         peer_addr: address(1),
@@ -157,23 +161,24 @@ fn node_config(args: &DevArgs, home: &Path, index: u16) -> Result<NodeConfig, Fa
         snapshot_mb_per_s: None,
         disk_reserve_bytes: Some(DISK_RESERVE_BYTES),
         raft: RaftArgs::default(),
-        founding: FoundingArgs::default(),
+        bootstrap: BootstrapArgs::default(),
     };
-    let config = NodeConfig::resolve(flags).map_err(|error| Fatal::new(Ending::Usage, error.to_string()))?;
+    let config =
+        NodeConfig::resolve(flags).map_err(|error| Fatal::new(ExitReason::Usage, error.to_string()))?;
     Ok(NodeConfig { hosts: Hosts::Loopback, ..config })
 }
 
-/// A cluster of which some nodes are left out may have no majority, and would seem to hang.
-fn refuse_left_out_nodes(home: &Path, nodes: u16) -> Result<(), Fatal> {
-    let left_out = (nodes..NODES_MAX).rev().find(|index| home.join(node_name(*index)).exists());
+/// Rejects a node count below that of the existing cluster, which might then have no quorum and seem to hang.
+fn check_node_count(data_dir: &Path, nodes: u16) -> Result<(), Fatal> {
+    let left_out = (nodes..NODES_MAX).rev().find(|index| data_dir.join(node_name(*index)).exists());
     let Some(last) = left_out else { return Ok(()) };
-    // The counts are odd, and the first node of a pair is made with the second.
+    // Node counts are odd, so nodes are added in pairs.
     let count = (last + 1) | 1;
     Err(Fatal::new(
-        Ending::Usage,
+        ExitReason::Usage,
         format!(
             "{} contains a cluster of {count} nodes: start it with --nodes {count}, or use another directory",
-            home.display()
+            data_dir.display()
         ),
     ))
 }
@@ -186,13 +191,13 @@ async fn start_all(configs: &[NodeConfig]) -> Result<Vec<Node>, Fatal> {
     }
     let mut nodes = Vec::with_capacity(configs.len());
     for (config, listeners) in configs.iter().zip(listeners) {
-        match Node::start_on(listeners, config.clone()).await {
+        match server::start(listeners, config.clone()).await {
             Ok(node) => nodes.push(node),
             Err(fatal) => {
                 for node in nodes.iter_mut().rev() {
                     node.end().await;
                 }
-                return Err(Fatal::new(fatal.ending, format!("node {}: {}", config.name, fatal.reason)));
+                return Err(Fatal::new(fatal.exit, format!("node {}: {}", config.name, fatal.reason)));
             }
         }
     }
@@ -208,7 +213,7 @@ fn port_taken(config: &NodeConfig, error: &ListenError) -> Fatal {
         "choose other ports with --base-port".to_owned()
     };
     Fatal::new(
-        Ending::AddressInUse,
+        ExitReason::AddressInUse,
         format!(
             "cannot listen on port {port} for node {}: {source}; {advice}; no data was written",
             config.name
@@ -220,22 +225,22 @@ async fn any_failed(nodes: &[Node]) -> Fatal {
     select_all(nodes.iter().map(|node| Box::pin(node.failed()))).await.0
 }
 
-/// Forms the cluster, says so, and stays until the process is told to stop.
-async fn serve(configs: &[NodeConfig], home: &Home) -> Result<std::convert::Infallible, Fatal> {
-    form(configs, home.path()).await?;
+/// Forms the cluster, prints the banner, and never returns unless that fails.
+async fn serve(configs: &[NodeConfig], data_dir: &DevDataDir) -> Result<std::convert::Infallible, Fatal> {
+    form(configs, data_dir.path()).await?;
     let view = wait_serving(configs).await?;
-    let places: Vec<Place> = configs
+    let banner_nodes: Vec<BannerNode> = configs
         .iter()
-        .map(|config| Place {
+        .map(|config| BannerNode {
             name: config.name.clone(),
             api: format!("http://{}", config.api_advertised),
             ops: format!("http://{}", config.ops_advertised),
-            leads: view.members.iter().any(|m| m.name == config.name && Some(m.id) == view.leader),
+            is_leader: view.members.iter().any(|m| m.name == config.name && Some(m.id) == view.leader),
         })
         .collect();
-    let banner = banner::banner(view.cluster_id.as_deref().unwrap_or("none"), &places, home.data());
-    // The cluster serves whether or not somebody reads where.
-    // A blocked standard output must not keep this task from handling a signal or a failed node.
+    let banner = banner::banner(view.cluster_id.as_deref().unwrap_or("none"), &banner_nodes, data_dir.data());
+    // The cluster serves whether or not the banner is read. A blocked standard output must not keep this task
+    // from handling a signal or a failed node.
     drop(std::thread::Builder::new().spawn(move || output::line(&banner)));
     std::future::pending().await
 }
@@ -243,42 +248,42 @@ async fn serve(configs: &[NodeConfig], home: &Home) -> Result<std::convert::Infa
 async fn views(configs: &[NodeConfig]) -> Result<Vec<ClusterView>, Fatal> {
     let mut views = Vec::with_capacity(configs.len());
     for config in configs {
-        views.push(Cluster::at(std::slice::from_ref(&config.api_advertised))?.view().await?);
+        views.push(ClusterClient::at(std::slice::from_ref(&config.api_advertised))?.view().await?);
     }
     Ok(views)
 }
 
-/// Makes all nodes voters of one cluster. On data of an earlier run this only looks, and finishes what was cut off.
-async fn form(configs: &[NodeConfig], home: &Path) -> Result<(), Fatal> {
+/// Makes all nodes voters of one cluster. On existing data, this only completes steps that were interrupted.
+async fn form(configs: &[NodeConfig], data_dir: &Path) -> Result<(), Fatal> {
     let views = views(configs).await?;
-    refuse_mixed_data(&views, home)?;
+    check_data_matches(&views, data_dir)?;
     let mut members: Vec<String> =
         views.iter().filter(|view| !view.members.is_empty()).map(|view| view.this_node.api.clone()).collect();
     if members.is_empty() {
         let first = &views[0];
-        let founder = Cluster::at(std::slice::from_ref(&first.this_node.api))?;
+        let first_node = ClusterClient::at(std::slice::from_ref(&first.this_node.api))?;
         let request = BootstrapRequest { node_id: first.node_id, cluster_id: first.cluster_id.clone() };
-        let founded = founder.client().bootstrap(&request).await;
-        founded.map_err(|error| founder.failed("bootstrap the cluster", &error))?;
+        let bootstrapped = first_node.client().bootstrap(&request).await;
+        bootstrapped.map_err(|error| first_node.failed("bootstrap the cluster", &error))?;
         members.push(first.this_node.api.clone());
     }
-    let cluster = Cluster::at(&members)?;
+    let cluster = ClusterClient::at(&members)?;
     for view in &views {
-        let joining = Cluster::at(std::slice::from_ref(&view.this_node.api))?;
-        cluster.join(&joining, &view.this_node, Goal::Voter, |step| tracing::info!("{step}")).await?;
+        let joining = ClusterClient::at(std::slice::from_ref(&view.this_node.api))?;
+        cluster.join(&joining, &view.this_node, JoinGoal::Voter, |step| tracing::info!("{step}")).await?;
     }
     Ok(())
 }
 
-/// Refuses directories that were not made together, or for other ports: their nodes would never find one another.
-fn refuse_mixed_data(views: &[ClusterView], home: &Path) -> Result<(), Fatal> {
-    let home = home.display();
-    let foreign = |why: String| Err(Fatal::new(Ending::DataForeign, why));
+/// Rejects directories from different clusters or for other ports, whose nodes would never find each other.
+fn check_data_matches(views: &[ClusterView], data_dir: &Path) -> Result<(), Fatal> {
+    let data_dir = data_dir.display();
+    let foreign = |why: String| Err(Fatal::new(ExitReason::DataForeign, why));
     let mut clusters: Vec<&str> = views.iter().filter_map(|view| view.cluster_id.as_deref()).collect();
     clusters.dedup();
     if let [one, other, ..] = clusters.as_slice() {
         return foreign(format!(
-            "{home} contains nodes of different clusters ({one} and {other}): use another directory"
+            "{data_dir} contains nodes of different clusters ({one} and {other}): use another directory"
         ));
     }
     for member in views.iter().flat_map(|view| &view.members) {
@@ -290,13 +295,13 @@ fn refuse_mixed_data(views: &[ClusterView], home: &Path) -> Result<(), Fatal> {
                     views.iter().flat_map(|view| &view.members).find(|member| member.name == node_name(0));
                 let port = port.and_then(|first| first.api.rsplit(':').next()).unwrap_or("?");
                 return foreign(format!(
-                    "the cluster in {home} was created with other ports: start it with --base-port {port}, \
+                    "the cluster in {data_dir} was created with other ports: start it with --base-port {port}, \
                      or use another directory"
                 ));
             }
             (None, Some(node)) => {
                 return foreign(format!(
-                    "the data of node {} in {home} does not match the cluster's membership: use another \
+                    "the data of node {} in {data_dir} does not match the cluster's membership: use another \
                      directory",
                     node.name
                 ));
@@ -309,7 +314,7 @@ fn refuse_mixed_data(views: &[ClusterView], home: &Path) -> Result<(), Fatal> {
 
 /// Waits until all nodes serve under one leader.
 async fn wait_serving(configs: &[NodeConfig]) -> Result<ClusterView, Fatal> {
-    let deadline = Instant::now() + SERVING_PATIENCE;
+    let deadline = Instant::now() + SERVING_TIMEOUT;
     loop {
         let mut views = views(configs).await?;
         let leader = views[0].leader;
@@ -320,15 +325,15 @@ async fn wait_serving(configs: &[NodeConfig]) -> Result<ClusterView, Fatal> {
             let phases: Vec<String> =
                 views.iter().map(|view| format!("{}: {:?}", view.name, view.phase)).collect();
             return Err(Fatal::new(
-                Ending::ConsensusStopped,
+                ExitReason::ConsensusStopped,
                 format!(
                     "the nodes did not agree on a leader within {} s ({}); run with --log-level info for \
                      details",
-                    SERVING_PATIENCE.as_secs(),
+                    SERVING_TIMEOUT.as_secs(),
                     phases.join(", ")
                 ),
             ));
         }
-        tokio::time::sleep(LOOK_PERIOD).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

@@ -1,4 +1,4 @@
-//! `holdfast man` and `holdfast completions`: what packagers and shells want to know about the command line.
+//! `holdfast man` and `holdfast completions`: generate man pages and shell completions.
 
 use std::path::{Path, PathBuf};
 
@@ -6,9 +6,10 @@ use clap::{Arg, Args};
 use clap_complete::Shell;
 use clap_mangen::Man;
 use clap_mangen::roff::{Roff, roman};
+use holdfast_cli::output;
+use holdfast_runtime::exit::{ExitReason, Fatal};
 
-use crate::cli::{LOCAL_COMMANDS, output};
-use crate::exit::{Ending, Fatal};
+use crate::cli::LOCAL_COMMANDS;
 
 /// The flags of `holdfast man`.
 #[derive(Debug, Args)]
@@ -41,20 +42,20 @@ pub(super) struct CompletionsArgs {
 ///
 /// # Errors
 /// [`Fatal`] when there is no such command, or the pages cannot be written.
-pub(super) fn man(args: &ManArgs, whole: clap::Command) -> Result<(), Fatal> {
+pub(super) fn man(args: &ManArgs, root: clap::Command) -> Result<(), Fatal> {
     // A page about `help` would say nothing that the others do not.
-    let mut whole = whole.disable_help_subcommand(true);
-    whole.build();
+    let mut root = root.disable_help_subcommand(true);
+    root.build();
     if let Some(dir) = &args.dir {
-        return write_pages(&whole, dir);
+        return write_pages(&root, dir);
     }
-    let mut about = &whole;
+    let mut about = &root;
     for name in &args.command {
         about = about.find_subcommand(name).ok_or_else(|| {
             let names: Vec<&str> = about.get_subcommands().map(clap::Command::get_name).collect();
             let known = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
             let why = format!("{} has no subcommand {name}; available: {known}", about.get_name());
-            Fatal::new(Ending::Usage, why)
+            Fatal::new(ExitReason::Usage, why)
         })?;
     }
     output::bytes(&page(about).1)
@@ -88,7 +89,7 @@ fn render(man: &Man, command: &clap::Command, out: &mut Vec<u8>) -> std::io::Res
     Ok(())
 }
 
-/// What the help says after the flags, line by line: its first line is the heading.
+/// Formats the text that follows the flags in the help. Its first line is the heading.
 fn notes(text: &str) -> Roff {
     let (heading, lines) = text.split_once('\n').unwrap_or((text, ""));
     let mut roff = Roff::new();
@@ -101,12 +102,12 @@ fn notes(text: &str) -> Roff {
     roff
 }
 
-fn write_pages(whole: &clap::Command, dir: &Path) -> Result<(), Fatal> {
+fn write_pages(root: &clap::Command, dir: &Path) -> Result<(), Fatal> {
     let failed = |error: std::io::Error| {
-        Fatal::new(Ending::Refused, format!("cannot write man pages to {}: {error}", dir.display()))
+        Fatal::new(ExitReason::Refused, format!("cannot write man pages to {}: {error}", dir.display()))
     };
     std::fs::create_dir_all(dir).map_err(failed)?;
-    let mut left = vec![whole];
+    let mut left = vec![root];
     while let Some(command) = left.pop() {
         let (name, text) = page(command);
         std::fs::write(dir.join(name), text).map_err(failed)?;
@@ -118,22 +119,20 @@ fn write_pages(whole: &clap::Command, dir: &Path) -> Result<(), Fatal> {
 /// Prints the completions of a shell.
 ///
 /// # Errors
-/// [`Fatal`] when standard output does not take them.
-pub(super) fn completions(args: &CompletionsArgs, whole: clap::Command) -> Result<(), Fatal> {
+/// [`Fatal`] if the output cannot be written.
+pub(super) fn completions(args: &CompletionsArgs, root: clap::Command) -> Result<(), Fatal> {
     let mut script = Vec::new();
-    clap_complete::generate(args.shell, &mut with_read_globals(whole), "holdfast", &mut script);
+    clap_complete::generate(args.shell, &mut with_read_globals(root), "holdfast", &mut script);
     output::bytes(&script)
 }
 
-/// The command line with each global flag only at commands that read it: completions also offer what help hides.
-fn with_read_globals(whole: clap::Command) -> clap::Command {
-    let globals: Vec<Arg> = whole
-        .get_arguments()
-        .filter(|arg| arg.is_global_set())
-        .map(|arg| arg.clone().global(false))
-        .collect();
-    let whole = whole.mut_args(|arg| arg.global(false));
-    whole.mut_subcommands(|subcommand| with_globals(subcommand, "", &globals))
+/// Returns the command with each global flag only on the subcommands that use it, because completions also
+/// offer hidden flags.
+fn with_read_globals(root: clap::Command) -> clap::Command {
+    let globals: Vec<Arg> =
+        root.get_arguments().filter(|arg| arg.is_global_set()).map(|arg| arg.clone().global(false)).collect();
+    let root = root.mut_args(|arg| arg.global(false));
+    root.mut_subcommands(|subcommand| with_globals(subcommand, "", &globals))
 }
 
 fn with_globals(command: clap::Command, above: &str, globals: &[Arg]) -> clap::Command {

@@ -2,13 +2,13 @@
 //!
 //! ```text
 //!   dev, serve           run nodes in this process
-//!   lock, config,        ask a cluster over the client, by the global flags:  target
-//!   session, namespace,  what they print: output, progress; how they fail: names, retries, failure
+//!   lock, config,        clients of a cluster, configured by the global flags;
+//!   session, namespace,  all but `backup` are in `holdfast-cli`
 //!   cluster, backup
 //!   restore, repair      work on a data directory, offline
-//!   man, completions     tell about the command line itself:  manual, formats
+//!   man, completions     describe the command line itself:  manual, formats
 //!   gossip-sim           measures gossip on simulated clusters
-//!   openapi              tells about the REST API
+//!   openapi              prints the OpenAPI document
 //! ```
 
 mod dev;
@@ -17,55 +17,36 @@ mod restore;
 mod serve;
 
 mod backup;
-mod cluster;
-mod config;
-mod elect;
-mod lock;
-mod lock_run;
-mod namespace;
-mod session;
 
-mod names;
-mod retries;
-mod target;
-
-mod gossip_sim;
 mod manual;
 
 mod banner;
-mod descendants;
-mod failure;
 mod formats;
-mod health;
-mod membership;
-mod output;
-mod pages;
-mod progress;
 
-use std::process::{ExitCode, Termination};
+use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
-use tokio::runtime::Runtime;
-use tokio::signal::unix::{Signal, SignalKind, signal};
+use holdfast_cli::cluster::ClusterArgs;
+use holdfast_cli::config::ConfigArgs;
+use holdfast_cli::elect::ElectArgs;
+use holdfast_cli::gossip_sim::GossipSimArgs;
+use holdfast_cli::lock::LockArgs;
+use holdfast_cli::namespace::NamespaceArgs;
+use holdfast_cli::run::{finish, run_client_command, runtime};
+use holdfast_cli::session::SessionArgs;
+use holdfast_cli::target::GlobalArgs;
+use holdfast_cli::{cluster, config, elect, failure, gossip_sim, lock, lock_run, namespace, output, session};
+use holdfast_node::config::ServeArgs;
+use holdfast_runtime::exit::Fatal;
 
 use crate::cli::backup::{BackupArgs, BackupCommand};
-use crate::cli::cluster::ClusterArgs;
-use crate::cli::config::ConfigArgs;
 use crate::cli::dev::DevArgs;
-use crate::cli::elect::ElectArgs;
-use crate::cli::gossip_sim::GossipSimArgs;
-use crate::cli::lock::LockArgs;
 use crate::cli::manual::{CompletionsArgs, ManArgs};
-use crate::cli::namespace::NamespaceArgs;
 use crate::cli::repair::RepairArgs;
 use crate::cli::restore::RestoreArgs;
-use crate::cli::session::SessionArgs;
-use crate::cli::target::{GlobalArgs, Target};
-use crate::config::ServeArgs;
-use crate::exit::{Ending, Fatal};
 
 /// A distributed lock and config service.
 ///
@@ -187,15 +168,15 @@ enum Command {
     Openapi,
 }
 
-/// Commands that ask no cluster: a global flag after or before one of them is a mistake.
+/// The commands that contact no cluster. Giving one of them a global flag is an error.
 const LOCAL_COMMANDS: [&str; 9] =
     ["dev", "serve", "backup verify", "restore", "repair", "completions", "man", "gossip-sim", "openapi"];
-/// Commands that work on the whole cluster: they take a namespace like all others, so that an alias may name one, and
-/// their help leaves it out.
+/// The commands that work on the whole cluster. They accept a namespace, so that a shell alias can set one,
+/// but their help omits it.
 const CLUSTER_WIDE_COMMANDS: [&str; 4] = ["session", "namespace", "cluster", "backup"];
 
-/// How long blocking work may take after everything else has ended.
-const DISK_PATIENCE: Duration = Duration::from_secs(10);
+/// The time that blocking tasks get to finish at shutdown.
+const BLOCKING_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Runs the command that the arguments name.
 #[must_use]
@@ -205,23 +186,29 @@ pub fn run() -> ExitCode {
     }
     let command = command();
     let matches = command.clone().get_matches();
-    refuse_unread_globals(command, &matches);
+    reject_unused_globals(command, &matches);
     let Cli { globals, command } = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     match command {
         Command::Completions(args) => finish(manual::completions(&args, Cli::command())),
         Command::Man(args) => finish(manual::man(&args, self::command())),
         Command::GossipSim(args) => finish(gossip_sim::run(&args)),
-        Command::Openapi => finish(output::bytes(crate::http::description().as_bytes())),
-        Command::Lock(args) => ask(globals, async |target| lock::run(args, &target).await),
-        Command::Config(args) => ask(globals, async |target| config::run(args, &target).await),
-        Command::Elect(args) => ask(globals, async |target| elect::run(args, &target).await),
-        Command::Session(args) => ask(globals, async |target| session::run(args, &target).await),
-        Command::Namespace(args) => ask(globals, async |target| namespace::run(args, &target).await),
-        Command::Cluster(args) => ask(globals, async |target| cluster::run(args, target).await),
+        Command::Openapi => finish(output::bytes(holdfast_rest::openapi_document().as_bytes())),
+        Command::Lock(args) => run_client_command(globals, async |target| lock::run(args, &target).await),
+        Command::Config(args) => run_client_command(globals, async |target| config::run(args, &target).await),
+        Command::Elect(args) => run_client_command(globals, async |target| elect::run(args, &target).await),
+        Command::Session(args) => {
+            run_client_command(globals, async |target| session::run(args, &target).await)
+        }
+        Command::Namespace(args) => {
+            run_client_command(globals, async |target| namespace::run(args, &target).await)
+        }
+        Command::Cluster(args) => {
+            run_client_command(globals, async |target| cluster::run(args, target).await)
+        }
         Command::Backup(BackupArgs { command: Some(BackupCommand::Verify(args)), .. }) => {
             finish(backup::verify(&args))
         }
-        Command::Backup(args) => ask(globals, async |target| backup::run(args, &target).await),
+        Command::Backup(args) => run_client_command(globals, async |target| backup::run(args, &target).await),
         Command::Restore(args) => finish(restore::run(args)),
         Command::Repair(args) => finish(repair::run(&args)),
         Command::Dev(args) => serve_until_end(dev::run(args), Fatal::report_as_text),
@@ -229,52 +216,31 @@ pub fn run() -> ExitCode {
     }
 }
 
-fn runtime() -> Result<Runtime, Fatal> {
-    let built = tokio::runtime::Builder::new_multi_thread().enable_all().build();
-    built.map_err(|error| Fatal::new(Ending::ConsensusStopped, format!("cannot start the runtime: {error}")))
-}
-
-/// The exit code of a command that has ended. One that has more to say than "done" gives a code itself.
-fn finish<T: Termination>(outcome: Result<T, Fatal>) -> ExitCode {
-    outcome.map_or_else(|fatal| explain(&fatal), T::report)
-}
-
-/// Runs a command that asks a cluster.
-fn ask<T: Termination>(
-    globals: GlobalArgs,
-    command: impl AsyncFnOnce(Target) -> Result<T, Fatal>,
-) -> ExitCode {
-    finish(runtime().and_then(|runtime| {
-        let outcome = Target::of(globals).and_then(|target| runtime.block_on(Box::pin(command(target))));
-        // Nothing that is left of it is worth waiting for, and a read of the terminal would never end.
-        runtime.shutdown_background();
-        outcome
-    }))
-}
-
 /// Runs a command that has databases open.
 fn serve_until_end(
     command: impl Future<Output = Result<(), Fatal>>,
-    tell: impl FnOnce(&Fatal) -> ExitCode,
+    report: impl FnOnce(&Fatal) -> ExitCode,
 ) -> ExitCode {
     let outcome = runtime().and_then(|runtime| {
-        let outcome = runtime.block_on(crate::exit::supervise(Box::pin(command)));
-        // Work on the databases that is under way ends before the process does: RocksDB does not survive its own end.
-        runtime.shutdown_timeout(DISK_PATIENCE);
+        let outcome = runtime.block_on(holdfast_runtime::exit::supervise(Box::pin(command)));
+        // Database work must finish before the process exits, because RocksDB crashes if it is used during
+        // its own teardown.
+        runtime.shutdown_timeout(BLOCKING_SHUTDOWN_TIMEOUT);
         outcome
     });
     let Err(fatal) = outcome else {
         crate::telemetry::flush();
         return ExitCode::SUCCESS;
     };
-    tell(&fatal)
+    report(&fatal)
 }
 
 /// The whole command line as clap parses it.
 fn command() -> clap::Command {
     let command = Cli::command();
     let globals: Vec<Arg> = command.get_arguments().filter(|arg| arg.is_global_set()).cloned().collect();
-    // A flag that a command has itself is not taken from above: so this one is hidden there, and still read.
+    // A subcommand's own flag overrides the inherited one, so a hidden copy removes it from the help and
+    // still parses it.
     let hide = |command: clap::Command, name: &str, hidden: &dyn Fn(&Arg) -> bool| {
         let hidden: Vec<Arg> =
             globals.iter().filter(|arg| hidden(arg)).map(|arg| arg.clone().hide(true)).collect();
@@ -286,7 +252,7 @@ fn command() -> clap::Command {
         .fold(command, |command, name| hide(command, name, &|arg| arg.get_id() == "namespace"))
 }
 
-/// Changes the command of this name, which may be one below another.
+/// Changes the subcommand with this name, which may be nested, as in `backup verify`.
 fn change(
     command: clap::Command,
     name: &str,
@@ -299,7 +265,7 @@ fn change(
 }
 
 /// The full name of the command that was given, and its arguments.
-fn asked(matches: &ArgMatches) -> Option<(String, &ArgMatches)> {
+fn invoked(matches: &ArgMatches) -> Option<(String, &ArgMatches)> {
     let (name, mut given) = matches.subcommand()?;
     let mut name = name.to_owned();
     while let Some((below, deeper)) = given.subcommand() {
@@ -309,9 +275,9 @@ fn asked(matches: &ArgMatches) -> Option<(String, &ArgMatches)> {
     Some((name, given))
 }
 
-/// Ends the process if a global flag is given to a command that asks no cluster.
-fn refuse_unread_globals(mut command: clap::Command, matches: &ArgMatches) {
-    let Some((name, given)) = asked(matches).filter(|(name, _)| LOCAL_COMMANDS.contains(&&**name)) else {
+/// Exits with a usage error if a global flag is given to a command that contacts no cluster.
+fn reject_unused_globals(mut command: clap::Command, matches: &ArgMatches) {
+    let Some((name, given)) = invoked(matches).filter(|(name, _)| LOCAL_COMMANDS.contains(&&**name)) else {
         return;
     };
     let globals: Vec<Arg> = command.get_arguments().filter(|arg| arg.is_global_set()).cloned().collect();
@@ -326,45 +292,6 @@ fn refuse_unread_globals(mut command: clap::Command, matches: &ArgMatches) {
                 format!("`holdfast {name}` is not a client command and does not accept --{flag}"),
             )
             .exit();
-    }
-}
-
-/// Says to the person at the terminal why a command failed.
-fn explain(fatal: &Fatal) -> ExitCode {
-    if fatal.ending != Ending::ReaderGone {
-        output::complaint(&format!("error: {fatal}"));
-    }
-    ExitCode::from(fatal.ending.code())
-}
-
-/// The signals to stop: Ctrl-C, or SIGTERM as Kubernetes sends it. From its making on, a signal no longer kills the
-/// process but waits to be asked for.
-pub(crate) struct StopSignal {
-    terminate: Signal,
-    interrupt: Signal,
-}
-
-impl StopSignal {
-    /// Catches the signals.
-    ///
-    /// # Errors
-    /// [`Fatal`] when signals cannot be caught.
-    pub(crate) fn catch() -> Result<Self, Fatal> {
-        let failed = |error: std::io::Error| {
-            Fatal::new(Ending::ConsensusStopped, format!("cannot install signal handlers: {error}"))
-        };
-        Ok(Self {
-            terminate: signal(SignalKind::terminate()).map_err(failed)?,
-            interrupt: signal(SignalKind::interrupt()).map_err(failed)?,
-        })
-    }
-
-    /// Waits until one has come.
-    pub(crate) async fn received(&mut self) {
-        tokio::select! {
-            _ = self.terminate.recv() => {}
-            _ = self.interrupt.recv() => {}
-        }
     }
 }
 
@@ -423,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn global_flags_are_taken_before_and_after_every_command_that_asks_a_cluster() {
+    fn global_flags_are_accepted_before_and_after_a_client_command() {
         for line in [
             "holdfast -n a --endpoint b -o yaml lock get x",
             "holdfast lock -n a --endpoint b get x -o yaml",

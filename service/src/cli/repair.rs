@@ -4,12 +4,11 @@ use std::io::ErrorKind;
 use std::path::PathBuf;
 
 use clap::Args;
-
-use crate::cli::output;
-use crate::exit::{Ending, Fatal};
-use crate::node::data_refused;
-use crate::storage::data_dir::{Repair, RepairError};
-use crate::storage::wal_check::{Tail, WalError};
+use holdfast_cli::output;
+use holdfast_node::data_refused;
+use holdfast_runtime::exit::{ExitReason, Fatal};
+use holdfast_storage::data_dir::{Repair, RepairError};
+use holdfast_storage::wal_check::{InvalidTail, WalError};
 
 const LOG_RISK: &str = "\
 risk      If the node had acknowledged these entries or votes, it forgets them. The cluster can then
@@ -52,11 +51,11 @@ pub(super) fn run(RepairArgs { data_dir, force }: &RepairArgs) -> Result<(), Fat
     if repair.tails().iter().any(|tail| tail.loss.is_some() && tail.damage.is_some()) {
         report.push(LOG_RISK.to_owned());
     }
-    // A reader that has gone away must not turn a repair that was not made into a success.
-    output::line(&report.join("\n")).map_err(|fatal| Fatal::new(Ending::Refused, fatal.reason))?;
+    // A closed standard output must not make a repair that was not done look successful.
+    output::line(&report.join("\n")).map_err(|fatal| Fatal::new(ExitReason::Refused, fatal.reason))?;
     if !force {
         return Err(Fatal::new(
-            Ending::Conflict,
+            ExitReason::Conflict,
             "nothing was changed; repeat with --force to make these cuts",
         ));
     }
@@ -68,8 +67,8 @@ pub(super) fn run(RepairArgs { data_dir, force }: &RepairArgs) -> Result<(), Fat
     output::line("next      start the node")
 }
 
-fn describe(tail: &Tail) -> String {
-    let Tail { path, offset, bytes, damage, loss } = tail;
+fn describe(tail: &InvalidTail) -> String {
+    let InvalidTail { path, offset, bytes, damage, loss } = tail;
     let problem =
         damage.map_or("an incomplete last write, which the node cuts off by itself", |(_, why)| why);
     let loss = loss.map_or_else(|| MANIFEST_LOSS.to_owned(), |loss| loss.to_string());
@@ -82,13 +81,13 @@ fn describe(tail: &Tail) -> String {
 
 fn failed(error: RepairError) -> Fatal {
     match &error {
-        RepairError::NoData(_) => Fatal::new(Ending::NotFound, error.to_string()),
+        RepairError::NoData(_) => Fatal::new(ExitReason::NotFound, error.to_string()),
         RepairError::Directory(error) => data_refused(error),
         RepairError::Database(WalError::Io { source, .. }) if source.kind() != ErrorKind::NotFound => {
-            Fatal::new(Ending::StorageFailed, error.to_string())
+            Fatal::new(ExitReason::StorageFailed, error.to_string())
         }
         RepairError::Database(_) => Fatal::new(
-            Ending::DataDamaged,
+            ExitReason::DataDamaged,
             format!("{error}; this cannot be repaired: replace the member, or restore a backup"),
         ),
     }

@@ -4,15 +4,14 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use holdfast_cli::output;
+use holdfast_cli::progress::ByteProgress;
 use holdfast_core::Revision;
-
-use crate::backup::{Request, Restoration, RestoreError, Stage, restore};
-use crate::cli::output;
-use crate::cli::progress::BytesPassed;
-use crate::config::check_name;
-use crate::exit::{Ending, Fatal};
-use crate::node::data_refused;
-use crate::storage::data_dir::Occupant;
+use holdfast_node::backup::{Restoration, RestoreError, RestoreRequest, RestoreStage, restore};
+use holdfast_node::config::check_name;
+use holdfast_node::data_refused;
+use holdfast_runtime::exit::{ExitReason, Fatal};
+use holdfast_storage::data_dir::Occupant;
 
 /// The highest `--min-revision`: low enough that the new cluster can in turn be backed up and restored.
 const MIN_REVISION_MAX: u64 = 8_000_000_000_000_000;
@@ -55,29 +54,29 @@ fn min_revision(text: &str) -> Result<u64, String> {
 /// Restores a backup.
 ///
 /// # Errors
-/// [`Fatal`] says what was refused; nothing was changed then.
+/// [`Fatal`] with the cause. Nothing has then been changed.
 pub(super) fn run(args: RestoreArgs) -> Result<(), Fatal> {
     let RestoreArgs { file, data_dir, force, min_revision, name } = args;
     if let Some(name) = &name {
-        check_name(name).map_err(|error| Fatal::new(Ending::Usage, error.to_string()))?;
+        check_name(name).map_err(|error| Fatal::new(ExitReason::Usage, error.to_string()))?;
     }
     let revision_min = Revision::new(min_revision.unwrap_or(0));
-    let request = Request { file: &file, data_dir: &data_dir, replace: force, revision_min, name };
+    let request = RestoreRequest { file: &file, data_dir: &data_dir, replace: force, revision_min, name };
     let size = std::fs::metadata(&file).map(|file| file.len()).ok();
-    let mut passed = BytesPassed::start();
+    let mut progress = ByteProgress::start();
     let restored = restore(&request, |stage, bytes| {
         let doing = match stage {
-            Stage::Checking => "checked",
-            Stage::Copying => "restored",
+            RestoreStage::Checking => "checked",
+            RestoreStage::Copying => "restored",
         };
-        passed.tell(doing, bytes, size.map(|size| size.saturating_sub(bytes)));
+        progress.update(doing, bytes, size.map(|size| size.saturating_sub(bytes)));
     });
-    drop(passed);
+    drop(progress);
     let restored = restored.map_err(|error| match error {
-        RestoreError::Taken(occupant) => taken(&data_dir, &occupant),
+        RestoreError::Taken(occupant) => directory_in_use(&data_dir, &occupant),
         RestoreError::Directory(error) => data_refused(&error),
         RestoreError::State(error) => {
-            Fatal::new(Ending::DataUnwritable, format!("{error}; nothing was changed"))
+            Fatal::new(ExitReason::DataUnwritable, format!("{error}; nothing was changed"))
         }
         RestoreError::Read(_)
         | RestoreError::Backup(_)
@@ -85,13 +84,14 @@ pub(super) fn run(args: RestoreArgs) -> Result<(), Fatal> {
         | RestoreError::Exhausted(_)
         | RestoreError::Rows(_) => unusable("restore", &file, &error),
     })?;
-    output::bytes(account(&restored, &data_dir).as_bytes())
+    output::bytes(describe(&restored, &data_dir).as_bytes())
 }
 
-/// Why a backup is of no use.
+/// Returns the error for a backup that cannot be used.
 pub(super) fn unusable(verb: &str, file: &Path, error: &RestoreError) -> Fatal {
-    let ending = match error {
-        RestoreError::Read(error) if error.kind() == ErrorKind::NotFound => Ending::NotFound,
+    let exit_reason = match error {
+        _ if error.is_newer() => ExitReason::DataNewer,
+        RestoreError::Read(error) if error.kind() == ErrorKind::NotFound => ExitReason::NotFound,
         RestoreError::Read(_)
         | RestoreError::Backup(_)
         | RestoreError::Changed
@@ -99,13 +99,13 @@ pub(super) fn unusable(verb: &str, file: &Path, error: &RestoreError) -> Fatal {
         | RestoreError::Taken(_)
         | RestoreError::Directory(_)
         | RestoreError::State(_)
-        | RestoreError::Rows(_) => Ending::Refused,
+        | RestoreError::Rows(_) => ExitReason::Refused,
     };
-    Fatal::new(ending, format!("cannot {verb} {}: {error}", file.display()))
+    Fatal::new(exit_reason, format!("cannot {verb} {}: {error}", file.display()))
 }
 
-/// Why nothing is restored over data.
-fn taken(data_dir: &Path, occupant: &Occupant) -> Fatal {
+/// Returns the error for a directory that already contains data.
+fn directory_in_use(data_dir: &Path, occupant: &Occupant) -> Fatal {
     let whose = match occupant {
         Occupant::Restored(node, _) => {
             format!("it contains an earlier restore for node {}, which was never started", node.node_id)
@@ -123,7 +123,7 @@ fn taken(data_dir: &Path, occupant: &Occupant) -> Fatal {
         Occupant::Unusable(error) => format!("it contains the data of a node that cannot start: {error}"),
     };
     Fatal::new(
-        Ending::Conflict,
+        ExitReason::Conflict,
         format!(
             "cannot restore into {}: {whose}; nothing was changed\n  \
              next:  use another directory, or --force to move the existing data aside",
@@ -132,8 +132,8 @@ fn taken(data_dir: &Path, occupant: &Occupant) -> Fatal {
     )
 }
 
-/// What was made, and what to do with it.
-fn account(restored: &Restoration, data_dir: &Path) -> String {
+/// Describes the restored cluster and the next steps.
+fn describe(restored: &Restoration, data_dir: &Path) -> String {
     let Restoration { backup, node_id, cluster_id, revision, kept, earlier } = restored;
     let (of, dir) = (&backup.manifest, data_dir.display());
     let mut text = if *earlier {
@@ -141,7 +141,7 @@ fn account(restored: &Restoration, data_dir: &Path) -> String {
     } else {
         format!("restored revision {} of cluster {}, taken at {}\n", of.revision, of.cluster_id, of.made_at)
     };
-    // What another restored cluster gave out since then may be above it.
+    // Another restored cluster may have issued higher revisions since then.
     let since =
         if *earlier { " that restore; if another cluster was restored since then, use --force" } else { "" };
     text.push_str(&format!(

@@ -1,9 +1,10 @@
-//! `holdfast serve`: one node until it is told to stop.
+//! `holdfast serve`: runs one node until a stop signal arrives.
 
-use crate::cli::StopSignal;
-use crate::config::{NodeConfig, ServeArgs};
-use crate::exit::{Ending, Fatal};
-use crate::node::Node;
+use holdfast_cli::signal::StopSignal;
+use holdfast_node::config::{NodeConfig, ServeArgs};
+use holdfast_runtime::exit::{ExitReason, Fatal};
+
+use crate::server::{self, Listeners};
 use crate::telemetry;
 
 /// The example in the help.
@@ -35,20 +36,21 @@ pub(super) fn notes() -> String {
 /// Runs a node.
 ///
 /// # Errors
-/// [`Fatal`] when it cannot start or cannot go on.
+/// [`Fatal`] if the node cannot start, or fails.
 pub(super) async fn run(args: ServeArgs) -> Result<(), Fatal> {
-    let config = NodeConfig::resolve(args).map_err(|error| Fatal::new(Ending::Usage, error.to_string()))?;
+    let config =
+        NodeConfig::resolve(args).map_err(|error| Fatal::new(ExitReason::Usage, error.to_string()))?;
     telemetry::start(&config.log_level, config.log_format);
     let (name, api) = (config.name.clone(), config.api_advertised.clone());
     let mut stop = StopSignal::catch()?;
-    let mut node = Node::start(config).await?;
-    let identity = node.app().data.identity();
-    tracing::warn!("{}", exposure(&node.app().config));
+    let mut node = server::start(Listeners::bind(&config)?, config).await?;
+    let service = node.service();
+    tracing::warn!("{}", exposure(service.config()));
     tracing::info!(
-        node = %identity.node_id,
+        node = %service.node_id(),
         name,
         api,
-        cluster_id = identity.cluster_id.as_deref().unwrap_or("none"),
+        cluster_id = service.cluster_id().as_deref().unwrap_or("none"),
         version = env!("CARGO_PKG_VERSION"),
         "node started"
     );
@@ -70,7 +72,7 @@ pub(super) async fn run(args: ServeArgs) -> Result<(), Fatal> {
     }
 }
 
-/// What this node leaves open, and to whom.
+/// Describes the access that this node's configuration leaves unprotected.
 fn exposure(config: &NodeConfig) -> String {
     let api = match config.admin_token_file {
         None => "any client that can reach the API has full access",

@@ -1,4 +1,4 @@
-//! A reader of server-sent events, as simple as the format: it neither reconnects nor forgives.
+//! A minimal, strict reader of server-sent events. It does not reconnect.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use reqwest::StatusCode;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::harness::description::{send_only, witness_event};
+use crate::harness::openapi::{send_only, validate_event};
 
 /// One event of a stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,9 +20,9 @@ pub struct SentEvent {
     pub data: String,
 }
 
-/// The answer to a request for a stream that was refused.
+/// The error response to a request for a stream.
 #[derive(Clone, Debug, PartialEq)]
-pub struct RefusedStream {
+pub struct RejectedStream {
     /// The status.
     pub status: StatusCode,
     /// The problem document.
@@ -33,20 +33,20 @@ pub struct RefusedStream {
 #[derive(Debug)]
 pub struct EventStream {
     response: reqwest::Response,
-    /// The path and query that it was asked for with.
+    /// The path and query of the request.
     target: String,
     text: Vec<u8>,
-    /// No event ends within so many bytes of the text.
+    /// The length of the prefix of `text` that is known to contain no end of an event.
     searched: usize,
 }
 
 impl SentEvent {
-    /// Its data as a type of the API.
+    /// Parses the data as an API type.
     pub fn parse<T: DeserializeOwned>(&self) -> Result<T> {
-        serde_json::from_str(&self.data).with_context(|| format!("{self:?} is not what its kind says"))
+        serde_json::from_str(&self.data).with_context(|| format!("{self:?} does not match its event type"))
     }
 
-    /// The event in the lines between two empty ones; none when they only have comments and settings.
+    /// Parses the lines between two empty lines. Returns `None` if they contain only settings.
     pub fn of_lines(lines: &str) -> Result<Option<Self>> {
         let (mut id, mut kind, mut data) = (None, None, None);
         for line in lines.lines() {
@@ -70,12 +70,12 @@ impl SentEvent {
 }
 
 impl EventStream {
-    /// Asks for a stream at a URL, after the event with an id.
+    /// Opens the stream at `url`, resuming after `last_event_id` if there is one.
     pub async fn open(
         http: &reqwest::Client,
         url: &str,
         last_event_id: Option<&str>,
-    ) -> Result<Result<Self, RefusedStream>> {
+    ) -> Result<Result<Self, RejectedStream>> {
         let mut request = http.get(url);
         if let Some(id) = last_event_id {
             request = request.header("Last-Event-ID", id);
@@ -83,22 +83,22 @@ impl EventStream {
         let (sent, response) = send_only(request).await.with_context(|| format!("get {url}"))?;
         let (status, headers) = (response.status(), response.headers().clone());
         if status != StatusCode::OK {
-            let body = response.bytes().await.with_context(|| format!("{url} answered {status}"))?;
-            sent.witness(status, &headers, Some(&body));
-            return Ok(Err(RefusedStream { status, problem: serde_json::from_slice(&body)? }));
+            let body = response.bytes().await.with_context(|| format!("{url} returned {status}"))?;
+            sent.validate_response(status, &headers, Some(&body));
+            return Ok(Err(RejectedStream { status, problem: serde_json::from_slice(&body)? }));
         }
-        sent.witness(status, &headers, None);
+        sent.validate_response(status, &headers, None);
         let content_type = response.headers().get("content-type").map(|value| value.as_bytes().to_vec());
-        ensure!(content_type.as_deref() == Some(b"text/event-stream"), "{url} answered {content_type:?}");
+        ensure!(content_type.as_deref() == Some(b"text/event-stream"), "{url} returned {content_type:?}");
         Ok(Ok(Self { response, target: sent.target, text: Vec::new(), searched: 0 }))
     }
 
-    /// A header of the answer.
+    /// A response header.
     pub fn header(&self, name: &str) -> Option<&str> {
         self.response.headers().get(name).and_then(|value| value.to_str().ok())
     }
 
-    /// The next event; none when the server has ended the stream.
+    /// Returns the next event, or `None` when the server has ended the stream.
     pub async fn next(&mut self) -> Result<Option<SentEvent>> {
         loop {
             while let Some(end) = self.text[self.searched..].windows(2).position(|pair| pair == b"\n\n") {
@@ -122,30 +122,32 @@ impl EventStream {
         }
     }
 
-    /// The next event, which must come in time and be what the description says.
+    /// Returns the next event, which must arrive within `limit` and match the OpenAPI document.
     pub async fn next_within(&mut self, limit: Duration) -> Result<SentEvent> {
         let next = tokio::time::timeout(limit, self.next()).await;
         let next = next.with_context(|| format!("no event within {limit:?}"))??;
         let event = next.context("the stream has ended")?;
-        witness_event(&self.target, &event.kind, &event.data);
+        validate_event(&self.target, &event.kind, &event.data);
         Ok(event)
     }
 
-    /// The next event that is no progress, which must come in time and be what the description says.
-    pub async fn next_telling(&mut self, limit: Duration) -> Result<SentEvent> {
-        let telling = async {
+    /// Like [`Self::next_within`], but skips progress events.
+    pub async fn next_non_progress(&mut self, limit: Duration) -> Result<SentEvent> {
+        let informative = async {
             loop {
                 match self.next().await? {
                     Some(event) if event.kind == "progress" => {}
                     Some(event) => {
-                        witness_event(&self.target, &event.kind, &event.data);
+                        validate_event(&self.target, &event.kind, &event.data);
                         return anyhow::Ok(event);
                     }
                     None => bail!("the stream has ended"),
                 }
             }
         };
-        tokio::time::timeout(limit, telling).await.with_context(|| format!("no event within {limit:?}"))?
+        tokio::time::timeout(limit, informative)
+            .await
+            .with_context(|| format!("no event within {limit:?}"))?
     }
 }
 
@@ -154,7 +156,7 @@ mod tests {
     use super::SentEvent;
 
     #[test]
-    fn an_event_is_read_from_its_lines_and_settings_are_passed_over() {
+    fn an_event_is_parsed_and_retry_lines_are_skipped() {
         let event = SentEvent::of_lines("id: 1-2\nevent: change\ndata: {\"a\": 1}").unwrap().unwrap();
         assert_eq!(event.id.as_deref(), Some("1-2"));
         assert_eq!((event.kind.as_str(), event.data.as_str()), ("change", "{\"a\": 1}"));

@@ -6,7 +6,7 @@ use anyhow::{Context, Result};
 
 /// One line of an exposition.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Sample {
+pub struct MetricSample {
     /// The metric's name with its suffix, such as `_total` or `_bucket`.
     pub name: String,
     /// Its labels.
@@ -34,19 +34,19 @@ pub enum MetricsError {
 /// All samples of one scrape.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Metrics {
-    samples: Vec<Sample>,
+    samples: Vec<MetricSample>,
 }
 
 impl Metrics {
     /// Scrapes `/metrics` at `ops_url`, such as `http://127.0.0.1:7703`.
     pub async fn scrape(http: &reqwest::Client, ops_url: &str) -> Result<Self> {
         let url = format!("{ops_url}/metrics");
-        let answer = http.get(&url).send().await.with_context(|| format!("get {url}"))?;
-        let text = answer.error_for_status()?.text().await.with_context(|| format!("read {url}"))?;
+        let response = http.get(&url).send().await.with_context(|| format!("get {url}"))?;
+        let text = response.error_for_status()?.text().await.with_context(|| format!("read {url}"))?;
         Ok(Self::parse(&text)?)
     }
 
-    /// Parses an exposition. Timestamps and exemplars are passed over.
+    /// Parses an exposition. Timestamps and exemplars are ignored.
     pub fn parse(text: &str) -> Result<Self, MetricsError> {
         let mut samples = Vec::new();
         for (index, line) in text.lines().enumerate() {
@@ -76,7 +76,7 @@ impl Metrics {
         Some(matching.sum())
     }
 
-    fn matching(&self, name: &str, labels: &[(&str, &str)]) -> impl Iterator<Item = &Sample> {
+    fn matching(&self, name: &str, labels: &[(&str, &str)]) -> impl Iterator<Item = &MetricSample> {
         self.samples.iter().filter(move |sample| {
             sample.name == name
                 && labels.iter().all(|(key, value)| sample.labels.get(*key).is_some_and(|own| own == value))
@@ -84,7 +84,7 @@ impl Metrics {
     }
 }
 
-fn parse_sample(line: &str) -> Option<Sample> {
+fn parse_sample(line: &str) -> Option<MetricSample> {
     let name_end = line.find(['{', ' '])?;
     let (name, mut rest) = line.split_at(name_end);
     let mut labels = BTreeMap::new();
@@ -98,10 +98,10 @@ fn parse_sample(line: &str) -> Option<Sample> {
         rest = &inside[1..];
     }
     let value = rest.split_whitespace().next()?.parse().ok()?;
-    if name.is_empty() { None } else { Some(Sample { name: name.to_owned(), labels, value }) }
+    if name.is_empty() { None } else { Some(MetricSample { name: name.to_owned(), labels, value }) }
 }
 
-/// Reads up to the closing quote: the unescaped text and what follows the quote.
+/// Reads up to the closing quote. Returns the unescaped text and the input after the quote.
 fn parse_quoted(text: &str) -> Option<(String, &str)> {
     let mut value = String::new();
     let mut chars = text.char_indices();
@@ -152,7 +152,7 @@ holdfast_build_info{text=\"a \\\"b\\\" {c}, \\\\d\\n\"} 1
     }
 
     #[test]
-    fn a_cut_exposition_is_refused() {
+    fn a_truncated_exposition_is_rejected() {
         assert_eq!(Metrics::parse("a 1\n"), Err(MetricsError::CutShort));
         let bad = MetricsError::Line { number: 1, line: "a{b=\"c} 1".to_owned() };
         assert_eq!(Metrics::parse("a{b=\"c} 1\n# EOF\n"), Err(bad));

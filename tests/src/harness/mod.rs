@@ -1,24 +1,23 @@
-//! Real `holdfast` processes: started, driven, hurt and observed from the outside.
+//! Starts real `holdfast` processes, drives them, injects faults and observes them from outside.
 //!
 //! ```text
-//!   Scratch ─▶ Cluster ─▶ Node × n ─▶ child processes      Nemesis kills and pauses them by a seeded schedule
+//!   Scratch ─▶ Cluster ─▶ Node × n ─▶ child processes      Nemesis kills and pauses them on a seeded schedule
 //!                 │                        ▲
-//!                 ├── endpoints ─▶ Workload ┘ plain HTTP    every call and answer goes to the Recorder
-//!                 └── endpoints ─▶ Shell                    one user's commands, as data and on a terminal
+//!                 ├── endpoints ─▶ Workload ┘ plain HTTP    the Recorder stores every call and its outcome
+//!                 └── endpoints ─▶ Shell                    runs the CLI, with pipes or on a terminal
 //! ```
 //!
-//! Every answer that any of it gets is held against the [`description`] of the API. A [`Network`] gives every node a host of
-//! its own, and cuts what lies between them.
+//! [`openapi`] validates responses against the OpenAPI document. A [`Network`] gives every node its own host and
+//! creates partitions between them.
 //!
-//! Every wait polls a condition until a deadline; when it passes, the error says what was seen last and shows
-//! the ends of the nodes' logs. No process outlives the value that started it.
+//! Every wait polls a condition until a deadline. A timeout reports the last observed state and the tails of the nodes'
+//! logs. No process outlives the value that started it.
 
 mod binary;
 mod checkout;
 mod client;
 mod cluster;
 pub mod cpu;
-pub mod description;
 mod event_stream;
 mod log_tail;
 mod loop_disk;
@@ -27,6 +26,7 @@ mod nemesis;
 mod network;
 mod node;
 mod open_files;
+pub mod openapi;
 mod poll;
 mod ports;
 mod recorder;
@@ -40,17 +40,17 @@ pub use binary::{Binary, write_program};
 pub use checkout::in_checkout;
 pub use client::{CallClient, CallError};
 pub use cluster::{Cluster, ClusterStatus, Member, SelfRecord};
-pub use event_stream::{EventStream, RefusedStream, SentEvent};
+pub use event_stream::{EventStream, RejectedStream, SentEvent};
 pub use loop_disk::LoopDisk;
-pub use metrics::{Metrics, MetricsError, Sample};
-pub use nemesis::{Action, Hit, Mix, Nemesis, Schedule, Strike};
+pub use metrics::{MetricSample, Metrics, MetricsError};
+pub use nemesis::{FaultAction, FaultMix, InjectedFault, Nemesis, Schedule, ScheduledFault};
 pub use network::{Host, Network};
 pub use node::{Addresses, Node, NodeOptions};
 pub use open_files::raise_open_files;
-pub use poll::{Seen, poll, poll_every};
+pub use poll::{Polled, poll, poll_every};
 pub use ports::PortReservation;
-pub use recorder::{Recorder, keep};
+pub use recorder::{Recorder, save_recording};
 pub use relay::Relay;
 pub use scratch::Scratch;
-pub use shell::{Screen, Shell};
-pub use workload::{Tally, Workload, WorkloadOptions};
+pub use shell::{Shell, TerminalOutput};
+pub use workload::{OperationCounts, Workload, WorkloadOptions};

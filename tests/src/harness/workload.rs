@@ -1,9 +1,8 @@
-//! Seeded concurrent clients over all nodes, recording into one history.
+//! Seeded concurrent clients that use all nodes and record into one history.
 //!
-//! Config clients read, write, compare-and-set and delete a few keys. Lock clients keep a session each, take and
-//! release a few locks, and write under the lock's guard while they hold it. Writers do nothing but write, so that the
-//! times between their acknowledgements show when nobody could. Writes carry no idempotency key, so an unknown outcome
-//! stays unknown.
+//! Config clients read, write, compare-and-set and delete a few keys. Lock clients keep a session each, acquire and
+//! release a few locks, and make guarded writes while they hold one. Writers only write, so the gaps between their
+//! acknowledgements measure write outages. Writes carry no idempotency key, so an unknown outcome stays unknown.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -19,21 +18,21 @@ use tokio_util::sync::CancellationToken;
 use crate::harness::client::CallClient;
 use crate::harness::recorder::Recorder;
 use crate::history::{
-    Answer, Call, ClaimName, ClientId, Condition, Guard, History, Key, LockName, Outcome, Refusal,
+    Call, CallRejection, CallResult, ClaimName, ClientId, Condition, Guard, History, Key, LockName, Outcome,
     SessionName, ValueId,
 };
 
-/// Requests for one claim after an unknown outcome, before the client gives the claim up.
+/// Attempts for one claim after an unknown outcome, before the client abandons the claim.
 const REPLAYS_MAX: u32 = 20;
-/// Pause after a node that does not serve; a down node would otherwise fill the history with refusals.
-const REFUSED_PAUSE: Duration = Duration::from_millis(20);
-/// One write of a writer in so many has a key of its own, to be read back in the end. The others change one key.
+/// Pause after a node did not serve a call. Without it, a node that is down would flood the history with rejections.
+const REJECTED_PAUSE: Duration = Duration::from_millis(20);
+/// One in this many writes of a writer creates a new key, which is read back at the end. The others overwrite one key.
 const WRITES_PER_NEW_KEY: u32 = 5;
 
 /// The size and shape of a workload.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WorkloadOptions {
-    /// The seed of all choices. What the cluster answers is not seeded.
+    /// The seed of all client choices. It does not determine the cluster's responses.
     pub seed: u64,
     /// Clients that work on config.
     pub config_clients: u32,
@@ -41,7 +40,7 @@ pub struct WorkloadOptions {
     pub lock_clients: u32,
     /// Clients that only write.
     pub writers: u32,
-    /// What the names of all keys, locks, sessions and claims begin with, so that one cluster can be put to work again.
+    /// The prefix of all key, lock, session and claim names, so that several workloads can use one cluster in turn.
     pub scope: String,
     /// Keys that the config clients share.
     pub keys: u32,
@@ -51,11 +50,11 @@ pub struct WorkloadOptions {
     pub rounds: u32,
     /// TTL of the lock clients' sessions.
     pub ttl_ms: u64,
-    /// Bound on one call, above the bound on a wait.
+    /// Timeout of one call; longer than `wait_ms_max`.
     pub call_limit: Duration,
-    /// Bound on a wait for a lock.
+    /// Maximum wait for a lock.
     pub wait_ms_max: u64,
-    /// Pause of a client after each call, which spreads the calls over the time of the harm.
+    /// Pause of a client after each call, which spreads the calls over the fault schedule.
     pub pace: Duration,
 }
 
@@ -86,35 +85,35 @@ impl WorkloadOptions {
     }
 }
 
-/// How a workload's operations ended, for tests that must not be vacuous.
+/// The outcomes of a workload's operations, with which a test shows that it was not vacuous.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Tally {
-    /// Operations in all.
+pub struct OperationCounts {
+    /// All operations.
     pub operations: usize,
     /// Acknowledged writes.
     pub writes: usize,
-    /// Acknowledged grants, each claim once per answer.
+    /// Acknowledged grants; a replayed one counts again.
     pub grants: usize,
-    /// Refusals.
+    /// Rejections.
     pub refused: usize,
     /// Unknown outcomes.
     pub unknown: usize,
 }
 
-impl Tally {
+impl OperationCounts {
     /// Counts a history.
     pub fn of(history: &History) -> Self {
-        let mut tally = Self { operations: history.operations.len(), ..Self::default() };
+        let mut counts = Self { operations: history.operations.len(), ..Self::default() };
         for op in &history.operations {
             match &op.outcome {
-                Outcome::Ok { answer: Answer::Written { .. }, .. } => tally.writes += 1,
-                Outcome::Ok { answer: Answer::Held { .. }, .. } => tally.grants += 1,
+                Outcome::Ok { answer: CallResult::Written { .. }, .. } => counts.writes += 1,
+                Outcome::Ok { answer: CallResult::Held { .. }, .. } => counts.grants += 1,
                 Outcome::Ok { .. } => {}
-                Outcome::Refused { .. } => tally.refused += 1,
-                Outcome::Unknown => tally.unknown += 1,
+                Outcome::Refused { .. } => counts.refused += 1,
+                Outcome::Unknown => counts.unknown += 1,
             }
         }
-        tally
+        counts
     }
 }
 
@@ -139,8 +138,8 @@ impl Workload {
         Self { writer_pools, ..self }
     }
 
-    /// Runs all clients until their rounds are over or `stop` is cancelled; each ends with its last call
-    /// answered. Fails on the first answer that the API does not allow.
+    /// Runs all clients until their rounds are over or `stop` is cancelled; each completes its last call. Fails on the
+    /// first response that violates the API.
     pub async fn run(&self, stop: &CancellationToken) -> Result<History> {
         let mut clients = JoinSet::new();
         let http = reqwest::Client::builder().no_proxy().timeout(self.options.call_limit).build()?;
@@ -173,14 +172,14 @@ impl Workload {
         Ok(self.recorder.history())
     }
 
-    /// What was recorded so far.
+    /// The recorder that all clients share.
     pub fn recorder(&self) -> &Recorder {
         &self.recorder
     }
 }
 
-/// What a client knows after asking for a lock.
-enum Acquired {
+/// The outcome of an attempt to acquire a lock.
+enum AcquireOutcome {
     Held(u64),
     Nothing,
     Unknown,
@@ -229,20 +228,20 @@ impl WorkloadClient {
         }
     }
 
-    fn remember(&mut self, key: Key, answer: &Answer) {
+    fn remember(&mut self, key: Key, answer: &CallResult) {
         match answer {
-            Answer::Item { mod_revision, .. } | Answer::Written { mod_revision } => {
+            CallResult::Item { mod_revision, .. } | CallResult::Written { mod_revision } => {
                 self.known_revisions.insert(key, *mod_revision);
             }
-            Answer::NoItem | Answer::Deleted => {
+            CallResult::NoItem | CallResult::Deleted => {
                 self.known_revisions.remove(&key);
             }
-            Answer::SessionOpen
-            | Answer::Renewed
-            | Answer::SessionEnded
-            | Answer::Held { .. }
-            | Answer::Released
-            | Answer::Lock { .. } => {}
+            CallResult::SessionOpen
+            | CallResult::Renewed
+            | CallResult::SessionEnded
+            | CallResult::Held { .. }
+            | CallResult::Released
+            | CallResult::Lock { .. } => {}
         }
     }
 
@@ -269,7 +268,7 @@ impl WorkloadClient {
         Ok(())
     }
 
-    /// Reads until it is answered. Whether the answer is right is for the checkers to say.
+    /// Retries a read until it succeeds. The checkers decide whether the result is correct.
     async fn read_back(&mut self, key: Key) -> Result<()> {
         for _ in 0..REPLAYS_MAX {
             if matches!(self.send_at_once(Call::Read { key: key.clone() }).await?, Outcome::Ok { .. }) {
@@ -309,10 +308,10 @@ impl WorkloadClient {
         Ok(matches!(outcome, Outcome::Ok { .. }).then_some(session))
     }
 
-    /// Renews the session, takes a lock, uses it and gives it back. False once the session may be over.
+    /// Renews the session, then acquires, uses and releases a lock. Returns false if the session may have ended.
     async fn lock_round(&mut self, session: &SessionName) -> Result<bool> {
         if !matches!(self.send(Call::KeepAlive { session: session.clone() }).await?, Outcome::Ok { .. }) {
-            // An unknown or refused renewal: ending the session on purpose leaves nothing held behind.
+            // The renewal failed or its outcome is unknown. End the session so that it holds nothing.
             self.send(Call::EndSession { session: session.clone() }).await?;
             return Ok(false);
         }
@@ -323,13 +322,13 @@ impl WorkloadClient {
         }
         let claim = ClaimName::new(self.fresh_name("claim"));
         let is_clean = match self.acquire(&lock, &claim, session).await? {
-            Acquired::Held(token) => {
+            AcquireOutcome::Held(token) => {
                 self.use_lock(&lock, token).await?;
-                // Now and then a hold is given back only by its session's end.
+                // Occasionally the lock is released only by ending the session.
                 !self.rng.random_bool(0.05) && self.release(&lock, &claim).await?
             }
-            Acquired::Nothing => true,
-            Acquired::Unknown => self.release(&lock, &claim).await?,
+            AcquireOutcome::Nothing => true,
+            AcquireOutcome::Unknown => self.release(&lock, &claim).await?,
         };
         if !is_clean {
             self.send(Call::EndSession { session: session.clone() }).await?;
@@ -337,13 +336,13 @@ impl WorkloadClient {
         Ok(is_clean)
     }
 
-    /// Asks until the answer is definite, always under the same claim id.
+    /// Retries with the same claim id until the outcome is definite.
     async fn acquire(
         &mut self,
         lock: &LockName,
         claim: &ClaimName,
         session: &SessionName,
-    ) -> Result<Acquired> {
+    ) -> Result<AcquireOutcome> {
         let tries = self.rng.random_bool(0.5);
         let wait_ms = if tries { 0 } else { self.rng.random_range(1..=self.options.wait_ms_max.max(1)) };
         let call =
@@ -351,18 +350,22 @@ impl WorkloadClient {
         let mut is_open = false;
         for _ in 0..REPLAYS_MAX {
             match self.send(call.clone()).await? {
-                Outcome::Ok { answer: Answer::Held { token }, .. } => return Ok(Acquired::Held(token)),
-                Outcome::Refused { refusal: Refusal::NotServed { .. }, .. } if is_open => {}
-                // An earlier request may still be on its way, and a refusal of this one does not stop it.
-                Outcome::Ok { .. } | Outcome::Refused { .. } if is_open => return Ok(Acquired::Unknown),
-                Outcome::Ok { .. } | Outcome::Refused { .. } => return Ok(Acquired::Nothing),
+                Outcome::Ok { answer: CallResult::Held { token }, .. } => {
+                    return Ok(AcquireOutcome::Held(token));
+                }
+                Outcome::Refused { refusal: CallRejection::NotServed { .. }, .. } if is_open => {}
+                // An earlier request may still be in flight, and the rejection of this one does not cancel it.
+                Outcome::Ok { .. } | Outcome::Refused { .. } if is_open => {
+                    return Ok(AcquireOutcome::Unknown);
+                }
+                Outcome::Ok { .. } | Outcome::Refused { .. } => return Ok(AcquireOutcome::Nothing),
                 Outcome::Unknown => is_open = true,
             }
         }
-        Ok(Acquired::Unknown)
+        Ok(AcquireOutcome::Unknown)
     }
 
-    /// Releases until it is answered, and says whether it was.
+    /// Retries a release until it is acknowledged, and returns whether it was.
     async fn release(&mut self, lock: &LockName, claim: &ClaimName) -> Result<bool> {
         let call = Call::Release { lock: lock.clone(), claim: claim.clone() };
         for _ in 0..REPLAYS_MAX {
@@ -394,8 +397,8 @@ impl WorkloadClient {
     async fn send_at_once(&mut self, call: Call) -> Result<Outcome> {
         let endpoint = self.endpoints.choose(&mut self.rng).context("a workload needs an endpoint")?;
         let outcome = self.calls.send(endpoint, call).await?;
-        if matches!(&outcome, Outcome::Refused { refusal: Refusal::NotServed { .. }, .. }) {
-            tokio::time::sleep(REFUSED_PAUSE).await;
+        if matches!(&outcome, Outcome::Refused { refusal: CallRejection::NotServed { .. }, .. }) {
+            tokio::time::sleep(REJECTED_PAUSE).await;
         }
         Ok(outcome)
     }

@@ -1,20 +1,21 @@
-//! The lock contract, rule by rule, from the clients' answers and, where there is one, the store's ledger.
+//! Checks the lock contract rule by rule, from the clients' results and, if there is one, the store's ledger.
 //!
-//! Answers show what clients could tell apart: a hold certainly lasts from the answer that told of it until the
-//! earliest moment at which a release, a deletion or an expiry may have ended it. The ledger shows the order of
-//! revisions itself. Each rule reads whichever evidence can break it.
+//! Results show what clients could observe: a hold certainly lasts from its acknowledgement until the earliest moment
+//! at which a release, a deletion or an expiry may have ended it. The ledger shows the revision order directly. Each
+//! rule uses whichever evidence can violate it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::history::holds::{Hold, Sessions, holds};
+use crate::history::holds::{KnownHold, SessionLifetimes, holds};
 use crate::history::{
-    Answer, Call, EndCause, Grant, Guard, History, Ledger, LockName, Outcome, Refusal, Rule, Violation,
+    Call, CallRejection, CallResult, EndCause, Grant, Guard, History, Ledger, LockName, Outcome, Rule,
+    Violation,
 };
 
 /// Checks L1–L8 and L10.
 pub fn check_contract(history: &History, ledger: &Ledger) -> Vec<Violation> {
-    let sessions = Sessions::of(history);
-    let evidence = Evidence { history, ledger, holds: holds(history, &sessions), sessions };
+    let sessions = SessionLifetimes::of(history);
+    let evidence = ContractChecker { history, ledger, holds: holds(history, &sessions), sessions };
     let mut violations = Vec::new();
     evidence.one_holder_at_a_time(&mut violations);
     evidence.tokens_increase(&mut violations);
@@ -23,25 +24,25 @@ pub fn check_contract(history: &History, ledger: &Ledger) -> Vec<Violation> {
     evidence.expiry_before_regrant(&mut violations);
     evidence.first_come_first_served(&mut violations);
     evidence.releases_end_their_own_claim(&mut violations);
-    evidence.replays_repeat_the_answer(&mut violations);
+    evidence.replays_repeat_the_result(&mut violations);
     evidence.guarded_writes_hold_the_lock(&mut violations);
     evidence.no_hold_is_lost_early(&mut violations);
     violations
 }
 
-struct Evidence<'h> {
+struct ContractChecker<'h> {
     history: &'h History,
     ledger: &'h Ledger,
     /// In order of tokens.
-    holds: Vec<Hold>,
-    sessions: Sessions,
+    holds: Vec<KnownHold>,
+    sessions: SessionLifetimes,
 }
 
 fn violation(rule: Rule, operations: Vec<usize>, why: String) -> Violation {
     Violation { rule, operations, why }
 }
 
-impl<'h> Evidence<'h> {
+impl<'h> ContractChecker<'h> {
     /// The ledger's grants of each lock, by token.
     fn grants_by_lock(&self) -> BTreeMap<&'h LockName, Vec<&'h Grant>> {
         let mut by_lock: BTreeMap<&LockName, Vec<&Grant>> = BTreeMap::new();
@@ -97,36 +98,42 @@ impl<'h> Evidence<'h> {
                 ));
             }
         }
-        let mut told: Vec<&Hold> = self.holds.iter().collect();
-        told.sort_by_key(|hold| hold.told_ns);
-        let mut asked: Vec<&Hold> = self.holds.iter().filter(|hold| self.is_first_request(hold)).collect();
-        asked.sort_by_key(|hold| hold.asked_ns);
-        let mut told = told.into_iter().peekable();
-        let mut highest: Option<&Hold> = None;
-        for hold in asked {
-            while let Some(earlier) = told.next_if(|earlier| earlier.told_ns < hold.asked_ns) {
+        let mut acknowledged: Vec<&KnownHold> = self.holds.iter().collect();
+        acknowledged.sort_by_key(|hold| hold.acknowledged_ns);
+        let mut requested: Vec<&KnownHold> =
+            self.holds.iter().filter(|hold| self.is_first_request(hold)).collect();
+        requested.sort_by_key(|hold| hold.requested_ns);
+        let mut acknowledged = acknowledged.into_iter().peekable();
+        let mut highest: Option<&KnownHold> = None;
+        for hold in requested {
+            while let Some(earlier) =
+                acknowledged.next_if(|earlier| earlier.acknowledged_ns < hold.requested_ns)
+            {
                 highest = highest.filter(|highest| earlier.token < highest.token).or(Some(earlier));
             }
             if let Some(highest) = highest.filter(|highest| hold.token < highest.token) {
                 violations.push(violation(
                     Rule::L2,
                     vec![highest.operation, hold.operation],
-                    format!("token {} was asked for after token {} was told", hold.token, highest.token),
+                    format!(
+                        "token {} was requested after token {} was acknowledged",
+                        hold.token, highest.token
+                    ),
                 ));
             }
         }
     }
 
-    /// Whether no earlier request could have made the grant that this answer told of.
-    fn is_first_request(&self, hold: &Hold) -> bool {
+    /// Whether no earlier request could have caused the grant that this result reports.
+    fn is_first_request(&self, hold: &KnownHold) -> bool {
         !self.history.operations.iter().enumerate().any(|(index, op)| {
             index != hold.operation
-                && op.invoked_ns <= hold.asked_ns
+                && op.invoked_ns <= hold.requested_ns
                 && matches!(&op.call, Call::Acquire { lock, claim, .. } if *lock == hold.lock && *claim == hold.claim)
         })
     }
 
-    /// L3: by revisions, and by requests sent after the session was known to be over.
+    /// L3: checked by revisions, and by requests sent after the session was known to have ended.
     fn only_live_sessions_are_granted(&self, violations: &mut Vec<Violation>) {
         for grant in &self.ledger.grants {
             let ended = self.ledger.session_ends.iter().find(|end| end.session == grant.session);
@@ -142,7 +149,7 @@ impl<'h> Evidence<'h> {
             }
         }
         for (index, op) in self.history.operations.iter().enumerate() {
-            let (Call::Acquire { session, claim, .. }, Some(Answer::Held { token })) =
+            let (Call::Acquire { session, claim, .. }, Some(CallResult::Held { token })) =
                 (&op.call, op.answer())
             else {
                 continue;
@@ -159,8 +166,8 @@ impl<'h> Evidence<'h> {
         }
     }
 
-    /// L4: a session that nobody deleted is over only when its TTL has passed since its last answered renewal
-    /// was sent, which is the earliest that it can have been received.
+    /// L4: a session that was not deleted lives for its TTL after its last acknowledged renewal was sent, which is the
+    /// earliest time at which the renewal can have been received.
     fn no_early_expiry(&self, violations: &mut Vec<Violation>) {
         for (name, session) in self.sessions.iter() {
             let Some((over_ns, evidence)) = session.known_over else { continue };
@@ -176,7 +183,7 @@ impl<'h> Evidence<'h> {
         }
     }
 
-    /// L5 in revision order: an expired claim ends with its session, and the lock moves on only after that.
+    /// L5 in revision order: an expired claim ends with its session, and only then is the lock granted again.
     fn expiry_before_regrant(&self, violations: &mut Vec<Violation>) {
         for grant in &self.ledger.grants {
             let Some(end) = grant.ended.as_ref().filter(|end| end.cause == EndCause::Expired) else {
@@ -254,8 +261,8 @@ impl<'h> Evidence<'h> {
         }
     }
 
-    /// L8: a claim has one token for ever, and none once it is over.
-    fn replays_repeat_the_answer(&self, violations: &mut Vec<Violation>) {
+    /// L8: a claim always has the same token, and is not granted after it has ended.
+    fn replays_repeat_the_result(&self, violations: &mut Vec<Violation>) {
         let mut granted = BTreeMap::new();
         for grant in &self.ledger.grants {
             if let Some(first) = granted.insert((&grant.lock, &grant.claim), grant.token) {
@@ -266,18 +273,19 @@ impl<'h> Evidence<'h> {
                 ));
             }
         }
-        let mut first_answers: BTreeMap<_, (usize, u64)> = BTreeMap::new();
+        let mut first_results: BTreeMap<_, (usize, u64)> = BTreeMap::new();
         for (index, op) in self.history.operations.iter().enumerate() {
-            let (Call::Acquire { lock, claim, .. }, Some(Answer::Held { token })) = (&op.call, op.answer())
+            let (Call::Acquire { lock, claim, .. }, Some(CallResult::Held { token })) =
+                (&op.call, op.answer())
             else {
                 continue;
             };
-            let (first, first_token) = *first_answers.entry((lock, claim)).or_insert((index, *token));
+            let (first, first_token) = *first_results.entry((lock, claim)).or_insert((index, *token));
             if first_token != *token {
                 violations.push(violation(
                     Rule::L8,
                     vec![first, index],
-                    format!("claim {claim} was answered token {first_token} and token {token}"),
+                    format!("claim {claim} received token {first_token} and token {token}"),
                 ));
             }
             let released = self.history.operations.iter().position(|other| {
@@ -288,7 +296,7 @@ impl<'h> Evidence<'h> {
                 violations.push(violation(
                     Rule::L8,
                     vec![released, index],
-                    format!("claim {claim} was answered token {token} after it had been released"),
+                    format!("claim {claim} received token {token} after it had been released"),
                 ));
             }
         }
@@ -297,7 +305,7 @@ impl<'h> Evidence<'h> {
     /// L10: a guarded write lies, in revision order, within the grant of its token.
     fn guarded_writes_hold_the_lock(&self, violations: &mut Vec<Violation>) {
         for (index, op) in self.history.operations.iter().enumerate() {
-            let (Call::Write { guard: Some(guard), .. }, Some(Answer::Written { mod_revision })) =
+            let (Call::Write { guard: Some(guard), .. }, Some(CallResult::Written { mod_revision })) =
                 (&op.call, op.answer())
             else {
                 continue;
@@ -340,19 +348,19 @@ impl<'h> Evidence<'h> {
         Some((Some(over), format!("token {token} was given back before the write was sent")))
     }
 
-    fn deletion_of(&self, hold: &Hold) -> Option<usize> {
+    fn deletion_of(&self, hold: &KnownHold) -> Option<usize> {
         self.sessions.session(&hold.session)?.deleted_ns.map(|(_, index)| index)
     }
 
-    /// L1, L5 and L7 from answers: something showed that a claim did not hold its lock while it certainly
-    /// should have. Which rule is broken depends on what else was seen.
+    /// L1, L5 and L7 from results: a claim was observed without its lock while it certainly should have held it. The
+    /// other observations decide which rule is violated.
     fn no_hold_is_lost_early(&self, violations: &mut Vec<Violation>) {
         for hold in &self.holds {
             let Some((evidence, seen_ns, is_grant)) = self.first_sign_of_loss(hold) else { continue };
             let foreign_release = self.history.operations.iter().position(|op| {
                 matches!(&op.call, Call::Release { lock, claim } if *lock == hold.lock && *claim != hold.claim)
                     && op.may_have_happened()
-                    && hold.asked_ns <= op.invoked_ns
+                    && hold.requested_ns <= op.invoked_ns
                     && op.invoked_ns <= seen_ns
             });
             let confirmation = self.sign_of_holding_since(hold, seen_ns).filter(|_| is_grant);
@@ -373,28 +381,28 @@ impl<'h> Evidence<'h> {
         }
     }
 
-    /// The first answer that shows the lock without `hold` within its certain time: the operation, when it was
-    /// complete, and whether it was the grant of another claim.
-    fn first_sign_of_loss(&self, hold: &Hold) -> Option<(usize, u64, bool)> {
+    /// Finds the first result that shows the lock without `hold` while the hold was certain. Returns the operation, its
+    /// completion time, and whether it was the grant of another claim.
+    fn first_sign_of_loss(&self, hold: &KnownHold) -> Option<(usize, u64, bool)> {
         let later_grants = self
             .holds
             .iter()
-            // With tokens that went back, the other may have been first; that is L2's to report.
-            .filter(|other| hold.asked_ns <= other.told_ns)
+            // If tokens decreased, the other grant may have been first; L2 reports that.
+            .filter(|other| hold.requested_ns <= other.acknowledged_ns)
             .filter(|other| other.lock == hold.lock && hold.token < other.token)
-            .map(|other| (other.operation, other.told_ns, true));
+            .map(|other| (other.operation, other.acknowledged_ns, true));
         let others = self.history.operations.iter().enumerate().filter_map(|(index, op)| {
             let at_ns = op.completed_ns()?;
             let shows_loss = match (&op.call, op.answer(), op.refusal()) {
-                (Call::LookAtLock { lock }, Some(Answer::Lock { holders }), _) => {
+                (Call::LookAtLock { lock }, Some(CallResult::Lock { holders }), _) => {
                     *lock == hold.lock && holders.iter().all(|holder| holder.claim != hold.claim)
                 }
-                (Call::Write { guard: Some(guard), .. }, _, Some(Refusal::StaleToken)) => {
+                (Call::Write { guard: Some(guard), .. }, _, Some(CallRejection::StaleToken)) => {
                     guard.lock == hold.lock && guard.token == hold.token
                 }
                 _ => false,
             };
-            (shows_loss && hold.told_ns < op.invoked_ns).then_some((index, at_ns, false))
+            (shows_loss && hold.acknowledged_ns < op.invoked_ns).then_some((index, at_ns, false))
         });
         later_grants
             .chain(others)
@@ -402,12 +410,12 @@ impl<'h> Evidence<'h> {
             .min_by_key(|(_, at_ns, _)| *at_ns)
     }
 
-    /// An answer to a request sent after `since_ns` that treats `hold` as the holder.
-    fn sign_of_holding_since(&self, hold: &Hold, since_ns: u64) -> Option<usize> {
+    /// Finds a request sent after `since_ns` whose result treats `hold` as the holder.
+    fn sign_of_holding_since(&self, hold: &KnownHold, since_ns: u64) -> Option<usize> {
         self.history.operations.iter().position(|op| {
             since_ns < op.invoked_ns
                 && match (&op.call, op.answer()) {
-                    (Call::LookAtLock { lock }, Some(Answer::Lock { holders })) => {
+                    (Call::LookAtLock { lock }, Some(CallResult::Lock { holders })) => {
                         *lock == hold.lock && holders.iter().any(|holder| holder.claim == hold.claim)
                     }
                     (Call::Write { guard: Some(guard), .. }, Some(_)) => {

@@ -1,12 +1,12 @@
-//! How long a cluster could not be written to, as those saw it who tried all the time.
+//! Measures the longest write outage, as seen by clients that write continuously.
 
 use std::ops::Range;
 use std::time::Duration;
 
 use crate::history::{Call, ClientId, History, Outcome};
 
-/// The longest time for which any of `writers`, who do nothing but write, had no write acknowledged; `None` when none of them
-/// wrote. An outage that did not end counts until the client's last write had failed or timed out.
+/// Returns the longest time for which any of the write-only clients `writers` had no write acknowledged, or `None` if
+/// none of them wrote. An outage that did not end counts until the client's last write failed or timed out.
 pub fn longest_outage(history: &History, writers: &Range<u32>) -> Option<Duration> {
     writers.clone().filter_map(|writer| longest_of(history, ClientId(writer))).max()
 }
@@ -36,7 +36,7 @@ fn longest_of(history: &History, client: ClientId) -> Option<Duration> {
 mod tests {
     use super::longest_outage;
     use crate::history::{
-        Answer, Call, ClientId, Condition, History, Key, Operation, Outcome, Refusal, ValueId,
+        Call, CallRejection, CallResult, ClientId, Condition, History, Key, Operation, Outcome, ValueId,
     };
     use std::time::Duration;
 
@@ -47,11 +47,11 @@ mod tests {
     }
 
     fn done(at_ns: u64) -> Outcome {
-        Outcome::Ok { at_ns, answer: Answer::Written { mod_revision: at_ns } }
+        Outcome::Ok { at_ns, answer: CallResult::Written { mod_revision: at_ns } }
     }
 
     fn refused(at_ns: u64) -> Outcome {
-        Outcome::Refused { at_ns, refusal: Refusal::NotServed { problem: "no-leader".to_owned() } }
+        Outcome::Refused { at_ns, refusal: CallRejection::NotServed { problem: "no-leader".to_owned() } }
     }
 
     fn longest_ns(operations: Vec<Operation>) -> Option<u128> {
@@ -66,7 +66,7 @@ mod tests {
             write(1, 40, Outcome::Unknown),
             write(1, 100, done(110)),
             write(2, 0, done(60)),
-            // No writer is asked about the others.
+            // Client 0 is not a writer, so it does not count.
             write(0, 0, done(500)),
         ];
         assert_eq!(longest_ns(operations), Some(100));

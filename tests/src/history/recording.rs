@@ -6,23 +6,23 @@ use serde::{Deserialize, Serialize};
 
 use crate::history::{Grant, History, Ledger, Operation, Rule, SessionEnd, Wait};
 
-/// The first line of a file: what it shows.
+/// The first line of a recording file.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Header {
     /// One sentence about the recording.
     pub about: String,
-    /// The rules that it must be rejected for, all of them; none for a good history.
+    /// Exactly the rules that it violates; empty for a good history.
     #[serde(default)]
     pub breaks: Vec<Rule>,
-    /// The seed that made it, if one did.
+    /// The seed that generated it, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub seed: Option<u64>,
 }
 
-/// A history with what the store said about its locks.
+/// A history and the store's ledger of its locks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Recording {
-    /// What the recording shows.
+    /// The description of the recording.
     pub header: Header,
     /// The clients' operations.
     pub history: History,
@@ -56,9 +56,9 @@ pub enum RecordingError {
         /// The line's number, from 1.
         number: usize,
     },
-    /// An answer is not one to its call.
-    #[error("line {number}: the answer is of another kind than the call")]
-    AnswerToAnotherCall {
+    /// A result has the wrong kind for its call.
+    #[error("line {number}: the result does not match the call")]
+    ResultMismatch {
         /// The line's number, from 1.
         number: usize,
     },
@@ -66,7 +66,7 @@ pub enum RecordingError {
 
 #[derive(Serialize, Deserialize)]
 #[serde(tag = "line", rename_all = "snake_case")]
-enum Line {
+enum RecordingLine {
     Header(Header),
     Operation(Operation),
     Grant(Grant),
@@ -87,25 +87,25 @@ impl Recording {
             }
             let line =
                 serde_json::from_str(&line).map_err(|source| RecordingError::Line { number, source })?;
-            let is_header = matches!(line, Line::Header(_));
+            let is_header = matches!(line, RecordingLine::Header(_));
             if is_header == seen_header {
                 return Err(RecordingError::MisplacedHeader { number });
             }
             seen_header = true;
             match line {
-                Line::Header(header) => recording.header = header,
-                Line::Operation(operation) => {
+                RecordingLine::Header(header) => recording.header = header,
+                RecordingLine::Operation(operation) => {
                     if operation.completed_ns().is_some_and(|at_ns| at_ns < operation.invoked_ns) {
                         return Err(RecordingError::EndsBeforeItBegins { number });
                     }
-                    if !operation.answer_fits_call() {
-                        return Err(RecordingError::AnswerToAnotherCall { number });
+                    if !operation.result_matches_call() {
+                        return Err(RecordingError::ResultMismatch { number });
                     }
                     recording.history.operations.push(operation);
                 }
-                Line::Grant(grant) => recording.ledger.grants.push(grant),
-                Line::Wait(wait) => recording.ledger.waits.push(wait),
-                Line::SessionEnd(end) => recording.ledger.session_ends.push(end),
+                RecordingLine::Grant(grant) => recording.ledger.grants.push(grant),
+                RecordingLine::Wait(wait) => recording.ledger.waits.push(wait),
+                RecordingLine::SessionEnd(end) => recording.ledger.session_ends.push(end),
             }
         }
         if seen_header { Ok(recording) } else { Err(RecordingError::MisplacedHeader { number: 1 }) }
@@ -113,11 +113,11 @@ impl Recording {
 
     /// Writes the recording as JSON lines that [`Recording::read`] reads back.
     pub fn write(&self, mut output: impl Write) -> io::Result<()> {
-        let header = std::iter::once(Line::Header(self.header.clone()));
-        let operations = self.history.operations.iter().cloned().map(Line::Operation);
-        let grants = self.ledger.grants.iter().cloned().map(Line::Grant);
-        let waits = self.ledger.waits.iter().cloned().map(Line::Wait);
-        let ends = self.ledger.session_ends.iter().cloned().map(Line::SessionEnd);
+        let header = std::iter::once(RecordingLine::Header(self.header.clone()));
+        let operations = self.history.operations.iter().cloned().map(RecordingLine::Operation);
+        let grants = self.ledger.grants.iter().cloned().map(RecordingLine::Grant);
+        let waits = self.ledger.waits.iter().cloned().map(RecordingLine::Wait);
+        let ends = self.ledger.session_ends.iter().cloned().map(RecordingLine::SessionEnd);
         for line in header.chain(operations).chain(grants).chain(waits).chain(ends) {
             serde_json::to_writer(&mut output, &line)?;
             output.write_all(b"\n")?;

@@ -5,18 +5,19 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use holdfast_tests::harness::{
-    Cluster, Mix, Nemesis, Schedule, Tally, Workload, WorkloadOptions, cpu, keep, soak,
+    Cluster, FaultMix, Nemesis, OperationCounts, Schedule, Workload, WorkloadOptions, cpu, save_recording,
+    soak,
 };
 use holdfast_tests::history::{
-    Answer, Budget, Call, Condition, Header, History, Ledger, Recording, Refusal, check,
+    Budget, Call, CallRejection, CallResult, Condition, Header, History, Ledger, Recording, check,
 };
 use tokio_util::sync::CancellationToken;
 
 const SEED_DEFAULT: u64 = 20_260_101;
-/// Bound on the time after the last strike until there are enough operations.
-const OPERATIONS_LIMIT: Duration = Duration::from_secs(90);
+/// Timeout for the history to reach its minimum size after the last fault.
+const OPERATIONS_TIMEOUT: Duration = Duration::from_secs(90);
 
-const KILLS: Mix = Mix {
+const KILLS: FaultMix = FaultMix {
     kill_leader: 5,
     kill_node: 1,
     pause_leader: 0,
@@ -25,28 +26,28 @@ const KILLS: Mix = Mix {
     gap_ms_max: 1_200,
     down_ms_max: 2_000,
 };
-const PAUSES: Mix = Mix { kill_leader: 0, kill_node: 0, pause_leader: 5, pause_node: 1, ..KILLS };
+const PAUSES: FaultMix = FaultMix { kill_leader: 0, kill_node: 0, pause_leader: 5, pause_node: 1, ..KILLS };
 
-/// Operations that the history must have, without those that no node served.
+/// The minimum number of informative operations in the history.
 fn operations_min() -> usize {
     soak::amount(3_000, 10_000)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn clients_of_a_cluster_that_is_killed_and_paused_see_one_order_and_the_lock_contract() -> Result<()> {
+async fn histories_under_kills_and_pauses_are_linearizable_and_keep_the_lock_contract() -> Result<()> {
     let _cpu = cpu::all().await;
     let seed = soak::seed(SEED_DEFAULT)?;
     let mut cluster = Cluster::start(3).await?;
     let run = run(&mut cluster, seed).await;
     let (history, nemesis) = run.map_err(|error| cluster.explain(error))?;
     let header = Header {
-        about: format!("three nodes, {} strikes", nemesis.hits().len()),
+        about: format!("three nodes, {} faults", nemesis.injected().len()),
         breaks: Vec::new(),
         seed: Some(seed),
     };
     let recording = Recording { header, history, ledger: Ledger::default() };
-    let verdict = judge(&recording, &nemesis);
-    verdict.map_err(|error| match keep(&recording) {
+    let verdict = check_history(&recording, &nemesis);
+    verdict.map_err(|error| match save_recording(&recording) {
         Ok(path) => {
             cluster.explain(error).context(format!("seed {seed}; recording kept as {}", path.display()))
         }
@@ -54,12 +55,12 @@ async fn clients_of_a_cluster_that_is_killed_and_paused_see_one_order_and_the_lo
     })
 }
 
-/// Kills and pauses in turn, so that no seed leaves either of them out.
+/// Alternates kills and pauses, so that every seed has both.
 fn schedule(seed: u64, nodes: usize) -> Schedule {
-    let strikes = soak::amount(2, 7);
-    let kills = Schedule::seeded(seed, strikes, nodes, KILLS).strikes;
-    let pauses = Schedule::seeded(seed ^ 1, strikes, nodes, PAUSES).strikes;
-    Schedule { strikes: kills.into_iter().zip(pauses).flat_map(<[_; 2]>::from).collect() }
+    let faults = soak::amount(2, 7);
+    let kills = Schedule::seeded(seed, faults, nodes, KILLS).faults;
+    let pauses = Schedule::seeded(seed ^ 1, faults, nodes, PAUSES).faults;
+    Schedule { faults: kills.into_iter().zip(pauses).flat_map(<[_; 2]>::from).collect() }
 }
 
 async fn run(cluster: &mut Cluster, seed: u64) -> Result<(History, Nemesis)> {
@@ -72,25 +73,25 @@ async fn run(cluster: &mut Cluster, seed: u64) -> Result<(History, Nemesis)> {
     let workload = Workload::new(options, cluster.endpoints());
     let schedule = schedule(seed, cluster.nodes().len());
     let mut nemesis = Nemesis::default();
-    let (clients, strikes) = (CancellationToken::new(), CancellationToken::new());
+    let (clients, faults) = (CancellationToken::new(), CancellationToken::new());
     let leader = cluster.wait_leader().await?;
     let first_term = cluster.status(leader).await?.term.context("a leader has a term")?;
-    let harm = async {
-        let harm = async {
-            nemesis.run(&schedule, cluster, &strikes).await?;
-            workload.recorder().wait_telling(operations_min(), OPERATIONS_LIMIT).await
+    let injecting = async {
+        let injecting = async {
+            nemesis.run(&schedule, cluster, &faults).await?;
+            workload.recorder().wait_informative(operations_min(), OPERATIONS_TIMEOUT).await
         };
-        let ended = harm.await;
+        let ended = injecting.await;
         clients.cancel();
         ended
     };
     let work = async {
         let ended = workload.run(&clients).await;
-        // Without clients there is nobody to hurt.
-        strikes.cancel();
+        // Faults are pointless once the clients have stopped.
+        faults.cancel();
         ended
     };
-    let (history, ended) = tokio::join!(work, harm);
+    let (history, ended) = tokio::join!(work, injecting);
     let history = history?;
     ended?;
     let leader = cluster.wait_leader().await?;
@@ -100,29 +101,29 @@ async fn run(cluster: &mut Cluster, seed: u64) -> Result<(History, Nemesis)> {
     Ok((history, nemesis))
 }
 
-fn judge(recording: &Recording, nemesis: &Nemesis) -> Result<()> {
+fn check_history(recording: &Recording, nemesis: &Nemesis) -> Result<()> {
     let history = &recording.history;
     let (kills, pauses) = (nemesis.leader_kills(), nemesis.leader_pauses());
-    let counts = Counts::of(history);
-    // Not through `println!`, which the test runner keeps to itself.
+    let counts = CountsByKind::of(history);
+    // Not through `println!`, which the test runner captures.
     writeln!(
         std::io::stdout(),
         "history: seed {:?}, {kills} leader kills, {pauses} leader pauses, {:?}, {counts:?}",
         recording.header.seed,
-        Tally::of(history),
+        OperationCounts::of(history),
     )?;
     let report = check(recording, Budget::default());
     ensure!(report.is_clean(), "the history is rejected:\n{}", report.explain(&history.operations));
-    let telling = history.operations.iter().filter(|operation| operation.is_telling()).count();
-    ensure!(operations_min() <= telling, "{telling} operations");
-    let hits_min = soak::amount(1, 3);
-    ensure!(hits_min <= kills && hits_min <= pauses, "{kills} kills and {pauses} pauses");
+    let informative = history.operations.iter().filter(|operation| operation.is_informative()).count();
+    ensure!(operations_min() <= informative, "{informative} operations");
+    let faults_min = soak::amount(1, 3);
+    ensure!(faults_min <= kills && faults_min <= pauses, "{kills} kills and {pauses} pauses");
     counts.are_enough()
 }
 
-/// Operations that tell something, by kind.
+/// Informative operations, counted by kind.
 #[derive(Clone, Copy, Debug, Default)]
-struct Counts {
+struct CountsByKind {
     reads: usize,
     writes: usize,
     swaps: usize,
@@ -133,11 +134,11 @@ struct Counts {
     tries_refused: usize,
     releases: usize,
     renewals: usize,
-    looks: usize,
+    lock_reads: usize,
     unknown: usize,
 }
 
-impl Counts {
+impl CountsByKind {
     fn of(history: &History) -> Self {
         let mut counts = Self::default();
         for operation in &history.operations {
@@ -145,27 +146,27 @@ impl Counts {
                 counts.unknown += 1;
             }
             match operation.refusal() {
-                Some(Refusal::RevisionMismatch) => counts.swaps_refused += 1,
-                Some(Refusal::LockHeld) => counts.tries_refused += 1,
+                Some(CallRejection::RevisionMismatch) => counts.swaps_refused += 1,
+                Some(CallRejection::LockHeld) => counts.tries_refused += 1,
                 Some(
-                    Refusal::StaleToken
-                    | Refusal::WaitTimeout
-                    | Refusal::ClaimEnded
-                    | Refusal::SessionExpired
-                    | Refusal::NotServed { .. },
+                    CallRejection::StaleToken
+                    | CallRejection::WaitTimeout
+                    | CallRejection::ClaimEnded
+                    | CallRejection::SessionExpired
+                    | CallRejection::NotServed { .. },
                 )
                 | None => {}
             }
             let Some(answer) = operation.answer() else { continue };
             match answer {
-                Answer::Item { .. } | Answer::NoItem => counts.reads += 1,
-                Answer::Written { .. } => counts.count_write(&operation.call),
-                Answer::Deleted => counts.deletes += 1,
-                Answer::Held { .. } => counts.grants += 1,
-                Answer::Released => counts.releases += 1,
-                Answer::Renewed => counts.renewals += 1,
-                Answer::Lock { .. } => counts.looks += 1,
-                Answer::SessionOpen | Answer::SessionEnded => {}
+                CallResult::Item { .. } | CallResult::NoItem => counts.reads += 1,
+                CallResult::Written { .. } => counts.count_write(&operation.call),
+                CallResult::Deleted => counts.deletes += 1,
+                CallResult::Held { .. } => counts.grants += 1,
+                CallResult::Released => counts.releases += 1,
+                CallResult::Renewed => counts.renewals += 1,
+                CallResult::Lock { .. } => counts.lock_reads += 1,
+                CallResult::SessionOpen | CallResult::SessionEnded => {}
             }
         }
         counts
@@ -180,7 +181,7 @@ impl Counts {
         }
     }
 
-    /// Fails when a kind of operation is so rare that the history says little about it. The minimums are for 10,000 operations.
+    /// Fails if a kind of operation is too rare for the history to test it. The minimums are for 10,000 operations.
     fn are_enough(&self) -> Result<()> {
         for (kind, count, min) in [
             ("reads", self.reads, 1_000),
@@ -193,7 +194,7 @@ impl Counts {
             ("refused tries", self.tries_refused, 100),
             ("releases", self.releases, 100),
             ("renewals", self.renewals, 200),
-            ("looks at locks", self.looks, 20),
+            ("lock reads", self.lock_reads, 20),
             ("unknown outcomes", self.unknown, 1),
         ] {
             let min = usize::div_ceil(min * operations_min(), 10_000);

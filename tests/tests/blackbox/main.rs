@@ -1,27 +1,30 @@
-//! Black-box tests: real processes of the `holdfast` binary, killed, paused and restarted, and what they answered checked.
+//! Black-box tests: real `holdfast` processes are killed, paused and restarted, and their responses are checked.
 //!
-//! Every scenario fails itself when it was vacuous: too few kills, writes or grants prove nothing.
+//! Every scenario fails if it was vacuous: too few kills, writes or grants prove nothing.
 
-mod agreement;
+mod auth;
 mod backup;
-mod banner;
 mod browsers;
 mod cli;
+mod consistency_check;
 mod consumers;
 mod contract;
-mod description;
 mod disks;
 mod durability;
 mod endurance;
+mod forwarding;
+mod getting_started;
 mod gossip;
 mod history;
-mod keys;
-mod life;
+mod levels;
 mod lock_run;
+mod membership;
+mod openapi;
 mod overload;
 mod partitions;
 mod recipes;
-mod refusals;
+mod rejections;
 mod released;
 mod rest;
+mod upgrade;
 mod watch;

@@ -1,4 +1,5 @@
-//! Everything that release 7091c85 stored opens whole in this build. `tests/fixtures/README.md` describes the fixtures.
+//! This build opens everything that release 7091c85 stored, without loss. `tests/fixtures/README.md` describes the
+//! fixtures.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
@@ -6,23 +7,23 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use holdfast_tests::harness::description::send;
+use holdfast_tests::harness::openapi::send;
 use holdfast_tests::harness::{
-    Addresses, Binary, Cluster, Node, NodeOptions, Scratch, Seen, Shell, in_checkout, poll,
+    Addresses, Binary, Cluster, Node, NodeOptions, Polled, Scratch, Shell, in_checkout, poll,
 };
 use reqwest::Method;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
-/// Fields of a response that depend on when it is asked for, or that are prose.
+/// Response fields that depend on the time of the request, or that are prose.
 const UNSTABLE: [&str; 7] =
     ["held_ms", "waiting_ms", "remaining_ms", "delay_remaining_ms", "age_ms", "title", "detail"];
-/// Bound on a comparison of the state hashes, which members make every two seconds.
-const AGREEMENT_LIMIT: Duration = Duration::from_secs(60);
+/// Timeout for a comparison of the state hashes, which members make every two seconds.
+const CONSISTENCY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A request, and the response that the release gave.
 #[derive(Debug, Deserialize)]
-struct Exchange {
+struct RecordedExchange {
     method: String,
     path: String,
     headers: std::collections::BTreeMap<String, String>,
@@ -36,7 +37,7 @@ fn fixture(name: &str) -> Result<PathBuf> {
     Ok(in_checkout("tests/fixtures/7091c85").join(name).canonicalize()?)
 }
 
-fn exchanges() -> Result<Vec<Exchange>> {
+fn exchanges() -> Result<Vec<RecordedExchange>> {
     let lines = std::fs::read_to_string(fixture("exchanges.ndjson")?)?;
     lines.lines().map(|line| Ok(serde_json::from_str(line)?)).collect()
 }
@@ -60,8 +61,8 @@ fn comparable(actual: &Value, expected: &Value, ignored: &[&str]) -> Value {
     }
 }
 
-async fn repeat(cluster: &Cluster, node: usize, exchange: &Exchange, ignored: &[&str]) -> Result<()> {
-    let Exchange { method, path, headers, body, status, etag, response } = exchange;
+async fn repeat(cluster: &Cluster, node: usize, exchange: &RecordedExchange, ignored: &[&str]) -> Result<()> {
+    let RecordedExchange { method, path, headers, body, status, etag, response } = exchange;
     let url = format!("{}{path}", cluster.nodes()[node].api_url());
     let mut request = cluster.http().request(Method::from_bytes(method.as_bytes())?, url).body(body.clone());
     for (name, value) in headers {
@@ -108,7 +109,7 @@ async fn the_data_directories_of_a_killed_cluster_give_the_same_responses() -> R
         }
     }
 
-    // The queue goes on where it stood, with a larger token than any before the kill.
+    // The queue continues where it was, with a larger token than any before the kill.
     let (shell, revision) = (Shell::at(&cluster.endpoints())?, last_revision(&exchanges)?);
     for part in ["snapshot", "log"] {
         shell.text(&["session", "end", &format!("{part}-one")])?;
@@ -116,16 +117,16 @@ async fn the_data_directories_of_a_killed_cluster_give_the_same_responses() -> R
         ensure!(holder["session"] == json!(format!("{part}-two")), "{holder}");
         ensure!(Some(revision) < holder["fencing_token"].as_u64(), "{holder} after revision {revision}");
     }
-    poll("all members to have the same state hash", AGREEMENT_LIMIT, async || {
+    poll("all members to have the same state hash", CONSISTENCY_TIMEOUT, async || {
         let status = shell.json(&["cluster", "status"]).unwrap_or_default();
         let members = status["members"].as_array().into_iter().flatten();
         let agreed = members.filter(|member| member["state_hash_ok"] == true).count();
-        if agreed == 3 { Seen::Ready(()) } else { Seen::NotYet(status.to_string()) }
+        if agreed == 3 { Polled::Ready(()) } else { Polled::NotYet(status.to_string()) }
     })
     .await
 }
 
-fn last_revision(exchanges: &[Exchange]) -> Result<u64> {
+fn last_revision(exchanges: &[RecordedExchange]) -> Result<u64> {
     exchanges[0].response["revision"].as_u64().context("a list has a revision")
 }
 
@@ -134,8 +135,8 @@ async fn a_backup_is_restored_with_its_keys_and_their_history() -> Result<()> {
     let (scratch, backup) = (Scratch::durable()?, fixture("cluster.backup")?);
     let node = Node::new(&Binary::locate()?, scratch.path(), "restored", NodeOptions::default())?;
     let (backup, data_dir) = (backup.to_string_lossy(), node.data_dir().to_string_lossy().into_owned());
-    Shell::anywhere()?.text(&["backup", "verify", &backup])?;
-    Shell::anywhere()?.text(&["restore", &backup, "--data-dir", &data_dir])?;
+    Shell::without_endpoint()?.text(&["backup", "verify", &backup])?;
+    Shell::without_endpoint()?.text(&["restore", &backup, "--data-dir", &data_dir])?;
     let cluster = Cluster::resume(vec![node], scratch).await?;
 
     // A restore ends all sessions, and with them their keys. It also moves the revision of the store ahead.

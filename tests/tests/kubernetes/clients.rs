@@ -1,20 +1,20 @@
-//! Clients that work on a cluster from a pod, through its Service, and the verdict on what they saw.
+//! Runs the workload from a pod, through the cluster's Service, and checks its history.
 
 use std::fmt;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use holdfast_crds::names;
-use holdfast_tests::harness::{Tally, keep};
+use holdfast_tests::harness::{OperationCounts, save_recording};
 use holdfast_tests::history::{Budget, Recording, check, longest_outage};
 use holdfast_tests::load;
 use serde_json::json;
 
-use crate::act::Act;
-use crate::cluster::Cluster;
+use crate::cluster::KubeCluster;
 use crate::kube::Kube;
-use crate::patience::{PATIENCE, insist};
+use crate::retry::{TIMEOUT, eventually};
 use crate::seed;
+use crate::suite::Suite;
 
 const IMAGE: &str = "local/holdfast-load:dev";
 const PROGRAM: &str = "/usr/local/bin/holdfast-load";
@@ -22,42 +22,42 @@ const PROGRAM: &str = "/usr/local/bin/holdfast-load";
 const VOLUNTARY_GAP_MAX: Duration = Duration::from_secs(2);
 /// The timeout of calls while a Kubernetes node is silent: nothing else moves a client off its connection to that node.
 const SILENCE_TIMEOUT_SECONDS: u64 = 3;
-/// Fewer acknowledged writes, or grants, would say little.
+/// The minimum load for a meaningful history.
 const WRITES_MIN: usize = 100;
 const GRANTS_MIN: usize = 5;
 
-/// Clients at work.
+/// A pod that runs `holdfast-load`.
 #[derive(Debug)]
-pub(crate) struct Clients {
+pub(crate) struct LoadPod {
     kube: Kube,
     pod: String,
     scope: String,
 }
 
-/// What came of their work. It kept every promise, or there would be none.
+/// Figures of a history that passed the checkers.
 #[derive(Clone, Copy, Debug)]
 #[must_use]
-pub(crate) struct Findings {
-    tally: Tally,
-    /// The longest time for which one of them could not write.
+pub(crate) struct LoadReport {
+    counts: OperationCounts,
+    /// The longest time for which a client could not write.
     outage: Duration,
 }
 
-impl Clients {
-    /// Puts them to work under names that begin with `scope`, on this machine if it matters, and waits until they are.
-    pub(crate) async fn start(cluster: &Cluster, scope: &str, machine: Option<&str>) -> Result<Self> {
-        Self::with_timeout(cluster, scope, machine, load::TIMEOUT_SECONDS).await
+impl LoadPod {
+    /// Starts the load, on `node` if given, and waits until it runs. Its names begin with `scope`.
+    pub(crate) async fn start(cluster: &KubeCluster, scope: &str, node: Option<&str>) -> Result<Self> {
+        Self::with_timeout(cluster, scope, node, load::TIMEOUT_SECONDS).await
     }
 
-    /// The same, before another Kubernetes node than theirs goes silent.
-    pub(crate) async fn start_for_silence(cluster: &Cluster, scope: &str, machine: &str) -> Result<Self> {
-        Self::with_timeout(cluster, scope, Some(machine), SILENCE_TIMEOUT_SECONDS).await
+    /// Like [`Self::start`], for a step in which another Kubernetes node goes silent.
+    pub(crate) async fn start_for_silence(cluster: &KubeCluster, scope: &str, node: &str) -> Result<Self> {
+        Self::with_timeout(cluster, scope, Some(node), SILENCE_TIMEOUT_SECONDS).await
     }
 
     async fn with_timeout(
-        cluster: &Cluster,
+        cluster: &KubeCluster,
         scope: &str,
-        machine: Option<&str>,
+        node: Option<&str>,
         seconds: u64,
     ) -> Result<Self> {
         let kube = cluster.kube.clone();
@@ -68,81 +68,73 @@ impl Clients {
         let container = json!({
             "name": "clients",
             "image": IMAGE,
-            "imagePullPolicy": "IfNotPresent",
             "command": [PROGRAM, "run", "--endpoint", endpoint, "--scope", scope, "--seed", seed, "--timeout", timeout],
-            "securityContext": { "allowPrivilegeEscalation": false, "capabilities": { "drop": ["ALL"] } },
-            // Answers are held against the description of the API, which the image has where this leads to.
+            // Responses are validated against the OpenAPI document, which the harness finds relative to this path.
             "env": [{ "name": "CARGO_MANIFEST_DIR", "value": "/tests" }],
             "volumeMounts": [{ "name": "load", "mountPath": "/load" }],
         });
-        let mut spec = json!({
-            "restartPolicy": "Never",
-            "terminationGracePeriodSeconds": 1,
-            "securityContext": { "runAsUser": 65532, "runAsNonRoot": true, "seccompProfile": { "type": "RuntimeDefault" } },
-            "containers": [container],
-            "volumes": [{ "name": "load", "emptyDir": {} }],
-        });
-        if let Some(machine) = machine {
-            spec["nodeSelector"] = json!({ "kubernetes.io/hostname": machine });
+        let mut spec = json!({ "volumes": [{ "name": "load", "emptyDir": {} }] });
+        if let Some(node) = node {
+            spec["nodeSelector"] = json!({ "kubernetes.io/hostname": node });
         }
-        kube.make("Pod", &pod, &spec).await?;
-        insist("the clients to work", PATIENCE, async || {
+        kube.run_pod(&pod, container, spec).await?;
+        eventually("the load to start", TIMEOUT, async || {
             let log = kube.kubectl(&["logs", &pod]).await?;
-            ensure!(log.contains(load::WORKING), "they say {log:?}");
+            ensure!(log.contains(load::WORKING), "its log is {log:?}");
             Ok(())
         })
         .await?;
         Ok(Self { kube, pod, scope: scope.to_owned() })
     }
 
-    /// Ends their work and judges its history.
-    pub(crate) async fn finish(self) -> Result<Findings> {
-        let recording = insist("the whole history", PATIENCE, async || self.history().await).await?;
+    /// Stops the load and checks its history.
+    pub(crate) async fn finish(self) -> Result<LoadReport> {
+        let recording = eventually("the whole history", TIMEOUT, async || self.history().await).await?;
         self.kube.kubectl(&["delete", "pod", &self.pod, "--wait=false"]).await?;
-        // The judge needs a processor for a while, and others wait for theirs.
+        // The check is CPU-bound, and must not block a suite that runs concurrently.
         let judged = tokio::task::spawn_blocking(move || {
             let report = check(&recording, Budget::default());
             (recording, report)
         });
-        let (recording, report) = judged.await.context("judge the history")?;
+        let (recording, report) = judged.await.context("check the history")?;
         let history = &recording.history;
         if !report.is_clean() {
-            let kept =
-                keep(&recording).map_or_else(|error| format!("{error:#}"), |path| path.display().to_string());
+            let kept = save_recording(&recording)
+                .map_or_else(|error| format!("{error:#}"), |path| path.display().to_string());
             bail!("the history is rejected; kept: {kept}\n{}", report.explain(&history.operations));
         }
         let writers = load::workload(seed()?, &self.scope).writer_ids();
-        let outage = longest_outage(history, &writers).context("somebody wrote")?;
-        let tally = Tally::of(history);
-        ensure!(WRITES_MIN <= tally.writes && GRANTS_MIN <= tally.grants, "this is no load: {tally:?}");
-        Ok(Findings { tally, outage })
+        let outage = longest_outage(history, &writers).context("no client wrote")?;
+        let counts = OperationCounts::of(history);
+        ensure!(WRITES_MIN <= counts.writes && GRANTS_MIN <= counts.grants, "too little load: {counts:?}");
+        Ok(LoadReport { counts, outage })
     }
 
     async fn history(&self) -> Result<Recording> {
         let printed = match self.kube.kubectl(&["exec", &self.pod, "--", PROGRAM, "finish"]).await {
             Ok(printed) => printed,
-            // Clients that saw what must not be have ended, and said what it was.
+            // A client that got an invalid response has exited, and logged it.
             Err(error) => return Err(error.context(self.kube.kubectl(&["logs", &self.pod]).await?)),
         };
         let recording = Recording::read(printed.as_bytes())?;
-        // A connection that breaks may end the text between two lines.
+        // A broken connection may truncate the output between two lines.
         let count = format!("{} operations", recording.history.operations.len());
         ensure!(recording.header.about == count, "got {count} of {}", recording.header.about);
         Ok(recording)
     }
 }
 
-impl Findings {
-    /// Reports them, and fails the suite if the gap is too long for a voluntary change.
-    pub(crate) fn voluntary(self, act: &Act, change: &str) {
-        act.say(&self.to_string());
-        act.bound(&format!("longest write gap, {change}"), self.outage, VOLUNTARY_GAP_MAX);
+impl LoadReport {
+    /// Reports the figures, and fails the suite if the gap is too long for a voluntary change.
+    pub(crate) fn voluntary(self, suite: &Suite, change: &str) {
+        suite.report(&self.to_string());
+        suite.bound(&format!("longest write gap, {change}"), self.outage, VOLUNTARY_GAP_MAX);
     }
 }
 
-impl fmt::Display for Findings {
+impl fmt::Display for LoadReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Tally { operations, writes, grants, refused, unknown } = self.tally;
+        let OperationCounts { operations, writes, grants, refused, unknown } = self.counts;
         write!(
             f,
             "{operations} operations in order, {writes} writes and {grants} grants acknowledged, {refused} refusals, \

@@ -1,4 +1,4 @@
-//! One `HoldfastCluster`: its resource, its pods, and what the nodes themselves say.
+//! One `HoldfastCluster`: its resource, its pods, and the status that its members report.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,34 +12,34 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use serde_json::{Value, json};
 
 use crate::kube::Kube;
-use crate::patience::{PATIENCE, insist};
-use crate::program::Said;
+use crate::program::CommandOutput;
+use crate::retry::{TIMEOUT, eventually};
 use crate::{pods, table};
 
-/// The program in the image of the nodes.
+/// The binary in the members' image.
 const HOLDFAST: &str = "/usr/local/bin/holdfast";
-/// Its exit code when there is no such key.
+/// Its exit code for a missing key.
 const NOT_FOUND: i32 = 3;
-/// Bound on a request to a pod, which may be on a silent Kubernetes node.
+/// The timeout of a request to a pod, which may be on a silent Kubernetes node.
 const VIEW_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Members by name, with their ids.
 pub(crate) type Members = BTreeMap<String, NodeId>;
 
-/// A cluster, by its name.
+/// A handle to a `HoldfastCluster`.
 #[derive(Clone, Debug)]
-pub(crate) struct Cluster {
+pub(crate) struct KubeCluster {
     pub(crate) kube: Kube,
     pub(crate) name: String,
 }
 
-impl Cluster {
-    /// One whose resource exists, or will.
+impl KubeCluster {
+    /// Returns a handle. The resource need not exist yet.
     pub(crate) fn named(kube: &Kube, name: &str) -> Self {
         Self { kube: kube.clone(), name: name.to_owned() }
     }
 
-    /// Makes the resource.
+    /// Creates the resource.
     pub(crate) async fn create(kube: &Kube, name: &str, spec: &Value) -> Result<Self> {
         kube.make("HoldfastCluster", name, spec).await?;
         Ok(Self::named(kube, name))
@@ -50,60 +50,62 @@ impl Cluster {
         format!("holdfastclusters/{}", self.name)
     }
 
-    /// The resource.
+    /// Reads the resource.
     pub(crate) async fn read(&self) -> Result<HoldfastCluster> {
         self.kube.json(&["get", &self.object(), "-o", "json"]).await
     }
 
-    /// Changes a part of the spec; null takes a field away.
+    /// Merges a patch into the spec; null removes a field.
     pub(crate) async fn edit(&self, spec: &Value) -> Result<()> {
         self.kube.patch(&self.object(), &json!({ "spec": spec })).await
     }
 
-    /// Asks for another number of voters.
-    pub(crate) async fn scale(&self, replicas: u32) -> Result<Said> {
-        self.kube.ask(&["scale", &self.object(), &format!("--replicas={replicas}")]).await
+    /// Requests another number of voters.
+    pub(crate) async fn scale(&self, replicas: u32) -> Result<CommandOutput> {
+        self.kube.try_kubectl(&["scale", &self.object(), &format!("--replicas={replicas}")]).await
     }
 
-    /// Waits until the resource says so.
+    /// Waits until the resource satisfies a condition.
     pub(crate) async fn until(&self, what: &str, is_so: impl Fn(&HoldfastCluster) -> bool) -> Result<()> {
         let what = format!("cluster {} {what}", self.name);
-        insist(&what, PATIENCE, async || {
+        eventually(&what, TIMEOUT, async || {
             let resource = self.read().await?;
-            ensure!(is_so(&resource), "{}", account(&resource));
+            ensure!(is_so(&resource), "{}", status_summary(&resource));
             Ok(())
         })
         .await
     }
 
-    /// Waits until all is as the resource wants it, and its columns are what the cluster itself says. That is what the leader
-    /// says in the end.
+    /// Waits until the cluster matches its spec and the columns of `kubectl get` match the cluster. Returns the leader's view.
     pub(crate) async fn settled(&self) -> Result<ClusterView> {
-        self.until("to be ready and whole", is_settled).await?;
+        self.until("to be Ready with all voters", is_settled).await?;
         self.checked().await
     }
 
-    /// Waits until the columns of `kubectl get` are what `GET /v1/cluster` says.
+    /// Waits until the columns of `kubectl get` match `GET /v1/cluster`.
     pub(crate) async fn checked(&self) -> Result<ClusterView> {
-        let what = format!("the columns of cluster {} to be true", self.name);
-        insist(&what, PATIENCE, async || {
+        let what = format!("the columns of cluster {} to match the cluster", self.name);
+        eventually(&what, TIMEOUT, async || {
             let shown = table::only_row(&self.kube.kubectl(&["get", &self.object(), "-o", "wide"]).await?)?;
             let view = self.view_now().await?;
-            for (column, said) in columns(&view)? {
+            for (column, output) in columns(&view)? {
                 let shown = shown.get(column).with_context(|| format!("there is no column {column}"))?;
-                ensure!(*shown == said, "{column} is {shown:?}, and the cluster says {said:?}: {view:?}");
+                ensure!(
+                    *shown == output,
+                    "{column} is {shown:?}, and the cluster reports {output:?}: {view:?}"
+                );
             }
             Ok(view)
         })
         .await
     }
 
-    /// What the leader says of the cluster, as soon as there is one.
+    /// Waits for a leader, and returns its view.
     pub(crate) async fn view(&self) -> Result<ClusterView> {
-        insist(&format!("a leader of {}", self.name), PATIENCE, async || self.view_now().await).await
+        eventually(&format!("a leader of {}", self.name), TIMEOUT, async || self.view_now().await).await
     }
 
-    /// What the leader says of the cluster. Only it knows how the others do.
+    /// Returns the leader's view. Only the leader knows the health of the other members.
     async fn view_now(&self) -> Result<ClusterView> {
         let mut seen = Vec::new();
         for pod in self.pods().await? {
@@ -113,10 +115,10 @@ impl Cluster {
                 Err(error) => seen.push(format!("{error:#}")),
             }
         }
-        bail!("no node of {} says that it leads: {seen:?}", self.name)
+        bail!("no member of {} is the leader: {seen:?}", self.name)
     }
 
-    /// What one node says of the cluster.
+    /// Returns one member's view.
     pub(crate) async fn view_of(&self, pod: &str) -> Result<ClusterView> {
         let namespace = self.kube.namespace();
         let path = format!("/api/v1/namespaces/{namespace}/pods/{pod}:7700/proxy/v1/cluster");
@@ -148,10 +150,10 @@ impl Cluster {
         found.with_context(|| format!("there is no pod {name}"))
     }
 
-    /// Waits until another pod has taken the place of this one, and takes requests.
+    /// Waits until this pod is replaced by one that is Ready.
     pub(crate) async fn replaced(&self, old: &Pod) -> Result<Pod> {
         let name = pods::name(old);
-        insist(&format!("another pod {name}"), PATIENCE, async || {
+        eventually(&format!("another pod {name}"), TIMEOUT, async || {
             let pod = self.pod(name).await?;
             let is_new = pods::uid(&pod) != pods::uid(old);
             ensure!(is_new && pods::is_ready(&pod), "new: {is_new}, ready: {}", pods::is_ready(&pod));
@@ -160,9 +162,9 @@ impl Cluster {
         .await
     }
 
-    /// Waits until this pod is gone, whatever comes after it.
+    /// Waits until this pod is gone, whether or not it is replaced.
     pub(crate) async fn ended(&self, old: &Pod) -> Result<()> {
-        insist(&format!("pod {} to end", pods::name(old)), PATIENCE, async || {
+        eventually(&format!("pod {} to end", pods::name(old)), TIMEOUT, async || {
             let is_left = self.pods().await?.iter().any(|pod| pods::uid(pod) == pods::uid(old));
             ensure!(!is_left, "it is there");
             Ok(())
@@ -170,41 +172,41 @@ impl Cluster {
         .await
     }
 
-    /// Which pods run, and how often each was started again: equal as long as nobody was disturbed.
-    pub(crate) async fn runs(&self) -> Result<pods::Runs> {
+    /// Returns [`pods::runs`] of its pods.
+    pub(crate) async fn runs(&self) -> Result<pods::PodRuns> {
         Ok(pods::runs(&self.pods().await?))
     }
 
-    /// Its claims by name, with their uids.
-    pub(crate) async fn claims(&self) -> Result<BTreeMap<String, String>> {
-        let claims = self.whole_claims().await?.into_iter();
-        Ok(claims.filter_map(|claim| Some((claim.metadata.name?, claim.metadata.uid?))).collect())
+    /// Its PVCs by name, with their uids.
+    pub(crate) async fn pvcs(&self) -> Result<BTreeMap<String, String>> {
+        let pvcs = self.pvc_objects().await?.into_iter();
+        Ok(pvcs.filter_map(|pvc| Some((pvc.metadata.name?, pvc.metadata.uid?))).collect())
     }
 
-    /// How large its volumes are.
+    /// The capacities of its volumes.
     pub(crate) async fn capacities(&self) -> Result<Vec<String>> {
-        let claims = self.whole_claims().await?;
-        let statuses = claims.iter().filter_map(|claim| claim.status.as_ref());
+        let pvcs = self.pvc_objects().await?;
+        let statuses = pvcs.iter().filter_map(|pvc| pvc.status.as_ref());
         let capacities = statuses.filter_map(|status| status.capacity.as_ref()?.get("storage"));
         Ok(capacities.map(|capacity| capacity.0.clone()).collect())
     }
 
-    async fn whole_claims(&self) -> Result<Vec<PersistentVolumeClaim>> {
-        let mut claims: Vec<PersistentVolumeClaim> = self.kube.list("persistentvolumeclaims", "").await?;
-        let slot = |claim: &PersistentVolumeClaim| {
-            names::slot_of_claim(&self.name, claim.metadata.name.as_deref().unwrap_or_default())
+    async fn pvc_objects(&self) -> Result<Vec<PersistentVolumeClaim>> {
+        let mut pvcs: Vec<PersistentVolumeClaim> = self.kube.list("persistentvolumeclaims", "").await?;
+        let slot = |pvc: &PersistentVolumeClaim| {
+            names::slot_of_claim(&self.name, pvc.metadata.name.as_deref().unwrap_or_default())
         };
-        claims.retain(|claim| slot(claim).is_some());
-        Ok(claims)
+        pvcs.retain(|pvc| slot(pvc).is_some());
+        Ok(pvcs)
     }
 
     /// Runs `holdfast` in one of the pods.
-    pub(crate) async fn holdfast(&self, args: &[&str]) -> Result<Said> {
+    pub(crate) async fn holdfast(&self, args: &[&str]) -> Result<CommandOutput> {
         let pods = self.pods().await?;
         let pod = pods.iter().find(|pod| pods::is_ready(pod)).context("a pod has to be ready")?;
         let mut all = vec!["exec", pods::name(pod), "--container", names::CONTAINER, "--", HOLDFAST];
         all.extend(args);
-        self.kube.ask(&all).await
+        self.kube.try_kubectl(&all).await
     }
 
     /// Writes a value.
@@ -214,11 +216,11 @@ impl Cluster {
 
     /// Reads a value, if there is one.
     pub(crate) async fn value(&self, key: &str) -> Result<Option<String>> {
-        let said = self.holdfast(&["config", "get", key]).await?;
-        if said.code == Some(NOT_FOUND) { Ok(None) } else { said.text().map(Some) }
+        let output = self.holdfast(&["config", "get", key]).await?;
+        if output.code == Some(NOT_FOUND) { Ok(None) } else { output.text().map(Some) }
     }
 
-    /// Takes a lock, looks at it, and lets it go: the fencing token of that grant.
+    /// Acquires and releases a lock, and returns the fencing token of that grant.
     pub(crate) async fn token(&self, lock: &str) -> Result<u64> {
         let look = ["lock", "run", lock, "--", HOLDFAST, "lock", "get", lock, "-o", "json"];
         fencing_token(&self.holdfast(&look).await?.text()?)
@@ -232,7 +234,7 @@ impl Cluster {
 
     /// Waits until it has no pods.
     pub(crate) async fn gone(&self) -> Result<()> {
-        insist(&format!("the pods of {} to end", self.name), PATIENCE, async || {
+        eventually(&format!("the pods of {} to end", self.name), TIMEOUT, async || {
             let left = self.pods().await?.len();
             ensure!(left == 0, "{left} are left");
             Ok(())
@@ -242,13 +244,13 @@ impl Cluster {
 }
 
 /// The token of the only holder of a lock, as `holdfast lock get` prints it.
-fn fencing_token(lock: &str) -> Result<u64> {
+pub(crate) fn fencing_token(lock: &str) -> Result<u64> {
     let lock: LockView = serde_json::from_str(lock).with_context(|| format!("read the lock in {lock:?}"))?;
     let [holder] = &lock.holders[..] else { bail!("lock {} has {} holders", lock.name, lock.holders.len()) };
     Ok(holder.fencing_token)
 }
 
-/// Who is a member.
+/// The members of a view.
 pub(crate) fn ids(view: &ClusterView) -> Members {
     view.members.iter().map(|member| (member.name.clone(), member.id)).collect()
 }
@@ -258,13 +260,13 @@ pub(crate) fn voters(view: &ClusterView) -> usize {
     view.members.iter().filter(|member| member.role == MemberRole::Voter).count()
 }
 
-/// The name of the leader; nothing when it is unknown.
+/// The name of the leader; empty if it is unknown.
 pub(crate) fn leader(view: &ClusterView) -> &str {
     let leader = view.members.iter().find(|member| Some(member.id) == view.leader);
     leader.map_or("", |member| member.name.as_str())
 }
 
-/// A condition of the resource, as far as it is about the present spec.
+/// A condition of the resource, if it refers to the current generation.
 fn condition<'a>(resource: &'a HoldfastCluster, kind: &str) -> Option<&'a Condition> {
     let conditions = &resource.status.as_ref()?.conditions;
     let present = |found: &&Condition| found.observed_generation == resource.metadata.generation;
@@ -276,8 +278,8 @@ pub(crate) fn is(resource: &HoldfastCluster, kind: &str) -> bool {
     condition(resource, kind).is_some_and(|found| found.status == "True")
 }
 
-/// Whether a guard keeps the next step from being taken.
-pub(crate) fn is_held_by(resource: &HoldfastCluster, guard: &str) -> bool {
+/// Whether this guard blocks the next step.
+pub(crate) fn is_blocked_by(resource: &HoldfastCluster, guard: &str) -> bool {
     resource.status.as_ref().is_some_and(|status| status.plan.blocked_by.iter().any(|by| by.guard == guard))
 }
 
@@ -290,7 +292,7 @@ fn is_settled(resource: &HoldfastCluster) -> bool {
     is_whole && status.observed_generation == resource.metadata.generation && is(resource, "Ready")
 }
 
-/// What the columns must say, by the cluster's own account of itself.
+/// The expected columns, derived from the leader's view.
 fn columns(view: &ClusterView) -> Result<[(&'static str, String); 6]> {
     let voters = voters(view);
     let healthy = |role: Option<MemberRole>| {
@@ -309,8 +311,8 @@ fn columns(view: &ClusterView) -> Result<[(&'static str, String); 6]> {
     ])
 }
 
-/// The state of a cluster in one line, for those who wait in vain.
-fn account(resource: &HoldfastCluster) -> String {
+/// Summarizes the status in one line, for timeout errors.
+fn status_summary(resource: &HoldfastCluster) -> String {
     let Some(status) = &resource.status else { return "it has no status".to_owned() };
     let conditions = status.conditions.iter().map(|c| format!("{}={} ({})", c.type_, c.status, c.reason));
     let members = status.members.iter().map(|member| {
@@ -318,7 +320,7 @@ fn account(resource: &HoldfastCluster) -> String {
     });
     let held = status.plan.blocked_by.iter().map(|by| format!("{}: {}", by.guard, by.reason));
     format!(
-        "phase {:?}, generation {:?} of {:?}, quorum {:?}, members {:?}, next {:?}, held by {:?}, conditions {:?}",
+        "phase {:?}, generation {:?} of {:?}, quorum {:?}, members {:?}, next {:?}, blocked by {:?}, conditions {:?}",
         status.phase,
         status.observed_generation,
         resource.metadata.generation,

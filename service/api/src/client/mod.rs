@@ -42,11 +42,13 @@ mod backup;
 mod claims;
 mod clock;
 mod cluster;
+mod compat;
 mod config;
 mod error;
 mod guard;
 mod hedge;
 mod lease;
+mod level;
 mod locks;
 mod pool;
 mod session;
@@ -69,9 +71,10 @@ use serde::{Serialize, de::DeserializeOwned};
 use crate::{
     client::{
         attempt::WireRequest,
+        compat::ResponseDecoder,
         hedge::Hedge,
         pool::Pool,
-        transport::{Limits, OnRetry, Reply, Transport},
+        transport::{CallResponse, ClientTimeouts, OnRetry, Transport},
     },
     header,
 };
@@ -88,22 +91,22 @@ pub use watch::{Watch, WatchError, WatchItem, Watched};
 
 pub(crate) use transport::Replay;
 
-/// How long one attempt may take, unless the builder says otherwise.
+/// The default timeout of one attempt.
 const ATTEMPT_TIMEOUT_DEFAULT: Duration = Duration::from_secs(5);
-/// How long a call may take, unless the builder says otherwise: several changes of leader.
+/// The default timeout of a call, long enough for several leader changes.
 const DEADLINE_DEFAULT: Duration = Duration::from_secs(30);
-/// How long a stream of events may be silent, unless the builder says otherwise. The service tells its progress every
-/// second.
+/// The default idle timeout of a watch. The server sends a progress event every second.
 const SILENCE_DEFAULT: Duration = Duration::from_millis(2_500);
 /// The delay before a keepalive, a check of a claim or the opening of a watch is hedged.
 const HEDGE_DELAY: Duration = Duration::from_millis(250);
 /// The delay before a write to a session or claim is hedged, and the interval of checks during a wait.
 const OVERDUE_AFTER: Duration = Duration::from_secs(1);
-/// How long a connection may take to open.
+/// The longest connect timeout.
 const CONNECT_TIMEOUT_MAX: Duration = Duration::from_secs(2);
-/// How long an unused connection is kept; shorter than what servers and proxies commonly allow.
+/// The idle timeout of pooled connections, shorter than those that servers and proxies commonly use.
 const POOL_IDLE: Duration = Duration::from_secs(30);
-/// How long sent bytes may stay unacknowledged before a connection, such as one that waits for a lock, counts as dead.
+/// The time for which sent data may stay unacknowledged before a connection, such as one that waits for a
+/// lock, counts as dead.
 const TCP_USER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A successful response: the result of a call, with its metadata.
@@ -133,7 +136,7 @@ impl<T> Answer<T> {
 pub struct Client {
     transport: Arc<Transport>,
     clock: Arc<dyn LeaseClock>,
-    limits: Limits,
+    timeouts: ClientTimeouts,
 }
 
 /// A builder for a [`Client`].
@@ -143,29 +146,30 @@ pub struct ClientBuilder {
     endpoints: Vec<String>,
     authorization: Option<Result<HeaderValue, InvalidHeaderValue>>,
     clock: Arc<dyn LeaseClock>,
-    limits: Limits,
+    timeouts: ClientTimeouts,
     on_retry: Option<OnRetry>,
+    decoder: ResponseDecoder,
 }
 
 impl ClientBuilder {
     /// Sets the timeout of one attempt, after which the call is retried. The default is 5 s. A request that
     /// waits for a lock gets its wait time in addition.
     pub const fn attempt_timeout(mut self, timeout: Duration) -> Self {
-        self.limits.attempt = timeout;
+        self.timeouts.attempt = timeout;
         self
     }
 
     /// Sets the timeout of a whole call, including retries. The default is 30 s. A request that waits for a
     /// lock gets its wait time in addition.
     pub const fn deadline(mut self, deadline: Duration) -> Self {
-        self.limits.overall = deadline;
+        self.timeouts.overall = deadline;
         self
     }
 
     /// Sets how long a watch may receive no events before it reconnects. The default is 2.5 s; the server
     /// sends a progress event every second.
     pub const fn silence_limit(mut self, silence: Duration) -> Self {
-        self.limits.silence = silence;
+        self.timeouts.silence = silence;
         self
     }
 
@@ -185,6 +189,14 @@ impl ClientBuilder {
     /// and must not block.
     pub fn on_retry(mut self, callback: impl Fn(&str, &AttemptError) + Send + Sync + 'static) -> Self {
         self.on_retry = Some(OnRetry(Box::new(callback)));
+        self
+    }
+
+    /// Sets a callback that receives the name and value of each field of a successful response or an event
+    /// that the client replaced or skipped because it does not know the value. This happens only with a newer
+    /// server. The callback must not block.
+    pub fn on_unknown(mut self, callback: impl Fn(&str, &str) + Send + Sync + 'static) -> Self {
+        self.decoder = ResponseDecoder(Some(Arc::new(callback)));
         self
     }
 
@@ -208,9 +220,9 @@ impl ClientBuilder {
         if let Some(authorization) = self.authorization {
             every_call.insert(AUTHORIZATION, authorization.map_err(|_| BuildError::Token)?);
         }
-        let pool = Pool::new(every_call, self.limits.attempt.min(CONNECT_TIMEOUT_MAX))?;
-        let transport = Arc::new(Transport::new(pool, endpoints, self.on_retry));
-        Ok(Client { transport, clock: self.clock, limits: self.limits })
+        let pool = Pool::new(every_call, self.timeouts.attempt.min(CONNECT_TIMEOUT_MAX))?;
+        let transport = Arc::new(Transport::new(pool, endpoints, self.on_retry, self.decoder));
+        Ok(Client { transport, clock: self.clock, timeouts: self.timeouts })
     }
 }
 
@@ -234,7 +246,7 @@ impl Client {
             endpoints: endpoints.into_iter().map(Into::into).collect(),
             authorization: None,
             clock: Arc::new(BootClock),
-            limits: Limits {
+            timeouts: ClientTimeouts {
                 attempt: ATTEMPT_TIMEOUT_DEFAULT,
                 overall: DEADLINE_DEFAULT,
                 silence: SILENCE_DEFAULT,
@@ -242,6 +254,7 @@ impl Client {
                 overdue: OVERDUE_AFTER,
             },
             on_retry: None,
+            decoder: ResponseDecoder::default(),
         }
     }
 
@@ -257,55 +270,55 @@ impl Client {
     /// connections.
     #[must_use]
     pub fn with_deadline(&self, deadline: Duration) -> Self {
-        Self { limits: Limits { overall: deadline, ..self.limits }, ..self.clone() }
+        Self { timeouts: ClientTimeouts { overall: deadline, ..self.timeouts }, ..self.clone() }
     }
 
     /// Returns a client with a different [attempt timeout](ClientBuilder::attempt_timeout) that shares this
     /// client's connections.
     #[must_use]
     pub fn with_attempt_timeout(&self, timeout: Duration) -> Self {
-        Self { limits: Limits { attempt: timeout, ..self.limits }, ..self.clone() }
+        Self { timeouts: ClientTimeouts { attempt: timeout, ..self.timeouts }, ..self.clone() }
     }
 
     /// Returns the [deadline](ClientBuilder::deadline) of a call.
     #[must_use]
     pub const fn deadline(&self) -> Duration {
-        self.limits.overall
+        self.timeouts.overall
     }
 
     pub(crate) fn clock(&self) -> &Arc<dyn LeaseClock> {
         &self.clock
     }
 
-    async fn send(&self, call: Call) -> Result<Reply, ClientError> {
-        let hedge = if call.is_hedged { Hedge::After(self.limits.overdue) } else { Hedge::Never };
+    async fn send(&self, call: Call) -> Result<CallResponse, ClientError> {
+        let hedge = if call.is_hedged { Hedge::After(self.timeouts.overdue) } else { Hedge::Never };
         self.send_hedged(call, hedge).await
     }
 
-    async fn send_hedged(&self, call: Call, hedge: Hedge<'_>) -> Result<Reply, ClientError> {
-        Box::pin(self.transport.call(self.clock.as_ref(), &call, self.limits, hedge)).await
+    async fn send_hedged(&self, call: Call, hedge: Hedge<'_>) -> Result<CallResponse, ClientError> {
+        Box::pin(self.transport.call(self.clock.as_ref(), &call, self.timeouts, hedge)).await
     }
 
-    /// Sends a call that is answered with JSON.
+    /// Sends a call and decodes its JSON response.
     async fn json<T: DeserializeOwned>(&self, call: Call) -> Result<Answer<T>, ClientError> {
         read_json(&self.send(call).await?)
     }
 
-    /// Sends a call whose success says all.
+    /// Sends a call whose response has no body.
     async fn empty(&self, call: Call) -> Result<Answer<()>, ClientError> {
         let reply = self.send(call).await?;
         Ok(read_headers(&reply))
     }
 }
 
-/// One call as the typed methods describe it.
+/// A request with its retry policy.
 #[derive(Debug)]
 struct Call {
     wire: WireRequest,
     replay: Replay,
-    /// How long the service may hold the answer back on purpose.
+    /// The time for which the server may delay the response on purpose, as in a lock wait.
     wait: Duration,
-    /// Whether it is small and urgent enough to be repeated while an attempt is in flight.
+    /// Whether the request is small and urgent enough to be hedged.
     is_hedged: bool,
 }
 
@@ -319,12 +332,12 @@ impl Call {
         Self::new(Method::GET, path_and_query, Replay::Read)
     }
 
-    /// A write that names what it makes or ends.
+    /// Creates a write that is idempotent because it names the id that it creates or ends.
     fn by_id(method: Method, path_and_query: String) -> Self {
         Self { is_hedged: true, ..Self::new(method, path_and_query, Replay::ById) }
     }
 
-    /// A write that gets a random idempotency key.
+    /// Creates a write with a random idempotency key.
     fn keyed(method: Method, path_and_query: String) -> Self {
         Self::new(method, path_and_query, Replay::ByKey).with_key(&random_id())
     }
@@ -374,20 +387,20 @@ fn header_name(name: &'static str) -> HeaderName {
     HeaderName::from_bytes(name.as_bytes()).expect("the header names of this crate are valid")
 }
 
-/// 128 random bits in hex: an id that nobody else chooses.
+/// Returns a unique id: 128 random bits in hex.
 fn random_id() -> String {
     format!("{:032x}", rand::random::<u128>())
 }
 
-fn read_json<T: DeserializeOwned>(reply: &Reply) -> Result<Answer<T>, ClientError> {
-    let value = serde_json::from_slice(&reply.wire.body).map_err(|error| ClientError::Protocol {
+fn read_json<T: DeserializeOwned>(reply: &CallResponse) -> Result<Answer<T>, ClientError> {
+    let value = reply.decoder.decode(&reply.wire.body).map_err(|error| ClientError::Protocol {
         status: reply.wire.status,
         detail: ProtocolError::Body(error),
     })?;
     Ok(read_headers(reply).map(|()| value))
 }
 
-fn read_headers(reply: &Reply) -> Answer<()> {
+fn read_headers(reply: &CallResponse) -> Answer<()> {
     answer_of(reply.wire.status, &reply.wire.headers)
 }
 

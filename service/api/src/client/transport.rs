@@ -1,14 +1,14 @@
-//! The attempts of one call: fail-over and replay until the outcome is definite or the deadline has passed.
+//! The retry loop of a call: failover and retries until the outcome is definite or the deadline has passed.
 //!
 //! ```text
-//!   attempt ──▶ success, or a refusal for good ─────────────────────────────▶ done
-//!      ▲  └───▶ certainly not applied (503, 429, no connection) ──▶ pause ──┐
-//!      │  └───▶ perhaps applied (504, lost answer) ──▶ replays? ── yes ─────┤
+//!   attempt ──▶ success, or a final rejection ──────────────────────────────▶ done
+//!      ▲  └───▶ not applied (503, 429, no connection) ──▶ backoff ──────────┐
+//!      │  └───▶ maybe applied (504, lost response) ──▶ idempotent? ── yes ──┤
 //!      └──────────────── same request, perhaps another endpoint ◀───────────┘   no ──▶ OutcomeUnknown
 //! ```
 //!
-//! A later "certainly not applied" speaks only of its own attempt: once one attempt may have had its effect, only a
-//! definite answer to a replay settles the call.
+//! "Not applied" describes only its own attempt. Once any attempt may have been applied, only a definite
+//! response to a retry settles the call.
 
 use std::{
     fmt,
@@ -23,8 +23,9 @@ use tokio::time::Instant;
 use crate::{
     client::{
         Call,
-        attempt::{Conclusion, NextPlace, WireAnswer, WireRequest, attempt, open},
+        attempt::{FailedAttempt, RetryTarget, WireRequest, WireResponse, attempt, open},
         clock::{CallDeadline, LeaseClock, LeaseTime},
+        compat::ResponseDecoder,
         error::{AttemptError, ClientError, InvalidRequest},
         hedge::{Hedge, Round},
         pool::Pool,
@@ -32,35 +33,36 @@ use crate::{
     error::{Applied, ErrorCode},
 };
 
-/// The first pause after every endpoint has failed once; it doubles with each round.
+/// The initial backoff after every endpoint has failed once. It doubles with each round.
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
-/// The longest such pause.
+/// The maximum backoff.
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
 /// The fewest connections tried between two pauses while nodes close them: one endpoint may be a load balancer.
 const CONNECTIONS_PER_PAUSE: u32 = 3;
 
-/// What repeating a request means.
+/// The effect of repeating a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Replay {
-    /// It has no effect.
+    /// The request changes nothing.
     Read,
-    /// It carries an idempotency key: a repetition is answered as the first one was.
+    /// The request has an idempotency key, so a retry returns the original response.
     ByKey,
-    /// It names what it makes or ends: a repetition never repeats the effect, but is answered from the state as it is
-    /// then. A refusal of a repetition therefore does not prove that an earlier attempt has no effect.
+    /// The request names the id that it creates or ends. A retry never repeats the effect, but its response
+    /// reflects the current state. So a rejected retry does not prove that an earlier attempt was not
+    /// applied.
     ById,
-    /// A repetition could be a second effect.
+    /// A retry could apply the request twice.
     Never,
 }
 
-/// Time limits of one call.
+/// The timeouts of a call.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Limits {
-    /// The longest that one attempt may take.
+pub(crate) struct ClientTimeouts {
+    /// The timeout of one attempt.
     pub(crate) attempt: Duration,
-    /// The longest that the call may take.
+    /// The timeout of the whole call.
     pub(crate) overall: Duration,
-    /// The longest that a stream of events may be silent.
+    /// The idle timeout of an event stream.
     pub(crate) silence: Duration,
     /// The delay before a request that adds no log entry is hedged.
     pub(crate) hedge: Duration,
@@ -79,30 +81,37 @@ impl fmt::Debug for OnRetry {
     }
 }
 
-/// A success, with when its attempt was sent.
+/// The successful response of a call.
 #[derive(Debug)]
-pub(crate) struct Reply {
-    pub(crate) wire: WireAnswer,
-    /// When the attempt that was answered was about to be sent.
+pub(crate) struct CallResponse {
+    pub(crate) wire: WireResponse,
+    /// The time just before the successful attempt was sent.
     pub(crate) sent_at: LeaseTime,
-    /// Whether an earlier attempt of this call may have had its effect.
+    /// Whether an earlier attempt of this call may have been applied.
     pub(crate) repeated: bool,
+    pub(crate) decoder: ResponseDecoder,
 }
 
 /// The endpoints and the connections to them.
 #[derive(Debug)]
 pub(crate) struct Transport {
     pub(super) pool: Pool,
+    pub(super) decoder: ResponseDecoder,
     endpoints: Vec<Url>,
     on_retry: Option<OnRetry>,
-    /// Index of the endpoint that answered last; calls begin there.
+    /// The index of the endpoint that responded last. Calls start there.
     current: AtomicUsize,
 }
 
 impl Transport {
-    pub(crate) fn new(pool: Pool, endpoints: Vec<Url>, on_retry: Option<OnRetry>) -> Self {
+    pub(crate) fn new(
+        pool: Pool,
+        endpoints: Vec<Url>,
+        on_retry: Option<OnRetry>,
+        decoder: ResponseDecoder,
+    ) -> Self {
         assert!(!endpoints.is_empty(), "a transport has at least one endpoint");
-        Self { pool, endpoints, on_retry, current: AtomicUsize::new(0) }
+        Self { pool, decoder, endpoints, on_retry, current: AtomicUsize::new(0) }
     }
 
     /// Makes attempts until the outcome is definite or the deadline has passed.
@@ -110,49 +119,54 @@ impl Transport {
         &self,
         clock: &dyn LeaseClock,
         call: &Call,
-        limits: Limits,
+        timeouts: ClientTimeouts,
         hedge: Hedge<'_>,
-    ) -> Result<Reply, ClientError> {
-        let began = Instant::now();
-        let deadline = CallDeadline::after(limits.overall.saturating_add(call.wait));
+    ) -> Result<CallResponse, ClientError> {
+        let started_at = Instant::now();
+        let deadline = CallDeadline::after(timeouts.overall.saturating_add(call.wait));
         let send = |http: reqwest::Client, endpoint: usize| async move {
-            let (request, wait) = call.attempt_at(began.elapsed());
-            let url = self.url(endpoint, &request.path_and_query).map_err(Conclusion::Failure)?;
-            let timeout = deadline.remaining().min(limits.attempt.saturating_add(wait));
+            let (request, wait) = call.attempt_at(started_at.elapsed());
+            let url = self.url(endpoint, &request.path_and_query).map_err(FailedAttempt::Final)?;
+            let timeout = deadline.remaining().min(timeouts.attempt.saturating_add(wait));
             let sent_at = clock.now();
             attempt(&http, url, &request, timeout).await.map(|wire| (wire, sent_at))
         };
         let mut next = self.current();
-        let mut progress = Progress { replay: call.replay, attempts: 0, uncertain: false };
+        let mut state = CallState { replay: call.replay, attempts: 0, uncertain: false };
         let (mut failures, mut last) = (0, AttemptError::NoTime);
         while !deadline.remaining().is_zero() {
             let Round { result, endpoint, attempts, uncertain } = self.round(next, hedge, send).await;
-            progress.attempts += attempts;
-            progress.uncertain |= uncertain;
-            let (retry_after, place) = match result {
+            state.attempts += attempts;
+            state.uncertain |= uncertain;
+            let (retry_after, retry_target) = match result {
                 Ok((wire, sent_at)) => {
                     self.current.store(endpoint, Ordering::Relaxed);
-                    return Ok(Reply { wire, sent_at, repeated: progress.uncertain });
+                    return Ok(CallResponse {
+                        wire,
+                        sent_at,
+                        repeated: state.uncertain,
+                        decoder: self.decoder.clone(),
+                    });
                 }
-                Err(Conclusion::Failure(error)) => {
+                Err(FailedAttempt::Final(error)) => {
                     self.current.store(endpoint, Ordering::Relaxed);
-                    return Err(progress.refused(error));
+                    return Err(state.rejected(error));
                 }
-                Err(Conclusion::NotApplied { error, retry_after, place }) => {
+                Err(FailedAttempt::NotApplied { error, retry_after, retry_target }) => {
                     last = error;
-                    (retry_after, place)
+                    (retry_after, retry_target)
                 }
-                Err(Conclusion::Uncertain { error, retry_after, replays }) => {
+                Err(FailedAttempt::Uncertain { error, retry_after, replays }) => {
                     if !replays || call.replay == Replay::Never {
-                        return Err(progress.give_up(error));
+                        return Err(state.give_up(error));
                     }
                     last = error;
-                    (retry_after, NextPlace::OtherEndpoint)
+                    (retry_after, RetryTarget::OtherEndpoint)
                 }
             };
-            next = if place == NextPlace::SameEndpoint { endpoint } else { self.after(endpoint) };
+            next = if retry_target == RetryTarget::SameEndpoint { endpoint } else { self.after(endpoint) };
             failures += 1;
-            let pause = self.pause(failures, retry_after, place);
+            let pause = self.pause(failures, retry_after, retry_target);
             if deadline.remaining() <= pause {
                 break;
             }
@@ -160,12 +174,12 @@ impl Transport {
                 tokio::time::sleep(pause).await;
             }
         }
-        Err(progress.give_up(last))
+        Err(state.give_up(last))
     }
 
     /// Reports a failed attempt, and stops reusing connections if they may lead to a node that cannot serve.
-    pub(crate) fn failed(&self, endpoint: usize, error: &AttemptError, place: NextPlace) {
-        if place != NextPlace::SameEndpoint && !matches!(error, AttemptError::Connect(_)) {
+    pub(crate) fn failed(&self, endpoint: usize, error: &AttemptError, retry_target: RetryTarget) {
+        if retry_target != RetryTarget::SameEndpoint && !matches!(error, AttemptError::Connect(_)) {
             self.pool.replace(self.pool.fresh());
         }
         if let Some(OnRetry(callback)) = &self.on_retry {
@@ -173,12 +187,12 @@ impl Transport {
         }
     }
 
-    /// The endpoint where a stream is asked for first.
+    /// Returns the endpoint to try first.
     pub(crate) fn current(&self) -> usize {
         self.current.load(Ordering::Relaxed) % self.endpoints.len()
     }
 
-    /// The endpoint that is asked after this one.
+    /// Returns the endpoint to try after this one.
     pub(crate) const fn after(&self, endpoint: usize) -> usize {
         (endpoint + 1) % self.endpoints.len()
     }
@@ -192,28 +206,34 @@ impl Transport {
         hedge: Hedge<'_>,
     ) -> Round<reqwest::Response> {
         let send = |http: reqwest::Client, endpoint: usize| async move {
-            let url = self.url(endpoint, &request.path_and_query).map_err(Conclusion::Failure)?;
+            let url = self.url(endpoint, &request.path_and_query).map_err(FailedAttempt::Final)?;
             open(&http, url, request, timeout).await
         };
         self.round(first, hedge, send).await
     }
 
-    /// How long to wait before the next attempt. Pauses are random, so that clients that failed together do not come
-    /// back together.
-    pub(crate) fn pause(&self, attempts: u32, retry_after: Option<Duration>, place: NextPlace) -> Duration {
+    /// Returns the backoff before the next attempt. It has jitter, so that clients that failed together do
+    /// not retry together.
+    pub(crate) fn pause(
+        &self,
+        attempts: u32,
+        retry_after: Option<Duration>,
+        retry_target: RetryTarget,
+    ) -> Duration {
         let endpoints = u32::try_from(self.endpoints.len()).unwrap_or(u32::MAX);
-        if place == NextPlace::NewConnection && !attempts.is_multiple_of(endpoints.max(CONNECTIONS_PER_PAUSE))
+        if retry_target == RetryTarget::NewConnection
+            && !attempts.is_multiple_of(endpoints.max(CONNECTIONS_PER_PAUSE))
         {
             return Duration::ZERO;
         }
-        let round_is_over = attempts.is_multiple_of(endpoints);
-        if place == NextPlace::OtherEndpointAtOnce && !round_is_over {
+        let round_complete = attempts.is_multiple_of(endpoints);
+        if retry_target == RetryTarget::OtherEndpointImmediately && !round_complete {
             return Duration::ZERO;
         }
         if let Some(retry_after) = retry_after {
             return retry_after + retry_after.mul_f64(rand::rng().random_range(0.0..0.25));
         }
-        if place == NextPlace::OtherEndpoint && !round_is_over {
+        if retry_target == RetryTarget::OtherEndpoint && !round_complete {
             return Duration::ZERO;
         }
         let round = (attempts / endpoints).min(16);
@@ -223,7 +243,8 @@ impl Transport {
 
     /// Joins an endpoint and a path that is already encoded.
     ///
-    /// URL parsers resolve `.` and `..`; a name that would be swallowed like that must not reach another resource.
+    /// URL parsers resolve `.` and `..`, so a name with such a segment is rejected: it would address another
+    /// resource.
     fn url(&self, endpoint: usize, path_and_query: &str) -> Result<Url, ClientError> {
         let invalid = || ClientError::InvalidRequest(InvalidRequest::Path);
         let base = &self.endpoints[endpoint];
@@ -236,8 +257,8 @@ impl Transport {
     }
 }
 
-/// What is told when attempts without effect ended like this.
-pub(crate) fn no_answer(attempts: u32, last: AttemptError) -> ClientError {
+/// Returns the error of a call in which no attempt was applied.
+pub(crate) fn not_applied_error(attempts: u32, last: AttemptError) -> ClientError {
     match last {
         AttemptError::Problem(problem) => ClientError::Problem(problem),
         AttemptError::Connect(_)
@@ -250,31 +271,34 @@ pub(crate) fn no_answer(attempts: u32, last: AttemptError) -> ClientError {
     }
 }
 
-/// What a call knows while it goes on.
+/// The state of a call across its attempts.
 #[derive(Debug, Clone, Copy)]
-struct Progress {
+struct CallState {
     replay: Replay,
     attempts: u32,
-    /// Whether an attempt may have had its effect.
+    /// Whether any attempt may have been applied.
     uncertain: bool,
 }
 
-impl Progress {
-    /// The call ends without a definite answer.
+impl CallState {
+    /// Ends the call without a definite response.
     fn give_up(self, last: AttemptError) -> ClientError {
         let Self { replay, attempts, uncertain } = self;
         if uncertain && replay != Replay::Read {
             return ClientError::OutcomeUnknown { attempts, last };
         }
-        no_answer(attempts, last)
+        not_applied_error(attempts, last)
     }
 
-    /// The call ends with a refusal. It stands for all attempts only where the service remembers the first answer, and looked
-    /// whether it does: without room on the disk it does not look.
-    fn refused(self, mut error: ClientError) -> ClientError {
+    /// Ends the call with a rejection. The rejection covers earlier attempts only if the server looked up the
+    /// idempotency record. It does not when its disk is full, and may not have for an unknown code.
+    fn rejected(self, mut error: ClientError) -> ClientError {
         if let ClientError::Problem(problem) = &mut error
             && self.uncertain
-            && (self.replay == Replay::ById || problem.code() == ErrorCode::DiskReserve)
+            && self.replay != Replay::Read
+            && problem.applied == Applied::No
+            && (self.replay == Replay::ById
+                || matches!(problem.known_code(), Some(ErrorCode::DiskReserve) | None))
         {
             problem.applied = Applied::Unknown;
         }

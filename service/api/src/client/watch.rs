@@ -1,14 +1,14 @@
-//! Watches: streams of events that go on where they were.
+//! Watches: event streams that resume after a disconnect.
 //!
 //! ```text
-//!   connect ──▶ frames ──▶ items of the caller
-//!      ▲           │  the connection broke, was silent, or the service asks to come back
-//!      └─ pause ◀──┘  Last-Event-ID: the id of the last item that was given out; then the next endpoint
+//!   connect ──▶ frames ──▶ items for the caller
+//!      ▲           │  the connection broke, was silent, or the server sent a retryable error
+//!      └─ pause ◀──┘  Last-Event-ID: the id of the last delivered item; then the next endpoint
 //! ```
 //!
-//! A position moves only with an item that is given out, and never back: what comes again after a reconnect is dropped,
-//! and what was not given out is asked for again. Nothing runs beside the caller: a watch reads while
-//! [`next`](Watch::next) is awaited, and dropping it closes its connection.
+//! The position advances only when an item is delivered, and never goes back. So duplicates after a reconnect
+//! are dropped, and undelivered events are requested again. There is no background task: a watch reads only
+//! while [`next`](Watch::next) is awaited, and dropping it closes its connection.
 
 use std::{collections::VecDeque, fmt::Debug, marker::PhantomData, mem, time::Duration};
 
@@ -16,19 +16,19 @@ use reqwest::{
     Method,
     header::{ACCEPT, CONTENT_TYPE, HeaderMap, HeaderValue},
 };
-use serde::{Deserialize, de::DeserializeOwned};
+use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
 use crate::{
     ErrorCode, Problem,
     client::{
         AttemptError, Client, ClientError, ProtocolError,
-        attempt::{Conclusion, NextPlace, WireRequest},
+        attempt::{FailedAttempt, RetryTarget, WireRequest},
         clock::CallDeadline,
         header_name,
         hedge::Hedge,
-        sse::{Frame, Parser, StreamFault},
-        transport::no_answer,
+        sse::{SseFrame, SseParser, StreamFault},
+        transport::not_applied_error,
     },
     header, path,
     query::{EventsQuery, WatchQuery},
@@ -38,8 +38,9 @@ use crate::{
     },
 };
 
-/// How much longer than an attempt the head of a stream may take: a node that lags waits for the revision to begin with.
-const HEAD_EXTRA: Duration = Duration::from_secs(5);
+/// The time added to the attempt timeout for the head of a stream, because a lagging node first waits for the
+/// starting revision.
+const HEAD_TIMEOUT_EXTRA: Duration = Duration::from_secs(5);
 
 /// A type of change that a [`Watch`] can deliver. This trait is sealed.
 pub trait Watched: DeserializeOwned + Debug + Send + sealed::Sealed {
@@ -60,10 +61,22 @@ pub trait Watched: DeserializeOwned + Debug + Send + sealed::Sealed {
 }
 
 mod sealed {
-    pub trait Sealed {}
-    impl Sealed for crate::watch::Change {}
-    impl Sealed for crate::watch::LockChange {}
-    impl Sealed for crate::watch::SessionChange {}
+    pub trait Sealed {
+        /// The values of `op` that this type has variants for.
+        const OPS: &[&str];
+    }
+
+    impl Sealed for crate::watch::Change {
+        const OPS: &[&str] = &["put", "delete", "expire"];
+    }
+
+    impl Sealed for crate::watch::LockChange {
+        const OPS: &[&str] = &["queued", "granted", "proclaimed", "ended"];
+    }
+
+    impl Sealed for crate::watch::SessionChange {
+        const OPS: &[&str] = &["created", "queued", "granted", "ended", "session-ended"];
+    }
 }
 
 impl Watched for Change {
@@ -185,36 +198,36 @@ pub struct Watch<C: Watched> {
     client: Client,
     path: String,
     query: WatchQuery,
-    /// The id of the last item that was given out.
+    /// The id of the last delivered item.
     position: Option<EventId>,
-    /// The parts of a state that is not whole yet.
+    /// The batches of the initial state received so far.
     state: Option<C::State>,
-    frames: VecDeque<Frame>,
-    connection: Option<Connection>,
+    frames: VecDeque<SseFrame>,
+    connection: Option<WatchConnection>,
     endpoint: usize,
-    retry: Retry,
+    retry: ReconnectState,
     ended: bool,
     changes: PhantomData<fn() -> C>,
 }
 
 #[derive(Debug)]
-struct Connection {
+struct WatchConnection {
     response: reqwest::Response,
-    parser: Parser,
-    /// When the last frame came, or the head.
-    heard_at: Instant,
+    parser: SseParser,
+    /// The time at which the last frame, or the response head, arrived.
+    last_read_at: Instant,
 }
 
-/// What is known about failed attempts to keep a stream.
+/// The state of the reconnect loop.
 #[derive(Debug, Default)]
-struct Retry {
-    /// How many there were since the last frame.
+struct ReconnectState {
+    /// The number of failed attempts since the last frame.
     failures: u32,
     last: Option<AttemptError>,
     not_before: Option<Instant>,
-    /// When to give up; none once a frame has come.
-    give_up: Option<CallDeadline>,
-    reached: bool,
+    /// The deadline for the first frame. `None` once a frame has arrived.
+    deadline: Option<CallDeadline>,
+    has_connected: bool,
 }
 
 impl Client {
@@ -260,7 +273,7 @@ impl<C: Watched> Watch<C> {
             frames: VecDeque::new(),
             connection: None,
             endpoint: client.transport.current(),
-            retry: Retry::default(),
+            retry: ReconnectState::default(),
             ended: false,
             changes: PhantomData,
         }
@@ -301,7 +314,7 @@ impl<C: Watched> Watch<C> {
                 return Err(WatchError::Ended);
             }
             while let Some(frame) = self.frames.pop_front() {
-                match self.take(frame) {
+                match self.handle_frame(frame) {
                     Ok(Some(item)) => return Ok(item),
                     Ok(None) => {}
                     Err(error) => {
@@ -310,15 +323,15 @@ impl<C: Watched> Watch<C> {
                     }
                 }
             }
-            let silence = self.client.limits.silence;
+            let silence = self.client.timeouts.silence;
             let Some(connection) = &mut self.connection else {
                 Box::pin(self.connect()).await?;
                 continue;
             };
             match connection.read(&mut self.frames, silence).await {
                 Ok(()) => {}
-                Err(Broken::Attempt(error)) => self.broken(error, None, NextPlace::OtherEndpoint),
-                Err(Broken::Fault(fault)) => {
+                Err(ReadError::Attempt(error)) => self.broken(error, None, RetryTarget::OtherEndpoint),
+                Err(ReadError::Fault(fault)) => {
                     self.disconnect();
                     return Err(protocol(fault));
                 }
@@ -327,34 +340,34 @@ impl<C: Watched> Watch<C> {
     }
 
     async fn connect(&mut self) -> Result<(), WatchError> {
-        if !self.retry.reached {
-            let overall = self.client.limits.overall;
-            let give_up = self.retry.give_up.get_or_insert_with(|| CallDeadline::after(overall));
+        if !self.retry.has_connected {
+            let overall = self.client.timeouts.overall;
+            let deadline = self.retry.deadline.get_or_insert_with(|| CallDeadline::after(overall));
             let pause = self.retry.not_before.map_or(Duration::ZERO, |at| at.duration_since(Instant::now()));
-            if give_up.remaining() <= pause {
-                let Retry { failures, last, .. } = mem::take(&mut self.retry);
-                return Err(no_answer(failures, last.unwrap_or(AttemptError::NoTime)).into());
+            if deadline.remaining() <= pause {
+                let ReconnectState { failures, last, .. } = mem::take(&mut self.retry);
+                return Err(not_applied_error(failures, last.unwrap_or(AttemptError::NoTime)).into());
             }
         }
         if let Some(not_before) = self.retry.not_before {
             tokio::time::sleep_until(not_before).await;
         }
-        let timeout = self.client.limits.attempt.saturating_add(HEAD_EXTRA);
+        let timeout = self.client.timeouts.attempt.saturating_add(HEAD_TIMEOUT_EXTRA);
         let request = self.request();
-        let hedge = Hedge::After(self.client.limits.hedge);
+        let hedge = Hedge::After(self.client.timeouts.hedge);
         let round = self.client.transport.open(self.endpoint, &request, timeout, hedge).await;
         self.endpoint = round.endpoint;
         match round.result {
             Ok(response) => self.connected(response),
-            Err(Conclusion::NotApplied { error, retry_after, place }) => {
-                self.failed(error, retry_after, place);
+            Err(FailedAttempt::NotApplied { error, retry_after, retry_target }) => {
+                self.failed(error, retry_after, retry_target);
                 Ok(())
             }
-            Err(Conclusion::Uncertain { error, retry_after, replays: _ }) => {
-                self.failed(error, retry_after, NextPlace::OtherEndpoint);
+            Err(FailedAttempt::Uncertain { error, retry_after, replays: _ }) => {
+                self.failed(error, retry_after, RetryTarget::OtherEndpoint);
                 Ok(())
             }
-            Err(Conclusion::Failure(error)) => Err(refused(error)),
+            Err(FailedAttempt::Final(error)) => Err(watch_error(error)),
         }
     }
 
@@ -379,26 +392,27 @@ impl<C: Watched> Watch<C> {
             let detail = ProtocolError::Header("Content-Type");
             return Err(ClientError::Protocol { status: 200, detail }.into());
         }
-        self.connection = Some(Connection { response, parser: Parser::default(), heard_at: Instant::now() });
+        self.connection =
+            Some(WatchConnection { response, parser: SseParser::default(), last_read_at: Instant::now() });
         Ok(())
     }
 
     /// Reports the failure of an open stream, and schedules the next attempt.
-    fn broken(&mut self, error: AttemptError, retry_after: Option<Duration>, place: NextPlace) {
-        self.client.transport.failed(self.endpoint, &error, place);
-        self.failed(error, retry_after, place);
+    fn broken(&mut self, error: AttemptError, retry_after: Option<Duration>, retry_target: RetryTarget) {
+        self.client.transport.failed(self.endpoint, &error, retry_target);
+        self.failed(error, retry_after, retry_target);
     }
 
-    /// Takes note of a failure and says when and where to try again.
-    fn failed(&mut self, error: AttemptError, retry_after: Option<Duration>, place: NextPlace) {
+    /// Records a failure, and chooses the time and endpoint of the next attempt.
+    fn failed(&mut self, error: AttemptError, retry_after: Option<Duration>, retry_target: RetryTarget) {
         self.disconnect();
         let transport = &self.client.transport;
         self.retry.failures += 1;
-        if place != NextPlace::SameEndpoint {
+        if retry_target != RetryTarget::SameEndpoint {
             self.endpoint = transport.after(self.endpoint);
         }
         self.retry.not_before =
-            Some(Instant::now() + transport.pause(self.retry.failures, retry_after, place));
+            Some(Instant::now() + transport.pause(self.retry.failures, retry_after, retry_target));
         self.retry.last = Some(error);
     }
 
@@ -408,24 +422,38 @@ impl<C: Watched> Watch<C> {
         self.state = None;
     }
 
-    /// Makes an item of a frame; none if there is nothing to give out.
-    fn take(&mut self, frame: Frame) -> Result<Option<WatchItem<C>>, WatchError> {
+    /// Converts a frame to an item, or returns `None` if there is nothing to deliver.
+    fn handle_frame(&mut self, frame: SseFrame) -> Result<Option<WatchItem<C>>, WatchError> {
         let kind = EventKind::ALL.into_iter().find(|kind| kind.as_str() == frame.event);
-        let item = match kind.ok_or_else(|| protocol(StreamFault::UnknownEvent))? {
-            EventKind::Error => return self.take_problem(&frame).map(|()| None),
-            EventKind::State => self.take_state(&frame)?,
-            EventKind::Change => self.take_change(&frame)?,
-            EventKind::Progress => self.take_progress(&frame)?,
+        let Some(kind) = kind else { return self.handle_unknown(&frame) };
+        let item = match kind {
+            EventKind::Error => return self.handle_error(&frame).map(|()| None),
+            EventKind::State => self.handle_state(&frame)?,
+            EventKind::Change => self.handle_change(&frame)?,
+            EventKind::Progress => self.handle_progress(&frame, self.read_data(&frame)?)?,
         };
-        self.retry = Retry { reached: true, ..Retry::default() };
+        self.retry = ReconnectState { has_connected: true, ..ReconnectState::default() };
         Ok(item)
     }
 
-    fn take_state(&mut self, frame: &Frame) -> Result<Option<WatchItem<C>>, WatchError> {
+    /// Skips an event of an unknown type. Its id counts as progress, like the id of any event.
+    fn handle_unknown(&mut self, frame: &SseFrame) -> Result<Option<WatchItem<C>>, WatchError> {
+        if frame.event.is_empty() {
+            return Err(protocol(StreamFault::UnknownEvent));
+        }
+        self.client.transport.decoder.report("event", &frame.event);
+        // A position would make the next connection skip the initial state.
+        let Some(id) = frame.id.as_ref().filter(|_| !self.expects_state()) else { return Ok(None) };
+        let EventId { revision, .. } = id.parse::<EventId>().map_err(|_| protocol(StreamFault::Id))?;
+        self.retry = ReconnectState { has_connected: true, ..ReconnectState::default() };
+        self.handle_progress(frame, Progress { revision })
+    }
+
+    fn handle_state(&mut self, frame: &SseFrame) -> Result<Option<WatchItem<C>>, WatchError> {
         if !self.expects_state() {
             return Err(protocol(StreamFault::State));
         }
-        let part: C::State = read_data(frame)?;
+        let part: C::State = self.read_data(frame)?;
         let revision = C::revision(&part);
         let state = match self.state.take() {
             None => part,
@@ -443,12 +471,16 @@ impl<C: Watched> Watch<C> {
         Ok(Some(WatchItem::State(state)))
     }
 
-    fn take_change(&mut self, frame: &Frame) -> Result<Option<WatchItem<C>>, WatchError> {
-        let event: ChangeEvent<C> = read_data(frame)?;
+    fn handle_change(&mut self, frame: &SseFrame) -> Result<Option<WatchItem<C>>, WatchError> {
+        let event: ChangeEvent<C> = self.read_data(frame)?;
+        if event.changes.is_empty() {
+            // All changes of this revision are of unknown kinds.
+            return self.handle_progress(frame, Progress { revision: event.revision });
+        }
         let id = self.advance(frame, event.revision)?;
-        let seen = self.position.is_some_and(|position| id.revision <= position.revision);
-        let unwanted = self.query.from_revision.is_some_and(|from| id.revision < from);
-        if seen || unwanted {
+        let is_duplicate = self.position.is_some_and(|position| id.revision <= position.revision);
+        let is_before_start = self.query.from_revision.is_some_and(|from| id.revision < from);
+        if is_duplicate || is_before_start {
             return Ok(None);
         }
         self.position = Some(id);
@@ -459,8 +491,11 @@ impl<C: Watched> Watch<C> {
         Ok(Some(WatchItem::Change(event)))
     }
 
-    fn take_progress(&mut self, frame: &Frame) -> Result<Option<WatchItem<C>>, WatchError> {
-        let progress: Progress = read_data(frame)?;
+    fn handle_progress(
+        &mut self,
+        frame: &SseFrame,
+        progress: Progress,
+    ) -> Result<Option<WatchItem<C>>, WatchError> {
         let id = self.advance(frame, progress.revision)?;
         if self.position.is_some_and(|position| id.revision < position.revision) {
             return Ok(None);
@@ -469,8 +504,9 @@ impl<C: Watched> Watch<C> {
         Ok(Some(WatchItem::Progress(progress)))
     }
 
-    /// The id of an event that comes after the state, within the history of the watch.
-    fn advance(&self, frame: &Frame, revision: u64) -> Result<EventId, WatchError> {
+    /// Returns the id of an event, after checking that it follows the initial state and belongs to the
+    /// watch's history.
+    fn advance(&self, frame: &SseFrame, revision: u64) -> Result<EventId, WatchError> {
         if self.expects_state() {
             return Err(protocol(StreamFault::State));
         }
@@ -484,63 +520,63 @@ impl<C: Watched> Watch<C> {
         }
     }
 
+    fn read_data<T: DeserializeOwned>(&self, frame: &SseFrame) -> Result<T, WatchError> {
+        let data = self.client.transport.decoder.decode_event(frame.data.as_bytes(), C::OPS);
+        data.map_err(|error| ClientError::Protocol { status: 200, detail: ProtocolError::Body(error) }.into())
+    }
+
     fn expects_state(&self) -> bool {
         self.query.initial.is_some() && self.position.is_none()
     }
 
-    /// The service ends the stream.
-    fn take_problem(&mut self, frame: &Frame) -> Result<(), WatchError> {
-        let problem: Problem = read_data(frame)?;
+    /// Handles an `error` event, with which the server ends the stream.
+    fn handle_error(&mut self, frame: &SseFrame) -> Result<(), WatchError> {
+        let problem: Problem = self.read_data(frame)?;
         if !problem.retryable {
-            return Err(refused(problem.into()));
+            return Err(watch_error(problem.into()));
         }
-        // What this watch gave out says more than what the service sent, and half a state is none.
+        // The watch's own position takes precedence over the server's, and a partial state has no position.
         if self.position.is_none() && !self.expects_state() {
             self.position = problem.resume;
         }
-        let place = if problem.code() == ErrorCode::ShuttingDown {
-            NextPlace::OtherEndpointAtOnce
+        let retry_target = if problem.code() == ErrorCode::ShuttingDown {
+            RetryTarget::OtherEndpointImmediately
         } else {
-            NextPlace::OtherEndpoint
+            RetryTarget::OtherEndpoint
         };
         let retry_after = problem.retry_after_ms.map(Duration::from_millis);
-        self.broken(AttemptError::Problem(Box::new(problem)), retry_after, place);
+        self.broken(AttemptError::Problem(Box::new(problem)), retry_after, retry_target);
         Ok(())
     }
 }
 
-/// How reading from a connection ends.
-enum Broken {
+/// The error of a read from a connection.
+enum ReadError {
     Attempt(AttemptError),
     Fault(StreamFault),
 }
 
-impl Connection {
+impl WatchConnection {
     /// Waits for the next bytes.
-    async fn read(&mut self, frames: &mut VecDeque<Frame>, silence: Duration) -> Result<(), Broken> {
-        // What has come already is read first, even when the caller was slow to ask for it.
-        let chunk = tokio::time::timeout_at(self.heard_at + silence, self.response.chunk()).await;
+    async fn read(&mut self, frames: &mut VecDeque<SseFrame>, silence: Duration) -> Result<(), ReadError> {
+        // Buffered data is returned first, even if the caller asks after the deadline.
+        let chunk = tokio::time::timeout_at(self.last_read_at + silence, self.response.chunk()).await;
         let chunk = chunk
-            .map_err(|_| Broken::Attempt(AttemptError::Silent(silence)))?
-            .map_err(|error| Broken::Attempt(AttemptError::NoAnswer(error)))?
-            .ok_or(Broken::Attempt(AttemptError::StreamEnded))?;
+            .map_err(|_| ReadError::Attempt(AttemptError::Silent(silence)))?
+            .map_err(|error| ReadError::Attempt(AttemptError::NoAnswer(error)))?
+            .ok_or(ReadError::Attempt(AttemptError::StreamEnded))?;
         let before = frames.len();
-        self.parser.push(&chunk, frames).map_err(Broken::Fault)?;
-        // Comments do not count: whatever sends them to keep a connection open says nothing about the service.
+        self.parser.push(&chunk, frames).map_err(ReadError::Fault)?;
+        // Comments do not reset the idle timer: a proxy can send them even if the server is dead.
         if before < frames.len() || self.parser.is_within_frame() {
-            self.heard_at = Instant::now();
+            self.last_read_at = Instant::now();
         }
         Ok(())
     }
 }
 
-fn read_data<T: for<'de> Deserialize<'de>>(frame: &Frame) -> Result<T, WatchError> {
-    serde_json::from_str(&frame.data)
-        .map_err(|error| ClientError::Protocol { status: 200, detail: ProtocolError::Body(error) }.into())
-}
-
-/// The id of a frame, which must be that of its data.
-fn read_id(frame: &Frame, revision: u64) -> Result<EventId, WatchError> {
+/// Returns the id of a frame, which must match the revision in its data.
+fn read_id(frame: &SseFrame, revision: u64) -> Result<EventId, WatchError> {
     let id = frame.id.as_ref().and_then(|text| text.parse::<EventId>().ok());
     id.filter(|id| id.revision == revision).ok_or_else(|| protocol(StreamFault::Id))
 }
@@ -549,8 +585,8 @@ fn protocol(fault: StreamFault) -> WatchError {
     ClientError::Protocol { status: 200, detail: ProtocolError::Stream(fault) }.into()
 }
 
-/// A refusal that no further attempt changes.
-fn refused(error: ClientError) -> WatchError {
+/// Converts an error that a retry cannot fix.
+fn watch_error(error: ClientError) -> WatchError {
     let ClientError::Problem(problem) = error else { return WatchError::Failed(error) };
     let code = problem.code();
     if code == ErrorCode::RevisionCompacted {

@@ -1,28 +1,30 @@
-//! Deadlocks, found before they begin: a claim that would wait for ever is refused.
+//! Deadlock prevention: a claim that would wait forever is rejected.
 //!
-//! Sessions that wait for nothing will let go of all they have, so they are taken out; queues move up, which lets further
-//! sessions get all they wait for, until nothing changes (the reduction of a general resource graph: Holt, "Some Deadlock
-//! Properties of Computer Systems", 1972). What then still waits, waits for ever. Queues are first in, first out, so the
-//! claims ahead in a queue hold up a claim as holders do. Whatever is let in only ever grows while others let go, so the
-//! order of the steps does not matter.
+//! The check reduces a general resource graph (Holt, "Some Deadlock Properties of Computer
+//! Systems", 1972). Sessions that wait for nothing will eventually release their locks, so they are
+//! removed. The queues then advance, which may end all waits of further sessions, until nothing
+//! changes. Any remaining wait is deadlocked. Queues are FIFO, so claims ahead in a queue block a
+//! claim just as holders do. The set of granted claims only grows as others release, so the order
+//! of the steps does not matter.
 //!
-//! Only a claim that begins to wait can close a circle, and only through its own session. So nothing is looked at when
-//! nobody waits for that session, which is nearly always. Lock delays end by themselves and hold up nobody for ever.
+//! Only a claim that starts to wait can close a cycle, and only through its own session. The graph
+//! is therefore built only if some claim waits for that session, which is rare. Lock delays end by
+//! themselves and cannot cause a deadlock.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::domain::claim::{Claim, Standing, Takes};
+use crate::domain::claim::{Claim, ClaimStatus, ClaimTarget};
 use crate::domain::entry::Entry;
 use crate::domain::holders::Grant;
 use crate::domain::key::KeyReader;
-use crate::domain::lock::{Lock, Place};
+use crate::domain::lock::{Lock, PositionRow};
 use crate::domain::session::Session;
 use crate::domain::{ClaimRef, Fault, LockMode, LockRef, Rejection, StuckWait, Table, Tables, key, record};
 use crate::limits::{DEADLOCK_VISITED_MAX, PAGE_ROWS_MAX, STUCK_SHOWN_MAX};
 use crate::{LockName, NamespaceName, Revision, SessionId};
 
 impl<T: Tables> Entry<'_, '_, T> {
-    /// Why a session may not wait for these locks, if so.
+    /// Returns a rejection if the session would deadlock by waiting for these locks.
     pub(crate) fn refuse_deadlock(
         &self,
         session: &SessionId,
@@ -51,19 +53,19 @@ impl<T: Tables> Entry<'_, '_, T> {
         Ok(Some(Rejection::WouldDeadlock { stuck }))
     }
 
-    /// Whether a claim may wait for what the session has, the wanted one included.
+    /// Returns whether any claim, including the new one, may wait for a claim of this session.
     fn is_waited_for(&self, id: &SessionId, wanted: &BTreeMap<LockRef, LockMode>) -> Result<bool, Fault> {
         for claim_ref in self.claims_of(id)? {
             let claim = self.live(&claim_ref)?;
-            if matches!(claim.takes, Takes::Set(_)) {
+            if matches!(claim.target, ClaimTarget::Set(_)) {
                 continue;
             }
             if wanted.contains_key(&claim_ref.lock) {
                 return Ok(true);
             }
-            let behind = match claim.standing {
-                Standing::Held { .. } => self.used_lock(&claim_ref.lock)?.queued != 0,
-                Standing::Queued { enqueued, .. } => {
+            let behind = match claim.status {
+                ClaimStatus::Held { .. } => self.used_lock(&claim_ref.lock)?.queued != 0,
+                ClaimStatus::Queued { enqueued, .. } => {
                     let lock = self.used_lock(&claim_ref.lock)?;
                     let later =
                         lock.queue_range(&claim_ref.lock).after(key::queue(&claim_ref.lock, enqueued));
@@ -88,13 +90,14 @@ impl<T: Tables> Entry<'_, '_, T> {
         self.claim(claim_ref)?.ok_or_else(missing)
     }
 
-    /// Everything that the wanted wait may wait for; none when that is more than may be looked at.
+    /// Builds the graph of all claims that the new wait may depend on. Returns `None` if it exceeds
+    /// `DEADLOCK_VISITED_MAX`.
     fn wait_graph(
         &self,
         session: &SessionId,
         wanted: BTreeMap<LockRef, LockMode>,
-    ) -> Result<Option<Graph>, Fault> {
-        let mut graph = Graph::default();
+    ) -> Result<Option<WaitGraph>, Fault> {
+        let mut graph = WaitGraph::default();
         let mut todo: Vec<(LockRef, Option<Revision>)> =
             wanted.keys().map(|lock| (lock.clone(), None)).collect();
         self.visit_session(session, &mut graph, &mut todo)?;
@@ -108,16 +111,16 @@ impl<T: Tables> Entry<'_, '_, T> {
         Ok(Some(graph))
     }
 
-    /// Adds all that a session waits for to what is to be visited, once.
+    /// Adds the locks that a session waits for to `todo`, once per session.
     fn visit_session(
         &self,
         id: &SessionId,
-        graph: &mut Graph,
+        graph: &mut WaitGraph,
         todo: &mut Vec<(LockRef, Option<Revision>)>,
     ) -> Result<(), Fault> {
         let known = graph.sessions.contains_key(id);
         graph.sessions.entry(id.clone()).or_default();
-        // What owns one thing was found by that. Most sessions do.
+        // A session that owns only one item was reached through it. Most sessions are like that.
         let only = |session: Session| session.owned <= 1;
         if known || self.session(id)?.is_none_or(only) {
             return Ok(());
@@ -125,8 +128,8 @@ impl<T: Tables> Entry<'_, '_, T> {
         for claim_ref in self.claims_of(id)? {
             let claim = self.live(&claim_ref)?;
             graph.visited += 1;
-            if let (Takes::Lock(_) | Takes::Part(_), Standing::Queued { enqueued, .. }) =
-                (&claim.takes, &claim.standing)
+            if let (ClaimTarget::Lock(_) | ClaimTarget::Part(_), ClaimStatus::Queued { enqueued, .. }) =
+                (&claim.target, &claim.status)
             {
                 todo.push((claim_ref.lock, Some(*enqueued)));
             }
@@ -134,12 +137,12 @@ impl<T: Tables> Entry<'_, '_, T> {
         Ok(())
     }
 
-    /// Adds a lock's holders and its queue up to a place, or all of it.
+    /// Adds a lock's holders, and its queue up to the revision `up_to` or entirely.
     fn visit_lock(
         &self,
         lock_ref: &LockRef,
         up_to: Option<Revision>,
-        graph: &mut Graph,
+        graph: &mut WaitGraph,
         todo: &mut Vec<(LockRef, Option<Revision>)>,
     ) -> Result<(), Fault> {
         let lock = self.lock(lock_ref)?.unwrap_or_default();
@@ -159,7 +162,8 @@ impl<T: Tables> Entry<'_, '_, T> {
             unseen -= queue.len() as u64;
         }
         loop {
-            // No scan looks for more than there are, and so passes no rows that were deleted behind the last.
+            // Limit the scan to the known number of rows, so that it need not skip deleted rows
+            // after the last.
             let limit = usize::try_from(unseen).unwrap_or(PAGE_ROWS_MAX).min(PAGE_ROWS_MAX);
             let rows = record::rows(self.rows, Table::Queue, &range, limit)?;
             unseen -= rows.len() as u64;
@@ -169,7 +173,7 @@ impl<T: Tables> Entry<'_, '_, T> {
                 if DEADLOCK_VISITED_MAX < graph.visited {
                     return Ok(());
                 }
-                let Place { claim } = record::open(Table::Queue, &row, &value)?;
+                let PositionRow { claim } = record::open(Table::Queue, &row, &value)?;
                 let mut reader = KeyReader::new(Table::Queue, &row);
                 reader.lock()?;
                 let enqueued = reader.revision()?;
@@ -186,10 +190,10 @@ impl<T: Tables> Entry<'_, '_, T> {
         &self,
         lock_ref: &LockRef,
         lock: &Lock,
-        graph: &mut Graph,
+        graph: &mut WaitGraph,
         todo: &mut Vec<(LockRef, Option<Revision>)>,
     ) -> Result<(), Fault> {
-        // One more than may be visited tells that it is too much.
+        // One more than the limit shows that it is exceeded.
         let limit = usize::try_from(DEADLOCK_VISITED_MAX).unwrap_or(usize::MAX).saturating_add(1);
         for Grant { token: _, claim } in lock.holders.up_to(limit, self.rows, lock_ref)? {
             if DEADLOCK_VISITED_MAX < graph.visited {
@@ -198,7 +202,7 @@ impl<T: Tables> Entry<'_, '_, T> {
             let claim = self.live(&ClaimRef { lock: lock_ref.clone(), claim })?;
             graph.visited += 1;
             self.visit_session(&claim.session, graph, todo)?;
-            graph.add_hold(&claim.session, lock_ref, claim.takes.mode().units());
+            graph.add_hold(&claim.session, lock_ref, claim.target.mode().units());
         }
         Ok(())
     }
@@ -206,16 +210,16 @@ impl<T: Tables> Entry<'_, '_, T> {
     fn visit_queued(
         &self,
         (claim_ref, enqueued): (ClaimRef, Revision),
-        graph: &mut Graph,
+        graph: &mut WaitGraph,
         todo: &mut Vec<(LockRef, Option<Revision>)>,
     ) -> Result<(), Fault> {
         let lock_ref = claim_ref.lock.clone();
         let claim = self.live(&claim_ref)?;
         graph.visited += 1;
-        let mode = claim.takes.mode();
-        let (wait_ref, parts) = if claim.takes.is_part() {
+        let mode = claim.target.mode();
+        let (wait_ref, parts) = if claim.target.is_part() {
             let (set_ref, set) = self.set_of(&claim_ref)?;
-            let Takes::Set(locks) = set.takes else {
+            let ClaimTarget::Set(locks) = set.target else {
                 return Err(Fault::damaged(
                     Table::Claim,
                     &key::claim(&set_ref),
@@ -237,14 +241,14 @@ impl<T: Tables> Entry<'_, '_, T> {
     }
 }
 
-/// Who waits for what, as far as it concerns one wait.
+/// The part of the wait-for graph that one wait depends on.
 #[derive(Debug, Default)]
-struct Graph {
+struct WaitGraph {
     locks: BTreeMap<LockRef, GraphLock>,
     sessions: BTreeMap<SessionId, GraphSession>,
-    waits: Vec<Wait>,
+    waits: Vec<GraphWait>,
     wait_of: BTreeMap<ClaimRef, usize>,
-    /// Claims that were looked at.
+    /// Number of visited claims.
     visited: u64,
 }
 
@@ -252,11 +256,11 @@ struct Graph {
 struct GraphLock {
     units: u64,
     taken: u64,
-    /// Waits by their places.
+    /// Indexes of the waits, in queue order.
     queue: Vec<usize>,
-    /// How many of them are let in.
+    /// Number of those waits that the reduction has granted.
     let_in: usize,
-    /// The last place that is in the queue.
+    /// The enqueue revision of the last visited wait.
     visited_to: Option<Revision>,
 }
 
@@ -273,22 +277,22 @@ impl GraphLock {
 
 #[derive(Debug, Default)]
 struct GraphSession {
-    /// Waits that are not over.
+    /// Number of its waits that are not yet granted.
     waits: usize,
     /// Locks that it holds, with the units that it takes of each.
     holds: Vec<(LockRef, u64)>,
 }
 
 #[derive(Debug)]
-struct Wait {
-    /// What queued it; none for the wanted one, which is the last.
+struct GraphWait {
+    /// The revision that queued it; `None` for the new wait, which is the last.
     enqueued: Option<Revision>,
     session: SessionId,
     parts: BTreeMap<LockRef, LockMode>,
     over: bool,
 }
 
-impl Graph {
+impl WaitGraph {
     fn add_hold(&mut self, session: &SessionId, lock: &LockRef, units: u64) {
         self.sessions.entry(session.clone()).or_default().holds.push((lock.clone(), units));
     }
@@ -304,14 +308,14 @@ impl Graph {
         let wait = *self.wait_of.entry(wait_ref).or_insert(next);
         if wait == next {
             self.sessions.entry(session.clone()).or_default().waits += 1;
-            self.waits.push(Wait { enqueued: Some(enqueued), session, parts, over: false });
+            self.waits.push(GraphWait { enqueued: Some(enqueued), session, parts, over: false });
         }
         if let Some(lock) = self.locks.get_mut(at) {
             lock.queue.push(wait);
         }
     }
 
-    /// The wait in question: the last of all its queues.
+    /// Adds the new wait at the end of each of its queues.
     fn add_wanted(&mut self, session: &SessionId, parts: BTreeMap<LockRef, LockMode>) {
         let wait = self.waits.len();
         for (lock, mode) in &parts {
@@ -321,10 +325,10 @@ impl Graph {
             }
         }
         self.sessions.entry(session.clone()).or_default().waits += 1;
-        self.waits.push(Wait { enqueued: None, session: session.clone(), parts, over: false });
+        self.waits.push(GraphWait { enqueued: None, session: session.clone(), parts, over: false });
     }
 
-    /// Puts the wanted wait before all others.
+    /// Moves the new wait to the front of its queues, for a seeded bug.
     fn forget_queues(&mut self) {
         let wanted = self.waits.len() - 1;
         for lock in self.locks.values_mut().filter(|lock| lock.queue.last() == Some(&wanted)) {
@@ -332,7 +336,7 @@ impl Graph {
         }
     }
 
-    /// Takes out what will end by itself, until nothing changes. Returns whether the wanted wait is over then.
+    /// Reduces the graph until nothing changes. Returns whether the new wait is granted.
     fn reduce(&mut self) -> bool {
         let free = self.sessions.iter().filter(|(_, session)| session.waits == 0);
         let mut free: Vec<_> = free.map(|(id, _)| id.clone()).collect();
@@ -368,7 +372,7 @@ impl Graph {
     }
 
     fn let_in(&mut self, wait: usize, free: &mut Vec<SessionId>, changed: &mut BTreeSet<LockRef>) {
-        let Wait { enqueued: _, session: id, parts, over } = &mut self.waits[wait];
+        let GraphWait { enqueued: _, session: id, parts, over } = &mut self.waits[wait];
         *over = true;
         let session = self.sessions.entry(id.clone()).or_default();
         session.waits -= 1;
@@ -385,22 +389,23 @@ impl Graph {
         }
     }
 
-    /// A way from the wanted wait along those that hold it up, until it comes back to a wait that it passed.
+    /// Follows the blocking waits from the new one until the path closes a cycle.
     fn stuck(&self) -> Vec<(SessionId, LockRef)> {
-        let mut way = Vec::new();
+        let mut path = Vec::new();
         let mut passed = BTreeSet::new();
         let mut at = self.waits.len().checked_sub(1);
-        while let Some(wait) = at.filter(|wait| passed.insert(*wait) && way.len() < STUCK_SHOWN_MAX) {
-            let Wait { session, parts, .. } = &self.waits[wait];
+        while let Some(wait) = at.filter(|wait| passed.insert(*wait) && path.len() < STUCK_SHOWN_MAX) {
+            let GraphWait { session, parts, .. } = &self.waits[wait];
             let closed = parts.iter().find(|(lock, mode)| !self.fits(wait, lock, **mode));
             let Some((lock, _)) = closed else { break };
-            way.push((session.clone(), lock.clone()));
+            path.push((session.clone(), lock.clone()));
             at = self.held_up_by(wait, lock);
         }
-        way
+        path
     }
 
-    /// A wait that holds up another one at a lock: the head of the queue, or one of a session that holds the lock.
+    /// Returns a wait that blocks `wait` at a lock: the head of the queue, or a wait of a session
+    /// that holds the lock.
     fn held_up_by(&self, wait: usize, lock: &LockRef) -> Option<usize> {
         let head = self.locks.get(lock)?.head()?;
         if head != wait {

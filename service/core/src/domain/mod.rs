@@ -1,16 +1,18 @@
-//! The replicated state machine: commands in, outcomes and events out, rows changed in between.
+//! The replicated state machine: it applies commands to rows, and returns outcomes and events.
 //!
 //! ```text
-//!   Proposal ──▶ Batch::apply ──▶ Applied { outcome, events }      View ──▶ answers
+//!   Proposal ──▶ Batch::apply ──▶ Applied { outcome, events }      View ──▶ responses
 //!                    │                                              │
 //!                    ▼                                              ▼
-//!                 Overlay ──finish──▶ Changes ──written by──▶ Tables (memory, RocksDB)
+//!                 Overlay ──finish──▶ Changes ──written to──▶ Tables (memory, RocksDB)
 //! ```
 //!
-//! It never reads a clock, draws a number or waits; what it needs is in the entry or in the tables.
+//! It never reads a clock, draws a random number or waits. All its input is in the entry or in the
+//! tables.
 
 mod command;
 mod event;
+mod level;
 mod outcome;
 mod proposal;
 mod settings;
@@ -20,7 +22,7 @@ pub mod invariants;
 
 mod batch;
 mod entry;
-mod fronts;
+mod low_water_marks;
 mod machine;
 mod meta;
 mod overlay;
@@ -51,10 +53,11 @@ mod record;
 pub use batch::Batch;
 pub use command::{
     Acquire, AcquireSet, ClaimOwner, ClaimRef, Command, Compact, Compare, Comparison, DeleteConfig, Expire,
-    Guard, IfHeld, KeyTest, LEVEL, Level, LockKind, LockMode, LockRef, Precondition, Proclaim, Proposal,
-    PutConfig, ReplayKey, RollbackConfig, SessionRef, SessionSpec, Txn, TxnOp, WaitRef,
+    Guard, IfHeld, KeyTest, LockKind, LockMode, LockRef, Precondition, Proclaim, Proposal, PutConfig,
+    ReplayKey, RollbackConfig, SessionRef, SessionSpec, Txn, TxnOp, WaitRef,
 };
 pub use event::{Change, Event};
+pub use level::{LEVEL, Level};
 pub use machine::Machine;
 pub use machine::SeededBugs;
 pub use meta::{Counters, Meta};

@@ -1,4 +1,4 @@
-//! Namespaces: names under which locks and keys live, and how much lives there.
+//! Namespaces: the scopes of locks and keys, with counts of their contents.
 
 use serde::{Deserialize, Serialize};
 
@@ -10,7 +10,7 @@ use crate::{NamespaceName, Revision};
 /// A namespace. Invariant: the counters equal what the tables hold below its name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Namespace {
-    /// When it was created; whatever is older is invisible.
+    /// The revision that created it. Older history under this name is invisible.
     pub(crate) create_revision: Revision,
     /// Config keys that exist.
     pub(crate) keys: u64,
@@ -31,7 +31,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         self.rows.read(Table::Namespace, &key::namespace(name))
     }
 
-    /// Changes a namespace that exists because something lives in it.
+    /// Updates a namespace that must exist because it has contents.
     pub(crate) fn update_namespace(
         &mut self,
         name: &NamespaceName,
@@ -51,7 +51,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         let namespace = Namespace { create_revision, keys: 0, claims: 0, lock_delays: 0 };
         self.rows.put(Table::Namespace, key::namespace(name), &namespace);
         self.meta.counters.namespaces += 1;
-        self.tell(create_revision, Change::NamespaceCreated { name: name.clone() });
+        self.emit(create_revision, Change::NamespaceCreated { name: name.clone() });
         create_revision
     }
 
@@ -77,7 +77,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         let revision = self.take_revision();
         self.rows.delete(Table::Namespace, key::namespace(name));
         self.meta.counters.namespaces -= 1;
-        self.tell(revision, Change::NamespaceDeleted { name: name.clone() });
+        self.emit(revision, Change::NamespaceDeleted { name: name.clone() });
         Ok(Ok(Success::NamespaceDeleted))
     }
 }

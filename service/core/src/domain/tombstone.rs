@@ -1,39 +1,41 @@
-//! What is remembered of claims and sessions that ended, so that an id is used once, and what is forgotten again.
+//! Tombstones of ended claims and sessions, which ensure that an id is used only once, and their
+//! expiry.
 //!
-//! A tombstone of an explicit session's claim lives as long as that session, the newest `session_tombstones_max` of
-//! each. Every other one is in the index by age. When an explicit session ends, one row of that index stands for the
-//! tombstones of all its claims; it sorts before the session's own tombstone, so a session's claims are forgotten before
-//! the session is, and until then either tombstone refuses them.
+//! An explicit session retains the newest `session_tombstones_max` tombstones of its claims for as
+//! long as it lives. Every other tombstone is in the age index. When an explicit session ends, one
+//! row of that index stands for all its claim tombstones. That row sorts before the session's own
+//! tombstone, so the claims are forgotten before the session is, and until then either tombstone
+//! rejects them.
 
 use serde::{Deserialize, Serialize};
 
 use crate::domain::claim::{Claim, KnownClaim};
 use crate::domain::entry::Entry;
-use crate::domain::fronts::Index;
 use crate::domain::key::{KeyRange, KeyReader};
-use crate::domain::machine::Oldest;
+use crate::domain::low_water_marks::Index;
+use crate::domain::machine::OldestTimes;
 use crate::domain::session::Session;
 use crate::domain::{ClaimRef, EndReason, Fault, LockRef, Rejection, Table, Tables, key, record};
 use crate::limits::DROPPED_PER_ENTRY_MAX;
 use crate::{FencingToken, LogTime, Revision, SessionId};
 
-/// What is remembered of a session that ended.
+/// The tombstone of an ended session.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SessionTombstone {
-    /// Why it ended.
+    /// The end reason.
     pub(crate) reason: EndReason,
     /// The revision that ended it.
     pub(crate) revision: Revision,
     /// When it ended.
     pub(crate) time: LogTime,
-    /// Where the index of its claims' tombstones begins. Invariant: none of it is older.
+    /// The low-water mark of its claim tombstones. Invariant: none is older.
     pub(crate) claims_from: Revision,
 }
 
-/// What is remembered of a claim that ended.
+/// The tombstone of an ended claim.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ClaimTombstone {
-    /// Why it ended.
+    /// The end reason.
     pub(crate) reason: EndReason,
     /// The token it had, if it was ever held.
     pub(crate) token: Option<FencingToken>,
@@ -43,40 +45,40 @@ pub(crate) struct ClaimTombstone {
     pub(crate) revision: Revision,
     /// When it ended.
     pub(crate) time: LogTime,
-    /// Which index has it.
+    /// The index that has it.
     pub(crate) kept_by: KeptBy,
 }
 
-/// Which index has a claim's tombstone.
+/// The index that has a claim's tombstone.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum KeptBy {
-    /// The index by age.
+    /// The age index.
     Age,
     /// The index by session.
     Session,
 }
 
-/// A row of the index by age.
+/// A row of the age index.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Age {
     /// When it ended or fell idle.
     pub(crate) time: LogTime,
-    /// The revision then; it only orders.
+    /// The revision at that time, used only for ordering.
     pub(crate) revision: Revision,
-    /// What did.
-    pub(crate) aged: Aged,
+    /// The indexed item.
+    pub(crate) aged: AgedItem,
 }
 
-/// What is forgotten when it is old enough.
+/// An item that is deleted once it is old enough.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Aged {
+pub(crate) enum AgedItem {
     /// The tombstones of all claims of an explicit session that ended.
     SessionClaims(SessionId),
     /// A claim's tombstone.
     Claim(ClaimRef),
     /// A session's tombstone.
     Session(SessionId),
-    /// A lock that nobody holds or waits for.
+    /// An idle lock.
     Lock(LockRef),
 }
 
@@ -88,10 +90,10 @@ pub(crate) const CLASS_IDLE_LOCKS: u8 = 2;
 impl Age {
     pub(crate) fn key(&self) -> Vec<u8> {
         let (class, kind, rest) = match &self.aged {
-            Aged::SessionClaims(id) => (CLASS_TOMBSTONES, 1, key::session(id)),
-            Aged::Claim(claim) => (CLASS_TOMBSTONES, 2, key::claim(claim)),
-            Aged::Session(id) => (CLASS_TOMBSTONES, 3, key::session(id)),
-            Aged::Lock(lock) => (CLASS_IDLE_LOCKS, 4, key::lock(lock)),
+            AgedItem::SessionClaims(id) => (CLASS_TOMBSTONES, 1, key::session(id)),
+            AgedItem::Claim(claim) => (CLASS_TOMBSTONES, 2, key::claim(claim)),
+            AgedItem::Session(id) => (CLASS_TOMBSTONES, 3, key::session(id)),
+            AgedItem::Lock(lock) => (CLASS_IDLE_LOCKS, 4, key::lock(lock)),
         };
         let mut bytes = vec![class];
         bytes.extend_from_slice(&self.time.as_ms().to_be_bytes());
@@ -107,10 +109,10 @@ impl Age {
         let time = reader.time()?;
         let revision = reader.revision()?;
         let aged = match (class, reader.byte()?) {
-            (CLASS_TOMBSTONES, 1) => Aged::SessionClaims(reader.last_session()?),
-            (CLASS_TOMBSTONES, 2) => Aged::Claim(reader.last_claim()?),
-            (CLASS_TOMBSTONES, 3) => Aged::Session(reader.last_session()?),
-            (CLASS_IDLE_LOCKS, 4) => Aged::Lock(reader.last_lock()?),
+            (CLASS_TOMBSTONES, 1) => AgedItem::SessionClaims(reader.last_session()?),
+            (CLASS_TOMBSTONES, 2) => AgedItem::Claim(reader.last_claim()?),
+            (CLASS_TOMBSTONES, 3) => AgedItem::Session(reader.last_session()?),
+            (CLASS_IDLE_LOCKS, 4) => AgedItem::Lock(reader.last_lock()?),
             (_, _) => return Err(reader.damaged()),
         };
         Ok(Self { time, revision, aged })
@@ -118,7 +120,7 @@ impl Age {
 }
 
 impl ClaimTombstone {
-    /// The answer to whoever would begin the claim again.
+    /// Returns the rejection for a request that reuses the claim's id.
     pub(crate) const fn refusal(&self) -> Rejection {
         Rejection::ClaimEnded { reason: self.reason, token: self.token }
     }
@@ -129,7 +131,8 @@ impl<T: Tables> Entry<'_, '_, T> {
         self.rows.read(Table::SessionTombstone, &key::session(id))
     }
 
-    /// Why no id may be added to those that will have to be remembered, if so.
+    /// Returns a rejection if no new id can be accepted, because there would be no capacity for its
+    /// tombstone.
     pub(crate) fn refuse_ids(&mut self) -> Result<Option<Rejection>, Fault> {
         let max = self.meta.settings.tombstones_max;
         if self.meta.counters.tombstones < max {
@@ -142,8 +145,8 @@ impl<T: Tables> Entry<'_, '_, T> {
         Ok(full.then_some(Rejection::TooManyTombstones { max }))
     }
 
-    /// Remembers a session that ended. None of its claims' tombstones is older than `claims_from`.
-    pub(crate) fn bury_session(
+    /// Writes the tombstone of a session. None of its claim tombstones is older than `claims_from`.
+    pub(crate) fn tombstone_session(
         &mut self,
         id: &SessionId,
         reason: EndReason,
@@ -153,11 +156,11 @@ impl<T: Tables> Entry<'_, '_, T> {
         let tombstone = SessionTombstone { reason, revision, time: self.meta.time, claims_from };
         self.rows.put(Table::SessionTombstone, key::session(id), &tombstone);
         self.meta.counters.tombstones += 1;
-        self.age(revision, Aged::Session(id.clone()));
+        self.age(revision, AgedItem::Session(id.clone()));
     }
 
-    /// Remembers a claim that ended in the index by age.
-    pub(crate) fn bury_claim(
+    /// Writes the tombstone of a claim and adds it to the age index.
+    pub(crate) fn tombstone_claim(
         &mut self,
         claim: &ClaimRef,
         session: Option<&SessionId>,
@@ -166,11 +169,11 @@ impl<T: Tables> Entry<'_, '_, T> {
     ) {
         self.put_claim_tombstone(claim, session, (reason, token), revision, KeptBy::Age);
         self.meta.counters.tombstones += 1;
-        self.age(revision, Aged::Claim(claim.clone()));
+        self.age(revision, AgedItem::Claim(claim.clone()));
     }
 
-    /// Remembers a claim that ended for as long as its session lives.
-    pub(crate) fn bury_claim_of_session(
+    /// Writes the tombstone of a claim, retained for as long as its session lives.
+    pub(crate) fn tombstone_claim_of_session(
         &mut self,
         claim: &ClaimRef,
         (id, session): (&SessionId, &mut Session),
@@ -208,20 +211,22 @@ impl<T: Tables> Entry<'_, '_, T> {
         self.rows.put(Table::Claim, key::claim(claim), &row);
     }
 
-    /// Lets the tombstones of an explicit session's claims age, because the session ended.
+    /// Adds the claim tombstones of an ended explicit session to the age index.
     pub(crate) fn age_claims_of(&mut self, id: &SessionId, session: &Session, revision: Revision) {
         if session.tombstones != 0 {
             self.meta.counters.tombstones += session.tombstones;
-            self.age(revision, Aged::SessionClaims(id.clone()));
+            self.age(revision, AgedItem::SessionClaims(id.clone()));
         }
     }
 
-    /// Puts something that ends or falls idle in this entry into the index by age.
-    pub(crate) fn age(&mut self, revision: Revision, aged: Aged) {
+    /// Adds an item that ends or becomes idle in this entry to the age index.
+    pub(crate) fn age(&mut self, revision: Revision, aged: AgedItem) {
         let time = self.meta.time;
         let oldest = match &aged {
-            Aged::SessionClaims(_) | Aged::Claim(_) | Aged::Session(_) => &mut self.oldest.tombstone,
-            Aged::Lock(_) => &mut self.oldest.idle_lock,
+            AgedItem::SessionClaims(_) | AgedItem::Claim(_) | AgedItem::Session(_) => {
+                &mut self.oldest.tombstone
+            }
+            AgedItem::Lock(_) => &mut self.oldest.idle_lock,
         };
         *oldest = (*oldest).min(time);
         self.rows.put(Table::Age, Age { time, revision, aged }.key(), &());
@@ -236,7 +241,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         .transpose()
     }
 
-    /// Drops what is too old or too much, of each kind a bounded number.
+    /// Deletes a bounded number of each kind of item that exceeds its retention.
     pub(crate) fn drop_old(&mut self) -> Result<(), Fault> {
         self.drop_replays()?;
         self.drop_tombstones()?;
@@ -255,7 +260,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         let mut left = DROPPED_PER_ENTRY_MAX;
         while 0 < left && self.is_droppable(self.oldest.tombstone, self.meta.counters.tombstones) {
             let Some(oldest) = self.oldest_aged(Index::Tombstones)? else {
-                self.oldest.tombstone = Oldest::NEVER;
+                self.oldest.tombstone = OldestTimes::NEVER;
                 break;
             };
             self.oldest.tombstone = oldest.time;
@@ -269,7 +274,7 @@ impl<T: Tables> Entry<'_, '_, T> {
     /// Drops one tombstone, or up to `limit` of a session's claims. Returns how many rows that took, at least one.
     fn drop_tombstone(&mut self, age: &Age, limit: usize) -> Result<usize, Fault> {
         let dropped = match &age.aged {
-            Aged::SessionClaims(id) => {
+            AgedItem::SessionClaims(id) => {
                 let key = key::session(id);
                 let missing = || {
                     Fault::damaged(
@@ -282,23 +287,24 @@ impl<T: Tables> Entry<'_, '_, T> {
                 let dropped = self.forget_claims_of(id, &mut session.claims_from, limit)?;
                 self.meta.counters.tombstones -= dropped as u64;
                 if dropped == limit {
-                    // There may be more; the row stays and the next entry goes on, and finds none left at worst.
+                    // More may be left. The index row stays and the next entry continues, at worst
+                    // finding none.
                     self.rows.put(Table::SessionTombstone, key, &session);
                     return Ok(dropped);
                 }
                 dropped
             }
-            Aged::Claim(claim) => {
+            AgedItem::Claim(claim) => {
                 self.rows.delete(Table::Claim, key::claim(claim));
                 self.meta.counters.tombstones -= 1;
                 1
             }
-            Aged::Session(id) => {
+            AgedItem::Session(id) => {
                 self.rows.delete(Table::SessionTombstone, key::session(id));
                 self.meta.counters.tombstones -= 1;
                 1
             }
-            Aged::Lock(lock) => {
+            AgedItem::Lock(lock) => {
                 let key = key::lock(lock);
                 return Err(Fault::damaged(Table::Lock, &key, "the lock is indexed as a tombstone"));
             }
@@ -307,7 +313,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         Ok(dropped.max(1))
     }
 
-    /// Drops the oldest tombstones of a session's claims. None is older than `from`, which moves on.
+    /// Deletes the oldest claim tombstones of a session, and advances the low-water mark `from`.
     fn forget_claims_of(
         &mut self,
         id: &SessionId,
@@ -329,14 +335,15 @@ impl<T: Tables> Entry<'_, '_, T> {
         Ok(rows.len())
     }
 
-    /// Locks that were used since they came to the front of the index count as dropped: moving them is as much work.
+    /// Deletes old idle locks. Re-indexing a lock that was used meanwhile counts against the limit
+    /// too, because it costs as much.
     fn drop_idle_locks(&mut self) -> Result<(), Fault> {
         for _ in 0..DROPPED_PER_ENTRY_MAX {
             if !self.is_droppable(self.oldest.idle_lock, self.meta.counters.idle_locks) {
                 break;
             }
             let Some(oldest) = self.oldest_aged(Index::IdleLocks)? else {
-                self.oldest.idle_lock = Oldest::NEVER;
+                self.oldest.idle_lock = OldestTimes::NEVER;
                 break;
             };
             self.oldest.idle_lock = oldest.time;

@@ -1,16 +1,23 @@
-//! Reads of the state at one moment, for answers. A view changes nothing and decides nothing.
+//! Read-only queries of the state at one moment.
 //!
-//! Whoever reads takes one handle of the tables for a whole answer, so that all of its parts are of one revision.
+//! A reader uses one handle of the tables for a whole response, so that all its parts are from the
+//! same revision.
 
 mod config;
 mod history;
 mod lock;
 mod watch;
 
+pub use config::{ConfigAt, ConfigEntry, ConfigItem, ConfigQuery};
+pub use history::{ConfigHistory, ConfigVersionView};
+pub use lock::{ClaimState, ElectionValueView, LockSetState, LockSummary, LockView, Waiter};
+use serde::{Deserialize, Serialize};
+pub use watch::EventPage;
+
 use crate::domain::batch::RemovedNode;
-use crate::domain::claim::{self, Claim, Standing, Takes};
+use crate::domain::claim::{self, Claim, ClaimStatus, ClaimTarget};
 use crate::domain::key::{KeyRange, KeyReader};
-use crate::domain::lock::Place;
+use crate::domain::lock::PositionRow;
 use crate::domain::namespace::Namespace;
 use crate::domain::session::Session;
 use crate::domain::tombstone::SessionTombstone;
@@ -20,16 +27,11 @@ use crate::domain::{
 use crate::limits::PAGE_ROWS_MAX;
 use crate::{FencingToken, LockName, LogTime, NamespaceName, NodeId, Revision, SessionId};
 
-pub use config::{ConfigAt, ConfigEntry, ConfigItem, ConfigQuery};
-pub use history::{ConfigHistory, ConfigVersionView};
-pub use lock::{ClaimState, ElectionValueView, LockSetState, LockSummary, LockView, Waiter};
-pub use watch::EventPage;
-
 /// Reads over tables at one moment.
 #[derive(Debug)]
 pub struct View<'a, T: Tables>(&'a T);
 
-// By hand: a derive would ask the tables to be `Copy`.
+// A derive would require `T: Copy`.
 impl<T: Tables> Clone for View<'_, T> {
     fn clone(&self) -> Self {
         *self
@@ -38,21 +40,21 @@ impl<T: Tables> Clone for View<'_, T> {
 
 impl<T: Tables> Copy for View<'_, T> {}
 
-/// A part of a list.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// A page of a list.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Page<I, K> {
     /// The items. There may be fewer than asked for, and even none, while `next` is set.
     pub items: Vec<I>,
-    /// Where to go on: what to give as `after` for the next part. None at the end of the list.
+    /// The value to pass as `after` for the next page; `None` at the end of the list.
     pub next: Option<K>,
 }
 
 /// A namespace.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NamespaceView {
     /// Its name.
     pub name: NamespaceName,
-    /// When it was created; what is older is invisible.
+    /// The revision that created it. Older history under this name is invisible.
     pub create_revision: Revision,
     /// Config keys that exist.
     pub keys: u64,
@@ -62,14 +64,14 @@ pub struct NamespaceView {
     pub lock_delays: u64,
 }
 
-/// What is known of a session.
+/// The state of a session.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SessionState {
-    /// It lives.
+    /// The session is live.
     Live(SessionView),
-    /// It is over.
+    /// The session has ended.
     Ended {
-        /// Why.
+        /// The reason.
         reason: EndReason,
         /// The revision that ended it.
         revision: Revision,
@@ -83,28 +85,28 @@ pub struct SessionView {
     pub id: SessionId,
     /// When it was created.
     pub create_revision: Revision,
-    /// What was asked for.
+    /// Its parameters.
     pub spec: SessionSpec,
-    /// The claim that made it, if one did.
+    /// The claim that created it, if any.
     pub made_by: Option<ClaimRef>,
     /// Claims that it owns.
     pub owned: u64,
-    /// How long it has lived, in replicated milliseconds.
+    /// Its age, in replicated milliseconds.
     pub age_ms: u64,
 }
 
 /// A live claim, as its session's list shows it.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClaimView {
     /// The claim.
     pub claim: ClaimRef,
-    /// How it takes the lock.
+    /// The lock mode.
     pub mode: LockMode,
-    /// Its label, for people.
+    /// Its label.
     pub label: String,
     /// The grant's token; none while it waits.
     pub token: Option<FencingToken>,
-    /// How long it holds or waits, in replicated milliseconds.
+    /// The time since it was granted or queued, in replicated milliseconds.
     pub since_ms: u64,
 }
 
@@ -117,7 +119,7 @@ pub struct LiveSession {
     pub create_revision: Revision,
     /// Its time to live in milliseconds.
     pub ttl_ms: u64,
-    /// The claim that made it, if one did.
+    /// The claim that created it, if any.
     pub made_by: Option<ClaimRef>,
     /// Claims that it owns.
     pub owned: u64,
@@ -132,13 +134,13 @@ pub struct QueuedWait {
     pub session: SessionId,
     /// How long a request waits for it, in milliseconds.
     pub wait_ms: u64,
-    /// Whether it waits on without a request.
+    /// Whether it stays queued while no request is waiting.
     pub keep_waiting: bool,
 }
 
-/// A wait, as its claim tells it.
+/// Builds the wait of a queued claim.
 fn queued_wait(claim_ref: ClaimRef, claim: Claim, enqueued: Revision) -> Result<QueuedWait, Fault> {
-    let Standing::Queued { wait_ms, keep_waiting, .. } = claim.standing else {
+    let ClaimStatus::Queued { wait_ms, keep_waiting, .. } = claim.status else {
         return Err(Fault::damaged(
             Table::Claim,
             &key::claim(&claim_ref),
@@ -155,10 +157,10 @@ impl<'a, T: Tables> View<'a, T> {
         Self(tables)
     }
 
-    /// Where the store stands.
+    /// Reads the store's metadata.
     ///
     /// # Errors
-    /// [`Fault`] when the tables cannot be read; so for every read.
+    /// [`Fault`] when the tables cannot be read, as for every other read.
     pub fn meta(&self) -> Result<Meta, Fault> {
         Ok(record::read(self.0, Table::Meta, key::META)?.unwrap_or_default())
     }
@@ -209,7 +211,7 @@ impl<'a, T: Tables> View<'a, T> {
         Ok(page.continued(|last| last.name.clone()))
     }
 
-    /// What is known of a session.
+    /// Reads a live session or its tombstone.
     ///
     /// # Errors
     /// As [`View::meta`].
@@ -252,11 +254,11 @@ impl<'a, T: Tables> View<'a, T> {
         let now = self.meta()?.time;
         let claims = session.claims.all(self.0, id)?.into_iter();
         let of_locks = claims.filter(|claim| !claim.lock.lock.is_lock_sets()).map(|claim| {
-            let Claim { takes, label, standing, .. } = self.claim_row(&claim)?;
-            let mode = takes.mode();
-            let (token, since) = match standing {
-                Standing::Held { token, since } => (Some(token), since),
-                Standing::Queued { since, .. } => (None, since),
+            let Claim { target, label, status, .. } = self.claim_row(&claim)?;
+            let mode = target.mode();
+            let (token, since) = match status {
+                ClaimStatus::Held { token, since } => (Some(token), since),
+                ClaimStatus::Queued { since, .. } => (None, since),
             };
             Ok(ClaimView { claim, mode, label, token, since_ms: now.ms_since(since) })
         });
@@ -297,10 +299,10 @@ impl<'a, T: Tables> View<'a, T> {
             let mut reader = KeyReader::new(Table::Queue, key);
             let (lock, enqueued) = (reader.lock()?, reader.revision()?);
             reader.end()?;
-            let Place { claim } = record::open(Table::Queue, key, value)?;
+            let PositionRow { claim } = record::open(Table::Queue, key, value)?;
             let claim_ref = ClaimRef { lock, claim };
             let claim = self.claim_row(&claim_ref)?;
-            let set = if claim.takes.is_part() { self.set_by_first_part(&claim_ref)? } else { None };
+            let set = if claim.target.is_part() { self.set_by_first_part(&claim_ref)? } else { None };
             let set = set.map(|(set_ref, set)| queued_wait(set_ref, set, enqueued)).transpose()?;
             Ok((set, queued_wait(claim_ref, claim, enqueued)?))
         })?;
@@ -311,9 +313,9 @@ impl<'a, T: Tables> View<'a, T> {
     fn set_by_first_part(&self, part: &ClaimRef) -> Result<Option<(ClaimRef, Claim)>, Fault> {
         let set_ref = part.of_lock(&LockName::lock_sets());
         let set = self.claim_row(&set_ref)?;
-        let first = match &set.takes {
-            Takes::Set(locks) => locks.keys().next() == Some(&part.lock.lock),
-            Takes::Lock(_) | Takes::Part(_) => false,
+        let first = match &set.target {
+            ClaimTarget::Set(locks) => locks.keys().next() == Some(&part.lock.lock),
+            ClaimTarget::Lock(_) | ClaimTarget::Part(_) => false,
         };
         Ok(first.then_some((set_ref, set)))
     }
@@ -325,7 +327,8 @@ impl<'a, T: Tables> View<'a, T> {
         claim::live(self.0, claim)?.ok_or_else(missing)
     }
 
-    /// The first rows of a range, at least one when there is one: a limit of 0 would never come to an end.
+    /// Reads the first rows of a range. The limit is at least 1, because pagination would otherwise
+    /// never end.
     fn page<I>(
         &self,
         table: Table,
@@ -361,7 +364,7 @@ impl<'a, T: Tables> View<'a, T> {
     }
 }
 
-/// A page whose continuation is not yet named.
+/// A page without its continuation key.
 struct RawPage<I> {
     items: Vec<I>,
     more: bool,

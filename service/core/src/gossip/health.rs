@@ -1,15 +1,15 @@
-//! Whom a node holds for alive, and how it changes its mind.
+//! Tracks each other node as alive, suspect or dead.
 //!
 //! ```text
-//!                φ ≥ 8, if it did not say that it leaves
-//!            ┌──────────────────────────▶ suspect ──┐ asked, and asked others to ask, three times in vain
+//!                φ ≥ 8, unless it announced that it is leaving
+//!            ┌──────────────────────────▶ suspect ──┐ three failed probes, direct and indirect
 //!          alive ◀── any sign of life ────────┘     ▼
 //!            ▲                                     dead ──▶ forgotten after a day
-//!            └── its own voice, a restart, or two newer statements: one alone may have been under way for long
+//!            └── a direct message, a restart, or two newer statements (one alone may have been delayed)
 //! ```
 //!
-//! The voice of a node itself ends every doubt about it. What others tell of it counts as its heartbeat when it is newer
-//! than what was known, so that a node that only some can reach is alive for all.
+//! A direct message from a node ends any suspicion. A newer statement relayed by others counts as
+//! its heartbeat, so a node that only some can reach is alive for all.
 
 use std::net::SocketAddr;
 
@@ -17,49 +17,49 @@ use crate::NodeId;
 use crate::gossip::failure_detector::FailureDetector;
 use crate::gossip::limits::{DEAD_MS_MAX, PROBED_PER_ROUND_MAX};
 
-/// How often a suspect is asked about, and how long an answer may take.
+/// Interval between probes of a suspect, which is also the timeout of a probe.
 const PROBE_MS: u64 = 500;
-/// So many unanswered probes are a death.
+/// Number of failed probes after which a suspect is dead.
 const PROBES_MAX: u32 = 3;
 /// Newer statements that bring a dead node back.
 const BEATS_TO_REVIVE: u32 = 2;
 
-/// What a node is held for.
+/// The health of a node, as another node sees it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Status {
-    /// It gives signs of life.
+    /// Its heartbeats arrive.
     Alive,
-    /// It is silent for unusually long, and is being asked.
+    /// It has been silent for unusually long, and is being probed.
     Suspect,
-    /// It does not answer, nor does anybody else hear it.
+    /// It does not respond to probes, and no other node relays its heartbeats.
     Dead,
 }
 
-/// What this node thinks of all others.
+/// This node's view of the health of all others.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Health {
-    /// The other nodes in their order, in which they stand in a circle.
+pub(super) struct HealthTracker {
+    /// The other nodes, sorted by id. They form a ring in this order.
     nodes: Vec<NodeId>,
-    /// What is thought of each, in the same places.
-    peers: Vec<Peer>,
+    /// The state of each node, at the same index.
+    peers: Vec<PeerHealth>,
 }
 
 /// Another node.
 #[derive(Debug, Clone)]
-struct Peer {
+struct PeerHealth {
     detector: FailureDetector,
-    standing: Standing,
+    state: PeerState,
     since_ms: u64,
     heard_at: Option<SocketAddr>,
 }
 
 #[derive(Debug, Clone, Copy)]
-enum Standing {
+enum PeerState {
     Alive,
     Suspect {
-        /// How often it was asked about.
+        /// Number of probes sent.
         probes: u32,
-        /// When that is to be done again, or when it is over.
+        /// The time of the next probe, or of the timeout of the last.
         due_ms: u64,
     },
     Dead {
@@ -68,103 +68,111 @@ enum Standing {
     },
 }
 
-/// What a look at a node led to.
+/// The result of checking one node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Finding {
-    /// It is held for something else from here on.
+pub(super) enum HealthAction {
+    /// Its status changed.
     Changed(Status),
-    /// It is to be asked whether it lives.
-    Doubted,
-    /// It is dead for so long that it is to be forgotten.
+    /// It must be probed.
+    Probe,
+    /// It has been dead for so long that it must be forgotten.
     Expired,
 }
 
-impl Health {
-    /// A node is heard of for the first time: alive until its silence says otherwise. The more nodes there are, the less often
-    /// each of them makes a heartbeat.
-    pub(super) fn meet(&mut self, node: NodeId, now_ms: u64, heartbeat_ms: u64) {
+impl HealthTracker {
+    /// Adds a newly seen node as alive. The heartbeat interval grows with the number of nodes, so
+    /// it is raised for all.
+    pub(super) fn add(&mut self, node: NodeId, now_ms: u64, heartbeat_ms: u64) {
         for peer in &mut self.peers {
-            peer.detector.expect(heartbeat_ms);
+            peer.detector.raise_interval(heartbeat_ms);
         }
         let detector = FailureDetector::new(now_ms, heartbeat_ms);
-        let peer = Peer { detector, standing: Standing::Alive, since_ms: now_ms, heard_at: None };
-        match self.place(node) {
-            Ok(place) => self.peers[place] = peer,
-            Err(place) => {
-                self.nodes.insert(place, node);
-                self.peers.insert(place, peer);
+        let peer = PeerHealth { detector, state: PeerState::Alive, since_ms: now_ms, heard_at: None };
+        match self.index(node) {
+            Ok(index) => self.peers[index] = peer,
+            Err(index) => {
+                self.nodes.insert(index, node);
+                self.peers.insert(index, peer);
             }
         }
     }
 
-    fn place(&self, node: NodeId) -> Result<usize, usize> {
+    fn index(&self, node: NodeId) -> Result<usize, usize> {
         self.nodes.binary_search(&node)
     }
 
-    fn get(&self, node: NodeId) -> Option<&Peer> {
-        self.peers.get(self.place(node).ok()?)
+    fn get(&self, node: NodeId) -> Option<&PeerHealth> {
+        self.peers.get(self.index(node).ok()?)
     }
 
-    fn get_mut(&mut self, node: NodeId) -> Option<&mut Peer> {
-        let place = self.place(node).ok()?;
-        self.peers.get_mut(place)
+    fn get_mut(&mut self, node: NodeId) -> Option<&mut PeerHealth> {
+        let index = self.index(node).ok()?;
+        self.peers.get_mut(index)
     }
 
-    /// A newer statement of a node has come. Returns what the node is held for if that changes, as the next two do.
-    pub(super) fn beat(&mut self, node: NodeId, now_ms: u64) -> Option<Status> {
+    /// Records a newer statement of a node. Like the next two methods, returns the new status if it
+    /// changed.
+    pub(super) fn record_heartbeat(&mut self, node: NodeId, now_ms: u64) -> Option<Status> {
         let peer = self.get_mut(node)?;
-        peer.detector.beat(now_ms);
-        match peer.standing {
-            Standing::Alive => None,
-            Standing::Dead { beats } if beats + 1 < BEATS_TO_REVIVE => {
-                peer.standing = Standing::Dead { beats: beats + 1 };
+        peer.detector.record_heartbeat(now_ms);
+        match peer.state {
+            PeerState::Alive => None,
+            PeerState::Dead { beats } if beats + 1 < BEATS_TO_REVIVE => {
+                peer.state = PeerState::Dead { beats: beats + 1 };
                 None
             }
-            Standing::Suspect { .. } | Standing::Dead { .. } => Some(peer.stand(Standing::Alive, now_ms)),
+            PeerState::Suspect { .. } | PeerState::Dead { .. } => {
+                Some(peer.set_state(PeerState::Alive, now_ms))
+            }
         }
     }
 
-    /// A node was restarted: its past says nothing about its future.
+    /// Records a restart of a node, and discards its heartbeat statistics.
     pub(super) fn restart(&mut self, node: NodeId, now_ms: u64, heartbeat_ms: u64) -> Option<Status> {
         let peer = self.get_mut(node)?;
         peer.detector = FailureDetector::new(now_ms, heartbeat_ms);
         peer.revive(now_ms)
     }
 
-    /// A node has spoken itself, from this address if it was by datagram.
-    pub(super) fn hear(&mut self, node: NodeId, at: Option<SocketAddr>, now_ms: u64) -> Option<Status> {
+    /// Records a direct message from a node, with its source address if it was a datagram.
+    pub(super) fn record_contact(
+        &mut self,
+        node: NodeId,
+        at: Option<SocketAddr>,
+        now_ms: u64,
+    ) -> Option<Status> {
         let peer = self.get_mut(node)?;
         peer.heard_at = at.or(peer.heard_at);
-        match peer.standing {
-            Standing::Alive => None,
-            Standing::Suspect { .. } | Standing::Dead { .. } => {
-                peer.detector.beat(now_ms);
+        match peer.state {
+            PeerState::Alive => None,
+            PeerState::Suspect { .. } | PeerState::Dead { .. } => {
+                peer.detector.record_heartbeat(now_ms);
                 peer.revive(now_ms)
             }
         }
     }
 
-    /// Looks at all nodes. `is_leaving` says whether a node told that it stops.
-    pub(super) fn look(
+    /// Checks all nodes. `is_leaving` returns whether a node announced its shutdown.
+    pub(super) fn check(
         &mut self,
         now_ms: u64,
         is_leaving: impl Fn(NodeId) -> bool,
-    ) -> Vec<(NodeId, Finding)> {
+    ) -> Vec<(NodeId, HealthAction)> {
         let mut probed = 0;
         let mut found = Vec::new();
         for (node, peer) in self.nodes.iter().zip(&mut self.peers) {
-            let finding = peer.look(now_ms, || is_leaving(*node), probed < PROBED_PER_ROUND_MAX);
-            probed += usize::from(finding == Some(Finding::Doubted));
+            let finding = peer.check(now_ms, || is_leaving(*node), probed < PROBED_PER_ROUND_MAX);
+            probed += usize::from(finding == Some(HealthAction::Probe));
             found.extend(finding.map(|finding| (*node, finding)));
         }
         found
     }
 
-    /// This node itself stood still for so long, and heard nobody.
-    pub(super) fn forgive(&mut self, stall_ms: u64) {
+    /// Discounts a period in which this node itself was stalled and received nothing.
+    pub(super) fn discount_stall(&mut self, stall_ms: u64) {
         for peer in &mut self.peers {
-            peer.detector.forgive(stall_ms);
-            if let Standing::Suspect { due_ms, .. } = &mut peer.standing {
+            peer.detector.discount_stall(stall_ms);
+            if let PeerState::Suspect { due_ms, .. } = &mut peer.state {
                 *due_ms = due_ms.saturating_add(stall_ms);
             }
         }
@@ -172,69 +180,70 @@ impl Health {
 
     /// Forgets a node.
     pub(super) fn forget(&mut self, node: NodeId) {
-        if let Ok(place) = self.place(node) {
-            self.nodes.remove(place);
-            self.peers.remove(place);
+        if let Ok(index) = self.index(node) {
+            self.nodes.remove(index);
+            self.peers.remove(index);
         }
     }
 
-    /// How many others there are.
+    /// Returns the number of other nodes.
     pub(super) fn len(&self) -> usize {
         self.peers.len()
     }
 
-    /// One of the others, by its place in their order.
-    pub(super) fn nth(&self, place: usize) -> Option<NodeId> {
-        self.nodes.get(place).copied()
+    /// Returns the node at an index of the ring.
+    pub(super) fn nth(&self, index: usize) -> Option<NodeId> {
+        self.nodes.get(index).copied()
     }
 
-    /// The place of the first one after this node in their order, the node itself left out. It may be behind the last place.
+    /// Returns the index of the first node with a higher id than `node`, which may be one past the
+    /// end.
     pub(super) fn next_after(&self, node: NodeId) -> usize {
         self.nodes.partition_point(|other| *other <= node)
     }
 
-    /// What a node is held for.
+    /// Returns the status of a node.
     pub(super) fn status(&self, node: NodeId) -> Option<Status> {
-        self.get(node).map(|peer| peer.standing.status())
+        self.get(node).map(|peer| peer.state.status())
     }
 
-    /// Where a node was last heard from.
+    /// Returns the source address of a node's last datagram.
     pub(super) fn heard_at(&self, node: NodeId) -> Option<SocketAddr> {
         self.get(node)?.heard_at
     }
 
-    /// The strength of the doubt about a node, and since when it is held for what it is.
-    pub(super) fn doubt(&self, node: NodeId, now_ms: u64) -> Option<(f64, u64)> {
+    /// Returns the φ of a node and the time of its last status change.
+    pub(super) fn suspicion(&self, node: NodeId, now_ms: u64) -> Option<(f64, u64)> {
         let peer = self.get(node)?;
         Some((peer.detector.phi(now_ms), peer.since_ms))
     }
 
-    /// Everybody who may hear what is said to them, in a circle that begins at this place.
-    pub(super) fn reachable_from(&self, place: usize) -> impl Iterator<Item = NodeId> {
-        let circle = (place..self.nodes.len()).chain(0..place);
+    /// Iterates once around the ring from `index`, over the nodes that are not dead.
+    pub(super) fn reachable_from(&self, index: usize) -> impl Iterator<Item = NodeId> {
+        let circle = (index..self.nodes.len()).chain(0..index);
         circle
-            .filter(|place| self.peers[*place].standing.status() != Status::Dead)
-            .map(|place| self.nodes[place])
+            .filter(|index| self.peers[*index].state.status() != Status::Dead)
+            .map(|index| self.nodes[index])
     }
 
-    /// The dead.
+    /// Returns the dead nodes.
     pub(super) fn dead(&self) -> impl Iterator<Item = NodeId> {
         self.dead_since().map(|(_, node)| node)
     }
 
-    /// The node that is dead for longest, if any is.
+    /// Returns the node that has been dead for longest, if any.
     pub(super) fn longest_dead(&self) -> Option<NodeId> {
         self.dead_since().min().map(|(_, node)| node)
     }
 
     fn dead_since(&self) -> impl Iterator<Item = (u64, NodeId)> {
         let peers = self.nodes.iter().zip(&self.peers);
-        let dead = peers.filter(|(_, peer)| peer.standing.status() == Status::Dead);
+        let dead = peers.filter(|(_, peer)| peer.state.status() == Status::Dead);
         dead.map(|(node, peer)| (peer.since_ms, *node))
     }
 }
 
-impl Standing {
+impl PeerState {
     const fn status(self) -> Status {
         match self {
             Self::Alive => Status::Alive,
@@ -244,38 +253,38 @@ impl Standing {
     }
 }
 
-impl Peer {
-    fn stand(&mut self, standing: Standing, now_ms: u64) -> Status {
-        self.standing = standing;
+impl PeerHealth {
+    fn set_state(&mut self, state: PeerState, now_ms: u64) -> Status {
+        self.state = state;
         self.since_ms = now_ms;
-        standing.status()
+        state.status()
     }
 
     fn revive(&mut self, now_ms: u64) -> Option<Status> {
-        let was_alive = self.standing.status() == Status::Alive;
-        (!was_alive).then(|| self.stand(Standing::Alive, now_ms))
+        let was_alive = self.state.status() == Status::Alive;
+        (!was_alive).then(|| self.set_state(PeerState::Alive, now_ms))
     }
 
-    fn look(&mut self, now_ms: u64, is_leaving: impl Fn() -> bool, may_probe: bool) -> Option<Finding> {
-        match self.standing {
-            Standing::Alive if !self.detector.is_suspicious(now_ms) => None,
-            Standing::Alive if is_leaving() => {
-                Some(Finding::Changed(self.stand(Standing::Dead { beats: 0 }, now_ms)))
+    fn check(&mut self, now_ms: u64, is_leaving: impl Fn() -> bool, may_probe: bool) -> Option<HealthAction> {
+        match self.state {
+            PeerState::Alive if !self.detector.is_suspicious(now_ms) => None,
+            PeerState::Alive if is_leaving() => {
+                Some(HealthAction::Changed(self.set_state(PeerState::Dead { beats: 0 }, now_ms)))
             }
-            Standing::Alive => {
-                let doubt = Standing::Suspect { probes: 0, due_ms: now_ms };
-                Some(Finding::Changed(self.stand(doubt, now_ms)))
+            PeerState::Alive => {
+                let suspicion = PeerState::Suspect { probes: 0, due_ms: now_ms };
+                Some(HealthAction::Changed(self.set_state(suspicion, now_ms)))
             }
-            Standing::Suspect { due_ms, .. } if now_ms < due_ms => None,
-            Standing::Suspect { probes, .. } if probes < PROBES_MAX => may_probe.then(|| {
-                self.standing = Standing::Suspect { probes: probes + 1, due_ms: now_ms + PROBE_MS };
-                Finding::Doubted
+            PeerState::Suspect { due_ms, .. } if now_ms < due_ms => None,
+            PeerState::Suspect { probes, .. } if probes < PROBES_MAX => may_probe.then(|| {
+                self.state = PeerState::Suspect { probes: probes + 1, due_ms: now_ms + PROBE_MS };
+                HealthAction::Probe
             }),
-            Standing::Suspect { .. } => {
-                Some(Finding::Changed(self.stand(Standing::Dead { beats: 0 }, now_ms)))
+            PeerState::Suspect { .. } => {
+                Some(HealthAction::Changed(self.set_state(PeerState::Dead { beats: 0 }, now_ms)))
             }
-            Standing::Dead { .. } if now_ms < self.since_ms.saturating_add(DEAD_MS_MAX) => None,
-            Standing::Dead { .. } => Some(Finding::Expired),
+            PeerState::Dead { .. } if now_ms < self.since_ms.saturating_add(DEAD_MS_MAX) => None,
+            PeerState::Dead { .. } => Some(HealthAction::Expired),
         }
     }
 }

@@ -1,40 +1,42 @@
-//! The state machine of one node: what it is told, what it does each round, and what it asks the shell to do.
+//! The gossip state machine of one node: its inputs, its rounds, and its outputs to the driver.
 
 use std::cmp::Ordering;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use crate::gossip::health::{Finding, Health};
+use crate::gossip::health::{HealthAction, HealthTracker};
 use crate::gossip::limits::{DATAGRAM_BYTES_MAX, DEAD_TOLD_MAX, SEEDS_MAX};
-use crate::gossip::rumor_mongering::{Rumors, Telling, ceil_log2, packets};
-use crate::gossip::table::{Merged, Table};
+use crate::gossip::rumor_mongering::{RumorBatch, Rumors, ceil_log2, packets};
+use crate::gossip::table::{MergeResult, Table};
 use crate::gossip::{Address, Body, Digest, Message, Record, Stamp, Statement, Status};
 use crate::{NodeId, Random};
 
-/// How often the shell calls [`Gossip::tick`].
+/// The interval at which the driver calls [`Gossip::tick`].
 pub const ROUND_MS: u64 = 200;
-/// A node that did nothing for this long beyond a round stood still itself, and blames nobody for the silence.
+/// A tick that is late by this much means that this node was stalled, so the silence does not count
+/// against the others.
 const STALL_MS: u64 = 1_000;
-/// Each node adds this much to the time between two heartbeats, so that one node's share of the work is bounded. It makes a
-/// difference from a hundred nodes on.
+/// The heartbeat interval is at least one round per this many nodes, which bounds each node's load.
+/// It takes effect above a hundred nodes.
 const HEARTBEAT_NODES_PER_ROUND: usize = 20;
-/// Others that are asked to ask a suspect.
+/// Number of other nodes that probe a suspect indirectly.
 const PROBE_HELPERS: usize = 3;
 
-/// How a node gossips.
+/// The parameters of the protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Settings {
-    /// How many others are told a rumor each round; 0 leaves all to anti-entropy.
+    /// Number of nodes to which a rumor is sent each round; 0 disables rumors.
     pub fanout: usize,
-    /// Which way anti-entropy goes; none leaves all to rumors.
+    /// The direction of anti-entropy; `None` disables it.
     pub sync: Option<SyncMode>,
     /// Rounds from one sync to the next.
     pub sync_rounds: u64,
-    /// Rounds from one heartbeat to the next, in clusters of up to a hundred nodes; none if nobody's health is judged.
+    /// Rounds from one heartbeat to the next, in clusters of up to a hundred nodes; `None` disables
+    /// failure detection.
     pub heartbeat_rounds: Option<u64>,
 }
 
-/// Which way statements go in anti-entropy, seen from the node that begins.
+/// The direction in which anti-entropy transfers statements, as seen by the initiator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SyncMode {
     /// To the other node.
@@ -51,56 +53,56 @@ impl Default for Settings {
     }
 }
 
-/// What the shell is to do.
+/// An action for the driver.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Output {
     /// Send the message as one datagram.
     Datagram {
-        /// To whom.
+        /// The destination.
         to: Address,
-        /// What.
+        /// The message.
         message: Message,
     },
     /// Send the message over a stream, because it is too long for a datagram.
     Stream {
-        /// To whom.
+        /// The destination.
         to: Address,
-        /// What.
+        /// The message.
         message: Message,
     },
-    /// A node is new here, or is held for something else from here on.
+    /// A node was discovered, or its status changed.
     Status {
         /// The node.
         node: NodeId,
-        /// What it is held for.
+        /// Its new status.
         status: Status,
     },
 }
 
-/// Gossip as one node takes part in it.
+/// The gossip state machine of one node.
 #[derive(Debug, Clone)]
 pub struct Gossip {
     pub(super) node: NodeId,
     pub(super) settings: Settings,
     pub(super) table: Table,
-    pub(super) health: Health,
+    pub(super) health: HealthTracker,
     pub(super) random: Random,
     pub(super) seeds: Vec<String>,
     pub(super) started_ms: u64,
-    /// The time of day at that moment.
-    born_ms: u64,
+    /// The wall clock at `started_ms`.
+    started_unix_ms: u64,
     rumors: Rumors,
-    /// What the shell told last; measurements go out with the next heartbeat.
+    /// The last published record. Its measurements are sent with the next heartbeat.
     record: Record,
-    /// The newest statement about this node itself.
+    /// The stamp of this node's newest statement.
     stamp: Stamp,
     round: u64,
     heartbeat_round: u64,
     sync_round: u64,
-    woken_ms: u64,
+    last_active_ms: u64,
 }
 
-/// Whom a message is for, if that is known, and where it goes.
+/// The destination of a message, and its node id if known.
 #[derive(Debug, Clone)]
 pub(super) struct Recipient {
     pub(super) node: Option<NodeId>,
@@ -108,9 +110,9 @@ pub(super) struct Recipient {
 }
 
 impl Gossip {
-    /// A node that begins to gossip. `generation` must be higher than that of any process of this node before: the time in
-    /// milliseconds since 1970 is, by which nodes also turn to their partners together. Should a clock have gone back, the node
-    /// finds out from the others and corrects itself.
+    /// Creates the state machine. `generation` must exceed that of every earlier process of this
+    /// node. Use the Unix time in milliseconds, which also synchronizes partner selection. If the
+    /// clock went back, the node learns that from the others and raises its generation.
     #[must_use]
     pub fn new(
         node: NodeId,
@@ -124,58 +126,60 @@ impl Gossip {
             node,
             settings,
             table: Table::default(),
-            health: Health::default(),
+            health: HealthTracker::default(),
             random,
             seeds: Vec::new(),
             started_ms: now_ms,
-            born_ms: generation,
+            started_unix_ms: generation,
             rumors: Rumors::default(),
             record,
             stamp: Stamp { generation, version: 0 },
             round: 0,
             heartbeat_round: 0,
             sync_round: 0,
-            woken_ms: now_ms,
+            last_active_ms: now_ms,
         };
-        gossip.state();
+        gossip.publish_statement();
         gossip
     }
 
-    /// That of this process: a higher one than it began with once it was told that the clock had gone back.
+    /// Returns the generation of this process. It rises if the node learns that its clock went
+    /// back.
     #[must_use]
     pub const fn generation(&self) -> u64 {
         self.stamp.generation
     }
 
-    /// Names addresses to begin with, `host:port`: configured ones, and those of the cluster's members. They are also what
-    /// brings two halves together again that have forgotten each other.
+    /// Sets the seed addresses, as `host:port`: the configured ones and those of the members. Seeds
+    /// also reconnect two halves of a cluster that have forgotten each other.
     pub fn set_seeds(&mut self, seeds: impl IntoIterator<Item = String>) {
         self.seeds = seeds.into_iter().take(SEEDS_MAX).collect();
     }
 
-    /// Takes what this node tells of itself. Others hear at once of a new role, term or address; all else waits for the next
-    /// heartbeat. So it may be called as often as one likes.
+    /// Updates this node's record. A new role, term or address is sent immediately, and other
+    /// changes with the next heartbeat, so this may be called at any rate.
     #[must_use]
     pub fn publish(&mut self, record: Record) -> Vec<Output> {
-        // Who has said that it leaves does not take that back.
+        // Leaving cannot be revoked.
         let record = Record { leaving: record.leaving || self.record.leaving, ..record };
         let is_news = record.is_news_to(&self.record);
         self.record = record;
         let mut outputs = Vec::new();
         if is_news {
-            self.state();
-            self.tell_rumors(&mut outputs);
+            self.publish_statement();
+            self.spread_rumors(&mut outputs);
         }
         outputs
     }
 
-    /// Tells others that this node is shutting down. Go on with the rounds until the process ends, so that all hear of it.
+    /// Announces that this node is shutting down. Keep ticking until the process exits, so that all
+    /// nodes learn of it.
     #[must_use]
     pub fn leave(&mut self) -> Vec<Output> {
         self.publish(Record { leaving: true, ..self.record.clone() })
     }
 
-    /// Removes a node that left the cluster for ever. Whatever is still told of it is ignored.
+    /// Removes a node that left the cluster permanently. Further statements about it are ignored.
     pub fn remove(&mut self, node: NodeId) {
         if node != self.node {
             self.table.remove(node);
@@ -184,20 +188,21 @@ impl Gossip {
         }
     }
 
-    /// One round: time for heartbeats, doubts, rumors and a sync. To be called every [`ROUND_MS`].
+    /// Runs one round: heartbeat, failure detection, rumors and anti-entropy. Call it every
+    /// [`ROUND_MS`].
     #[must_use]
     pub fn tick(&mut self, now_ms: u64) -> Vec<Output> {
-        self.wake(now_ms);
+        self.detect_stall(now_ms);
         self.round += 1;
         if self.heartbeat_round <= self.round {
-            self.state();
+            self.publish_statement();
         }
         let mut outputs = Vec::new();
         if self.settings.heartbeat_rounds.is_some() {
-            self.look(now_ms, &mut outputs);
+            self.check(now_ms, &mut outputs);
         }
-        self.tell_rumors(&mut outputs);
-        // A node that knows nobody has no time to lose.
+        self.spread_rumors(&mut outputs);
+        // A node that knows no others syncs every round.
         if self.sync_round <= self.round || self.health.len() == 0 {
             self.sync_round = self.round.saturating_add(self.settings.sync_rounds);
             self.sync(&mut outputs);
@@ -205,13 +210,14 @@ impl Gossip {
         outputs
     }
 
-    /// A message that came as a datagram from this address, after [`Message::decode`].
+    /// Handles a message that arrived as a datagram from this address, after [`Message::decode`].
     #[must_use]
     pub fn handle(&mut self, message: Message, from: SocketAddr, now_ms: u64) -> Vec<Output> {
         self.receive(message, Some(from), now_ms)
     }
 
-    /// A message that came over a stream. Where that came from is nowhere to answer to.
+    /// Handles a message that arrived over a stream, whose source address cannot be used for
+    /// replies.
     #[must_use]
     pub fn handle_stream(&mut self, message: Message, now_ms: u64) -> Vec<Output> {
         self.receive(message, None, now_ms)
@@ -224,13 +230,13 @@ impl Gossip {
         if from == self.node || self.table.is_removed(from) {
             return outputs;
         }
-        self.wake(now_ms);
-        // Whoever asks nobody in particular is answered in the same way: the answer may be passed on, too.
+        self.detect_stall(now_ms);
+        // An unaddressed request gets an unaddressed response, because that may be relayed too.
         let asker = to.map(|_| from);
         let sender = at.map(|at| Recipient { node: asker, at: Address::Socket(at) });
         let sender = sender.or_else(|| self.recipient(from));
         if let Some(past) = body.digest().and_then(|digest| digest.get(self.node)) {
-            self.outdo(past);
+            self.supersede(past);
         }
         match body {
             Body::Push(digest) => self.compare(SyncMode::Push, &digest, sender, &mut outputs),
@@ -238,7 +244,8 @@ impl Gossip {
             Body::PushPull(digest) => self.compare(SyncMode::PushPull, &digest, sender, &mut outputs),
             Body::Delta { statements, wanted } => {
                 for statement in &statements {
-                    // Whoever joins learns of everybody; that is news to itself alone.
+                    // A joining node learns of all nodes at once. That is new only to itself, so it
+                    // starts no rumors.
                     if self.learn(statement, from, now_ms, &mut outputs).is_newer() {
                         self.infect(statement.node, from);
                     }
@@ -248,44 +255,44 @@ impl Gossip {
             Body::Rumors(statements) => {
                 for statement in &statements {
                     let merged = self.learn(statement, from, now_ms, &mut outputs);
-                    if merged.is_newer() || merged == Merged::Unknown {
+                    if merged.is_newer() || merged == MergeResult::Unknown {
                         self.infect(statement.node, from);
                     }
                 }
             }
-            Body::Probe { subject, asker } => self.asked(subject, asker, from, sender, &mut outputs),
+            Body::Probe { subject, asker } => self.handle_probe(subject, asker, from, sender, &mut outputs),
             Body::Answer { asker, statement } => {
                 if self.learn(&statement, from, now_ms, &mut outputs).is_newer() {
                     self.infect(statement.node, from);
                 }
-                // Only one step further, so that no answer travels for ever.
+                // Forward at most one hop, so that responses cannot loop.
                 if asker != self.node && statement.node == from {
                     self.send(self.recipient(asker), Body::Answer { asker, statement }, &mut outputs);
                 }
             }
         }
-        // Last, because the message may be what the sender is known by.
+        // Done last, because this message may have introduced the sender.
         if to.is_some() {
-            let status = self.health.hear(from, at, now_ms);
+            let status = self.health.record_contact(from, at, now_ms);
             outputs.extend(status.map(|status| Output::Status { node: from, status }));
         }
         outputs
     }
 
-    /// Takes a statement that another node passed on.
+    /// Merges a statement received from another node.
     fn learn(
         &mut self,
         statement: &Arc<Statement>,
         from: NodeId,
         now_ms: u64,
         outputs: &mut Vec<Output>,
-    ) -> Merged {
+    ) -> MergeResult {
         let node = statement.node;
         if node == self.node {
-            return self.hear_of_itself(statement.stamp, from);
+            return self.merge_own(statement.stamp, from);
         }
         let mut merged = self.table.merge(statement);
-        if merged == Merged::Full
+        if merged == MergeResult::Full
             && let Some(dead) = self.health.longest_dead()
         {
             self.forget(dead, now_ms);
@@ -293,53 +300,55 @@ impl Gossip {
         }
         let heartbeat_ms = self.heartbeat_rounds().saturating_mul(ROUND_MS);
         let status = match merged {
-            Merged::Unknown => {
-                self.health.meet(node, now_ms, heartbeat_ms);
+            MergeResult::Unknown => {
+                self.health.add(node, now_ms, heartbeat_ms);
                 Some(Status::Alive)
             }
-            Merged::Newer => self.health.beat(node, now_ms),
-            Merged::Restarted => self.health.restart(node, now_ms, heartbeat_ms),
-            Merged::Same => {
+            MergeResult::Newer => self.health.record_heartbeat(node, now_ms),
+            MergeResult::Restarted => self.health.restart(node, now_ms, heartbeat_ms),
+            MergeResult::Same => {
                 self.rumors.is_known_to(node, from);
                 None
             }
-            Merged::Older | Merged::Buried | Merged::Full => None,
+            MergeResult::Older | MergeResult::Tombstoned | MergeResult::Full => None,
         };
         outputs.extend(status.map(|status| Output::Status { node, status }));
         merged
     }
 
-    /// What is known of a node has just changed: that is a rumor from here on, whichever way it came.
+    /// Starts a rumor about a node whose statement just changed, however the change arrived.
     fn infect(&mut self, node: NodeId, from: NodeId) {
         self.rumors.begin(node, from, self.rumor_rounds());
     }
 
-    /// Others know this node's own statements too. One that it has not made yet is from its past, when its clock was ahead.
-    fn hear_of_itself(&mut self, stamp: Stamp, from: NodeId) -> Merged {
+    /// Handles a statement about this node. A newer one than its own is from an earlier process
+    /// whose clock was ahead.
+    fn merge_own(&mut self, stamp: Stamp, from: NodeId) -> MergeResult {
         match stamp.cmp(&self.stamp) {
-            Ordering::Less => Merged::Older,
+            Ordering::Less => MergeResult::Older,
             Ordering::Equal => {
                 self.rumors.is_known_to(self.node, from);
-                Merged::Same
+                MergeResult::Same
             }
             Ordering::Greater => {
-                self.outdo(stamp);
-                Merged::Older
+                self.supersede(stamp);
+                MergeResult::Older
             }
         }
     }
 
-    /// Begins a generation after that of a past process, so that the next process is told of this one.
-    fn outdo(&mut self, past: Stamp) {
-        // Nobody has the last generation, whoever says so.
+    /// Moves to a generation above that of an earlier process, so that the next process learns of
+    /// this one.
+    fn supersede(&mut self, past: Stamp) {
+        // The highest generation is reserved, whatever a message claims.
         if self.stamp < past && past.generation < Stamp::LAST.generation {
             self.stamp = past.next_generation();
-            self.state();
+            self.publish_statement();
         }
     }
 
-    /// Makes a new statement of what this node is now: that is its heartbeat.
-    fn state(&mut self) {
+    /// Publishes a new statement of this node's current record, which is its heartbeat.
+    fn publish_statement(&mut self) {
         self.stamp = self.stamp.next();
         let statement = Statement {
             node: self.node,
@@ -359,20 +368,21 @@ impl Gossip {
         self.settings.heartbeat_rounds.map_or(u64::MAX, |rounds| rounds.max(share as u64))
     }
 
-    /// How long a rumor is told: until this node has told it to a few more than the logarithm of all, which is what it takes
-    /// that hardly anybody is left out. Whoever tells all at once needs another round, to ask whether it arrived.
+    /// Returns the number of rounds for which a rumor is spread: until it was sent to slightly more
+    /// than log₂ n nodes, so that very few are missed. At least two, because a node that reaches
+    /// all others at once needs another round to confirm receipt.
     fn rumor_rounds(&self) -> usize {
         let told = ceil_log2(self.table.len()) + 2;
         told.div_ceil(self.settings.fanout.max(1)).max(2)
     }
 
-    fn tell_rumors(&mut self, outputs: &mut Vec<Output>) {
+    fn spread_rumors(&mut self, outputs: &mut Vec<Output>) {
         if self.rumors.is_empty() {
             return;
         }
-        let places: Vec<usize> = self.partners(ROUND_MS).take(self.settings.fanout).collect();
-        let tellings = self.rumors.round(&places, |place| self.health.reachable_from(place));
-        for (node, Telling { news, asked }) in tellings {
+        let starts: Vec<usize> = self.partners(ROUND_MS).take(self.settings.fanout).collect();
+        let batches = self.rumors.round(&starts, |place| self.health.reachable_from(place));
+        for (node, RumorBatch { news, asked }) in batches {
             let statements = news.into_iter().filter_map(|subject| self.table.get(subject)).cloned();
             for statements in packets(statements) {
                 self.send(self.recipient(node), Body::Rumors(statements), outputs);
@@ -386,26 +396,26 @@ impl Gossip {
         }
     }
 
-    /// The time of day as this node's process knew it when it started, and the milliseconds since.
+    /// Returns the wall clock at process start plus the monotonic time since.
     pub(super) fn time_ms(&self) -> u64 {
-        self.born_ms.saturating_add(self.woken_ms.saturating_sub(self.started_ms))
+        self.started_unix_ms.saturating_add(self.last_active_ms.saturating_sub(self.started_ms))
     }
 
-    fn look(&mut self, now_ms: u64, outputs: &mut Vec<Output>) {
+    fn check(&mut self, now_ms: u64, outputs: &mut Vec<Output>) {
         let table = &self.table;
         let is_leaving = |node| table.get(node).is_some_and(|statement| statement.record.leaving);
-        for (node, finding) in self.health.look(now_ms, is_leaving) {
+        for (node, finding) in self.health.check(now_ms, is_leaving) {
             match finding {
-                Finding::Changed(status) => outputs.push(Output::Status { node, status }),
-                Finding::Doubted => self.ask(node, outputs),
-                Finding::Expired => self.forget(node, now_ms),
+                HealthAction::Changed(status) => outputs.push(Output::Status { node, status }),
+                HealthAction::Probe => self.probe_suspect(node, outputs),
+                HealthAction::Expired => self.forget(node, now_ms),
             }
         }
     }
 
-    /// Asks a suspect whether it lives, and some others to ask it too: the way from here may be what is broken (Das, Gupta
-    /// and Motivala, "SWIM", DSN 2002).
-    fn ask(&mut self, subject: NodeId, outputs: &mut Vec<Output>) {
+    /// Probes a suspect directly and through some other nodes, because the path from this node may
+    /// be the broken part (Das, Gupta and Motivala, "SWIM", DSN 2002).
+    fn probe_suspect(&mut self, subject: NodeId, outputs: &mut Vec<Output>) {
         let probe = Body::Probe { subject, asker: self.node };
         self.send(self.recipient(subject), probe.clone(), outputs);
         let start = self.random.index(self.health.len());
@@ -415,8 +425,9 @@ impl Gossip {
         }
     }
 
-    /// Somebody asks whether a node lives: this one answers, of another one it asks itself.
-    fn asked(
+    /// Handles a probe: responds if this node is the subject, and forwards it to the subject
+    /// otherwise.
+    fn handle_probe(
         &self,
         subject: NodeId,
         asker: NodeId,
@@ -425,7 +436,7 @@ impl Gossip {
         outputs: &mut Vec<Output>,
     ) {
         if subject != self.node {
-            // Only one step further, so that no question travels for ever.
+            // Forward at most one hop, so that probes cannot loop.
             if asker == from {
                 self.send(self.recipient(subject), Body::Probe { subject, asker }, outputs);
             }
@@ -440,23 +451,25 @@ impl Gossip {
         self.rumors.end(node);
     }
 
-    /// Notices that this node stood still, as a suspended machine does.
-    fn wake(&mut self, now_ms: u64) {
-        let late_ms = now_ms.saturating_sub(self.woken_ms.saturating_add(ROUND_MS));
+    /// Detects that this node was stalled, for example on a suspended machine.
+    fn detect_stall(&mut self, now_ms: u64) {
+        let late_ms = now_ms.saturating_sub(self.last_active_ms.saturating_add(ROUND_MS));
         if STALL_MS <= late_ms {
-            self.health.forgive(late_ms);
+            self.health.discount_stall(late_ms);
         }
-        self.woken_ms = self.woken_ms.max(now_ms);
+        self.last_active_ms = self.last_active_ms.max(now_ms);
     }
 
-    /// Where to reach a node: where it was last heard from, else where it says it is.
+    /// Returns the destination for a node: the source of its last datagram, or else its advertised
+    /// address.
     pub(super) fn recipient(&self, node: NodeId) -> Option<Recipient> {
         let heard_at = self.health.heard_at(node).map(Address::Socket);
         let at = heard_at.or_else(|| Some(Address::Name(self.table.get(node)?.record.gossip.clone())))?;
         Some(Recipient { node: Some(node), at })
     }
 
-    /// Sends a message by the way that its length needs, unless nobody knows where to.
+    /// Sends a message as a datagram or over a stream, depending on its size. Does nothing without
+    /// a destination.
     pub(super) fn send(&self, to: Option<Recipient>, body: Body, outputs: &mut Vec<Output>) {
         let Some(Recipient { node, at: to }) = to else { return };
         let message = Message { from: self.node, to: node, body };

@@ -1,7 +1,8 @@
-//! What a node knows: the newest statement of every node, its own included, and whom it must not hear of again.
+//! The gossip table: the newest statement of every node including this one, and tombstones of
+//! removed nodes.
 //!
-//! Invariant: the version that is known of a node never goes back until the node is buried, and then nothing as old as its
-//! last statement is taken from anybody.
+//! Invariant: the known version of a node never decreases. Once the node has a tombstone, no
+//! statement as old as its last one is accepted.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -14,113 +15,113 @@ use crate::gossip::{Digest, Stamp, Statement};
 /// The statements of all nodes.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Table {
-    /// Who is known, and which version: the index of the statements, and what other nodes are told of them.
+    /// The version of each known node. It indexes `statements` and is sent as the digest.
     known: Vec<(NodeId, Stamp)>,
-    /// The statements, each in the place that `known` has for it.
+    /// The statements, at the same indexes as in `known`.
     statements: Vec<Arc<Statement>>,
     tombstones: BTreeMap<NodeId, Tombstone>,
 }
 
-/// What is left of a node that was removed or forgotten.
+/// The tombstone of a removed or forgotten node.
 #[derive(Debug, Clone, Copy)]
 struct Tombstone {
-    /// Nothing up to this is taken.
+    /// Statements up to this stamp are rejected.
     stamp: Stamp,
-    /// When it may be dropped: nobody tells of the node any more.
+    /// The time after which no node still spreads the statement, so the tombstone can be dropped.
     until_ms: u64,
 }
 
-/// What became of a statement that was heard.
+/// The result of merging a received statement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Merged {
+pub(super) enum MergeResult {
     /// The node was unknown.
     Unknown,
-    /// It is newer than what was known, of the same process.
+    /// It is newer than the known one, from the same process.
     Newer,
-    /// It is the first that was heard of a restarted process.
+    /// It is the first statement from a restarted process.
     Restarted,
-    /// It is what was known.
+    /// It equals the known one.
     Same,
-    /// It is older than what was known.
+    /// It is older than the known one.
     Older,
-    /// It comes from the past of a node that is gone.
-    Buried,
-    /// The node is unknown, and there is no room for one more.
+    /// A tombstone rejects it.
+    Tombstoned,
+    /// The node is unknown, and the table is full.
     Full,
 }
 
-impl Merged {
-    /// Whether something else was known of the node before.
+impl MergeResult {
+    /// Returns whether the statement replaced an older one.
     pub(super) const fn is_newer(self) -> bool {
         matches!(self, Self::Newer | Self::Restarted)
     }
 }
 
-/// How two nodes' knowledge differs, from the side of one of them.
+/// The difference between this node's table and another node's digest.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Difference {
-    /// What the other side lacks.
+    /// The statements that the other node lacks.
     pub(super) newer_here: Vec<Arc<Statement>>,
-    /// In what the other side is ahead, with the versions that are known here.
+    /// The local versions of the records for which the other node has newer ones.
     pub(super) newer_there: Vec<(NodeId, Stamp)>,
 }
 
 impl Table {
-    /// Takes a statement if it is newer than what is known.
-    pub(super) fn merge(&mut self, statement: &Arc<Statement>) -> Merged {
+    /// Stores a statement if it is newer than the known one.
+    pub(super) fn merge(&mut self, statement: &Arc<Statement>) -> MergeResult {
         let (node, stamp) = (statement.node, statement.stamp);
-        if self.is_buried(node, stamp) {
-            return Merged::Buried;
+        if self.is_tombstoned(node, stamp) {
+            return MergeResult::Tombstoned;
         }
-        match self.place(node) {
-            Err(_) if NODES_MAX <= self.known.len() => Merged::Full,
-            Err(place) => {
-                self.known.insert(place, (node, stamp));
-                self.statements.insert(place, Arc::clone(statement));
-                Merged::Unknown
+        match self.index(node) {
+            Err(_) if NODES_MAX <= self.known.len() => MergeResult::Full,
+            Err(index) => {
+                self.known.insert(index, (node, stamp));
+                self.statements.insert(index, Arc::clone(statement));
+                MergeResult::Unknown
             }
-            Ok(place) => {
-                let before = self.known[place].1;
+            Ok(index) => {
+                let before = self.known[index].1;
                 match stamp.cmp(&before) {
-                    Ordering::Less => return Merged::Older,
-                    Ordering::Equal => return Merged::Same,
+                    Ordering::Less => return MergeResult::Older,
+                    Ordering::Equal => return MergeResult::Same,
                     Ordering::Greater => {}
                 }
-                self.known[place].1 = stamp;
-                self.statements[place] = Arc::clone(statement);
-                if before.generation < stamp.generation { Merged::Restarted } else { Merged::Newer }
+                self.known[index].1 = stamp;
+                self.statements[index] = Arc::clone(statement);
+                if before.generation < stamp.generation { MergeResult::Restarted } else { MergeResult::Newer }
             }
         }
     }
 
-    fn place(&self, node: NodeId) -> Result<usize, usize> {
+    fn index(&self, node: NodeId) -> Result<usize, usize> {
         self.known.binary_search_by_key(&node, |(known, _)| *known)
     }
 
-    /// What a node last said.
+    /// Returns the newest statement of a node.
     pub(super) fn get(&self, node: NodeId) -> Option<&Arc<Statement>> {
-        self.statements.get(self.place(node).ok()?)
+        self.statements.get(self.index(node).ok()?)
     }
 
-    /// Everything that is known, in the order of the nodes.
+    /// Iterates over all statements, in id order.
     pub(super) fn iter(&self) -> impl Iterator<Item = &Arc<Statement>> {
         self.statements.iter()
     }
 
-    /// How many nodes are known.
+    /// Returns the number of known nodes.
     pub(super) fn len(&self) -> usize {
         self.known.len()
     }
 
-    /// Which version is known of each node.
+    /// Returns the known version of each node.
     pub(super) fn digest(&self) -> Digest {
         Digest::new(self.known.clone()).expect("the index is in order")
     }
 
-    /// Compares with what another node knows: both are in the order of the nodes, so one walk along both is enough.
+    /// Compares with another node's digest. Both are sorted, so one merge pass suffices.
     pub(super) fn difference(&self, theirs: &Digest) -> Difference {
         let mut difference = Difference::default();
-        // Most of it is the same most of the time.
+        // Skip the common prefix, which is usually most of it.
         let same = self.known.iter().zip(theirs.iter()).take_while(|(ours, theirs)| *ours == theirs).count();
         let mut ours = self.known.iter().zip(&self.statements).skip(same).peekable();
         for (node, stamp) in theirs.iter().skip(same) {
@@ -132,7 +133,7 @@ impl Table {
                 Some((Ordering::Less, _, statement)) => difference.newer_here.push(Arc::clone(statement)),
                 Some((Ordering::Greater, known, _)) => difference.newer_there.push((node, known)),
                 Some((Ordering::Equal, _, _)) => {}
-                None if self.is_buried(node, stamp) => {}
+                None if self.is_tombstoned(node, stamp) => {}
                 None => difference.newer_there.push((node, Stamp::NONE)),
             }
         }
@@ -140,35 +141,36 @@ impl Table {
         difference
     }
 
-    /// What another node asked for, as far as it is newer than what it has.
+    /// Returns the statements that are newer than the versions in a request.
     pub(super) fn newer_than(&self, theirs: &Digest) -> Vec<Arc<Statement>> {
         let known = theirs.iter().filter_map(|(node, stamp)| Some((self.get(node)?, stamp)));
         known.filter(|(known, stamp)| *stamp < known.stamp).map(|(known, _)| Arc::clone(known)).collect()
     }
 
-    /// Forgets a node that was dead for long. It may come back, but nobody can bring back what it said before.
+    /// Forgets a node that has been dead for long. It may return, but its old statements are
+    /// rejected.
     pub(super) fn forget(&mut self, node: NodeId, now_ms: u64) {
         self.tombstones.retain(|_, tombstone| now_ms < tombstone.until_ms);
         if let Some(statement) = self.drop_statement(node) {
-            // Others forget it at about the same time; the tombstone outlives all that they still tell.
+            // The others forget it at about the same time, so the tombstone outlives their copies.
             let until_ms = now_ms.saturating_add(DEAD_MS_MAX);
-            self.bury(node, Tombstone { stamp: statement.stamp, until_ms });
+            self.add_tombstone(node, Tombstone { stamp: statement.stamp, until_ms });
         }
     }
 
-    /// Removes a node for ever: ids are never used again.
+    /// Removes a node permanently. Ids are never reused.
     pub(super) fn remove(&mut self, node: NodeId) {
         self.drop_statement(node);
-        self.bury(node, Tombstone { stamp: Stamp::LAST, until_ms: u64::MAX });
+        self.add_tombstone(node, Tombstone { stamp: Stamp::LAST, until_ms: u64::MAX });
     }
 
     fn drop_statement(&mut self, node: NodeId) -> Option<Arc<Statement>> {
-        let place = self.place(node).ok()?;
-        self.known.remove(place);
-        Some(self.statements.remove(place))
+        let index = self.index(node).ok()?;
+        self.known.remove(index);
+        Some(self.statements.remove(index))
     }
 
-    fn bury(&mut self, node: NodeId, tombstone: Tombstone) {
+    fn add_tombstone(&mut self, node: NodeId, tombstone: Tombstone) {
         self.tombstones.insert(node, tombstone);
         if TOMBSTONES_MAX < self.tombstones.len() {
             let oldest = self.tombstones.iter().min_by_key(|(_, tombstone)| tombstone.until_ms);
@@ -178,13 +180,13 @@ impl Table {
         }
     }
 
-    /// Whether a statement of this version comes from the past of a node that is gone.
-    fn is_buried(&self, node: NodeId, stamp: Stamp) -> bool {
+    /// Returns whether a tombstone rejects this version.
+    fn is_tombstoned(&self, node: NodeId, stamp: Stamp) -> bool {
         self.tombstones.get(&node).is_some_and(|tombstone| stamp <= tombstone.stamp)
     }
 
-    /// Whether a node was removed for ever.
+    /// Returns whether a node was removed permanently.
     pub(super) fn is_removed(&self, node: NodeId) -> bool {
-        self.is_buried(node, Stamp::LAST)
+        self.is_tombstoned(node, Stamp::LAST)
     }
 }

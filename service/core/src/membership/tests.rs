@@ -1,4 +1,5 @@
-//! Each rule by an example, all small clusters against a naive judgement, and random lives of a cluster.
+//! Tests of the membership rules: an example of each, all small clusters against a naive model, and
+//! random cluster histories.
 
 use std::collections::BTreeSet;
 
@@ -73,7 +74,7 @@ fn a_removal_that_the_remaining_voters_could_not_carry_is_refused() {
     assert_eq!(permit(Step::Remove(id(3)), &members), Ok(()), "the dead one may go");
     let refusal = StepRefusal::WouldLoseQuorum { ready: 1, voters: 2, needed: 2 };
     assert_eq!(permit(Step::Remove(id(2)), &members), Err(refusal.clone()), "a live one may not");
-    // One that answers and lacks the log commits no more than a dead one does.
+    // A voter that responds but lags commits no more than a dead one.
     members.live.insert(id(3));
     assert_eq!(permit(Step::Remove(id(2)), &members), Ok(()));
     members.matched.insert(id(3), 3_999);
@@ -118,14 +119,14 @@ fn decides(voters: &BTreeSet<NodeId>, nodes: &BTreeSet<NodeId>) -> bool {
     })
 }
 
-/// Those that answer and lack at most what is allowed.
+/// Returns the members that respond and are caught up.
 fn ready(members: &Members) -> BTreeSet<NodeId> {
     let has_log = |node: &NodeId| members.last_index <= members.matched[node] + CAUGHT_UP_LAG_MAX;
     let others = members.live.iter().copied().filter(|node| members.nodes.contains(node) && has_log(node));
     others.chain([members.leader]).collect()
 }
 
-/// Everything that speaks against a step in a settled cluster, each reason looked for by itself.
+/// Returns all reasons to reject a step in a stable cluster, each checked independently.
 fn objections(step: Step, members: &Members) -> Vec<StepRefusal> {
     let voters = &members.voter_sets[0];
     let live: BTreeSet<NodeId> = members.live.iter().copied().chain([members.leader]).collect();
@@ -172,7 +173,8 @@ fn objections(step: Step, members: &Members) -> Vec<StepRefusal> {
     found
 }
 
-/// A step is permitted if and only if nothing speaks against it, and what it is refused for is true.
+/// Checks that a step is permitted exactly if there is no reason against it, and that a rejection
+/// gives a true reason.
 fn judge(step: Step, members: &Members) -> bool {
     let objections = objections(step, members);
     match permit(step, members) {
@@ -188,15 +190,16 @@ fn steps(node: NodeId) -> [Step; 4] {
     [Step::AddLearner(node), Step::Promote(node), Step::Remove(node), Step::Transfer(node)]
 }
 
-/// What a node can be: no member, removed, or a learner, observer or voter that is live or not, and caught up or not.
-const STANDINGS: usize = 14;
+/// The states of a node: not a member, removed, or a learner, observer or voter that is live or
+/// not, and caught up or not.
+const NODE_STATES: usize = 14;
 
-fn stand(members: &mut Members, node: NodeId, standing: usize) {
-    if standing < 2 {
-        members.removed.extend((standing == 1).then_some(node));
+fn set_state(members: &mut Members, node: NodeId, state: usize) {
+    if state < 2 {
+        members.removed.extend((state == 1).then_some(node));
         return;
     }
-    let (part, live, caught_up) = ((standing - 2) / 4, standing & 1 != 0, standing & 2 != 0);
+    let (part, live, caught_up) = ((state - 2) / 4, state & 1 != 0, state & 2 != 0);
     members.nodes.insert(node);
     match part {
         0 => {}
@@ -210,10 +213,10 @@ fn stand(members: &mut Members, node: NodeId, standing: usize) {
 #[test]
 fn every_step_of_every_small_cluster_is_judged_as_a_naive_model_judges_it() {
     let (mut permitted, mut refused) = (0, 0);
-    for number in 0..STANDINGS.pow(3) {
+    for number in 0..NODE_STATES.pow(3) {
         let mut members = cluster(1, 0);
-        for (node, place) in [(2, 1), (3, STANDINGS), (4, STANDINGS * STANDINGS)] {
-            stand(&mut members, id(node), number / place % STANDINGS);
+        for (node, place) in [(2, 1), (3, NODE_STATES), (4, NODE_STATES * NODE_STATES)] {
+            set_state(&mut members, id(node), number / place % NODE_STATES);
         }
         for step in (1..=5).flat_map(|node| steps(id(node))) {
             if judge(step, &members) {
@@ -227,19 +230,20 @@ fn every_step_of_every_small_cluster_is_judged_as_a_naive_model_judges_it() {
     assert!(10_000 < permitted && 10_000 < refused, "{permitted} permitted, {refused} refused");
 }
 
-/// A cluster whose nodes die, return and lag as they like.
-struct World {
+/// A cluster whose nodes stop, return and lag at random.
+struct RandomCluster {
     members: Members,
     /// The processes that run.
     up: BTreeSet<NodeId>,
 }
 
-impl World {
+impl RandomCluster {
     fn new() -> Self {
         Self { members: cluster(1, 0), up: (1..=NODES).map(id).collect() }
     }
 
-    /// Whether somebody leads: a leader that lost its majority still takes requests, and must refuse them.
+    /// Returns whether there is a leader. One that lost its quorum still receives requests, and
+    /// must reject them.
     fn elects(&mut self) -> bool {
         let voters = &self.members.voter_sets[0];
         if !self.up.contains(&self.members.leader) && decides(voters, &self.up) {
@@ -270,7 +274,8 @@ impl World {
             Step::Transfer(node) => self.members.leader = node,
             Step::Remove(node) => {
                 if node == self.members.leader {
-                    // It hands over first, and stays while nobody is fit to take over.
+                    // The leader transfers leadership first, and stays while no voter can take
+                    // over.
                     let Some(next) = successors(&self.members).first().copied() else { return };
                     self.members.leader = next;
                 }
@@ -292,7 +297,7 @@ impl World {
     }
 }
 
-/// Nodes of a random life.
+/// Number of nodes in a random history.
 const NODES: u64 = 7;
 
 proptest! {
@@ -302,24 +307,24 @@ proptest! {
     fn no_life_of_a_cluster_has_a_step_that_costs_it_its_majority(
         actions in proptest::collection::vec((0_usize..10, 1..=NODES), 0..120),
     ) {
-        let mut world = World::new();
+        let mut random_cluster = RandomCluster::new();
         for (action, node) in actions {
             let node = id(node);
             match action {
-                0 => drop(world.up.remove(&node)),
-                1 | 2 => drop(world.up.insert(node)),
+                0 => drop(random_cluster.up.remove(&node)),
+                1 | 2 => drop(random_cluster.up.insert(node)),
                 3 => {
-                    world.members.last_index += CAUGHT_UP_LAG_MAX + 1;
-                    let leader = world.members.leader;
-                    world.members.matched.insert(leader, world.members.last_index);
+                    random_cluster.members.last_index += CAUGHT_UP_LAG_MAX + 1;
+                    let leader = random_cluster.members.leader;
+                    random_cluster.members.matched.insert(leader, random_cluster.members.last_index);
                 }
                 4 | 5 => {
-                    let last = world.members.last_index;
-                    if let Some(matched) = world.members.matched.get_mut(&node) {
+                    let last = random_cluster.members.last_index;
+                    if let Some(matched) = random_cluster.members.matched.get_mut(&node) {
                         *matched = last;
                     }
                 }
-                step => world.attempt(steps(node)[step - 6]),
+                step => random_cluster.attempt(steps(node)[step - 6]),
             }
         }
     }

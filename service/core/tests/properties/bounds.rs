@@ -1,4 +1,5 @@
-//! Bounds that no small world reaches: thousands of namespaces, claims of one session, or due delays.
+//! Limits that the small random histories do not reach: thousands of namespaces, claims of one
+//! session, or due delays.
 
 use std::collections::BTreeMap;
 
@@ -21,13 +22,13 @@ fn leader() -> LeaderId {
     LeaderId { term: Term(1), node: NodeId::new(1).expect("1 is a node id") }
 }
 
-/// A founded store, the clock that its proposals carry, and the entries that wait to be applied as one batch.
-struct Store {
+/// A bootstrapped store and the clock that its proposals carry.
+struct LimitsStore {
     replica: Replica,
     time: LogTime,
 }
 
-impl Store {
+impl LimitsStore {
     fn founded() -> Self {
         let mut store = Self { replica: Replica::new(), time: LogTime::ZERO };
         let settings = Settings::default();
@@ -97,8 +98,8 @@ fn take(lock_number: u64, session_number: u64) -> Command {
 }
 
 #[test]
-fn a_store_has_its_fill_of_namespaces() {
-    let mut store = Store::founded();
+fn namespaces_are_bounded() {
+    let mut store = LimitsStore::founded();
     let name = |number| NamespaceName::new(format!("n{number}")).unwrap();
     store.apply_all((1..NAMESPACES_MAX).map(|number| Command::CreateNamespace { name: name(number) }));
     let full = Err(Rejection::TooManyNamespaces { max: NAMESPACES_MAX });
@@ -110,7 +111,7 @@ fn a_store_has_its_fill_of_namespaces() {
 
 #[test]
 fn a_session_owns_a_bounded_number_of_claims_and_all_of_them_end_with_it() {
-    let mut store = Store::founded();
+    let mut store = LimitsStore::founded();
     store.apply_all(std::iter::once(create_session(1, 0)));
     store.apply_all((0..SESSION_OWNED_MAX).map(|number| take(number, 1)));
     let full = Err(Rejection::SessionOwnsTooMuch { max: SESSION_OWNED_MAX });
@@ -125,10 +126,10 @@ fn a_session_owns_a_bounded_number_of_claims_and_all_of_them_end_with_it() {
 
 #[test]
 fn an_expire_entry_ends_a_bounded_number_of_sessions() {
-    let mut store = Store::founded();
+    let mut store = LimitsStore::founded();
     let count = EXPIRE_SESSIONS_MAX as u64 + 5;
     store.apply_all((0..count).map(|number| create_session(number, 0)));
-    // The founding took revision 1, so session n was created at n + 2.
+    // The bootstrap took revision 1, so session n was created at n + 2.
     let due = |number| SessionRef { id: session(number), create_revision: Revision::new(number + 2) };
     let all: Vec<_> = (0..count).map(due).collect();
     let most = EXPIRE_SESSIONS_MAX as u64;
@@ -139,7 +140,7 @@ fn an_expire_entry_ends_a_bounded_number_of_sessions() {
 
 #[test]
 fn an_expire_entry_ends_a_bounded_number_of_owned_claims() {
-    let mut store = Store::founded();
+    let mut store = LimitsStore::founded();
     store.apply_all((0..3).map(|number| create_session(number, 0)));
     for owner in 0..3 {
         let first = owner * SESSION_OWNED_MAX;
@@ -155,7 +156,7 @@ fn an_expire_entry_ends_a_bounded_number_of_owned_claims() {
 
 #[test]
 fn due_delays_beyond_what_one_entry_ends_wait_for_the_next() {
-    let mut store = Store::founded();
+    let mut store = LimitsStore::founded();
     let count = DUE_DELAYS_PER_ENTRY_MAX as u64 + 7;
     store.apply_all(std::iter::once(create_session(1, 500)));
     store.apply_all((0..count).map(|number| take(number, 1)));
@@ -179,7 +180,8 @@ fn due_delays_beyond_what_one_entry_ends_wait_for_the_next() {
     store.check();
 }
 
-/// Sessions that end with as many tombstones as one entry may drop, more and fewer, all at once too old.
+/// Sessions end with more, fewer and exactly as many tombstones as one entry may delete, and all
+/// expire together.
 #[test]
 fn what_is_too_old_is_dropped_over_several_entries() {
     let settings = Settings { tombstone_ms: 60_000, replay_ms: 60_000, ..Settings::default() };

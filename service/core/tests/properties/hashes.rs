@@ -1,4 +1,4 @@
-//! The hash that is kept along with the batches is that of the rows, and the same on every replica.
+//! The incrementally maintained hash equals that of the rows, and is the same on every replica.
 
 use holdfast_core::LeaderId;
 use holdfast_core::domain::{Machine, MemoryTables, Proposal, Recount, StateHash};
@@ -62,6 +62,6 @@ fn the_kept_hash_is_that_of_the_rows(seed: u64, log: &History) -> Result<(), Str
 }
 
 #[test]
-fn the_hash_that_is_kept_along_is_that_of_the_rows_whatever_the_batches() {
+fn the_incremental_hash_equals_that_of_the_rows_for_any_batches() {
     for_each_history(the_kept_hash_is_that_of_the_rows);
 }

@@ -1,39 +1,39 @@
-//! Clients that write keys and remember every acknowledgement.
+//! Clients that write keys and record every acknowledgement.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Result, anyhow};
 use holdfast_api::client::{Client, WriteOptions};
-use holdfast_tests::harness::{Seen, poll};
+use holdfast_tests::harness::{Polled, poll};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-/// The namespace of everything here.
+/// The namespace of all backup tests.
 pub(super) const NAMESPACE: &str = "default";
-/// Clients that write at the same time.
+/// Concurrent writers.
 const WRITERS: usize = 4;
-/// Keys of each; it writes them again and again.
+/// Keys per writer, which it overwrites in turn.
 const KEYS: usize = 25;
-const PROGRESS_LIMIT: Duration = Duration::from_secs(60);
+const PROGRESS_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// An acknowledged write.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Write {
+pub(super) struct AckedPut {
     pub(super) key: String,
     pub(super) value: String,
     pub(super) revision: u64,
 }
 
-/// Writers at work. Dropping them ends their tasks.
-pub(super) struct Writers {
-    acknowledged: Arc<Mutex<Vec<Write>>>,
+/// Running writers. Dropping this aborts their tasks.
+pub(super) struct BackupWriters {
+    acknowledged: Arc<Mutex<Vec<AckedPut>>>,
     tasks: JoinSet<Result<()>>,
     stop: CancellationToken,
 }
 
-impl Writers {
-    /// Starts them.
+impl BackupWriters {
+    /// Starts the writers.
     pub(super) fn start(endpoints: &[String]) -> Result<Self> {
         let (acknowledged, mut tasks, stop) = (Arc::default(), JoinSet::new(), CancellationToken::new());
         for writer in 0..WRITERS {
@@ -45,27 +45,27 @@ impl Writers {
         Ok(Self { acknowledged, tasks, stop })
     }
 
-    /// What was acknowledged by now.
-    pub(super) fn acknowledged(&self) -> Vec<Write> {
+    /// The writes acknowledged so far.
+    pub(super) fn acknowledged(&self) -> Vec<AckedPut> {
         self.acknowledged.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Waits until so many writes more are acknowledged.
-    pub(super) async fn go_on(&mut self, more: usize) -> Result<()> {
+    /// Waits until `more` further writes are acknowledged.
+    pub(super) async fn advance(&mut self, more: usize) -> Result<()> {
         let goal = self.acknowledged().len() + more;
         let (acknowledged, tasks) = (&self.acknowledged, &mut self.tasks);
-        poll("more writes", PROGRESS_LIMIT, async || {
+        poll("more writes", PROGRESS_TIMEOUT, async || {
             if let Some(ended) = tasks.try_join_next() {
-                return Seen::Ready(Err(anyhow!("a writer ended: {ended:?}")));
+                return Polled::Ready(Err(anyhow!("a writer ended: {ended:?}")));
             }
             let done = acknowledged.lock().unwrap_or_else(PoisonError::into_inner).len();
-            if goal <= done { Seen::Ready(Ok(())) } else { Seen::NotYet(format!("{done} of {goal}")) }
+            if goal <= done { Polled::Ready(Ok(())) } else { Polled::NotYet(format!("{done} of {goal}")) }
         })
         .await?
     }
 
-    /// Ends them, each with its last write answered.
-    pub(super) async fn finish(mut self) -> Result<Vec<Write>> {
+    /// Stops the writers after their current writes, and returns all acknowledged writes.
+    pub(super) async fn finish(mut self) -> Result<Vec<AckedPut>> {
         self.stop.cancel();
         while let Some(ended) = self.tasks.join_next().await {
             ended??;
@@ -77,7 +77,7 @@ impl Writers {
 async fn write(
     client: Client,
     writer: usize,
-    acknowledged: Arc<Mutex<Vec<Write>>>,
+    acknowledged: Arc<Mutex<Vec<AckedPut>>>,
     stop: CancellationToken,
 ) -> Result<()> {
     for number in 0_usize.. {
@@ -87,7 +87,7 @@ async fn write(
         let (key, value) = (format!("load/{writer}-{}", number % KEYS), number.to_string());
         let written =
             client.put_config(NAMESPACE, &key, value.clone(), "text/plain", &WriteOptions::default()).await?;
-        let write = Write { key, value, revision: written.value.mod_revision };
+        let write = AckedPut { key, value, revision: written.value.mod_revision };
         acknowledged.lock().unwrap_or_else(PoisonError::into_inner).push(write);
     }
     Ok(())

@@ -9,16 +9,16 @@ use holdfast_api::claims::{ClaimRequest, ClaimView};
 use holdfast_api::client::Client;
 use holdfast_api::locks::ForceReleaseRequest;
 use holdfast_api::sessions::SessionRequest;
-use holdfast_tests::harness::{Cluster, Seen, Shell, poll};
+use holdfast_tests::harness::{Cluster, Polled, Shell, poll};
 use serde_json::Value;
 
 const LOCK_DELAY_MS: u64 = 60_000;
 /// How far each time must move.
 const ADVANCE_MS: u64 = 100;
 /// Shorter than the period of the entries that an idle leader appends.
-const LIMIT: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The paths below the namespace that report a time, and the place of the time in the response.
+/// The paths below the namespace that report a time, each with the JSON pointer of that time.
 const TIMES: [(&str, &str); 7] = [
     ("locks/held", "/holders/0/held_ms"),
     ("locks/held", "/queue/0/waiting_ms"),
@@ -80,10 +80,10 @@ async fn times_advance_on_every_node_of_an_idle_cluster() -> Result<()> {
         let has_advanced = |now| {
             if pointer.contains("remaining") { now + ADVANCE_MS <= start } else { start + ADVANCE_MS <= now }
         };
-        poll(&format!("{pointer} of {url} to move from {start}"), LIMIT, async || {
+        poll(&format!("{pointer} of {url} to move from {start}"), TIMEOUT, async || {
             match time(&cluster, &url, pointer).await {
-                Ok(now) if has_advanced(now) => Seen::Ready(()),
-                other => Seen::NotYet(format!("{other:?}")),
+                Ok(now) if has_advanced(now) => Polled::Ready(()),
+                other => Polled::NotYet(format!("{other:?}")),
             }
         })
         .await?;
@@ -106,8 +106,8 @@ fn outlast_the_timeout(shell: &Shell) -> Result<()> {
     let mut lines = BufReader::new(watch.stdout.take().context("stdout is piped")?).lines();
     let mut check = || {
         let start = Instant::now();
-        let complaint = shell.refusal(120, &["lock", "run", "held", "--wait", "2.5s", "--", "true"])?;
-        ensure!(Duration::from_millis(2_500) <= start.elapsed(), "the wait ended early: {complaint}");
+        let stderr = shell.refusal(120, &["lock", "run", "held", "--wait", "2.5s", "--", "true"])?;
+        ensure!(Duration::from_millis(2_500) <= start.elapsed(), "the wait ended early: {stderr}");
         shell.text(&["config", "put", "late", "news"])?;
         let line = lines.next().context("the watch ended")??;
         ensure!(line.ends_with("late  news"), "{line}");

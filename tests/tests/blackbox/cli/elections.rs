@@ -10,12 +10,12 @@ use holdfast_tests::harness::{Binary, Cluster, Shell};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
-/// The documented exit code for what is not there.
+/// The documented exit code for a missing object.
 const NOT_FOUND: i32 = 3;
-/// The documented exit code for a condition that does not hold.
+/// The documented exit code for a failed precondition.
 const CONFLICT: i32 = 4;
 
-/// Campaigns with a session of its own, and gives the token if that leads.
+/// Campaigns with an implicit session. Returns the token if the candidate becomes the leader.
 async fn campaign(client: &Client, candidate: &str, label: &str) -> Result<Option<u64>> {
     let request = ClaimRequest {
         // Long enough that nothing expires during a test on a loaded machine.
@@ -35,13 +35,13 @@ async fn campaign(client: &Client, candidate: &str, label: &str) -> Result<Optio
 }
 
 #[tokio::test]
-async fn the_leader_of_an_election_is_shown_and_nobody_is_not_found() -> Result<()> {
+async fn the_leader_is_shown_and_no_leader_is_not_found() -> Result<()> {
     let cluster = Cluster::start(1).await?;
     let client = Client::new(cluster.endpoints())?;
     let shell = Shell::at(&cluster.endpoints())?;
-    let complaint = shell.refusal(NOT_FOUND, &["elect", "leader", "scheduler"])?;
-    ensure!(complaint.contains("no leader and no candidates"), "{complaint}");
-    // For programs the answer is there, and the exit code too.
+    let stderr = shell.refusal(NOT_FOUND, &["elect", "leader", "scheduler"])?;
+    ensure!(stderr.contains("no leader and no candidates"), "{stderr}");
+    // With `-o json`, the command prints the election and still sets the exit code.
     let output = shell.run(&["elect", "leader", "scheduler", "-o", "json"])?;
     ensure!(output.status.code() == Some(NOT_FOUND), "{output:?}");
     ensure!(serde_json::from_slice::<Value>(&output.stdout)?["leader"] == Value::Null, "{output:?}");
@@ -61,8 +61,8 @@ async fn the_leader_of_an_election_is_shown_and_nobody_is_not_found() -> Result<
     shell.text(&["elect", "publish", "scheduler", "10.0.0.7:80", "--token", &token])?;
     let screen = shell.screen(&["elect", "leader", "scheduler"])?;
     ensure!(screen.contains("published  10.0.0.7:80"), "{screen}");
-    let complaint = shell.refusal(CONFLICT, &["elect", "publish", "scheduler", "x", "--token", "1"])?;
-    ensure!(complaint.contains("stale-token"), "{complaint}");
+    let stderr = shell.refusal(CONFLICT, &["elect", "publish", "scheduler", "x", "--token", "1"])?;
+    ensure!(stderr.contains("stale-token"), "{stderr}");
     // The command of `elect run` has the token in its environment.
     let binary = Binary::locate()?;
     let program = binary.path().to_str().context("a path in UTF-8")?;
@@ -72,30 +72,30 @@ async fn the_leader_of_an_election_is_shown_and_nobody_is_not_found() -> Result<
     Ok(())
 }
 
-/// A command that goes on until it is told to stop.
-struct Running(Child);
+/// A child process that is killed on drop.
+struct ElectionWatchProcess(Child);
 
-impl Drop for Running {
+impl Drop for ElectionWatchProcess {
     fn drop(&mut self) {
-        // Both fail only when the process is gone already.
+        // Both fail only when the process has already exited.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
 }
 
 #[tokio::test]
-async fn a_watch_of_an_election_prints_each_change_of_leader_until_it_is_told_to_stop() -> Result<()> {
+async fn an_election_watch_prints_each_leader_change_until_interrupted() -> Result<()> {
     let cluster = Cluster::start(1).await?;
     let client = Client::new(cluster.endpoints())?;
     let shell = Shell::at(&cluster.endpoints())?;
     let args = ["elect", "leader", "scheduler", "--watch", "-o", "json"];
-    let mut running = Running(shell.command(&args).stdout(Stdio::piped()).spawn()?);
+    let mut running = ElectionWatchProcess(shell.command(&args).stdout(Stdio::piped()).spawn()?);
     let mut lines = BufReader::new(running.0.stdout.take().context("its output is piped")?).lines();
     let mut leader = || -> Result<Value> {
-        let line = lines.next().context("the watch goes on")??;
+        let line = lines.next().context("the watch ended")??;
         Ok(serde_json::from_str::<Value>(&line)?["leader"].take())
     };
-    ensure!(leader()? == Value::Null, "in the beginning nobody leads");
+    ensure!(leader()? == Value::Null, "there is no leader at the start");
     let token = campaign(&client, "alice.1", "alice").await?;
     ensure!(leader()?["fencing_token"].as_u64() == token, "alice leads");
     campaign(&client, "bob.1", "bob").await?;
@@ -105,7 +105,7 @@ async fn a_watch_of_an_election_prints_each_change_of_leader_until_it_is_told_to
         "a candidate that waits is no change of leader, one that follows is"
     );
     client.delete_candidate("default", "scheduler", "bob.1").await?;
-    ensure!(leader()? == Value::Null, "in the end nobody leads");
+    ensure!(leader()? == Value::Null, "there is no leader at the end");
     kill_process(Pid::from_child(&running.0), Signal::INT)?;
     ensure!(running.0.wait()?.success());
     Ok(())

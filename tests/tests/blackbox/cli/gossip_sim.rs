@@ -1,10 +1,10 @@
-//! `holdfast gossip-sim`: what it prints is a function of its arguments, and its drawing says what it shows.
+//! `holdfast gossip-sim`: its output depends only on its arguments, and its chart is fully labelled.
 
 use anyhow::{Context, Result, ensure};
 use holdfast_tests::harness::{Scratch, Shell};
 
 /// The documented exit codes that the command ends with.
-const REFUSED: i32 = 1;
+const FAILED: i32 = 1;
 const USAGE: i32 = 2;
 
 /// The cells of each table in Markdown, without the line below the headings.
@@ -19,7 +19,7 @@ fn rows(block: &str) -> Vec<Vec<&str>> {
 
 #[test]
 fn the_same_seed_gives_the_same_tables_and_every_row_keeps_its_bound() -> Result<()> {
-    let shell = Shell::anywhere()?;
+    let shell = Shell::without_endpoint()?;
     let args = ["gossip-sim", "--nodes", "10", "--seed", "7"];
     let text = shell.text(&args)?;
     ensure!(text == shell.text(&args)?, "another output from the same seed: {text}");
@@ -34,17 +34,17 @@ fn the_same_seed_gives_the_same_tables_and_every_row_keeps_its_bound() -> Result
         let both = row[8].split([' ', '\u{2013}']).next().context("a number of rounds")?;
         ensure!(both.parse::<u32>()? <= bound.parse()?, "{row:?}");
     }
-    // One row for each rate of losses.
+    // One row for each loss rate.
     ensure!(health.len() == 4 && health[1..].iter().all(|row| row[3] == "0"), "{health:?}");
     Ok(())
 }
 
 #[test]
-fn the_drawing_names_its_axes_and_every_line_and_needs_nothing_else() -> Result<()> {
+fn the_svg_is_self_contained_and_labels_its_axes_and_lines() -> Result<()> {
     let scratch = Scratch::new()?;
     let file = scratch.path().join("spread.svg");
     let path = file.to_str().context("a path in UTF-8")?;
-    let shell = Shell::anywhere()?;
+    let shell = Shell::without_endpoint()?;
     let text = shell.text(&["gossip-sim", "--nodes", "20", "--loss", "5", "--svg", path])?;
     let drawing = std::fs::read_to_string(&file)?;
     ensure!(drawing.starts_with("<svg ") && drawing.ends_with("</svg>\n"), "{drawing}");
@@ -59,15 +59,14 @@ fn the_drawing_names_its_axes_and_every_line_and_needs_nothing_else() -> Result<
     ensure!(drawing.matches("<polyline").count() == headings.len() - 2, "{drawing}");
     ensure!(drawing.matches("http").count() == 1, "more than the name of the format: {drawing}");
 
-    let complaint =
-        shell.refusal(REFUSED, &["gossip-sim", "--nodes", "3", "--svg", "/no/such/folder.svg"])?;
-    ensure!(complaint.contains("/no/such/folder.svg"), "{complaint}");
+    let stderr = shell.refusal(FAILED, &["gossip-sim", "--nodes", "3", "--svg", "/no/such/folder.svg"])?;
+    ensure!(stderr.contains("/no/such/folder.svg"), "{stderr}");
     Ok(())
 }
 
 #[test]
-fn what_cannot_be_simulated_is_refused() -> Result<()> {
-    let shell = Shell::anywhere()?;
+fn invalid_simulation_arguments_are_rejected() -> Result<()> {
+    let shell = Shell::without_endpoint()?;
     for (args, explanation) in [
         (&["--nodes", "1"] as &[&str], "2..=1000"),
         (&["--nodes", "1001"], "2..=1000"),
@@ -75,8 +74,8 @@ fn what_cannot_be_simulated_is_refused() -> Result<()> {
         (&["--mode", "shout"], "push-pull"),
         (&["--endpoint", "127.0.0.1:7700"], "does not accept --endpoint"),
     ] {
-        let complaint = shell.refusal(USAGE, &[&["gossip-sim"], args].concat())?;
-        ensure!(complaint.contains(explanation), "{args:?}: {complaint}");
+        let stderr = shell.refusal(USAGE, &[&["gossip-sim"], args].concat())?;
+        ensure!(stderr.contains(explanation), "{args:?}: {stderr}");
     }
     Ok(())
 }

@@ -1,16 +1,16 @@
-//! What the command line says of itself: help, version, manual pages and completions.
+//! The CLI's own documentation: help, version, manual pages and completions.
 
 use std::collections::BTreeSet;
 
 use anyhow::{Context, Result, ensure};
 use holdfast_tests::harness::{Binary, Scratch, Shell};
 
-/// The exit code of a wrong command line.
+/// The exit code of a usage error.
 const USAGE: i32 = 2;
 
 const SHELLS: [&str; 5] = ["bash", "zsh", "fish", "elvish", "powershell"];
 
-/// The words that lead to every command, found as a person finds them: by the lists in the help.
+/// Finds every subcommand as a user would, from the lists in the help.
 fn commands(shell: &Shell) -> Result<Vec<Vec<String>>> {
     let mut found = Vec::new();
     let mut left = vec![Vec::<String>::new()];
@@ -32,8 +32,8 @@ fn commands(shell: &Shell) -> Result<Vec<Vec<String>>> {
 }
 
 #[test]
-fn every_command_explains_itself_has_a_manual_page_and_is_completed() -> Result<()> {
-    let shell = Shell::anywhere()?;
+fn every_command_has_help_a_manual_page_and_completions() -> Result<()> {
+    let shell = Shell::without_endpoint()?;
     let commands = commands(&shell)?;
     for expected in [
         "lock get",
@@ -84,8 +84,8 @@ fn every_command_explains_itself_has_a_manual_page_and_is_completed() -> Result<
 }
 
 #[test]
-fn the_completions_of_bash_are_ones_that_bash_takes() -> Result<()> {
-    // As people load them: the script is longer than an argument may be.
+fn the_bash_completions_work_in_bash() -> Result<()> {
+    // Source the script as users do. It is too long to pass as an argument.
     let output = std::process::Command::new("bash")
         .args(["-c", "source <(\"$1\" completions bash); COMP_WORDS=(holdfast lock f) COMP_CWORD=2; _holdfast holdfast f lock; echo \"${COMPREPLY[@]}\""])
         .arg("bash")
@@ -97,7 +97,7 @@ fn the_completions_of_bash_are_ones_that_bash_takes() -> Result<()> {
 
 #[test]
 fn the_long_version_names_the_formats() -> Result<()> {
-    let shell = Shell::anywhere()?;
+    let shell = Shell::without_endpoint()?;
     let short = shell.text(&["-V"])?;
     ensure!(short.lines().count() == 1 && short.starts_with("holdfast "), "{short}");
     let long = shell.text(&["--version"])?;
@@ -119,7 +119,7 @@ fn the_long_version_names_the_formats() -> Result<()> {
 
 #[test]
 fn help_has_colours_on_a_terminal_unless_no_color_is_set() -> Result<()> {
-    let shell = Shell::anywhere()?;
+    let shell = Shell::without_endpoint()?;
     ensure!(shell.screen(&["--help"])?.contains('\u{1b}'), "no colours on a terminal");
     let plain = shell.clone().with_env("NO_COLOR", "1");
     ensure!(!plain.screen(&["--help"])?.contains('\u{1b}'), "colours in spite of NO_COLOR");
@@ -129,8 +129,8 @@ fn help_has_colours_on_a_terminal_unless_no_color_is_set() -> Result<()> {
 }
 
 #[test]
-fn a_wrong_command_line_says_what_is_wrong_with_it() -> Result<()> {
-    let shell = Shell::anywhere()?;
+fn a_usage_error_names_the_cause() -> Result<()> {
+    let shell = Shell::without_endpoint()?;
     for (args, explanation) in [
         (&["lock", "gett", "x"] as &[&str], "'get'"),
         (&["lock", "get"], "<NAME>"),
@@ -142,8 +142,8 @@ fn a_wrong_command_line_says_what_is_wrong_with_it() -> Result<()> {
         (&["lock", "list", "--endpoint", "ftp://127.0.0.1"], "ftp://127.0.0.1"),
         (&["lock", "list", "--token-file", "/nonexistent/token"], "/nonexistent/token"),
     ] {
-        let complaint = shell.refusal(USAGE, args)?;
-        ensure!(complaint.contains(explanation), "{args:?}: {complaint}");
+        let stderr = shell.refusal(USAGE, args)?;
+        ensure!(stderr.contains(explanation), "{args:?}: {stderr}");
     }
     Ok(())
 }

@@ -1,30 +1,30 @@
-//! L1 and L2: what kills must not undo. A vote that was given, a token that was handed out.
+//! L1 and L2: votes and issued tokens survive kills.
 
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use holdfast_tests::harness::{Cluster, Seen, Tally, Workload, WorkloadOptions, poll};
+use holdfast_tests::harness::{Cluster, OperationCounts, Polled, Workload, WorkloadOptions, poll};
 use holdfast_tests::history::{Ledger, Rule, check_contract};
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
-use crate::contract::api::{Api, SETTLE_LIMIT};
-use crate::contract::trial::{Failure, Verdict, breach, caught, kept, vacuous};
+use crate::contract::api::{ContractApi, SETTLE_TIMEOUT};
+use crate::contract::runner::{RuleFailure, RuleResult, caught, check_rule, vacuous, violation};
 
-/// A session that outlives the restarts of a trial.
+/// The TTL of a session that outlives the restarts of a test.
 const LONG_TTL_MS: u64 = 60_000;
-/// Longer than a seeded server holds its fsync back.
+/// Longer than the seeded binary delays its fsync.
 const QUIET: Duration = Duration::from_secs(1);
-/// A node that starts answers within this.
-const ANSWER_LIMIT: Duration = Duration::from_secs(20);
+/// Timeout for a restarted node to respond.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 /// Kills of all nodes right after a grant.
 const KILLS: u32 = 2;
-/// Grants that the contest for one lock must at least see.
+/// The minimum number of grants for a conclusive run.
 const GRANTS_MIN: usize = 40;
 
 #[tokio::test]
 async fn l1_a_lock_has_one_holder_and_a_vote_is_given_once() -> Result<()> {
-    kept(l1).await
+    check_rule(l1).await
 }
 
 #[tokio::test]
@@ -32,18 +32,18 @@ async fn l1_a_vote_that_is_not_fsynced_is_caught() -> Result<()> {
     caught("vote-not-fsynced", l1).await
 }
 
-/// One holder rests on one leader in a term, and that on votes that are never forgotten.
-async fn l1(cluster: &mut Cluster) -> Verdict {
+/// Mutual exclusion depends on one leader per term, which depends on durable votes.
+async fn l1(cluster: &mut Cluster) -> RuleResult {
     votes_survive(cluster).await?;
     one_holder_at_a_time(cluster).await
 }
 
-/// Kills all nodes and starts each one alone, where nobody can tell it the term: it must remember its own.
-async fn votes_survive(cluster: &mut Cluster) -> Verdict {
+/// Kills all nodes and restarts each one alone. With no peer to learn the term from, it must remember its own.
+async fn votes_survive(cluster: &mut Cluster) -> RuleResult {
     let mut promised = Vec::new();
     for index in 0..cluster.nodes().len() {
-        // An acknowledged write in this term: every node has stored its vote by then or will report a lower term.
-        Api::of(cluster, index)?.put_config("term", "seen", &[]).await?;
+        // After an acknowledged write in this term, each node has either persisted its vote or reports a lower term.
+        ContractApi::of(cluster, index)?.put_config("term", "seen", &[]).await?;
         promised.push(term(cluster, index).await?);
     }
     if promised.contains(&0) {
@@ -52,17 +52,17 @@ async fn votes_survive(cluster: &mut Cluster) -> Verdict {
     cluster.kill_all()?;
     for (index, promised) in promised.iter().enumerate() {
         cluster.node_mut(index).start()?;
-        // Its very first answer counts: a term that goes back for a moment is a vote that is forgotten for a moment.
+        // Check the very first response: a term that goes back even briefly means a forgotten vote.
         let mut remembered = None;
-        let answered = poll("the node to answer", ANSWER_LIMIT, async || {
+        let responded = poll("the node to respond", RESPONSE_TIMEOUT, async || {
             remembered = term(cluster, index).await.ok();
-            if remembered.is_none() { Seen::NotYet(String::new()) } else { Seen::Ready(()) }
+            if remembered.is_none() { Polled::NotYet(String::new()) } else { Polled::Ready(()) }
         });
-        answered.await?;
-        let remembered = remembered.context("an answer")?;
+        responded.await?;
+        let remembered = remembered.context("a response")?;
         if remembered < *promised {
             let name = cluster.nodes()[index].name();
-            return Err(breach(format!("{name} was in term {promised} and woke up in term {remembered}")));
+            return Err(violation(format!("{name} was in term {promised} and woke up in term {remembered}")));
         }
         cluster.node_mut(index).kill()?;
     }
@@ -75,7 +75,7 @@ async fn term(cluster: &Cluster, index: usize) -> Result<u64> {
 }
 
 /// Clients contend for one lock through all nodes while its leader is killed.
-async fn one_holder_at_a_time(cluster: &mut Cluster) -> Verdict {
+async fn one_holder_at_a_time(cluster: &mut Cluster) -> RuleResult {
     let options = WorkloadOptions {
         config_clients: 0,
         lock_clients: 4,
@@ -88,9 +88,9 @@ async fn one_holder_at_a_time(cluster: &mut Cluster) -> Verdict {
     let stop = CancellationToken::new();
     let kill = async {
         let recorder = workload.recorder();
-        let begun = poll("the contest to begin", SETTLE_LIMIT, async || match recorder.telling() {
-            count if 60 < count => Seen::Ready(()),
-            count => Seen::NotYet(format!("{count} operations")),
+        let begun = poll("the workload to start", SETTLE_TIMEOUT, async || match recorder.informative() {
+            count if 60 < count => Polled::Ready(()),
+            count => Polled::NotYet(format!("{count} operations")),
         });
         begun.await?;
         let leader = cluster.wait_leader().await?;
@@ -100,49 +100,49 @@ async fn one_holder_at_a_time(cluster: &mut Cluster) -> Verdict {
     let (history, killed) = tokio::join!(workload.run(&stop), kill);
     killed?;
     let history = history?;
-    let grants = Tally::of(&history).grants;
+    let grants = OperationCounts::of(&history).grants;
     if grants < GRANTS_MIN {
         return Err(vacuous(format!("only {grants} grants")));
     }
     let violations = check_contract(&history, &Ledger::default());
     match violations.into_iter().find(|found| matches!(found.rule, Rule::L1 | Rule::L2)) {
-        Some(found) => Err(breach(format!("{:?}: {}", found.rule, found.why))),
+        Some(found) => Err(violation(format!("{:?}: {}", found.rule, found.why))),
         None => Ok(()),
     }
 }
 
 #[tokio::test]
 async fn l2_tokens_increase_and_survive_the_loss_of_all_nodes() -> Result<()> {
-    kept(l2).await
+    check_rule(l2).await
 }
 
 #[tokio::test]
-async fn l2_an_answer_before_the_fsync_is_caught() -> Result<()> {
+async fn l2_a_response_before_the_fsync_is_caught() -> Result<()> {
     caught("answer-before-fsync", l2).await
 }
 
-/// Kills all nodes in the moment of a grant's answer: the grant is remembered, and later tokens are larger.
-async fn l2(cluster: &mut Cluster) -> Verdict {
+/// Kills all nodes right after a grant is acknowledged. The grant must survive, and later tokens must be larger.
+async fn l2(cluster: &mut Cluster) -> RuleResult {
     let mut last_token = 0;
     for round in 0..KILLS {
         let leader = cluster.wait_leader().await?;
-        let api = Api::of(cluster, leader)?;
+        let api = ContractApi::of(cluster, leader)?;
         let (claim, next) = (format!("claim-{round}"), format!("next-{round}"));
         let by_own_session = json!({ "ttl_ms": LONG_TTL_MS });
-        // The fsync of an earlier entry would carry the grant along: the grant has to be the only one under way.
+        // The grant must be the only entry in flight, or the fsync of an earlier entry would persist it too.
         tokio::time::sleep(QUIET).await;
         let token = api.put_claim("l", &claim, &by_own_session).await?.expect(201)?.token()?;
         cluster.kill_all()?;
         increased(&mut last_token, token)?;
         cluster.start_all()?;
         cluster.wait_serving().await?;
-        for api in Api::of_all(cluster)? {
+        for api in ContractApi::of_all(cluster)? {
             let seen = api.claim("l", &claim).await?;
             if seen.status == 404 || seen.text("state") != "held" || seen.token()? != token {
-                return Err(breach(format!("grant {token} was answered and then became {seen:?}")));
+                return Err(violation(format!("grant {token} was acknowledged and then became {seen:?}")));
             }
         }
-        let api = Api::of(cluster, 0)?;
+        let api = ContractApi::of(cluster, 0)?;
         api.release("l", &claim).await?;
         let token = api.put_claim("l", &next, &by_own_session).await?.expect(201)?.token()?;
         increased(&mut last_token, token)?;
@@ -151,9 +151,9 @@ async fn l2(cluster: &mut Cluster) -> Verdict {
     Ok(())
 }
 
-fn increased(last: &mut u64, token: u64) -> Result<(), Failure> {
+fn increased(last: &mut u64, token: u64) -> Result<(), RuleFailure> {
     if token <= *last {
-        return Err(breach(format!("token {token} was handed out after {last}")));
+        return Err(violation(format!("token {token} was handed out after {last}")));
     }
     *last = token;
     Ok(())

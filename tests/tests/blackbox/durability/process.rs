@@ -6,7 +6,7 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use holdfast_tests::harness::{Binary, Cluster, Metrics, NodeOptions, Scratch, Seen, Shell, poll};
+use holdfast_tests::harness::{Binary, Cluster, Metrics, NodeOptions, Polled, Scratch, Shell, poll};
 use rustix::fs::{CWD, Mode, OFlags, mkfifoat};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -26,12 +26,12 @@ async fn log_lines_that_cannot_be_written_are_counted() -> Result<()> {
     poll("dropped lines to be counted", TIMEOUT, async || {
         let metrics = Metrics::scrape(cluster.http(), &cluster.nodes()[0].ops_url()).await;
         match metrics.map(|metrics| metrics.value("holdfast_log_lines_dropped_total", &[])) {
-            Ok(Some(dropped)) if 0.0 < dropped => Seen::Ready(()),
-            other => Seen::NotYet(format!("{other:?}")),
+            Ok(Some(dropped)) if 0.0 < dropped => Polled::Ready(()),
+            other => Polled::NotYet(format!("{other:?}")),
         }
     })
     .await?;
-    ensure!(cluster.node_mut(0).stop().await?.success(), "the node did not stop in order");
+    ensure!(cluster.node_mut(0).stop().await?.success(), "the node did not shut down cleanly");
     Ok(())
 }
 
@@ -46,7 +46,7 @@ async fn a_node_serves_and_exits_although_its_output_is_never_read() -> Result<(
     ensure!(full.is_some_and(|error| error.kind() == ErrorKind::WouldBlock), "the pipe is not full");
 
     let mut cluster = serve_into(&scratch, &format!("'{}'", path.display())).await?;
-    ensure!(cluster.node_mut(0).stop().await?.success(), "the node did not stop in order");
+    ensure!(cluster.node_mut(0).stop().await?.success(), "the node did not shut down cleanly");
     std::fs::remove_file(cluster.nodes()[0].data_dir().join("identity"))?;
     cluster.node_mut(0).start()?;
     let status = cluster.node_mut(0).wait_exit(TIMEOUT).await?;
@@ -60,7 +60,7 @@ async fn a_panic_in_a_background_task_ends_the_node_with_its_reason() -> Result<
     let options = NodeOptions { args, env: Vec::new() };
     let mut cluster = Cluster::start_binary(&Binary::locate_seeded()?, 1, &options).await?;
     let node = cluster.node_mut(0);
-    ensure!(node.stop().await?.success(), "the node did not stop in order");
+    ensure!(node.stop().await?.success(), "the node did not shut down cleanly");
     ensure!(node.log_tail().contains("stopped"), "the last line is missing: {}", node.describe());
 
     node.set_env("HOLDFAST_SEEDED_BUG", "task-panics");

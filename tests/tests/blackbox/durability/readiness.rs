@@ -1,4 +1,4 @@
-//! What the probes say of a node that starts, that waits, that lost its quorum, that stops, and that was paused.
+//! The probes of a node that starts, waits for a cluster, loses its quorum, stops, or was paused.
 
 use std::process::Command;
 use std::time::Duration;
@@ -6,40 +6,40 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use holdfast_api::client::{Client, WriteOptions};
 use holdfast_api::query::ReadQuery;
-use holdfast_tests::harness::{Cluster, NodeOptions, Seen, poll};
+use holdfast_tests::harness::{Cluster, NodeOptions, Polled, poll};
 use reqwest::StatusCode;
 
 use crate::durability::load::NAMESPACE;
 
-/// Bound on a change of what a probe says; the quorum counts as lost long before.
-const PROBE_LIMIT: Duration = Duration::from_secs(20);
-/// Bound on a write through one given node.
-const WRITE_LIMIT: Duration = Duration::from_secs(20);
+/// Timeout for a probe to change its result; a lost quorum is detected much earlier.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(20);
+/// Timeout of a write through one given node.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// What `/livez` and `/readyz` answer.
+/// The responses of `/livez` and `/readyz`.
 #[derive(Debug)]
-struct Probes {
+struct ProbeResults {
     live: StatusCode,
     ready: StatusCode,
     reasons: String,
 }
 
-async fn probe(cluster: &Cluster, index: usize) -> Result<Probes> {
+async fn probe(cluster: &Cluster, index: usize) -> Result<ProbeResults> {
     let url = cluster.nodes()[index].ops_url();
     let live = cluster.http().get(format!("{url}/livez")).send().await?.status();
     let ready = cluster.http().get(format!("{url}/readyz")).send().await?;
     let (ready, reasons) = (ready.status(), ready.text().await?);
-    Ok(Probes { live, ready, reasons })
+    Ok(ProbeResults { live, ready, reasons })
 }
 
-/// Waits until `/readyz` answers `wanted`; `/livez` must answer 200 at every look. What readiness said.
+/// Waits until `/readyz` returns `wanted`, and returns its body. `/livez` must return 200 throughout.
 async fn wait_ready(cluster: &Cluster, index: usize, wanted: StatusCode) -> Result<String> {
-    let what = format!("/readyz of node {index} to answer {wanted}");
-    poll(&what, PROBE_LIMIT, async || match probe(cluster, index).await {
-        Ok(probes) if probes.live != StatusCode::OK => Seen::Ready(Err(probes)),
-        Ok(probes) if probes.ready == wanted => Seen::Ready(Ok(probes.reasons)),
-        Ok(probes) => Seen::NotYet(format!("{probes:?}")),
-        Err(error) => Seen::NotYet(format!("{error:#}")),
+    let what = format!("/readyz of node {index} to return {wanted}");
+    poll(&what, PROBE_TIMEOUT, async || match probe(cluster, index).await {
+        Ok(probes) if probes.live != StatusCode::OK => Polled::Ready(Err(probes)),
+        Ok(probes) if probes.ready == wanted => Polled::Ready(Ok(probes.reasons)),
+        Ok(probes) => Polled::NotYet(format!("{probes:?}")),
+        Err(error) => Polled::NotYet(format!("{error:#}")),
     })
     .await?
     .map_err(|probes| anyhow::anyhow!("the node is not live: {probes:?}"))
@@ -54,7 +54,7 @@ async fn wait_all_ready(cluster: &Cluster) -> Result<()> {
 
 /// Writes through one node and reads it back there.
 async fn serves(cluster: &Cluster, index: usize, value: &str) -> Result<()> {
-    let client = Client::builder([cluster.nodes()[index].api_url()]).deadline(WRITE_LIMIT).build()?;
+    let client = Client::builder([cluster.nodes()[index].api_url()]).deadline(WRITE_TIMEOUT).build()?;
     let options = WriteOptions::default();
     client.put_config(NAMESPACE, "probe", value.to_owned(), "text/plain", &options).await?;
     let read = client.get_config(NAMESPACE, "probe", &ReadQuery::default()).await?;
@@ -81,13 +81,13 @@ async fn open_slowly(cluster: &mut Cluster) -> Result<()> {
     cluster.node_mut(0).stop().await?;
     let identity = cluster.nodes()[0].data_dir().join("identity");
     let bytes = std::fs::read(&identity)?;
-    // Who reads a pipe waits until somebody writes to it: so slow is no disk.
+    // A read of a FIFO blocks until there is a writer, which simulates an arbitrarily slow disk.
     std::fs::remove_file(&identity)?;
     ensure!(Command::new("mkfifo").arg(&identity).status()?.success(), "mkfifo failed");
     cluster.node_mut(0).start()?;
     let reasons = wait_ready(cluster, 0, StatusCode::SERVICE_UNAVAILABLE).await?;
     ensure!(reasons.contains("starting"), "{reasons}");
-    // On a thread that nobody waits for: if the node is gone, this never ends.
+    // On a detached thread, because the write blocks forever if the node has exited.
     drop(std::thread::spawn(move || std::fs::write(identity, bytes)));
     wait_ready(cluster, 0, StatusCode::OK).await?;
     Ok(())
@@ -144,10 +144,10 @@ async fn pause_leader(cluster: &mut Cluster) -> Result<()> {
     cluster.node_mut(leader).pause()?;
     let other = (leader + 1) % 3;
     serves(cluster, other, "while the leader is paused").await?;
-    ensure!(term < cluster.status(other).await?.term, "nobody took over");
+    ensure!(term < cluster.status(other).await?.term, "no new leader was elected");
     cluster.node_mut(leader).resume()?;
-    // The first answer after the pause must not be from before it.
-    let client = Client::builder([cluster.nodes()[leader].api_url()]).deadline(WRITE_LIMIT).build()?;
+    // The first read after the pause must not return a stale value.
+    let client = Client::builder([cluster.nodes()[leader].api_url()]).deadline(WRITE_TIMEOUT).build()?;
     let read = client.get_config(NAMESPACE, "probe", &ReadQuery::default()).await?;
     ensure!(read.value.bytes == "while the leader is paused".as_bytes(), "{read:?}");
     wait_ready(cluster, leader, StatusCode::OK).await?;
@@ -155,7 +155,7 @@ async fn pause_leader(cluster: &mut Cluster) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_is_told_to_stop_is_unready_and_live_until_it_ends() -> Result<()> {
+async fn a_draining_node_is_live_and_not_ready_until_it_exits() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
     let result = drain(&mut cluster).await;
     result.map_err(|error| cluster.explain(error))
@@ -167,7 +167,7 @@ async fn drain(cluster: &mut Cluster) -> Result<()> {
     cluster.node_mut(leader).terminate()?;
     let reasons = wait_ready(cluster, leader, StatusCode::SERVICE_UNAVAILABLE).await?;
     ensure!(reasons.contains("shutting down"), "{reasons}");
-    // The node still takes requests while others learn that it leaves. That takes two seconds, so it is asked first.
+    // The node still accepts requests while it drains. That lasts only two seconds, so test it first.
     serves(cluster, leader, "while it stops").await?;
     for other in (0..3).filter(|index| *index != leader) {
         wait_ready(cluster, other, StatusCode::OK).await?;

@@ -1,9 +1,9 @@
-//! Power cuts under load, of one node and of all at once: everything that was not synced is gone, and nothing that was
-//! acknowledged may be.
+//! Power cuts under load, of one node and of all at once. All unsynced data is lost, but no acknowledged operation may
+//! be.
 //!
 //! ```text
-//!   clients ─▶ history ─────────────────────────────────────────▶ linearizable? the lock contract kept?
-//!   nodes   ─▶ ext4 on a disk of its own ─▶ cut: SIGKILL, shutdown ─▶ mounted again ─▶ started again
+//!   clients ─▶ history ─────────────────────────────────────────▶ linearizability and contract checkers
+//!   nodes   ─▶ ext4 on a private disk ─▶ cut: SIGKILL, shutdown ─▶ remount ─▶ restart
 //! ```
 
 use std::io::Write as _;
@@ -12,7 +12,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use holdfast_tests::harness::soak::{self, amount};
 use holdfast_tests::harness::{
-    Binary, Cluster, LoopDisk, NodeOptions, Tally, Workload, WorkloadOptions, cpu, keep,
+    Binary, Cluster, LoopDisk, NodeOptions, OperationCounts, Workload, WorkloadOptions, cpu, save_recording,
 };
 use holdfast_tests::history::{Budget, Header, Ledger, Recording, Report, check};
 use rand::rngs::StdRng;
@@ -20,42 +20,42 @@ use rand::{Rng as _, SeedableRng as _};
 use tokio_util::sync::CancellationToken;
 
 const SEED_DEFAULT: u64 = 20_260_501;
-/// Small, because each is made and mounted anew.
+/// Small, because each disk is created and remounted during the test.
 const DISK_BYTES: u64 = 192 << 20;
-/// Cuts of one cluster: more would make its history long to judge.
+/// Cuts per cluster; with more, its history would take long to check.
 const CUTS_PER_CLUSTER: u64 = 17;
-/// One cut in so many takes all nodes; the others take one.
+/// One in this many cuts hits all nodes; the others hit one.
 const CUTS_PER_CUT_OF_ALL: u64 = 3;
-/// Bounds of the time between a whole cluster and the next cut.
+/// The range of the delay between the cluster's recovery and the next cut.
 const GAP_MS: std::ops::Range<u64> = 100..500;
-/// The clients go on for so long after the last cut, to read what it left.
-const AFTERMATH: Duration = Duration::from_millis(700);
-/// Acknowledged writes and grants for each cut, or it did not hit a busy cluster.
+/// How long the clients continue after the last cut, to read the surviving data.
+const READ_BACK_TIME: Duration = Duration::from_millis(700);
+/// The minimum acknowledged writes and grants per cut, which show that the cluster was busy.
 const WRITES_PER_CUT_MIN: u64 = 10;
 const GRANTS_PER_CUT_MIN: u64 = 2;
 
 /// One power cut.
-struct Cut {
-    /// How long the cluster is whole before it.
+struct PowerCut {
+    /// The delay between the cluster's recovery and this cut.
     after: Duration,
-    /// The nodes that it takes.
+    /// The nodes that it hits.
     nodes: Vec<usize>,
 }
 
-/// Cuts of three nodes that follow from a seed.
-fn seeded_cuts(seed: u64, count: u64) -> Vec<Cut> {
+/// Generates `count` cuts for three nodes from a seed.
+fn seeded_cuts(seed: u64, count: u64) -> Vec<PowerCut> {
     let mut rng = StdRng::seed_from_u64(seed);
     let cut = |number: u64| {
         let after = Duration::from_millis(rng.random_range(GAP_MS));
         let one = rng.random_range(0..3);
         let nodes = if number.is_multiple_of(CUTS_PER_CUT_OF_ALL) { vec![0, 1, 2] } else { vec![one] };
-        Cut { after, nodes }
+        PowerCut { after, nodes }
     };
     (1..=count).map(cut).collect()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_power_cut_loses_what_was_acknowledged() -> Result<()> {
+async fn no_power_cut_loses_acknowledged_operations() -> Result<()> {
     if !LoopDisk::is_possible() {
         return Ok(());
     }
@@ -65,17 +65,18 @@ async fn no_power_cut_loses_what_was_acknowledged() -> Result<()> {
     for seed in first.. {
         let count = left.min(CUTS_PER_CLUSTER);
         let cuts = seeded_cuts(seed, count);
-        let (recording, report) = suffer(&Binary::locate()?, &NodeOptions::default(), seed, &cuts).await?;
+        let (recording, report) =
+            run_power_cuts(&Binary::locate()?, &NodeOptions::default(), seed, &cuts).await?;
         let history = &recording.history;
-        let tally = Tally::of(history);
-        // Not through `println!`, which the test runner keeps to itself.
-        writeln!(std::io::stdout(), "power cuts: seed {seed}, {count} cuts, {tally:?}")?;
+        let counts = OperationCounts::of(history);
+        // Not through `println!`, which the test runner captures.
+        writeln!(std::io::stdout(), "power cuts: seed {seed}, {count} cuts, {counts:?}")?;
         if !report.is_clean() {
-            let kept = keep(&recording)?;
+            let kept = save_recording(&recording)?;
             let why = report.explain(&history.operations);
             anyhow::bail!("seed {seed}; recording kept as {}; it is rejected:\n{why}", kept.display());
         }
-        let (writes, grants) = (u64::try_from(tally.writes)?, u64::try_from(tally.grants)?);
+        let (writes, grants) = (u64::try_from(counts.writes)?, u64::try_from(counts.grants)?);
         ensure!(count * WRITES_PER_CUT_MIN <= writes, "seed {seed}: {writes} writes in {count} cuts");
         ensure!(count * GRANTS_PER_CUT_MIN <= grants, "seed {seed}: {grants} grants in {count} cuts");
         left -= count;
@@ -86,12 +87,12 @@ async fn no_power_cut_loses_what_was_acknowledged() -> Result<()> {
     Ok(())
 }
 
-/// Cuts the power of a busy cluster again and again, and judges what its clients saw.
-async fn suffer(
+/// Cuts the power of a busy cluster repeatedly, and checks the history of its clients.
+async fn run_power_cuts(
     binary: &Binary,
     options: &NodeOptions,
     seed: u64,
-    cuts: &[Cut],
+    cuts: &[PowerCut],
 ) -> Result<(Recording, Report)> {
     let mut cluster = Cluster::start_on_disks(binary, 3, options, DISK_BYTES).await?;
     let work = WorkloadOptions {
@@ -102,30 +103,30 @@ async fn suffer(
         ..WorkloadOptions::default()
     };
     let workload = Workload::new(work, cluster.endpoints());
-    let (clients, harm) = (CancellationToken::new(), CancellationToken::new());
-    let hurting = async {
-        let hurt = async {
-            for Cut { after, nodes } in cuts {
-                if harm.run_until_cancelled(tokio::time::sleep(*after)).await.is_none() {
+    let (clients, faults) = (CancellationToken::new(), CancellationToken::new());
+    let injecting = async {
+        let inject = async {
+            for PowerCut { after, nodes } in cuts {
+                if faults.run_until_cancelled(tokio::time::sleep(*after)).await.is_none() {
                     return Ok(());
                 }
                 cluster.cut_power(nodes)?;
                 cluster.wait_serving().await?;
             }
-            tokio::time::sleep(AFTERMATH).await;
+            tokio::time::sleep(READ_BACK_TIME).await;
             anyhow::Ok(())
         };
-        let ended = hurt.await;
+        let ended = inject.await;
         clients.cancel();
         ended
     };
     let working = async {
         let ended = workload.run(&clients).await;
-        // Without clients there is nobody to hurt.
-        harm.cancel();
+        // Faults are pointless once the clients have stopped.
+        faults.cancel();
         ended
     };
-    let (history, ended) = tokio::join!(working, hurting);
+    let (history, ended) = tokio::join!(working, injecting);
     let history = history.and_then(|history| ended.map(|()| history));
     let history = history.map_err(|error| cluster.explain(error.context(format!("seed {seed}"))))?;
     drop(cluster);

@@ -1,4 +1,4 @@
-//! `holdfast lock run` as a user calls it.
+//! Runs `holdfast lock run` as a user does.
 
 use std::ffi::OsStr;
 use std::process::{Output, Stdio};
@@ -11,12 +11,12 @@ use tokio::io::{AsyncBufReadExt, AsyncRead, BufReader, Lines};
 use tokio::process::{Child, ChildStderr, ChildStdout, Command};
 use tokio::time::timeout;
 
-/// Bound on everything that a test waits for; far above what it takes on a loaded machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// Timeout of every wait, generous enough for a loaded machine.
+const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The program, and the cluster that it asks.
+/// The binary, and the endpoints that it uses.
 #[derive(Debug, Clone)]
-pub(super) struct Program {
+pub(super) struct LockRunCli {
     binary: Binary,
     endpoints: String,
     env: Vec<(String, String)>,
@@ -24,9 +24,9 @@ pub(super) struct Program {
     group: &'static str,
 }
 
-impl Program {
+impl LockRunCli {
     /// The binary under test and these endpoints.
-    pub(super) fn asking(endpoints: &[String]) -> Result<Self> {
+    pub(super) fn with_endpoints(endpoints: &[String]) -> Result<Self> {
         Ok(Self::of(Binary::locate()?, endpoints))
     }
 
@@ -39,13 +39,13 @@ impl Program {
         self
     }
 
-    /// The same for elections: `holdfast elect run`.
+    /// Runs `holdfast elect run` instead.
     pub(super) fn for_elections(mut self) -> Self {
         self.group = "elect";
         self
     }
 
-    /// `holdfast lock run` with these arguments, to be started.
+    /// Builds the command with these arguments.
     pub(super) fn command<S: AsRef<OsStr>>(&self, args: impl IntoIterator<Item = S>) -> Command {
         let mut command = Command::new(self.binary.path());
         command.args([self.group, "run"]).args(args).env("HOLDFAST_ENDPOINT", &self.endpoints);
@@ -64,33 +64,33 @@ impl Program {
         &self.endpoints
     }
 
-    /// Runs it to its end.
+    /// Runs it to completion.
     pub(super) async fn output<S: AsRef<OsStr>>(&self, args: impl IntoIterator<Item = S>) -> Result<Output> {
-        let ended = timeout(PATIENCE, self.command(args).output()).await;
+        let ended = timeout(TIMEOUT, self.command(args).output()).await;
         Ok(ended.context("it does not end")??)
     }
 
     /// Starts it.
-    pub(super) fn start<S: AsRef<OsStr>>(&self, args: impl IntoIterator<Item = S>) -> Result<Running> {
-        Running::start(self.command(args))
+    pub(super) fn start<S: AsRef<OsStr>>(&self, args: impl IntoIterator<Item = S>) -> Result<LockRunProcess> {
+        LockRunProcess::start(self.command(args))
     }
 }
 
-/// One run under way. Dropping it kills it, and the guard then kills its command.
+/// A running `lock run`. Dropping it kills the process, and its guard process then kills the command.
 #[derive(Debug)]
-pub(super) struct Running {
+pub(super) struct LockRunProcess {
     child: Child,
     out: Lines<BufReader<ChildStdout>>,
-    complaints: Lines<BufReader<ChildStderr>>,
+    errors: Lines<BufReader<ChildStderr>>,
 }
 
-impl Running {
+impl LockRunProcess {
     pub(super) fn start(mut command: Command) -> Result<Self> {
         let mut child = command.spawn().context("start holdfast lock run")?;
         let out = child.stdout.take().context("its output")?;
-        let complaints = child.stderr.take().context("its standard error")?;
-        let (out, complaints) = (BufReader::new(out).lines(), BufReader::new(complaints).lines());
-        Ok(Self { child, out, complaints })
+        let errors = child.stderr.take().context("its standard error")?;
+        let (out, errors) = (BufReader::new(out).lines(), BufReader::new(errors).lines());
+        Ok(Self { child, out, errors })
     }
 
     /// Its process id.
@@ -107,13 +107,13 @@ impl Running {
     pub(super) async fn line(&mut self) -> Result<String> {
         match next_line(&mut self.out).await? {
             Some(line) => Ok(line),
-            None => bail!("the command printed nothing more; {}", self.last_words().await),
+            None => bail!("the command printed nothing more; {}", self.remaining_stderr().await),
         }
     }
 
-    /// The next line on standard error that contains this.
-    pub(super) async fn complaint(&mut self, with: &str) -> Result<String> {
-        while let Some(line) = next_line(&mut self.complaints).await? {
+    /// The next line on standard error that contains `with`.
+    pub(super) async fn stderr_line(&mut self, with: &str) -> Result<String> {
+        while let Some(line) = next_line(&mut self.errors).await? {
             if line.contains(with) {
                 return Ok(line);
             }
@@ -121,15 +121,15 @@ impl Running {
         bail!("standard error ended without {with:?}")
     }
 
-    /// Its exit code, once it has ended.
+    /// Waits for it to exit, and returns its exit code.
     pub(super) async fn exit_code(&mut self) -> Result<i32> {
-        let status = timeout(PATIENCE, self.child.wait()).await.context("it does not end")??;
+        let status = timeout(TIMEOUT, self.child.wait()).await.context("it does not end")??;
         status.code().with_context(|| format!("it has no exit code: {status}"))
     }
 
-    async fn last_words(&mut self) -> String {
+    async fn remaining_stderr(&mut self) -> String {
         let mut words = Vec::new();
-        while let Ok(Some(line)) = next_line(&mut self.complaints).await {
+        while let Ok(Some(line)) = next_line(&mut self.errors).await {
             words.push(line);
         }
         words.join("\n")
@@ -137,17 +137,17 @@ impl Running {
 }
 
 async fn next_line<R: AsyncRead + Unpin>(lines: &mut Lines<BufReader<R>>) -> Result<Option<String>> {
-    Ok(timeout(PATIENCE, lines.next_line()).await.context("no further line")??)
+    Ok(timeout(TIMEOUT, lines.next_line()).await.context("no further line")??)
 }
 
-/// One node and the program that asks it.
-pub(super) async fn one_node() -> Result<(Cluster, Program)> {
+/// Starts one node, and returns it with a CLI that uses it.
+pub(super) async fn one_node() -> Result<(Cluster, LockRunCli)> {
     let cluster = Cluster::start_with(1, &NodeOptions::default()).await?;
-    let program = Program::asking(&cluster.endpoints())?;
+    let program = LockRunCli::with_endpoints(&cluster.endpoints())?;
     Ok((cluster, program))
 }
 
-/// What a finished run printed.
+/// Standard output and standard error of a finished run.
 pub(super) fn texts(output: &Output) -> (String, String) {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     (text(&output.stdout), text(&output.stderr))

@@ -1,9 +1,9 @@
-//! Sessions that are kept alive whatever else this program does.
+//! Sessions that are kept alive however busy the test process is.
 
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, ensure};
-use holdfast_tests::harness::description::send;
+use holdfast_tests::harness::openapi::send;
 use reqwest::{Client, StatusCode};
 use serde_json::json;
 use tokio::sync::oneshot;
@@ -13,15 +13,14 @@ use tokio::time::MissedTickBehavior;
 const TTL_MS: u64 = 10_000;
 const RENEWAL: Duration = Duration::from_secs(2);
 
-/// Sessions with a lock each. They are renewed on a thread of their own, because the crowd takes all of this program's
-/// others.
-pub(super) struct Sessions {
+/// Sessions that hold one lock each. A dedicated thread renews them, because the flood of writes saturates all others.
+pub(super) struct RenewedSessions {
     stop: oneshot::Sender<()>,
     thread: std::thread::JoinHandle<Result<usize>>,
 }
 
-impl Sessions {
-    /// Opens sessions and takes their locks; each is kept through one of the endpoints.
+impl RenewedSessions {
+    /// Opens sessions and acquires their locks. Each session is renewed through one of the endpoints.
     pub(super) async fn open(endpoints: Vec<String>, number: usize) -> Result<Self> {
         let (stop, stopped) = oneshot::channel();
         let (ready, all_open) = oneshot::channel();
@@ -32,10 +31,10 @@ impl Sessions {
                 let mut kept = JoinSet::new();
                 for session in 0..number {
                     let endpoint = endpoints[session % endpoints.len()].clone();
-                    take(&http, &endpoint, session).await?;
-                    kept.spawn(keep(http.clone(), endpoint, session));
+                    open_and_acquire(&http, &endpoint, session).await?;
+                    kept.spawn(renew(http.clone(), endpoint, session));
                 }
-                // Whoever waits may have given up.
+                // The caller may have stopped waiting.
                 let _ = ready.send(());
                 tokio::select! {
                     _ = stopped => {}
@@ -54,9 +53,9 @@ impl Sessions {
         Ok(Self { stop, thread })
     }
 
-    /// Ends the renewals; fails if a session was lost, or its lock.
+    /// Stops the renewals. Fails if a session or its lock was lost.
     pub(super) async fn all_alive(self) -> Result<usize> {
-        // The thread ends by itself when a session is lost.
+        // The thread exits by itself when a session is lost.
         let _ = self.stop.send(());
         ended(self.thread).await
     }
@@ -67,30 +66,30 @@ async fn ended(thread: std::thread::JoinHandle<Result<usize>>) -> Result<usize> 
     joined.map_err(|_| anyhow!("the sessions' thread panicked"))?
 }
 
-async fn take(http: &Client, endpoint: &str, session: usize) -> Result<()> {
+async fn open_and_acquire(http: &Client, endpoint: &str, session: usize) -> Result<()> {
     let opened =
         http.put(format!("{endpoint}/v1/sessions/kept-{session}")).json(&json!({ "ttl_ms": TTL_MS }));
     ensure!(send(opened).await?.status == StatusCode::CREATED, "session {session} was not opened");
     let claim = http.put(format!("{endpoint}/v1/namespaces/default/locks/kept-{session}/claims/a"));
     let taken = send(claim.json(&json!({ "session": format!("kept-{session}") }))).await?;
-    ensure!(taken.status == StatusCode::CREATED, "lock {session} was not taken");
+    ensure!(taken.status == StatusCode::CREATED, "lock {session} was not acquired");
     Ok(())
 }
 
-/// Renews a session until it is lost. A keepalive that was not answered, or with a 503 or 504, is repeated, as by any
-/// client; 429 is for others.
-async fn keep(http: Client, endpoint: String, session: usize) -> Result<()> {
+/// Renews a session until it is lost. Like any client, it retries after no response, 503 or 504. A keepalive must never
+/// get 429.
+async fn renew(http: Client, endpoint: String, session: usize) -> Result<()> {
     let mut ticks = tokio::time::interval(RENEWAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
         let sent = send(http.post(format!("{endpoint}/v1/sessions/kept-{session}/keepalive"))).await;
-        let Ok(answer) = sent else { continue };
-        let status = answer.status;
+        let Ok(response) = sent else { continue };
+        let status = response.status;
         ensure!(
             status == StatusCode::OK || status.is_server_error(),
-            "the keepalive of session {session} was answered {status}: {}",
-            answer.text()
+            "the keepalive of session {session} returned {status}: {}",
+            response.text()
         );
     }
 }

@@ -1,32 +1,32 @@
-//! Far more writers than the cluster can serve, and half-sent bodies that take all the room for large ones.
+//! Far more writers than the cluster can serve, and half-sent requests that use up the memory for large bodies.
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use holdfast_tests::harness::description::send;
-use holdfast_tests::harness::{Cluster, Metrics, Seen, cpu, poll};
+use holdfast_tests::harness::openapi::send;
+use holdfast_tests::harness::{Cluster, Metrics, Polled, cpu, poll};
 use reqwest::{Client, StatusCode};
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
 
-use crate::overload::crowd;
-use crate::overload::sessions::Sessions;
-use crate::rest::wire::{ask, connect};
+use crate::overload::flood;
+use crate::overload::sessions::RenewedSessions;
+use crate::rest::wire::{connect, raw_request};
 
 const SESSIONS: usize = 60;
 const WRITERS: usize = 1_500;
 const LENGTH: Duration = Duration::from_secs(8);
-/// As many megabytes as a node receives at a time.
+/// Requests of 1 MiB that together fill a node's memory for bodies.
 pub(super) const HALF_SENT: usize = 32;
 pub(super) const LARGE_BYTES: usize = 1 << 20;
-/// Far above what a node takes, far below what all those requests would take if they were let in.
+/// Far above a node's normal use, and far below what admitting all requests would need.
 const MEMORY_MIB_MAX: u64 = 700;
-/// For one request afterwards, on a machine that does other things too.
+/// Timeout of one request after the overload, on a shared machine.
 const SERVED_WITHIN: Duration = Duration::from_secs(5);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cluster_that_has_too_much_to_do_refuses_work_and_keeps_every_session() -> Result<()> {
+async fn an_overloaded_cluster_sheds_work_and_keeps_every_session() -> Result<()> {
     let _cpu = cpu::all().await;
     let cluster = Cluster::start(3).await?;
     let result = overload(&cluster).await;
@@ -36,29 +36,29 @@ async fn a_cluster_that_has_too_much_to_do_refuses_work_and_keeps_every_session(
 async fn overload(cluster: &Cluster) -> Result<()> {
     let leader = cluster.wait_leader().await?;
     let before = cluster.status(leader).await?;
-    let sessions = Sessions::open(cluster.endpoints(), SESSIONS).await?;
+    let sessions = RenewedSessions::open(cluster.endpoints(), SESSIONS).await?;
 
     let half_sent = send_halves(cluster.nodes()[leader].addresses().api).await?;
     let endpoints = cluster.endpoints();
-    let (told, large, memory) = tokio::join!(
-        crowd::write(&endpoints, WRITERS, LENGTH),
+    let (outcomes, large, memory) = tokio::join!(
+        flood::write(&endpoints, WRITERS, LENGTH),
         large_writes(&endpoints[leader]),
         largest_memory_mib(cluster),
     );
     drop(half_sent);
-    let (told, memory) = (told?, memory?);
+    let (outcomes, memory) = (outcomes?, memory?);
     large?;
 
-    // Not a moment to recover: what was refused is over, and what was let in is little.
+    // Allow no time to recover: rejected requests are finished, and few were admitted.
     let http = Client::builder().no_proxy().timeout(SERVED_WITHIN).build()?;
     for (number, endpoint) in endpoints.iter().enumerate() {
-        let written = crowd::put(&http, endpoint, &format!("after/{number}"), vec![b'x'; 100]).await?;
+        let written = flood::put(&http, endpoint, &format!("after/{number}"), vec![b'x'; 100]).await?;
         ensure!(written, "node {number} refuses a write after the overload");
     }
-    let large = poll("room for a large value", SERVED_WITHIN, async || {
-        match crowd::put(&http, &endpoints[leader], "after/large", vec![b'x'; LARGE_BYTES]).await {
-            Ok(true) => Seen::Ready(()),
-            other => Seen::NotYet(format!("{other:?}")),
+    let large = poll("capacity for a large value", SERVED_WITHIN, async || {
+        match flood::put(&http, &endpoints[leader], "after/large", vec![b'x'; LARGE_BYTES]).await {
+            Ok(true) => Polled::Ready(()),
+            other => Polled::NotYet(format!("{other:?}")),
         }
     });
     large.await?;
@@ -75,23 +75,23 @@ async fn overload(cluster: &Cluster) -> Result<()> {
     ensure!(memory < MEMORY_MIB_MAX, "a node took {memory} MiB");
 
     let http = Client::builder().no_proxy().build()?;
-    let stored = crowd::stored(&http, &endpoints[leader]).await?;
-    let lost = told.written.difference(&stored).next();
+    let stored = flood::stored(&http, &endpoints[leader]).await?;
+    let lost = outcomes.written.difference(&stored).next();
     ensure!(lost.is_none(), "{lost:?} was acknowledged and is not there");
-    let applied = told.refused.intersection(&stored).next();
+    let applied = outcomes.rejected.intersection(&stored).next();
     ensure!(applied.is_none(), "{applied:?} was refused and is there");
-    ensure!(WRITERS < told.written.len(), "only {} writes were served", told.written.len());
+    ensure!(WRITERS < outcomes.written.len(), "only {} writes were served", outcomes.written.len());
     let metrics = Metrics::scrape(&http, &cluster.nodes()[leader].ops_url()).await?;
-    let refused = metrics.sum("holdfast_http_requests_refused", &[]).context("refusals are counted")?;
-    ensure!(1.0 <= refused, "nothing was refused");
+    let rejected = metrics.sum("holdfast_http_requests_refused", &[]).context("rejections are counted")?;
+    ensure!(1.0 <= rejected, "nothing was refused");
     Ok(())
 }
 
-/// Begins writes that take all the room for large bodies, and ends none of them.
+/// Starts writes that use up the memory for large bodies, and completes none of them.
 pub(super) async fn send_halves(api: SocketAddr) -> Result<Vec<TcpStream>> {
     let mut streams = Vec::new();
     for number in 0..HALF_SENT {
-        let request = ask("PUT", format!("/v1/namespaces/default/config/half/{number}"));
+        let request = raw_request("PUT", format!("/v1/namespaces/default/config/half/{number}"));
         let mut stream = connect(api).await;
         stream.write_all(&request.header("Content-Length", LARGE_BYTES.to_string()).head()).await?;
         stream.write_all(&[b'x'; 1_000]).await?;
@@ -102,18 +102,18 @@ pub(super) async fn send_halves(api: SocketAddr) -> Result<Vec<TcpStream>> {
 
 const LARGE_WRITES: usize = 3;
 
-/// Large writes, none of which finds room.
+/// Sends large writes, all of which must be rejected.
 async fn large_writes(endpoint: &str) -> Result<()> {
     let http = Client::builder().no_proxy().timeout(Duration::from_secs(30)).build()?;
     for number in 0..LARGE_WRITES {
         let written =
-            crowd::put(&http, endpoint, &format!("large/{number}"), vec![b'x'; LARGE_BYTES]).await?;
+            flood::put(&http, endpoint, &format!("large/{number}"), vec![b'x'; LARGE_BYTES]).await?;
         ensure!(!written, "a node takes more bytes than it may");
     }
     Ok(())
 }
 
-/// The memory of the largest node, looked at until the load is over.
+/// The peak resident memory of any node, sampled until the load ends.
 async fn largest_memory_mib(cluster: &Cluster) -> Result<u64> {
     let until = tokio::time::Instant::now() + LENGTH;
     let mut largest = 0;

@@ -1,19 +1,19 @@
-//! HTTP/1.1 as bytes: a request goes out exactly as it is written here, a client library would correct it.
+//! Raw HTTP/1.1: a request is sent exactly as it is written, where a client library would correct it.
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use holdfast_tests::harness::description::{Exchange, witness};
+use holdfast_tests::harness::openapi::{Exchange, validate_response};
 use serde_json::Value;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-/// No request of these tests may take longer, waits included: then it hangs.
-const HANG_LIMIT: Duration = Duration::from_secs(30);
+/// A request that takes longer than this, waits included, counts as hanging.
+const HANG_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A request in the making.
+/// A request builder.
 #[derive(Clone, Debug)]
-pub(crate) struct Ask {
+pub(crate) struct RawRequest {
     pub(crate) method: String,
     pub(crate) target: String,
     pub(crate) headers: Vec<(String, String)>,
@@ -21,24 +21,24 @@ pub(crate) struct Ask {
 }
 
 /// A request with this method and target, both sent as they are.
-pub(crate) fn ask(method: &str, target: impl Into<String>) -> Ask {
-    Ask { method: method.to_owned(), target: target.into(), headers: Vec::new(), body: None }
+pub(crate) fn raw_request(method: &str, target: impl Into<String>) -> RawRequest {
+    RawRequest { method: method.to_owned(), target: target.into(), headers: Vec::new(), body: None }
 }
 
-impl Ask {
+impl RawRequest {
     /// Adds a header line, also a second one of the same name.
     pub(crate) fn header(mut self, name: &str, value: impl Into<String>) -> Self {
         self.headers.push((name.to_owned(), value.into()));
         self
     }
 
-    /// Sets the body without saying what it is.
+    /// Sets the body without a `Content-Type`.
     pub(crate) fn body(mut self, body: impl Into<Vec<u8>>) -> Self {
         self.body = Some(body.into());
         self
     }
 
-    /// Sets a body that says it is JSON, whatever it is.
+    /// Sets a body that is declared as JSON, whatever it contains.
     pub(crate) fn json_text(self, text: impl Into<Vec<u8>>) -> Self {
         self.header("Content-Type", "application/json").body(text)
     }
@@ -48,7 +48,7 @@ impl Ask {
         self.json_text(value.to_string())
     }
 
-    /// The head, up to and with the empty line.
+    /// The request line and headers, including the empty line.
     pub(crate) fn head(&self) -> Vec<u8> {
         let mut head = format!("{} {} HTTP/1.1\r\n", self.method, self.target);
         let names_host = self.headers.iter().any(|(name, _)| name.eq_ignore_ascii_case("host"));
@@ -77,15 +77,15 @@ impl Ask {
     }
 }
 
-/// An answer.
+/// A response.
 #[derive(Clone, Debug)]
-pub(crate) struct Reply {
+pub(crate) struct RawResponse {
     pub(crate) status: u16,
     pub(crate) headers: Vec<(String, String)>,
     pub(crate) body: Vec<u8>,
 }
 
-impl Reply {
+impl RawResponse {
     /// The header's value, if it is there; fails when it is there twice.
     pub(crate) fn header(&self, name: &str) -> Option<&str> {
         let mut values = self.headers.iter().filter(|(found, _)| found.eq_ignore_ascii_case(name));
@@ -117,11 +117,11 @@ impl Reply {
         digits.and_then(|digits| digits.parse().ok()).unwrap_or_else(|| panic!("ETag {tag:?}"))
     }
 
-    /// Holds it against the description of the API, as the answer to a request.
+    /// Validates the response to this request against the OpenAPI document.
     #[track_caller]
-    pub(crate) fn witness(&self, method: &str, target: &str) {
+    pub(crate) fn validate_response(&self, method: &str, target: &str) {
         let Self { status, headers, body } = self;
-        witness(&Exchange { method, target, status: *status, headers, body: Some(body) });
+        validate_response(&Exchange { method, target, status: *status, headers, body: Some(body) });
     }
 
     /// Fails unless the status is this one.
@@ -131,9 +131,9 @@ impl Reply {
         self
     }
 
-    /// The body of a refusal: a problem document of this status and code that says that nothing was applied.
+    /// Checks that the response is a problem document with this status and code and `applied: no`, and returns it.
     #[track_caller]
-    pub(crate) fn refused(&self, status: u16, code: &str) -> Value {
+    pub(crate) fn rejected(&self, status: u16, code: &str) -> Value {
         assert_eq!(self.status, status, "{code} expected: {}", self.shown());
         assert_eq!(self.header("Content-Type"), Some("application/problem+json"), "{}", self.shown());
         let problem = self.value();
@@ -149,76 +149,77 @@ impl Reply {
         problem
     }
 
-    /// Status, headers and the beginning of the body, for a message.
+    /// The status, the headers and the start of the body, for a failure message.
     pub(crate) fn shown(&self) -> String {
         let body: String = self.text().chars().take(600).collect();
         format!("{} {:?} {body}", self.status, self.headers)
     }
 }
 
-/// Why there is no answer.
+/// Why there is no response.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum NoReply {
-    /// The connection was closed without a whole answer.
+pub(crate) enum NoResponse {
+    /// The connection was closed before a complete response.
     #[error("closed after {0:?}")]
     Closed(String),
-    /// Nothing came in time.
-    #[error("no answer within {HANG_LIMIT:?}")]
+    /// The response timed out.
+    #[error("no response within {HANG_TIMEOUT:?}")]
     Hangs,
     /// The socket failed.
     #[error(transparent)]
     Io(#[from] std::io::Error),
 }
 
-/// Connects.
+/// Connects, or panics.
 pub(crate) async fn connect(address: SocketAddr) -> TcpStream {
     TcpStream::connect(address).await.unwrap_or_else(|error| panic!("connect to {address}: {error}"))
 }
 
-/// Sends bytes on a connection of their own and reads one answer, which must be one that the API has.
-pub(crate) async fn exchange(address: SocketAddr, bytes: &[u8]) -> Result<Reply, NoReply> {
+/// Sends bytes on a new connection, reads one response and validates it against the OpenAPI document.
+pub(crate) async fn exchange(address: SocketAddr, bytes: &[u8]) -> Result<RawResponse, NoResponse> {
     let mut stream = TcpStream::connect(address).await?;
-    // A server that refuses early may close its side while we still write: the answer counts, not the write.
-    let _ = tokio::time::timeout(HANG_LIMIT, stream.write_all(bytes)).await.map_err(|_| NoReply::Hangs)?;
-    let reply = read_reply(&mut stream).await?;
+    // A server that rejects early may close while the request is still being written. Only the response matters.
+    let _ =
+        tokio::time::timeout(HANG_TIMEOUT, stream.write_all(bytes)).await.map_err(|_| NoResponse::Hangs)?;
+    let reply = read_response(&mut stream).await?;
     let line = bytes.split(|byte| *byte == b'\r').next().map(String::from_utf8_lossy).unwrap_or_default();
     let mut words = line.split(' ');
     if let (Some(method), Some(target)) = (words.next(), words.next()) {
-        reply.witness(method, target);
+        reply.validate_response(method, target);
     }
     Ok(reply)
 }
 
 /// Sends any request, `HEAD` included, and reads until the connection closes. The response is not checked against the OpenAPI
 /// document.
-pub(crate) async fn unchecked(address: SocketAddr, request: &Ask) -> Reply {
+pub(crate) async fn unchecked(address: SocketAddr, request: &RawRequest) -> RawResponse {
     let mut stream = connect(address).await;
     stream.write_all(&request.bytes()).await.expect("the request is sent");
     let mut bytes = Vec::new();
     // The connection may be reset after the response.
     let _ =
-        tokio::time::timeout(HANG_LIMIT, stream.read_to_end(&mut bytes)).await.expect("a response in time");
+        tokio::time::timeout(HANG_TIMEOUT, stream.read_to_end(&mut bytes)).await.expect("a response in time");
     let (reply, _, used) = parse_head(&bytes).unwrap_or_else(|| panic!("no response to {request:?}"));
-    Reply { body: bytes.split_off(used), ..reply }
+    RawResponse { body: bytes.split_off(used), ..reply }
 }
 
-/// Sends the head only and waits for the answer.
-pub(crate) async fn answer_to_head(address: SocketAddr, request: &Ask) -> Reply {
+/// Sends only the head, and waits for the response.
+pub(crate) async fn response_to_head(address: SocketAddr, request: &RawRequest) -> RawResponse {
     let mut stream = connect(address).await;
     stream.write_all(&request.head()).await.expect("the head goes out");
-    let reply = read_reply(&mut stream)
+    let reply = read_response(&mut stream)
         .await
         .unwrap_or_else(|error| panic!("{} {}: {error}", request.method, request.target));
-    reply.witness(&request.method, &request.target);
+    reply.validate_response(&request.method, &request.target);
     reply
 }
 
-/// Reads one final answer; interim ones (1xx) are skipped.
-pub(crate) async fn read_reply(stream: &mut TcpStream) -> Result<Reply, NoReply> {
-    tokio::time::timeout(HANG_LIMIT, read_on(stream)).await.unwrap_or(Err(NoReply::Hangs))
+/// Reads one final response; interim ones (1xx) are skipped.
+pub(crate) async fn read_response(stream: &mut TcpStream) -> Result<RawResponse, NoResponse> {
+    tokio::time::timeout(HANG_TIMEOUT, read_on(stream)).await.unwrap_or(Err(NoResponse::Hangs))
 }
 
-async fn read_on(stream: &mut TcpStream) -> Result<Reply, NoReply> {
+async fn read_on(stream: &mut TcpStream) -> Result<RawResponse, NoResponse> {
     let mut bytes = Vec::new();
     loop {
         while let Some((reply, length, used)) = parse_head(&bytes) {
@@ -227,20 +228,20 @@ async fn read_on(stream: &mut TcpStream) -> Result<Reply, NoReply> {
                 continue;
             }
             if used + length <= bytes.len() {
-                return Ok(Reply { body: bytes[used..used + length].to_vec(), ..reply });
+                return Ok(RawResponse { body: bytes[used..used + length].to_vec(), ..reply });
             }
             break;
         }
         let read = stream.read_buf(&mut bytes).await;
         match read {
-            Ok(0) | Err(_) => return Err(NoReply::Closed(String::from_utf8_lossy(&bytes).into_owned())),
+            Ok(0) | Err(_) => return Err(NoResponse::Closed(String::from_utf8_lossy(&bytes).into_owned())),
             Ok(_) => {}
         }
     }
 }
 
-/// The head of an answer, the length of its body and where that begins.
-fn parse_head(bytes: &[u8]) -> Option<(Reply, usize, usize)> {
+/// Parses the head of a response. Returns it with the length and the offset of the body.
+fn parse_head(bytes: &[u8]) -> Option<(RawResponse, usize, usize)> {
     let end = bytes.windows(4).position(|window| window == b"\r\n\r\n")?;
     let head = std::str::from_utf8(&bytes[..end]).unwrap_or_else(|_| panic!("a head that is not text"));
     let mut lines = head.split("\r\n");
@@ -251,8 +252,8 @@ fn parse_head(bytes: &[u8]) -> Option<(Reply, usize, usize)> {
         .map(|line| line.split_once(':').unwrap_or_else(|| panic!("not a header: {line:?}")))
         .map(|(name, value)| (name.to_owned(), value.trim().to_owned()))
         .collect();
-    let reply = Reply { status, headers, body: Vec::new() };
-    assert_eq!(reply.header("Transfer-Encoding"), None, "answers have a length");
+    let reply = RawResponse { status, headers, body: Vec::new() };
+    assert_eq!(reply.header("Transfer-Encoding"), None, "responses have a length");
     let bodiless = status < 200 || status == 204 || status == 304;
     let length = reply.header("Content-Length").map_or(0, |text| text.parse().expect("a length"));
     Some((reply, if bodiless { 0 } else { length }, end + 4))

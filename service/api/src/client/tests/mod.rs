@@ -1,10 +1,11 @@
-//! The client against a scripted server: what it sends, what it repeats, what it concludes.
+//! Tests of the client against a mock server: its requests, its retries and the results that it reports.
 
 mod backup;
+mod compat;
 mod config;
 mod failover;
 mod guard;
-mod scripted;
+mod mock_server;
 mod session;
 mod transport;
 mod watch;
@@ -16,40 +17,40 @@ use serde::Serialize;
 use crate::{
     Problem,
     claims::{ClaimView, ContestName, HeldClaim},
-    client::{Client, ClientBuilder, ManualClock, tests::scripted::Server},
+    client::{Client, ClientBuilder, ManualClock, tests::mock_server::MockServer},
     sessions::{ClaimRef, KeepaliveView, LiveState, SessionView},
 };
-use scripted::Response;
+use mock_server::MockResponse;
 
 const TTL: Duration = Duration::from_secs(10);
-/// What the lease of `TTL` leaves to its holder.
+/// The local lease of a session with `TTL`.
 const USABLE: Duration = Duration::from_millis(9_890);
 
-/// How long something that must happen may take on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// The time allowed for an expected event on a busy machine.
+const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Fails instead of waiting for ever.
-async fn soon<T>(future: impl Future<Output = T>) -> T {
-    tokio::time::timeout(PATIENCE, future).await.expect("this must happen soon")
+/// Awaits the future, and panics after `TEST_TIMEOUT`.
+async fn with_timeout<T>(future: impl Future<Output = T>) -> T {
+    tokio::time::timeout(TEST_TIMEOUT, future).await.expect("this must happen soon")
 }
 
-fn client(servers: &[&Server]) -> Client {
+fn client(servers: &[&MockServer]) -> Client {
     client_on(&Arc::new(ManualClock::default()), servers)
 }
 
-fn client_on(clock: &Arc<ManualClock>, servers: &[&Server]) -> Client {
+fn client_on(clock: &Arc<ManualClock>, servers: &[&MockServer]) -> Client {
     unhedged(Client::builder(servers.iter().map(|server| server.address())).clock(Arc::clone(clock) as _))
 }
 
 /// Builds a client that sends one attempt at a time, however busy the machine is.
 fn unhedged(mut builder: ClientBuilder) -> Client {
-    builder.limits.hedge = PATIENCE;
-    builder.limits.overdue = PATIENCE;
+    builder.timeouts.hedge = TEST_TIMEOUT;
+    builder.timeouts.overdue = TEST_TIMEOUT;
     builder.build().unwrap()
 }
 
-/// An address that refuses connections as long as the socket lives: bound, so that nobody else gets it, but not
-/// listening.
+/// Returns an address that refuses connections while the socket exists. The socket is bound, so that no other
+/// process gets the port, but does not listen.
 fn refusing() -> (tokio::net::TcpSocket, String) {
     let socket = tokio::net::TcpSocket::new_v4().unwrap();
     socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
@@ -57,12 +58,14 @@ fn refusing() -> (tokio::net::TcpSocket, String) {
     (socket, address)
 }
 
-fn json(status: u16, body: &impl Serialize) -> Response {
-    Response::new(status).header("Content-Type", "application/json").body(serde_json::to_vec(body).unwrap())
+fn json(status: u16, body: &impl Serialize) -> MockResponse {
+    MockResponse::new(status)
+        .header("Content-Type", "application/json")
+        .body(serde_json::to_vec(body).unwrap())
 }
 
-fn problem(problem: Problem) -> Response {
-    Response::new(problem.status())
+fn problem(problem: Problem) -> MockResponse {
+    MockResponse::new(problem.status())
         .header("Content-Type", "application/problem+json")
         .body(serde_json::to_vec(&problem).unwrap())
 }
@@ -85,7 +88,7 @@ fn keepalive_view(claims: Vec<ClaimRef>) -> KeepaliveView {
     KeepaliveView { ttl_ms: 10_000, remaining_ms: 10_000, claims }
 }
 
-/// The claim of `lock` as the service grants it.
+/// Returns a granted claim.
 fn held(claim: &str, session: &str) -> ClaimView {
     ClaimView::Held(HeldClaim {
         claim: claim.to_owned(),
@@ -97,7 +100,7 @@ fn held(claim: &str, session: &str) -> ClaimView {
     })
 }
 
-/// The same claim as its session lists it.
+/// Returns the entry of that claim in its session's list.
 fn listed(claim: &str) -> ClaimRef {
     ClaimRef {
         namespace: "default".to_owned(),

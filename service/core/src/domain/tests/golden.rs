@@ -1,5 +1,5 @@
-//! The bytes that disks and logs hold, pinned in `format_1.txt`. Whoever changes a line there decides to change a format,
-//! and then owes a new format number and a reader of this one.
+//! The stored and logged bytes, pinned in `format_1.txt`. Changing a line there changes a format,
+//! which needs a new format number and a reader for the old one.
 
 use bytes::Bytes;
 use serde::Serialize;
@@ -11,13 +11,13 @@ use super::{
     claim_ref, config_key, default_ns, id, leader, lock_ref, ns, rev, scope, session_ref, token, wait_ref,
 };
 use crate::domain::batch::RemovedNode;
-use crate::domain::claim::{Claim, KnownClaim, Standing, Takes};
+use crate::domain::claim::{Claim, ClaimStatus, ClaimTarget, KnownClaim};
 use crate::domain::compaction::Superseded;
 use crate::domain::config::{ConfigHead, ConfigVersion};
 use crate::domain::election::ElectionValue;
 use crate::domain::event_log::LoggedEvent;
 use crate::domain::holders::{Grant, Holders};
-use crate::domain::lock::{Idle, Lock, Place};
+use crate::domain::lock::{IdleSince, Lock, PositionRow};
 use crate::domain::namespace::Namespace;
 use crate::domain::replay::{Replay, ReplayAge};
 use crate::domain::session::Session;
@@ -25,7 +25,7 @@ use crate::domain::session_claims::SessionClaims;
 use crate::domain::tombstone::{ClaimTombstone, KeptBy, SessionTombstone};
 use crate::domain::{
     Acquire, AcquireSet, Change, ClaimOwner, Command, Compact, Compare, Comparison, ConfigItem, Counters,
-    DeleteConfig, EndReason, Expire, Guard, Holder, IfHeld, KeyTest, LEVEL, LockKind, LockMode, LockRef,
+    DeleteConfig, EndReason, Expire, Guard, Holder, IfHeld, KeyTest, Level, LockKind, LockMode, LockRef,
     Meta, Outcome, Precondition, Proclaim, Proposal, ProposalError, PutConfig, Rejection, RollbackConfig,
     SessionSpec, Settings, StuckWait, Success, Table, Txn, TxnOp, TxnResult, record,
 };
@@ -362,12 +362,12 @@ const fn outcome_name(outcome: &Outcome) -> &'static str {
 
 /// Names with their bytes. Each record is also read back from the pinned bytes.
 #[derive(Default)]
-struct Lines {
+struct GoldenLines {
     written: Vec<String>,
     misread: Vec<String>,
 }
 
-impl Lines {
+impl GoldenLines {
     fn add(&mut self, name: &str, bytes: &[u8]) {
         self.written.push(format!("{name} = {}", hex(bytes)));
     }
@@ -386,7 +386,7 @@ impl Lines {
     }
 }
 
-impl Lines {
+impl GoldenLines {
     fn claim(&mut self, name: &str, claim: &Claim) {
         let known = KnownClaim::<Claim, ClaimTombstone>::Live(claim.clone());
         self.record(&format!("claim {name}"), Table::Claim, &known);
@@ -397,7 +397,7 @@ fn numbered<'n>(kind: &str, names: impl Iterator<Item = &'n str>) -> Vec<String>
     names.enumerate().map(|(at, name)| format!("{kind} {at} {name}")).collect()
 }
 
-fn add_records(lines: &mut Lines) {
+fn add_records(lines: &mut GoldenLines) {
     let time = LogTime::from_ms(70_000);
     let node = |number| NodeId::new(number).unwrap();
     let meta = Meta {
@@ -406,7 +406,7 @@ fn add_records(lines: &mut Lines) {
         compacted_revision: rev(200),
         changes_from: rev(199),
         events_compacted_revision: rev(250),
-        level: LEVEL,
+        level: Level::FIRST,
         cluster_id: Some("c1".to_owned()),
         history_id: 7,
         settings: Settings::default(),
@@ -446,7 +446,7 @@ fn add_records(lines: &mut Lines) {
     let claims_from = rev(299);
     let ended = SessionTombstone { reason: EndReason::Expired, revision: rev(300), time, claims_from };
     lines.record("session-tombstone", Table::SessionTombstone, &ended);
-    let idle = Some(Idle { time, revision: rev(300) });
+    let idle = Some(IdleSince { time, revision: rev(300) });
     let holder = Grant { token: token(300), claim: claim_ref("a/lock", "x").claim };
     let lock = Lock {
         last_token: token(300),
@@ -457,27 +457,27 @@ fn add_records(lines: &mut Lines) {
         queue_from: rev(301),
         delay_until: Some(time),
         idle,
-        aged: Some(Idle { time, revision: rev(299) }),
+        aged: Some(IdleSince { time, revision: rev(299) }),
     };
     lines.record("lock", Table::Lock, &lock);
-    let place = Place { claim: claim_ref("a/lock", "x").claim };
+    let place = PositionRow { claim: claim_ref("a/lock", "x").claim };
     lines.record("holder", Table::Holder, &place);
     lines.record("queue", Table::Queue, &place);
     let held = Claim {
         session: id("s"),
         own_ttl_ms: Some(5_000),
-        takes: Takes::Lock(LockMode::Exclusive),
+        target: ClaimTarget::Lock(LockMode::Exclusive),
         label: "label".to_owned(),
-        standing: Standing::Held { token: token(300), since: time },
+        status: ClaimStatus::Held { token: token(300), since: time },
     };
     lines.claim("held", &held);
-    let standing = Standing::Queued { enqueued: rev(300), since: time, wait_ms: 300, keep_waiting: true };
-    let queued = Claim { standing, own_ttl_ms: None, ..held };
+    let status = ClaimStatus::Queued { enqueued: rev(300), since: time, wait_ms: 300, keep_waiting: true };
+    let queued = Claim { status, own_ttl_ms: None, ..held };
     lines.claim("queued", &queued);
-    let part = Claim { takes: Takes::Part(LockMode::Shared), ..queued };
+    let part = Claim { target: ClaimTarget::Part(LockMode::Shared), ..queued };
     lines.claim("part", &part);
     let locks = BTreeMap::from([(lock_ref("a").lock, LockMode::Shared)]);
-    lines.claim("set", &Claim { takes: Takes::Set(locks), ..part });
+    lines.claim("set", &Claim { target: ClaimTarget::Set(locks), ..part });
     let ended = ClaimTombstone {
         reason: EndReason::Forced,
         token: Some(token(299)),
@@ -539,7 +539,7 @@ fn add_records(lines: &mut Lines) {
     lines.record("removed-node", Table::RemovedNode, &RemovedNode { revision: rev(300) });
 }
 
-/// What the log of events keeps.
+/// The changes that the event log stores.
 fn logged_changes() -> [(&'static str, Change); 8] {
     let (claim, session) = (claim_ref("a/lock", "x"), id("s"));
     [
@@ -603,14 +603,14 @@ fn proposals() -> Vec<Proposal> {
     let time = LogTime::from_ms(70_000);
     let proposal = |(at, command)| {
         let replay = (at == 1).then(|| scope(9));
-        Proposal { level: LEVEL, time, replay, command }
+        Proposal { level: Level::FIRST, time, replay, command }
     };
     commands().into_iter().enumerate().map(proposal).collect()
 }
 
 #[test]
 fn every_format_is_as_it_is_pinned() {
-    let mut lines = Lines::default();
+    let mut lines = GoldenLines::default();
     let proposals = proposals();
     let names = numbered("proposal", proposals.iter().map(|proposal| command_name(&proposal.command)));
     for (name, proposal) in names.iter().zip(&proposals) {

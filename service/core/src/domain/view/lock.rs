@@ -1,13 +1,15 @@
 //! Reads of locks and claims.
 
-use bytes::Bytes;
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
 use super::{Page, View};
-use crate::domain::claim::{self, Claim, KnownClaim, Standing, Takes};
+use crate::domain::claim::{self, Claim, ClaimStatus, ClaimTarget, KnownClaim};
 use crate::domain::election::ElectionValue;
 use crate::domain::key::{KeyRange, KeyReader};
-use crate::domain::lock::{Lock, Place, holders_of, position_of};
+use crate::domain::lock::{Lock, PositionRow, holders_of, position_of};
 use crate::domain::session::Session;
 use crate::domain::tombstone::ClaimTombstone;
 use crate::domain::{
@@ -16,48 +18,48 @@ use crate::domain::{
 use crate::limits::{HOLDERS_SHOWN_MAX, PAGE_ROWS_MAX};
 use crate::{ClaimId, FencingToken, LockName, NamespaceName, Revision, SessionId};
 
-/// What is known of a claim.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// The state of a claim.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ClaimState {
     /// It holds its lock.
     Held {
         /// Its session.
         session: SessionId,
-        /// How it takes the lock.
+        /// The lock mode.
         mode: LockMode,
-        /// Its label, for people.
+        /// Its label.
         label: String,
         /// The grant's token.
         token: FencingToken,
-        /// How long it holds, in replicated milliseconds.
+        /// The time since the grant, in replicated milliseconds.
         held_ms: u64,
     },
     /// It waits.
     Queued {
         /// Its session.
         session: SessionId,
-        /// How it takes the lock.
+        /// The lock mode.
         mode: LockMode,
-        /// Its label, for people.
+        /// Its label.
         label: String,
         /// The revision that queued it.
         enqueued: Revision,
         /// Claims before it in the queue, not counting holders.
         position: u64,
-        /// Who holds the lock, the first few.
+        /// The first few holders of the lock.
         holders: Vec<Holder>,
-        /// How long it waits, in replicated milliseconds.
+        /// The time since it was queued, in replicated milliseconds.
         waited_ms: u64,
         /// How long a request waits for it, in milliseconds.
         wait_ms: u64,
-        /// Whether it waits on without a request.
+        /// Whether it stays queued while no request is waiting.
         keep_waiting: bool,
     },
-    /// It is over.
+    /// It has ended.
     Ended {
         /// Its session; none when it was never seen.
         session: Option<SessionId>,
-        /// Why.
+        /// The reason.
         reason: EndReason,
         /// The token it had, if it was ever held.
         token: Option<FencingToken>,
@@ -66,16 +68,16 @@ pub enum ClaimState {
     },
 }
 
-/// What is known of a lock set.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// The state of a lock set.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LockSetState {
     /// It holds all its locks.
     Held {
         /// Its session.
         session: SessionId,
-        /// Its label, for people.
+        /// Its label.
         label: String,
-        /// Its locks, and how it takes each.
+        /// Its locks, each with its mode.
         locks: BTreeMap<LockName, LockMode>,
         /// The token of each lock's grant.
         tokens: BTreeMap<LockName, FencingToken>,
@@ -84,24 +86,24 @@ pub enum LockSetState {
     Queued {
         /// Its session.
         session: SessionId,
-        /// Its label, for people.
+        /// Its label.
         label: String,
-        /// Its locks, and how it takes each.
+        /// Its locks, each with its mode.
         locks: BTreeMap<LockName, LockMode>,
         /// The revision that queued it.
         enqueued: Revision,
         /// Claims before it in the queue of each lock, not counting holders.
         positions: BTreeMap<LockName, u64>,
     },
-    /// It is over.
+    /// It has ended.
     Ended {
-        /// Why.
+        /// The reason.
         reason: EndReason,
     },
 }
 
-/// What the leader of an election published.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// The value that the leader of an election published.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ElectionValueView {
     /// The leader's token.
     pub token: FencingToken,
@@ -113,39 +115,40 @@ pub struct ElectionValueView {
     pub revision: Revision,
 }
 
-/// A lock with those who use it. A lock that was never used is free, with nobody in it and a token of 0.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+/// A lock with its holders and waiters. A lock that was never used is free and has token 0.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LockView {
-    /// How it is held, with the permits of all holders together; none while nobody holds it.
+    /// The mode in which it is held, with the permits of all holders summed; `None` without
+    /// holders.
     pub mode: Option<LockMode>,
-    /// Who holds it.
+    /// The holders.
     pub holders: Vec<Holder>,
-    /// How many wait.
+    /// Number of waiters.
     pub queued: u64,
-    /// The first who wait.
+    /// The first waiters.
     pub queue: Vec<Waiter>,
     /// The newest grant since the namespace was created; 0 when it was never granted or is forgotten.
     pub last_token: FencingToken,
-    /// How long a lock delay keeps it closed, in replicated milliseconds; 0 when none does.
+    /// The remaining lock delay, in replicated milliseconds; 0 without one.
     pub delay_remaining_ms: u64,
 }
 
 /// A claim in a queue.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Waiter {
     /// The claim.
     pub claim: ClaimId,
     /// Its session.
     pub session: SessionId,
-    /// The session's name, for people.
+    /// The session's name.
     pub session_name: String,
-    /// How it takes the lock.
+    /// The lock mode.
     pub mode: LockMode,
-    /// The claim's label, for people.
+    /// The claim's label.
     pub label: String,
     /// The revision that queued it.
     pub enqueued: Revision,
-    /// How long it waits, in replicated milliseconds.
+    /// The time since it was queued, in replicated milliseconds.
     pub waited_ms: u64,
 }
 
@@ -154,18 +157,18 @@ pub struct Waiter {
 pub struct LockSummary {
     /// Its name.
     pub lock: LockName,
-    /// How many hold it.
+    /// Number of holders.
     pub holders: u64,
-    /// How many wait.
+    /// Number of waiters.
     pub queued: u64,
     /// The newest grant; 0 when there was none.
     pub last_token: FencingToken,
-    /// How long a lock delay keeps it closed, in replicated milliseconds; 0 when none does.
+    /// The remaining lock delay, in replicated milliseconds; 0 without one.
     pub delay_remaining_ms: u64,
 }
 
 impl<T: Tables> View<'_, T> {
-    /// What is known of a claim. What ended is known longer than its namespace.
+    /// Reads a live claim or its tombstone. A tombstone outlives its namespace.
     ///
     /// # Errors
     /// As [`View::meta`].
@@ -179,13 +182,13 @@ impl<T: Tables> View<'_, T> {
             None => return Ok(None),
         };
         let now = self.meta()?.time;
-        let Claim { session, own_ttl_ms: _, takes, label, standing } = claim;
-        let mode = takes.mode();
-        Ok(Some(match standing {
-            Standing::Held { token, since } => {
+        let Claim { session, own_ttl_ms: _, target, label, status } = claim;
+        let mode = target.mode();
+        Ok(Some(match status {
+            ClaimStatus::Held { token, since } => {
                 ClaimState::Held { session, mode, label, token, held_ms: now.ms_since(since) }
             }
-            Standing::Queued { enqueued, since, wait_ms, keep_waiting } => {
+            ClaimStatus::Queued { enqueued, since, wait_ms, keep_waiting } => {
                 let (lock_ref, lock) = (&claim_ref.lock, self.lock_row(&claim_ref.lock)?);
                 ClaimState::Queued {
                     session,
@@ -202,7 +205,7 @@ impl<T: Tables> View<'_, T> {
         }))
     }
 
-    /// What is known of a lock set.
+    /// Reads a live lock set or its tombstone.
     ///
     /// # Errors
     /// As [`View::meta`].
@@ -217,15 +220,15 @@ impl<T: Tables> View<'_, T> {
             Some(KnownClaim::Ended(ended)) => return Ok(Some(LockSetState::Ended { reason: ended.reason })),
             None => return Ok(None),
         };
-        let Claim { session, own_ttl_ms: _, takes: Takes::Set(locks), label, standing } = set else {
+        let Claim { session, own_ttl_ms: _, target: ClaimTarget::Set(locks), label, status } = set else {
             return Err(Fault::damaged(Table::Claim, &key::claim(&set_ref), "the claim is not a lock set"));
         };
-        Ok(Some(match standing {
-            Standing::Held { .. } => {
+        Ok(Some(match status {
+            ClaimStatus::Held { .. } => {
                 let mut tokens = BTreeMap::new();
                 for name in locks.keys() {
                     let part_ref = set_ref.of_lock(name);
-                    let Standing::Held { token, since: _ } = self.claim_row(&part_ref)?.standing else {
+                    let ClaimStatus::Held { token, since: _ } = self.claim_row(&part_ref)?.status else {
                         let key = key::claim(&part_ref);
                         return Err(Fault::damaged(
                             Table::Claim,
@@ -237,7 +240,7 @@ impl<T: Tables> View<'_, T> {
                 }
                 LockSetState::Held { session, label, locks, tokens }
             }
-            Standing::Queued { enqueued, .. } => {
+            ClaimStatus::Queued { enqueued, .. } => {
                 let mut positions = BTreeMap::new();
                 for name in locks.keys() {
                     let lock_ref = set_ref.of_lock(name).lock;
@@ -249,7 +252,7 @@ impl<T: Tables> View<'_, T> {
         }))
     }
 
-    /// What the leader of an election published; none when nobody leads it, or its leader published nothing.
+    /// Reads the value of an election; `None` if it has no leader or the leader published none.
     ///
     /// # Errors
     /// As [`View::meta`].
@@ -263,7 +266,7 @@ impl<T: Tables> View<'_, T> {
         }))
     }
 
-    /// A lock, with up to `queue_limit` of those who wait.
+    /// Reads a lock with up to `queue_limit` waiters.
     ///
     /// # Errors
     /// As [`View::meta`].
@@ -299,14 +302,15 @@ impl<T: Tables> View<'_, T> {
         limit: usize,
         meta: &Meta,
     ) -> Result<Vec<Waiter>, Fault> {
-        // No scan looks for more than there are, and so passes no rows that were deleted behind the last.
+        // Limit the scan to the known number of rows, so that it need not skip deleted rows after
+        // the last.
         let limit = usize::try_from(lock.queued).unwrap_or(limit).min(limit);
         let mut queue = Vec::new();
         for (key, value) in record::rows(self.0, Table::Queue, &lock.queue_range(lock_ref), limit)? {
-            let Place { claim } = record::open(Table::Queue, &key, &value)?;
+            let PositionRow { claim } = record::open(Table::Queue, &key, &value)?;
             let claim_ref = ClaimRef { lock: lock_ref.clone(), claim };
-            let Claim { session, own_ttl_ms: _, takes, label, standing } = self.claim_row(&claim_ref)?;
-            let Standing::Queued { enqueued, since, .. } = standing else {
+            let Claim { session, own_ttl_ms: _, target, label, status } = self.claim_row(&claim_ref)?;
+            let ClaimStatus::Queued { enqueued, since, .. } = status else {
                 let key = key::claim(&claim_ref);
                 return Err(Fault::damaged(
                     Table::Claim,
@@ -319,7 +323,7 @@ impl<T: Tables> View<'_, T> {
                 claim: claim_ref.claim,
                 session,
                 session_name: row.map(|row| row.spec.name).unwrap_or_default(),
-                mode: takes.mode(),
+                mode: target.mode(),
                 label,
                 enqueued,
                 waited_ms: meta.time.ms_since(since),

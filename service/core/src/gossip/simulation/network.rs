@@ -1,4 +1,4 @@
-//! A network that loses, delays and cuts, and the hosts on it.
+//! A simulated network with loss, latency and partitions, and the hosts on it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -10,13 +10,14 @@ use crate::gossip::{
 };
 use crate::{NodeId, Random, Term};
 
-/// The longest way of a datagram, in milliseconds: between zones of one region.
+/// The highest one-way latency in milliseconds, as between the zones of one region.
 const LATENCY_MS_MAX: u64 = 10;
-/// A stream is opened first, and so takes more than one way.
-const STREAM_WAYS: u64 = 3;
-/// A packet of a stream is not lost, but comes this much later (RFC 6298, with the timer that Linux uses).
+/// A stream takes this many one-way trips, because of the TCP handshake.
+const STREAM_TRIPS: u64 = 3;
+/// A lost packet of a stream is retransmitted after this delay (RFC 6298, with the timer that Linux
+/// uses).
 const RETRANSMISSION_MS: u64 = 200;
-/// Where every host gossips.
+/// The gossip port of every host.
 const PORT: u16 = 7702;
 /// The first host's address, 10.0.0.0.
 const FIRST_ADDRESS: u32 = 0x0a00_0000;
@@ -24,66 +25,66 @@ const FIRST_ADDRESS: u32 = 0x0a00_0000;
 /// Simulated hosts, each with one node. A host is named by its number.
 #[derive(Debug)]
 pub struct Network {
-    hosts: Vec<Host>,
-    /// The ways, from one host to another, on which nothing arrives.
+    hosts: Vec<SimulatedHost>,
+    /// The blocked directed links, as (from, to).
     cuts: BTreeSet<(usize, usize)>,
     settings: Settings,
     loss_percent: u64,
     random: Random,
     now_ms: u64,
-    /// What is to happen, in order; the second number keeps what happens at the same time apart.
-    agenda: BTreeMap<(u64, u64), Event>,
+    /// The scheduled events, by time and then by a sequence number.
+    schedule: BTreeMap<(u64, u64), ScheduledEvent>,
     planned: u64,
 }
 
 #[derive(Debug)]
-struct Host {
+struct SimulatedHost {
     gossip: Gossip,
     is_up: bool,
-    /// How often it was started: a round of an earlier life is void.
-    life: u64,
+    /// Number of restarts. Rounds scheduled by an earlier process are ignored.
+    incarnation: u64,
 }
 
 #[derive(Debug)]
-enum Event {
-    Round { host: usize, life: u64 },
-    Arrival { from: usize, to: usize, message: Message, way: Way },
+enum ScheduledEvent {
+    Round { host: usize, incarnation: u64 },
+    Arrival { from: usize, to: usize, message: Message, path: MessagePath },
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Way {
+enum MessagePath {
     Datagram,
     Stream,
 }
 
-/// What an observer of the network sees.
+/// An event that an observer of the network sees.
 #[derive(Debug)]
 pub enum Happening<'a> {
     /// A message left its sender, whether or not it will arrive.
     Sent {
         /// The sender.
         from: usize,
-        /// Whom it is for.
+        /// The recipient.
         to: usize,
-        /// What it says.
+        /// The message.
         message: &'a Message,
     },
     /// A message reached a running node.
     Arrived {
         /// The sender.
         from: usize,
-        /// Whom it reached.
+        /// The recipient.
         to: usize,
-        /// What it says.
+        /// The message.
         message: &'a Message,
     },
-    /// A node holds another one for something else from here on.
+    /// A node's view of another node's status changed.
     Judged {
-        /// Who judges.
+        /// The observing host.
         observer: usize,
-        /// Whom.
+        /// The observed host.
         subject: usize,
-        /// As what.
+        /// The new status.
         status: Status,
     },
 }
@@ -100,12 +101,12 @@ impl Network {
             loss_percent,
             random,
             now_ms: 0,
-            agenda: BTreeMap::new(),
+            schedule: BTreeMap::new(),
             planned: 0,
         };
         for host in 0..nodes {
             let gossip = network.new_node(host);
-            network.hosts.push(Host { gossip, is_up: true, life: 0 });
+            network.hosts.push(SimulatedHost { gossip, is_up: true, incarnation: 0 });
             network.plan_first_round(host);
         }
         network
@@ -120,7 +121,7 @@ impl Network {
         for (host, its) in network.hosts.iter_mut().enumerate() {
             let body = Body::Delta { statements: statements.clone(), wanted: Digest::default() };
             let from = node((host + 1) % nodes);
-            // It meets everybody, and has nothing to send.
+            // The node learns of all others, and has nothing to send.
             let _ = its.gossip.handle_stream(Message { from, to: Some(node(host)), body }, 0);
             its.gossip.set_seeds([]);
         }
@@ -129,7 +130,7 @@ impl Network {
 
     fn new_node(&mut self, host: usize) -> Gossip {
         let random = Random::new(self.random.next_u64());
-        // The first life must have a generation too.
+        // A generation must be above 0, also at time 0.
         let generation = self.now_ms + 1;
         let record = record(host, Term(0));
         let mut gossip = Gossip::new(node(host), generation, record, self.settings, random, self.now_ms);
@@ -139,20 +140,20 @@ impl Network {
 
     /// The rounds of different hosts do not begin at the same time.
     fn plan_first_round(&mut self, host: usize) {
-        let life = self.hosts[host].life;
+        let incarnation = self.hosts[host].incarnation;
         let delay_ms = self.random.below(ROUND_MS);
-        self.plan(delay_ms, Event::Round { host, life });
+        self.plan(delay_ms, ScheduledEvent::Round { host, incarnation });
     }
 
-    fn plan(&mut self, delay_ms: u64, event: Event) {
+    fn plan(&mut self, delay_ms: u64, event: ScheduledEvent) {
         self.planned += 1;
-        self.agenda.insert((self.now_ms + delay_ms, self.planned), event);
+        self.schedule.insert((self.now_ms + delay_ms, self.planned), event);
     }
 
     /// Lets time pass.
     pub fn run(&mut self, ms: u64, observe: &mut impl FnMut(&Happening<'_>)) {
         let end_ms = self.now_ms + ms;
-        while let Some(next) = self.agenda.first_entry() {
+        while let Some(next) = self.schedule.first_entry() {
             let at_ms = next.key().0;
             if end_ms < at_ms {
                 break;
@@ -164,22 +165,22 @@ impl Network {
         self.now_ms = end_ms;
     }
 
-    fn happen(&mut self, event: Event, observe: &mut impl FnMut(&Happening<'_>)) {
+    fn happen(&mut self, event: ScheduledEvent, observe: &mut impl FnMut(&Happening<'_>)) {
         match event {
-            Event::Round { host, life } => {
-                if self.hosts[host].is_up && self.hosts[host].life == life {
+            ScheduledEvent::Round { host, incarnation } => {
+                if self.hosts[host].is_up && self.hosts[host].incarnation == incarnation {
                     let outputs = self.hosts[host].gossip.tick(self.now_ms);
                     self.act(host, outputs, observe);
-                    self.plan(ROUND_MS, Event::Round { host, life });
+                    self.plan(ROUND_MS, ScheduledEvent::Round { host, incarnation });
                 }
             }
-            Event::Arrival { from, to, message, way } => {
+            ScheduledEvent::Arrival { from, to, message, path } => {
                 if self.hosts[to].is_up && !self.cuts.contains(&(from, to)) {
                     observe(&Happening::Arrived { from, to, message: &message });
                     let gossip = &mut self.hosts[to].gossip;
-                    let outputs = match way {
-                        Way::Datagram => gossip.handle(message, address(from), self.now_ms),
-                        Way::Stream => gossip.handle_stream(message, self.now_ms),
+                    let outputs = match path {
+                        MessagePath::Datagram => gossip.handle(message, address(from), self.now_ms),
+                        MessagePath::Stream => gossip.handle_stream(message, self.now_ms),
                     };
                     self.act(to, outputs, observe);
                 }
@@ -189,9 +190,9 @@ impl Network {
 
     fn act(&mut self, host: usize, outputs: Vec<Output>, observe: &mut impl FnMut(&Happening<'_>)) {
         for output in outputs {
-            let (to, message, way) = match output {
-                Output::Datagram { to, message } => (to, message, Way::Datagram),
-                Output::Stream { to, message } => (to, message, Way::Stream),
+            let (to, message, path) = match output {
+                Output::Datagram { to, message } => (to, message, MessagePath::Datagram),
+                Output::Stream { to, message } => (to, message, MessagePath::Stream),
                 Output::Status { node, status } => {
                     observe(&Happening::Judged { observer: host, subject: host_of(node), status });
                     continue;
@@ -199,19 +200,19 @@ impl Network {
             };
             let to = host_at(&to);
             observe(&Happening::Sent { from: host, to, message: &message });
-            if let Some(delay_ms) = self.delay_ms(way) {
-                self.plan(delay_ms, Event::Arrival { from: host, to, message, way });
+            if let Some(delay_ms) = self.delay_ms(path) {
+                self.plan(delay_ms, ScheduledEvent::Arrival { from: host, to, message, path });
             }
         }
     }
 
-    /// How long a message is under way; none if it is lost.
-    fn delay_ms(&mut self, way: Way) -> Option<u64> {
+    /// Returns the latency of a message, or `None` if it is lost.
+    fn delay_ms(&mut self, path: MessagePath) -> Option<u64> {
         let latency_ms = 1 + self.random.below(LATENCY_MS_MAX);
-        match way {
-            Way::Datagram => (!self.random.percent(self.loss_percent)).then_some(latency_ms),
-            Way::Stream => {
-                let mut delay_ms = STREAM_WAYS * latency_ms;
+        match path {
+            MessagePath::Datagram => (!self.random.percent(self.loss_percent)).then_some(latency_ms),
+            MessagePath::Stream => {
+                let mut delay_ms = STREAM_TRIPS * latency_ms;
                 while self.random.percent(self.loss_percent) {
                     delay_ms += RETRANSMISSION_MS;
                 }
@@ -220,13 +221,13 @@ impl Network {
         }
     }
 
-    /// Lets a node enter a term: that is news for all others.
+    /// Moves a node to a new term, which is an update for all others.
     pub fn enter_term(&mut self, host: usize, term: Term, observe: &mut impl FnMut(&Happening<'_>)) {
         let outputs = self.hosts[host].gossip.publish(record(host, term));
         self.act(host, outputs, observe);
     }
 
-    /// Stops a host without a word.
+    /// Stops a host abruptly.
     pub fn stop(&mut self, host: usize) {
         self.hosts[host].is_up = false;
     }
@@ -234,18 +235,18 @@ impl Network {
     /// Starts a stopped host again. Its node remembers nothing.
     pub fn start(&mut self, host: usize) {
         let gossip = self.new_node(host);
-        let life = self.hosts[host].life + 1;
-        self.hosts[host] = Host { gossip, is_up: true, life };
+        let incarnation = self.hosts[host].incarnation + 1;
+        self.hosts[host] = SimulatedHost { gossip, is_up: true, incarnation };
         self.plan_first_round(host);
     }
 
-    /// Cuts the ways from one host to another for which this holds. Each way is cut alone.
+    /// Blocks the directed links for which `is_cut(from, to)` holds.
     pub fn cut(&mut self, is_cut: impl Fn(usize, usize) -> bool) {
         let ways = self.hosts().flat_map(|from| self.hosts().map(move |to| (from, to)));
         self.cuts = ways.filter(|(from, to)| is_cut(*from, *to)).collect();
     }
 
-    /// Lets everything arrive again.
+    /// Unblocks all links.
     pub fn heal(&mut self) {
         self.cuts.clear();
     }
@@ -273,14 +274,14 @@ impl Network {
         &self.hosts[host].gossip
     }
 
-    /// Whether the nodes of all other running hosts hold the node of this one for that.
+    /// Returns whether all other running hosts see `subject` with this status.
     #[must_use]
     pub fn all_say(&self, subject: usize, status: Status) -> bool {
         let mut observers = self.hosts.iter().enumerate().filter(|(host, its)| its.is_up && *host != subject);
         observers.all(|(_, its)| its.gossip.health.status(node(subject)) == Some(status))
     }
 
-    /// Whether all nodes hold all others for alive.
+    /// Returns whether all nodes consider all others alive.
     #[must_use]
     pub fn all_are_alive(&self) -> bool {
         self.hosts().all(|host| self.all_say(host, Status::Alive))

@@ -1,4 +1,4 @@
-//! Messages that no honest node sends: whoever has the key may still have a defect.
+//! Tests with messages that no correct node sends. A node that has the key may still have a bug.
 
 use proptest::prelude::*;
 use std::sync::Arc;
@@ -54,7 +54,7 @@ proptest! {
     #![proptest_config(property(300))]
 
     #[test]
-    fn whatever_a_node_hears_it_goes_on_and_sends_what_others_can_read(
+    fn any_input_leaves_a_node_sending_valid_messages(
         steps in prop::collection::vec((any_message(), 0_u64..20_000, any::<bool>()), 1..40),
     ) {
         let mut gossip = acquainted(Settings::default(), 2..=4);

@@ -1,4 +1,5 @@
-//! Whole clusters: how fast news spreads, and how well nodes judge each other. The full table is `holdfast gossip-sim`.
+//! Tests of dissemination speed and failure detection in simulated clusters. `holdfast gossip-sim`
+//! prints the full table.
 
 use proptest::prelude::*;
 use std::collections::BTreeSet;
@@ -44,7 +45,7 @@ fn a_change_reaches_all_within_three_rounds_of_the_best() {
 fn in_a_round_each_node_is_the_partner_of_exactly_one_other() {
     for nodes in 2..12 {
         let mut network = Network::acquainted(nodes, Settings::default(), 0, 1);
-        // All have woken since the last second began.
+        // Let every node tick within the new second.
         network.run(500, &mut |_| {});
         for _ in 0..20 {
             network.run(1_000, &mut |_| {});
@@ -70,7 +71,7 @@ fn a_thousand_nodes_are_reached_as_fast() {
 }
 
 #[test]
-fn rumors_survive_losses_and_anti_entropy_finds_whom_they_miss() {
+fn rumors_survive_losses_and_anti_entropy_covers_the_rest() {
     for nodes in [3, 10, 30, 100, 300] {
         let rumors = simulated(nodes, Mode::Rumors { fanout: 3 }, 10);
         assert!(0.99 <= rumors.reach(), "{nodes}: {}", rumors.reach());
@@ -80,7 +81,7 @@ fn rumors_survive_losses_and_anti_entropy_finds_whom_they_miss() {
 }
 
 #[test]
-fn nobody_healthy_is_suspected_and_who_stops_is_found_out() {
+fn no_healthy_node_is_suspected_and_a_stopped_one_is_detected() {
     for (nodes, loss_percent) in [(3, 0), (5, 10), (10, 30)] {
         let report = observe(&HealthCase { nodes, loss_percent, faults: 5, seed: 1 });
         let HealthReport { false_suspicions, false_deaths, stops_ms, restarts_ms, healings_ms, .. } = &report;

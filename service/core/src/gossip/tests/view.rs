@@ -1,4 +1,4 @@
-//! What a node shows: who agrees on a death, where the others are, and who leads.
+//! Tests of the health view: votes on a death, addresses and the leader hint.
 
 use std::sync::Arc;
 
@@ -7,11 +7,11 @@ use crate::gossip::{Gossip, Record, Role, Settings, Statement, Status, leader};
 use crate::{LeaderId, Term};
 
 #[test]
-fn a_death_is_shown_with_who_agrees() {
+fn a_death_is_shown_with_the_number_of_nodes_that_agree() {
     let mut gossip = acquainted(Settings { sync: None, ..Settings::default() }, 2..=5);
     for now_ms in (0..=10_000).step_by(200) {
         for id in 3..=5 {
-            // Nodes 3 and 4 hold node 2 for dead, and node 5 does not.
+            // Nodes 3 and 4 consider node 2 dead, and node 5 does not.
             let dead = if id == 5 { vec![] } else { vec![node(2)] };
             let told = Arc::new(Statement { dead, ..Statement::clone(&statement(id, 1, now_ms + 2)) });
             let _ = gossip.handle(rumors(id, &[told]), socket(id), now_ms);
@@ -29,11 +29,11 @@ fn a_death_is_shown_with_who_agrees() {
 }
 
 #[test]
-fn a_node_is_where_it_last_spoke_from_until_it_is_dead() {
+fn the_last_source_address_of_a_node_is_kept_until_it_is_dead() {
     let mut gossip = acquainted(Settings { sync: None, ..Settings::default() }, 2..=3);
     let heard_at = |gossip: &Gossip| gossip.heard_at().collect::<Vec<_>>();
     assert_eq!(heard_at(&gossip), [(node(2), socket(2)), (node(3), socket(3))]);
-    // It was started anew at another address. That others tell so says nothing of where.
+    // Node 2 restarted at another address. A relayed statement does not reveal that address.
     let anew = [statement(2, 2, 1)];
     let _ = gossip.handle(rumors(3, &anew), socket(3), 0);
     assert_eq!(heard_at(&gossip)[0], (node(2), socket(2)));
@@ -61,7 +61,7 @@ fn the_leader_of_the_highest_term_leads_and_nobody_while_it_has_none() {
 }
 
 #[test]
-fn a_dead_leader_leads_nobody() {
+fn a_dead_leader_is_not_reported_as_leader() {
     let mut gossip = acquainted(Settings { sync: None, ..Settings::default() }, 2..=3);
     let record = Record { role: Role::Leader, ..record(2) };
     let leads = Arc::new(Statement { record, ..Statement::clone(&statement(2, 1, 2)) });

@@ -1,0 +1,95 @@
+//! Builds the Kubernetes objects of a cluster, as pure functions of the desired state.
+//!
+//! | Module | Objects |
+//! |---|---|
+//! | `keys` | The Secret with the keys and the admin token. |
+//! | `service` | The client Service, the headless Service and the ServiceMonitor. |
+//! | `stateful_set` | The StatefulSet and its PVCs. |
+//! | `pod` | The pod template, and the hash that identifies an outdated pod. |
+//! | `budget` | The PodDisruptionBudget. |
+//! | `restore` | The Job that restores a backup as the first member's data. |
+//!
+//! No object may depend on the operator's version: a release that renders a different pod template restarts
+//! every cluster. The golden files in `tests/golden` show each object.
+
+mod budget;
+mod keys;
+mod pod;
+mod port;
+mod restore;
+mod service;
+mod stateful_set;
+
+#[cfg(test)]
+mod golden_test;
+
+use std::collections::BTreeMap;
+
+use holdfast_crds::HoldfastCluster;
+use holdfast_crds::names::LABEL_CLUSTER;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta, OwnerReference};
+use kube::Resource;
+
+use crate::cluster::desired::Identity;
+
+pub use budget::{Headcount, budget, budget_for};
+pub use keys::keys;
+pub(crate) use pod::{KEYS_PATH, container_security, image_reference, pod_security, pull_policy};
+pub use pod::{pod_template, spec_hash};
+pub use restore::restore_job;
+pub use service::{client_service, nodes_service, service_monitor};
+pub use stateful_set::{first_claim, stateful_set};
+
+/// The label that names an object's component.
+const LABEL_NAME: &str = "app.kubernetes.io/name";
+
+/// Returns the labels of a cluster's pods, PVCs and other objects. They must never change, because a
+/// StatefulSet does not update the labels of its PVCs.
+#[must_use]
+pub fn labels(identity: &Identity) -> BTreeMap<String, String> {
+    let mut labels = selector_labels(identity);
+    labels.insert("app.kubernetes.io/instance".to_owned(), identity.name.clone());
+    labels.insert("app.kubernetes.io/managed-by".to_owned(), "holdfast-operator".to_owned());
+    labels
+}
+
+/// Returns the label selector for a cluster's member pods and PVCs.
+#[must_use]
+pub fn selector(identity: &Identity) -> String {
+    let equal: Vec<String> =
+        selector_labels(identity).iter().map(|(label, value)| format!("{label}={value}")).collect();
+    equal.join(",")
+}
+
+/// The labels that select members. The cluster label alone is not enough: the pod of the restore Job has it
+/// too.
+fn selector_labels(identity: &Identity) -> BTreeMap<String, String> {
+    BTreeMap::from([
+        (LABEL_NAME.to_owned(), "holdfast-node".to_owned()),
+        (LABEL_CLUSTER.to_owned(), identity.name.clone()),
+    ])
+}
+
+/// Builds a selector that requires all of these labels.
+fn matching(labels: BTreeMap<String, String>) -> LabelSelector {
+    LabelSelector { match_labels: Some(labels), ..LabelSelector::default() }
+}
+
+/// Builds the metadata of an object that its `HoldfastCluster` owns.
+fn owned(identity: &Identity, name: String) -> ObjectMeta {
+    let owner = OwnerReference {
+        api_version: HoldfastCluster::api_version(&()).into_owned(),
+        kind: HoldfastCluster::kind(&()).into_owned(),
+        name: identity.name.clone(),
+        uid: identity.uid.clone(),
+        controller: Some(true),
+        ..OwnerReference::default()
+    };
+    ObjectMeta {
+        name: Some(name),
+        namespace: Some(identity.namespace.clone()),
+        labels: Some(labels(identity)),
+        owner_references: Some(vec![owner]),
+        ..ObjectMeta::default()
+    }
+}

@@ -1,0 +1,68 @@
+//! The Services and the ServiceMonitor of a cluster.
+
+use holdfast_crds::cluster::ServiceType;
+use holdfast_crds::names;
+use k8s_openapi::api::core::v1::{Service, ServiceSpec};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use serde_json::json;
+
+use crate::cluster::build::port::{self, Port};
+use crate::cluster::build::{matching, owned, selector_labels};
+use crate::cluster::desired::Desired;
+
+/// Builds the Service through which clients reach Ready members.
+#[must_use]
+pub fn client_service(desired: &Desired) -> Service {
+    let kind = match desired.service.kind {
+        ServiceType::ClusterIP => "ClusterIP",
+        ServiceType::NodePort => "NodePort",
+        ServiceType::LoadBalancer => "LoadBalancer",
+    };
+    let annotations = &desired.service.annotations;
+    Service {
+        metadata: ObjectMeta {
+            annotations: (!annotations.is_empty()).then(|| annotations.clone()),
+            ..owned(&desired.identity, names::client_service(&desired.identity.name))
+        },
+        spec: Some(ServiceSpec { type_: Some(kind.to_owned()), ..service_spec(desired, &[port::API]) }),
+        ..Service::default()
+    }
+}
+
+/// Builds the headless Service that gives each member a DNS name. It includes pods that are not Ready,
+/// because members must find each other to become Ready.
+#[must_use]
+pub fn nodes_service(desired: &Desired) -> Service {
+    Service {
+        metadata: owned(&desired.identity, names::nodes_service(&desired.identity.name)),
+        spec: Some(ServiceSpec {
+            cluster_ip: Some("None".to_owned()),
+            publish_not_ready_addresses: Some(true),
+            ..service_spec(desired, &port::ALL)
+        }),
+        ..Service::default()
+    }
+}
+
+/// Builds the ServiceMonitor. It scrapes all members, Ready or not, because only the headless Service has the
+/// `ops` port.
+#[must_use]
+pub fn service_monitor(desired: &Desired) -> serde_json::Value {
+    json!({
+        "apiVersion": "monitoring.coreos.com/v1",
+        "kind": "ServiceMonitor",
+        "metadata": owned(&desired.identity, names::stateful_set(&desired.identity.name)),
+        "spec": {
+            "selector": matching(selector_labels(&desired.identity)),
+            "endpoints": [{"port": port::OPS.name, "path": "/metrics"}],
+        },
+    })
+}
+
+fn service_spec(desired: &Desired, ports: &[Port]) -> ServiceSpec {
+    ServiceSpec {
+        selector: Some(selector_labels(&desired.identity)),
+        ports: Some(ports.iter().map(|port| port.service_port()).collect()),
+        ..ServiceSpec::default()
+    }
+}

@@ -1,0 +1,121 @@
+//! The desired state: a validated `HoldfastCluster` with the operator's defaults filled in.
+
+use holdfast_crds::cluster::{
+    Deletion, FromBackup, LogSpec, PodTemplateSpec, PullPolicy, RaftSpec, RepairSpec, ResourcesSpec, ScaleIn,
+    SchedulingSpec, ServiceSpec,
+};
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+
+/// Identifies a `HoldfastCluster`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Identity {
+    /// Name of the resource.
+    pub name: String,
+    /// Kubernetes namespace of the resource.
+    pub namespace: String,
+    /// UID, which distinguishes it from an earlier resource of the same name.
+    pub uid: String,
+    /// Generation of its spec.
+    pub generation: i64,
+}
+
+/// A valid number of voters. Even numbers are invalid: they tolerate no more failures than the odd number
+/// below.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ClusterSize(u32);
+
+impl ClusterSize {
+    /// All valid sizes.
+    pub const ALL: [Self; 4] = [Self(1), Self(3), Self(5), Self(7)];
+
+    /// Returns `None` if `replicas` is not a valid size.
+    #[must_use]
+    pub fn new(replicas: i32) -> Option<Self> {
+        Self::ALL.into_iter().find(|size| i64::from(size.0) == i64::from(replicas))
+    }
+
+    /// The number of voters.
+    #[must_use]
+    pub const fn voters(self) -> u32 {
+        self.0
+    }
+}
+
+/// The members' image, with all defaults resolved.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Image {
+    /// `repository:tag` or `repository@digest`.
+    pub reference: String,
+    /// Image pull policy.
+    pub pull_policy: PullPolicy,
+    /// Names of the image pull Secrets.
+    pub pull_secrets: Vec<String>,
+}
+
+/// All inputs of the pod template. They exclude the replica count, the membership, and the versions of the
+/// operator and the chart, which must change without a restart.
+#[derive(Debug, Clone, PartialEq)]
+pub struct PodShape {
+    /// The image.
+    pub image: Image,
+    /// Compute resources of each member.
+    pub resources: ResourcesSpec,
+    /// Raft timing.
+    pub raft: RaftSpec,
+    /// Rate limit for sending snapshots.
+    pub snapshot_megabytes_per_second: i32,
+    /// Log level and format.
+    pub log: LogSpec,
+    /// Scheduling constraints.
+    pub scheduling: SchedulingSpec,
+    /// The user's additional labels and annotations.
+    pub own: PodTemplateSpec,
+}
+
+/// The members' volumes.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Storage {
+    /// Size of each volume.
+    pub size: Quantity,
+    /// Storage class.
+    pub class_name: Option<String>,
+    /// Policy for the PVCs when the resource is deleted.
+    pub on_cluster_delete: Deletion,
+    /// Policy for the volume of a member removed by scaling in.
+    pub on_scale_in: ScaleIn,
+    /// Whether the PVCs of an earlier resource are adopted.
+    pub adopt_existing: bool,
+}
+
+/// The hash of a pod template, which identifies outdated pods.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct SpecHash(pub String);
+
+/// The desired state of one cluster.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Desired {
+    /// The resource that it comes from.
+    pub identity: Identity,
+    /// Whether the resource is being deleted.
+    pub is_deleting: bool,
+    /// Number of voters.
+    pub size: ClusterSize,
+    /// Whether the operator must make no changes.
+    pub is_paused: bool,
+    /// Whether all members are to be stopped.
+    pub is_hibernating: bool,
+    /// Inputs of the pod template.
+    pub pods: PodShape,
+    /// Hash of the resulting pod template.
+    pub spec_hash: SpecHash,
+    /// The volumes.
+    pub storage: Storage,
+    /// Policy for replacing members that lost their data.
+    pub repair: RepairSpec,
+    /// The Service for clients.
+    pub service: ServiceSpec,
+    /// Whether a ServiceMonitor is wanted.
+    pub has_service_monitor: bool,
+    /// The backup from which the cluster is bootstrapped.
+    pub from_backup: Option<FromBackup>,
+}

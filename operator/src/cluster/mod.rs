@@ -1,0 +1,32 @@
+//! The controller for `HoldfastCluster`: bootstraps, scales, upgrades and repairs a cluster.
+//!
+//! ```text
+//!   validate ─▶ desired ───────────────┐
+//!                                      ├─▶ plan ─▶ status (records the step) ─▶ execute
+//!   observe ──▶ observed ─▶ evidence ──┘
+//! ```
+//!
+//! `controller` schedules reconciles, and `reconcile` runs this pipeline once. `children` applies the
+//! objects that no plan depends on, and `last_valid` keeps a spec in effect while an edit is invalid.
+//!
+//! The modules of the first group below are pure: they use no clock, randomness or I/O.
+
+pub mod build;
+mod conditions;
+pub mod desired;
+pub mod evidence;
+pub mod observed;
+pub mod plan;
+mod stalls;
+mod status;
+pub mod validate;
+
+pub(crate) mod children;
+pub(crate) mod context;
+pub(crate) mod controller;
+pub(crate) mod events;
+mod execute;
+mod invalid;
+pub(crate) mod last_valid;
+pub mod observe;
+mod reconcile;

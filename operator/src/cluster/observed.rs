@@ -1,0 +1,288 @@
+//! The observed state of a cluster, as plain data. It is the plan's only input besides the desired state.
+//! `observe` fills it from quorum reads and the members' responses; tests build it directly.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use holdfast_api::cluster::{ClusterView, NodeId};
+use holdfast_api::gossip::GossipView;
+use holdfast_crds::HoldfastClusterStatus;
+use jiff::Timestamp;
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+
+use crate::cluster::desired::SpecHash;
+
+/// The StatefulSet ordinal of a pod and its PVC. A slot is not tied to a node ID: a replacement gets a new
+/// one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Slot(pub u32);
+
+/// The observed state of a cluster.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Observed {
+    /// The freshly read status, as the previous reconcile wrote it.
+    pub status: HoldfastClusterStatus,
+    /// The StatefulSet.
+    pub stateful_set: Option<ObservedStatefulSet>,
+    /// Every slot that has a pod or a PVC.
+    pub slots: BTreeMap<Slot, ObservedSlot>,
+    /// Whether the keys Secret exists and is complete.
+    pub has_keys: bool,
+    /// The Job that restores a backup into the first PVC.
+    pub restore: Option<ObservedJob>,
+    /// Whether the PVCs' storage class allows expansion. `None` if it was not read, or may not be.
+    pub can_grow_volumes: Option<bool>,
+}
+
+/// The observed StatefulSet.
+#[derive(Debug, Clone, PartialEq)]
+pub struct ObservedStatefulSet {
+    /// Its UID.
+    pub uid: String,
+    /// Whether it is being deleted.
+    pub is_deleting: bool,
+    /// Its replica count.
+    pub replicas: u32,
+    /// The hash of its pod template.
+    pub spec_hash: Option<SpecHash>,
+    /// The size in its PVC template.
+    pub claim_size: Option<Quantity>,
+    /// The UID of the `HoldfastCluster` that created it. `None` for a foreign StatefulSet.
+    pub cluster_uid: Option<String>,
+    /// The cluster ID in its annotation.
+    pub cluster_id: Option<String>,
+    /// The operator installation that owns it.
+    pub operator: Option<String>,
+    /// Why it cannot create a missing pod or its PVC.
+    pub obstacle: Option<Obstacle>,
+}
+
+/// An observed slot.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct ObservedSlot {
+    /// Its pod.
+    pub pod: Option<ObservedPod>,
+    /// Its PVC.
+    pub claim: Option<ObservedPvc>,
+    /// The response of the member in the pod.
+    pub answer: Option<MemberResponse>,
+}
+
+/// An observed pod.
+#[derive(Debug, Clone, PartialEq)]
+pub struct ObservedPod {
+    /// Its UID.
+    pub uid: String,
+    /// Its IP address, once it has one.
+    pub ip: Option<String>,
+    /// Whether it is Ready.
+    pub is_ready: bool,
+    /// Whether it is being deleted.
+    pub is_deleting: bool,
+    /// Whether it has yet to be scheduled.
+    pub is_pending: bool,
+    /// The hash of the template that it was created from.
+    pub spec_hash: Option<SpecHash>,
+    /// The UID of the StatefulSet that owns it.
+    pub owner_uid: Option<String>,
+    /// The reason for which its container is waiting, such as `ImagePullBackOff`.
+    pub waiting_reason: Option<String>,
+    /// The last termination of its container.
+    pub last_end: Option<Termination>,
+    /// Whether it has been Ready since its container last started.
+    pub has_been_ready: bool,
+    /// The restart count of its container.
+    pub restarts: u32,
+    /// Its Kubernetes node.
+    pub machine: Option<KubeNode>,
+    /// Its creation time.
+    pub created: Option<Timestamp>,
+    /// Why it cannot be scheduled or started.
+    pub obstacle: Option<Obstacle>,
+}
+
+/// The termination of a container.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Termination {
+    /// Its exit code.
+    pub exit_code: i32,
+    /// The `ending` of its termination message, such as `data-damaged`.
+    pub ending: Option<String>,
+    /// The `message` of its termination message, or else the text or reason that Kubernetes reports.
+    pub message: String,
+    /// Time of the termination.
+    pub at: Option<Timestamp>,
+}
+
+/// A Kubernetes node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct KubeNode {
+    /// Its name.
+    pub name: String,
+    /// Its state.
+    pub state: KubeNodeState,
+}
+
+/// The state of a Kubernetes node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum KubeNodeState {
+    /// It is Ready.
+    Ready,
+    /// It has not been Ready since this time.
+    NotReady(Timestamp),
+    /// Its Node object does not exist.
+    Gone,
+    /// The operator cannot read it, or it has no `Ready` condition.
+    Unknown,
+}
+
+/// An observed PVC.
+#[derive(Debug, Clone, PartialEq)]
+pub struct ObservedPvc {
+    /// Its UID.
+    pub uid: String,
+    /// Whether it is being deleted.
+    pub is_deleting: bool,
+    /// The state of its volume.
+    pub volume: VolumeState,
+    /// Its requested size.
+    pub requested: Option<Quantity>,
+    /// The current size of its volume.
+    pub capacity: Option<Quantity>,
+    /// Why it is not bound, or why its volume is smaller than requested.
+    pub obstacle: Option<Obstacle>,
+    /// The cluster ID in its annotation.
+    pub cluster_id: Option<String>,
+    /// The UID of the `HoldfastCluster` that created it.
+    pub cluster_uid: Option<String>,
+    /// Finalizers other than Kubernetes' PVC protection, with which another controller can block its
+    /// deletion.
+    pub foreign_finalizers: Vec<String>,
+}
+
+/// The state of a PVC's volume.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum VolumeState {
+    /// The PVC is not bound yet.
+    Pending,
+    /// The PVC is bound.
+    Bound,
+    /// The volume no longer exists.
+    Lost,
+    /// The volume is local to this Kubernetes node, whose Node object was deleted.
+    OnGoneMachine(String),
+    /// The operator cannot read the volume or the Nodes.
+    Unknown,
+}
+
+/// An observed Job.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ObservedJob {
+    /// Its UID.
+    pub uid: String,
+    /// Its state.
+    pub state: JobState,
+    /// Why its pod cannot be created or started.
+    pub obstacle: Option<Obstacle>,
+}
+
+/// The cause that Kubernetes reports for an object that makes no progress.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Obstacle {
+    /// Kubernetes' reason, such as `FailedCreate` or `Unschedulable`.
+    pub reason: String,
+    /// Kubernetes' message.
+    pub message: String,
+    /// Whether it often clears by itself, as when an autoscaler adds a Kubernetes node.
+    pub may_clear: bool,
+}
+
+impl Obstacle {
+    /// Seconds after which an error counts as a stall. Controllers retry, and an event can outlive its cause.
+    pub(crate) const ERROR_SECONDS: i64 = 10;
+    /// Seconds after which a wait counts as a stall: the default progress deadline of a Deployment.
+    pub(crate) const WAIT_SECONDS: i64 = 600;
+
+    /// Whether it needs user action after it has lasted for `seconds`.
+    #[must_use]
+    pub const fn is_stall_after(&self, seconds: i64) -> bool {
+        (if self.may_clear { Self::WAIT_SECONDS } else { Self::ERROR_SECONDS }) <= seconds
+    }
+}
+
+impl fmt::Display for Obstacle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.message.as_str() {
+            "" => f.write_str(&self.reason),
+            message => write!(f, "{}: {message}", self.reason),
+        }
+    }
+}
+
+/// The state of a Job.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum JobState {
+    /// It has not finished.
+    Running,
+    /// It completed.
+    Succeeded,
+    /// It failed. Holds the cause.
+    Failed(String),
+}
+
+/// A member's response to the operator.
+#[derive(Debug, Clone, PartialEq)]
+pub struct MemberResponse {
+    /// `GET /v1/cluster`.
+    pub cluster: ClusterView,
+    /// `GET /v1/cluster/gossip`, if that request succeeded too.
+    pub gossip: Option<GossipView>,
+}
+
+impl Observed {
+    /// Returns the leader's view: of the members that lead and serve with a quorum, the one with the highest
+    /// term.
+    #[must_use]
+    pub fn led(&self) -> Option<&ClusterView> {
+        let answers = self.slots.values().filter_map(|slot| slot.answer.as_ref());
+        let leading = answers.map(|answer| &answer.cluster).filter(|view| {
+            view.leader == Some(view.node_id) && view.phase == holdfast_api::cluster::Phase::Serving
+        });
+        leading.max_by_key(|view| view.term)
+    }
+
+    /// Returns the slot in which a node ID responds.
+    #[must_use]
+    pub fn slot_of(&self, node: NodeId) -> Option<Slot> {
+        let answers =
+            |seen: &ObservedSlot| seen.answer.as_ref().is_some_and(|answer| answer.cluster.node_id == node);
+        self.slots.iter().find(|(_, seen)| answers(seen)).map(|(slot, _)| *slot)
+    }
+
+    /// Returns the name of a member, which is also its pod name, from its own response or that of another
+    /// member.
+    #[must_use]
+    pub fn name_of(&self, node: NodeId) -> Option<&str> {
+        let views = || self.slots.values().filter_map(|slot| Some(&slot.answer.as_ref()?.cluster));
+        let itself = views().find(|view| view.node_id == node).map(|view| view.name.as_str());
+        let mut members = views().flat_map(|view| &view.members);
+        itself.or_else(|| members.find(|member| member.id == node).map(|member| member.name.as_str()))
+    }
+}
+
+impl ObservedPod {
+    /// Returns the container's last termination, unless the pod has been Ready since. Kubernetes keeps a
+    /// termination for as long as the next container runs, which can be months.
+    #[must_use]
+    pub fn unsettled_end(&self) -> Option<&Termination> {
+        self.last_end.as_ref().filter(|_| !self.has_been_ready)
+    }
+}
+
+// Aliases for released names.
+#[doc(hidden)]
+pub use self::{
+    KubeNode as Machine, KubeNodeState as MachineState, MemberResponse as NodeAnswer, ObservedJob as JobSeen,
+    ObservedPod as PodSeen, ObservedPvc as ClaimSeen, ObservedSlot as SlotSeen,
+    ObservedStatefulSet as StatefulSetSeen, Termination as LastEnd,
+};

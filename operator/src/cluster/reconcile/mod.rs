@@ -1,0 +1,450 @@
+//! Reconciles one `HoldfastCluster`. Each pass executes at most one step.
+//!
+//! 1. Read and validate the resource, and observe the cluster.
+//! 2. Apply the keys, the pod labels and the Services.
+//! 3. Plan, and write the status with the planned step as its intent.
+//! 4. Read the resource and observe the cluster again, and check the invariants.
+//! 5. Execute the step, publish an event, and requeue at once.
+//!
+//! A pass may end at any point: the process is killed, another replica interferes, or the API server fails.
+//! The next pass continues from the observed state, because no step depends on anything else.
+
+use std::time::{Duration, Instant};
+
+use holdfast_crds::cluster::Deletion;
+use holdfast_crds::{HoldfastCluster, HoldfastClusterStatus};
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::ObjectReference;
+use kube::core::DeserializeGuard;
+use kube::{Api, Resource, ResourceExt};
+use tracing::{debug, info, warn};
+
+use crate::cluster::build::Headcount;
+use crate::cluster::children::ChildError;
+use crate::cluster::conditions::needs_user_action;
+use crate::cluster::context::ClusterContext;
+use crate::cluster::desired::{Desired, Identity};
+use crate::cluster::events::ClusterEvent;
+use crate::cluster::execute::{self, FINALIZER, StepContext, StepError, StepOutcome};
+use crate::cluster::last_valid::{self, InEffect};
+use crate::cluster::observe::{self, ClusterLevels, Observation};
+use crate::cluster::observed::{Observed, Slot};
+use crate::cluster::plan::{Blocked, Decision, Guard, Hold, Plan, Step, invariants, plan};
+use crate::cluster::status::{self, StatusChange};
+use crate::cluster::validate::inherited_image;
+use crate::cluster::{children, evidence, invalid, stalls};
+use crate::kubernetes::{CallError, failed, now};
+use crate::metrics::ReconcileResult;
+
+/// A resource that may fail to deserialize. One invalid object must not break the watch of the others.
+pub(crate) type GuardedCluster = DeserializeGuard<HoldfastCluster>;
+
+/// Requeue delay after an executed step.
+const REQUEUE_NOW: Duration = Duration::from_millis(50);
+/// Requeue delay after a step that is stale or still in progress.
+const REQUEUE_SOON: Duration = Duration::from_secs(1);
+/// Requeue delay after a step that was rejected for now.
+const REQUEUE_REJECTED: Duration = Duration::from_secs(3);
+/// Minimum interval between status writes that change only messages.
+const TEXT_WRITE_INTERVAL: Duration = Duration::from_secs(10);
+/// Requeue delay for a cluster that is invalid or belongs to another operator.
+const REQUEUE_UNMANAGED: Duration = Duration::from_secs(300);
+/// How long the status omits the fields that an outdated CRD has pruned. With them it would always differ from
+/// the stored status, and every reconcile would write it.
+const PRUNED_RETRY: Duration = Duration::from_secs(300);
+
+/// Failure of a reconcile.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ReconcileError {
+    /// A request to the API server failed.
+    #[error(transparent)]
+    Kubernetes(#[from] CallError),
+    /// A step failed.
+    #[error("{step}: {source}")]
+    Step {
+        step: &'static str,
+        #[source]
+        source: StepError,
+    },
+    /// The reconcile timed out.
+    #[error("reconcile timed out after {0:?} waiting for the API server")]
+    Timeout(Duration),
+}
+
+impl ReconcileError {
+    /// Whether the cause is only a concurrent modification.
+    pub(crate) fn is_stale(&self) -> bool {
+        match self {
+            Self::Kubernetes(error) => error.is_stale(),
+            Self::Step { source, .. } => source.is_stale(),
+            Self::Timeout(_) => false,
+        }
+    }
+}
+
+/// Reconciles a cluster. Returns the requeue delay, or `None` if the resource is gone.
+///
+/// # Errors
+/// [`ReconcileError`] if a request or the step fails.
+pub(crate) async fn reconcile(
+    context: &ClusterContext,
+    namespace: &str,
+    name: &str,
+) -> Result<Option<Duration>, ReconcileError> {
+    let Some(cluster) = read(context, namespace, name).await? else { return Ok(None) };
+    let cluster = match cluster.0 {
+        Ok(cluster) => cluster,
+        Err(broken) => {
+            invalid::report_unreadable(context, &broken).await?;
+            return Ok(Some(REQUEUE_UNMANAGED));
+        }
+    };
+    let has_finalizer = cluster.finalizers().iter().any(|finalizer| finalizer == FINALIZER);
+    if cluster.metadata.deletion_timestamp.is_some() && !has_finalizer {
+        // Garbage collection does the rest.
+        return Ok(None);
+    }
+    let remembered = || context.memories.with(&cluster.object_ref(&()), |memory| memory.last_valid.clone());
+    let last = last_valid::recorded(&cluster).or_else(remembered);
+    match Box::pin(last_valid::in_effect(&context.kube, &cluster, last, &context.image)).await? {
+        Ok(in_effect) => Box::pin(ClusterReconciler::new(context, cluster, in_effect).run()).await.map(Some),
+        Err(faults) => {
+            invalid::report(context, &cluster, &faults).await?;
+            Ok(Some(REQUEUE_UNMANAGED))
+        }
+    }
+}
+
+async fn read(
+    context: &ClusterContext,
+    namespace: &str,
+    name: &str,
+) -> Result<Option<GuardedCluster>, CallError> {
+    let clusters: Api<GuardedCluster> = Api::namespaced(context.kube.clone(), namespace);
+    clusters.get_opt(name).await.map_err(failed("read the HoldfastCluster"))
+}
+
+/// One reconcile of a resource that has a valid spec in effect.
+struct ClusterReconciler<'a> {
+    context: &'a ClusterContext,
+    /// The resource, with the spec in effect in place of its own.
+    cluster: HoldfastCluster,
+    desired: Desired,
+    /// Faults that need user action and that the plan does not depend on.
+    stalls: Vec<Blocked>,
+    reference: ObjectReference,
+    now: Timestamp,
+}
+
+impl<'a> ClusterReconciler<'a> {
+    fn new(context: &'a ClusterContext, cluster: HoldfastCluster, in_effect: InEffect) -> Self {
+        let InEffect { spec, desired, faults } = in_effect;
+        let mut stalls = Vec::new();
+        if !faults.is_empty() {
+            let reason = format!("{}. The last valid spec stays in effect", invalid::describe(&faults));
+            stalls.push(Blocked { guard: Guard::InvalidSpec, reason });
+        }
+        let cluster = HoldfastCluster { spec, ..cluster };
+        Self { reference: cluster.object_ref(&()), context, cluster, desired, stalls, now: now() }
+    }
+
+    async fn run(mut self) -> Result<Duration, ReconcileError> {
+        let wants_finalizer = self.desired.storage.on_cluster_delete == Deletion::Delete;
+        if !self.desired.is_deleting
+            && execute::set_finalizer(&self.context.kube, &self.cluster, wants_finalizer).await?
+        {
+            return Ok(REQUEUE_NOW);
+        }
+        let (mut observation, levels) =
+            Box::pin(observe::all_with_levels(&self.context.kube, &self.cluster)).await?;
+        if let Some(owner) = self.other_owner(&observation.observed) {
+            self.report_other_owner(&owner).await;
+            return Ok(REQUEUE_UNMANAGED);
+        }
+        status::settle(&self.desired, &mut observation.observed, self.now);
+        self.context.monitor.update(&self.desired, &observation);
+        if !self.desired.is_deleting {
+            Box::pin(last_valid::record(&self.context.kube, &mut self.cluster)).await?;
+            let spec = self.cluster.spec.clone();
+            self.context.memories.with(&self.reference, |memory| memory.last_valid = Some(spec));
+            Box::pin(self.apply_children(&mut observation)).await;
+        }
+        self.stalls.extend(stalls::pod(&self.desired, &observation.observed, self.now));
+        let plan = plan(&self.desired, &observation.observed, self.now);
+        Box::pin(self.write_status(&observation.observed, &levels, &plan)).await?;
+        match plan.decision {
+            Decision::Step(step) => Box::pin(self.execute_step(&step)).await,
+            Decision::Hold(_) | Decision::Done => Ok(plan.look_again),
+        }
+    }
+
+    /// Returns the operator installation that owns the cluster, if it is another one.
+    fn other_owner(&self, observed: &Observed) -> Option<String> {
+        let owner = observed.stateful_set.as_ref()?.operator.clone()?;
+        (owner != self.context.operator).then_some(owner)
+    }
+
+    /// Reports another owner only in an event and the metrics. Two operators that both wrote the status would
+    /// overwrite each other forever.
+    async fn report_other_owner(&self, owner: &str) {
+        let Identity { name, namespace, .. } = &self.desired.identity;
+        let note = format!(
+            "cluster {name} is owned by operator {owner}, not by this operator ({0}). To transfer \
+             ownership, run: kubectl -n {namespace} annotate statefulset {name} {1}={0} --overwrite",
+            self.context.operator,
+            holdfast_crds::names::ANNOTATION_OPERATOR,
+        );
+        let guard = Guard::OwnedByOtherOperator;
+        self.context.metrics.record_unmanaged(namespace, name, guard);
+        self.context.warn(&self.reference, guard.name(), note).await;
+    }
+
+    /// Applies the pod labels, the keys and the other supporting objects. Failures are reported and block no
+    /// step.
+    async fn apply_children(&mut self, observation: &mut Observation) {
+        let ClusterContext { kube, capabilities, .. } = self.context;
+        let identity = &self.desired.identity;
+        children::label_pods(kube, observation, &identity.name, &identity.namespace, self.now).await;
+        if self.desired.is_paused {
+            return;
+        }
+        let mut errors = Vec::new();
+        if children::may_create_keys(&observation.observed) {
+            match children::create_keys(kube, &self.desired).await {
+                Ok(()) => observation.observed.has_keys = true,
+                Err(error) => errors.push(ChildError::from(error)),
+            }
+        }
+        match capabilities.get(kube).await {
+            Ok(capabilities) => {
+                let headcount = Headcount::of(&identity.name, &observation.observed);
+                let applied = Box::pin(children::apply(kube, &capabilities, &self.desired, headcount));
+                errors.extend(applied.await);
+            }
+            Err(error) => errors.push(error.into()),
+        }
+        errors.retain(|error| !error.is_stale());
+        for error in errors {
+            debug!(cluster = identity.name, %error, "failed to apply a child resource");
+            self.context.warn(&self.reference, "ChildNotApplied", error.to_string()).await;
+            if error.needs_user() {
+                self.stalls.push(Blocked { guard: Guard::ApplyFailed, reason: error.to_string() });
+            }
+        }
+    }
+
+    /// Writes the status if it has changed, with the planned step as its intent.
+    async fn write_status(
+        &mut self,
+        observed: &Observed,
+        levels: &ClusterLevels,
+        plan: &Plan,
+    ) -> Result<(), ReconcileError> {
+        let earlier = self.cluster.status.clone().unwrap_or_default();
+        let describe = |step: &Step| step.in_words(&self.desired.identity.name, observed);
+        let reported = self.with_rejection(observed, plan).blocked_by(self.stalls.clone(), describe);
+        let evidence = evidence::assess(&self.desired, observed, self.now);
+        let mut next = status::next(&self.desired, observed, &evidence, &reported, self.now);
+        let pruned_at = self.context.memories.with(&self.reference, |memory| memory.levels_pruned_at);
+        if pruned_at.is_none_or(|pruned_at| PRUNED_RETRY < pruned_at.elapsed()) {
+            status::add_levels(&mut next, levels);
+        }
+        next.image.get_or_insert_with(|| inherited_image(&self.cluster, &self.context.image));
+        if let Decision::Step(step) = &plan.decision {
+            let cluster = &self.desired.identity.name;
+            status::begin(&mut next, step, cluster, plan.activity.name(), self.now);
+        }
+        let identity = &self.desired.identity;
+        self.context.metrics.record_status(&identity.namespace, &identity.name, next.clone());
+        let is_due = match status::difference(&earlier, &next) {
+            StatusChange::None => false,
+            StatusChange::State => true,
+            // Messages may change in every reconcile, and each write triggers another reconcile.
+            StatusChange::Text => self.context.memories.with(&self.reference, |memory| {
+                let is_due =
+                    memory.text_written_at.is_none_or(|written| TEXT_WRITE_INTERVAL < written.elapsed());
+                if is_due {
+                    memory.text_written_at = Some(Instant::now());
+                }
+                is_due
+            }),
+        };
+        if is_due {
+            let has_levels = status::has_levels(&next);
+            let written = execute::write_status(&self.context.kube, &self.cluster, next).await?;
+            if has_levels {
+                self.set_levels_pruned(!written.status.as_ref().is_some_and(status::has_levels));
+            }
+            (self.cluster.metadata, self.cluster.status) = (written.metadata, written.status);
+        }
+        self.report_new_guards(&earlier, &reported).await;
+        Ok(())
+    }
+
+    /// Records whether the API server pruned the version and level fields, as it does under an outdated CRD.
+    fn set_levels_pruned(&self, is_pruned: bool) {
+        let earlier = self.context.memories.with(&self.reference, |memory| {
+            std::mem::replace(&mut memory.levels_pruned_at, is_pruned.then(Instant::now))
+        });
+        if is_pruned && earlier.is_none() {
+            let Identity { name, namespace, .. } = &self.desired.identity;
+            warn!(
+                cluster = name,
+                namespace,
+                "the installed HoldfastCluster CRD lacks the status fields for versions and levels; apply \
+                 the CRDs of this release"
+            );
+        }
+    }
+
+    /// Returns the plan as the status reports it: a step that was just rejected appears as blocked.
+    fn with_rejection(&self, observed: &Observed, plan: &Plan) -> Plan {
+        let rejected = self.context.memories.with(&self.reference, |memory| memory.rejected.clone());
+        let (Decision::Step(step), Some((rejected, blocked))) = (&plan.decision, rejected) else {
+            return plan.clone();
+        };
+        if *step != rejected {
+            return plan.clone();
+        }
+        let next = step.in_words(&self.desired.identity.name, observed);
+        Plan { decision: Decision::Hold(Hold { next, reasons: vec![blocked] }), ..plan.clone() }
+    }
+
+    /// Publishes an event for each guard that the previous status did not have.
+    async fn report_new_guards(&self, earlier: &HoldfastClusterStatus, plan: &Plan) {
+        let Decision::Hold(hold) = &plan.decision else { return };
+        for Blocked { guard, reason } in &hold.reasons {
+            let name = guard.name();
+            if earlier.plan.blocked_by.iter().any(|blocked| blocked.guard == name) {
+                continue;
+            }
+            let note = format!("waiting to {}: {reason}", hold.next);
+            let event = ClusterEvent { is_warning: needs_user_action(*guard), reason: name, note };
+            self.context.events.publish(&self.reference, None, event).await;
+        }
+    }
+
+    /// Executes a step if a fresh observation still allows it.
+    async fn execute_step(&self, step: &Step) -> Result<Duration, ReconcileError> {
+        let identity = &self.desired.identity;
+        let fresh = read(self.context, &identity.namespace, &identity.name).await?;
+        let Some(fresh) = fresh.and_then(|fresh| fresh.0.ok()).filter(|fresh| self.is_same(fresh)) else {
+            return Ok(REQUEUE_NOW);
+        };
+        let fresh = HoldfastCluster { spec: self.cluster.spec.clone(), ..fresh };
+        let observation = Box::pin(observe::all(&self.context.kube, &fresh)).await?;
+        if let Err(broken) = invariants::check(step, &self.desired, &observation.observed, self.now) {
+            debug!(cluster = identity.name, step = step.name(), %broken, "step skipped as unsafe or stale");
+            self.context.metrics.record_step(step.name(), ReconcileResult::Stale);
+            return Ok(REQUEUE_SOON);
+        }
+        let context = StepContext {
+            kube: &self.context.kube,
+            operator: &self.context.operator,
+            desired: &self.desired,
+            cluster: &fresh,
+            observation: &observation,
+        };
+        let outcome = Box::pin(execute::run(context, step)).await;
+        self.record_outcome(step, &observation.observed, outcome).await
+    }
+
+    /// Whether the resource is unchanged since the step was planned, and still has it as its intent.
+    fn is_same(&self, fresh: &HoldfastCluster) -> bool {
+        let intent =
+            |cluster: &HoldfastCluster| cluster.status.as_ref().and_then(|status| status.intent.clone());
+        fresh.uid() == self.cluster.uid()
+            && fresh.metadata.generation == self.cluster.metadata.generation
+            && fresh.metadata.deletion_timestamp == self.cluster.metadata.deletion_timestamp
+            && intent(fresh) == intent(&self.cluster)
+    }
+
+    /// Records the outcome of a step in the metrics and events, and returns the requeue delay.
+    async fn record_outcome(
+        &self,
+        step: &Step,
+        observed: &Observed,
+        outcome: Result<StepOutcome, StepError>,
+    ) -> Result<Duration, ReconcileError> {
+        let ClusterContext { metrics, memories, .. } = self.context;
+        let outcome = match outcome {
+            Err(StepError::Kubernetes(error)) if error.is_rejected() => {
+                Ok(StepOutcome::Blocked(Blocked { guard: Guard::ApplyFailed, reason: error.to_string() }))
+            }
+            other => other,
+        };
+        let rejected = match &outcome {
+            Ok(StepOutcome::Blocked(blocked)) => Some((step.clone(), blocked.clone())),
+            Ok(StepOutcome::Done | StepOutcome::InProgress) | Err(_) => None,
+        };
+        memories.with(&self.reference, |memory| memory.rejected = rejected);
+        let (name, cluster) = (step.name(), &self.desired.identity.name);
+        match outcome {
+            Ok(StepOutcome::Done) => {
+                metrics.record_step(name, ReconcileResult::Ok);
+                let is_first = self.report_step(step, observed).await;
+                Ok(if is_first { REQUEUE_NOW } else { REQUEUE_SOON })
+            }
+            Ok(StepOutcome::InProgress) => {
+                self.report_step(step, observed).await;
+                Ok(REQUEUE_SOON)
+            }
+            Ok(StepOutcome::Blocked(_)) => {
+                metrics.record_step(name, ReconcileResult::Blocked);
+                Ok(REQUEUE_REJECTED)
+            }
+            Err(error) if error.is_stale() => {
+                debug!(cluster, step = name, %error, "step is stale; planning again");
+                metrics.record_step(name, ReconcileResult::Stale);
+                Ok(REQUEUE_SOON)
+            }
+            Err(error) => {
+                metrics.record_step(name, ReconcileResult::Error);
+                Err(ReconcileError::Step { step: name, source: error })
+            }
+        }
+    }
+
+    /// Publishes an event for a step unless this process has just done so, and returns whether it did. A
+    /// restarted operator publishes it again, because its predecessor may have crashed first.
+    async fn report_step(&self, step: &Step, observed: &Observed) -> bool {
+        let before =
+            self.context.memories.with(&self.reference, |memory| memory.last_reported.replace(step.clone()));
+        if before.as_ref() == Some(step) {
+            return false;
+        }
+        let cluster = &self.desired.identity.name;
+        let note = step.in_words(cluster, observed);
+        info!(cluster, namespace = self.desired.identity.namespace, step = step.name(), "{note}");
+        let event = ClusterEvent { is_warning: false, reason: step.name(), note };
+        self.context.events.publish(&self.reference, slot(step), event).await;
+        true
+    }
+}
+
+/// Returns the slot that a step applies to.
+const fn slot(step: &Step) -> Option<Slot> {
+    match step {
+        Step::Bootstrap { slot, .. }
+        | Step::AddMember { slot, .. }
+        | Step::DeletePod { slot, .. }
+        | Step::GrowClaim { slot, .. }
+        | Step::DeleteClaim { slot, .. } => Some(*slot),
+        Step::Grant
+        | Step::Restore
+        | Step::DeleteRestoreJob { .. }
+        | Step::CreateStatefulSet { .. }
+        | Step::BindGrant { .. }
+        | Step::Latch { .. }
+        | Step::SetReplicas { .. }
+        | Step::UpdateTemplate { .. }
+        | Step::OrphanStatefulSet { .. }
+        | Step::Promote { .. }
+        | Step::RemoveMember { .. }
+        | Step::TransferLeader { .. }
+        | Step::Release => None,
+    }
+}
+
+#[cfg(test)]
+mod reconcile_test;

@@ -1,0 +1,322 @@
+//! Tests which writes a reconcile makes, in which order, and when it makes none.
+
+use std::sync::Arc;
+
+use holdfast_crds::HoldfastCluster;
+use holdfast_crds::cluster::{BootstrapSpec, FromBackup, HoldfastClusterSpec};
+use holdfast_crds::names::ANNOTATION_LAST_VALID_SPEC;
+use kube::core::Status;
+use serde_json::{Value, json};
+
+use super::{ClusterReconciler, PRUNED_RETRY, REQUEUE_NOW, reconcile};
+use crate::cluster::children::Monitor;
+use crate::cluster::context::{ClusterContext, ReconcileMemories};
+use crate::cluster::events::EventPublisher;
+use crate::cluster::last_valid::InEffect;
+use crate::cluster::observe::{ClusterLevels, LevelResponse};
+use crate::cluster::observed::{MemberResponse, Slot};
+use crate::cluster::plan::plan;
+use crate::fixtures::api_server::ApiServer;
+use crate::fixtures::{NAME, cluster, desired, image, observed, view};
+use crate::kubernetes::CapabilityCache;
+use crate::metrics::OperatorMetrics;
+
+const CLUSTER: &str = "holdfastclusters/prod";
+
+/// An API server with a new resource and its keys Secret.
+fn server(change: impl FnOnce(&mut HoldfastClusterSpec)) -> ApiServer {
+    let mut cluster = serde_json::to_value(cluster(change)).unwrap();
+    cluster["metadata"]["resourceVersion"] = json!("1");
+    let keys = json!({"peer-key": "eA==", "gossip-key": "eA==", "admin-token": "eA=="});
+    ApiServer::with([(CLUSTER, cluster), ("secrets/prod-keys", json!({"metadata": {}, "data": keys}))])
+}
+
+fn context(server: &ApiServer) -> ClusterContext {
+    let kube = server.client();
+    ClusterContext {
+        operator: "apps/holdfast".to_owned(),
+        image: image(),
+        events: EventPublisher::new(kube.clone(), "operator-0"),
+        metrics: Arc::new(OperatorMetrics::new()),
+        capabilities: CapabilityCache::default(),
+        memories: ReconcileMemories::default(),
+        monitor: Monitor::default(),
+        kube,
+    }
+}
+
+/// Returns the writes, except for events, Services and the record of the last valid spec.
+fn changes(server: &ApiServer) -> Vec<String> {
+    let mut changes = server.changes();
+    changes.retain(|change| !change.contains(" events") && !change.contains(" services"));
+    changes.retain(|change| *change != format!("PATCH {CLUSTER}"));
+    changes
+}
+
+#[tokio::test]
+async fn a_step_is_recorded_before_it_is_executed() {
+    let server = server(|_| {});
+    let context = context(&server);
+    for _ in 0..2 {
+        Box::pin(reconcile(&context, "apps", NAME)).await.unwrap();
+    }
+    let expected = [
+        "PUT holdfastclusters/prod/status: Grant",
+        // The grant itself is part of the status.
+        "PUT holdfastclusters/prod/status: Grant",
+        "PUT holdfastclusters/prod/status: CreateStatefulSet",
+        "POST statefulsets",
+    ];
+    assert_eq!(changes(&server), expected);
+}
+
+#[tokio::test]
+async fn a_conflicting_status_write_executes_no_step() {
+    let server = server(|_| {}).on_request(|asked, objects| {
+        if asked.starts_with("PUT") {
+            objects.get_mut(CLUSTER).unwrap()["metadata"]["resourceVersion"] = json!("2");
+        }
+        None
+    });
+    let error = Box::pin(reconcile(&context(&server), "apps", NAME)).await.unwrap_err();
+    assert!(error.is_stale(), "{error}");
+    assert_eq!(changes(&server), Vec::<String>::new());
+}
+
+#[tokio::test]
+async fn a_step_is_skipped_if_the_resource_was_edited_after_planning() {
+    let server = server(|_| {}).on_request(|asked, objects| {
+        let cluster = objects.get_mut(CLUSTER).unwrap();
+        if asked.starts_with("GET holdfastclusters") && cluster["status"]["intent"].is_object() {
+            cluster["metadata"]["generation"] = json!(8);
+        }
+        None
+    });
+    let next = Box::pin(reconcile(&context(&server), "apps", NAME)).await.unwrap();
+    assert_eq!(next, Some(REQUEUE_NOW));
+    assert_eq!(changes(&server), ["PUT holdfastclusters/prod/status: Grant"]);
+}
+
+#[tokio::test]
+async fn a_foreign_job_is_not_mistaken_for_the_restore_job() {
+    let from_backup = FromBackup { claim_name: "backups".to_owned(), file: "monday".to_owned() };
+    let server = server(|spec| spec.bootstrap = Some(BootstrapSpec { from_backup }));
+    let server = server.on_request(|_, objects| {
+        let theirs = json!({"metadata": {"name": "prod-restore", "uid": "j1"}});
+        objects.entry("jobs/prod-restore".to_owned()).or_insert(theirs);
+        None
+    });
+    let context = context(&server);
+    for _ in 0..3 {
+        Box::pin(reconcile(&context, "apps", NAME)).await.unwrap();
+    }
+    let expected = [
+        "PUT holdfastclusters/prod/status: Grant",
+        "PUT holdfastclusters/prod/status: Grant",
+        "PUT holdfastclusters/prod/status: Restore",
+        "POST persistentvolumeclaims",
+        // Reports the foreign Job.
+        "PUT holdfastclusters/prod/status: Restore",
+    ];
+    assert_eq!(changes(&server), expected);
+    let cluster = server.object(CLUSTER).unwrap();
+    assert_eq!(cluster["status"]["plan"]["blockedBy"][0]["guard"], "RestoreFailed");
+}
+
+#[tokio::test]
+async fn a_lasting_warning_is_not_repeated_by_every_reconcile() {
+    // This server has no ServiceMonitor CRD.
+    let server = server(|spec| spec.monitoring.service_monitor = true);
+    let context = context(&server);
+    for _ in 0..2 {
+        Box::pin(reconcile(&context, "apps", NAME)).await.unwrap();
+    }
+    let mut events = server.changes();
+    events.retain(|change| change.contains(" events"));
+    assert_eq!(events, ["POST events"; 3], "one warning and two steps");
+}
+
+/// Reconciles so many times with one operator process.
+async fn run(context: &ClusterContext, times: usize) {
+    for _ in 0..times {
+        Box::pin(reconcile(context, "apps", NAME)).await.unwrap();
+    }
+}
+
+/// Edits the resource as a user does.
+fn edit(server: &ApiServer, change: impl FnOnce(&mut Value)) {
+    server.edit(|objects| {
+        let cluster = objects.get_mut(CLUSTER).unwrap();
+        cluster["metadata"]["generation"] = json!(8);
+        change(cluster);
+    });
+}
+
+#[track_caller]
+fn assert_stalled(server: &ApiServer, reason: &str, text: &str) {
+    let cluster = server.object(CLUSTER).unwrap();
+    assert_eq!(cluster["status"]["observedGeneration"], cluster["metadata"]["generation"]);
+    let conditions = cluster["status"]["conditions"].as_array().unwrap();
+    let condition = |kind: &str| conditions.iter().find(|one| one["type"] == kind).unwrap();
+    assert_eq!(condition("Reconciling")["status"], "False");
+    for (kind, status) in [("Ready", "False"), ("Stalled", "True")] {
+        let found = condition(kind);
+        assert!(found["status"] == status && found["reason"] == reason, "{found}");
+        assert!(found["message"].as_str().unwrap().contains(text), "{found}");
+    }
+}
+
+/// The log level in the StatefulSet's pod template.
+fn log_level(server: &ApiServer) -> Option<Value> {
+    let set = server.object("statefulsets/prod")?;
+    let variables = set["spec"]["template"]["spec"]["containers"][0]["env"].as_array().unwrap();
+    variables.iter().find(|one| one["name"] == "HOLDFAST_LOG_LEVEL").map(|one| one["value"].clone())
+}
+
+fn make_invalid(cluster: &mut Value) {
+    cluster["spec"]["log"]["level"] = json!("debug");
+    cluster["spec"]["podTemplate"]["labels"] = json!({"team": "not valid!"});
+}
+
+#[tokio::test]
+async fn a_restarted_operator_continues_with_the_last_valid_spec() {
+    let server = server(|_| {});
+    run(&context(&server), 1).await;
+    edit(&server, make_invalid);
+    run(&context(&server), 2).await;
+    assert_eq!(log_level(&server), Some(json!("info")), "no part of the edit applies");
+    assert_stalled(&server, "InvalidSpec", "spec.podTemplate.labels.team");
+    let cluster = server.object(CLUSTER).unwrap();
+    assert_eq!(
+        (&cluster["status"]["phase"], &cluster["status"]["replicas"]),
+        (&json!("InvalidSpec"), &json!(1))
+    );
+}
+
+#[tokio::test]
+async fn the_last_valid_spec_survives_a_replace_of_the_resource() {
+    let server = server(|_| {});
+    let operator = context(&server);
+    run(&operator, 1).await;
+    edit(&server, |cluster| {
+        make_invalid(cluster);
+        cluster["metadata"]["annotations"] = json!({});
+    });
+    run(&operator, 1).await;
+    assert_eq!(log_level(&server), Some(json!("info")));
+    assert!(
+        server.object(CLUSTER).unwrap()["metadata"]["annotations"][ANNOTATION_LAST_VALID_SPEC].is_string()
+    );
+}
+
+#[tokio::test]
+async fn an_invalid_spec_can_pause_the_operator_and_a_copied_record_does_not_count() {
+    for (pointer, value) in [("/spec/paused", json!(true)), ("/metadata/uid", json!("u2"))] {
+        let server = server(|_| {});
+        run(&context(&server), 1).await;
+        edit(&server, |cluster| {
+            make_invalid(cluster);
+            *cluster.pointer_mut(pointer).unwrap() = value;
+        });
+        run(&context(&server), 2).await;
+        assert_eq!(log_level(&server), None, "{pointer}");
+        assert_stalled(&server, "InvalidSpec", "spec.podTemplate.labels.team");
+    }
+}
+
+/// An API server that rejects one request.
+fn rejecting(request: &'static str, code: u16, message: &'static str) -> ApiServer {
+    server(|_| {})
+        .on_request(move |asked, _| (asked == request).then(|| Status::failure(message, "").with_code(code)))
+}
+
+#[tokio::test]
+async fn a_pod_template_that_the_api_server_rejects_is_an_invalid_edit() {
+    let server = rejecting("PATCH statefulsets/prod", 422, "denied by a policy");
+    let operator = context(&server);
+    run(&operator, 1).await;
+    edit(&server, |cluster| cluster["spec"]["log"]["level"] = json!("debug"));
+    run(&operator, 2).await;
+    assert_eq!(log_level(&server), Some(json!("info")));
+    assert_stalled(&server, "InvalidSpec", "denied by a policy");
+}
+
+#[tokio::test]
+async fn a_rejected_step_or_child_object_stalls_the_cluster_with_the_servers_message() {
+    for request in ["POST statefulsets", "PATCH services/prod"] {
+        let server = rejecting(request, 403, "exceeded quota");
+        run(&context(&server), 3).await;
+        assert_stalled(&server, "ApplyFailed", "exceeded quota");
+    }
+}
+
+#[tokio::test]
+async fn a_pod_that_a_quota_rejects_is_reported_with_the_event() {
+    let server = server(|_| {});
+    let operator = context(&server);
+    run(&operator, 2).await;
+    server.edit(|objects| {
+        objects.get_mut("statefulsets/prod").unwrap()["metadata"]["uid"] = json!("s1");
+        let event = json!({"metadata": {}, "reason": "FailedCreate", "message": "exceeded quota"});
+        objects.insert("events/e1".to_owned(), event);
+    });
+    run(&operator, 1).await;
+    edit(&server, |cluster| {
+        let mut conditions = cluster["status"]["conditions"].as_array_mut().unwrap().iter_mut();
+        let blocked = conditions.find(|one| one["type"] == "PodsBlocked").unwrap();
+        assert_eq!(blocked["reason"], "FailedCreate");
+        blocked["lastTransitionTime"] = json!("2020-01-01T00:00:00Z");
+    });
+    run(&operator, 1).await;
+    assert_stalled(&server, "PodBlocked", "StatefulSet prod: FailedCreate: exceeded quota");
+}
+
+/// Writes the status of a healthy cluster whose members run a release without levels. Returns the stored status.
+async fn write_healthy_status(server: &ApiServer, context: &ClusterContext) -> Value {
+    let cluster: HoldfastCluster = serde_json::from_value(server.object(CLUSTER).unwrap()).unwrap();
+    let desired = desired(|_| {});
+    let (mut observed, mut levels) = (observed(&desired, 3), ClusterLevels::default());
+    observed.status = cluster.status.clone().unwrap_or(observed.status);
+    for slot in 0..3 {
+        let status = MemberResponse { cluster: view(slot, 3), gossip: None };
+        levels.record(&mut observed, Slot(slot), Some((status, LevelResponse::RouteMissing)));
+    }
+    let in_effect = InEffect { spec: cluster.spec.clone(), desired, faults: Vec::new() };
+    let mut reconciler = ClusterReconciler::new(context, cluster, in_effect);
+    let plan = plan(&reconciler.desired, &observed, reconciler.now);
+    Box::pin(reconciler.write_status(&observed, &levels, &plan)).await.unwrap();
+    server.object(CLUSTER).unwrap()["status"].clone()
+}
+
+#[tokio::test]
+async fn level_fields_that_an_outdated_crd_prunes_cause_no_write_loop_and_return_with_a_new_crd() {
+    let server = server(|_| {});
+    let context = context(&server);
+    server.prune_status(|status| {
+        status.as_object_mut().unwrap().remove("level");
+        for member in status["members"].as_array_mut().unwrap() {
+            member
+                .as_object_mut()
+                .unwrap()
+                .retain(|field, _| field != "version" && field != "supportedLevel");
+        }
+    });
+    for _ in 0..3 {
+        assert_eq!(Box::pin(write_healthy_status(&server, &context)).await["level"], Value::Null);
+    }
+    assert_eq!(changes(&server).len(), 1);
+
+    server.prune_status(|_| {});
+    context.memories.with(&kube::Resource::object_ref(&cluster(|_| {}), &()), |memory| {
+        memory.levels_pruned_at = memory.levels_pruned_at.unwrap().checked_sub(PRUNED_RETRY);
+    });
+    for _ in 0..3 {
+        let status = Box::pin(write_healthy_status(&server, &context)).await;
+        let member = &status["members"][2];
+        assert_eq!(
+            json!([status["level"], member["version"], member["supportedLevel"]]),
+            json!([1, "1.2.3", 1])
+        );
+    }
+    assert_eq!(changes(&server).len(), 2);
+}

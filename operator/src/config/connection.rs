@@ -1,0 +1,261 @@
+//! Connections to the clusters. Each has a client, and caches its cluster's history ID and recent
+//! unavailability.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use holdfast_api::ErrorCode;
+use holdfast_api::client::{Answer, Client, ClientError, ProtocolError, WatchError};
+use holdfast_api::config::{ConfigItem, ConfigList};
+use holdfast_api::query::{ListQuery, WatchQuery};
+use holdfast_crds::HoldfastCluster;
+use kube::ResourceExt;
+
+use crate::config::decide::{KeyObservation, StoreState, StoredValue, TypedValue};
+use crate::members::{ServiceClientError, service_client};
+
+/// Deadline of a call with all its retries. It outlasts an election.
+const CALL_DEADLINE: Duration = Duration::from_secs(8);
+/// Timeout of one attempt.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a cluster counts as unavailable after a failed read. Otherwise each of its keys would wait for
+/// the same deadline in turn, and delay the keys of other clusters.
+const UNAVAILABLE_TTL: Duration = Duration::from_secs(5);
+
+/// The connections to all clusters.
+#[derive(Debug, Default)]
+pub(super) struct StoreConnections {
+    /// By namespace and name of the `HoldfastCluster`.
+    known: Mutex<BTreeMap<(String, String), Arc<StoreConnection>>>,
+}
+
+/// The connection to one cluster.
+#[derive(Debug)]
+pub(super) struct StoreConnection {
+    /// The UID of the `HoldfastCluster`. A recreated resource of the same name has a different admin token.
+    pub(super) cluster_uid: String,
+    pub(super) client: Client,
+    known: Mutex<ConnectionCache>,
+}
+
+/// State that is kept between calls.
+#[derive(Debug, Default)]
+struct ConnectionCache {
+    /// The cluster ID of the last response, and that cluster's history ID. A restore changes both.
+    history: Option<(String, String)>,
+    /// The time until which the cluster counts as unavailable, and the cause.
+    unavailable: Option<(Instant, String)>,
+}
+
+impl StoreConnections {
+    /// Returns the connection to a cluster, creating it if necessary.
+    ///
+    /// # Errors
+    /// [`ServiceClientError`] if no client can be created.
+    pub(super) async fn get(
+        &self,
+        kube: &kube::Client,
+        cluster: &HoldfastCluster,
+    ) -> Result<Arc<StoreConnection>, ServiceClientError> {
+        let key = (cluster.namespace().unwrap_or_default(), cluster.name_any());
+        let cluster_uid = cluster.uid().unwrap_or_default();
+        let known = self.lock().get(&key).cloned();
+        if let Some(connection) = known
+            && connection.cluster_uid == cluster_uid
+        {
+            return Ok(connection);
+        }
+        let client = service_client(kube, cluster).await?;
+        let client = client.with_deadline(CALL_DEADLINE).with_attempt_timeout(ATTEMPT_TIMEOUT);
+        let connection = Arc::new(StoreConnection { cluster_uid, client, known: Mutex::default() });
+        self.lock().insert(key, Arc::clone(&connection));
+        Ok(connection)
+    }
+
+    /// Drops the connection to a deleted cluster.
+    pub(super) fn forget(&self, namespace: &str, cluster: &str) {
+        self.lock().remove(&(namespace.to_owned(), cluster.to_owned()));
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<(String, String), Arc<StoreConnection>>> {
+        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl StoreConnection {
+    /// Reads a key, unless the cluster was unavailable a moment ago.
+    pub(super) async fn observe(&self, namespace: &str, key: &str) -> StoreState {
+        let unavailable = self.lock().unavailable.clone();
+        if let Some((until, why)) = unavailable
+            && Instant::now() < until
+        {
+            return StoreState::Unavailable(why);
+        }
+        match self.read(namespace, key).await {
+            Ok(observed) => StoreState::Observed(observed),
+            Err(error) => match RequestFailure::of(&error) {
+                RequestFailure::Stale(why) | RequestFailure::Unavailable(why) => {
+                    self.lock().unavailable = Some((Instant::now() + UNAVAILABLE_TTL, why.clone()));
+                    StoreState::Unavailable(why)
+                }
+                RequestFailure::NoNamespace => StoreState::NoNamespace,
+                RequestFailure::Refused(why) => StoreState::Refused(why),
+            },
+        }
+    }
+
+    /// Reads a key together with the matching history ID and store revision.
+    async fn read(&self, namespace: &str, key: &str) -> Result<KeyObservation, ClientError> {
+        let mut asked = None;
+        loop {
+            let Answer { value: list, cluster_id, .. } =
+                self.client.list_config(namespace, &query_for(key)).await?;
+            let cluster_id = cluster_id.unwrap_or_default();
+            let known = self.lock().history.clone();
+            // The history ID belongs to this response if the same cluster responded before and after it was
+            // read.
+            let ids = known.into_iter().chain(asked.take()).find(|(id, _)| *id == cluster_id);
+            if let Some((_, history)) = &ids {
+                let observed = KeyObservation {
+                    history: history.clone(),
+                    revision: list.revision,
+                    found: stored_value(list, key),
+                };
+                self.lock().history = ids;
+                return Ok(observed);
+            }
+            asked = Some((cluster_id, self.history(namespace, key).await?));
+        }
+    }
+
+    /// Reads the store's history ID. Only watch events carry it, and every watch starts with an event.
+    async fn history(&self, namespace: &str, key: &str) -> Result<String, ClientError> {
+        let query = WatchQuery { prefix: vec![key.to_owned()], ..WatchQuery::default() };
+        let mut events = self.client.watch_config(namespace, &query);
+        loop {
+            events.next().await.map_err(into_client_error)?;
+            if let Some(position) = events.position() {
+                return Ok(format!("{:x}", position.history_id));
+            }
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, ConnectionCache> {
+        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Builds a list query that returns a key with its metadata. A key sorts first among those that start with
+/// it.
+fn query_for(key: &str) -> ListQuery {
+    ListQuery { prefix: Some(key.to_owned()), limit: Some(1), values: true, ..ListQuery::default() }
+}
+
+fn stored_value(list: ConfigList, key: &str) -> Option<StoredValue> {
+    let first = list.items.into_iter().next().filter(|item| item.key == key)?;
+    let ConfigItem { value, content_type, mod_revision: revision, managed_by, .. } = first;
+    Some(StoredValue {
+        value: TypedValue { bytes: value.unwrap_or_default(), content_type },
+        revision,
+        managed_by,
+    })
+}
+
+/// Converts the error of a watch that ended before its first event.
+fn into_client_error(error: WatchError) -> ClientError {
+    match error {
+        WatchError::Compacted(problem) | WatchError::HistoryChanged(problem) | WatchError::Gone(problem) => {
+            ClientError::Problem(problem)
+        }
+        WatchError::Failed(error) => error,
+        // Only a session watch ends that way.
+        WatchError::Ended => ClientError::Protocol { status: 200, detail: ProtocolError::State },
+    }
+}
+
+/// Classification of a failed request.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum RequestFailure {
+    /// The key changed concurrently, or the outcome of the write is unknown. The next reconcile reads it
+    /// again.
+    Stale(String),
+    /// The cluster is temporarily unavailable.
+    Unavailable(String),
+    /// The Holdfast namespace does not exist.
+    NoNamespace,
+    /// The cluster rejects the request, and a retry would not help.
+    Refused(String),
+}
+
+impl RequestFailure {
+    pub(super) fn of(error: &ClientError) -> Self {
+        let (why, code) = (error.to_string(), error.code());
+        if code == Some(ErrorCode::NamespaceNotFound) {
+            return Self::NoNamespace;
+        }
+        // A reused idempotency key belongs to an earlier write of another value over the same revision, whose
+        // outcome is known by now.
+        if code == Some(ErrorCode::RevisionMismatch) || code == Some(ErrorCode::IdempotencyKeyReused) {
+            return Self::Stale(why);
+        }
+        match error {
+            ClientError::OutcomeUnknown { .. } => Self::Stale(why),
+            ClientError::Problem(problem) if problem.retryable => Self::Unavailable(why),
+            // The response is not from Holdfast, but for example from a proxy without a backend.
+            ClientError::Unreachable { .. } | ClientError::Protocol { .. } => Self::Unavailable(why),
+            ClientError::Problem(_) | ClientError::InvalidRequest(_) => Self::Refused(why),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{RequestFailure, stored_value};
+    use holdfast_api::client::{AttemptError, ClientError, InvalidRequest};
+    use holdfast_api::config::{ConfigItem, ConfigList};
+    use holdfast_api::{ErrorCode, Problem};
+
+    #[test]
+    fn a_longer_key_with_the_same_prefix_does_not_match() {
+        let list = |key: &str| ConfigList {
+            items: vec![ConfigItem {
+                key: key.to_owned(),
+                value: Some(b"red".to_vec()),
+                content_type: "text/plain".to_owned(),
+                create_revision: 1,
+                mod_revision: 7,
+                version: 2,
+                session: None,
+                managed_by: None,
+            }],
+            revision: 9,
+            next_cursor: None,
+        };
+        assert_eq!(stored_value(list("app/color"), "app/color").map(|found| found.revision), Some(7));
+        assert_eq!(stored_value(list("app/colors"), "app/color"), None);
+    }
+
+    #[test]
+    fn client_errors_are_classified() {
+        let failure = |code| RequestFailure::of(&ClientError::from(Problem::new(code, "why")));
+        assert_eq!(failure(ErrorCode::NamespaceNotFound), RequestFailure::NoNamespace);
+        for code in [ErrorCode::RevisionMismatch, ErrorCode::IdempotencyKeyReused] {
+            assert!(matches!(failure(code), RequestFailure::Stale(_)), "{code}");
+        }
+        for code in [ErrorCode::NoLeader, ErrorCode::Overloaded, ErrorCode::ShuttingDown] {
+            assert!(matches!(failure(code), RequestFailure::Unavailable(_)), "{code}");
+        }
+        for code in
+            [ErrorCode::TooLarge, ErrorCode::InvalidName, ErrorCode::Forbidden, ErrorCode::DiskReserve]
+        {
+            assert!(matches!(failure(code), RequestFailure::Refused(_)), "{code}");
+        }
+        let lost = ClientError::OutcomeUnknown { attempts: 2, last: AttemptError::NoTime };
+        assert!(matches!(RequestFailure::of(&lost), RequestFailure::Stale(_)));
+        let silent = ClientError::Unreachable { attempts: 2, last: AttemptError::NoTime };
+        assert!(matches!(RequestFailure::of(&silent), RequestFailure::Unavailable(_)));
+        let path = ClientError::InvalidRequest(InvalidRequest::Path);
+        assert!(matches!(RequestFailure::of(&path), RequestFailure::Refused(_)));
+    }
+}

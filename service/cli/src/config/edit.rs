@@ -1,0 +1,207 @@
+//! `holdfast config edit`: opens a value in the user's editor, and writes it back unless the key changed
+//! meanwhile.
+
+use std::io::Write;
+use std::path::Path;
+
+use clap::Args;
+use holdfast_api::client::{WriteCondition, WriteOptions};
+use holdfast_api::config::{ConfigItem, ETag};
+use holdfast_api::terminal::printable;
+use holdfast_runtime::exit::{ExitReason, Fatal};
+use tempfile::{NamedTempFile, TempPath};
+use tokio::signal::unix::{SignalKind, signal};
+
+use crate::config::item::{describe_key, find, print_written};
+use crate::config::value;
+use crate::descendants::{Descendants, GRACE_DEFAULT};
+use crate::output;
+use crate::signal::StopSignal;
+use crate::target::ClientTarget;
+
+/// The editor to use if neither `VISUAL` nor `EDITOR` is set.
+const EDITOR_DEFAULT: &str = "vi";
+
+/// The flags of `holdfast config edit`.
+#[derive(Debug, Args)]
+pub(super) struct EditArgs {
+    /// Key to edit
+    #[arg(value_name = "KEY", value_parser = crate::names::key)]
+    key: String,
+    /// Media type of the value
+    /// [default: the current type, or inferred from the extension of KEY]
+    #[arg(long, value_name = "TYPE")]
+    content_type: Option<String>,
+}
+
+/// `holdfast config edit`.
+pub(super) async fn edit(args: EditArgs, target: &ClientTarget) -> Result<(), Fatal> {
+    let EditArgs { key, content_type } = args;
+    let what = format!("edit {}", describe_key(target, &key));
+    let item = find(target, &key, None).await.map_err(|error| target.failed(&what, &error))?;
+    let before = text_of(target, &what, item.as_ref())?;
+    let edit_file = EditFile::new(&key, &before).map_err(|error| temp_file_error(&what, &error))?;
+    let is_finished = open_editor(&what, edit_file.path()).await?;
+    let after = edit_file.read().map_err(|error| temp_file_error(&what, &error))?;
+    let after = without_added_mark(&before, after);
+    if !is_finished {
+        let fatal =
+            Fatal::new(ExitReason::Refused, format!("cannot {what}: terminated; nothing was changed"));
+        return Err(if after == before.as_bytes() { fatal } else { edit_file.kept(fatal, &key) });
+    }
+    let same_type = content_type
+        .as_deref()
+        .is_none_or(|wanted| item.as_ref().is_none_or(|item| item.content_type == wanted));
+    if after == before.as_bytes() && same_type {
+        return output::done(target.output, &format!("{} unchanged; nothing was written", printable(&key)));
+    }
+    let content_type = content_type
+        .or_else(|| item.as_ref().map(|item| item.content_type.clone()))
+        .unwrap_or_else(|| value::media_type([key.as_str()], &after).to_owned());
+    // An edit preserves the manager and the session.
+    let options = match &item {
+        None => WriteOptions { condition: WriteCondition::Absent, ..WriteOptions::default() },
+        Some(item) => WriteOptions {
+            condition: WriteCondition::Revision(ETag(item.mod_revision)),
+            managed_by: item.managed_by.clone(),
+            session: item.session.clone(),
+            ..WriteOptions::default()
+        },
+    };
+    match target.client().put_config(&target.namespace, &key, after, &content_type, &options).await {
+        Ok(response) => print_written(target, &key, response.value.mod_revision, response.value.created),
+        Err(error) => Err(edit_file.kept(target.failed(&what, &error), &key)),
+    }
+}
+
+/// Returns the value as text, or an empty string for a missing key.
+fn text_of(target: &ClientTarget, what: &str, item: Option<&ConfigItem>) -> Result<String, Fatal> {
+    let Some(item) = item else { return Ok(String::new()) };
+    String::from_utf8(item.value.clone().unwrap_or_default()).map_err(|_| {
+        let advice =
+            "save it to a file with `holdfast config get`, then write it back with `holdfast config put -f`";
+        target.refused(ExitReason::Refused, what, "the value is not UTF-8 text", advice)
+    })
+}
+
+/// Removes the UTF-8 byte order mark that some editors add to every file they save.
+fn without_added_mark(before: &str, after: Vec<u8>) -> Vec<u8> {
+    const MARK: &str = "\u{feff}";
+    match after.strip_prefix(MARK.as_bytes()) {
+        Some(text) if !before.starts_with(MARK) => text.to_vec(),
+        Some(_) | None => after,
+    }
+}
+
+/// The temporary file that the editor works on, readable only by this user.
+struct EditFile {
+    path: TempPath,
+}
+
+impl EditFile {
+    /// Creates the file with the key's extension, from which editors choose their syntax highlighting.
+    fn new(key: &str, text: &str) -> std::io::Result<Self> {
+        let suffix = value::extension(key).map(|extension| format!(".{extension}")).unwrap_or_default();
+        let mut file: NamedTempFile =
+            tempfile::Builder::new().prefix("holdfast-edit-").suffix(&suffix).tempfile()?;
+        file.write_all(text.as_bytes())?;
+        Ok(Self { path: file.into_temp_path() })
+    }
+
+    fn path(&self) -> &Path {
+        &self.path
+    }
+
+    fn read(&self) -> std::io::Result<Vec<u8>> {
+        // Read by path, because an editor may have replaced the file.
+        std::fs::read(&self.path)
+    }
+
+    /// Keeps the file, and adds its path and advice to the error.
+    fn kept(self, mut fatal: Fatal, key: &str) -> Fatal {
+        match self.path.keep() {
+            Ok(path) => fatal.reason.push_str(&kept_text(&path, key)),
+            Err(error) => {
+                fatal.reason.push_str(&format!("\n  cannot save your edit: {}", error.error));
+            }
+        }
+        fatal
+    }
+}
+
+fn kept_text(path: &Path, key: &str) -> String {
+    let path = path.display();
+    let key = printable(key);
+    format!(
+        "\n  your edit is saved in {path}; see the current value with `holdfast config get {key}`, or \
+         overwrite it with `holdfast config put {key} -f {path}`"
+    )
+}
+
+fn temp_file_error(what: &str, error: &std::io::Error) -> Fatal {
+    Fatal::new(ExitReason::Refused, format!("cannot {what}: temporary file error: {error}"))
+}
+
+/// Runs the editor until it exits; false if SIGTERM ended it first, together with all that it started.
+///
+/// An editor that exits by itself may leave a window or a server running.
+async fn open_editor(what: &str, path: &Path) -> Result<bool, Fatal> {
+    let editor = ["VISUAL", "EDITOR"]
+        .into_iter()
+        .find_map(|name| std::env::var(name).ok().filter(|editor| !editor.trim().is_empty()));
+    let editor = editor.unwrap_or_else(|| EDITOR_DEFAULT.to_owned());
+    let mut words = editor.split_whitespace();
+    let program = words.next().unwrap_or(EDITOR_DEFAULT);
+    // Ctrl-C is meant for the editor. It must not end this program and leave the file behind.
+    let _signals = StopSignal::catch()?;
+    let status = async {
+        let (descendants, mut terminate) = (Descendants::adopt()?, signal(SignalKind::terminate())?);
+        let mut child = tokio::process::Command::new(program).args(words).arg(path).spawn()?;
+        tokio::select! {
+            status = child.wait() => status.map(Some),
+            _ = terminate.recv() => {
+                descendants.terminate(GRACE_DEFAULT).await;
+                Ok(None)
+            }
+        }
+    };
+    match status.await {
+        Ok(None) => Ok(false),
+        Ok(Some(status)) if status.success() => Ok(true),
+        Ok(Some(status)) => {
+            let reason = format!("cannot {what}: the editor {editor} failed ({status}); nothing was changed");
+            Err(Fatal::new(ExitReason::Refused, reason))
+        }
+        Err(error) => {
+            let reason = format!(
+                "cannot {what}: cannot start the editor {editor}: {error}\n  \
+                 next:  set VISUAL or EDITOR to an editor command"
+            );
+            Err(Fatal::new(ExitReason::Usage, reason))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_file_has_the_extension_of_its_key_and_is_deleted_on_drop() {
+        let edit_file = EditFile::new("app/settings.json", "{}").unwrap();
+        let path = edit_file.path().to_owned();
+        assert_eq!(path.extension().and_then(|extension| extension.to_str()), Some("json"));
+        assert_eq!(edit_file.read().unwrap(), b"{}");
+        drop(edit_file);
+        assert!(!path.exists());
+    }
+
+    #[test]
+    fn a_file_that_the_editor_replaced_is_read() {
+        let edit_file = EditFile::new("app/color", "blue").unwrap();
+        let other = NamedTempFile::new().unwrap();
+        std::fs::write(other.path(), "red").unwrap();
+        std::fs::rename(other.path(), edit_file.path()).unwrap();
+        assert_eq!(edit_file.read().unwrap(), b"red");
+    }
+}

@@ -1,0 +1,76 @@
+//! Media type inference, and one-line previews of values for tables.
+
+use std::path::Path;
+
+use holdfast_api::terminal::printable;
+
+/// The maximum length of a preview.
+const PREVIEW_CHARS_MAX: usize = 60;
+
+/// Media types by the extension of a file or a key.
+const MEDIA_TYPES: [(&str, &str); 10] = [
+    ("json", "application/json"),
+    ("yaml", "application/yaml"),
+    ("yml", "application/yaml"),
+    ("toml", "application/toml"),
+    ("xml", "application/xml"),
+    ("html", "text/html"),
+    ("csv", "text/csv"),
+    ("md", "text/markdown"),
+    ("png", "image/png"),
+    ("pem", "application/x-pem-file"),
+];
+
+/// Returns the extension of a name's last segment.
+pub(super) fn extension(name: &str) -> Option<&str> {
+    Path::new(name).extension().and_then(|extension| extension.to_str())
+}
+
+/// Infers a media type from the extension of the file or key, and falls back to plain text or binary.
+pub(super) fn media_type<'a>(names: impl IntoIterator<Item = &'a str>, value: &[u8]) -> &'static str {
+    let known = |extension: &str| MEDIA_TYPES.iter().find(|(known, _)| extension.eq_ignore_ascii_case(known));
+    let by_name = names.into_iter().find_map(|name| extension(name).and_then(known));
+    match by_name {
+        Some((_, media_type)) => media_type,
+        None if std::str::from_utf8(value).is_ok() => "text/plain; charset=utf-8",
+        None => "application/octet-stream",
+    }
+}
+
+/// Returns a short one-line preview of a value.
+pub(super) fn preview(value: &[u8]) -> String {
+    let Ok(text) = std::str::from_utf8(value) else { return format!("({} bytes)", value.len()) };
+    let mut lines = text.lines();
+    let first = printable(lines.next().unwrap_or_default());
+    if lines.next().is_none() && first.chars().count() <= PREVIEW_CHARS_MAX {
+        return first;
+    }
+    let begin: String = first.chars().take(PREVIEW_CHARS_MAX - 1).collect();
+    format!("{begin}…")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_media_type_follows_the_file_before_the_key_and_the_bytes_last() {
+        assert_eq!(media_type(["a/settings.JSON"], b"x"), "application/json");
+        assert_eq!(media_type(["new.yml", "app/settings.json"], b"x"), "application/yaml");
+        assert_eq!(media_type(["new", "app/settings.json"], b"x"), "application/json");
+        assert_eq!(media_type(["app.json/color"], b"blue"), "text/plain; charset=utf-8");
+        assert_eq!(media_type(["app/.json"], b"blue"), "text/plain; charset=utf-8");
+        assert_eq!(media_type(["app/key"], &[0xff]), "application/octet-stream");
+    }
+
+    #[test]
+    fn a_preview_is_one_short_escaped_line() {
+        assert_eq!(preview(b"blue"), "blue");
+        assert_eq!(preview(b"blue\n"), "blue");
+        assert_eq!(preview(b"a\nb"), "a…");
+        assert_eq!(preview(b""), "");
+        assert_eq!(preview(&[0xff, 0]), "(2 bytes)");
+        assert_eq!(preview(b"a\x1b[2J"), "a\\u{1b}[2J");
+        assert_eq!(preview("ö".repeat(61).as_bytes()), format!("{}…", "ö".repeat(59)));
+    }
+}

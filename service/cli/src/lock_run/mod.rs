@@ -1,0 +1,355 @@
+//! `holdfast lock run` and `holdfast elect run`: run a command only while this process holds a lock or
+//! leadership.
+//!
+//! ```text
+//!   acquire ── waits in queue ───▶ hold ── starts the guard, renews, forwards signals ──▶ release, exit code
+//!                                    │ socket: channel
+//!                                  guard ── timing: when to end the command
+//!                                    │ gate
+//!                                reexec ── execs the command, in a process group of its own
+//! ```
+//!
+//! The command must never run after the cluster could have granted the lock to another client. The main
+//! process cannot ensure that alone, because it may be stopped or killed: see `guard`.
+
+mod acquire;
+mod channel;
+mod guard;
+mod hold;
+mod reexec;
+mod signals;
+mod terminal;
+mod timing;
+mod waiting;
+
+use std::ffi::OsString;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::Args;
+use holdfast_api::claims::{ClaimMode, ContestKind};
+use holdfast_api::client::{Lost, Session};
+use holdfast_api::duration;
+use holdfast_runtime::exit::{ExitReason, Fatal};
+pub use reexec::run_hidden;
+
+use crate::lock_run::hold::{LockHolder, RunOutcome};
+use crate::lock_run::signals::{ForwardedSignal, Signals};
+use crate::lock_run::timing::Timing;
+use crate::output;
+use crate::target::ClientTarget;
+
+/// The timeout of the release. It is short because the caller is waiting for the exit code.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The timeout of the release after the lock was lost, when the cluster is probably unreachable.
+const LOST_RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The exit codes, for the help.
+const EXIT_CODES: &str = "\
+Exit codes:
+  the exit code of CMD, or 128 + N if signal N terminated it; otherwise:
+  2    invalid command line
+  120  not acquired within --wait
+  121  the lock or leadership was lost, and CMD was terminated
+  122  the cluster is unreachable or has no quorum
+  123  permission denied
+  125  any other error; CMD did not run or was terminated
+  126  CMD cannot be executed
+  127  CMD was not found
+  128 + N  interrupted by signal N while waiting";
+
+/// Returns the help text that follows the flags.
+pub fn notes(examples: &str) -> String {
+    format!("Examples:\n{examples}\n\n{EXIT_CODES}")
+}
+
+/// The flags of `lock run` and `elect run`.
+#[derive(Debug, Args)]
+pub struct RunArgs {
+    /// Name of the lock or election
+    #[arg(value_name = "NAME", value_parser = crate::names::lock)]
+    name: String,
+    /// Session TTL, from 1s to 1h. If this process dies, the next holder waits up to this long
+    #[arg(long, value_name = "TIME", default_value = "15s", value_parser = duration::parse)]
+    ttl: Duration,
+    /// How long to wait in the queue: a duration such as 500ms, 30s or 10m, 0 to try once, or
+    /// `forever`
+    #[arg(long, value_name = "TIME", default_value = "30s", value_parser = wait)]
+    wait: WaitLimit,
+    /// Grace period between SIGTERM and SIGKILL. Processes that outlive CMD get the same time
+    /// to finish before SIGTERM
+    /// [default: 5s, or a third of --ttl if that is less]
+    #[arg(long, value_name = "TIME", value_parser = duration::parse)]
+    kill_after: Option<Duration>,
+    /// If CMD exits by itself, leave the daemons running that it has started (processes in a
+    /// session of their own). They then run without the lock
+    #[arg(long)]
+    keep_daemons: bool,
+    /// Label that identifies this process in the list of holders and waiters
+    #[arg(long, value_name = "TEXT")]
+    label: Option<String>,
+    /// Command to run, with its arguments; not interpreted by a shell
+    #[arg(value_name = "CMD", last = true, required = true, num_args = 1..)]
+    command: Vec<OsString>,
+}
+
+/// How `lock run` shares its lock.
+#[derive(Debug, Default, Args)]
+pub struct ShareArgs {
+    /// Acquire in shared mode: alongside other shared holders, never alongside an exclusive one
+    #[arg(long)]
+    shared: bool,
+    /// Number of semaphore permits to acquire [default: 1]
+    #[arg(long, value_name = "N", requires = "of", conflicts_with = "shared")]
+    permits: Option<u32>,
+    /// Use the lock as a semaphore with N permits in total. All clients must give the same N
+    #[arg(long, value_name = "N", conflicts_with = "shared")]
+    of: Option<u32>,
+}
+
+impl ShareArgs {
+    const fn mode(&self) -> Option<ClaimMode> {
+        match (self.shared, self.of) {
+            (true, _) => Some(ClaimMode::Shared),
+            (false, Some(_)) => Some(ClaimMode::Permits),
+            (false, None) => None,
+        }
+    }
+}
+
+/// The value of `--wait`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum WaitLimit {
+    /// Wait at most this long. Zero means a single attempt.
+    For(Duration),
+    /// Wait without a limit.
+    Forever,
+}
+
+fn wait(text: &str) -> Result<WaitLimit, duration::DurationError> {
+    match text {
+        "0" => Ok(WaitLimit::For(Duration::ZERO)),
+        "forever" => Ok(WaitLimit::Forever),
+        time => duration::parse(time).map(WaitLimit::For),
+    }
+}
+
+/// Returns the environment variable that gives the command the name of its lock or election.
+const fn name_variable(kind: ContestKind) -> &'static str {
+    match kind {
+        ContestKind::Lock => "HOLDFAST_LOCK",
+        ContestKind::Election => "HOLDFAST_ELECTION",
+    }
+}
+
+/// Returns the command that shows the current holder.
+const fn status_command(kind: ContestKind) -> &'static str {
+    match kind {
+        ContestKind::Lock => "holdfast lock get",
+        ContestKind::Election => "holdfast elect leader",
+    }
+}
+
+/// The result of a run that does not exit with the command's own code.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum RunExit {
+    /// Another client holds the lock.
+    NotAcquired,
+    /// The lock was lost, and the command was terminated.
+    Lost,
+    /// The cluster was unreachable or unavailable.
+    Unreachable,
+    /// Permission was denied.
+    Denied,
+    /// Anything else.
+    Failed,
+    /// The command exists and cannot be executed.
+    NotExecutable,
+    /// The command does not exist.
+    NotFound,
+    /// A signal arrived before the command started.
+    Signalled(ForwardedSignal),
+}
+
+impl RunExit {
+    fn code(self) -> u8 {
+        match self {
+            Self::NotAcquired => 120,
+            Self::Lost => 121,
+            Self::Unreachable => 122,
+            Self::Denied => 123,
+            Self::Failed => 125,
+            Self::NotExecutable => 126,
+            Self::NotFound => 127,
+            Self::Signalled(forwarded) => {
+                128_u8.saturating_add(u8::try_from(forwarded.raw().as_raw()).unwrap_or(u8::MAX))
+            }
+        }
+    }
+}
+
+/// The error of a run that does not exit with the command's own code.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{reason}")]
+struct RunError {
+    exit: RunExit,
+    /// The cause, and advice.
+    reason: String,
+}
+
+impl RunError {
+    fn new(exit: RunExit, reason: impl Into<String>) -> Self {
+        Self { exit, reason: reason.into() }
+    }
+}
+
+/// The settings of one run.
+#[derive(Debug)]
+struct LockRun<'a> {
+    target: &'a ClientTarget,
+    kind: ContestKind,
+    name: String,
+    timing: Timing,
+    wait: WaitLimit,
+    keep_daemons: bool,
+    label: Option<String>,
+    share: ShareArgs,
+    command: Vec<OsString>,
+}
+
+impl LockRun<'_> {
+    /// Returns advice on how to find the current holder.
+    fn holder_advice(&self) -> String {
+        format!("`{} {}` shows the current holder", status_command(self.kind), self.name)
+    }
+
+    /// Names the lock or election, for messages.
+    fn what(&self) -> String {
+        format!("{} {}", self.kind, self.name)
+    }
+}
+
+/// Runs the command while this process has the lock or leads.
+///
+/// # Errors
+/// [`Fatal`] if the flags are inconsistent. Other errors are printed here and reported through the exit code.
+pub async fn run(
+    args: RunArgs,
+    share: ShareArgs,
+    kind: ContestKind,
+    target: &ClientTarget,
+) -> Result<ExitCode, Fatal> {
+    let RunArgs { name, ttl, wait, kill_after, keep_daemons, label, command } = args;
+    let timing =
+        Timing::new(ttl, kill_after).map_err(|error| Fatal::new(ExitReason::Usage, error.to_string()))?;
+    let run = LockRun { target, kind, name, timing, wait, keep_daemons, label, share, command };
+    let code = match Box::pin(execute(&run)).await {
+        Ok(code) => code,
+        Err(failure) => {
+            notify(&failure.reason);
+            failure.exit.code()
+        }
+    };
+    Ok(ExitCode::from(code))
+}
+
+/// Prints a message to standard error, with a prefix that sets it apart from the command's output.
+fn notify(text: &str) {
+    output::notice(&format!("holdfast: {text}"));
+}
+
+async fn execute(run: &LockRun<'_>) -> Result<u8, RunError> {
+    let mut signals = Signals::catch().map_err(|error| {
+        RunError::new(RunExit::Failed, format!("cannot install signal handlers: {error}"))
+    })?;
+    let (session, guard) = Box::pin(acquire::acquire(run, &mut signals)).await?;
+    let held = LockHolder { run, guard: &guard, session: session.id() };
+    let end = Box::pin(held.run_command(&mut signals)).await;
+    let outcome = exit_code_of(run, &end);
+    if end.nothing_runs() {
+        release(run, session, outcome.is_ok()).await;
+    } else {
+        notify(&format!(
+            "a process that the command started survived SIGKILL, so {} was not released; it expires within {}",
+            run.what(),
+            brief(run.timing.ttl())
+        ));
+    }
+    outcome
+}
+
+/// Converts the outcome to the command's exit code, or to an error.
+fn exit_code_of(run: &LockRun<'_>, end: &RunOutcome) -> Result<u8, RunError> {
+    let what = run.what();
+    match end {
+        RunOutcome::Command { code, .. } => Ok(*code),
+        RunOutcome::Forced { lost, .. } => {
+            let (why, advice) = match lost {
+                Some(Lost::SessionEnded) => ("its session was ended", run.holder_advice()),
+                Some(Lost::ClaimEnded) => ("it was released by another client", run.holder_advice()),
+                Some(Lost::LeaseRanOut | Lost::GivenUp) | None => (
+                    "no keepalive was acknowledged in time, or this process was suspended for too long",
+                    "`holdfast cluster status` shows whether the cluster has a quorum".to_owned(),
+                ),
+            };
+            let reason = format!("lost {what}: {why}; the command was terminated\n  next:  {advice}");
+            Err(RunError::new(RunExit::Lost, reason))
+        }
+        RunOutcome::GuardDied { .. } => Err(RunError::new(
+            RunExit::Failed,
+            format!("the guard process for {what} exited unexpectedly, so the command was killed"),
+        )),
+        RunOutcome::NotStarted { reason } => {
+            Err(RunError::new(RunExit::Failed, format!("cannot start the command: {reason}")))
+        }
+    }
+}
+
+/// Ends the session and with it the claim, so that the next holder need not wait for the TTL.
+async fn release(run: &LockRun<'_>, session: Session, held_to_the_end: bool) {
+    let timeout = if held_to_the_end { RELEASE_TIMEOUT } else { LOST_RELEASE_TIMEOUT };
+    let released = tokio::time::timeout(timeout, Box::pin(session.end())).await;
+    if held_to_the_end && !matches!(released, Ok(Ok(()))) {
+        notify(&format!(
+            "the release of {} was not confirmed; it expires within {}",
+            run.what(),
+            brief(run.timing.ttl())
+        ));
+    }
+}
+
+fn brief(time: Duration) -> String {
+    duration::brief(u64::try_from(time.as_millis()).unwrap_or(u64::MAX))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_wait_is_a_duration_or_zero_or_forever() {
+        assert_eq!(wait("0"), Ok(WaitLimit::For(Duration::ZERO)));
+        assert_eq!(wait("0s"), Ok(WaitLimit::For(Duration::ZERO)));
+        assert_eq!(wait("30s"), Ok(WaitLimit::For(Duration::from_secs(30))));
+        assert_eq!(wait("forever"), Ok(WaitLimit::Forever));
+        assert_eq!(wait("30"), Err(duration::DurationError::UnitMissing("30".to_owned())));
+        assert_eq!(wait("ever"), Err(duration::DurationError::Malformed));
+    }
+
+    #[test]
+    fn every_exit_code_is_in_the_help() {
+        let exits = [
+            RunExit::NotAcquired,
+            RunExit::Lost,
+            RunExit::Unreachable,
+            RunExit::Denied,
+            RunExit::Failed,
+            RunExit::NotExecutable,
+            RunExit::NotFound,
+        ];
+        for exit in exits {
+            assert!(EXIT_CODES.contains(&format!("\n  {}  ", exit.code())), "{exit:?}");
+        }
+        assert_eq!(RunExit::Signalled(ForwardedSignal::Term).code(), 143);
+    }
+}

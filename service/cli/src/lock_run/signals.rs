@@ -1,0 +1,130 @@
+//! The signals that are forwarded to the command.
+
+use std::future::poll_fn;
+use std::io;
+use std::task::Poll;
+
+use rustix::process::Signal as RawSignal;
+use serde::{Deserialize, Serialize};
+use tokio::signal::unix::{Signal, SignalKind, signal};
+
+/// A signal that is sent to `holdfast` but meant for the command.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum ForwardedSignal {
+    /// Hangup, or a request to reload the configuration.
+    Hup,
+    /// Ctrl-C.
+    Int,
+    /// Ctrl-\.
+    Quit,
+    /// A request to terminate.
+    Term,
+    /// Defined by the command.
+    Usr1,
+    /// Defined by the command.
+    Usr2,
+    /// The terminal was resized.
+    Winch,
+    /// Ctrl-Z.
+    Tstp,
+}
+
+impl ForwardedSignal {
+    /// All forwarded signals.
+    pub(super) const ALL: [Self; 8] =
+        [Self::Hup, Self::Int, Self::Quit, Self::Term, Self::Usr1, Self::Usr2, Self::Winch, Self::Tstp];
+
+    /// Returns the operating system's signal.
+    pub(super) const fn raw(self) -> RawSignal {
+        match self {
+            Self::Hup => RawSignal::HUP,
+            Self::Int => RawSignal::INT,
+            Self::Quit => RawSignal::QUIT,
+            Self::Term => RawSignal::TERM,
+            Self::Usr1 => RawSignal::USR1,
+            Self::Usr2 => RawSignal::USR2,
+            Self::Winch => RawSignal::WINCH,
+            Self::Tstp => RawSignal::TSTP,
+        }
+    }
+
+    /// Returns whether the signal asks a program to exit.
+    pub(super) const fn is_termination(self) -> bool {
+        match self {
+            Self::Hup | Self::Int | Self::Quit | Self::Term => true,
+            Self::Usr1 | Self::Usr2 | Self::Winch | Self::Tstp => false,
+        }
+    }
+}
+
+/// Handlers for the forwarded signals. Once they are installed, the default actions do not apply to this
+/// process.
+#[derive(Debug)]
+pub(super) struct Signals {
+    caught: Vec<(ForwardedSignal, Signal)>,
+}
+
+impl Signals {
+    /// Installs the handlers, except for signals that this process inherited as ignored. `nohup` and shells
+    /// that start background jobs rely on that, and the command then ignores them too.
+    ///
+    /// # Errors
+    /// When a signal cannot be caught.
+    pub(super) fn catch() -> io::Result<Self> {
+        let ignored = ignored_signals();
+        let mut caught = Vec::with_capacity(ForwardedSignal::ALL.len());
+        for forwarded in ForwardedSignal::ALL {
+            let number = forwarded.raw().as_raw();
+            if ignored >> (number - 1) & 1 == 0 {
+                caught.push((forwarded, signal(SignalKind::from_raw(number))?));
+            }
+        }
+        Ok(Self { caught })
+    }
+
+    /// Waits for the next signal.
+    pub(super) async fn next(&mut self) -> ForwardedSignal {
+        poll_fn(|context| {
+            for (forwarded, stream) in &mut self.caught {
+                if stream.poll_recv(context).is_ready() {
+                    return Poll::Ready(*forwarded);
+                }
+            }
+            Poll::Pending
+        })
+        .await
+    }
+}
+
+/// Returns the mask of ignored signals, with bit n-1 for signal n, or 0 if it cannot be read.
+fn ignored_signals() -> u64 {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    mask_of(&status, "SigIgn:").unwrap_or(0)
+}
+
+fn mask_of(status: &str, field: &str) -> Option<u64> {
+    let line = status.lines().find_map(|line| line.strip_prefix(field))?;
+    u64::from_str_radix(line.trim(), 16).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_ignored_signals_are_read_from_the_status_of_the_process() {
+        let status = "Name:\tx\nSigBlk:\t0000000000000000\nSigIgn:\t0000000000001001\nSigCgt:\t0\n";
+        assert_eq!(mask_of(status, "SigIgn:"), Some(0x1001));
+        assert_eq!(mask_of("Name:\tx\n", "SigIgn:"), None);
+    }
+
+    #[test]
+    fn every_signal_has_a_number_of_its_own() {
+        let mut numbers: Vec<i32> =
+            ForwardedSignal::ALL.iter().map(|forwarded| forwarded.raw().as_raw()).collect();
+        numbers.sort_unstable();
+        numbers.dedup();
+        assert_eq!(numbers.len(), ForwardedSignal::ALL.len());
+    }
+}

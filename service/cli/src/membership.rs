@@ -1,0 +1,328 @@
+//! Cluster status and membership operations for the commands, using only the REST API, with actionable
+//! errors.
+
+mod address;
+
+use std::fmt;
+use std::time::{Duration, Instant};
+
+use holdfast_api::ErrorCode;
+use holdfast_api::client::{Client, ClientError};
+use holdfast_api::cluster::{
+    AddMemberRequest, ClusterView, JoinRole, MemberRole, MemberView, MembershipView, NodeId, NodeView,
+    PromoteRequest, SnapshotProgress,
+};
+use holdfast_runtime::exit::{ExitReason, Fatal};
+
+use crate::target::Endpoints;
+
+/// The default timeout of a status request.
+const STATUS_DEADLINE: Duration = Duration::from_secs(5);
+/// The timeout for the leader's view. Without it, the view of the responding node is used.
+const LEADER_DEADLINE: Duration = Duration::from_secs(2);
+/// The timeout for a joining node's progress. The node may be restarting.
+const PROGRESS_DEADLINE: Duration = Duration::from_secs(1);
+/// The interval between checks of a node that is catching up.
+const JOIN_POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// The time without progress after which a join fails.
+const JOIN_STALL_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The role that a joining node should reach.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum JoinGoal {
+    /// A member that replicates the log and can be promoted.
+    Learner,
+    /// A member that votes.
+    Voter,
+    /// A member that replicates the log and never votes.
+    Observer,
+}
+
+/// The progress of a joining node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct JoinProgress {
+    name: String,
+    is_member: bool,
+    /// The snapshot that the node is receiving or installing.
+    pub snapshot: Option<SnapshotProgress>,
+    /// The number of log entries that the node lacks, if the leader reported it.
+    pub lag: Option<u64>,
+}
+
+impl JoinProgress {
+    fn of(node: &NodeView, member: Option<&MemberView>, snapshot: Option<SnapshotProgress>) -> Self {
+        let (name, lag) = (node.name.clone(), member.and_then(|member| member.lag));
+        Self { name, is_member: member.is_some(), snapshot, lag }
+    }
+}
+
+impl fmt::Display for JoinProgress {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { name, is_member, snapshot, lag } = self;
+        match (snapshot, lag) {
+            _ if !is_member => write!(f, "{name}: added"),
+            (Some(SnapshotProgress { bytes_done, bytes_total }), _) => {
+                let mb = bytes_total.div_ceil(1_000_000);
+                if bytes_total <= bytes_done {
+                    return write!(f, "{name}: learner, installing a snapshot of {mb} MB");
+                }
+                // Steps of 10 %, because each change is a new line when standard error is not a terminal.
+                let tens = 10 * bytes_done / bytes_total;
+                write!(f, "{name}: learner, received {} % of a snapshot of {mb} MB", 10 * tens)
+            }
+            (None, Some(lag)) => write!(f, "{name}: learner, {lag} entries behind"),
+            (None, None) => write!(f, "{name}: learner"),
+        }
+    }
+}
+
+/// A client for the status and membership of a cluster.
+#[derive(Debug)]
+pub struct ClusterClient {
+    endpoints: Endpoints,
+}
+
+impl ClusterClient {
+    /// Creates a client for these endpoints without sending a request.
+    ///
+    /// # Errors
+    /// As [`Endpoints::at`].
+    pub fn at(endpoints: &[String]) -> Result<Self, Fatal> {
+        Endpoints::at(endpoints).map(Self::new)
+    }
+
+    /// Wraps existing endpoints.
+    pub(crate) const fn new(endpoints: Endpoints) -> Self {
+        Self { endpoints }
+    }
+
+    /// Returns the underlying client.
+    pub const fn client(&self) -> &Client {
+        self.endpoints.client()
+    }
+
+    /// Returns the client for status requests, whose default timeout is shorter.
+    pub(crate) fn status_client(&self) -> Client {
+        self.endpoints.client_with_default_timeout(STATUS_DEADLINE)
+    }
+
+    /// As [`Endpoints::failed`].
+    pub fn failed(&self, what: &str, error: &ClientError) -> Fatal {
+        self.endpoints.failed(what, error)
+    }
+
+    /// As [`Endpoints::refused`].
+    pub fn refused(&self, exit_reason: ExitReason, what: &str, why: &str, advice: &str) -> Fatal {
+        self.endpoints.refused(exit_reason, what, why, advice)
+    }
+
+    /// Returns the cluster status as seen by the endpoint that responds.
+    ///
+    /// # Errors
+    /// [`Fatal`] if no endpoint responds.
+    pub async fn view(&self) -> Result<ClusterView, Fatal> {
+        let response = self.status_client().cluster().await;
+        Ok(response.map_err(|error| self.failed("get the cluster status", &error))?.value)
+    }
+
+    /// Returns the cluster status with the leader's view of the members, if the leader is reachable. Only the
+    /// leader knows their health.
+    ///
+    /// # Errors
+    /// As [`ClusterClient::view`].
+    pub(crate) async fn view_with_health(&self) -> Result<ClusterView, Fatal> {
+        let mut view = self.view().await?;
+        if let Some(led) = leader_view(&view).await {
+            view.members = led.members;
+            view.membership_log_id = led.membership_log_id;
+            view.joint = led.joint;
+            view.removed = led.removed;
+        }
+        Ok(view)
+    }
+
+    /// Returns the cluster status and the membership log id that a change must expect.
+    ///
+    /// # Errors
+    /// [`Fatal`] when there is no cluster yet.
+    pub async fn membership(&self, what: &str) -> Result<(ClusterView, String), Fatal> {
+        let view = self.view_with_health().await?;
+        match view.membership_log_id.clone() {
+            Some(expected) => Ok((view, expected)),
+            None => Err(self.refused(
+                ExitReason::Unavailable,
+                what,
+                &format!("node {} ({}) is not in a cluster yet", view.name, view.node_id),
+                "create a cluster with `holdfast cluster bootstrap`, or point --endpoint at a member of an \
+                 existing one",
+            )),
+        }
+    }
+
+    /// Finds a member by its id, or by a name that is unique.
+    ///
+    /// # Errors
+    /// [`Fatal`] with a list of the members if none or several match.
+    pub fn member<'a>(
+        &self,
+        view: &'a ClusterView,
+        what: &str,
+        named: &str,
+    ) -> Result<&'a MemberView, Fatal> {
+        let by_id =
+            named.parse::<NodeId>().ok().and_then(|id| view.members.iter().find(|member| member.id == id));
+        let mut by_name = view.members.iter().filter(|member| member.name == named);
+        let members = || {
+            let each = view.members.iter().map(|member| format!("{} ({})", member.name, member.id));
+            each.collect::<Vec<_>>().join(", ")
+        };
+        match (by_id, by_name.next(), by_name.next()) {
+            (Some(member), _, _) | (None, Some(member), None) => Ok(member),
+            (None, None, _) => Err(self.refused(
+                ExitReason::NotFound,
+                what,
+                &format!("no member has the ID or name {named}"),
+                &format!("specify one of the members: {}", members()),
+            )),
+            (None, Some(_), Some(_)) => Err(self.refused(
+                ExitReason::Usage,
+                what,
+                &format!("several members are named {named}"),
+                &format!("specify the member by ID: {}", members()),
+            )),
+        }
+    }
+
+    /// Returns the progress of the snapshot that this node is receiving, if it reports one.
+    async fn incoming_snapshot(&self) -> Option<SnapshotProgress> {
+        let view = self.client().with_deadline(PROGRESS_DEADLINE).cluster().await;
+        view.ok()?.value.snapshot_progress
+    }
+
+    /// Adds a node and promotes it as far as `goal`, reporting progress. An existing member stays a member.
+    /// `joining` addresses that node alone, at a URL that is reachable from here.
+    ///
+    /// # Errors
+    /// [`Fatal`] if a step is rejected permanently, or the join stalls.
+    pub async fn join(
+        &self,
+        joining: &Self,
+        node: &NodeView,
+        goal: JoinGoal,
+        mut on_progress: impl FnMut(&JoinProgress),
+    ) -> Result<MembershipView, Fatal> {
+        let what = format!("add {} ({}, {})", node.name, node.id, node.api);
+        let mut reported = None;
+        let mut reported_at = Instant::now();
+        loop {
+            let (view, expected) = self.membership(&what).await?;
+            if view.removed.contains(&node.id) {
+                return Err(self.refused(
+                    ExitReason::Conflict,
+                    &what,
+                    "the node was permanently removed from this cluster",
+                    "restart it on an empty data directory, then add it as a new node",
+                ));
+            }
+            let member = view.members.iter().find(|member| member.id == node.id);
+            let settled = view.joint.is_none();
+            let step = match member {
+                Some(member) if goal == JoinGoal::Observer && member.role != MemberRole::Observer => {
+                    return Err(self.refused(
+                        ExitReason::Conflict,
+                        &what,
+                        "the node is already a voter or learner",
+                        "remove it, then add a node with an empty data directory as the observer",
+                    ));
+                }
+                Some(MemberView { role: MemberRole::Voter | MemberRole::Observer, .. }) if settled => None,
+                Some(_) if goal == JoinGoal::Learner => None,
+                Some(member) if member.role == MemberRole::Learner => {
+                    let request = PromoteRequest { expected_membership_log_id: expected.clone() };
+                    Some(self.client().promote_member(node.id, &request).await)
+                }
+                // A joint configuration completes by itself.
+                Some(_) => Some(Err(change_in_flight())),
+                None => Some(self.client().add_member(&join_request(node, goal, expected.clone())).await),
+            };
+            match step {
+                None => return Ok(MembershipView { membership_log_id: expected, members: view.members }),
+                Some(Ok(_)) => {}
+                Some(Err(error)) if goal == JoinGoal::Voter && is_transient(&error) => {}
+                Some(Err(error)) => return Err(self.failed(&what, &error)),
+            }
+            let snapshot = if member.is_some() { joining.incoming_snapshot().await } else { None };
+            let now = JoinProgress::of(node, member, snapshot);
+            if reported.as_ref() != Some(&now) {
+                on_progress(&now);
+                (reported, reported_at) = (Some(now), Instant::now());
+            } else if JOIN_STALL_TIMEOUT <= reported_at.elapsed() {
+                let why = format!("no progress for {} s: {now}", JOIN_STALL_TIMEOUT.as_secs());
+                let advice = "check the node's log: it and the leader must be able to reach each other's \
+                              peer address; run this command again to resume";
+                return Err(self.refused(ExitReason::Unavailable, &what, &why, advice));
+            }
+            tokio::time::sleep(JOIN_POLL_INTERVAL).await;
+        }
+    }
+}
+
+/// Returns the leader's view, if the leader is not the responding node and is reachable from here.
+async fn leader_view(view: &ClusterView) -> Option<ClusterView> {
+    let leader = view.leader.filter(|leader| *leader != view.node_id)?;
+    let member = view.members.iter().find(|member| member.id == leader)?;
+    let client = Client::builder([&member.api]).deadline(LEADER_DEADLINE).build().ok()?;
+    let led = client.cluster().await.ok()?.value;
+    (led.cluster_id == view.cluster_id && led.leader == Some(led.node_id)).then_some(led)
+}
+
+fn join_request(node: &NodeView, goal: JoinGoal, expected_membership_log_id: String) -> AddMemberRequest {
+    AddMemberRequest {
+        id: node.id,
+        name: node.name.clone(),
+        api: node.api.clone(),
+        peer: node.peer.clone(),
+        gossip: node.gossip.clone(),
+        role: match goal {
+            JoinGoal::Learner | JoinGoal::Voter => JoinRole::Voter,
+            JoinGoal::Observer => JoinRole::Observer,
+        },
+        expected_membership_log_id,
+    }
+}
+
+/// Returns whether the step may turn out to be done or possible after the status is read again.
+fn is_transient(error: &ClientError) -> bool {
+    let passing = [ErrorCode::ChangeInFlight, ErrorCode::NotCaughtUp, ErrorCode::MembershipChanged];
+    error.code().is_some_and(|code| passing.contains(&code))
+}
+
+fn change_in_flight() -> ClientError {
+    holdfast_api::Problem::new(ErrorCode::ChangeInFlight, "another membership change is in progress").into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{JoinProgress, SnapshotProgress};
+
+    #[test]
+    fn join_progress_shows_the_snapshot_in_ten_steps_and_then_the_lag() {
+        let joining = |snapshot: Option<(u64, u64)>, lag| JoinProgress {
+            name: "n3".to_owned(),
+            is_member: true,
+            snapshot: snapshot.map(|(bytes_done, bytes_total)| SnapshotProgress { bytes_done, bytes_total }),
+            lag,
+        };
+        let whole = 12_000_001;
+        for (bytes_done, text) in [
+            (0, "n3: learner, received 0 % of a snapshot of 13 MB"),
+            (2_399_999, "n3: learner, received 10 % of a snapshot of 13 MB"),
+            (12_000_000, "n3: learner, received 90 % of a snapshot of 13 MB"),
+            (whole, "n3: learner, installing a snapshot of 13 MB"),
+        ] {
+            assert_eq!(joining(Some((bytes_done, whole)), Some(9)).to_string(), text);
+        }
+        assert_eq!(joining(Some((0, 0)), None).to_string(), "n3: learner, installing a snapshot of 0 MB");
+        assert_eq!(joining(None, Some(9)).to_string(), "n3: learner, 9 entries behind");
+    }
+}

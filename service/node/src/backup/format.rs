@@ -1,0 +1,193 @@
+//! The file format of a backup.
+//!
+//! ```text
+//!   "holdfast backup\n"
+//!   manifest  the origin of the backup, as JSON
+//!   rows      keys and values in the order of their keys, in as many parts as they fill
+//!   end       the row and byte counts, and the SHA-256 of everything before this part, as JSON
+//!
+//!   a part:   kind (1 byte) · length of its body (4) · CRC-32C of its body (4) · CRC-32C of its offset in the file and of
+//!             these nine bytes (4) · body
+//!   a row:    length of its key (4) · length of its value (4) · key · value
+//! ```
+//!
+//! Numbers are little-endian. Keys are those of the state: the first byte is the table's number. A part's checksum
+//! covers its offset, so parts cannot be exchanged. JSON fields that a later version adds are ignored.
+
+use holdfast_core::NodeId;
+use holdfast_raft::{Export, supported_level};
+use holdfast_storage::data_dir::{IDENTITY_RECORD, LAYOUT_OLDEST};
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+
+use crate::backup::unpack::BackupError;
+
+/// The format that this build writes. It also reads all older ones.
+pub const FORMAT: u32 = 1;
+/// The first line of a backup in every format.
+pub(super) const FIRST_LINE: &[u8] = b"holdfast backup\n";
+/// The size of a part's header.
+pub(super) const HEADER_BYTES: usize = 13;
+/// The largest body that is read. A part of rows, even with its last row, is far smaller.
+pub(super) const BODY_BYTES_MAX: usize = 16 << 20;
+
+/// The type of a part.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum PartKind {
+    Manifest,
+    Rows,
+    End,
+}
+
+impl PartKind {
+    const ALL: [Self; 3] = [Self::Manifest, Self::Rows, Self::End];
+
+    const fn byte(self) -> u8 {
+        match self {
+            Self::Manifest => b'm',
+            Self::Rows => b'r',
+            Self::End => b'e',
+        }
+    }
+
+    /// The name used in messages.
+    pub(super) const fn name(self) -> &'static str {
+        match self {
+            Self::Manifest => "manifest",
+            Self::Rows => "rows",
+            Self::End => "end",
+        }
+    }
+}
+
+/// The header of a part.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct PartHeader {
+    pub(super) kind: PartKind,
+    /// The length of the body.
+    pub(super) length: u32,
+    /// The checksum of the body.
+    pub(super) checksum: u32,
+}
+
+impl PartHeader {
+    /// Returns the header for `body`.
+    pub(super) fn of(kind: PartKind, body: &[u8]) -> Self {
+        let length = u32::try_from(body.len()).expect("a part is far smaller than 4 GiB");
+        Self { kind, length, checksum: crc32c::crc32c(body) }
+    }
+
+    /// Encodes the header of a part at offset `at`.
+    pub(super) fn to_bytes(self, at: u64) -> [u8; HEADER_BYTES] {
+        let mut bytes = [0; HEADER_BYTES];
+        bytes[0] = self.kind.byte();
+        bytes[1..5].copy_from_slice(&self.length.to_le_bytes());
+        bytes[5..9].copy_from_slice(&self.checksum.to_le_bytes());
+        let checksum = checksum_at(at, &bytes[..9]);
+        bytes[9..].copy_from_slice(&checksum.to_le_bytes());
+        bytes
+    }
+
+    /// Decodes the header of a part at offset `at`, or returns `None` if it is invalid.
+    pub(super) fn read(at: u64, bytes: &[u8; HEADER_BYTES]) -> Option<Self> {
+        let [kind, l0, l1, l2, l3, b0, b1, b2, b3, own @ ..] = *bytes;
+        let kind = PartKind::ALL.into_iter().find(|known| known.byte() == kind)?;
+        let header = Self {
+            kind,
+            length: u32::from_le_bytes([l0, l1, l2, l3]),
+            checksum: u32::from_le_bytes([b0, b1, b2, b3]),
+        };
+        (u32::from_le_bytes(own) == checksum_at(at, &bytes[..9])).then_some(header)
+    }
+}
+
+fn checksum_at(at: u64, bytes: &[u8]) -> u32 {
+    crc32c::crc32c_append(crc32c::crc32c(&at.to_le_bytes()), bytes)
+}
+
+/// The origin of a backup.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Manifest {
+    /// The format of the file.
+    pub format: u32,
+    /// The version of the node that made it.
+    pub version: String,
+    /// The time of creation, by that node's clock.
+    pub made_at: String,
+    /// That node.
+    pub node_id: u64,
+    /// Its cluster.
+    pub cluster_id: String,
+    /// The cluster's history id.
+    pub history_id: u64,
+    /// The store's revision.
+    pub revision: u64,
+    /// The last entry of the log that is in it.
+    pub applied_index: u64,
+    /// The term of that entry.
+    pub term: u64,
+    /// Whether it may lack acknowledged writes.
+    pub stale: bool,
+    /// The layout of its rows: that of a data directory.
+    pub(crate) layout: u8,
+    /// The cluster level.
+    pub level: u32,
+    /// The estimated number of rows, for progress reports. The trailer has the exact number.
+    pub rows_about: u64,
+}
+
+impl Manifest {
+    /// Returns the manifest for a backup that starts now, or `None` before the cluster is bootstrapped.
+    pub fn of(export: &Export<'_>, node: NodeId, stale: bool) -> Option<Self> {
+        let meta = &export.meta;
+        Some(Self {
+            format: FORMAT,
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            made_at: format!("{:.0}", Timestamp::now()),
+            node_id: node.as_u64(),
+            cluster_id: meta.cluster_id.clone()?,
+            history_id: meta.history_id,
+            revision: meta.revision.as_u64(),
+            applied_index: export.applied_index,
+            term: export.term,
+            stale,
+            layout: IDENTITY_RECORD.version,
+            level: meta.level.0,
+            rows_about: export.estimated_rows(),
+        })
+    }
+
+    /// Checks that this build can restore the rows.
+    ///
+    /// # Errors
+    /// [`BackupError::Level`], [`BackupError::Newer`] and [`BackupError::Older`].
+    pub fn check_readable(&self) -> Result<(), BackupError> {
+        let version = || self.version.clone();
+        if supported_level().0 < self.level {
+            return Err(BackupError::Level { version: version(), level: self.level });
+        }
+        if IDENTITY_RECORD.version < self.layout {
+            return Err(BackupError::Newer { version: version() });
+        }
+        if self.layout < LAYOUT_OLDEST {
+            return Err(BackupError::Older { version: version() });
+        }
+        Ok(())
+    }
+}
+
+/// The last part of a backup: its size and checksum.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct BackupTrailer {
+    /// Its rows.
+    pub(super) rows: u64,
+    /// The bytes of their keys and values.
+    pub(super) bytes: u64,
+    /// The SHA-256 of everything before this part.
+    pub(super) sha256: String,
+}
+
+/// Formats bytes as lower-case hex.
+pub fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}

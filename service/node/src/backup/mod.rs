@@ -1,0 +1,23 @@
+//! Backups: the whole state of a cluster at one revision, in one file that every later version reads.
+//!
+//! ```text
+//!   GET /v1/cluster/snapshot ── Packer ──▶ bytes ──▶ Unpacker ── holdfast backup, holdfast backup verify
+//!                                                       └─────── restore ──▶ the data directory of a new cluster
+//! ```
+//!
+//! A backup holds the state's rows, not its database files, so it does not depend on the storage engine. Taking a
+//! backup verifies every byte, and a restore does so before it changes anything.
+
+mod format;
+#[cfg(test)]
+mod format_test;
+mod pack;
+mod restore;
+#[cfg(test)]
+mod restore_test;
+mod unpack;
+
+pub use format::{FORMAT, Manifest, hex};
+pub use pack::Packer;
+pub use restore::{Restoration, RestoreError, RestoreRequest, RestoreStage, restore};
+pub use unpack::{BackupError, BackupItem, BackupSummary, Unpacker, read};

@@ -1,0 +1,183 @@
+//! Makes the data directory of a new cluster from a backup.
+//!
+//! The whole backup is verified before anything changes, and then read again to be copied. The new directory is
+//! installed only when it is complete and durable. Until then the target is empty or has its previous data.
+
+use std::fs::File;
+use std::io::{self, Seek};
+use std::path::{Path, PathBuf};
+
+use holdfast_core::domain::Lineage;
+use holdfast_core::{NodeId, Revision};
+use holdfast_raft as raft;
+use holdfast_runtime::seeded_bugs::{self, SeededBug};
+use holdfast_storage::data_dir::{NewDirectory, NodeIdentity, Occupant, OpenError, RestoreTarget, Restored};
+use holdfast_storage::state_db::StateDb;
+use holdfast_storage::sticky_error::StorageError;
+use jiff::Timestamp;
+
+use crate::backup::unpack::{BackupError, BackupItem, BackupSummary, read};
+
+/// The start of 2025, in Unix milliseconds.
+const YEAR_2025_MS: i64 = 1_735_689_600_000;
+
+/// The highest revision at which a restored cluster starts. The 2^48 that remain last nine years at a million a second.
+const FIRST_REVISION_MAX: u64 = (1 << 53) - (1 << 48);
+
+/// The parameters of a restore.
+pub struct RestoreRequest<'a> {
+    /// The backup.
+    pub file: &'a Path,
+    /// The data directory to create.
+    pub data_dir: &'a Path,
+    /// Whether to replace existing data.
+    pub replace: bool,
+    /// The lower bound of the first revision.
+    pub revision_min: Revision,
+    /// The name of its node; without one, that of its first start.
+    pub name: Option<String>,
+}
+
+/// The current stage of a restore.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RestoreStage {
+    /// Verifying the backup.
+    Checking,
+    /// Reading it again and writing its rows.
+    Copying,
+}
+
+/// The result of a restore.
+#[derive(Debug)]
+pub struct Restoration {
+    /// The backup.
+    pub backup: BackupSummary,
+    /// The node of the directory.
+    pub node_id: NodeId,
+    /// Its cluster.
+    pub cluster_id: String,
+    /// The cluster's first revision.
+    pub revision: u64,
+    /// The new path of the replaced data.
+    pub kept: Option<PathBuf>,
+    /// Whether an earlier restore of the same backup made it, and this one changed nothing.
+    pub earlier: bool,
+}
+
+/// Why a backup was not restored.
+#[derive(Debug, thiserror::Error)]
+pub enum RestoreError {
+    /// The backup cannot be read.
+    #[error("{0}")]
+    Read(#[from] io::Error),
+    /// The backup is damaged, or this build cannot restore it.
+    #[error(transparent)]
+    Backup(#[from] BackupError),
+    /// The file changed between the two reads.
+    #[error("the backup file changed while it was being read")]
+    Changed,
+    /// Too few revisions are left above this one.
+    #[error(
+        "revision space exhausted: the new cluster would start at revision {0}, and the limit is \
+         {FIRST_REVISION_MAX}; check the clock of this host"
+    )]
+    Exhausted(Revision),
+    /// There is data in the directory.
+    #[error("the data directory already contains data")]
+    Taken(Occupant),
+    /// The directory cannot be made.
+    #[error(transparent)]
+    Directory(#[from] OpenError),
+    /// Its state cannot be written.
+    #[error(transparent)]
+    State(#[from] StorageError),
+    /// The rows are not a valid state.
+    #[error("cannot load the rows of the backup: {0}")]
+    Rows(io::Error),
+}
+
+impl RestoreError {
+    /// Whether the backup needs a newer build.
+    pub const fn is_newer(&self) -> bool {
+        matches!(self, Self::Backup(BackupError::Newer { .. } | BackupError::Level { .. }))
+    }
+}
+
+/// Restores a backup. `progress` receives the stage and the number of bytes read in it. Blocks.
+///
+/// # Errors
+/// [`RestoreError`]; then the directory is as it was.
+pub fn restore(
+    request: &RestoreRequest<'_>,
+    mut progress: impl FnMut(RestoreStage, u64),
+) -> Result<Restoration, RestoreError> {
+    let mut file = File::open(request.file)?;
+    let backup = read::<RestoreError>(&file, |bytes| progress(RestoreStage::Checking, bytes), |_| Ok(()))?;
+    backup.manifest.check_readable()?;
+    let new = match NewDirectory::begin(request.data_dir, request.replace)? {
+        RestoreTarget::Free(new) => new,
+        RestoreTarget::Taken(Occupant::Restored(node, restored))
+            if request.is_met_by(&backup, &node, &restored) =>
+        {
+            return Ok(Restoration {
+                backup,
+                node_id: node.node_id,
+                cluster_id: node.cluster_id.unwrap_or_default(),
+                revision: restored.revision,
+                kept: None,
+                earlier: true,
+            });
+        }
+        RestoreTarget::Taken(occupant) => return Err(RestoreError::Taken(occupant)),
+    };
+    let state = StateDb::open(&new.state_dir())?;
+    file.rewind()?;
+    let copied = read::<RestoreError>(
+        &file,
+        |bytes| progress(RestoreStage::Copying, bytes),
+        |piece| match piece {
+            BackupItem::Manifest(_) => Ok(()),
+            BackupItem::Rows(rows) => Ok(state.write(rows.iter().map(|(key, value)| (key, Some(value))))?),
+        },
+    )?;
+    if copied != backup {
+        return Err(RestoreError::Changed);
+    }
+    let cluster_id = format!("{:032x}", rand::random::<u128>());
+    let identity = NodeIdentity::new_bootstrap_node(request.name.clone(), &cluster_id);
+    let revision = request.first_revision(raft::revision_of(&state).map_err(RestoreError::Rows)?)?;
+    let lineage = Lineage {
+        cluster_id: cluster_id.clone(),
+        // 53 bits, so that a client that reads it as a number reads it exactly.
+        history_id: rand::random::<u64>() >> 11,
+        revision,
+        member: identity.node_id,
+    };
+    raft::begin_lineage(&state, &lineage).map_err(RestoreError::Rows)?;
+    state.flush()?;
+    drop(state);
+    let revision = revision.as_u64();
+    let kept = new.complete(&identity, &Restored { backup: backup.sha256, revision })?;
+    Ok(Restoration { backup, node_id: identity.node_id, cluster_id, revision, kept, earlier: false })
+}
+
+impl RestoreRequest<'_> {
+    /// Whether a directory already holds the result of this request, which may be a retry.
+    fn is_met_by(&self, backup: &BackupSummary, node: &NodeIdentity, restored: &Restored) -> bool {
+        restored.backup == backup.sha256
+            && self.revision_min.as_u64() <= restored.revision
+            && self.name.as_ref().is_none_or(|name| *name == node.name)
+    }
+
+    /// Returns the first revision of a cluster restored from a backup at revision `backup`.
+    fn first_revision(&self, backup: Revision) -> Result<Revision, RestoreError> {
+        if seeded_bugs::active(SeededBug::RestoreKeepsRevision) {
+            return Ok(backup);
+        }
+        let since_2025_ms = Timestamp::now().as_millisecond() - YEAR_2025_MS;
+        // A clock before 2025 has no effect.
+        let since_2025_ms = u64::try_from(since_2025_ms).unwrap_or(0);
+        let first = Revision::of_restore(backup, since_2025_ms, self.revision_min).unwrap_or(Revision::MAX);
+        if FIRST_REVISION_MAX < first.as_u64() { Err(RestoreError::Exhausted(first)) } else { Ok(first) }
+    }
+}

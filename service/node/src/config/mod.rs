@@ -1,0 +1,17 @@
+//! The configuration of one node: flags, environment and file are merged into one validated,
+//! immutable value.
+//!
+//! Order of precedence: flag, environment (`HOLDFAST_…`), file, default. Cluster-wide settings
+//! (limits, retention) are replicated; this module has only the initial values that a bootstrapping
+//! node proposes.
+
+mod args;
+mod bootstrap;
+mod file;
+mod node;
+mod raft;
+
+pub use args::{LogFormat, ServeArgs};
+pub use bootstrap::BootstrapArgs;
+pub use node::{ConfigError, Hosts, NodeConfig, check_name};
+pub use raft::RaftArgs;

@@ -1,0 +1,20 @@
+//! One Holdfast node, independent of the protocol that its clients use.
+//!
+//! [`Node`] starts and stops it. Front ends call its [`Service`](service::Service), and depend on no crate below this one.
+
+mod audit;
+pub mod auth;
+pub mod backup;
+mod compaction;
+pub mod config;
+mod disk;
+mod gossip;
+mod leases;
+pub mod metrics;
+mod node;
+mod ready;
+pub mod service;
+mod waits;
+pub mod watch;
+
+pub use node::{ListenError, Node, PeerListeners, data_refused, listen};

@@ -1,0 +1,461 @@
+//! One node: opens its data directory, connects its parts, and stops them in order.
+//!
+//! ```text
+//!   data directory ─► Raft ─► Notice ─► leases, waits, watch feed
+//!        peers ◄───────┘ └──► Handle ─► Service, gossip
+//! ```
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_core::domain::Command;
+use holdfast_peer::{self as peer, PeerIdentity, PeerMetrics, PeerPool};
+use holdfast_raft::{self as raft, Handle, RaftCounters, RaftPeers, StartError, StartedRaft};
+use holdfast_runtime::drain::{DrainControl, DrainStage, drain};
+use holdfast_runtime::exit::{ExitReason, Fatal};
+use holdfast_runtime::keys;
+use holdfast_storage::data_dir::{DataDir, ExpectedIdentity, OpenError};
+use holdfast_storage::record::FailureKind;
+use holdfast_storage::space::Fullness;
+use tokio::net::TcpListener;
+use tokio::sync::{Notify, watch};
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+
+use crate::auth::Policy;
+use crate::compaction;
+use crate::config::NodeConfig;
+use crate::disk::{self, SpaceMonitor};
+use crate::gossip::{self, Gossiper};
+use crate::leases::Leases;
+use crate::metrics::Metrics;
+use crate::ready::silence_max;
+use crate::service::{Forwarder, Service};
+use crate::waits::Waits;
+use crate::watch::Feed;
+
+/// How long a stopping node is unready before it rejects new requests, so that load balancers can notice.
+const UNREADY_PERIOD: Duration = Duration::from_secs(2);
+/// How long the requests in flight may take at a graceful stop, before Raft and the peer connections end under them.
+const IN_FLIGHT_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long Raft may take to stop.
+const RAFT_STOP_TIMEOUT: Duration = Duration::from_secs(5);
+/// How often the node checks that its disk is still usable.
+const STORAGE_CHECK_PERIOD: Duration = Duration::from_millis(500);
+
+/// The remedy for a node whose data is lost.
+const REPLACE_ADVICE: &str = "if the cluster has a quorum without this node, remove it from the cluster and \
+                              start a new node with an empty data directory";
+
+/// A running node.
+pub struct Node {
+    service: Arc<Service>,
+    control: DrainControl,
+    /// The tasks that run for the life of the node.
+    loops: JoinSet<()>,
+    /// The tasks of the front ends, which end after `stop_front_ends`.
+    front_ends: JoinSet<()>,
+    stop_front_ends: CancellationToken,
+    stop_peers: CancellationToken,
+    peer_server: tokio::task::JoinHandle<()>,
+}
+
+impl Node {
+    /// Starts a node. It cancels `stop_front_ends` when it accepts no more requests.
+    ///
+    /// # Errors
+    /// [`Fatal`] names the cause. Nothing was changed.
+    pub async fn start(
+        config: NodeConfig,
+        listeners: PeerListeners,
+        stop_front_ends: CancellationToken,
+    ) -> Result<Self, Fatal> {
+        let PeerListeners { peers, gossip } = listeners;
+        let mut loops = JoinSet::new();
+        let peer_keys = keys::follow("peer-key-file", config.peer_key_file.as_deref(), &mut loops).await?;
+        let admin_tokens =
+            keys::follow("admin-token-file", config.admin_token_file.as_deref(), &mut loops).await?;
+        let gossip_keys =
+            keys::follow("gossip-key-file", config.gossip_key_file.as_deref(), &mut loops).await?;
+        let data = open_data(&config).await?;
+        let space = SpaceMonitor::open(Arc::clone(&data), config.disk_reserve_bytes).await?;
+        let identity = data.identity();
+        let peer_metrics = Arc::new(PeerMetrics::default());
+        let own = PeerIdentity {
+            node: identity.node_id,
+            software: peer::SOFTWARE.to_owned(),
+            keys: peer_keys.clone(),
+        };
+        let pool = PeerPool::new(own, Arc::clone(&peer_metrics));
+        pool.limit_transfer_rate(config.snapshot_bytes_per_second);
+        let address_book = watch::Sender::clone(pool.address_book());
+        if let Some(cluster) = &identity.cluster_id {
+            pool.join_cluster(cluster).map_err(|other| Fatal::new(ExitReason::DataForeign, other))?;
+        }
+        bootstrap_restored(&config, &data).await?;
+        let counters = Arc::new(RaftCounters::default());
+        let started = raft::start(Arc::clone(&data), &config.raft, pool.clone(), Arc::clone(&counters)).await;
+        let StartedRaft { handle, notices, snapshots, watcher, read_index_task } =
+            started.map_err(|error| start_failed(&config, &error))?;
+        let (control, drain) = drain();
+        let drain = drain.with_withdrawal(handle.watch_withdrawn()).with_removal(handle.watch_removed());
+        let (isolation, isolated) = watch::channel(false);
+        let drain = drain.with_isolation(isolated);
+        loops.spawn(crate::ready::detect_isolation(handle.clone(), config.raft.election_ms_max, isolation));
+        let (leases, waits) = (Leases::default(), Waits::default());
+        // The feed begins after the applied revision. Watches read earlier changes from the state.
+        let feed = Feed::new(handle.applied().revision);
+        let stop_peers = CancellationToken::new();
+        let kept = Arc::clone(&snapshots);
+        let gossip_counters = Arc::<gossip::GossipCounters>::default();
+        let metrics = Arc::new(Metrics::new(
+            &identity.node_id.to_string(),
+            counters,
+            Arc::clone(&peer_metrics),
+            Arc::clone(&gossip_counters),
+        ));
+        let parts = gossip::GossiperParts {
+            sockets: gossip,
+            keys: gossip_keys,
+            raft: handle.clone(),
+            data: Arc::clone(&data),
+            drain: drain.clone(),
+            counters: gossip_counters,
+            address_book,
+        };
+        let (gossiper, gossip_snapshot) = Gossiper::new(&config, parts);
+        loops.spawn(gossiper.run());
+        let service = Arc::new(Service {
+            node_id: identity.node_id,
+            config,
+            data: Arc::clone(&data),
+            raft: handle.clone(),
+            peers: pool.clone(),
+            leases: leases.clone(),
+            waits: waits.clone(),
+            feed: feed.clone(),
+            drain,
+            policy: admin_tokens.map_or(Policy::Open, Policy::Administered),
+            admission: Arc::default(),
+            forwarder: Forwarder::default(),
+            leader_changed: Notify::new(),
+            metrics,
+            gossip: gossip_snapshot,
+        });
+        let calls = RaftPeers::new(handle.clone(), pool, Arc::clone(&data), snapshots);
+        let calls = Arc::new(calls.with_forwarding(service.forward_handler()));
+        let peer_server = peer::serve(peers, calls, peer_metrics, peer_keys, stop_peers.clone());
+        loops.spawn(leases.follow(handle.clone(), waits, feed, notices));
+        loops.spawn(space.run(handle.clone()));
+        loops.spawn(disk::reclaim_space(handle, data, kept));
+        loops.spawn(async { drop(watcher.await) });
+        loops.spawn(async { drop(read_index_task.await) });
+        start_background_tasks(&service, &mut loops);
+        Ok(Self {
+            service,
+            control,
+            loops,
+            front_ends: JoinSet::new(),
+            stop_front_ends,
+            stop_peers,
+            peer_server,
+        })
+    }
+
+    /// Returns the node's operations.
+    pub const fn service(&self) -> &Arc<Service> {
+        &self.service
+    }
+
+    /// Runs the server of a front end. It must end within a bounded time after `stop_front_ends` is cancelled.
+    pub fn spawn_front_end(&mut self, server: impl Future<Output = ()> + Send + 'static) {
+        self.front_ends.spawn(server);
+    }
+
+    /// Waits for a fatal error.
+    pub async fn failed(&self) -> Fatal {
+        let mut status = self.service.raft.watch_status();
+        let mut check = tokio::time::interval(STORAGE_CHECK_PERIOD);
+        let stopped = loop {
+            tokio::select! {
+                changed = status.changed() => {
+                    if let Some(reason) = status.borrow_and_update().fatal.clone() {
+                        break reason;
+                    }
+                    if changed.is_err() {
+                        break "Raft stopped unexpectedly".to_owned();
+                    }
+                }
+                fatal = holdfast_runtime::exit::panicked() => return fatal,
+                _ = check.tick() => {
+                    if self.service.raft.storage_failure().is_some() {
+                        break String::new();
+                    }
+                    if self.service.data.space().fullness == Fullness::Exhausted {
+                        return disk_is_full(&self.service.config);
+                    }
+                }
+            }
+        };
+        if let Some(log_regression) = self.service.raft.log_regression() {
+            return Fatal::new(
+                ExitReason::DataDamaged,
+                format!("node stopped on a fatal error: {log_regression}; {REPLACE_ADVICE}"),
+            );
+        }
+        // Raft stops when its storage fails, and the storage has the better reason.
+        let (exit, reason) = match self.service.raft.storage_failure() {
+            Some(reason) => match FailureKind::of_text(&reason) {
+                FailureKind::Damaged => (ExitReason::DataDamaged, reason),
+                FailureKind::Newer => (ExitReason::DataNewer, reason),
+                FailureKind::Nothing => (ExitReason::StorageFailed, reason),
+            },
+            None => (ExitReason::ConsensusStopped, stopped),
+        };
+        Fatal::new(exit, format!("node stopped on a fatal error: {reason}; no acknowledged write is lost"))
+    }
+
+    /// Stops gracefully: becomes unready, transfers the leadership, rejects new requests, and lets those in flight finish.
+    pub async fn stop(mut self) {
+        self.control.advance(DrainStage::TransferringLeadership);
+        if 1 < self.service.raft.status().membership.members.len() {
+            self.transfer_leadership().await;
+            tokio::time::sleep(UNREADY_PERIOD).await;
+            // Another node that stops may have transferred the leadership to this one meanwhile.
+            self.transfer_leadership().await;
+        }
+        self.close_front_ends();
+        // A forwarded request needs its peer connection until the response.
+        let _ = tokio::time::timeout(IN_FLIGHT_TIMEOUT, self.join_front_ends()).await;
+        self.end().await;
+    }
+
+    fn close_front_ends(&self) {
+        self.control.advance(DrainStage::Closing);
+        self.stop_front_ends.cancel();
+    }
+
+    async fn join_front_ends(&mut self) {
+        while self.front_ends.join_next().await.is_some() {}
+    }
+
+    async fn transfer_leadership(&self) {
+        if self.service.raft.status().leading.is_none() {
+            return;
+        }
+        match self.service.raft.transfer(None).await {
+            Ok(status) => {
+                tracing::info!(leader = status.leader.map(tracing::field::display), "transferred leadership")
+            }
+            Err(error) => tracing::warn!(%error, "leadership transfer failed"),
+        }
+    }
+
+    /// Stops without a leadership transfer or a grace period.
+    pub async fn end(&mut self) {
+        self.close_front_ends();
+        self.stop_peers.cancel();
+        self.service.peers.close().await;
+        if tokio::time::timeout(RAFT_STOP_TIMEOUT, self.service.raft.shutdown()).await.is_err() {
+            tracing::warn!("timed out waiting for Raft to shut down");
+        }
+        self.join_front_ends().await;
+        self.loops.shutdown().await;
+        if (&mut self.peer_server).await.is_err() {
+            tracing::debug!("peer server had already stopped");
+        }
+        self.service.raft.flush().await;
+    }
+}
+
+/// The bound sockets on which a node talks to other nodes.
+pub struct PeerListeners {
+    peers: TcpListener,
+    /// `None` if gossip is disabled.
+    gossip: Option<gossip::Sockets>,
+}
+
+impl PeerListeners {
+    /// Binds the sockets, without writing anything to disk.
+    ///
+    /// # Errors
+    /// [`ListenError`] names the address that cannot be bound.
+    pub fn bind(config: &NodeConfig) -> Result<Self, ListenError> {
+        Ok(Self { peers: listen("peer-addr", config.peer_addr)?, gossip: listen_for_gossip(config)? })
+    }
+}
+
+/// An address cannot be listened on.
+#[derive(Debug, thiserror::Error)]
+#[error("cannot listen on {address}: {source}")]
+pub struct ListenError {
+    /// The flag that sets it.
+    pub field: &'static str,
+    /// The address.
+    pub address: SocketAddr,
+    /// The error of the operating system.
+    pub source: std::io::Error,
+}
+
+/// Binds a TCP listener to the address of a flag.
+///
+/// # Errors
+/// [`ListenError`] names both.
+pub fn listen(field: &'static str, address: SocketAddr) -> Result<TcpListener, ListenError> {
+    holdfast_runtime::socket::listen(address).map_err(|source| ListenError { field, address, source })
+}
+
+fn listen_for_gossip(config: &NodeConfig) -> Result<Option<gossip::Sockets>, ListenError> {
+    let Some(address) = gossip::listen_address(config) else { return Ok(None) };
+    let sockets = gossip::Sockets::bind(address);
+    sockets.map(Some).map_err(|source| ListenError { field: "gossip-addr", address, source })
+}
+
+impl From<ListenError> for Fatal {
+    fn from(error: ListenError) -> Self {
+        let ListenError { field, address, source } = error;
+        Self::new(
+            ExitReason::AddressInUse,
+            format!(
+                "cannot listen on {address} (--{field}): {source}; stop the process that uses this address, or \
+             choose another one"
+            ),
+        )
+    }
+}
+
+fn disk_is_full(config: &NodeConfig) -> Fatal {
+    Fatal::new(
+        ExitReason::DiskFull,
+        format!(
+            "the disk of {} is full and the disk reserve is exhausted; free up space or expand the volume, \
+             then restart the node; no acknowledged write is lost",
+            config.data_dir.display()
+        ),
+    )
+}
+
+async fn open_data(config: &NodeConfig) -> Result<Arc<DataDir>, Fatal> {
+    let (dir, name) = (config.data_dir.clone(), config.name.clone());
+    let expected = ExpectedIdentity { cluster_id: config.cluster_id.clone() };
+    let opened = tokio::task::spawn_blocking(move || DataDir::open(&dir, &name, &expected)).await;
+    match opened {
+        Ok(Ok(data)) => Ok(Arc::new(data)),
+        Ok(Err(error)) => Err(data_refused(&error)),
+        Err(error) => Err(Fatal::new(ExitReason::StorageFailed, error.to_string())),
+    }
+}
+
+/// Makes the node of a restored backup the first member of its cluster.
+async fn bootstrap_restored(config: &NodeConfig, data: &Arc<DataDir>) -> Result<(), Fatal> {
+    let (data, member) = (Arc::clone(data), config.member());
+    match tokio::task::spawn_blocking(move || raft::bootstrap_restored(&data, member)).await {
+        Ok(settled) => settled.map_err(|error| start_failed(config, &error)),
+        Err(error) => Err(Fatal::new(ExitReason::StorageFailed, error.to_string())),
+    }
+}
+
+/// Returns the exit reason for a data directory that cannot be used.
+pub fn data_refused(error: &OpenError) -> Fatal {
+    let exit = match error {
+        OpenError::InUse { .. } => ExitReason::DataInUse,
+        OpenError::Unwritable { .. } | OpenError::Io { .. } | OpenError::Create(_) => {
+            ExitReason::DataUnwritable
+        }
+        OpenError::AnotherCluster { .. } | OpenError::AnotherNode { .. } | OpenError::NotOurs { .. } => {
+            ExitReason::DataForeign
+        }
+        OpenError::Newer { .. } => ExitReason::DataNewer,
+        OpenError::Older { .. } => ExitReason::DataOlder,
+        OpenError::Damaged { .. } | OpenError::Missing { .. } => ExitReason::DataDamaged,
+    };
+    Fatal::new(exit, format!("{error}; the data directory was not changed"))
+}
+
+fn start_failed(config: &NodeConfig, error: &StartError) -> Fatal {
+    if let StartError::Data(error) = error {
+        return data_refused(error);
+    }
+    let (exit, advice) = match error.failure_kind() {
+        FailureKind::Damaged => (ExitReason::DataDamaged, REPLACE_ADVICE),
+        FailureKind::Newer => (ExitReason::DataNewer, "run the version that wrote the data, or a later one"),
+        FailureKind::Nothing => (
+            ExitReason::StorageFailed,
+            "the data may be intact: check the disk, its free space and its mount, then restart the node",
+        ),
+    };
+    let dir = config.data_dir.display();
+    Fatal::new(
+        exit,
+        format!("cannot start with data directory {dir}: {error}; nothing was changed; {advice}"),
+    )
+}
+
+/// Starts the tasks that run for the life of the node.
+fn start_background_tasks(service: &Arc<Service>, loops: &mut JoinSet<()>) {
+    let (handle, peers, settings) = (&service.raft, &service.peers, &service.config.raft);
+    loops.spawn(service.feed.clone().wake());
+    let signaller = Arc::clone(service);
+    loops.spawn(async move { signaller.signal_leader_changes().await });
+    loops.spawn(service.waits.clone().close_expired());
+    loops.spawn(service.leases.clone().expire(handle.clone()));
+    loops.spawn(compaction::run(
+        handle.clone(),
+        Arc::clone(&service.metrics),
+        service.config.compaction_period,
+    ));
+    loops.spawn(initialize_store(handle.clone(), Arc::clone(service)));
+
+    let silence_max = silence_max(settings.election_ms_max);
+    loops.spawn(handle.clone().watch_quorum(silence_max));
+    loops.spawn(handle.clone().finish_joint_changes());
+    loops.spawn(handle.clone().detect_removal(peers.clone(), silence_max));
+    loops.spawn(forget_removed(handle.clone(), peers.clone()));
+    loops.spawn(handle.clone().follow_addresses(service.config.member()));
+
+    loops.spawn(handle.clone().bound_log(*settings));
+    loops.spawn(handle.clone().run_integrity_scan());
+    loops.spawn(handle.clone().run_consistency_check(peers.clone()));
+    loops.spawn(handle.clone().avoid_leading_while_withdrawn(settings.election_ms_max));
+    let slow = Duration::from_millis(settings.election_ms_min / 2);
+    loops.spawn(disk::transfer_on_bad_disk(handle.clone(), peers.clone(), slow));
+}
+
+/// Closes the connections to nodes that are no longer members. Runs for the life of the node.
+async fn forget_removed(handle: Handle, peers: PeerPool) {
+    let mut status = handle.watch_status();
+    let mut seen = None;
+    loop {
+        let members = status.borrow_and_update().membership.clone();
+        if seen.as_ref() != Some(&members.log_id) {
+            peers.retain(|node| members.members.contains_key(&node));
+            seen = Some(members.log_id);
+        }
+        if status.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+/// Proposes the identity of a new store when this node becomes its leader. Ends once the store has one.
+async fn initialize_store(handle: Handle, service: Arc<Service>) {
+    let mut status = handle.watch_status();
+    loop {
+        if status.wait_for(|status| status.leading.is_some()).await.is_err() {
+            return;
+        }
+        let is_initialized = handle.read(|view| Ok(view.meta()?.is_founded()));
+        if !matches!(is_initialized, Ok(false)) {
+            return;
+        }
+        let Some(cluster_id) = service.data.cluster_id() else { return };
+        // 53 bits, so that a client that reads it as a number reads it exactly.
+        let history_id = rand::random::<u64>() >> 11;
+        let command = Command::Found { cluster_id, history_id, settings: service.config.bootstrap.clone() };
+        if let Err(error) = handle.propose(command, None).await {
+            tracing::debug!(%error, "failed to initialize the store; retrying");
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    }
+}

@@ -1,0 +1,478 @@
+//! One watch stream: a cursor over all revisions, and a bounded queue of undelivered changes.
+//!
+//! ```text
+//!   Listing ──▶ CatchingUp ◀──────────── a burst while the reader kept up
+//!                   │ at the head  ▲          │
+//!                   └────────▶ Live ──────────┴──▶ SlowReader: the queue, then an error, then nothing
+//! ```
+//!
+//! While a stream catches up, the reader sets the speed: nothing is read ahead, and there is no
+//! time limit. At the head the stream becomes live, and each pull moves all new changes into the
+//! queue. If they overflow it, the reader gets a resume position and the stream ends. This is
+//! decided at the reader's next pull. Until then nothing is buffered for it, and the server closes
+//! a connection that reads nothing at all.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_core::Revision;
+use holdfast_core::domain::ConfigEntry;
+use holdfast_runtime::drain::Drain;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use crate::watch::commit::CommittedRevision;
+use crate::watch::counters::{EndKind, FrameKind};
+use crate::watch::feed::{Feed, RingRead, StreamPermit};
+use crate::watch::history::{HistoryError, HistoryPage, HistorySource, ListPage, Listing, WatchTarget};
+use crate::watch::queue::{Delivery, DeliveryQueue, QueueFull, QueueLimits};
+use crate::watch::subject::FinalChange;
+
+/// The longest time without a frame.
+const PROGRESS_PERIOD: Duration = Duration::from_secs(1);
+/// A queue that overflows while its reader was away for less than this indicates a burst of writes,
+/// not a slow reader.
+const READER_AWAY_MIN: Duration = Duration::from_millis(100);
+
+/// The time and size limits of a stream.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct StreamLimits {
+    pub(super) progress_period: Duration,
+    pub(super) reader_away_min: Duration,
+    pub(super) queue: QueueLimits,
+}
+
+impl Default for StreamLimits {
+    fn default() -> Self {
+        Self {
+            progress_period: PROGRESS_PERIOD,
+            reader_away_min: READER_AWAY_MIN,
+            queue: QueueLimits::default(),
+        }
+    }
+}
+
+/// An item that a stream delivers to its reader.
+#[derive(Debug)]
+pub enum WatchFrame {
+    /// A page of the initial state.
+    State {
+        /// The revision of the state.
+        revision: Revision,
+        /// The items.
+        items: Vec<ConfigEntry>,
+        /// Whether another page follows.
+        more: bool,
+    },
+    /// The changes of one revision.
+    Change(Delivery),
+    /// Everything up to this revision has been delivered.
+    Progress(Revision),
+    /// The stream ends.
+    End {
+        /// The reason.
+        reason: WatchEndReason,
+        /// The revision after which a new stream can resume; `None` if it cannot.
+        resume: Option<Revision>,
+    },
+}
+
+/// The reason why a stream ends with an error.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum WatchEndReason {
+    /// Its reader fell too far behind.
+    SlowReader,
+    /// The node shuts down.
+    ShuttingDown,
+    /// The node is isolated, so it would report no further change.
+    Isolated,
+    /// Its namespace was deleted.
+    NamespaceGone,
+    /// The next revisions are compacted.
+    Compacted {
+        /// The oldest revision to watch from.
+        oldest: Revision,
+    },
+    /// The revisions belong to another history.
+    HistoryChanged,
+    /// The state cannot be read.
+    Failed {
+        /// The storage error.
+        reason: String,
+    },
+}
+
+/// The starting point of a stream.
+#[derive(Debug)]
+pub struct StreamStart {
+    /// The watched subject.
+    pub target: WatchTarget,
+    /// Changes are delivered after this revision. The reader knows the state up to it, or learns it
+    /// from the first frames.
+    pub after: Revision,
+    /// The first frame to deliver.
+    pub first: InitialFrame,
+}
+
+/// The first frame of a stream.
+#[derive(Debug)]
+pub enum InitialFrame {
+    /// A progress frame with the starting revision. A reader that loses its connection before the
+    /// first change needs it to resume.
+    Cursor,
+    /// The items at the starting revision.
+    Listing(Listing),
+    /// None: the front end has sent the initial state itself.
+    Changes,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum StreamMode {
+    CatchingUp,
+    Live,
+}
+
+/// The way in which a stream ends once its queue is empty.
+#[derive(Debug)]
+enum PendingEnd {
+    /// A normal end without a frame, because the watched session ended.
+    Over,
+    Error(WatchEndReason),
+}
+
+/// A watch stream. The front end pulls its frames with [`WatchStream::next`].
+pub struct WatchStream<P> {
+    feed: Feed,
+    head: watch::Receiver<Revision>,
+    source: P,
+    drain: Drain,
+    target: WatchTarget,
+    listing: Option<Listing>,
+    /// Every revision up to here was examined: it is delivered, queued, or not about the subject.
+    cursor: Revision,
+    /// The last revision that was delivered, as a change or by a listing.
+    delivered: Revision,
+    queue: DeliveryQueue,
+    limits: StreamLimits,
+    mode: StreamMode,
+    pending_end: Option<PendingEnd>,
+    /// Whether the reader knows the starting revision.
+    is_start_sent: bool,
+    is_done: bool,
+    /// The feed's replacement count from before the last read of the state.
+    replaced: u64,
+    last_frame: Instant,
+    /// The time at which the last pull returned. `away` sums the time between pulls since the queue
+    /// was last empty.
+    last_handoff: Instant,
+    away: Duration,
+    _permit: StreamPermit,
+}
+
+/// The result of one fetch.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum FetchResult {
+    /// More revisions may be available.
+    More,
+    /// The stream is at the head.
+    AtHead,
+    /// The queue is full.
+    Full,
+}
+
+impl<P: HistorySource> WatchStream<P> {
+    /// Opens a stream at `start`.
+    pub fn new(feed: &Feed, permit: StreamPermit, source: P, drain: Drain, start: StreamStart) -> Self {
+        Self::with_limits(feed, permit, source, drain, start, StreamLimits::default())
+    }
+
+    pub(super) fn with_limits(
+        feed: &Feed,
+        permit: StreamPermit,
+        source: P,
+        drain: Drain,
+        start: StreamStart,
+        limits: StreamLimits,
+    ) -> Self {
+        let StreamStart { target, after, first } = start;
+        let (is_start_sent, listing) = match first {
+            InitialFrame::Cursor => (false, None),
+            InitialFrame::Listing(listing) => (true, Some(listing)),
+            InitialFrame::Changes => (true, None),
+        };
+        let now = Instant::now();
+        Self {
+            head: feed.watch_head(),
+            replaced: feed.replaced(),
+            feed: feed.clone(),
+            source,
+            drain,
+            target,
+            is_start_sent,
+            listing,
+            cursor: after,
+            delivered: after,
+            queue: DeliveryQueue::new(limits.queue),
+            limits,
+            mode: StreamMode::CatchingUp,
+            pending_end: None,
+            is_done: false,
+            last_frame: now,
+            last_handoff: now,
+            away: Duration::ZERO,
+            _permit: permit,
+        }
+    }
+
+    /// Returns the next frame, or `None` at the end. Cancel safe.
+    pub async fn next(&mut self) -> Option<WatchFrame> {
+        let now = Instant::now();
+        self.away += now.duration_since(std::mem::replace(&mut self.last_handoff, now));
+        let frame = self.pull().await;
+        self.last_handoff = Instant::now();
+        let frame = frame?;
+        self.feed.counters().count_frame(frame.kind());
+        self.last_frame = self.last_handoff;
+        Some(frame)
+    }
+
+    async fn pull(&mut self) -> Option<WatchFrame> {
+        loop {
+            if self.is_done {
+                return None;
+            }
+            if self.drain.is_closed() {
+                self.count_end(EndKind::ShuttingDown);
+                return Some(self.end(WatchEndReason::ShuttingDown));
+            }
+            if let Some(listing) = self.listing.clone() {
+                if let Some(frame) = self.list(listing).await {
+                    return Some(frame);
+                }
+                continue;
+            }
+            if !self.is_start_sent {
+                self.is_start_sent = true;
+                return Some(WatchFrame::Progress(self.cursor));
+            }
+            let at_head = self.fill().await;
+            if let Some(delivery) = self.queue.pop() {
+                self.delivered = delivery.revision();
+                return Some(WatchFrame::Change(delivery));
+            }
+            self.delivered = self.cursor;
+            match self.pending_end.take() {
+                Some(PendingEnd::Over) => {
+                    self.is_done = true;
+                    return None;
+                }
+                Some(PendingEnd::Error(reason)) => return Some(self.end(reason)),
+                None => {}
+            }
+            let due = self.last_frame + self.limits.progress_period;
+            if at_head {
+                self.mode = StreamMode::Live;
+                self.away = Duration::ZERO;
+                tokio::select! {
+                    // The channel closes only when the node stops, which also closes the drain.
+                    _ = self.head.changed() => continue,
+                    () = self.drain.closing() => continue,
+                    () = self.drain.isolated() => {
+                        self.end_after_queue(PendingEnd::Error(WatchEndReason::Isolated));
+                        continue;
+                    }
+                    () = tokio::time::sleep_until(due) => {}
+                }
+            }
+            if due <= Instant::now() {
+                return Some(WatchFrame::Progress(self.cursor));
+            }
+        }
+    }
+
+    /// Fills the queue: up to the head while the stream is live, and otherwise with one batch if
+    /// the queue is empty. Returns whether the head was reached.
+    async fn fill(&mut self) -> bool {
+        if self.mode == StreamMode::CatchingUp && !self.queue.is_empty() {
+            return false;
+        }
+        while self.pending_end.is_none() {
+            match self.fetch().await {
+                FetchResult::AtHead => return true,
+                FetchResult::More if self.mode == StreamMode::CatchingUp => return false,
+                FetchResult::More => {}
+                FetchResult::Full if self.mode == StreamMode::CatchingUp => return false,
+                FetchResult::Full if self.away < self.limits.reader_away_min => {
+                    self.mode = StreamMode::CatchingUp
+                }
+                FetchResult::Full => self.end_after_queue(PendingEnd::Error(WatchEndReason::SlowReader)),
+            }
+            if self.mode == StreamMode::CatchingUp {
+                return false;
+            }
+        }
+        false
+    }
+
+    /// Advances the cursor by one batch, from the ring or from the state.
+    async fn fetch(&mut self) -> FetchResult {
+        // Mark the head as seen before reading the ring, so that any later push wakes the stream.
+        self.head.borrow_and_update();
+        let replaced = match self.feed.after(self.cursor, self.replaced) {
+            RingRead::Commits { commits, up_to, at_head } => {
+                if self.offer(commits.iter(), up_to) == Err(QueueFull) {
+                    return FetchResult::Full;
+                }
+                return if at_head { FetchResult::AtHead } else { FetchResult::More };
+            }
+            RingRead::Behind { replaced } => replaced,
+        };
+        match self.page().await {
+            Ok(HistoryPage { commits, scanned_to, is_gone }) => {
+                if self.offer(commits.iter(), scanned_to) == Err(QueueFull) {
+                    return FetchResult::Full;
+                }
+                // Updated only once the whole page is queued, so that the rest of a page that did
+                // not fit is read from the state again.
+                self.replaced = replaced;
+                if is_gone && self.pending_end.is_none() {
+                    self.end_after_queue(PendingEnd::Error(WatchEndReason::NamespaceGone));
+                }
+            }
+            Err(error) => self.end_after_queue(PendingEnd::Error(error.into())),
+        }
+        FetchResult::More
+    }
+
+    /// Queues the changes that match the subject, and advances the cursor past the others.
+    fn offer<'a>(
+        &mut self,
+        commits: impl Iterator<Item = &'a Arc<CommittedRevision>>,
+        up_to: Revision,
+    ) -> Result<(), QueueFull> {
+        for commit in commits {
+            if let Some(delivery) = Delivery::of(&self.target.subject, commit) {
+                self.queue.push(delivery)?;
+            }
+            self.cursor = commit.revision;
+            let ends =
+                commit.changes.iter().find_map(|shared| self.target.subject.ends_with(shared.change()));
+            if let Some(last) = ends {
+                self.end_after_queue(match last {
+                    FinalChange::OfNamespace => PendingEnd::Error(WatchEndReason::NamespaceGone),
+                    FinalChange::OfSession => PendingEnd::Over,
+                });
+                return Ok(());
+            }
+        }
+        self.cursor = self.cursor.max(up_to);
+        Ok(())
+    }
+
+    async fn page(&self) -> Result<HistoryPage, HistoryError> {
+        self.feed.counters().count_page();
+        let after = self.cursor;
+        self.read(move |source, target| source.page(target, after)).await
+    }
+
+    /// Reads the next page of the listing. Returns `None` for an empty page that is not the last.
+    async fn list(&mut self, listing: Listing) -> Option<WatchFrame> {
+        let revision = listing.revision();
+        let read = self.read(move |source, target| source.list(target, &listing)).await;
+        match read {
+            Ok(ListPage { items, next }) => {
+                let more = next.is_some();
+                self.listing = next;
+                (!more || !items.is_empty()).then_some(WatchFrame::State { revision, items, more })
+            }
+            Err(error) => {
+                let reason = WatchEndReason::from(error);
+                self.count_end(reason.kind());
+                Some(self.end(reason))
+            }
+        }
+    }
+
+    /// Reads the state on a blocking thread. Only a few streams do so at a time.
+    async fn read<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&P, &WatchTarget) -> Result<T, HistoryError> + Send + 'static,
+    ) -> Result<T, HistoryError> {
+        let closed = |_| HistoryError::Failed { reason: "the node is shutting down".to_owned() };
+        let permit = self.feed.reads().acquire_owned().await.map_err(closed)?;
+        let (source, target) = (self.source.clone(), self.target.clone());
+        let reading = tokio::task::spawn_blocking(move || {
+            let read = read(&source, &target);
+            drop(permit);
+            read
+        });
+        reading.await.unwrap_or_else(|error| Err(HistoryError::Failed { reason: error.to_string() }))
+    }
+
+    /// Sets how the stream ends once the queue is empty.
+    fn end_after_queue(&mut self, last: PendingEnd) {
+        self.count_end(match &last {
+            PendingEnd::Over => EndKind::Over,
+            PendingEnd::Error(reason) => reason.kind(),
+        });
+        self.pending_end = Some(last);
+    }
+
+    fn count_end(&self, kind: EndKind) {
+        self.feed.counters().count_end(kind);
+    }
+
+    /// Returns the last frame. Queued changes are discarded; the resumed stream delivers them.
+    fn end(&mut self, reason: WatchEndReason) -> WatchFrame {
+        self.is_done = true;
+        self.queue.clear();
+        let resume = match &reason {
+            // A reader with an incomplete listing cannot resume.
+            _ if self.listing.is_some() => None,
+            WatchEndReason::SlowReader
+            | WatchEndReason::ShuttingDown
+            | WatchEndReason::Isolated
+            | WatchEndReason::Failed { .. } => Some(self.delivered),
+            WatchEndReason::NamespaceGone
+            | WatchEndReason::Compacted { .. }
+            | WatchEndReason::HistoryChanged => None,
+        };
+        WatchFrame::End { reason, resume }
+    }
+}
+
+impl WatchFrame {
+    const fn kind(&self) -> FrameKind {
+        match self {
+            Self::State { .. } => FrameKind::State,
+            Self::Change(_) => FrameKind::Change,
+            Self::Progress(_) => FrameKind::Progress,
+            Self::End { .. } => FrameKind::Error,
+        }
+    }
+}
+
+impl WatchEndReason {
+    const fn kind(&self) -> EndKind {
+        match self {
+            Self::SlowReader => EndKind::SlowReader,
+            Self::ShuttingDown => EndKind::ShuttingDown,
+            Self::Isolated => EndKind::Isolated,
+            Self::NamespaceGone => EndKind::Over,
+            Self::Compacted { .. } => EndKind::Compacted,
+            Self::HistoryChanged => EndKind::HistoryChanged,
+            Self::Failed { .. } => EndKind::Failed,
+        }
+    }
+}
+
+impl From<HistoryError> for WatchEndReason {
+    fn from(error: HistoryError) -> Self {
+        match error {
+            HistoryError::Compacted { oldest } => Self::Compacted { oldest },
+            HistoryError::HistoryChanged => Self::HistoryChanged,
+            HistoryError::Gone => Self::NamespaceGone,
+            HistoryError::Failed { reason } => Self::Failed { reason },
+        }
+    }
+}

@@ -1,0 +1,69 @@
+//! Creates the byte streams between nodes.
+//!
+//! The rest of the crate is generic over `AsyncRead + AsyncWrite`, so a layer such as TLS needs to
+//! wrap the socket only here.
+
+use std::io;
+use std::time::Duration;
+
+use holdfast_runtime::socket::prepare;
+use tokio::net::TcpStream;
+
+use crate::limits::WRITE_STALL;
+
+/// A connection to a peer.
+pub(super) type PeerStream = TcpStream;
+
+/// Resolves `address` (`host:port`) and connects to the first address that accepts. The name is
+/// resolved each time, because a restarted pod keeps its name but changes its IP address.
+///
+/// `within` limits the time to connect. `stall_max` is the time for which the peer may accept no
+/// data, whether its host is dead or its receive window is full.
+///
+/// # Errors
+/// The error of the resolver or the kernel, or `TimedOut`.
+pub(super) async fn connect(address: &str, within: Duration, stall_max: Duration) -> io::Result<PeerStream> {
+    let connected = tokio::time::timeout(within, TcpStream::connect(address)).await;
+    let socket = connected.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
+    prepare(&socket, stall_max)?;
+    Ok(socket)
+}
+
+/// Configures an accepted socket.
+///
+/// # Errors
+/// The connection is already broken.
+pub(super) fn accepted(socket: TcpStream) -> io::Result<PeerStream> {
+    prepare(&socket, WRITE_STALL)?;
+    Ok(socket)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use rustix::net::sockopt;
+    use tokio::net::{TcpListener, TcpStream};
+
+    use super::{accepted, connect};
+    use crate::limits::CONNECT_TIMEOUT;
+
+    #[tokio::test]
+    async fn both_ends_set_nodelay_keepalive_and_a_user_timeout() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let dialed = connect(&address, CONNECT_TIMEOUT, Duration::from_secs(30)).await.unwrap();
+        let taken = accepted(listener.accept().await.unwrap().0).unwrap();
+        check(&dialed, 30_000);
+        check(&taken, 10_000);
+    }
+
+    fn check(socket: &TcpStream, user_timeout_ms: u32) {
+        assert!(socket.nodelay().unwrap());
+        assert!(sockopt::socket_keepalive(socket).unwrap());
+        assert_eq!(sockopt::tcp_keepidle(socket).unwrap(), Duration::from_secs(10));
+        assert_eq!(sockopt::tcp_keepintvl(socket).unwrap(), Duration::from_secs(3));
+        assert_eq!(sockopt::tcp_keepcnt(socket).unwrap(), 3);
+        assert_eq!(sockopt::tcp_user_timeout(socket).unwrap(), user_timeout_ms);
+    }
+}

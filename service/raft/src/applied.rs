@@ -1,0 +1,39 @@
+//! The outputs of the state machine: its applied position, and notices of state changes.
+
+use holdfast_core::domain::{Event, Level};
+use holdfast_core::{LeaderId, LogTime, Revision};
+
+/// The position up to which a node has applied the log.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct AppliedPosition {
+    /// The leadership of the last applied entry.
+    pub leader: Option<LeaderId>,
+    /// Its index.
+    pub index: Option<u64>,
+    /// The store's revision there.
+    pub revision: Revision,
+    /// The replicated clock there.
+    pub time: LogTime,
+    /// The cluster level there.
+    pub level: Level,
+    /// When this node applied it, or loaded it from disk.
+    pub at: Option<std::time::Instant>,
+}
+
+/// The capacity of the notice channel: a few seconds of a busy store. When it is full, applying pauses, so a slow
+/// consumer does not increase memory use.
+pub(super) const NOTICES_MAX: usize = 4_096;
+
+/// A change of the state. Notices are delivered in the order of the changes.
+#[derive(Debug)]
+pub enum Notice {
+    /// Entries were applied and written.
+    Applied {
+        /// The events that they produced.
+        events: Vec<Event>,
+        /// The store's revision after them.
+        revision: Revision,
+    },
+    /// The whole state was replaced by a snapshot. Waiters must read it again.
+    Replaced,
+}

@@ -1,0 +1,201 @@
+//! Tracks the members that are catching up from a snapshot, so that the leader keeps the log for them.
+//!
+//! ```text
+//!   receiving files ─► installed ─► acknowledging entries ─► has all committed entries: done
+//!        └────────────── no progress for a minute: timed out ──────────────┘
+//! ```
+//!
+//! The log is purged after each new snapshot, even if a member still needs it. A member that takes longer to install a
+//! snapshot than the leader takes to build the next would never find its next entry, and would receive snapshots
+//! forever. The leader therefore builds none while a member is catching up. The entries that the member needs stay in
+//! the log, and after a reconnect it is offered the same files and resumes the transfer.
+//!
+//! A dead or stalled member cannot hold the log for long, because only progress extends its deadline.
+//! [`super::retention`] limits the size of the retained log.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use holdfast_core::NodeId;
+use openraft::errors::{NetworkError, RPCError};
+use tokio::sync::{OwnedMutexGuard, watch};
+use tokio::time::Instant;
+
+use crate::types::{AppendEntriesRequest, TypeConfig};
+
+/// The time without progress after which the log is released. It allows for a restart of the member.
+const SILENCE_MAX: Duration = Duration::from_secs(60);
+/// The time that the log is kept for a member that has not received anything yet.
+const FIRST_CONTACT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A member counts as progressing for this long after it received data or acknowledged entries.
+const PROGRESS_GAP_MAX: Duration = Duration::from_secs(10);
+
+/// The members that are catching up.
+#[derive(Debug, Default)]
+pub(super) struct CatchUpTracker {
+    /// The deadline until which the log is kept for each member.
+    kept_until: Mutex<BTreeMap<NodeId, Instant>>,
+    /// Held while this node builds a snapshot.
+    build_lock: Arc<tokio::sync::Mutex<()>>,
+    /// Whether the log kept for them exceeds its budget.
+    is_over_budget: AtomicBool,
+    /// Entries up to this index are about to be purged, and are not replicated any more.
+    interrupted_up_to: watch::Sender<Option<u64>>,
+}
+
+impl CatchUpTracker {
+    fn kept_until(&self) -> MutexGuard<'_, BTreeMap<NodeId, Instant>> {
+        self.kept_until.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Acquires the lock that is held while a snapshot is built.
+    pub(super) async fn build_lock(&self) -> OwnedMutexGuard<()> {
+        Arc::clone(&self.build_lock).lock_owned().await
+    }
+
+    /// Acquires that lock, unless a snapshot is being built.
+    pub(super) fn try_build_lock(&self) -> Option<OwnedMutexGuard<()>> {
+        Arc::clone(&self.build_lock).try_lock_owned().ok()
+    }
+
+    /// Registers a member that is about to be sent a snapshot, which defers new builds. Waits for a running build and
+    /// returns whether there was one. The member then needs that newer snapshot, because the log will be purged up to
+    /// it.
+    pub(super) async fn register(&self, member: NodeId, now: Instant) -> bool {
+        self.kept_until().entry(member).or_insert(now + FIRST_CONTACT_TIMEOUT);
+        let is_idle = self.build_lock.try_lock().is_ok();
+        if !is_idle {
+            drop(self.build_lock.lock().await);
+        }
+        !is_idle
+    }
+
+    /// Records that a member received part of a snapshot.
+    pub(super) fn record_snapshot_progress(&self, member: NodeId, now: Instant) {
+        self.kept_until().insert(member, now + SILENCE_MAX);
+    }
+
+    /// Records that a member acknowledged the log up to `last`, when the commit index was `committed`.
+    pub(super) fn acknowledged(
+        &self,
+        member: NodeId,
+        last: Option<u64>,
+        committed: Option<u64>,
+        now: Instant,
+    ) {
+        let mut kept_until = self.kept_until();
+        if committed <= last {
+            kept_until.remove(&member);
+        } else if let Some(until) = kept_until.get_mut(&member) {
+            *until = now + SILENCE_MAX;
+        }
+    }
+
+    /// Whether any member is catching up.
+    pub(super) fn is_any_catching_up(&self, now: Instant) -> bool {
+        let mut kept_until = self.kept_until();
+        kept_until.retain(|_, until| now < *until);
+        !kept_until.is_empty()
+    }
+
+    /// Whether any of them has recently received part of a snapshot or acknowledged entries.
+    pub(super) fn is_progressing(&self, now: Instant) -> bool {
+        self.kept_until().values().any(|until| now + SILENCE_MAX < *until + PROGRESS_GAP_MAX)
+    }
+
+    pub(super) fn is_over_budget(&self) -> bool {
+        self.is_over_budget.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn set_over_budget(&self, is_over: bool) {
+        self.is_over_budget.store(is_over, Ordering::Relaxed);
+    }
+
+    /// Fails the replication of entries up to `index`, whose purge must have been requested. openraft postpones a purge for
+    /// as long as a member keeps acknowledging older entries; after a failure it purges, and sends that member a snapshot.
+    pub(super) fn interrupt_replication_up_to(&self, index: u64) {
+        self.interrupted_up_to.send_replace(Some(index));
+    }
+
+    /// Runs the `call` that sends `request`, unless [`Self::interrupt_replication_up_to`] reaches its entries.
+    ///
+    /// # Errors
+    /// That of the call, or a network error for the interruption.
+    pub(super) async fn unless_interrupted<T>(
+        &self,
+        request: &AppendEntriesRequest,
+        call: impl Future<Output = Result<T, RPCError<TypeConfig>>>,
+    ) -> Result<T, RPCError<TypeConfig>> {
+        let Some(first) = request.entries.first().map(|entry| entry.log_id.index) else { return call.await };
+        let mut interrupted = self.interrupted_up_to.subscribe();
+        tokio::select! {
+            biased;
+            () = async { drop(interrupted.wait_for(|up_to| Some(first) <= *up_to).await) } => {
+                let error = std::io::Error::other("the member lags too far behind and needs a snapshot");
+                Err(RPCError::Network(NetworkError::new(&error)))
+            }
+            response = call => response,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use holdfast_core::NodeId;
+    use tokio::time::Instant;
+
+    use super::{CatchUpTracker, FIRST_CONTACT_TIMEOUT, PROGRESS_GAP_MAX, SILENCE_MAX};
+
+    #[test]
+    fn a_member_is_catching_up_until_it_has_all_committed_entries() {
+        let (members, now) = (CatchUpTracker::default(), Instant::now());
+        let [one, other] = [1, 2].map(|id| NodeId::new(id).unwrap());
+        assert!(!members.is_any_catching_up(now));
+        members.acknowledged(one, Some(3), Some(9), now);
+        assert!(!members.is_any_catching_up(now), "it lags, but needs no snapshot");
+        members.record_snapshot_progress(one, now);
+        members.record_snapshot_progress(other, now);
+        members.acknowledged(one, Some(8), Some(9), now);
+        members.acknowledged(other, Some(9), Some(9), now);
+        assert!(members.is_any_catching_up(now));
+        members.acknowledged(one, Some(12), Some(10), now);
+        assert!(!members.is_any_catching_up(now));
+    }
+
+    #[tokio::test]
+    async fn a_silent_member_times_out() {
+        let (members, begin) = (CatchUpTracker::default(), Instant::now());
+        let member = NodeId::new(1).unwrap();
+        assert!(!members.register(member, begin).await);
+        assert!(!members.is_progressing(begin));
+        assert!(
+            members.is_any_catching_up(begin) && !members.is_any_catching_up(begin + FIRST_CONTACT_TIMEOUT)
+        );
+        let almost = SILENCE_MAX - Duration::from_millis(1);
+        members.record_snapshot_progress(member, begin);
+        assert!(members.is_progressing(begin) && !members.is_progressing(begin + PROGRESS_GAP_MAX));
+        members.record_snapshot_progress(member, begin + almost);
+        assert!(members.is_any_catching_up(begin + 2 * almost));
+        members.acknowledged(member, None, Some(9), begin + 2 * almost);
+        assert!(members.is_any_catching_up(begin + 3 * almost), "any progress extends the deadline");
+        assert!(!members.is_any_catching_up(begin + 2 * almost + SILENCE_MAX));
+        assert!(!members.is_any_catching_up(begin), "it is forgotten");
+    }
+
+    #[tokio::test]
+    async fn registering_waits_for_a_running_snapshot_build() {
+        let (members, member, now) = (CatchUpTracker::default(), NodeId::new(1).unwrap(), Instant::now());
+        let build_lock = members.build_lock().await;
+        let mut waiting = std::pin::pin!(members.register(member, now));
+        assert!(tokio::time::timeout(Duration::ZERO, &mut waiting).await.is_err());
+        assert!(members.is_any_catching_up(now), "new builds are deferred meanwhile");
+        drop(build_lock);
+        assert!(waiting.await);
+        assert!(!members.register(member, now).await);
+    }
+}

@@ -1,0 +1,84 @@
+//! Fast failover: starts an election as soon as the leader's process has exited.
+//!
+//! A follower neither campaigns nor votes while its leader's lease lasts, so that a badly connected node cannot disrupt
+//! a healthy cluster. When the leader's process exits, its kernel closes its connections and refuses new ones. A
+//! follower that observes both does not wait for the lease.
+//!
+//! ```text
+//!   connection closed ─▶ dial: refused? ─▶ suspend the lease ─▶ jitter ─▶ pre-vote ─▶ election
+//!                             └─ connected, timed out or unroutable: the leader may be alive, so the lease stays
+//! ```
+//!
+//! This only shortens the wait. A candidate still needs a quorum, and each voter acts on its own observation, so one
+//! follower that loses the leader changes nothing. Safety does not depend on the lease: a quorum confirms every
+//! linearizable read.
+//!
+//! A living leader's port can be closed for a moment too, by a proxy or a firewall. openraft then ignores the lease for the
+//! rest of the term, so [`SuspendedLease`] enforces it from the leader's next heartbeat on.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use holdfast_core::NodeId;
+use openraft::async_runtime::watch::WatchReceiver;
+use openraft::raft::TransferLeaderRequest;
+
+use crate::handle::Handle;
+use crate::types::{Vote, VoteRequest, VoteResponse};
+
+/// The maximum random delay before campaigning. Followers notice the exit simultaneously, and would split the vote.
+const ELECTION_JITTER_MS_MAX: u64 = 40;
+
+/// The leadership whose lease is disabled in openraft, and the time of its last heartbeat since then.
+#[derive(Debug, Default)]
+pub(super) struct SuspendedLease(Mutex<Option<(Vote, Option<Instant>)>>);
+
+impl SuspendedLease {
+    fn lock(&self) -> MutexGuard<'_, Option<(Vote, Option<Instant>)>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Records a heartbeat. Appends do not count: those of a dead leader may still be in the socket's buffer.
+    pub(super) fn renew(&self, leadership: Vote) {
+        if let Some((_, renewed)) = self.lock().as_mut().filter(|(suspended, _)| *suspended == leadership) {
+            *renewed = Some(Instant::now());
+        }
+    }
+
+    /// Ends the lease, because the leader transfers its leadership.
+    pub(super) fn end(&self) {
+        *self.lock() = None;
+    }
+}
+
+impl Handle {
+    /// Rejects a vote or pre-vote while a leader whose lease was suspended is sending heartbeats.
+    pub(super) fn reject_under_lease(&self, request: &VoteRequest) -> Option<VoteResponse> {
+        let (vote, renewed) = (*self.inner.suspended_lease.lock())?;
+        let lease = Duration::from_millis(self.raft.config().election_timeout_max);
+        let is_valid = renewed?.elapsed() < lease && self.raft.metrics().borrow_watched().vote == vote;
+        (is_valid && !request.leadership_transfer).then(|| VoteResponse::new(vote, None, false))
+    }
+
+    /// Campaigns because the process of the leader `gone` has exited. Does nothing if another node leads.
+    pub(super) async fn start_fast_failover(&self, gone: NodeId) {
+        let led_by = |handle: &Self| {
+            let metrics = handle.raft.metrics();
+            let metrics = metrics.borrow_watched();
+            (metrics.current_leader == Some(gone)).then_some(metrics.vote)
+        };
+        let Some(vote) = led_by(self) else { return };
+        *self.inner.suspended_lease.lock() = Some((vote, None));
+        // openraft disables the lease when it handles a transfer to another node.
+        let forget_lease = TransferLeaderRequest::new(vote, gone, None);
+        if self.raft.handle_transfer_leader(forget_lease).await.is_err() {
+            return;
+        }
+        tracing::info!(leader = %gone, "leader's process has ended; starting fast failover");
+        tokio::time::sleep(Duration::from_millis(rand::random_range(0..=ELECTION_JITTER_MS_MAX))).await;
+        if led_by(self) == Some(vote) && self.may_lead() {
+            // Fails only during shutdown.
+            let _ = self.raft.trigger().elect(true).await;
+        }
+    }
+}

@@ -1,0 +1,503 @@
+//! The interface of the Raft layer: proposals, reads and status. It exposes no openraft type.
+
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::time::{Duration, Instant};
+
+use holdfast_core::domain::{Applied, Command, Fault, Level, Proposal, ReplayKey, View};
+use holdfast_core::{LeaderId, LogTime, limits};
+use holdfast_peer::PeerPool;
+use holdfast_runtime::seeded_bugs::{self, SeededBug};
+use holdfast_storage::data_dir::DataDir;
+use holdfast_storage::space::Fullness;
+use holdfast_storage::state_db::StateHandle;
+use holdfast_storage::sticky_error::StickyError;
+use openraft::async_runtime::watch::WatchReceiver;
+use openraft::errors::{Fatal, LinearizableReadError, RaftError};
+use openraft::raft::linearizable_read::LinearizerOption;
+use tokio::sync::{Semaphore, watch};
+
+use crate::applied::AppliedPosition;
+use crate::consistency::ConsistencyCheck;
+use crate::counters::{IncomingBytes, RaftCounters};
+use crate::disk::DiskState;
+use crate::fast_failover::SuspendedLease;
+use crate::level::{LevelUnsupported, Levels, level_of};
+use crate::log_store::LogStore;
+use crate::proposer::{ProposalPriority, Proposer};
+use crate::read_index::ReadIndexBatcher;
+use crate::state_machine::leader_of;
+use crate::status::Status;
+use crate::{HoldfastRaft, StateReader};
+
+/// The limit of proposals in flight on one node. A longer queue would not increase throughput.
+pub(super) const IN_FLIGHT_MAX: usize = 4_096;
+/// Additional capacity for high-priority proposals, so that releases succeed under overload. It exceeds the number of
+/// API connections, each of which has one request at a time, so no release is rejected.
+const IN_FLIGHT_RESERVE: usize = 32_768;
+/// The time after which the outcome of a proposal is reported as unknown.
+const PROPOSE_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a read waits for the round that confirms the leader.
+const READ_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a read waits for the revision that it asks for.
+const REVISION_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The reason why a proposal has no outcome.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum ProposeError {
+    /// Not applied: the proposal was never appended.
+    #[error("this node is not the leader")]
+    NotLeading,
+    /// Not applied: the proposal was never appended, because earlier ones are waiting for a quorum.
+    #[error("the leader cannot reach a quorum")]
+    NoQuorum,
+    /// Not applied: the proposal was never appended.
+    #[error("too many proposals are in flight")]
+    Overloaded,
+    /// Not applied: the proposal was never appended, because the disks lack free space for it.
+    #[error("not enough free disk space")]
+    DiskReserve,
+    /// Not applied: the proposal was never appended.
+    #[error("entry of {bytes} bytes exceeds the limit of {bytes_max} bytes")]
+    TooLarge {
+        /// Its size.
+        bytes: usize,
+        /// The limit.
+        bytes_max: usize,
+    },
+    /// Not applied: the proposal was never appended, because it needs a cluster level that some members lack.
+    #[error(transparent)]
+    LevelUnsupported(#[from] LevelUnsupported),
+    /// The proposal may have been applied, or may be applied later.
+    #[error("{reason}")]
+    Unknown {
+        /// The cause.
+        reason: String,
+    },
+}
+
+/// The reason why a read failed.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum ReadError {
+    /// This node is not the leader.
+    #[error("this node is not the leader")]
+    NotLeading,
+    /// No quorum confirmed the leader in time.
+    #[error("timed out waiting for a quorum to confirm the leader")]
+    NoQuorum,
+    /// The node did not reach the revision in time.
+    #[error("timed out waiting for revision {wanted}; this node is at revision {revision}")]
+    NotReached {
+        /// The requested revision.
+        wanted: u64,
+        /// This node's revision.
+        revision: u64,
+    },
+    /// The state cannot be read, and the node is about to stop.
+    #[error("{reason}")]
+    Failed {
+        /// The storage error.
+        reason: String,
+    },
+}
+
+impl From<Fault> for ReadError {
+    fn from(fault: Fault) -> Self {
+        Self::Failed { reason: fault.to_string() }
+    }
+}
+
+/// Returns a command's priority. Commands that free resources go before new work, and are admitted under overload.
+fn priority_of(command: &Command) -> ProposalPriority {
+    match command {
+        Command::EndSession { .. }
+        | Command::Release { .. }
+        | Command::ForceRelease { .. }
+        | Command::CancelWait(_)
+        | Command::Expire(_)
+        | Command::Tick
+        | Command::Compact(_)
+        | Command::Found { .. } => ProposalPriority::High,
+        Command::CreateNamespace { .. }
+        | Command::DeleteNamespace { .. }
+        | Command::CreateSession { .. }
+        | Command::Acquire(_)
+        | Command::PutConfig(_)
+        | Command::DeleteConfig(_)
+        | Command::RollbackConfig(_)
+        | Command::Txn(_)
+        | Command::AcquireSet(_)
+        | Command::Proclaim(_) => ProposalPriority::Normal,
+    }
+}
+
+/// The result of a read-index round.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct ConfirmedReadIndex {
+    /// The leadership at the start of the round.
+    leader: LeaderId,
+    /// The commit index at the start of the round.
+    committed: u64,
+}
+
+/// Runs one heartbeat round to confirm that this node leads.
+pub(super) async fn confirm(raft: &HoldfastRaft) -> Result<ConfirmedReadIndex, ReadError> {
+    let option = LinearizerOption::new(Some(Duration::ZERO), true).with_wait_timeout(READ_TIMEOUT);
+    match raft.get_read_linearizer(option).await {
+        Ok(linearizer) => {
+            let read = linearizer.read_log_id().log_id();
+            Ok(ConfirmedReadIndex { leader: leader_of(read), committed: read.index })
+        }
+        Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(_))) => Err(ReadError::NotLeading),
+        Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_))) => Err(ReadError::NoQuorum),
+        Err(RaftError::Fatal(fatal)) => Err(ReadError::Failed { reason: fatal.to_string() }),
+    }
+}
+
+/// The error for a read during shutdown.
+pub(super) fn stopped() -> ReadError {
+    ReadError::Failed { reason: "Raft has stopped".to_owned() }
+}
+
+/// The Raft instance of one node. Cheap to clone.
+#[derive(Clone)]
+pub struct Handle {
+    pub(super) raft: HoldfastRaft,
+    pub(super) inner: Arc<Inner>,
+}
+
+pub(super) struct Inner {
+    pub(super) pool: PeerPool,
+    /// The peer address that this process advertises; set by `addresses`.
+    pub(super) advertised: OnceLock<String>,
+    pub(super) suspended_lease: SuspendedLease,
+    pub(super) data: Arc<DataDir>,
+    pub(super) log: LogStore,
+    pub(super) state: StateHandle,
+    pub(super) disks: DiskState,
+    status: watch::Receiver<Arc<Status>>,
+    applied: watch::Receiver<AppliedPosition>,
+    pub(super) in_flight: Semaphore,
+    reserve: Semaphore,
+    clock: Mutex<Option<ClockBase>>,
+    pub(super) proposer: Arc<Proposer>,
+    read_index: ReadIndexBatcher<ConfirmedReadIndex>,
+    /// Whether this node leads without a quorum; maintained by `quorum`.
+    pub(super) quorum_lost: watch::Sender<bool>,
+    /// Whether this node was removed from its cluster; maintained by `removal`.
+    pub(super) removed: watch::Sender<bool>,
+    /// The time of the last append or heartbeat from a leader.
+    last_leader_contact: Mutex<Option<Instant>>,
+    pub(super) counters: Arc<RaftCounters>,
+    consistency: ConsistencyCheck,
+    pub(super) levels: Arc<Levels>,
+}
+
+/// The arguments of [`Handle::new`].
+pub(super) struct HandleParts {
+    pub(super) raft: HoldfastRaft,
+    pub(super) pool: PeerPool,
+    pub(super) data: Arc<DataDir>,
+    pub(super) log: LogStore,
+    pub(super) state: StateHandle,
+    pub(super) counters: Arc<RaftCounters>,
+    pub(super) consistency: ConsistencyCheck,
+    pub(super) levels: Arc<Levels>,
+    pub(super) status: watch::Receiver<Arc<Status>>,
+    pub(super) applied: watch::Receiver<AppliedPosition>,
+    pub(super) read_index: ReadIndexBatcher<ConfirmedReadIndex>,
+    pub(super) quorum_lost: watch::Sender<bool>,
+}
+
+/// The replicated clock when a leadership began to serve. The leader adds its own monotonic time to it.
+#[derive(Debug, Clone, Copy)]
+struct ClockBase {
+    leader: LeaderId,
+    time: LogTime,
+    at: Instant,
+}
+
+impl Handle {
+    /// Creates the handle of a running Raft instance.
+    pub(super) fn new(parts: HandleParts) -> Self {
+        let HandleParts {
+            raft,
+            pool,
+            data,
+            log,
+            state,
+            counters,
+            consistency,
+            levels,
+            status,
+            applied,
+            read_index,
+            quorum_lost,
+        } = parts;
+        let (in_flight, reserve) = (Semaphore::new(IN_FLIGHT_MAX), Semaphore::new(IN_FLIGHT_RESERVE));
+        Self {
+            raft,
+            inner: Arc::new(Inner {
+                pool,
+                advertised: OnceLock::new(),
+                suspended_lease: SuspendedLease::default(),
+                data,
+                log,
+                state,
+                disks: DiskState::default(),
+                status,
+                applied,
+                in_flight,
+                reserve,
+                clock: Mutex::default(),
+                proposer: Arc::default(),
+                read_index,
+                quorum_lost,
+                removed: watch::Sender::default(),
+                last_leader_contact: Mutex::default(),
+                counters,
+                consistency,
+                levels,
+            }),
+        }
+    }
+
+    /// Returns this node's view of the cluster.
+    pub fn status(&self) -> Arc<Status> {
+        self.inner.status.borrow().clone()
+    }
+
+    /// Subscribes to [`Handle::status`].
+    pub fn watch_status(&self) -> watch::Receiver<Arc<Status>> {
+        self.inner.status.clone()
+    }
+
+    /// Records an append or heartbeat from a leader.
+    pub(super) fn record_leader_contact(&self) {
+        *self.inner.last_leader_contact.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+    }
+
+    /// Returns the time since the last contact from a leader. [`Status::leader`] does not show this: openraft reports a
+    /// dead leader until it learns of another.
+    pub fn leader_silence(&self) -> Option<Duration> {
+        let heard = *self.inner.last_leader_contact.lock().unwrap_or_else(PoisonError::into_inner);
+        heard.map(|at| at.elapsed())
+    }
+
+    /// Returns the progress of the snapshot that this node is receiving or installing.
+    pub fn incoming_snapshot(&self) -> Option<IncomingBytes> {
+        self.inner.counters.incoming_snapshot()
+    }
+
+    /// Returns the position up to which this node has applied the log.
+    pub fn applied(&self) -> AppliedPosition {
+        *self.inner.applied.borrow()
+    }
+
+    /// Waits, without a timeout, until this node has applied the entry at `index`.
+    pub(crate) async fn wait_applied(&self, index: u64) {
+        let mut applied = self.inner.applied.clone();
+        // The channel closes only during shutdown.
+        let _ = applied.wait_for(|mark| Some(index) <= mark.index).await;
+    }
+
+    /// Returns the state of the consistency check.
+    pub(super) fn consistency(&self) -> &ConsistencyCheck {
+        &self.inner.consistency
+    }
+
+    /// Proposals that have no outcome yet.
+    pub fn proposals_pending(&self) -> usize {
+        let free = self.inner.in_flight.available_permits() + self.inner.reserve.available_permits();
+        IN_FLIGHT_MAX + IN_FLIGHT_RESERVE - free
+    }
+
+    /// The leader's reading of the replicated clock: never a wall clock, and the same base for a whole leadership.
+    fn time_of(&self, leader: LeaderId) -> LogTime {
+        let mut base = self.inner.clock.lock().unwrap_or_else(PoisonError::into_inner);
+        let current = match *base {
+            Some(current) if current.leader == leader => current,
+            Some(_) | None => {
+                *base.insert(ClockBase { leader, time: self.applied().time, at: Instant::now() })
+            }
+        };
+        let elapsed_ms = u64::try_from(current.at.elapsed().as_millis()).unwrap_or(u64::MAX);
+        current.time.after_ms(elapsed_ms)
+    }
+
+    /// The replicated clock as this node reads it: moving while it leads, at the last applied entry otherwise.
+    pub fn log_time(&self) -> LogTime {
+        match self.status().leading {
+            Some(leader) => self.time_of(leader),
+            None => self.applied().time,
+        }
+    }
+
+    /// Appends a command to the log, and waits until it is committed and applied on this node. First raises the cluster
+    /// level, if the command needs a higher one.
+    ///
+    /// # Errors
+    /// [`ProposeError`] says whether the command may still be applied.
+    pub async fn propose(
+        &self,
+        command: Command,
+        replay: Option<ReplayKey>,
+    ) -> Result<Applied, ProposeError> {
+        let Some(leader) = self.inner.status.borrow().leading else { return Err(ProposeError::NotLeading) };
+        if self.lacks_space_for(&command) {
+            return Err(ProposeError::DiskReserve);
+        }
+        let level = level_of(&command);
+        if Level::FIRST < level {
+            match Box::pin(self.raise_level(level)).await {
+                // Only the outcome of the raise is unknown. The command itself was not proposed.
+                Err(ProposeError::Unknown { .. }) => return Err(ProposeError::NoQuorum),
+                raised => raised?,
+            }
+        }
+        let priority = priority_of(&command);
+        let permit = self.inner.in_flight.try_acquire().or_else(|full| match priority {
+            ProposalPriority::High => self.inner.reserve.try_acquire(),
+            ProposalPriority::Normal => Err(full),
+        });
+        let Ok(permit) = permit else { return Err(ProposeError::Overloaded) };
+        let proposal = Proposal { level, time: self.time_of(leader), replay, command };
+        let bytes = proposal.encode();
+        if limits::ENTRY_BYTES_MAX < bytes.len() {
+            return Err(ProposeError::TooLarge { bytes: bytes.len(), bytes_max: limits::ENTRY_BYTES_MAX });
+        }
+        if priority == ProposalPriority::Normal && !self.log_admits(bytes.len()) {
+            return Err(ProposeError::Overloaded);
+        }
+        let mut proposed = self.inner.proposer.propose(&self.raft, bytes, priority);
+        // Checked after queueing, so that a concurrent quorum loss either rejects this proposal or is seen here.
+        if self.has_lost_quorum() && proposed.cancel() {
+            return Err(ProposeError::NoQuorum);
+        }
+        let outcome = tokio::time::timeout(PROPOSE_TIMEOUT, proposed.outcome()).await;
+        drop(permit);
+        match outcome {
+            Ok(outcome) => outcome,
+            Err(_) if proposed.cancel() => Err(ProposeError::NoQuorum),
+            Err(_) => Err(ProposeError::Unknown { reason: "timed out waiting for a quorum".to_owned() }),
+        }
+    }
+
+    /// Waits until a quorum has confirmed this node's leadership in a round that began after this call, and until the
+    /// entries committed by then are applied. Concurrent reads share a round.
+    ///
+    /// # Errors
+    /// [`ReadError`] when this node does not lead or cannot reach a quorum.
+    pub async fn confirm_leadership(&self) -> Result<(), ReadError> {
+        self.confirm(|_, _| true).await.map(drop)
+    }
+
+    /// Like [`Handle::confirm_leadership`], but does not wait for committed entries to be applied if the leadership is
+    /// unchanged. Returns the commit index.
+    ///
+    /// The state then contains every write that was acknowledged to its client: a leader responds only after applying,
+    /// and applies all entries of earlier leaders before it serves. Unlike a linearizable read, it may miss a change
+    /// that another node has applied and shown to its clients. It never waits for a disk.
+    ///
+    /// # Errors
+    /// [`ReadError`] when this node does not lead or cannot reach a quorum.
+    pub async fn confirm_unbroken_leadership(&self) -> Result<u64, ReadError> {
+        self.confirm(|before, now| before != now).await
+    }
+
+    /// Confirms the leadership. `catches_up` receives the leadership before and during the round, and returns whether
+    /// to wait until the commit index is applied.
+    async fn confirm(&self, catches_up: impl Fn(LeaderId, LeaderId) -> bool) -> Result<u64, ReadError> {
+        let Some(before) = self.inner.status.borrow().leading else { return Err(ReadError::NotLeading) };
+        if seeded_bugs::active(SeededBug::LeadershipUnconfirmed) {
+            return Ok(0);
+        }
+        if self.has_lost_quorum() {
+            return Err(ReadError::NoQuorum);
+        }
+        let confirmed = async {
+            let ConfirmedReadIndex { leader, committed } = self.inner.read_index.confirm().await?;
+            if catches_up(before, leader) {
+                let mut applied = self.inner.applied.clone();
+                let reached = applied.wait_for(|mark| Some(committed) <= mark.index).await;
+                reached.map_err(|_| stopped())?;
+            }
+            Ok(committed)
+        };
+        tokio::time::timeout(READ_TIMEOUT, confirmed).await.unwrap_or(Err(ReadError::NoQuorum))
+    }
+
+    /// Waits at most `timeout` until this node has applied an entry. Returns whether it has.
+    pub async fn wait_applied_for(&self, index: u64, timeout: Duration) -> bool {
+        let is_applied = || Some(index) <= self.applied().index;
+        // The wait also ends when Raft stops.
+        is_applied()
+            || (tokio::time::timeout(timeout, self.wait_applied(index)).await.is_ok() && is_applied())
+    }
+
+    /// Waits until this node has applied a revision.
+    ///
+    /// # Errors
+    /// [`ReadError::NotReached`] on timeout.
+    pub async fn wait_revision(&self, wanted: u64) -> Result<(), ReadError> {
+        let mut applied = self.inner.applied.clone();
+        let reached = applied.wait_for(|mark| wanted <= mark.revision.as_u64());
+        match tokio::time::timeout(REVISION_TIMEOUT, reached).await {
+            Ok(Ok(_)) => Ok(()),
+            Ok(Err(_)) | Err(_) => {
+                Err(ReadError::NotReached { wanted, revision: self.applied().revision.as_u64() })
+            }
+        }
+    }
+
+    /// Stops Raft: the node proposes, votes and applies no more.
+    pub async fn shutdown(&self) {
+        if let Err(error) = self.raft.shutdown().await {
+            tracing::warn!(%error, "Raft shutdown failed");
+        }
+    }
+
+    /// Returns the first failure of this node's storage. After any such failure the node must stop.
+    pub fn storage_failure(&self) -> Option<String> {
+        let state = self.inner.state.current();
+        let sticky_errors =
+            [self.inner.log.sticky_error(), state.sticky_error(), self.inner.data.sticky_error()];
+        if let Some(error) = sticky_errors.into_iter().find_map(StickyError::error) {
+            return Some(error.to_string());
+        }
+        let metrics = self.raft.metrics();
+        match &metrics.borrow_watched().running_state {
+            Err(Fatal::StorageError(error)) => Some(error.to_string()),
+            Ok(()) | Err(Fatal::Panicked | Fatal::Stopped) => None,
+        }
+    }
+
+    /// Makes the state durable, so that the next start replays fewer entries.
+    pub async fn flush(&self) {
+        // A failed disk is left untouched, and a full one has no space for the flush.
+        if self.storage_failure().is_some() || Fullness::Spent <= self.inner.data.space().fullness {
+            return;
+        }
+        let state = self.inner.state.current();
+        match tokio::task::spawn_blocking(move || state.flush()).await {
+            Ok(Ok(())) => {}
+            Ok(Err(error)) => {
+                tracing::warn!(%error, "failed to flush the state; the next start replays the Raft log")
+            }
+            Err(error) => {
+                tracing::warn!(%error, "failed to flush the state; the next start replays the Raft log")
+            }
+        }
+    }
+
+    /// Passes a consistent view of this node's state to `reader`, which must not wait for anything.
+    ///
+    /// # Errors
+    /// [`ReadError::Failed`] when the storage fails.
+    pub fn read<T>(
+        &self,
+        reader: impl FnOnce(&View<'_, StateReader<'_>>) -> Result<T, Fault>,
+    ) -> Result<T, ReadError> {
+        let state = self.inner.state.current();
+        Ok(state.read(|rows| reader(&View::new(&StateReader::new(rows))))?)
+    }
+}

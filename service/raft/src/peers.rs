@@ -1,0 +1,289 @@
+//! Serves the Raft calls of peers: the receiving side of `network`.
+
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use holdfast_core::NodeId;
+use holdfast_peer::address_book::AddressSource;
+use holdfast_peer::{CallChannel, FileSpec, HandshakeRejection, Hello, PeerPool, PeerService};
+use holdfast_storage::data_dir::DataDir;
+use holdfast_storage::snapshot_store::SnapshotStore;
+use holdfast_storage::space::Fullness;
+use openraft::async_runtime::watch::WatchReceiver;
+use tokio::sync::oneshot;
+use tokio_util::sync::CancellationToken;
+
+use crate::addresses::KIND_ADVERTISED;
+use crate::codec;
+use crate::connectivity::KIND_CONNECTIVITY;
+use crate::consistency::KIND_HASH_REPORT;
+use crate::disk::FULL_BACKOFF;
+use crate::forward::{self, ForwardHandler, KIND_FORWARD};
+use crate::level::{KIND_LEVEL, supported_level};
+use crate::locations::KIND_LOCATIONS;
+use crate::log_regression::LogRegressionCheck;
+use crate::network::{
+    KIND_APPEND, KIND_DISK, KIND_PRE_VOTE, KIND_TRANSFER, KIND_VOTE, SnapshotHeader, encode_error,
+    encode_response,
+};
+use crate::rebuild::KIND_REBUILD;
+use crate::snapshot::{SnapshotFiles, meta_of};
+use crate::snapshot_receiver::SnapshotReceiver;
+use crate::types::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StoredSnapshot};
+use crate::{Handle, HoldfastRaft};
+
+/// Serves Raft to the other members.
+pub struct RaftPeers {
+    handle: Handle,
+    pool: PeerPool,
+    data: Arc<DataDir>,
+    snapshots: Arc<SnapshotStore>,
+    snapshot_receiver: SnapshotReceiver,
+    log_regression: LogRegressionCheck,
+    forwarded: Option<ForwardHandler>,
+}
+
+impl RaftPeers {
+    /// Creates the service of one node.
+    pub fn new(handle: Handle, pool: PeerPool, data: Arc<DataDir>, snapshots: Arc<SnapshotStore>) -> Self {
+        let counters = Arc::clone(&handle.inner.counters);
+        let snapshot_receiver = SnapshotReceiver::new(Arc::clone(&data), Arc::clone(&snapshots), counters);
+        let log_regression = LogRegressionCheck::new(handle.inner.log.clone());
+        Self { handle, pool, data, snapshots, snapshot_receiver, log_regression, forwarded: None }
+    }
+
+    /// Also accepts forwarded client requests, and passes them to `handler`.
+    #[must_use]
+    pub fn with_forwarding(self, handler: ForwardHandler) -> Self {
+        Self { forwarded: Some(handler), ..self }
+    }
+
+    fn raft(&self) -> &HoldfastRaft {
+        &self.handle.raft
+    }
+
+    async fn call(
+        &self,
+        channel: CallChannel,
+        kind: u8,
+        payload: &Bytes,
+    ) -> Result<Bytes, Box<dyn std::error::Error + Send + Sync>> {
+        if let (KIND_FORWARD, Some(handler)) = (kind, &self.forwarded) {
+            return Ok(forward::serve(handler, payload).await);
+        }
+        Ok(match kind {
+            KIND_APPEND => {
+                let request = codec::decode_append(payload)?;
+                self.handle.record_leader_contact();
+                // Empty appends also arrive on the append channel, where a response promises that all earlier entries
+                // are durable.
+                if channel == CallChannel::Control && request.entries.is_empty() {
+                    return self.heartbeat(request).await;
+                }
+                if !request.entries.is_empty() && Fullness::Spent <= self.data.space().fullness {
+                    tokio::time::sleep(FULL_BACKOFF).await;
+                    return Ok(encode_error(&"not enough free disk space to append to the Raft log"));
+                }
+                if !request.entries.is_empty() && self.handle.is_log_full() {
+                    tokio::time::sleep(FULL_BACKOFF).await;
+                    return Ok(encode_error(&"the Raft log is at its size limit"));
+                }
+                let response = self.raft().append_entries(request).await?;
+                self.log_regression.append(&response).await;
+                encode_response(&response)
+            }
+            KIND_VOTE | KIND_PRE_VOTE => {
+                let request = codec::decode(&[], payload)?;
+                encode_response(&match self.handle.reject_under_lease(&request) {
+                    Some(rejection) => rejection,
+                    None if kind == KIND_VOTE => self.raft().vote(request).await?,
+                    None => self.raft().pre_vote(request).await?,
+                })
+            }
+            KIND_TRANSFER => {
+                self.handle.inner.suspended_lease.end();
+                encode_response(&self.raft().handle_transfer_leader(codec::decode(&[], payload)?).await?)
+            }
+            KIND_CONNECTIVITY => encode_response(&self.handle.reachable(codec::decode(&[], payload)?).await),
+            KIND_LOCATIONS => encode_response(&self.handle.exchange_locations(codec::decode(&[], payload)?)),
+            KIND_ADVERTISED => encode_response(&self.handle.advertised()),
+            KIND_LEVEL => encode_response(&supported_level()),
+            KIND_DISK => encode_response(&self.handle.disk_report()),
+            KIND_HASH_REPORT => encode_response(&self.handle.consistency().hash_tracker.report().1),
+            KIND_REBUILD if self.handle.status().leading.is_some() => {
+                encode_error(&"cannot rebuild the leader")
+            }
+            KIND_REBUILD => {
+                self.handle.consistency().rebuilds.expect_snapshot();
+                encode_response(&self.handle.consistency().hash_tracker.report().1)
+            }
+            unknown => encode_error(&format_args!("unknown message kind {unknown}")),
+        })
+    }
+
+    /// Acknowledges a heartbeat as soon as openraft has processed it.
+    ///
+    /// openraft's own response waits until all earlier entries are durable. The leader uses heartbeats only for
+    /// liveness, and a slow disk must neither cost it the leadership nor delay keepalives and reads.
+    async fn heartbeat(
+        &self,
+        request: AppendEntriesRequest,
+    ) -> Result<Bytes, Box<dyn std::error::Error + Send + Sync>> {
+        let (leadership, matching) = (request.vote, request.prev_log_id);
+        self.handle.inner.suspended_lease.renew(leadership);
+        let appended = self.raft().append_entries(request);
+        // Queued after the heartbeat, so it runs after the heartbeat was processed. A node that has voted for another
+        // leader, or has lost part of its log, must not acknowledge.
+        let follows = async {
+            let (sender, receiver) = oneshot::channel();
+            let queued = self.raft().external_request(move |state| {
+                let follows = *state.vote_ref() == leadership && matching.as_ref() <= state.log_ids.last();
+                // The receiver is gone if openraft responded first.
+                let _ = sender.send(follows);
+            });
+            queued.await.is_ok() && receiver.await.unwrap_or(false)
+        };
+        tokio::pin!(appended, follows);
+        let response = tokio::select! {
+            biased;
+            response = &mut appended => response?,
+            follows = &mut follows => if follows { AppendEntriesResponse::Success } else { appended.await? },
+        };
+        self.log_regression.heartbeat(matching, &response).await?;
+        Ok(encode_response(&response))
+    }
+
+    async fn install(&self, header: &Bytes) -> Result<Bytes, Box<dyn std::error::Error + Send + Sync>> {
+        let SnapshotHeader { vote, manifest: _ } = codec::decode(&[], header)?;
+        let (incoming, permit) = self.snapshot_receiver.take_verified().await?;
+        let meta = meta_of(incoming.meta())?;
+        let last = meta.last_log_id.map_or(0, |id| id.index());
+        let is_for_rebuild = self.handle.is_for_rebuild(last);
+        if is_for_rebuild && self.handle.status().leading.is_some() {
+            return Ok(encode_error(&"cannot rebuild a member that has become the leader"));
+        }
+        let response = if is_for_rebuild {
+            let (data, store) = (Arc::clone(&self.data), Arc::clone(&self.snapshots));
+            Box::pin(self.handle.replace_state(data, store, last, incoming)).await?;
+            SnapshotResponse::new(vote)
+        } else {
+            let snapshot = StoredSnapshot { meta, snapshot: SnapshotFiles::Received(incoming) };
+            let response = self.raft().install_full_snapshot(vote, snapshot).await?;
+            // openraft responds immediately if the log already covers the snapshot, but those entries may not be
+            // durable yet.
+            self.handle.inner.log.wait_synced().await?;
+            response
+        };
+        // The snapshot has moved into the store, or was not needed.
+        self.snapshot_receiver.clear().await;
+        drop(permit);
+        if is_for_rebuild {
+            // The old snapshots were removed with the old state, so openraft needs a new one. Fails only during
+            // shutdown.
+            let _ = self.raft().trigger().snapshot().await;
+        }
+        Ok(encode_response(&response))
+    }
+}
+
+impl PeerService for RaftPeers {
+    async fn admit(&self, hello: &Hello) -> Result<(), HandshakeRejection> {
+        let node = self.handle.status().node;
+        if hello.to != node {
+            return Err(HandshakeRejection::WrongNode { actual: node });
+        }
+        match self.handle.read(|view| view.is_removed(hello.from)) {
+            Ok(false) => {}
+            Ok(true) => return Err(HandshakeRejection::Removed),
+            Err(_) => return Err(HandshakeRejection::NotAccepting),
+        }
+        if let Some(own) = self.data.cluster_id() {
+            return if own == hello.cluster_id {
+                Ok(())
+            } else {
+                Err(HandshakeRejection::WrongCluster { actual: own })
+            };
+        }
+        if hello.cluster_id.is_empty() {
+            return Err(HandshakeRejection::NotAccepting);
+        }
+        // Persist the cluster id before responding to any message, so that this disk never serves another cluster.
+        let (data, cluster_id) = (Arc::clone(&self.data), hello.cluster_id.clone());
+        let adopted = tokio::task::spawn_blocking(move || data.join_cluster(&cluster_id)).await;
+        match adopted {
+            Ok(Ok(())) => {
+                self.pool
+                    .join_cluster(&hello.cluster_id)
+                    .map_err(|actual| HandshakeRejection::WrongCluster { actual })?;
+                tracing::info!(cluster_id = hello.cluster_id, "joined cluster");
+                Ok(())
+            }
+            Ok(Err(error)) => {
+                tracing::error!(%error, "failed to persist the cluster ID");
+                Err(HandshakeRejection::NotAccepting)
+            }
+            Err(_) => Err(HandshakeRejection::NotAccepting),
+        }
+    }
+
+    fn connected(&self, from: NodeId, remote: SocketAddr) {
+        self.pool.note_address(from, AddressSource::Inbound, remote);
+        if let Some(peer) = self.pool.latest(from) {
+            peer.reset_backoff();
+        }
+    }
+
+    async fn handle(&self, _from: NodeId, channel: CallChannel, kind: u8, payload: Bytes) -> Bytes {
+        match self.call(channel, kind, &payload).await {
+            Ok(response) => response,
+            Err(error) => encode_error(&error),
+        }
+    }
+
+    async fn disconnected(&self, from: NodeId) {
+        let status = self.handle.status();
+        if status.leader != Some(from) {
+            return;
+        }
+        let Some(leader) = status.membership.members.get(&from) else { return };
+        if self.pool.is_refused_by(from, &leader.peer).await {
+            self.handle.start_fast_failover(from).await;
+        }
+    }
+
+    async fn snapshot_begin(
+        &self,
+        from: NodeId,
+        header: &Bytes,
+        files: &[FileSpec],
+        stop: &CancellationToken,
+    ) -> Result<PathBuf, String> {
+        let header: SnapshotHeader = codec::decode(&[], header).map_err(|error| error.to_string())?;
+        // A deposed leader may still be sending, and must not displace the current leader's transfer.
+        let known = self.raft().metrics().borrow_watched().vote;
+        if header.vote < known {
+            return Err(format!("node {from} is no longer the leader"));
+        }
+        self.snapshot_receiver.begin(header.manifest, files, stop).await
+    }
+
+    fn snapshot_progress(&self, bytes: u64) {
+        self.snapshot_receiver.advance(bytes);
+    }
+
+    async fn snapshot_finish(&self, _from: NodeId, header: &Bytes, _dir: &Path) -> Bytes {
+        match self.install(header).await {
+            Ok(response) => response,
+            Err(error) => {
+                tracing::warn!(%error, "failed to install received snapshot");
+                encode_error(&error)
+            }
+        }
+    }
+
+    async fn snapshot_abort(&self, _dir: &Path) {
+        self.snapshot_receiver.abort();
+    }
+}

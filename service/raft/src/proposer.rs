@@ -1,0 +1,342 @@
+//! Group commit: proposals that are queued together are appended together.
+//!
+//! ```text
+//!   request ─┐
+//!   request ─┼─▶ queue ──▶ group ──▶ one append, one sync and one message to each follower
+//!   request ─┘     ▲
+//!                  └── proposals that arrive while a group is in flight wait for the next one
+//! ```
+//!
+//! An entry is cheap, but each group costs a replication round. The next group therefore starts when the previous one
+//! has its results, so load makes groups larger rather than more frequent. Only a full group runs concurrently with
+//! another, which helps on slow disks and networks. There is no timer: a single proposal is appended immediately.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use bytes::Bytes;
+use futures_util::StreamExt;
+use holdfast_core::domain::Applied;
+use openraft::errors::{ClientWriteError, Fatal};
+use openraft::raft::WriteResult;
+use tokio::sync::oneshot;
+
+use crate::types::{ApplyResponse, ProposalBytes, TypeConfig};
+use crate::{HoldfastRaft, ProposeError};
+
+/// The maximum number of groups in flight.
+const GROUPS_MAX: usize = 2;
+/// The maximum number of proposals in a group, which bounds the latency of its first one.
+const GROUP_PROPOSALS_MAX: usize = 256;
+/// A group is closed at this size. Its last proposal may exceed it.
+const GROUP_BYTES_MAX: usize = 1 << 20;
+/// The maximum number of times that a group yields to other tasks to collect requests. The clients of the previous
+/// group tend to send their next requests together.
+const GATHER_YIELDS_MAX: usize = 32;
+/// Collecting stops after this many consecutive yields without a new proposal.
+const IDLE_YIELDS_MAX: usize = 3;
+
+/// Queues proposals and appends them in groups.
+#[derive(Debug, Default)]
+pub(super) struct Proposer {
+    queue: Mutex<ProposalQueue>,
+}
+
+/// The priority of a proposal in the queue.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum ProposalPriority {
+    /// Before new work, because it frees something that other clients may be waiting for.
+    High,
+    /// In order of arrival.
+    Normal,
+}
+
+/// Invariant: proposals are queued only while a group is in flight or a task is about to take them.
+#[derive(Debug, Default)]
+struct ProposalQueue {
+    high: VecDeque<QueuedProposal>,
+    normal: VecDeque<QueuedProposal>,
+    /// The total size of the queued proposals.
+    bytes: usize,
+    groups: usize,
+    next_ticket: u64,
+}
+
+impl ProposalQueue {
+    fn waiting(&self) -> usize {
+        self.high.len() + self.normal.len()
+    }
+
+    /// Whether the queued proposals fill a group.
+    fn fills_group(&self) -> bool {
+        GROUP_PROPOSALS_MAX <= self.waiting() || GROUP_BYTES_MAX <= self.bytes
+    }
+
+    /// Whether another group may start while `others` are in flight.
+    fn may_begin(&self, others: usize) -> bool {
+        others == 0 || (others < GROUPS_MAX && self.fills_group())
+    }
+}
+
+#[derive(Debug)]
+struct QueuedProposal {
+    ticket: u64,
+    proposal: Bytes,
+    response: oneshot::Sender<Result<Applied, ProposeError>>,
+}
+
+/// A submitted proposal. Dropping it removes it from the queue, if it is still there.
+#[must_use = "a proposal that is dropped may never be made"]
+pub(super) struct PendingProposal<'a> {
+    proposer: &'a Proposer,
+    ticket: u64,
+    response: oneshot::Receiver<Result<Applied, ProposeError>>,
+}
+
+impl Proposer {
+    /// Queues an encoded proposal.
+    pub(super) fn propose(
+        self: &Arc<Self>,
+        raft: &HoldfastRaft,
+        proposal: Bytes,
+        priority: ProposalPriority,
+    ) -> PendingProposal<'_> {
+        let (sender, response) = oneshot::channel();
+        let mut queue = self.queue();
+        let ticket = queue.next_ticket;
+        queue.next_ticket += 1;
+        let lane = match priority {
+            ProposalPriority::High => &mut queue.high,
+            ProposalPriority::Normal => &mut queue.normal,
+        };
+        let bytes = proposal.len();
+        lane.push_back(QueuedProposal { ticket, proposal, response: sender });
+        queue.bytes += bytes;
+        if queue.may_begin(queue.groups) {
+            queue.groups += 1;
+            drop(queue);
+            tokio::spawn(write_groups(Arc::clone(self), raft.clone()));
+        }
+        PendingProposal { proposer: self, ticket, response }
+    }
+
+    fn queue(&self) -> MutexGuard<'_, ProposalQueue> {
+        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Lets requests that are ready to be read join the next group.
+    async fn gather(&self) {
+        let (mut waiting, mut idle_yields) = (0, 0);
+        for _ in 0..GATHER_YIELDS_MAX {
+            tokio::task::yield_now().await;
+            let before = std::mem::replace(&mut waiting, self.queue().waiting());
+            idle_yields = if before < waiting { 0 } else { idle_yields + 1 };
+            if idle_yields == IDLE_YIELDS_MAX || GROUP_PROPOSALS_MAX <= waiting {
+                return;
+            }
+        }
+    }
+
+    /// Rejects all queued proposals after a quorum loss. None of them is appended.
+    pub(super) fn reject_queued(&self) {
+        let refused: Vec<QueuedProposal> = {
+            let mut queue = self.queue();
+            queue.bytes = 0;
+            let high = std::mem::take(&mut queue.high);
+            high.into_iter().chain(std::mem::take(&mut queue.normal)).collect()
+        };
+        for waiting in refused {
+            // The caller may have gone.
+            let _ = waiting.response.send(Err(ProposeError::NoQuorum));
+        }
+    }
+
+    /// Takes the next group. Returns `None`, after which the calling task must stop, if the queue is empty or left to
+    /// another task.
+    fn next_group(&self) -> Option<Vec<QueuedProposal>> {
+        let mut queue = self.queue();
+        if queue.waiting() == 0 || !queue.may_begin(queue.groups - 1) {
+            queue.groups -= 1;
+            return None;
+        }
+        let (mut group, mut bytes) = (Vec::new(), 0);
+        while group.len() < GROUP_PROPOSALS_MAX && bytes < GROUP_BYTES_MAX {
+            let Some(next) = queue.high.pop_front().or_else(|| queue.normal.pop_front()) else { break };
+            bytes += next.proposal.len();
+            group.push(next);
+        }
+        queue.bytes -= bytes;
+        Some(group)
+    }
+}
+
+impl PendingProposal<'_> {
+    /// Waits until the entry is committed and applied on this node.
+    ///
+    /// # Errors
+    /// [`ProposeError`] says whether the proposal may still be applied.
+    pub(super) async fn outcome(&mut self) -> Result<Applied, ProposeError> {
+        let stopped = || ProposeError::Unknown { reason: "Raft has stopped".to_owned() };
+        (&mut self.response).await.unwrap_or_else(|_| Err(stopped()))
+    }
+
+    /// Removes the proposal from the queue. Returns `true` if it was still queued, and so will never be appended.
+    pub(super) fn cancel(&self) -> bool {
+        let mut queue = self.proposer.queue();
+        let ProposalQueue { high, normal, bytes, .. } = &mut *queue;
+        let taken = [high, normal].into_iter().find_map(|lane| {
+            let position = lane.binary_search_by_key(&self.ticket, |waiting| waiting.ticket);
+            position.ok().and_then(|position| lane.remove(position))
+        });
+        *bytes -= taken.as_ref().map_or(0, |waiting| waiting.proposal.len());
+        taken.is_some()
+    }
+}
+
+impl Drop for PendingProposal<'_> {
+    fn drop(&mut self) {
+        // A proposal with a result has already left the queue.
+        if !self.response.is_terminated() {
+            self.cancel();
+        }
+    }
+}
+
+/// Appends groups until the queue is empty.
+async fn write_groups(proposer: Arc<Proposer>, raft: HoldfastRaft) {
+    loop {
+        proposer.gather().await;
+        let Some(group) = proposer.next_group() else { return };
+        let (responses, proposals): (Vec<_>, Vec<_>) =
+            group.into_iter().map(|waiting| (waiting.response, ProposalBytes(waiting.proposal))).unzip();
+        let written = raft.client_write_many(proposals).await;
+        // Fused, because the stream ends early when Raft stops and is polled once for each remaining proposal.
+        let mut results =
+            written.unwrap_or_else(|fatal| futures_util::stream::once(async { Err(fatal) }).boxed()).fuse();
+        for response in responses {
+            let result = results.next().await.unwrap_or(Err(Fatal::Stopped));
+            // The caller may have gone.
+            let _ = response.send(outcome(result));
+        }
+    }
+}
+
+/// Converts the result of a Raft write.
+pub(super) fn outcome(
+    result: Result<WriteResult<TypeConfig>, Fatal<TypeConfig>>,
+) -> Result<Applied, ProposeError> {
+    let unknown = |reason: String| Err(ProposeError::Unknown { reason });
+    match result {
+        Ok(Ok(written)) => match written.response {
+            ApplyResponse::Applied(applied) => Ok(*applied),
+            ApplyResponse::Nothing => unknown("the entry was applied but produced no result".to_owned()),
+        },
+        // Only this error proves that nothing was appended.
+        Ok(Err(ClientWriteError::ForwardToLeader(_))) => Err(ProposeError::NotLeading),
+        Ok(Err(ClientWriteError::LogEntryDiscarded(_))) => {
+            unknown("the leader changed before the entry was replicated to a quorum".to_owned())
+        }
+        Ok(Err(error)) => unknown(error.to_string()),
+        Err(fatal) => unknown(fatal.to_string()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use bytes::Bytes;
+    use tokio::sync::oneshot;
+
+    use super::{
+        GROUP_BYTES_MAX, GROUP_PROPOSALS_MAX, GROUPS_MAX, PendingProposal, ProposeError, Proposer,
+        QueuedProposal,
+    };
+
+    /// A proposer with one group in flight, so that new proposals stay queued.
+    fn busy() -> Arc<Proposer> {
+        let proposer = Arc::new(Proposer::default());
+        proposer.queue().groups = 1;
+        proposer
+    }
+
+    fn wait(proposer: &Proposer, ticket: u64, bytes: usize, frees: bool) -> PendingProposal<'_> {
+        let (sender, response) = oneshot::channel();
+        let waiting = QueuedProposal { ticket, proposal: Bytes::from(vec![0; bytes]), response: sender };
+        let mut queue = proposer.queue();
+        queue.bytes += bytes;
+        if frees {
+            queue.high.push_back(waiting)
+        } else {
+            queue.normal.push_back(waiting)
+        }
+        PendingProposal { proposer, ticket, response }
+    }
+
+    fn tickets(proposer: &Proposer) -> Option<Vec<u64>> {
+        proposer.next_group().map(|group| group.iter().map(|waiting| waiting.ticket).collect())
+    }
+
+    #[test]
+    fn high_priority_proposals_go_first_and_each_priority_is_fifo() {
+        let proposer = busy();
+        let waiting: Vec<_> = (0..6).map(|ticket| wait(&proposer, ticket, 1, ticket % 3 == 2)).collect();
+        assert_eq!(tickets(&proposer), Some(vec![2, 5, 0, 1, 3, 4]));
+        assert_eq!(tickets(&proposer), None);
+        assert_eq!(proposer.queue().groups, 0);
+        assert!(waiting.iter().all(|proposed| !proposed.cancel()), "they are in flight");
+    }
+
+    #[test]
+    fn a_group_is_bounded_in_number_and_bytes() {
+        let proposer = busy();
+        let many = GROUP_PROPOSALS_MAX as u64 + 1;
+        let _small: Vec<_> = (0..many).map(|ticket| wait(&proposer, ticket, 1, false)).collect();
+        assert_eq!(tickets(&proposer).unwrap().len(), GROUP_PROPOSALS_MAX);
+        assert_eq!(tickets(&proposer), Some(vec![many - 1]));
+        let _large: Vec<_> = (0..3).map(|ticket| wait(&proposer, ticket, GROUP_BYTES_MAX, false)).collect();
+        assert_eq!(tickets(&proposer), Some(vec![0]), "one that fills a group goes alone");
+    }
+
+    #[test]
+    fn only_a_full_group_runs_concurrently_with_another() {
+        for (number, bytes) in [(GROUP_PROPOSALS_MAX as u64, 1), (2, GROUP_BYTES_MAX / 2)] {
+            let proposer = busy();
+            let mut waiting: Vec<_> =
+                (1..number).map(|ticket| wait(&proposer, ticket, bytes, false)).collect();
+            assert!(!proposer.queue().may_begin(1));
+            waiting.push(wait(&proposer, number, bytes, true));
+            assert!(proposer.queue().may_begin(1) && !proposer.queue().may_begin(GROUPS_MAX));
+            proposer.queue().groups = 2;
+            assert_eq!(tickets(&proposer).unwrap().len(), waiting.len());
+            // Later proposals are left to the group that is still in flight.
+            let _late = wait(&proposer, number + 1, bytes, false);
+            assert_eq!((tickets(&proposer), proposer.queue().groups), (None, 1));
+            assert_eq!((tickets(&proposer), proposer.queue().bytes), (Some(vec![number + 1]), 0));
+        }
+    }
+
+    #[test]
+    fn queued_proposals_are_rejected_on_quorum_loss_and_never_appended() {
+        let proposer = busy();
+        let waiting: Vec<_> = (0..4).map(|ticket| wait(&proposer, ticket, 9, ticket % 2 == 0)).collect();
+        proposer.reject_queued();
+        for mut proposed in waiting {
+            assert_eq!(proposed.response.try_recv(), Ok(Err(ProposeError::NoQuorum)));
+        }
+        assert_eq!(proposer.queue().bytes, 0);
+        assert_eq!(tickets(&proposer), None);
+    }
+
+    #[test]
+    fn a_cancelled_proposal_is_never_appended() {
+        let proposer = busy();
+        let [kept, cancelled, dropped, freeing] =
+            [0, 1, 2, 3].map(|ticket| wait(&proposer, ticket, 1, ticket == 3));
+        assert!(cancelled.cancel() && !cancelled.cancel());
+        drop(dropped);
+        drop(freeing);
+        assert_eq!(tickets(&proposer), Some(vec![0]));
+        drop(kept);
+    }
+}

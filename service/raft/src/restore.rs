@@ -1,0 +1,73 @@
+//! Bootstraps a cluster from the rows of a backup instead of a log.
+//!
+//! ```text
+//!   rows ─▶ begin_lineage: the state after the first entry ─▶ bootstrap_restored: its node is the only voter ─▶ start
+//!             holdfast restore                                  the first start, which knows the addresses
+//! ```
+//!
+//! No log contains that first entry. The state records index 0, the index of a cluster's bootstrap entry, as applied.
+//! Raft therefore starts from a snapshot, and joining members receive that snapshot instead of the start of the log.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+
+use holdfast_core::domain::Lineage;
+use holdfast_core::{Member, Revision};
+use holdfast_storage::data_dir::DataDir;
+use holdfast_storage::state_db::StateDb;
+
+use crate::row_cache::RowCache;
+use crate::start::StartError;
+use crate::state_machine::{applied_row, load_machine, put_applied_row};
+use crate::tables::{self, LiveReader};
+use crate::types::{Membership, SnapshotMeta, StoredMembership, log_id};
+
+/// Returns the revision of a state that no state machine is using.
+///
+/// # Errors
+/// When it cannot be read.
+pub fn revision_of(state: &StateDb) -> io::Result<Revision> {
+    Ok(load_machine(state)?.meta().revision)
+}
+
+/// Converts the restored rows to the state after the first entry of a new lineage.
+///
+/// # Errors
+/// When they cannot be read or written. Then the state must not be used.
+pub fn begin_lineage(state: &StateDb, lineage: &Lineage) -> io::Result<()> {
+    let mut more = true;
+    while more {
+        let row_cache = RowCache::default();
+        let reader = LiveReader::new(state, &row_cache);
+        let mut machine = load_machine(state)?;
+        let mut batch = machine.batch(&reader);
+        more = batch.restore(lineage).map_err(io::Error::other)?;
+        state.write(tables::rows(batch.finish()))?;
+    }
+    let contained = SnapshotMeta {
+        last_log_id: Some(log_id(0, lineage.member, 0)),
+        last_membership: StoredMembership::default(),
+    };
+    Ok(put_applied_row(state, &contained)?)
+}
+
+/// Makes the node of a restored, never started data directory the only voter of its cluster, as `member`. Does nothing
+/// in any other directory.
+///
+/// # Errors
+/// [`StartError`] names the file. The next start tries again.
+pub fn bootstrap_restored(data: &DataDir, member: Member) -> Result<(), StartError> {
+    if data.restored()?.is_none() {
+        return Ok(());
+    }
+    let node = data.identity().node_id;
+    let state = StateDb::open(&data.current_state_dir()?)?;
+    let last_log_id = applied_row(|key| state.get(key))?.last_log_id;
+    let membership = Membership::new(vec![BTreeSet::from([node])], BTreeMap::from([(node, member)]))
+        .map_err(|error| StartError::Consensus(error.to_string()))?;
+    let last_membership = StoredMembership::new(last_log_id, membership);
+    put_applied_row(&state, &SnapshotMeta { last_log_id, last_membership })?;
+    state.flush()?;
+    drop(state);
+    Ok(data.forget_restore()?)
+}

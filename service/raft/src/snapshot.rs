@@ -1,0 +1,152 @@
+//! Snapshots of the state: built from a checkpoint, sent as files, installed as a whole.
+
+use std::io;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use holdfast_peer::{FileSpec, SourceFile};
+use holdfast_storage::snapshot_store::{IncomingSnapshot, Snapshot, SnapshotStore};
+use holdfast_storage::state_db::StateHandle;
+use openraft::storage::RaftSnapshotBuilder;
+use tokio::sync::OwnedMutexGuard;
+
+use crate::catch_up_tracker::CatchUpTracker;
+use crate::codec;
+use crate::counters::RaftCounters;
+use crate::state_machine::applied_row;
+use crate::types::{LogId, SnapshotMeta, StoredSnapshot, TypeConfig};
+
+/// The files of a local or a received snapshot.
+pub(crate) enum SnapshotFiles {
+    /// A snapshot in this node's store.
+    Local(Arc<Snapshot>),
+    /// Received from the leader, with all its files, and not verified yet.
+    Received(IncomingSnapshot),
+}
+
+impl std::fmt::Debug for SnapshotFiles {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Local(snapshot) => write!(f, "Local({})", snapshot.path().display()),
+            Self::Received(_) => f.write_str("Received"),
+        }
+    }
+}
+
+impl SnapshotFiles {
+    /// Returns the manifest and the files to send. The files exist as long as `self` does.
+    ///
+    /// # Errors
+    /// When the snapshot was received and is not installed yet.
+    pub(super) fn to_send(&self) -> io::Result<OutgoingSnapshot> {
+        match self {
+            Self::Local(snapshot) => {
+                let files = snapshot.files().iter().map(|file| SourceFile {
+                    spec: FileSpec { name: file.name.clone(), bytes: file.size },
+                    path: snapshot.file_path(file),
+                    crc: file.crc,
+                });
+                Ok(OutgoingSnapshot { manifest: snapshot.manifest().clone(), files: files.collect() })
+            }
+            Self::Received(_) => Err(io::Error::other("cannot send a snapshot that is not installed yet")),
+        }
+    }
+
+    /// Marks the snapshot for verification, because one of its files is damaged.
+    pub(super) fn mark_suspect(&self) {
+        match self {
+            Self::Local(snapshot) => snapshot.mark_unverified(),
+            // A received snapshot is always verified before use.
+            Self::Received(_) => {}
+        }
+    }
+}
+
+/// A snapshot to send to another node.
+pub(super) struct OutgoingSnapshot {
+    pub(super) manifest: Bytes,
+    pub(super) files: Vec<SourceFile>,
+}
+
+/// The inputs for building snapshots of the live state.
+#[derive(Clone)]
+pub(super) struct SnapshotSource {
+    pub(super) state: StateHandle,
+    pub(super) store: Arc<SnapshotStore>,
+    pub(super) catch_up_tracker: Arc<CatchUpTracker>,
+    pub(super) counters: Arc<RaftCounters>,
+}
+
+impl SnapshotSource {
+    /// Returns a builder, after waiting for any running build.
+    pub(super) async fn builder(self) -> SnapshotBuilder {
+        let build_lock = self.catch_up_tracker.build_lock().await;
+        SnapshotBuilder { source: self, build_lock: Some(build_lock) }
+    }
+
+    /// Returns a builder, or `None` while another build is running.
+    pub(super) fn try_builder(self) -> Option<SnapshotBuilder> {
+        let build_lock = self.catch_up_tracker.try_build_lock()?;
+        Some(SnapshotBuilder { source: self, build_lock: Some(build_lock) })
+    }
+}
+
+/// Builds a snapshot while the state machine keeps applying entries.
+pub(crate) struct SnapshotBuilder {
+    source: SnapshotSource,
+    /// Held until the snapshot is built, so that senders wait for it.
+    build_lock: Option<OwnedMutexGuard<()>>,
+}
+
+impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
+    type SnapshotData = SnapshotFiles;
+
+    async fn build_snapshot(&mut self) -> Result<StoredSnapshot, io::Error> {
+        let _build_lock = self.build_lock.take();
+        let SnapshotSource { state: live, store: snapshots, counters, .. } = &self.source;
+        let snapshot = loop {
+            let (state, store) = (live.current(), Arc::clone(snapshots));
+            let source = Arc::clone(&state);
+            let built = tokio::task::spawn_blocking(move || {
+                // Read the metadata from the checkpoint, because the live state keeps advancing.
+                store.build(&state, |checkpoint| {
+                    let row = applied_row(|key| checkpoint.get(key))?;
+                    Ok(codec::encode(&[], &row))
+                })
+            });
+            let snapshot = built.await.map_err(io::Error::other)?.map_err(io::Error::other)?;
+            if Arc::ptr_eq(&source, &live.current()) {
+                break snapshot;
+            }
+            // The state was replaced during the build, possibly because it was inconsistent.
+            snapshots.forget(&snapshot);
+        };
+        counters.snapshot_built();
+        tracing::debug!(bytes = snapshot.size(), "built snapshot");
+        let snapshot = stored(snapshot)?;
+        // This snapshot makes a partly received older one obsolete, unless that is still arriving for a rebuild.
+        if counters.incoming_snapshot().is_none() {
+            let (store, last) = (Arc::clone(snapshots), snapshot.meta.last_log_id);
+            tokio::task::spawn_blocking(move || remove_obsolete_incoming(&store, last))
+                .await
+                .map_err(io::Error::other)?;
+        }
+        Ok(snapshot)
+    }
+}
+
+/// Removes a partly received snapshot that does not reach beyond `last`. Blocks.
+pub(super) fn remove_obsolete_incoming(store: &SnapshotStore, last: Option<LogId>) {
+    store.forget_incoming(|meta| meta_of(meta).map_or(true, |incoming| incoming.last_log_id <= last));
+}
+
+/// Converts a stored snapshot to openraft's type.
+pub(super) fn stored(snapshot: Arc<Snapshot>) -> io::Result<StoredSnapshot> {
+    let meta = meta_of(snapshot.meta())?;
+    Ok(StoredSnapshot { meta, snapshot: SnapshotFiles::Local(snapshot) })
+}
+
+/// Decodes the snapshot metadata of a manifest.
+pub(super) fn meta_of(meta: &Bytes) -> io::Result<SnapshotMeta> {
+    codec::decode(&[], meta).map_err(io::Error::other)
+}

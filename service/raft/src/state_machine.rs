@@ -1,0 +1,382 @@
+//! Applies committed entries in batches: decodes them, runs the core, writes once, and then emits events and responses
+//! in order.
+//!
+//! An entry is applied only once it is durable in this node's log, so after any crash the stored state is not ahead of
+//! the stored log. The state database has no write-ahead log: entries lost in a crash are replayed from the Raft log.
+
+mod replacement;
+mod seeded;
+
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::Arc;
+
+use futures_util::{FutureExt, Stream, StreamExt};
+use holdfast_core::domain::{Event, Machine, Proposal, Recount, Table};
+use holdfast_core::{LeaderId, NodeId, Term};
+use holdfast_runtime::seeded_bugs::{self, SeededBug, active};
+use holdfast_storage::data_dir::DataDir;
+use holdfast_storage::snapshot_store::SnapshotStore;
+use holdfast_storage::space::Fullness;
+use holdfast_storage::state_db::{StateDb, StateHandle};
+use holdfast_storage::sticky_error::StorageError;
+use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
+use tokio::sync::{mpsc, watch};
+use tokio::time::Instant;
+
+use crate::applied::{AppliedPosition, Notice};
+use crate::catch_up_tracker::CatchUpTracker;
+use crate::codec;
+use crate::counters::RaftCounters;
+use crate::hash_tracker::{HASH_KEY, HashTracker, StoredHash, is_comparison_index};
+use crate::level::supported_level;
+use crate::log_store::LogStore;
+use crate::row_cache::RowCache;
+use crate::snapshot::{
+    SnapshotBuilder, SnapshotFiles, SnapshotSource, meta_of, remove_obsolete_incoming, stored,
+};
+use crate::state_machine::seeded::{core_bugs, lose_row};
+use crate::tables::{self, LiveReader, RAFT_ROWS};
+use crate::types::{
+    ApplyResponse, LogId, Payload, SnapshotMeta, StoredMembership, StoredSnapshot, TypeConfig,
+};
+
+/// The key of the row with the last applied log id and membership.
+const APPLIED_KEY: [u8; 2] = [RAFT_ROWS, b'a'];
+/// The maximum size of a batch: large enough to amortize the write, small enough to respond to its first entry soon.
+const BATCH_ENTRIES_MAX: usize = 256;
+
+/// Reads the last applied log id and membership of a state.
+pub(super) fn applied_row(
+    get: impl FnOnce(&[u8]) -> Result<Option<Vec<u8>>, StorageError>,
+) -> Result<SnapshotMeta, StorageError> {
+    match get(&APPLIED_KEY)? {
+        Some(row) => codec::decode(&APPLIED_KEY, &row.into())
+            .map_err(|source| StorageError::Record { path: "state".into(), source }),
+        None => Ok(SnapshotMeta { last_log_id: None, last_membership: StoredMembership::default() }),
+    }
+}
+
+/// Writes the last applied log id and membership of a state.
+pub(super) fn put_applied_row(state: &StateDb, contained: &SnapshotMeta) -> Result<(), StorageError> {
+    state.write([(APPLIED_KEY, Some(codec::encode(&APPLIED_KEY, contained)))])
+}
+
+/// The state machine of one node.
+pub(crate) struct StateMachine {
+    state: StateHandle,
+    machine: Machine,
+    row_cache: RowCache,
+    last_applied: Option<LogId>,
+    membership: StoredMembership,
+    hash: StoredHash,
+    hash_tracker: Arc<HashTracker>,
+    data: Arc<DataDir>,
+    log: LogStore,
+    flushed: watch::Receiver<Option<u64>>,
+    snapshots: Arc<SnapshotStore>,
+    catch_up_tracker: Arc<CatchUpTracker>,
+    counters: Arc<RaftCounters>,
+    applied: watch::Sender<AppliedPosition>,
+    notices: mpsc::Sender<Notice>,
+}
+
+/// The arguments of [`StateMachine::load`].
+pub(super) struct StateMachineParts {
+    pub(super) state: StateHandle,
+    pub(super) hash_tracker: Arc<HashTracker>,
+    pub(super) data: Arc<DataDir>,
+    pub(super) log: LogStore,
+    pub(super) snapshots: Arc<SnapshotStore>,
+    pub(super) catch_up_tracker: Arc<CatchUpTracker>,
+    pub(super) counters: Arc<RaftCounters>,
+    pub(super) applied: watch::Sender<AppliedPosition>,
+    pub(super) notices: mpsc::Sender<Notice>,
+}
+
+impl StateMachine {
+    /// Loads the state machine from the stored state.
+    pub(super) fn load(parts: StateMachineParts) -> io::Result<Self> {
+        let StateMachineParts {
+            state,
+            hash_tracker,
+            data,
+            log,
+            snapshots,
+            catch_up_tracker,
+            counters,
+            applied,
+            notices,
+        } = parts;
+        let machine = load_machine(&state.current())?;
+        let mut loaded = Self {
+            flushed: log.flushed(),
+            state,
+            machine,
+            row_cache: RowCache::default(),
+            last_applied: None,
+            membership: StoredMembership::default(),
+            hash: StoredHash::default(),
+            hash_tracker,
+            data,
+            log,
+            snapshots,
+            catch_up_tracker,
+            counters,
+            applied,
+            notices,
+        };
+        loaded.read_applied()?;
+        remove_obsolete_incoming(&loaded.snapshots, loaded.last_applied);
+        Ok(loaded)
+    }
+
+    fn read_applied(&mut self) -> io::Result<()> {
+        let state = self.state.current();
+        let row = applied_row(|key| state.get(key))?;
+        self.last_applied = row.last_log_id;
+        self.membership = row.last_membership;
+        let index = self.last_applied.map(|id| id.index());
+        self.hash = StoredHash::load(&state, index)?;
+        self.hash_tracker.load(&state, index, self.hash)?;
+        self.publish();
+        Ok(())
+    }
+
+    fn publish(&self) {
+        let meta = self.machine.meta();
+        self.applied.send_replace(AppliedPosition {
+            leader: self.last_applied.map(|id| leader_of(&id)),
+            index: self.last_applied.map(|id| id.index()),
+            revision: meta.revision,
+            time: meta.time,
+            level: meta.level,
+            at: Some(std::time::Instant::now()),
+        });
+    }
+
+    /// Whether to defer snapshots, because the purge after one would remove entries that are still needed: by a member
+    /// that is catching up, or by this node for an incoming rebuild. A nearly full disk takes precedence.
+    fn defers_snapshot(&self) -> bool {
+        let is_worth_it = !self.catch_up_tracker.is_over_budget() && !self.data.space().is_low;
+        let is_needed = self.catch_up_tracker.is_any_catching_up(Instant::now())
+            || self.counters.incoming_snapshot().is_some();
+        is_worth_it && is_needed && !active(SeededBug::LogDroppedUnderJoin)
+    }
+
+    fn snapshot_source(&self) -> SnapshotSource {
+        SnapshotSource {
+            state: self.state.clone(),
+            store: Arc::clone(&self.snapshots),
+            catch_up_tracker: Arc::clone(&self.catch_up_tracker),
+            counters: Arc::clone(&self.counters),
+        }
+    }
+
+    /// Returns the newest intact snapshot that reaches the start of the log, if any.
+    async fn usable_snapshot(&self) -> io::Result<Option<StoredSnapshot>> {
+        let store = Arc::clone(&self.snapshots);
+        let found = tokio::task::spawn_blocking(move || store.newest_valid()).await;
+        let (snapshot, damaged) = found.map_err(io::Error::other)?;
+        for error in damaged {
+            tracing::warn!(%error, "ignoring damaged snapshot");
+        }
+        let purged = self.log.purged()?;
+        Ok(snapshot.map(stored).transpose()?.filter(|found| purged <= found.meta.last_log_id))
+    }
+
+    /// Waits until this node's own log has the entry on disk.
+    async fn wait_flushed(&mut self, index: u64) -> io::Result<()> {
+        let flushed = self.flushed.wait_for(|flushed| flushed.is_some_and(|flushed| index <= flushed));
+        flushed.await.map(drop).map_err(|_| io::Error::other("the Raft log has stopped"))
+    }
+
+    /// Applies entries in one write, and then sends their responses in order.
+    async fn apply_batch(&mut self, entries: Vec<EntryResponder<TypeConfig>>) -> io::Result<()> {
+        let Some((last, _)) = entries.last() else { return Ok(()) };
+        let last = last.log_id.index();
+        self.wait_flushed(last).await?;
+        // The receiver is gone only during shutdown.
+        let permit = self.notices.reserve().await.ok();
+        let begun = Instant::now();
+        let state = self.state.current();
+        let reader = LiveReader::new(&state, &self.row_cache);
+        let mut batch = self.machine.batch(&reader);
+        let mut responses = Vec::with_capacity(entries.len());
+        let mut events: Vec<Event> = Vec::new();
+        for (entry, responder) in entries {
+            let response = match entry.payload {
+                Payload::Blank => ApplyResponse::Nothing,
+                Payload::Membership(membership) => {
+                    let members: BTreeSet<NodeId> = membership.nodes().map(|(node, _)| *node).collect();
+                    batch.note_membership(&members).map_err(io::Error::other)?;
+                    // Only the leader that proposed the change has a responder.
+                    let is_half_done = responder.is_some() && 1 < membership.get_joint_config().len();
+                    if active(SeededBug::ChangeLeftHalfDone) && is_half_done {
+                        seeded_bugs::die();
+                    }
+                    self.membership = StoredMembership::new(Some(entry.log_id), membership);
+                    ApplyResponse::Nothing
+                }
+                Payload::Normal(bytes) => {
+                    let proposal =
+                        Proposal::decode_up_to(&bytes.0, supported_level()).map_err(io::Error::other)?;
+                    let mut applied =
+                        batch.apply(leader_of(&entry.log_id), &proposal).map_err(io::Error::other)?;
+                    events.append(&mut applied.events);
+                    ApplyResponse::Applied(Box::new(applied))
+                }
+            };
+            self.last_applied = Some(entry.log_id);
+            responses.extend(responder.map(|responder| (responder, response)));
+        }
+        let own_hash = batch.hash();
+        let mut changes = batch.finish();
+        lose_row(SeededBug::RowLost, &self.data, &mut changes);
+        let hashing = Instant::now();
+        self.hash.follow(&reader, own_hash, &changes).map_err(io::Error::other)?;
+        let hashed = hashing.elapsed();
+        lose_row(SeededBug::RowUnwritten, &self.data, &mut changes);
+        let rows: Vec<_> = tables::rows(changes).collect();
+        let applied =
+            SnapshotMeta { last_log_id: self.last_applied, last_membership: self.membership.clone() };
+        let applied = codec::encode(&APPLIED_KEY, &applied);
+        let hash = codec::encode(&HASH_KEY, &self.hash);
+        let written = rows.iter().map(|(key, value)| (key.as_slice(), value.as_deref()));
+        let own = [(&APPLIED_KEY[..], Some(&applied[..])), (&HASH_KEY[..], Some(&hash[..]))];
+        state.write(written.chain(own))?;
+        self.counters.applied(begun.elapsed(), hashed);
+        self.hash_tracker.record(last, self.hash);
+        self.row_cache.record_writes(rows);
+        self.publish();
+        if let Some(permit) = permit.filter(|_| !events.is_empty()) {
+            permit.send(Notice::Applied { events, revision: self.machine.meta().revision });
+        }
+        for (responder, response) in responses {
+            responder.send(response);
+        }
+        Ok(())
+    }
+}
+
+/// Loads the core's state machine, unless a newer build wrote the state.
+pub(super) fn load_machine(state: &StateDb) -> io::Result<Machine> {
+    let row_cache = RowCache::default();
+    let mut machine = Machine::load_up_to(&LiveReader::new(state, &row_cache), supported_level())
+        .map_err(io::Error::other)?;
+    check_no_newer_table(state)?;
+    machine.seed_bugs(core_bugs());
+    Ok(machine)
+}
+
+/// Fails if the state has a table that this build does not know. The integrity scan would report it as damage.
+fn check_no_newer_table(state: &StateDb) -> Result<(), StorageError> {
+    let known = Table::ALL[Table::ALL.len() - 1].number();
+    for (key, value) in state.range(&[known + 1], &[RAFT_ROWS], 1)? {
+        let mut recount = Recount::default();
+        recount.add(key[0], &key[1..], &value);
+        if recount.is_newer() {
+            let detail =
+                format!("table {} is newer than {known}, the last table that this build knows", key[0]);
+            return Err(StorageError::Failed {
+                action: "load the state",
+                path: state.path().to_owned(),
+                detail,
+            });
+        }
+    }
+    Ok(())
+}
+
+/// Returns the leadership that appended an entry.
+pub(super) fn leader_of(id: &LogId) -> LeaderId {
+    let leader = id.committed_leader_id();
+    LeaderId { term: Term(leader.term), node: leader.node_id }
+}
+
+impl RaftStateMachine<TypeConfig> for StateMachine {
+    type SnapshotData = SnapshotFiles;
+    type SnapshotBuilder = SnapshotBuilder;
+
+    async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), io::Error> {
+        Ok((self.last_applied, self.membership.clone()))
+    }
+
+    async fn apply<S>(&mut self, entries: S) -> Result<(), io::Error>
+    where
+        S: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin + Send,
+    {
+        let mut entries = entries.fuse();
+        while let Some(first) = entries.next().await {
+            let mut batch = vec![first?];
+            while batch.len() < BATCH_ENTRIES_MAX
+                && !batch.last().is_some_and(|(entry, _)| is_comparison_index(entry.log_id.index()))
+                && let Some(Some(next)) = entries.next().now_or_never()
+            {
+                batch.push(next?);
+            }
+            self.apply_batch(batch).await?;
+        }
+        Ok(())
+    }
+
+    async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<SnapshotBuilder> {
+        // A build flushes the memtables, and a failed build stops the node. Skipping it only postpones the purge.
+        let has_room = self.data.space().fullness < Fullness::Spent;
+        if !force && (!has_room || self.defers_snapshot()) {
+            return None;
+        }
+        // Waiting here blocks applying, so an optional build is skipped while another one is running.
+        let source = self.snapshot_source();
+        if force { Some(source.builder().await) } else { source.try_builder() }
+    }
+
+    async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
+        self.snapshot_source().builder().await
+    }
+
+    async fn install_snapshot(&mut self, meta: &SnapshotMeta, files: SnapshotFiles) -> Result<(), io::Error> {
+        self.log.wait_synced().await?;
+        let (store, data) = (Arc::clone(&self.snapshots), Arc::clone(&self.data));
+        let (installed, snapshot) = tokio::task::spawn_blocking(move || {
+            let snapshot = match files {
+                SnapshotFiles::Local(snapshot) => snapshot,
+                SnapshotFiles::Received(incoming) => store.accept(incoming).map_err(io::Error::other)?,
+            };
+            let state = SnapshotStore::install(&snapshot, &data, |state| load_machine(state).map(drop));
+            state.map(|state| (state, snapshot)).map_err(io::Error::other)
+        })
+        .await
+        .map_err(io::Error::other)??;
+        let contained = meta_of(snapshot.meta())?;
+        if contained != *meta {
+            return Err(io::Error::other("snapshot contents do not match the metadata from the sender"));
+        }
+        self.hash_tracker.reset();
+        self.state.replace(installed);
+        self.row_cache = RowCache::default();
+        self.machine = load_machine(&self.state.current())?;
+        self.read_applied()?;
+        self.counters.snapshot_installed();
+        tracing::info!(last = self.last_applied.map(|id| id.index()), "installed snapshot");
+        // The receiver is gone only during shutdown.
+        let _ = self.notices.send(Notice::Replaced).await;
+        Ok(())
+    }
+
+    /// Blocks applying, so files are verified only at startup. Later damage is detected when the snapshot is sent.
+    async fn get_current_snapshot(&mut self) -> Result<Option<StoredSnapshot>, io::Error> {
+        let found = self.usable_snapshot().await?;
+        let purged = self.log.purged()?;
+        if found.is_some() || purged.is_none() || self.last_applied < purged {
+            return Ok(found);
+        }
+        // Every remaining snapshot ends before the log begins, so none can serve a member. Build a new one from the
+        // state.
+        if let SnapshotFiles::Local(made) = self.get_snapshot_builder().await.build_snapshot().await?.snapshot
+        {
+            made.mark_unverified();
+        }
+        self.usable_snapshot().await
+    }
+}

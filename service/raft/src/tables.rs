@@ -1,0 +1,178 @@
+//! The core's tables over the state database: a row's key on disk is its table's number, then its key.
+
+use std::borrow::Cow;
+use std::cell::RefCell;
+use std::ops::{Bound, ControlFlow};
+
+use holdfast_core::domain::{Changes, Fault, Row, Table, Tables, carried_checksum};
+use holdfast_storage::state_db::{StateDb, StateView};
+use holdfast_storage::sticky_error::StorageError;
+
+use crate::row_cache::RowCache;
+
+/// The key prefix of the rows that belong to Raft rather than to the core. No table has this number.
+pub(super) const RAFT_ROWS: u8 = 0xf0;
+
+/// The tables at one moment.
+pub struct StateReader<'a> {
+    view: &'a StateView<'a>,
+}
+
+impl<'a> StateReader<'a> {
+    /// The tables of a view.
+    pub(super) fn new(view: &'a StateView<'a>) -> Self {
+        Self { view }
+    }
+}
+
+/// The current tables, without a snapshot. Only for the single writer, because no other task changes them while it
+/// reads.
+pub(super) struct LiveReader<'a> {
+    state: &'a StateDb,
+    row_cache: &'a RowCache,
+    /// Reused between lookups to avoid allocations.
+    key_buffer: RefCell<Vec<u8>>,
+}
+
+impl<'a> LiveReader<'a> {
+    /// The tables of a state. `row_cache` must have recorded every write to it.
+    pub(super) fn new(state: &'a StateDb, row_cache: &'a RowCache) -> Self {
+        Self { state, row_cache, key_buffer: RefCell::default() }
+    }
+
+    fn find<T>(
+        &self,
+        table: Table,
+        key: &[u8],
+        take: impl FnOnce(Cow<'_, [u8]>) -> T,
+    ) -> Result<Option<T>, Fault> {
+        let mut key_buffer = self.key_buffer.borrow_mut();
+        key_buffer.clear();
+        put_row_key(&mut key_buffer, table, key);
+        let found = self.row_cache.find(&key_buffer, |key| self.state.get(key), take);
+        found.map_err(|error| fault(table, &error))
+    }
+}
+
+fn fault(table: Table, error: &StorageError) -> Fault {
+    Fault::Read { table, reason: error.to_string() }
+}
+
+fn row_key(table: Table, key: &[u8]) -> Vec<u8> {
+    let mut full = Vec::with_capacity(1 + key.len());
+    put_row_key(&mut full, table, key);
+    full
+}
+
+fn put_row_key(to: &mut Vec<u8>, table: Table, key: &[u8]) {
+    to.push(table.number());
+    to.extend_from_slice(key);
+}
+
+/// The first key at or after a lower bound.
+fn start(table: Table, from: Bound<&[u8]>) -> Vec<u8> {
+    match from {
+        Bound::Included(key) => row_key(table, key),
+        Bound::Excluded(key) => successor(row_key(table, key)),
+        Bound::Unbounded => vec![table.number()],
+    }
+}
+
+/// The first key beyond an upper bound.
+fn end(table: Table, to: Bound<&[u8]>) -> Vec<u8> {
+    match to {
+        Bound::Included(key) => successor(row_key(table, key)),
+        Bound::Excluded(key) => row_key(table, key),
+        Bound::Unbounded => vec![table.number() + 1],
+    }
+}
+
+/// The smallest key above `key`.
+fn successor(mut key: Vec<u8>) -> Vec<u8> {
+    key.push(0);
+    key
+}
+
+/// The callback of a database scan.
+type RowVisitor<'v> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'v;
+
+/// Returns up to `limit` rows of a range. `scan` receives the inclusive start key and the exclusive end key.
+fn range(
+    table: Table,
+    from: Bound<&[u8]>,
+    to: Bound<&[u8]>,
+    limit: usize,
+    scan: impl FnOnce(&[u8], &[u8], &mut RowVisitor<'_>) -> Result<(), StorageError>,
+) -> Result<Vec<Row>, Fault> {
+    let mut rows = Vec::new();
+    if limit == 0 {
+        return Ok(rows);
+    }
+    let mut visit = |key: &[u8], value: &[u8]| {
+        rows.push((key[1..].to_vec(), value.to_vec()));
+        if rows.len() < limit { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+    };
+    scan(&start(table, from), &end(table, to), &mut visit).map_err(|error| fault(table, &error))?;
+    Ok(rows)
+}
+
+impl Tables for StateReader<'_> {
+    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, Fault> {
+        self.view.get(&row_key(table, key)).map_err(|error| fault(table, &error))
+    }
+
+    fn range(
+        &self,
+        table: Table,
+        from: Bound<&[u8]>,
+        to: Bound<&[u8]>,
+        limit: usize,
+    ) -> Result<Vec<Row>, Fault> {
+        range(table, from, to, limit, |start, end, visit| self.view.scan(start, end, visit))
+    }
+
+    fn range_back(
+        &self,
+        table: Table,
+        from: Bound<&[u8]>,
+        to: Bound<&[u8]>,
+        limit: usize,
+    ) -> Result<Vec<Row>, Fault> {
+        range(table, from, to, limit, |start, end, visit| self.view.scan_back(start, end, visit))
+    }
+}
+
+impl Tables for LiveReader<'_> {
+    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, Fault> {
+        self.find(table, key, |value| value.into_owned())
+    }
+
+    fn checksum(&self, table: Table, key: &[u8]) -> Result<Option<u32>, Fault> {
+        self.find(table, key, |value| carried_checksum(&value))
+    }
+
+    fn range(
+        &self,
+        table: Table,
+        from: Bound<&[u8]>,
+        to: Bound<&[u8]>,
+        limit: usize,
+    ) -> Result<Vec<Row>, Fault> {
+        range(table, from, to, limit, |start, end, visit| self.state.scan(start, end, visit))
+    }
+
+    fn range_back(
+        &self,
+        table: Table,
+        from: Bound<&[u8]>,
+        to: Bound<&[u8]>,
+        limit: usize,
+    ) -> Result<Vec<Row>, Fault> {
+        range(table, from, to, limit, |start, end, visit| self.state.scan_back(start, end, visit))
+    }
+}
+
+/// Converts a batch's changes to database rows, in key order.
+pub(super) fn rows(changes: Changes) -> impl Iterator<Item = (Vec<u8>, Option<Vec<u8>>)> {
+    changes.into_iter().map(|((table, key), value)| (row_key(table, &key), value))
+}

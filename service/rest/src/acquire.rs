@@ -1,0 +1,96 @@
+//! Acquires a lock or a lock set, and renders the state of its claim.
+
+use std::collections::BTreeMap;
+
+use axum::response::Response;
+use holdfast_api::claims::{ClaimView, HeldClaim, QueuedClaim};
+use holdfast_api::lock_sets::{HeldLock, HeldSet, LockSetView, QueuedLock, QueuedSet};
+use holdfast_core::domain::{Acquire, AcquireSet, Holder};
+use holdfast_core::{ClaimId, FencingToken, LockName, SessionId};
+use holdfast_node::service::{Acquired, Acquisition, Positions, Revised, Tokens};
+use http::StatusCode;
+use serde::Serialize;
+
+use crate::error::{self, ApiError};
+use crate::request::Context;
+use crate::{App, respond};
+
+/// Acquires the locks of a request whose body was parsed into `sent`.
+pub(super) async fn acquire(
+    app: &App,
+    context: &Context,
+    acquisition: Acquisition,
+    sent: &(impl Serialize + Sync),
+) -> Result<Response, ApiError> {
+    // The body as it arrived may be padded, and a wait can keep it for an hour.
+    context.relay.set_body(serde_json::to_vec(sent).expect("a request holds only plain data").into());
+    let (Acquisition::Claim(Acquire { label, .. }) | Acquisition::Set(AcquireSet { label, .. })) =
+        &acquisition;
+    let (claim, label) = (acquisition.claim().claim, label.clone());
+    let Revised { value, revision } = app.service.acquire(&context.caller, acquisition).await?;
+    Ok(match value {
+        Acquired::Held { session, remaining_ms, tokens, is_new } => {
+            let status = if is_new { StatusCode::CREATED } else { StatusCode::OK };
+            let live = LiveClaim { claim, session, label };
+            match tokens {
+                Tokens::One(token) => respond::json(status, &live.held(token, remaining_ms), revision),
+                Tokens::Each(tokens) => respond::json(status, &live.held_set(tokens, remaining_ms), revision),
+            }
+        }
+        Acquired::Queued { session, positions, .. } => {
+            let (status, live) = (StatusCode::ACCEPTED, LiveClaim { claim, session, label });
+            match positions {
+                Positions::One(position, holders) => {
+                    respond::json(status, &live.queued(position, &holders), revision)
+                }
+                Positions::Each(positions) => respond::json(status, &live.queued_set(positions), revision),
+            }
+        }
+    })
+}
+
+/// The fields that all views of a held or queued claim have. In the API, the head of a queue is at position 1.
+pub(super) struct LiveClaim {
+    pub(super) claim: ClaimId,
+    pub(super) session: SessionId,
+    pub(super) label: String,
+}
+
+impl LiveClaim {
+    fn fields(self) -> (String, String, Option<String>) {
+        (self.claim.into(), self.session.into(), respond::non_empty(self.label))
+    }
+
+    pub(super) fn held(self, token: FencingToken, remaining_ms: Option<u64>) -> ClaimView {
+        let (claim, session, label) = self.fields();
+        let (fencing_token, revision) = (token.as_u64(), token.revision().as_u64());
+        ClaimView::Held(HeldClaim { claim, session, fencing_token, revision, remaining_ms, label })
+    }
+
+    pub(super) fn queued(self, position: u64, holders: &[Holder]) -> ClaimView {
+        let (claim, session, label) = self.fields();
+        let holders = holders.iter().map(error::holder_view).collect();
+        ClaimView::Queued(QueuedClaim { claim, session, position: position + 1, holders, label })
+    }
+
+    pub(super) fn held_set(
+        self,
+        tokens: BTreeMap<LockName, FencingToken>,
+        remaining_ms: Option<u64>,
+    ) -> LockSetView {
+        let (claim, session, label) = self.fields();
+        let revision = tokens.values().max().map_or(0, |token| token.as_u64());
+        let locks = tokens
+            .into_iter()
+            .map(|(name, token)| HeldLock { name: name.into(), fencing_token: token.as_u64() });
+        LockSetView::Held(HeldSet { claim, session, locks: locks.collect(), revision, remaining_ms, label })
+    }
+
+    pub(super) fn queued_set(self, positions: BTreeMap<LockName, u64>) -> LockSetView {
+        let (claim, session, label) = self.fields();
+        let locks = positions
+            .into_iter()
+            .map(|(name, position)| QueuedLock { name: name.into(), position: position + 1 });
+        LockSetView::Queued(QueuedSet { claim, session, locks: locks.collect(), label })
+    }
+}

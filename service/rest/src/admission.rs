@@ -1,0 +1,112 @@
+//! Applies the node's admission limits to HTTP: states the priority of each request, and counts large bodies and responses.
+
+mod body;
+
+use std::sync::Arc;
+
+use axum::body::HttpBody as _;
+use axum::extract::Request;
+use axum::middleware::Next;
+use axum::response::{IntoResponse, Response};
+use holdfast_api::header;
+use holdfast_node::service::{Admission, Limit, Permit, Priority, SMALL_BYTES_MAX, Service};
+use http::{HeaderValue, Method};
+
+use crate::connection::OVERFLOW_TIMEOUT;
+use crate::connections::OverflowConnection;
+use crate::error::ApiError;
+use crate::request::{Admitted, TXN_BODY_BYTES_MAX};
+use crate::respond::node_header;
+
+fn priority(method: &Method, route: &str) -> Priority {
+    match *method {
+        Method::DELETE if route == "/v1/sessions/{session}" || route.ends_with("/{claim}") => {
+            Priority::Exempt
+        }
+        Method::POST if route.ends_with("/keepalive") => Priority::Exempt,
+        _ if route.ends_with("/force-release") || route.starts_with("/v1/cluster") => Priority::Admin,
+        _ => Priority::Normal,
+    }
+}
+
+/// Returns whether requests of a route, with its method in lower case, are admitted regardless of load.
+pub(super) fn is_exempt(method: &str, route: &str) -> bool {
+    method.to_uppercase().parse().is_ok_and(|method| priority(&method, route) == Priority::Exempt)
+}
+
+/// Returns the bytes that a request will buffer, or `None` for a chunked body, which is charged as it arrives.
+fn body_bytes(request: &Request, priority: Priority) -> Option<usize> {
+    match request.body().size_hint().exact().map(usize::try_from) {
+        // These routes read no body.
+        _ if priority == Priority::Exempt => Some(0),
+        Some(Ok(bytes)) if bytes <= TXN_BODY_BYTES_MAX => Some(bytes),
+        // It is rejected for its size, and never buffered.
+        Some(_) => Some(0),
+        None => None,
+    }
+}
+
+/// Handles a request if the node has capacity for it, and rejects it otherwise.
+pub(super) async fn admit(service: &Service, request: Request, route: &str, next: Next) -> Response {
+    let is_overflow = request.extensions().get::<OverflowConnection>().is_some();
+    let mut response = handle(service.admission(), request, route, is_overflow, next).await.into_response();
+    if is_overflow {
+        response.headers_mut().insert(http::header::CONNECTION, HeaderValue::from_static("close"));
+    }
+    response
+}
+
+async fn handle(
+    admission: &Arc<Admission>,
+    mut request: Request,
+    route: &str,
+    is_overflow: bool,
+    next: Next,
+) -> Result<Response, ApiError> {
+    let priority = priority(request.method(), route);
+    if is_overflow && priority == Priority::Normal {
+        return Err(admission.reject(Limit::Connections).into());
+    }
+    let body_bytes = body_bytes(&request, priority);
+    let permit = Arc::new(admission.admit(priority, body_bytes.unwrap_or(0)).await?);
+    let only_reads = request.method().is_safe();
+    let admitted = Admitted::new(&mut request, Arc::clone(&permit));
+    request.extensions_mut().insert(admitted.clone());
+    if body_bytes.is_none() {
+        request = request.map(|chunked| body::metered(chunked, Arc::clone(&permit)));
+    }
+    if is_overflow {
+        request = request.map(|sent| body::within(sent, OVERFLOW_TIMEOUT));
+    }
+    let response = next.run(request).await;
+    if permit.is_body_rejected() {
+        // The handler could not read the body, so it did nothing.
+        return Err(admission.reject(Limit::Bodies).into());
+    }
+    let mut response = admitted.relay.take_response().unwrap_or(response);
+    if let Some((leader, revision)) = admitted.caller.served_by() {
+        response.headers_mut().insert(header::SERVED_BY, node_header(leader));
+        response.headers_mut().entry(header::REVISION).or_insert_with(|| revision.as_u64().into());
+    }
+    count_response(admission, &permit, response, only_reads)
+}
+
+/// Counts a large response until its client has read it. That of a read is rejected if there is no capacity.
+fn count_response(
+    admission: &Admission,
+    permit: &Permit,
+    response: Response,
+    only_reads: bool,
+) -> Result<Response, ApiError> {
+    let bytes = response.body().size_hint().exact().and_then(|bytes| usize::try_from(bytes).ok());
+    let Some(bytes) = bytes.filter(|bytes| SMALL_BYTES_MAX < *bytes) else { return Ok(response) };
+    match permit.charge_response(bytes) {
+        Some(charge) => Ok(response.map(|whole| body::sliced(whole, charge))),
+        None if only_reads => Err(admission.reject(Limit::Responses).into()),
+        // The client must learn the result of a write.
+        None => Ok(response),
+    }
+}
+
+#[cfg(test)]
+mod admission_test;

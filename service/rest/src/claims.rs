@@ -1,0 +1,199 @@
+//! Claim routes: acquire, read and release. Election candidates use the same handlers.
+
+use std::sync::Arc;
+
+use axum::extract::{Path, Request, State};
+use axum::response::Response;
+use axum::routing::{MethodRouter, post, put};
+use holdfast_api::claims::{ClaimMode, ClaimRequest, ClaimView, ContestKind, EndedClaim};
+use holdfast_api::{ErrorCode, path};
+use holdfast_core::domain::{Acquire, ClaimOwner, ClaimRef, ClaimState, IfHeld, LockMode};
+use holdfast_core::{ClaimId, FencingToken, RESERVED_ID_PREFIX, SessionId, limits};
+use holdfast_node::service::{Acquisition, GetClaim, Revised};
+use http::StatusCode;
+
+use crate::abandoned::ReleaseOnDrop;
+use crate::acquire::{self, LiveClaim};
+use crate::error::{self, ApiError};
+use crate::lock_names::{claim_ref, kind_and_name, lock_ref};
+use crate::request::{self, Context, in_range, invalid_field, short_text};
+use crate::{App, read, respond};
+
+/// Namespace, lock or election, and claim of a path.
+type ClaimPath = Path<(String, String, String)>;
+
+/// The route of all claims of a lock, or of all candidates of an election.
+pub(crate) fn all(kind: ContestKind) -> MethodRouter<Arc<App>> {
+    post(move |app, path, request| create(kind, app, path, request))
+}
+
+/// The route of one claim of a lock, or of one candidate of an election.
+pub(crate) fn one(kind: ContestKind) -> MethodRouter<Arc<App>> {
+    put(move |app, path, request| put_claim(kind, app, path, request))
+        .get(move |app, path, request| get(kind, app, path, request))
+        .delete(move |app, path, request| delete(kind, app, path, request))
+}
+
+/// `PUT …/claims/{claim}`: acquires the lock, or returns the state of an earlier attempt.
+async fn put_claim(
+    kind: ContestKind,
+    State(app): State<Arc<App>>,
+    Path(path): ClaimPath,
+    request: Request,
+) -> Result<Response, ApiError> {
+    let (context, body) = Context::without_query(request)?;
+    let claim = claim_ref(kind, path)?;
+    if claim.claim.is_reserved() {
+        return Err(reserved("claim"));
+    }
+    let (sent, _) = request::json::<ClaimRequest>(&context, body).await?;
+    acquire::acquire(&app, &context, acquisition(claim, &sent)?, &sent).await
+}
+
+/// `POST …/claims`: acquires the lock with an id that this node chooses before it forwards the request.
+async fn create(
+    kind: ContestKind,
+    State(app): State<Arc<App>>,
+    Path((namespace, name)): Path<(String, String)>,
+    request: Request,
+) -> Result<Response, ApiError> {
+    let (context, body) = Context::without_query(request)?;
+    let claim = ClaimId::new(context.chosen_id()?)?;
+    let claim = ClaimRef { lock: lock_ref(kind, namespace, name)?, claim };
+    let location = claim_path(&claim);
+    let keyed = context.idempotency_key()?.is_some();
+    let (sent, _) = request::json::<ClaimRequest>(&context, body).await?;
+    context.relay.put_at(&location);
+    let acquiring = acquire::acquire(&app, &context, acquisition(claim.clone(), &sent)?, &sent);
+    // Such a client asks to stay queued without a request, and can find the claim through its session.
+    let outlives_request = sent.keep_waiting && sent.session.is_some();
+    let result = if keyed || outlives_request {
+        acquiring.await
+    } else {
+        let release_on_drop = ReleaseOnDrop::new(&app, &context, claim, &location);
+        let result = acquiring.await;
+        release_on_drop.settle(context.relay.take_response().map_or(result, Ok)).await
+    };
+    // The id is derived from the idempotency key, so a claim conflict means that the key was reused.
+    respond::created_at(&context, result, &location, keyed.then_some(ErrorCode::ClaimConflict)).await
+}
+
+fn claim_path(claim: &ClaimRef) -> String {
+    let (kind, name) = kind_and_name(&claim.lock.lock);
+    path::contest_claim(kind, claim.lock.namespace.as_str(), name, claim.claim.as_str())
+}
+
+pub(super) fn reserved(what: &str) -> ApiError {
+    ApiError::new(
+        ErrorCode::InvalidName,
+        format!("{what} ids that start with {RESERVED_ID_PREFIX} are reserved for the server"),
+    )
+}
+
+/// Validates the body of an acquire request.
+fn acquisition(claim: ClaimRef, sent: &ClaimRequest) -> Result<Acquisition, ApiError> {
+    let ClaimRequest { session, ttl_ms, mode, permits, of, wait_ms, keep_waiting, label } = sent.clone();
+    let owner = match (session, ttl_ms) {
+        (Some(session), None) => ClaimOwner::Session(SessionId::new(session)?),
+        (None, Some(ttl_ms)) => ClaimOwner::OwnSession {
+            ttl_ms: in_range("/ttl_ms", ttl_ms, limits::TTL_MS_MIN, limits::TTL_MS_MAX)?,
+        },
+        (None, None) => {
+            return Err(invalid_field(
+                "/session",
+                "either session or ttl_ms is required; ttl_ms creates a session for this claim",
+            ));
+        }
+        (Some(_), Some(_)) => {
+            return Err(invalid_field("/ttl_ms", "session and ttl_ms cannot be used together"));
+        }
+    };
+    let mode = lock_mode(mode.unwrap_or_default(), permits, of, "")?;
+    if mode != LockMode::Exclusive && claim.lock.lock.as_election().is_some() {
+        return Err(invalid_field(
+            "/mode",
+            "an election has one leader, so a candidate's mode must be exclusive",
+        ));
+    }
+    let if_held = if_held(wait_ms, keep_waiting)?;
+    let label = short_text("/label", label.unwrap_or_default(), limits::LABEL_BYTES_MAX)?;
+    Ok(Acquisition::Claim(Acquire { claim, owner, mode, if_held, label }))
+}
+
+/// Validates the mode of a claim, or of the entry of a lock set at the JSON pointer `at`.
+pub(super) fn lock_mode(
+    mode: ClaimMode,
+    permits: Option<u32>,
+    of: Option<u32>,
+    at: &str,
+) -> Result<LockMode, ApiError> {
+    let plain = match mode {
+        ClaimMode::Exclusive => LockMode::Exclusive,
+        ClaimMode::Shared => LockMode::Shared,
+        ClaimMode::Permits => {
+            let missing =
+                || invalid_field(&format!("{at}/of"), "mode permits requires `of`, the semaphore size");
+            let in_u32 = |field: &str, value: u32, max: u64| {
+                let value = in_range(&format!("{at}/{field}"), u64::from(value), 1, max)?;
+                Ok::<u32, ApiError>(u32::try_from(value).unwrap_or(u32::MAX))
+            };
+            let of = in_u32("of", of.ok_or_else(missing)?, limits::PERMITS_MAX)?;
+            let permits = in_u32("permits", permits.unwrap_or(1), u64::from(of))?;
+            return Ok(LockMode::Permits { permits, of });
+        }
+    };
+    // `permits: 1` is the default of every claim, so it is accepted in any mode.
+    for (field, value) in [("permits", permits.filter(|permits| *permits != 1)), ("of", of)] {
+        if value.is_some() {
+            let why = format!("{field} is not valid with mode {mode}; use mode permits for a semaphore");
+            return Err(invalid_field(&format!("{at}/{field}"), why));
+        }
+    }
+    Ok(plain)
+}
+
+/// Returns whether a claim fails or queues if the lock is not free.
+pub(super) fn if_held(wait_ms: u64, keep_waiting: bool) -> Result<IfHeld, ApiError> {
+    let wait_ms = in_range("/wait_ms", wait_ms, 0, limits::WAIT_MS_MAX)?;
+    let tries = wait_ms == 0 && !keep_waiting;
+    Ok(if tries { IfHeld::Refuse } else { IfHeld::Queue { wait_ms, keep_waiting } })
+}
+
+/// `GET …/claims/{claim}`: the claim's state, for example after a lost response.
+async fn get(
+    kind: ContestKind,
+    State(app): State<Arc<App>>,
+    Path(path): ClaimPath,
+    request: Request,
+) -> Result<Response, ApiError> {
+    let (context, _) = Context::split(request);
+    let claim = claim_ref(kind, path)?;
+    let read = app.service.read(&context.caller, read::mode(&context)?, GetClaim(claim.clone())).await?;
+    let (Revised { value: (state, remaining_ms), revision }, claim) = (read, claim.claim);
+    let view = match state {
+        ClaimState::Held { token, session, label, .. } => {
+            LiveClaim { claim, session, label }.held(token, remaining_ms)
+        }
+        ClaimState::Queued { session, position, holders, label, .. } => {
+            LiveClaim { claim, session, label }.queued(position, &holders)
+        }
+        ClaimState::Ended { reason, token, .. } => ClaimView::ended(EndedClaim {
+            claim: claim.into(),
+            reason: error::end_reason(reason),
+            fencing_token: token.map(FencingToken::as_u64),
+        }),
+    };
+    Ok(respond::json(StatusCode::OK, &view, revision))
+}
+
+/// `DELETE …/claims/{claim}`: release, or leave the queue.
+async fn delete(
+    kind: ContestKind,
+    State(app): State<Arc<App>>,
+    Path(path): ClaimPath,
+    request: Request,
+) -> Result<Response, ApiError> {
+    let (context, _) = Context::without_query(request)?;
+    let claim = claim_ref(kind, path)?;
+    Ok(respond::no_content(app.service.release(&context.caller, claim).await?))
+}

@@ -1,0 +1,117 @@
+//! Config items: raw bytes with their media type, guarded by revisions and fencing tokens.
+
+use std::sync::Arc;
+
+use axum::body::Body;
+use axum::extract::{Path, Request, State};
+use axum::response::Response;
+use holdfast_api::config::{ConfigList, ETag};
+use holdfast_api::query::{PutQuery, ReadQuery};
+use holdfast_core::domain::{self, DeleteConfig, PutConfig};
+use holdfast_core::{ConfigKey, NamespaceName, Revision, SessionId};
+use holdfast_node::service::{GetConfig, ListConfig, Revised};
+use http::{HeaderValue, StatusCode};
+
+use crate::error::ApiError;
+use crate::read::{self, PageParams};
+use crate::request::conditions::{self, ReadCondition};
+use crate::request::{self, Context, OCTETS, content_type};
+use crate::{App, item, respond};
+
+/// The namespace and key of a path.
+pub(crate) fn parse_path(
+    Path((namespace, key)): Path<(String, String)>,
+) -> Result<(NamespaceName, ConfigKey), ApiError> {
+    Ok((request::namespace(namespace)?, ConfigKey::new(key)?))
+}
+
+/// The entity tag of a write.
+pub(crate) fn etag(revision: Revision) -> HeaderValue {
+    HeaderValue::from_str(&ETag(revision.as_u64()).to_string()).expect("an entity tag is ASCII")
+}
+
+/// `PUT …/config/{key…}`.
+pub(crate) async fn put(
+    State(app): State<Arc<App>>,
+    path: Path<(String, String)>,
+    request: Request,
+) -> Result<Response, ApiError> {
+    let (context, body) = Context::split(request);
+    let (namespace, key) = parse_path(path)?;
+    let PutQuery { session } = read::query(&context)?;
+    let session = session.map(SessionId::new).transpose()?;
+    let value = request::value_body(&context, body).await?;
+    let (content_type, managed_by) = (content_type(&context)?, context.managed_by()?);
+    let (precondition, guard, options) = conditions::of_write(&context, &namespace, &value)?;
+    let put = PutConfig { namespace, key, value, content_type, session, managed_by, precondition, guard };
+    let Revised { value: written, revision } = app.service.put_config(&context.caller, put, options).await?;
+    let mut response =
+        respond::empty(if written.version == 1 { StatusCode::CREATED } else { StatusCode::OK }, revision);
+    response.headers_mut().insert(http::header::ETAG, etag(written.mod_revision));
+    Ok(response)
+}
+
+/// `DELETE …/config/{key…}`.
+pub(crate) async fn delete(
+    State(app): State<Arc<App>>,
+    path: Path<(String, String)>,
+    request: Request,
+) -> Result<Response, ApiError> {
+    let (context, _) = Context::without_query(request)?;
+    let (namespace, key) = parse_path(path)?;
+    let (precondition, guard, options) = conditions::of_write(&context, &namespace, b"")?;
+    let delete = DeleteConfig { namespace, key, precondition, guard };
+    Ok(respond::no_content(app.service.delete_config(&context.caller, delete, options).await?))
+}
+
+/// `GET …/config/{key…}`: the raw value.
+pub(crate) async fn get(
+    State(app): State<Arc<App>>,
+    path: Path<(String, String)>,
+    request: Request,
+) -> Result<Response, ApiError> {
+    let (context, _) = Context::split(request);
+    let (namespace, key) = parse_path(path)?;
+    let query: ReadQuery = read::query(&context)?;
+    let mode = read::mode_of(query.consistency, query.min_revision)?;
+    let at = query.at_revision.map(Revision::new);
+    let condition = ReadCondition::of(&context)?;
+    let read = app.service.read(&context.caller, mode, GetConfig { namespace, key, at }).await?;
+    value(&condition, read.value, read.revision)
+}
+
+fn value(
+    condition: &ReadCondition,
+    item: domain::ConfigItem,
+    revision: Revision,
+) -> Result<Response, ApiError> {
+    let mut response = if condition.needs_value(item.mod_revision)? {
+        let media_type =
+            HeaderValue::from_str(&item.content_type).unwrap_or(HeaderValue::from_static(OCTETS));
+        let mut response = respond::with_revision(Response::new(Body::from(item.value)), revision);
+        response.headers_mut().insert(http::header::CONTENT_TYPE, media_type);
+        response
+    } else {
+        respond::empty(StatusCode::NOT_MODIFIED, revision)
+    };
+    response.headers_mut().insert(http::header::ETAG, etag(item.mod_revision));
+    Ok(response)
+}
+
+/// `GET …/config`: a page of the keys, all pages at the revision of the first.
+pub(crate) async fn list(
+    State(app): State<Arc<App>>,
+    Path(namespace): Path<String>,
+    request: Request,
+) -> Result<Response, ApiError> {
+    let (context, _) = Context::split(request);
+    let namespace = request::namespace(namespace)?;
+    let page = PageParams::at_any_revision(&context)?;
+    let query =
+        ListConfig { namespace, page: page.request(ConfigKey::new)?, at: page.at, with_values: page.values };
+    let Revised { value, revision } = app.service.read(&context.caller, page.mode, query).await?;
+    let at = page.at.unwrap_or(revision);
+    let items = value.items.into_iter().map(item::of_entry).collect();
+    let list = ConfigList { items, revision: at.as_u64(), next_cursor: read::next_cursor(value.next, at) };
+    Ok(respond::json(StatusCode::OK, &list, revision))
+}

@@ -1,0 +1,99 @@
+//! The history of a config key: its versions, diffs and rollbacks.
+
+use std::sync::Arc;
+
+use axum::extract::{Path, Request, State};
+use axum::response::Response;
+use holdfast_api::config::{ConfigHistory, ConfigVersion, DeletedVersion, RollbackRequest, WrittenVersion};
+use holdfast_api::query::{DiffQuery, HistoryQuery};
+use holdfast_core::Revision;
+use holdfast_core::domain::{ConfigVersionView, RollbackConfig};
+use holdfast_node::service::{ConfigVersions, GetHistory, KeyWrite, Revised};
+use http::StatusCode;
+
+use crate::config::{etag, parse_path};
+use crate::error::{self, ApiError};
+use crate::request::{self, Context, conditions};
+use crate::text_diff::{self, DiffSide};
+use crate::{App, item, read, respond};
+
+/// `GET …/history/{key…}`: the versions that are kept, the newest first.
+pub(crate) async fn list(
+    State(app): State<Arc<App>>,
+    path: Path<(String, String)>,
+    request: Request,
+) -> Result<Response, ApiError> {
+    let (context, _) = Context::split(request);
+    let (namespace, key) = parse_path(path)?;
+    let HistoryQuery { limit, cursor, consistency, min_revision } = read::query(&context)?;
+    let mode = read::mode_of(consistency, min_revision)?;
+    let limit = read::row_limit(limit)?;
+    let before = cursor.map(|text| read::revision_cursor(&text)).transpose()?;
+    let query = GetHistory { namespace, key: key.clone(), before, limit };
+    let Revised { value, revision } = app.service.read(&context.caller, mode, query).await?;
+    let history = ConfigHistory {
+        key: key.into(),
+        versions: value.versions.into_iter().map(version).collect(),
+        revision: revision.as_u64(),
+        next_cursor: value.next.map(|before| before.to_string()),
+    };
+    Ok(respond::json(StatusCode::OK, &history, revision))
+}
+
+fn version(version: ConfigVersionView) -> ConfigVersion {
+    match version {
+        ConfigVersionView::Put { item, age_ms } => {
+            ConfigVersion::Written(Box::new(WrittenVersion { item: item::of_item(item), age_ms }))
+        }
+        ConfigVersionView::Deleted { revision, age_ms, expired } => {
+            ConfigVersion::Deleted(DeletedVersion { mod_revision: revision.as_u64(), age_ms, expired })
+        }
+    }
+}
+
+/// `GET …/diff/{key…}`: the difference between two revisions.
+pub(crate) async fn diff(
+    State(app): State<Arc<App>>,
+    path: Path<(String, String)>,
+    request: Request,
+) -> Result<Response, ApiError> {
+    let (context, _) = Context::split(request);
+    let (namespace, key) = parse_path(path)?;
+    let DiffQuery { from, to, consistency, min_revision } = read::query(&context)?;
+    let (from, to) = (Revision::new(from), to.map(Revision::new));
+    let mode = read::mode_of(consistency, min_revision)?;
+    let query = ConfigVersions { namespace, key: key.clone(), from, to };
+    let Revised { value: [old, new], revision } = app.service.read(&context.caller, mode, query).await?;
+    let (from, to) = (DiffSide { at: from, value: old }, DiffSide { at: to.unwrap_or(revision), value: new });
+    // A diff of large texts would block the runtime.
+    let diff = tokio::task::spawn_blocking(move || text_diff::compare(key.into(), &from, &to))
+        .await
+        .map_err(|_| {
+            error::outcome_unknown(
+                "failed to compute the diff; the request is read-only and safe to retry",
+                true,
+            )
+        })?;
+    Ok(respond::json(StatusCode::OK, &diff, revision))
+}
+
+/// `POST …/rollback/{key…}`: writes the key's value at an earlier revision as a new version.
+pub(crate) async fn rollback(
+    State(app): State<Arc<App>>,
+    path: Path<(String, String)>,
+    request: Request,
+) -> Result<Response, ApiError> {
+    let (context, body) = Context::without_query(request)?;
+    let (namespace, key) = parse_path(path)?;
+    let (RollbackRequest { to_revision }, sent) = request::json(&context, body).await?;
+    let managed_by = context.managed_by()?;
+    let (precondition, guard, options) = conditions::of_write(&context, &namespace, &sent)?;
+    let to = Revision::new(to_revision);
+    let rollback = RollbackConfig { namespace, key: key.clone(), to, managed_by, precondition, guard };
+    let Revised { value, revision } = app.service.rollback_config(&context.caller, rollback, options).await?;
+    let KeyWrite { create_revision, mod_revision, version } = value;
+    let written = item::of_write(&key, create_revision, mod_revision, version);
+    let mut response = respond::json(StatusCode::OK, &written, revision);
+    response.headers_mut().insert(http::header::ETAG, etag(mod_revision));
+    Ok(response)
+}

@@ -1,0 +1,71 @@
+//! The REST API and the ops port: the HTTP front end of a node.
+//!
+//! A handler parses its request into validated types, makes one call to the [`Service`], and renders the result. Only this
+//! crate and `holdfast-api` know HTTP status codes.
+
+mod abandoned;
+mod acquire;
+mod admission;
+mod backup;
+mod browser;
+mod claims;
+mod cluster;
+mod config;
+mod connection;
+mod connections;
+mod elections;
+mod error;
+mod explain;
+mod history;
+mod item;
+mod lock_names;
+mod lock_sets;
+mod locks;
+mod markdown;
+mod namespaces;
+mod openapi;
+mod ops;
+mod pages;
+mod read;
+mod relay;
+mod request;
+mod respond;
+mod router;
+mod server;
+mod sessions;
+mod text_diff;
+mod txn;
+mod unread_body;
+mod watch;
+
+use std::sync::Arc;
+
+use holdfast_node::service::Service;
+use tokio::net::TcpListener;
+use tokio_util::sync::CancellationToken;
+
+use crate::connections::{ConnectionLimit, raise_open_files};
+pub use crate::openapi::text as openapi_document;
+pub use crate::ops::OpsPort;
+use crate::router::NodeHeaders;
+
+/// The REST API of one node.
+pub struct App {
+    service: Arc<Service>,
+    connections: Arc<ConnectionLimit>,
+    headers: NodeHeaders,
+}
+
+impl App {
+    /// Returns the REST API of a node, and raises the process's limit of open files for it.
+    pub fn new(service: Arc<Service>) -> Arc<Self> {
+        let headers = NodeHeaders::of(service.node_id());
+        Arc::new(Self { service, connections: ConnectionLimit::for_api(raise_open_files()), headers })
+    }
+
+    /// Serves requests until `stop` is cancelled, and then for a limited time those in flight.
+    pub async fn serve(self: Arc<Self>, listener: TcpListener, stop: CancellationToken) {
+        let connections = Arc::clone(&self.connections);
+        server::serve(listener, router::router(self), connections, stop).await;
+    }
+}

@@ -1,0 +1,112 @@
+//! Lock routes: reading holders and waiters, listing, and forced releases.
+
+use std::sync::Arc;
+
+use axum::extract::{Path, Request, State};
+use axum::response::Response;
+use holdfast_api::claims::ContestKind;
+use holdfast_api::locks::{
+    ForceReleaseRequest, ForceReleaseView, LockList, LockView, QUEUE_SHOWN_IN_LIST_MAX, QueuedView,
+};
+use holdfast_core::domain::{LockKind, LockRef};
+use holdfast_core::{FencingToken, LockName, Revision, limits};
+use holdfast_node::service::{ForceReleased, GetLock, ListLocks, LockInfo, Revised};
+use http::StatusCode;
+use serde::Serialize;
+
+use crate::error::{self, ApiError};
+use crate::lock_names::{api_mode, kind_and_name, lock_ref};
+use crate::read::{self, PageParams};
+use crate::request::{self, Context, short_text};
+use crate::{App, respond};
+
+/// Returns the view of a lock, or of an election as a lock.
+pub(crate) fn view(info: LockInfo) -> LockView {
+    let LockInfo { lock, state: found, .. } = info;
+    let queue = found.queue.into_iter().zip(1..).map(|(waiter, position)| QueuedView {
+        claim: waiter.claim.as_str().to_owned(),
+        session: waiter.session.as_str().to_owned(),
+        label: respond::non_empty(waiter.label),
+        mode: api_mode(waiter.mode).0,
+        permits: api_mode(waiter.mode).1,
+        position,
+        waiting_ms: waiter.waited_ms,
+    });
+    LockView {
+        namespace: lock.namespace.as_str().to_owned(),
+        name: kind_and_name(&lock.lock).1.to_owned(),
+        mode: found.mode.map(|mode| api_mode(mode).0),
+        permits: found.mode.and_then(|mode| api_mode(mode).1),
+        of: found.mode.and_then(|mode| match mode.kind() {
+            LockKind::Permits { of } => Some(of),
+            LockKind::Exclusion => None,
+        }),
+        holders: found.holders.iter().map(error::holder_view).collect(),
+        queue: queue.collect(),
+        last_token: found.last_token.as_u64(),
+        delay_remaining_ms: Some(found.delay_remaining_ms).filter(|ms| *ms != 0),
+    }
+}
+
+/// `GET …/locks/{name}`.
+pub(crate) async fn get(
+    State(app): State<Arc<App>>,
+    Path((namespace, name)): Path<(String, String)>,
+    request: Request,
+) -> Result<Response, ApiError> {
+    let lock = lock_ref(ContestKind::Lock, namespace, name)?;
+    show(&app, request, lock, view).await
+}
+
+/// Handles a read of a lock, or of an election as a lock.
+pub(super) async fn show<V: Serialize>(
+    app: &App,
+    request: Request,
+    lock: LockRef,
+    view: impl FnOnce(LockInfo) -> V,
+) -> Result<Response, ApiError> {
+    let (context, _) = Context::split(request);
+    let read = app.service.read(&context.caller, read::mode(&context)?, GetLock(lock)).await?;
+    Ok(respond::json(StatusCode::OK, &view(read.value), read.revision))
+}
+
+/// `GET …/locks`: locks that are used or were recently.
+pub(crate) async fn list(
+    State(app): State<Arc<App>>,
+    Path(namespace): Path<String>,
+    request: Request,
+) -> Result<Response, ApiError> {
+    let (context, _) = Context::split(request);
+    let namespace = request::namespace(namespace)?;
+    let page = PageParams::of(&context)?;
+    let query =
+        ListLocks { namespace, page: page.request(LockName::new)?, queue_max: QUEUE_SHOWN_IN_LIST_MAX };
+    let Revised { value, revision } = app.service.read(&context.caller, page.mode, query).await?;
+    let (items, next_cursor) =
+        (value.items.into_iter().map(view).collect(), read::next_cursor(value.next, revision));
+    Ok(respond::json(StatusCode::OK, &LockList { items, revision: revision.as_u64(), next_cursor }, revision))
+}
+
+/// `POST …/locks/{name}/force-release`.
+pub(crate) async fn force_release(
+    State(app): State<Arc<App>>,
+    Path((namespace, lock)): Path<(String, String)>,
+    request: Request,
+) -> Result<Response, ApiError> {
+    let (context, body) = Context::without_query(request)?;
+    let lock = lock_ref(ContestKind::Lock, namespace, lock)?;
+    let admin = app.service.lock_admin(&context.caller, lock.clone())?;
+    let (ForceReleaseRequest { fencing_token, reason }, sent) = request::json(&context, body).await?;
+    let reason = short_text("/reason", reason, limits::REASON_BYTES_MAX)?;
+    let token = FencingToken::of_grant(Revision::new(fencing_token));
+    let replay = context.replay_key(lock.namespace.as_str(), &sent)?;
+    let released = admin.force_release(token, reason, replay).await?;
+    let ForceReleased { claim, session, revision } = released.value;
+    let view = ForceReleaseView {
+        claim: claim.into(),
+        session: session.into(),
+        fencing_token,
+        revision: revision.as_u64(),
+    };
+    Ok(respond::json(StatusCode::OK, &view, released.revision))
+}

@@ -1,0 +1,74 @@
+//! Builds responses with their common headers.
+
+use axum::body::Body;
+use axum::response::{IntoResponse, Response};
+use holdfast_api::{ErrorCode, Problem, header};
+use holdfast_core::domain::Rejection;
+use holdfast_core::{NodeId, Revision};
+use http::{HeaderValue, StatusCode};
+use http_body_util::{BodyExt, Collected};
+use serde::Serialize;
+
+use crate::error::{self, ApiError};
+use crate::request::Context;
+
+/// Returns a JSON response that reflects a revision.
+pub(crate) fn json(status: StatusCode, value: &impl Serialize, revision: Revision) -> Response {
+    let body = serde_json::to_vec(value).expect("views hold only plain data");
+    let mut response = (status, body).into_response();
+    response.headers_mut().insert(http::header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    with_revision(response, revision)
+}
+
+/// Returns a 204.
+pub(crate) fn no_content(revision: Revision) -> Response {
+    empty(StatusCode::NO_CONTENT, revision)
+}
+
+/// Returns a response without a body.
+pub(crate) fn empty(status: StatusCode, revision: Revision) -> Response {
+    let mut response = Response::new(Body::empty());
+    *response.status_mut() = status;
+    with_revision(response, revision)
+}
+
+/// Returns the response to a `POST` whose id this node chose, with the `Location` of what it created.
+///
+/// `reused` is the error code by which an id from an idempotency key shows that the key belongs to another request.
+pub(crate) async fn created_at(
+    context: &Context,
+    result: Result<Response, ApiError>,
+    location: &str,
+    reused: Option<ErrorCode>,
+) -> Result<Response, ApiError> {
+    let (mut parts, body) =
+        context.relay.take_response().unwrap_or_else(|| result.into_response()).into_parts();
+    if parts.status.is_success() {
+        let location = HeaderValue::from_str(location).expect("an encoded path is ASCII");
+        parts.headers.insert(http::header::LOCATION, location);
+        return Ok(Response::from_parts(parts, body));
+    }
+    let body = body.collect().await.map(Collected::to_bytes).unwrap_or_default();
+    match serde_json::from_slice::<Problem>(&body) {
+        Ok(problem) if reused == Some(problem.code()) => {
+            Err(error::from_rejection(Rejection::ReplayKeyReused))
+        }
+        Ok(_) | Err(_) => Ok(Response::from_parts(parts, Body::from(body))),
+    }
+}
+
+/// Returns a node id as a header value.
+pub(crate) fn node_header(node: NodeId) -> HeaderValue {
+    HeaderValue::from_str(&node.to_string()).expect("hex digits are ASCII")
+}
+
+/// Returns a text for an optional field, in which empty means absent.
+pub(crate) fn non_empty(text: String) -> Option<String> {
+    Some(text).filter(|text| !text.is_empty())
+}
+
+/// Sets the revision that the response reflects.
+pub(crate) fn with_revision(mut response: Response, revision: Revision) -> Response {
+    response.headers_mut().insert(header::REVISION, HeaderValue::from(revision.as_u64()));
+    response
+}

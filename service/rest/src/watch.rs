@@ -1,0 +1,139 @@
+//! Streams of events (`text/event-stream`): config keys, locks, elections and sessions.
+//!
+//! An isolated node ends its streams, because their progress events would hide that they miss changes.
+
+mod sse;
+
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use axum::body::Body;
+use axum::extract::{Path, Request, State};
+use axum::response::Response;
+use axum::routing::{MethodRouter, get};
+use bytes::Bytes;
+use futures_util::{StreamExt as _, stream};
+use holdfast_api::ErrorCode;
+use holdfast_api::claims::ContestKind;
+use holdfast_api::query::{Consistency, EventsQuery, Initial, WatchQuery};
+use holdfast_api::watch::EventId;
+use holdfast_core::{Revision, SessionId, limits};
+use holdfast_node::service::{InitialState, OpenWatch, WatchFrom};
+use holdfast_node::watch::{Prefixes, Subject};
+use holdfast_runtime::seeded_bugs::{self, SeededBug};
+use http::{HeaderValue, StatusCode, header};
+
+use crate::error::ApiError;
+use crate::lock_names::lock_ref;
+use crate::request::{self, Context, invalid_header};
+use crate::{App, locks, read, respond, sessions};
+
+/// The most prefixes of one watch: enough for a program's own and shared keys. Each costs one comparison per
+/// change.
+pub(super) const PREFIXES_MAX: usize = 128;
+
+/// `GET …/watch`: changes of config keys.
+pub(crate) async fn config(
+    State(app): State<Arc<App>>,
+    Path(namespace): Path<String>,
+    request: Request,
+) -> Result<Response, ApiError> {
+    let (context, _) = Context::split(request);
+    let namespace = request::namespace(namespace)?;
+    let WatchQuery { prefix, from_revision, initial, consistency } = read::query(&context)?;
+    if PREFIXES_MAX < prefix.len() {
+        let why = format!("a watch can have at most {PREFIXES_MAX} prefixes");
+        return Err(ApiError::new(ErrorCode::InvalidField, why));
+    }
+    if prefix.iter().any(|prefix| limits::KEY_BYTES_MAX < prefix.len()) {
+        return Err(ApiError::new(ErrorCode::InvalidField, "prefix is longer than the maximum key length"));
+    }
+    let prefixes = Prefixes::new(prefix);
+    let subject = Subject::Config { namespace, prefixes };
+    let query = EventsQuery { from_revision, initial, consistency };
+    open(&app, &context, subject, &query).await
+}
+
+/// `GET …/locks/{name}/events` and `GET …/elections/{name}/events`: claims that are queued, granted and
+/// ended.
+pub(crate) fn contest(kind: ContestKind) -> MethodRouter<Arc<App>> {
+    get(
+        move |State(app): State<Arc<App>>, Path((namespace, name)): Path<(String, String)>, request| async move {
+            let (context, _) = Context::split(request);
+            let lock = lock_ref(kind, namespace, name)?;
+            let query = read::query(&context)?;
+            open(&app, &context, Subject::Lock(lock), &query).await
+        },
+    )
+}
+
+/// `GET /v1/sessions/{id}/events`.
+pub(crate) async fn session(
+    State(app): State<Arc<App>>,
+    Path(id): Path<String>,
+    request: Request,
+) -> Result<Response, ApiError> {
+    let (context, _) = Context::split(request);
+    let id = SessionId::new(id)?;
+    let query = read::query(&context)?;
+    open(&app, &context, Subject::Session(id), &query).await
+}
+
+/// Returns the position at which the client wants to begin.
+fn position(context: &Context, query: &EventsQuery) -> Result<WatchFrom, ApiError> {
+    let EventsQuery { from_revision, initial, consistency: _ } = query;
+    let last_seen = context.header("last-event-id")?;
+    if from_revision.is_some() && initial.is_some() {
+        let why = "from_revision and initial cannot be used together";
+        return Err(ApiError::new(ErrorCode::InvalidField, why));
+    }
+    if let Some(text) = last_seen {
+        let EventId { history_id, revision } =
+            text.parse().map_err(|invalid: holdfast_api::watch::InvalidEventId| {
+                invalid_header("Last-Event-ID", &invalid.to_string())
+            })?;
+        let revision = if seeded_bugs::active(SeededBug::WatchResumeInclusive) {
+            revision.saturating_sub(1)
+        } else {
+            revision
+        };
+        return Ok(WatchFrom::After { revision: Revision::new(revision), history: Some(history_id) });
+    }
+    Ok(match (from_revision, initial) {
+        (Some(from), _) => {
+            WatchFrom::After { revision: Revision::new(from.saturating_sub(1)), history: None }
+        }
+        (None, Some(Initial::State)) => WatchFrom::State,
+        (None, None) => WatchFrom::Now,
+    })
+}
+
+async fn open(
+    app: &App,
+    context: &Context,
+    subject: Subject,
+    query: &EventsQuery,
+) -> Result<Response, ApiError> {
+    let (form, stale) = (subject.form(), query.consistency == Some(Consistency::Stale));
+    let OpenWatch { history, after, initial, stream } =
+        app.service.watch(&context.caller, subject, position(context, query)?, stale).await?;
+    let mut preamble = sse::RETRY.to_vec();
+    preamble.extend(match initial {
+        Some(InitialState::Lock(lock)) => sse::lock_state(locks::view(lock), history, after),
+        Some(InitialState::Session(session)) => sse::session_state(sessions::view(session), history, after),
+        None => Bytes::new(),
+    });
+    let request_id = context.header(holdfast_api::header::REQUEST_ID).ok().flatten().map(str::to_owned);
+    let frames = stream::unfold(stream, |mut stream| async move { Some((stream.next().await?, stream)) })
+        .map(move |frame| sse::frame(&frame, history, form, request_id.as_deref()));
+    let preamble = stream::once(std::future::ready(Bytes::from(preamble)));
+    let body = Body::from_stream(preamble.chain(frames).map(Ok::<Bytes, Infallible>));
+    let mut response = Response::new(body);
+    *response.status_mut() = StatusCode::OK;
+    let headers = response.headers_mut();
+    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("text/event-stream"));
+    headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    // A buffering proxy would delay the events.
+    headers.insert("x-accel-buffering", HeaderValue::from_static("no"));
+    Ok(respond::with_revision(response, after))
+}

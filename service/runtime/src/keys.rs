@@ -1,0 +1,311 @@
+//! Secrets in files: keys that authenticate peers or encrypt gossip, and tokens. A running node
+//! reloads a changed file, so secrets can be rotated without a restart.
+//!
+//! ```text
+//!   file ──(each second)──► changed, and the same twice? ──► valid? ──► Secret::current
+//!                                                              └──► no: a warning; the previous secret stays
+//! ```
+//!
+//! A key is rotated in three steps, each completed on all nodes before the next: add the new key as
+//! the second line, move it to the first, and remove the old key. No message or `Debug` output
+//! contains any part of a secret.
+
+use std::fmt;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::str::FromStr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use holdfast_api::text;
+use sha2::{Digest, Sha256};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+use crate::exit::{ExitReason, Fatal};
+
+/// Bytes of a key.
+const KEY_BYTES: usize = 32;
+/// Maximum number of keys in a file: the current, the previous and the next one.
+const KEYS_MAX: usize = 3;
+/// Interval at which a file is checked for changes.
+const POLL_PERIOD: Duration = Duration::from_secs(1);
+
+/// The reason why a secret file is invalid.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum SecretError {
+    /// The file cannot be read as text.
+    #[error("{reason}")]
+    Unreadable { reason: String },
+    /// No line has a secret.
+    #[error("file is empty, apart from blank lines and # comments")]
+    Empty,
+    /// A line is not a valid key.
+    #[error(
+        "line {line} is not a base64-encoded {KEY_BYTES}-byte key; generate one with `openssl rand -base64 \
+         {KEY_BYTES}`"
+    )]
+    NotAKey { line: usize },
+    /// The file has more keys than a rotation needs.
+    #[error("file contains more than {KEYS_MAX} keys")]
+    TooManyKeys,
+    /// A line is not a valid token.
+    #[error("line {line} is not a token of {min} to {max} visible ASCII characters")]
+    NotAToken { line: usize, min: usize, max: usize },
+}
+
+/// A secret key.
+pub struct SecretKey([u8; KEY_BYTES]);
+
+impl SecretKey {
+    /// Its bytes.
+    pub const fn bytes(&self) -> &[u8; KEY_BYTES] {
+        &self.0
+    }
+}
+
+impl fmt::Debug for SecretKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("SecretKey")
+    }
+}
+
+/// The keys of a file, one per line in base64. Never empty.
+#[derive(Debug)]
+pub struct KeyRing(Vec<SecretKey>);
+
+impl KeyRing {
+    /// Returns the key with which this node authenticates and encrypts.
+    pub fn first(&self) -> &SecretKey {
+        &self.0[0]
+    }
+
+    /// Returns all keys that are accepted from other nodes, in file order.
+    pub fn all(&self) -> &[SecretKey] {
+        &self.0
+    }
+}
+
+impl FromStr for KeyRing {
+    type Err = SecretError;
+
+    fn from_str(text: &str) -> Result<Self, SecretError> {
+        let key = |(line, text): (usize, &str)| {
+            let bytes: Option<[u8; KEY_BYTES]> =
+                STANDARD.decode(text).ok().and_then(|bytes| bytes.try_into().ok());
+            bytes.map(SecretKey).ok_or(SecretError::NotAKey { line })
+        };
+        let keys = text::entries(text).map(key).collect::<Result<Vec<_>, _>>()?;
+        match keys.len() {
+            0 => Err(SecretError::Empty),
+            1..=KEYS_MAX => Ok(Self(keys)),
+            _ => Err(SecretError::TooManyKeys),
+        }
+    }
+}
+
+/// The last valid contents of a secret file. Clones share them.
+pub struct Secret<T> {
+    current: watch::Receiver<Arc<T>>,
+}
+
+impl<T> Secret<T> {
+    /// Returns the current secret.
+    pub fn current(&self) -> Arc<T> {
+        Arc::clone(&self.current.borrow())
+    }
+
+    /// Creates a secret that has no file and never changes.
+    pub fn fixed(secret: T) -> Self {
+        Self { current: watch::channel(Arc::new(secret)).1 }
+    }
+}
+
+impl<T> Clone for Secret<T> {
+    fn clone(&self) -> Self {
+        Self { current: self.current.clone() }
+    }
+}
+
+impl<T> fmt::Debug for Secret<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Secret")
+    }
+}
+
+/// Reads the file given by a flag, if any, and spawns a task on `tasks` that reloads it when it
+/// changes.
+///
+/// # Errors
+/// [`Fatal`] names the flag, the file and the cause.
+pub async fn follow<T>(
+    flag: &'static str,
+    path: Option<&Path>,
+    tasks: &mut JoinSet<()>,
+) -> Result<Option<Secret<T>>, Fatal>
+where
+    T: FromStr<Err = SecretError> + Send + Sync + 'static,
+{
+    let Some(path) = path else { return Ok(None) };
+    let (file, secret) = SecretFile::open(flag, path)
+        .await
+        .map_err(|error| Fatal::new(ExitReason::Usage, format!("--{flag} {}: {error}", path.display())))?;
+    tasks.spawn(file.follow());
+    Ok(Some(secret))
+}
+
+/// The digest of a file, or the error from reading it. A digest avoids keeping a copy of the
+/// secret.
+type FileDigest = Result<[u8; 32], SecretError>;
+
+/// A secret file that is polled for the life of the node.
+struct SecretFile<T> {
+    flag: &'static str,
+    path: PathBuf,
+    sender: watch::Sender<Arc<T>>,
+    /// The result of the last poll.
+    last_polled: FileDigest,
+    /// The contents that were last loaded or rejected.
+    last_handled: FileDigest,
+}
+
+impl<T: FromStr<Err = SecretError>> SecretFile<T> {
+    async fn open(flag: &'static str, path: &Path) -> Result<(Self, Secret<T>), SecretError> {
+        let text = read(path).await?;
+        let (sender, current) = watch::channel(Arc::new(text.parse::<T>()?));
+        let last_polled: FileDigest = Ok(digest(&text));
+        let file =
+            Self { flag, path: path.to_owned(), sender, last_handled: last_polled.clone(), last_polled };
+        Ok((file, Secret { current }))
+    }
+
+    async fn follow(mut self) {
+        loop {
+            tokio::time::sleep(POLL_PERIOD).await;
+            self.poll().await;
+        }
+    }
+
+    /// Reloads a changed file once two consecutive polls agree. Before that it may be partly
+    /// written.
+    async fn poll(&mut self) {
+        let text = read(&self.path).await;
+        let polled = text.as_ref().map(|text| digest(text)).map_err(Clone::clone);
+        if polled != self.last_polled {
+            self.last_polled = polled;
+        } else if polled != self.last_handled {
+            self.last_handled = polled;
+            self.reload(text);
+        }
+    }
+
+    fn reload(&self, text: Result<String, SecretError>) {
+        let (flag, path) = (self.flag, self.path.display());
+        match text.and_then(|text| text.parse::<T>()) {
+            Ok(secret) => {
+                self.sender.send_replace(Arc::new(secret));
+                tracing::info!(flag, %path, "reloaded secret file");
+            }
+            Err(error) => {
+                tracing::warn!(
+                    flag,
+                    %path,
+                    %error,
+                    "failed to reload secret file; keeping the previous contents"
+                );
+            }
+        }
+    }
+}
+
+async fn read(path: &Path) -> Result<String, SecretError> {
+    let path = path.to_owned();
+    let read = move || text::read(std::fs::File::open(path)?, text::SECRET_BYTES_MAX);
+    let text =
+        tokio::task::spawn_blocking(read).await.unwrap_or_else(|error| Err(io::Error::from(error).into()));
+    text.map_err(|error| SecretError::Unreadable { reason: error.to_string() })
+}
+
+fn digest(text: &str) -> [u8; 32] {
+    Sha256::digest(text).into()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use tokio::task::JoinSet;
+
+    use super::{KeyRing, Secret, SecretError, SecretFile, follow};
+    use crate::exit::ExitReason;
+
+    /// The base64 of 32 bytes that are all the same.
+    const ONES: &str = "AQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQE=";
+    const TWOS: &str = "AgICAgICAgICAgICAgICAgICAgICAgICAgICAgICAgI=";
+
+    fn bytes(keys: &KeyRing) -> Vec<u8> {
+        keys.all().iter().map(|key| key.bytes()[0]).collect()
+    }
+
+    #[test]
+    fn a_file_has_one_to_three_keys_a_line_each_and_the_first_is_used() {
+        let keys: KeyRing = format!("\n  {TWOS}\r\n{ONES}\n\n").parse().unwrap();
+        assert_eq!((keys.first().bytes(), bytes(&keys)), (&[2; 32], vec![2, 1]));
+        let refused = |text: &str| text.parse::<KeyRing>().unwrap_err();
+        assert_eq!(refused(" \n\n"), SecretError::Empty);
+        assert_eq!(refused(&[ONES; 4].join("\n")), SecretError::TooManyKeys);
+        let twice = format!("{ONES}{ONES}");
+        for bad in ["AQEB", &ONES[1..], "not base64", twice.as_str()] {
+            let error = refused(&format!("{ONES}\n\n{bad}"));
+            assert_eq!(error, SecretError::NotAKey { line: 3 }, "{bad}");
+            assert!(!error.to_string().contains(bad), "{error}");
+        }
+        assert_eq!(format!("{keys:?}"), "KeyRing([SecretKey, SecretKey])");
+    }
+
+    #[tokio::test]
+    async fn the_error_for_an_unusable_file_names_the_flag_and_the_path() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("peer.key");
+        let mut tasks = JoinSet::new();
+        for text in [None, Some(String::new()), Some("\u{0}".repeat(20_000))] {
+            if let Some(text) = text {
+                std::fs::write(&path, text).unwrap();
+            }
+            let fatal = follow::<KeyRing>("peer-key-file", Some(&path), &mut tasks).await.unwrap_err();
+            assert_eq!(fatal.exit, ExitReason::Usage);
+            let named = format!("--peer-key-file {}: ", path.display());
+            assert!(fatal.reason.starts_with(&named), "{fatal}");
+        }
+        assert!(follow::<KeyRing>("peer-key-file", None, &mut tasks).await.unwrap().is_none());
+        assert!(tasks.is_empty());
+    }
+
+    #[tokio::test]
+    async fn a_changed_file_is_reloaded_once_it_is_stable_and_an_invalid_one_never() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("peer.key");
+        std::fs::write(&path, ONES).unwrap();
+        let (mut file, secret): (SecretFile<KeyRing>, Secret<KeyRing>) =
+            SecretFile::open("peer-key-file", &path).await.unwrap();
+        let first = secret.current();
+        assert_eq!(bytes(&first), [1]);
+        for broken in [Some("broken"), Some(""), None] {
+            match broken {
+                Some(text) => std::fs::write(&path, text).unwrap(),
+                None => std::fs::remove_file(&path).unwrap(),
+            }
+            for _ in 0..3 {
+                file.poll().await;
+                assert!(Arc::ptr_eq(&first, &secret.current()), "{broken:?}");
+            }
+        }
+        std::fs::write(&path, format!("{ONES}\n{TWOS}\n")).unwrap();
+        file.poll().await;
+        assert_eq!(bytes(&secret.current()), [1], "it may be half of what is to come");
+        file.poll().await;
+        assert_eq!(bytes(&secret.current()), [1, 2]);
+    }
+}

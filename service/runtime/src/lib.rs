@@ -1,0 +1,11 @@
+//! The process-level utilities that all crates of a Holdfast node share: exit codes, the log queue,
+//! shutdown stages, secret files, socket options and seeded bugs for tests.
+//!
+//! Of the project's crates it depends only on `holdfast-api`, for reading text files.
+
+pub mod drain;
+pub mod exit;
+pub mod keys;
+pub mod log_queue;
+pub mod seeded_bugs;
+pub mod socket;

@@ -1,0 +1,368 @@
+//! Creates a data directory from a backup. No node can start on it before it is complete and durable.
+//!
+//! ```text
+//!   empty target       built in place, like a first start: if interrupted, it counts as empty
+//!   target with data   built beside it, then exchanged atomically: one of the two is always in place
+//! ```
+
+use std::fs;
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use rustix::fs::{CWD, RenameFlags};
+use serde::{Deserialize, Serialize};
+
+use super::{
+    DataDir, FIRST_START, IDENTITY, NodeIdentity, OpenError, RESTORED, STATE, check_empty, clear, complete,
+    create_layout, io_error, lock, names_in, new_node_id, read, read_identity, remove, sync_parent, write,
+};
+use crate::durable;
+use crate::record::RecordKind;
+use crate::reserve::RESERVE;
+
+const RESTORED_RECORD: RecordKind = RecordKind { what: "restore record", version: 1 };
+
+/// The origin of a restored directory, kept until its node first starts.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Restored {
+    /// The SHA-256 of the backup.
+    pub backup: [u8; 32],
+    /// The first revision of the restored cluster.
+    pub revision: u64,
+}
+
+/// The data that a directory already holds.
+#[derive(Debug)]
+pub enum Occupant {
+    /// A restored backup whose node never started.
+    Restored(NodeIdentity, Restored),
+    /// A node's data.
+    Node(NodeIdentity),
+    /// A node's data that cannot be opened.
+    Unusable(OpenError),
+}
+
+/// The result of preparing a directory for a restore.
+#[derive(Debug)]
+pub enum RestoreTarget {
+    /// The restore can proceed.
+    Free(NewDirectory),
+    /// The directory holds data, and replacing it was not requested.
+    Taken(Occupant),
+}
+
+/// A data directory under construction. Dropping it before it is complete removes its content.
+#[derive(Debug)]
+pub struct NewDirectory {
+    /// The directory being built.
+    root: PathBuf,
+    /// The name of its state.
+    state: String,
+    /// The directory that it will replace, if that holds data.
+    replaces: Option<PathBuf>,
+    /// Whether to keep it on drop.
+    complete: bool,
+    /// The locks of this directory and of the one that it replaces. Released on drop.
+    _locks: Vec<super::DirLock>,
+}
+
+impl NewDirectory {
+    /// Begins a data directory at `target`. Existing data is replaced only if `replace` is set, and is untouched
+    /// until the new directory is complete.
+    ///
+    /// # Errors
+    /// As [`DataDir::open`], and if the directory to replace is a mount point.
+    pub fn begin(target: &Path, replace: bool) -> Result<RestoreTarget, OpenError> {
+        // A directory that is not replaced does not even get a lock file.
+        if target.is_dir()
+            && let Some(occupant) = occupant(target)?
+            && !replace
+        {
+            return Ok(RestoreTarget::Taken(occupant));
+        }
+        let held = lock(target)?;
+        let target = fs::canonicalize(target).map_err(|source| io_error("resolve", target, source))?;
+        match occupant(&target)? {
+            None => Self::make(target, None, vec![held]).map(RestoreTarget::Free),
+            Some(_) if replace => {
+                let beside = free_name_beside(&target)?;
+                let locks = vec![held, lock(&beside)?];
+                Self::make(beside, Some(target), locks).map(RestoreTarget::Free)
+            }
+            // Another process initialized it before the lock was acquired.
+            Some(occupant) => Ok(RestoreTarget::Taken(occupant)),
+        }
+    }
+
+    fn make(root: PathBuf, replaces: Option<PathBuf>, locks: Vec<super::DirLock>) -> Result<Self, OpenError> {
+        let mut new = Self { root, state: String::new(), replaces, complete: false, _locks: locks };
+        new.state = create_layout(&new.root)?;
+        Ok(new)
+    }
+
+    /// The directory of its state, which is empty and closed.
+    pub fn state_dir(&self) -> PathBuf {
+        self.root.join(STATE).join(&self.state)
+    }
+
+    /// Durably installs the directory with `identity`. Returns the new path of the data that it replaced.
+    ///
+    /// # Errors
+    /// [`OpenError`]. The previous data is still in place.
+    pub fn complete(
+        mut self,
+        identity: &NodeIdentity,
+        restored: &Restored,
+    ) -> Result<Option<PathBuf>, OpenError> {
+        let payload = postcard::to_stdvec(restored).expect("it is a few numbers");
+        let record = RESTORED_RECORD.seal(RESTORED.as_bytes(), |out| out.extend_from_slice(&payload));
+        write(&self.root, RESTORED, &record)?;
+        complete(&self.root, &self.state, identity)?;
+        let Some(target) = self.replaces.clone() else {
+            self.complete = true;
+            return Ok(None);
+        };
+        rustix::fs::renameat_with(CWD, &self.root, CWD, &target, RenameFlags::EXCHANGE)
+            .map_err(|error| io_error("replace", &target, error.into()))?;
+        // After the exchange, `root` names the old directory.
+        self.complete = true;
+        sync_parent(&target)?;
+        // Data that was moved aside needs no disk reserve. A node that starts on it allocates a new one.
+        let _ = fs::remove_file(self.root.join(RESERVE));
+        Ok(Some(self.root.clone()))
+    }
+
+    /// Removes everything but the directory itself, in an order that a crash may interrupt.
+    fn empty(&self) -> Result<(), OpenError> {
+        if !self.root.join(FIRST_START).exists() {
+            write(&self.root, FIRST_START, &[])?;
+        }
+        clear(&self.root)?;
+        remove(&self.root.join(FIRST_START))
+    }
+}
+
+impl Drop for NewDirectory {
+    fn drop(&mut self) {
+        if self.complete {
+            return;
+        }
+        let removed = if self.replaces.is_some() { remove(&self.root) } else { self.empty() };
+        // Any leftovers count as an interrupted first start.
+        if let Err(error) = removed {
+            tracing::warn!(%error, "failed to remove an incomplete data directory");
+        }
+    }
+}
+
+impl DataDir {
+    /// Returns the origin of a restored directory whose node never started.
+    ///
+    /// # Errors
+    /// When that cannot be read.
+    pub fn restored(&self) -> Result<Option<Restored>, OpenError> {
+        read_restored(&self.root)
+    }
+
+    /// Removes the restore record when the node first starts.
+    ///
+    /// # Errors
+    /// [`OpenError::Io`].
+    pub fn forget_restore(&self) -> Result<(), OpenError> {
+        remove(&self.root.join(RESTORED))?;
+        durable::sync_dir(&self.root).map_err(|source| io_error("sync", &self.root, source))
+    }
+}
+
+impl NodeIdentity {
+    /// Creates the identity of the first node of the cluster `cluster_id`. Without a name, it gets the name of its
+    /// first start.
+    pub fn new_bootstrap_node(name: Option<String>, cluster_id: &str) -> Self {
+        let (name, cluster_id) = (name.unwrap_or_default(), Some(cluster_id.to_owned()));
+        Self { node_id: new_node_id(), name, cluster_id, is_bootstrap_node: true }
+    }
+}
+
+/// Returns the data that a directory holds, or `None` if it was never used.
+fn occupant(root: &Path) -> Result<Option<Occupant>, OpenError> {
+    let names = names_in(root)?;
+    let has = |wanted: &str| names.iter().any(|name| name == wanted);
+    if has(FIRST_START) {
+        return Ok(None);
+    }
+    if !has(IDENTITY) {
+        return match check_empty(root, &names) {
+            Ok(()) => Ok(None),
+            Err(missing @ OpenError::Missing { .. }) => Ok(Some(Occupant::Unusable(missing))),
+            Err(error) => Err(error),
+        };
+    }
+    let read = read_identity(root).and_then(|identity| Ok((identity, read_restored(root)?)));
+    Ok(Some(match read {
+        Ok((identity, Some(restored))) => Occupant::Restored(identity, restored),
+        Ok((identity, None)) => Occupant::Node(identity),
+        Err(error) => Occupant::Unusable(error),
+    }))
+}
+
+fn read_restored(root: &Path) -> Result<Option<Restored>, OpenError> {
+    match read(root, RESTORED, RESTORED_RECORD) {
+        Ok((_, payload)) => {
+            let damaged =
+                || OpenError::Damaged { path: root.join(RESTORED), reason: "invalid restore record" };
+            postcard::from_bytes(&payload).map(Some).map_err(|_| damaged())
+        }
+        Err(OpenError::Missing { .. }) => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+/// Returns an unused path beside `target`. It holds the new directory until the exchange, and the old one after it.
+fn free_name_beside(target: &Path) -> Result<PathBuf, OpenError> {
+    let device = |path: &Path| {
+        fs::metadata(path).map(|file| file.dev()).map_err(|source| io_error("stat", path, source))
+    };
+    let is_mounted = match target.parent() {
+        Some(parent) => device(parent)? != device(target)?,
+        None => true,
+    };
+    if is_mounted {
+        let why = "it is a mount point; move its contents elsewhere, or restore into another directory";
+        return Err(io_error("replace", target, io::Error::other(why)));
+    }
+    let mut number = 1_u64;
+    loop {
+        let mut name = target.as_os_str().to_owned();
+        name.push(format!(".before-restore-{number}"));
+        let path = PathBuf::from(name);
+        // An interrupted restore left it.
+        if path.join(FIRST_START).exists() {
+            remove(&path)?;
+        }
+        if fs::symlink_metadata(&path).is_err() {
+            return Ok(path);
+        }
+        number += 1;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::path::{Path, PathBuf};
+
+    use tempfile::TempDir;
+
+    use super::super::ExpectedIdentity;
+    use super::{
+        DataDir, FIRST_START, NewDirectory, NodeIdentity, Occupant, OpenError, RESERVE, RestoreTarget,
+        Restored, names_in,
+    };
+
+    const RESTORED: Restored = Restored { backup: [7; 32], revision: 1 << 40 };
+
+    fn open(root: &Path) -> Result<DataDir, OpenError> {
+        DataDir::open(root, "node-0", &ExpectedIdentity::default())
+    }
+
+    fn begin(root: &Path, replace: bool) -> NewDirectory {
+        match NewDirectory::begin(root, replace).unwrap() {
+            RestoreTarget::Free(new) => new,
+            RestoreTarget::Taken(occupant) => panic!("{occupant:?}"),
+        }
+    }
+
+    fn identity() -> NodeIdentity {
+        NodeIdentity::new_bootstrap_node(None, "restored")
+    }
+
+    fn root() -> (TempDir, PathBuf) {
+        let dir = TempDir::new().unwrap();
+        let root = dir.path().join("data");
+        (dir, root)
+    }
+
+    #[test]
+    fn a_complete_directory_starts_and_has_the_name_of_its_first_start() {
+        let (_dir, root) = root();
+        let new = begin(&root, false);
+        assert!(new.state_dir().is_dir());
+        assert!(matches!(open(&root), Err(OpenError::InUse { .. })));
+        let identity = identity();
+        assert_eq!(new.complete(&identity, &RESTORED).unwrap(), None);
+        let data = open(&root).unwrap();
+        assert_eq!(data.identity(), NodeIdentity { name: "node-0".to_owned(), ..identity });
+        assert_eq!(data.restored().unwrap(), Some(RESTORED));
+        data.forget_restore().unwrap();
+        assert_eq!(data.restored().unwrap(), None);
+        drop(data);
+        assert!(open(&root).is_ok());
+        let another = DataDir::open(&root, "node-1", &ExpectedIdentity::default());
+        assert!(matches!(another, Err(OpenError::AnotherNode { .. })));
+    }
+
+    #[test]
+    fn an_incomplete_directory_leaves_nothing() {
+        let (_dir, root) = root();
+        drop(begin(&root, false));
+        assert_eq!(names_in(&root).unwrap(), ["LOCK"]);
+        // As a crash leaves it.
+        let mut cut_off = begin(&root, false);
+        cut_off.complete = true;
+        drop(cut_off);
+        assert!(root.join(FIRST_START).exists());
+        drop(begin(&root, false));
+        assert_eq!(names_in(&root).unwrap(), ["LOCK"]);
+    }
+
+    #[test]
+    fn data_is_replaced_only_on_demand_and_kept_beside() {
+        let (dir, root) = root();
+        let old = open(&root).unwrap().identity();
+        fs::write(root.join(RESERVE), [0; 512]).unwrap();
+        let before = names_in(&root).unwrap();
+        let taken = NewDirectory::begin(&root, false).unwrap();
+        assert!(matches!(taken, RestoreTarget::Taken(Occupant::Node(node)) if node == old));
+        drop(begin(&root, true));
+        assert_eq!(names_in(dir.path()).unwrap(), ["data"]);
+        assert_eq!(names_in(&root).unwrap(), before);
+        for number in 1..=2 {
+            let identity = identity();
+            let kept = begin(&root, true).complete(&identity, &RESTORED).unwrap().unwrap();
+            assert!(kept.ends_with(format!("data.before-restore-{number}")), "{}", kept.display());
+            assert!(!kept.join(RESERVE).exists(), "it has no use for the room");
+            let taken = NewDirectory::begin(&root, false).unwrap();
+            assert!(
+                matches!(taken, RestoreTarget::Taken(Occupant::Restored(node, RESTORED)) if node == identity)
+            );
+        }
+        assert_eq!(open(&dir.path().join("data.before-restore-1")).unwrap().identity(), old);
+    }
+
+    #[test]
+    fn a_directory_in_use_is_not_replaced() {
+        let (dir, root) = root();
+        let _used = open(&root).unwrap();
+        assert!(matches!(NewDirectory::begin(&root, true), Err(OpenError::InUse { .. })));
+        assert_eq!(names_in(dir.path()).unwrap(), ["data"]);
+    }
+
+    #[test]
+    fn a_foreign_directory_is_never_replaced_but_a_damaged_one_is() {
+        let (_dir, root) = root();
+        fs::create_dir(&root).unwrap();
+        fs::write(root.join("notes"), "mine").unwrap();
+        for replace in [false, true] {
+            assert!(matches!(NewDirectory::begin(&root, replace), Err(OpenError::NotOurs { .. })));
+        }
+        assert_eq!(names_in(&root).unwrap(), ["notes"]);
+        fs::remove_file(root.join("notes")).unwrap();
+        drop(open(&root).unwrap());
+        fs::write(root.join("identity"), "no more").unwrap();
+        let taken = NewDirectory::begin(&root, false).unwrap();
+        assert!(matches!(taken, RestoreTarget::Taken(Occupant::Unusable(OpenError::Damaged { .. }))));
+        assert!(begin(&root, true).complete(&identity(), &RESTORED).unwrap().is_some());
+        assert!(open(&root).is_ok());
+    }
+}

@@ -1,0 +1,44 @@
+//! A node's persistent storage: the data directory, the Raft log, the state and its snapshots.
+//!
+//! Only this crate uses RocksDB. It knows nothing of Raft or the state machine: rows are bytes, and callers define
+//! the record kinds and metadata. It guarantees:
+//!
+//! - A row reported as flushed survives a power cut; a failed flush is final ([`sticky_error`]), never retried.
+//! - Damage is reported with its file or index. Only a torn last write is truncated ([`wal_check`]).
+//! - The state on disk is a prefix of what was applied, and is replaced as a whole or not at all.
+//!
+//! ```text
+//! data directory
+//! ├── LOCK            held while a process uses the directory
+//! ├── identity        node id, name, cluster id
+//! ├── FIRST_START     only while a first start is under way
+//! ├── RESTORED        only until the first start on a restored backup
+//! ├── CURRENT_STATE   the name of the live directory below state/
+//! ├── reserve         space set aside for essential operations on a full disk
+//! ├── repair/         only after `holdfast repair`: copies of what it cut off
+//! ├── log/            RocksDB: the Raft log, the vote
+//! ├── state/<number>/ RocksDB: the applied state
+//! └── snapshots/
+//!     ├── <number>/{manifest, db/}
+//!     └── incoming/{manifest, db/}    a partially received snapshot
+//! ```
+
+pub mod data_dir;
+mod durable;
+pub mod log_db;
+pub mod log_sync;
+pub mod maintenance;
+pub mod record;
+mod record_file;
+pub mod reserve;
+pub mod snapshot_store;
+pub mod space;
+pub mod state_db;
+pub mod sticky_error;
+#[cfg(test)]
+pub mod testing;
+pub mod wal_check;
+
+/// RocksDB's format of table files. Snapshots are sent to other members as these files, so an upgrade of RocksDB must not
+/// change it: a member of an older release could not read them.
+const TABLE_FORMAT_VERSION: i32 = 7;

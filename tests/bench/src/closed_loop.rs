@@ -1,0 +1,156 @@
+//! Closed-loop load: each client sends its next request when the previous one has completed.
+
+use std::time::Duration;
+
+use anyhow::Result;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use crate::client::BenchClient;
+use crate::figures::{Figure, Latencies, Measurement, count};
+use crate::system::{ResourceCounters, System};
+
+/// The measured interval of a load.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Window {
+    /// The end of the warm-up.
+    pub(super) begin: Instant,
+    /// No request starts after this.
+    pub(super) end: Instant,
+}
+
+impl Window {
+    /// Returns the window that follows a warm-up that starts now.
+    pub(super) fn after(warmup: Duration, measured: Duration) -> Self {
+        let begin = Instant::now() + warmup;
+        Self { begin, end: begin + measured }
+    }
+
+    /// Returns the length of the window.
+    pub(super) fn seconds(&self) -> f64 {
+        (self.end - self.begin).as_secs_f64()
+    }
+}
+
+/// Latencies and failures of the requests of one or more clients.
+#[derive(Clone, Debug, Default)]
+pub(super) struct RequestStats {
+    /// Latencies of the requests that succeeded within the window.
+    pub(super) latencies: Latencies,
+    /// The number of requests that failed within the window.
+    pub(super) failed: usize,
+    /// The error of the first failed request.
+    pub(super) first_failure: Option<String>,
+}
+
+impl RequestStats {
+    /// Counts a request, if it ended within the window.
+    pub(super) fn count(&mut self, window: Window, began: Instant, result: Result<()>) {
+        let ended = Instant::now();
+        if ended < window.begin || window.end < ended {
+            return;
+        }
+        match result {
+            Ok(()) => self.latencies.record(ended - began),
+            Err(error) => {
+                self.failed += 1;
+                self.first_failure.get_or_insert_with(|| format!("{error:#}"));
+            }
+        }
+    }
+
+    /// Merges the statistics of another client.
+    pub(super) fn add(&mut self, other: Self) {
+        self.latencies.extend(&other.latencies);
+        self.failed += other.failed;
+        if self.first_failure.is_none() {
+            self.first_failure = other.first_failure;
+        }
+    }
+}
+
+/// The pause after a failed request, so that a failing client does not saturate the CPU.
+const FAILURE_PAUSE: Duration = Duration::from_millis(10);
+
+/// Lets every client repeat `work` until the window ends; `work` gets the client and its number.
+pub(super) async fn drive<W>(clients: Vec<BenchClient>, window: Window, work: W) -> Result<RequestStats>
+where
+    W: Operation,
+{
+    let mut running = JoinSet::new();
+    for (number, mut client) in clients.into_iter().enumerate() {
+        let mut work = work.clone();
+        running.spawn(async move {
+            let mut stats = RequestStats::default();
+            while Instant::now() < window.end {
+                let began = Instant::now();
+                let result = work.once(&mut client, number).await;
+                let failed = result.is_err();
+                stats.count(window, began, result);
+                if failed {
+                    tokio::time::sleep(FAILURE_PAUSE).await;
+                }
+            }
+            stats
+        });
+    }
+    let mut all = RequestStats::default();
+    while let Some(stats) = running.join_next().await {
+        all.add(stats?);
+    }
+    Ok(all)
+}
+
+/// The operation that a client repeats.
+pub(super) trait Operation: Clone + Send + 'static {
+    /// Sends one request, or one cycle of requests.
+    fn once(&mut self, client: &mut BenchClient, number: usize) -> impl Future<Output = Result<()>> + Send;
+}
+
+/// A system's counters at the start and end of a window.
+#[derive(Clone, Debug)]
+pub(super) struct CounterSamples {
+    pub(super) before: ResourceCounters,
+    pub(super) after: ResourceCounters,
+}
+
+/// Reads the counters at both ends of a window.
+pub(super) async fn sample_counters(system: &System, window: Window) -> Result<CounterSamples> {
+    tokio::time::sleep_until(window.begin).await;
+    let before = system.counters().await?;
+    tokio::time::sleep_until(window.end).await;
+    Ok(CounterSamples { before, after: system.counters().await? })
+}
+
+/// Computes the throughput, latencies and resource usage of a load.
+pub(super) fn measurement(
+    case: String,
+    system: &System,
+    window: Window,
+    mut stats: RequestStats,
+    samples: &CounterSamples,
+) -> Measurement {
+    let [median, p99, p999] = stats.latencies.quantiles_ms([0.5, 0.99, 0.999]);
+    let succeeded = stats.latencies.len();
+    let thousands = count(succeeded) / 1e3;
+    let CounterSamples { before, after } = samples;
+    let mut figures = vec![
+        (Figure::PerSecond, count(succeeded) / window.seconds()),
+        (Figure::MedianMs, median),
+        (Figure::P99Ms, p99),
+        (Figure::P999Ms, p999),
+        (Figure::ServersCpuPerThousand, after.servers_since(before) / thousands),
+        (
+            Figure::GeneratorCpuPerThousand,
+            (after.generator_cpu_seconds - before.generator_cpu_seconds) / thousands,
+        ),
+        (Figure::SyncsPerThousand, (after.log_syncs - before.log_syncs) / thousands),
+    ];
+    let applying = after.apply_seconds - before.apply_seconds;
+    if 0.0 < applying {
+        let hashing = after.hash_seconds - before.hash_seconds;
+        figures.push((Figure::StateHashPercent, 100.0 * hashing / applying));
+    }
+    let RequestStats { latencies: _, failed, first_failure } = stats;
+    Measurement { case, system: system.kind(), figures, succeeded, failed, first_failure }
+}

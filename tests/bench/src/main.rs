@@ -1,0 +1,34 @@
+//! `holdfast-bench` measures a three-node cluster of Holdfast and one of etcd on loopback, with the same load generator.
+//!
+//! ```text
+//!   BenchOptions ─▶ schedule (scenario × repeat × system, A B then B A) ─▶ scenario ─▶ Measurement ─▶ report
+//!                                                                             │
+//!                                  System (Holdfast or etcd) ◀── BenchClient ─┘  one connection each
+//! ```
+//!
+//! Both systems get the same keys, values, connections and requests, sync every write to disk, and run one at a time.
+//! The generator shares the host with them, so its CPU time is reported too. A measurement is invalid if the share of
+//! failed requests exceeds [`figures::FAILED_SHARE_MAX`], and the program then exits with an error.
+
+mod client;
+mod closed_loop;
+mod etcd;
+mod etcd_client;
+mod etcd_message;
+mod figures;
+mod holdfast_client;
+mod http;
+mod options;
+mod process;
+mod report;
+mod scenario;
+mod schedule;
+mod system;
+
+use std::process::ExitCode;
+
+use clap::Parser as _;
+
+fn main() -> ExitCode {
+    schedule::main(&options::BenchOptions::parse())
+}

@@ -1,0 +1,89 @@
+//! The command line of `holdfast-bench`.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::{Parser, ValueEnum};
+
+use crate::scenario::Scenario;
+
+/// Benchmarks Holdfast, and etcd if it is available: three processes on this host, with every write synced to
+/// disk. Data goes to a new directory below `CARGO_TARGET_TMPDIR` or the system's temporary directory, which must
+/// not be in memory, and is removed at the end.
+#[derive(Clone, Debug, Parser)]
+#[command(name = "holdfast-bench")]
+pub(super) struct BenchOptions {
+    /// Scenarios to run [default: all]
+    #[arg(value_enum)]
+    pub(super) scenarios: Vec<Scenario>,
+    /// Numbers of clients, for the scenarios that take several
+    #[arg(long, value_delimiter = ',', default_values_t = [1, 16, 64, 256])]
+    pub(super) clients: Vec<usize>,
+    /// Duration of each measurement
+    #[arg(long, default_value_t = 10)]
+    pub(super) seconds: u64,
+    /// Duration of the load before each measurement
+    #[arg(long, default_value_t = 2)]
+    pub(super) warmup_seconds: u64,
+    /// Repetitions of each scenario; the systems alternate in order
+    #[arg(long, default_value_t = 3)]
+    pub(super) repeats: usize,
+    /// Leaders killed by `failover`
+    #[arg(long, default_value_t = 30)]
+    pub(super) kills: usize,
+    /// Keys written by `million`
+    #[arg(long, default_value_t = 1_000_000)]
+    pub(super) keys: usize,
+    /// The nodes that the clients connect to
+    #[arg(long, value_enum, default_value_t = TargetNodes::Leader)]
+    pub(super) target: TargetNodes,
+    /// The systems to measure
+    #[arg(long, value_enum, value_delimiter = ',', default_values_t = [SystemKind::Holdfast, SystemKind::Etcd])]
+    pub(super) systems: Vec<SystemKind>,
+    /// The `holdfast` binary [default: the one beside this program]
+    #[arg(long, value_name = "PATH")]
+    pub(super) holdfast: Option<PathBuf>,
+    /// The `etcd` binary; without one, only Holdfast is measured [default: the one on the PATH]
+    #[arg(long, value_name = "PATH")]
+    pub(super) etcd: Option<PathBuf>,
+    /// Print every run and the medians as JSON
+    #[arg(long)]
+    pub(super) json: bool,
+}
+
+/// The nodes that the clients connect to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(super) enum TargetNodes {
+    /// The leader only, like a client library that tracks the leader.
+    Leader,
+    /// All nodes in turn, as behind a load balancer.
+    All,
+}
+
+/// A system to measure.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, ValueEnum)]
+pub(super) enum SystemKind {
+    /// Holdfast.
+    Holdfast,
+    /// etcd, version 3.
+    Etcd,
+}
+
+impl SystemKind {
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Holdfast => "holdfast",
+            Self::Etcd => "etcd",
+        }
+    }
+}
+
+impl BenchOptions {
+    pub(super) fn measured(&self) -> Duration {
+        Duration::from_secs(self.seconds)
+    }
+
+    pub(super) fn warmup(&self) -> Duration {
+        Duration::from_secs(self.warmup_seconds)
+    }
+}

@@ -1,0 +1,142 @@
+//! The scenarios. Each one runs on a new cluster and returns its measurements.
+
+mod contended;
+mod failover;
+mod hostile;
+mod idle;
+mod join;
+mod lock_cycle;
+mod million;
+mod overload;
+mod requests;
+mod sessions;
+mod watchers;
+
+use std::sync::Arc;
+
+use anyhow::Result;
+use clap::ValueEnum;
+
+use crate::figures::Measurement;
+use crate::options::{BenchOptions, SystemKind};
+use crate::scenario::requests::RequestMix;
+use crate::system::System;
+
+/// The length of every value.
+pub(super) const VALUE_BYTES: usize = 256;
+/// The keys that reads and writes choose from.
+const KEYS: usize = 10_000;
+/// Keys per transaction when keys are preloaded.
+const TXN_KEYS: usize = 100;
+
+/// A scenario.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(super) enum Scenario {
+    /// Writes of 256 bytes
+    Put,
+    /// Linearizable reads
+    Get,
+    /// As many reads as writes
+    Mixed,
+    /// Each client acquires and releases its own lock
+    LockCycle,
+    /// All clients contend for one lock
+    Contended,
+    /// One writer and a thousand watchers
+    Watch,
+    /// Ten thousand sessions that only send keepalives
+    Sessions,
+    /// Time from killing the leader to the first write
+    Failover,
+    /// A million keys: memory, disk and restart
+    Million,
+    /// An idle cluster
+    Idle,
+    /// Writes beside idle, slow and malformed connections
+    Hostile,
+    /// Ten times the clients that saturate the cluster, for a minute
+    Overload,
+    /// A fourth node joins a cluster with half a million keys while clients write
+    Join,
+}
+
+impl Scenario {
+    /// Returns whether the scenario ignores `--repeats`, because it repeats itself or takes too long.
+    pub(super) fn is_measured_once(self) -> bool {
+        match self {
+            Self::Failover | Self::Million | Self::Idle | Self::Overload | Self::Join => true,
+            Self::Put
+            | Self::Get
+            | Self::Mixed
+            | Self::LockCycle
+            | Self::Contended
+            | Self::Watch
+            | Self::Sessions
+            | Self::Hostile => false,
+        }
+    }
+
+    /// Returns whether the scenario applies to a system. The malformed requests and overload errors are specific to the REST
+    /// API, and the benchmark cannot add members to etcd.
+    pub(super) fn is_for(self, system: SystemKind) -> bool {
+        !matches!(self, Self::Hostile | Self::Overload | Self::Join) || system == SystemKind::Holdfast
+    }
+
+    /// Measures a fresh cluster.
+    pub(super) async fn measure(
+        self,
+        system: &mut System,
+        options: &BenchOptions,
+    ) -> Result<Vec<Measurement>> {
+        match self {
+            Self::Put => requests::measure(system, options, RequestMix::Put).await,
+            Self::Get => requests::measure(system, options, RequestMix::Get).await,
+            Self::Mixed => requests::measure(system, options, RequestMix::Both).await,
+            Self::LockCycle => lock_cycle::measure(system, options).await,
+            Self::Contended => contended::measure(system, options).await,
+            Self::Watch => watchers::measure(system, options).await,
+            Self::Sessions => sessions::measure(system, options).await,
+            Self::Failover => failover::measure(system, options).await,
+            Self::Million => million::measure(system, options).await,
+            Self::Idle => idle::measure(system).await,
+            Self::Hostile => hostile::measure(system, options).await,
+            Self::Overload => overload::measure(system, options).await,
+            Self::Join => join::measure(system, options).await,
+        }
+    }
+}
+
+/// The name of a key.
+fn key(number: usize) -> String {
+    format!("bench/{number:08}")
+}
+
+/// Returns a random value. It is text, so that neither system has to encode it.
+fn value() -> Arc<str> {
+    use rand::Rng as _;
+    let mut random = rand::rng();
+    (0..VALUE_BYTES).map(|_| char::from(random.random_range(b'a'..=b'z'))).collect::<String>().into()
+}
+
+/// Preloads keys, in transactions.
+async fn load(system: &System, keys: usize, writers: usize) -> Result<()> {
+    let leader = system.leader().await?;
+    let mut running = tokio::task::JoinSet::new();
+    for writer in 0..writers {
+        let mut client = system.client(leader)?;
+        let value = value();
+        running.spawn(async move {
+            let mut first = writer * TXN_KEYS;
+            while first < keys {
+                let names: Vec<String> = (first..keys.min(first + TXN_KEYS)).map(key).collect();
+                client.put_all(&names, &value).await?;
+                first += writers * TXN_KEYS;
+            }
+            anyhow::Ok(())
+        });
+    }
+    while let Some(written) = running.join_next().await {
+        written??;
+    }
+    Ok(())
+}

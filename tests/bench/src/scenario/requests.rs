@@ -1,0 +1,75 @@
+//! Single reads and writes of existing keys.
+
+use anyhow::{Result, ensure};
+use bytes::Bytes;
+use rand::Rng as _;
+
+use crate::client::BenchClient;
+use crate::closed_loop::{Operation, Window, drive, measurement, sample_counters};
+use crate::figures::Measurement;
+use crate::options::BenchOptions;
+use crate::scenario::{KEYS, VALUE_BYTES, key, load, value};
+use crate::system::System;
+
+/// The kinds of requests that the clients send.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum RequestMix {
+    Put,
+    Get,
+    Both,
+}
+
+impl RequestMix {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Put => "put",
+            Self::Get => "get",
+            Self::Both => "get and put",
+        }
+    }
+}
+
+#[derive(Clone)]
+pub(super) struct Requests {
+    pub(super) mix: RequestMix,
+    pub(super) value: Bytes,
+}
+
+impl Operation for Requests {
+    async fn once(&mut self, client: &mut BenchClient, _number: usize) -> Result<()> {
+        let (chosen, writes) = {
+            let mut random = rand::rng();
+            (random.random_range(0..KEYS), random.random())
+        };
+        let writes = match self.mix {
+            RequestMix::Put => true,
+            RequestMix::Get => false,
+            RequestMix::Both => writes,
+        };
+        if writes {
+            return client.put(&key(chosen), self.value.clone()).await;
+        }
+        let found = client.get(&key(chosen)).await?;
+        ensure!(found.len() == VALUE_BYTES, "a value of {} bytes", found.len());
+        Ok(())
+    }
+}
+
+/// Measures a mix with each number of clients.
+pub(super) async fn measure(
+    system: &System,
+    options: &BenchOptions,
+    mix: RequestMix,
+) -> Result<Vec<Measurement>> {
+    load(system, KEYS, 4).await?;
+    let mut runs = Vec::new();
+    for number in &options.clients {
+        let clients = system.clients(*number, options.target).await?;
+        let window = Window::after(options.warmup(), options.measured());
+        let work = Requests { mix, value: Bytes::copy_from_slice(value().as_bytes()) };
+        let (stats, samples) =
+            tokio::try_join!(drive(clients, window, work), sample_counters(system, window))?;
+        runs.push(measurement(format!("{}, {number} clients", mix.name()), system, window, stats, &samples));
+    }
+    Ok(runs)
+}

@@ -1,0 +1,107 @@
+//! The cost of ten thousand sessions that only send keepalives.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use anyhow::Result;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use crate::client::BenchClient;
+use crate::closed_loop::{RequestStats, Window, measurement, sample_counters};
+use crate::figures::{Figure, Measurement};
+use crate::options::BenchOptions;
+use crate::system::System;
+
+const SESSIONS: usize = 10_000;
+/// Connections that the sessions share, as if 64 programs held them.
+const CONNECTIONS: usize = 64;
+const TTL_SECONDS: u32 = 10;
+/// The interval between keepalives of one session.
+const RENEWAL_PERIOD: Duration = Duration::from_secs(3);
+/// A shorter measurement would miss sessions that expire.
+const MEASURED_MIN: Duration = Duration::from_secs(20);
+
+/// Opens the sessions, renews them and measures.
+pub(super) async fn measure(system: &System, options: &BenchOptions) -> Result<Vec<Measurement>> {
+    let clients = system.clients(CONNECTIONS, options.target).await?;
+    let mut opening = JoinSet::new();
+    for (number, client) in clients.into_iter().enumerate() {
+        opening.spawn(open(client, (SESSIONS + number) / CONNECTIONS));
+    }
+    let mut groups = Vec::new();
+    while let Some(opened) = opening.join_next().await {
+        groups.push(opened??);
+    }
+    let window = Window::after(RENEWAL_PERIOD, options.measured().max(MEASURED_MIN));
+    let (stats, samples) = tokio::try_join!(renew_all(groups, window), sample_counters(system, window))?;
+    let mut run = measurement(format!("{SESSIONS} sessions"), system, window, stats, &samples);
+    let (before, after) = (&samples.before, &samples.after);
+    let percent = |cpu_seconds: f64| 100.0 * cpu_seconds / window.seconds();
+    run.figures.extend([
+        (Figure::ServersCpuPercent, percent(after.servers_since(before))),
+        (Figure::NodeCpuPercent, percent(after.busiest_since(before))),
+        (Figure::GeneratorCpuPercent, percent(after.generator_cpu_seconds - before.generator_cpu_seconds)),
+        (Figure::LogEntriesPerSecond, (after.log_entries - before.log_entries) / window.seconds()),
+    ]);
+    Ok(vec![run])
+}
+
+/// The sessions of one connection, least recently renewed first.
+pub(super) struct SessionGroup {
+    pub(super) client: BenchClient,
+    sessions: VecDeque<(Instant, String)>,
+}
+
+/// Opens sessions, and meanwhile renews those that are due: on a slow host the first could expire before the last is open.
+pub(super) async fn open(client: BenchClient, number: usize) -> Result<SessionGroup> {
+    let mut group = SessionGroup { client, sessions: VecDeque::with_capacity(number) };
+    while group.sessions.len() < number {
+        let began = Instant::now();
+        let session = group.client.open_session(TTL_SECONDS).await?;
+        group.sessions.push_back((began, session));
+        while group.sessions.front().is_some_and(|(renewed, _)| RENEWAL_PERIOD <= renewed.elapsed()) {
+            group.renew_next().await?;
+        }
+    }
+    Ok(group)
+}
+
+impl SessionGroup {
+    async fn renew_next(&mut self) -> Result<()> {
+        let Some((_, session)) = self.sessions.pop_front() else { return Ok(()) };
+        let began = Instant::now();
+        let renewed = self.client.keep_alive(&session).await;
+        self.sessions.push_back((began, session));
+        renewed
+    }
+}
+
+async fn renew_all(groups: Vec<SessionGroup>, window: Window) -> Result<RequestStats> {
+    let mut running = JoinSet::new();
+    for group in groups {
+        running.spawn(renew(group, window));
+    }
+    let mut all = RequestStats::default();
+    while let Some(stats) = running.join_next().await {
+        all.add(stats?);
+    }
+    Ok(all)
+}
+
+/// Renews the sessions of one connection in turn, spread evenly over the renewal period.
+pub(super) async fn renew(mut group: SessionGroup, window: Window) -> RequestStats {
+    let mut stats = RequestStats::default();
+    let share = u32::try_from(group.sessions.len())
+        .map_or(RENEWAL_PERIOD, |sessions| RENEWAL_PERIOD / sessions.max(1));
+    let mut ticks = tokio::time::interval(share);
+    loop {
+        ticks.tick().await;
+        let began = Instant::now();
+        if window.end <= began {
+            return stats;
+        }
+        let renewed = group.renew_next().await;
+        stats.count(window, began, renewed);
+    }
+}

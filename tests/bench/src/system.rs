@@ -1,0 +1,232 @@
+//! A running cluster of Holdfast or etcd, and its resource usage.
+
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result};
+use holdfast_tests::harness::{Binary, Cluster, Metrics, NodeOptions};
+
+use crate::client::BenchClient;
+use crate::etcd::EtcdCluster;
+use crate::etcd_client::EtcdClient;
+use crate::holdfast_client::HoldfastClient;
+use crate::options::{SystemKind, TargetNodes};
+use crate::process;
+
+/// The number of members of a cluster.
+pub(super) const NODES: usize = 3;
+
+/// The binaries to measure.
+#[derive(Clone, Debug)]
+pub(super) struct Binaries {
+    /// `holdfast`.
+    pub(super) holdfast: Binary,
+    /// `etcd`, if it is available.
+    pub(super) etcd: Option<PathBuf>,
+}
+
+/// A running cluster. Dropping it kills its processes and removes its data.
+#[derive(Debug)]
+pub(super) enum System {
+    Holdfast(Cluster),
+    Etcd(EtcdCluster),
+}
+
+/// Cumulative counters at one instant.
+#[derive(Clone, Debug)]
+pub(super) struct ResourceCounters {
+    /// CPU time of each server.
+    pub(super) servers_cpu_seconds: Vec<f64>,
+    /// CPU time of this program.
+    pub(super) generator_cpu_seconds: f64,
+    /// Log syncs, summed over all nodes.
+    pub(super) log_syncs: f64,
+    /// Log entries, summed over all nodes.
+    pub(super) log_entries: f64,
+    /// Time spent applying entries, summed over all nodes. Zero for etcd.
+    pub(super) apply_seconds: f64,
+    /// The part of that time spent on the state hash. Zero for etcd.
+    pub(super) hash_seconds: f64,
+}
+
+impl System {
+    /// Starts a cluster and waits until it serves.
+    pub(super) async fn start(kind: SystemKind, binaries: &Binaries) -> Result<Self> {
+        Ok(match kind {
+            SystemKind::Holdfast => {
+                let options = NodeOptions::default();
+                Self::Holdfast(Cluster::start_binary(&binaries.holdfast, NODES, &options).await?)
+            }
+            SystemKind::Etcd => {
+                let binary = binaries.etcd.as_deref().context("no etcd binary")?;
+                let cluster = EtcdCluster::start(binary).await?;
+                cluster.wait_serving().await?;
+                Self::Etcd(cluster)
+            }
+        })
+    }
+
+    pub(super) fn kind(&self) -> SystemKind {
+        match self {
+            Self::Holdfast(_) => SystemKind::Holdfast,
+            Self::Etcd(_) => SystemKind::Etcd,
+        }
+    }
+
+    /// Waits for a leader that serves.
+    pub(super) async fn leader(&self) -> Result<usize> {
+        match self {
+            Self::Holdfast(cluster) => cluster.wait_leader().await,
+            Self::Etcd(cluster) => cluster.wait_leader().await,
+        }
+    }
+
+    /// Waits until every node serves.
+    pub(super) async fn wait_serving(&self) -> Result<()> {
+        match self {
+            Self::Holdfast(cluster) => cluster.wait_serving().await,
+            Self::Etcd(cluster) => cluster.wait_serving().await,
+        }
+    }
+
+    /// Returns a node's client address.
+    pub(super) fn address(&self, index: usize) -> SocketAddr {
+        match self {
+            Self::Holdfast(cluster) => cluster.nodes()[index].addresses().api,
+            Self::Etcd(cluster) => cluster.client(index),
+        }
+    }
+
+    /// A client with a connection of its own to a node.
+    pub(super) fn client(&self, index: usize) -> Result<BenchClient> {
+        let address = self.address(index);
+        Ok(match self {
+            Self::Holdfast(_) => BenchClient::Holdfast(HoldfastClient::new(address)?),
+            Self::Etcd(_) => BenchClient::Etcd(Box::new(EtcdClient::new(address)?)),
+        })
+    }
+
+    /// Clients with a connection each.
+    pub(super) async fn clients(&self, number: usize, target: TargetNodes) -> Result<Vec<BenchClient>> {
+        let leader = self.leader().await?;
+        (0..number)
+            .map(|client| match target {
+                TargetNodes::Leader => self.client(leader),
+                TargetNodes::All => self.client(client % NODES),
+            })
+            .collect()
+    }
+
+    /// The ids of the running processes.
+    pub(super) fn pids(&self) -> Vec<u32> {
+        match self {
+            Self::Holdfast(cluster) => cluster.nodes().iter().filter_map(|node| node.process_id()).collect(),
+            Self::Etcd(cluster) => cluster.pids(),
+        }
+    }
+
+    /// The directory of each node.
+    pub(super) fn data_dirs(&self) -> Vec<PathBuf> {
+        match self {
+            Self::Holdfast(cluster) => {
+                cluster.nodes().iter().map(|node| node.data_dir().to_owned()).collect()
+            }
+            Self::Etcd(cluster) => cluster.data_dirs(),
+        }
+    }
+
+    /// Kills a node (SIGKILL).
+    pub(super) fn kill(&mut self, index: usize) -> Result<()> {
+        match self {
+            Self::Holdfast(cluster) => cluster.node_mut(index).kill(),
+            Self::Etcd(cluster) => cluster.kill(index),
+        }
+    }
+
+    /// Starts a killed node on its data.
+    pub(super) fn start_node(&mut self, index: usize) -> Result<()> {
+        match self {
+            Self::Holdfast(cluster) => cluster.node_mut(index).start(),
+            Self::Etcd(cluster) => cluster.start_member(index),
+        }
+    }
+
+    /// Reads the current counters.
+    pub(super) async fn counters(&self) -> Result<ResourceCounters> {
+        let (log_syncs, log_entries, apply_seconds, hash_seconds) = match self {
+            Self::Holdfast(cluster) => {
+                let (mut syncs, mut entries, mut applying, mut hashing) = (0.0, 0.0, 0.0, 0.0);
+                // No pooling: the node may close an idle connection just as it is reused.
+                let http = reqwest::Client::builder().no_proxy().pool_max_idle_per_host(0).build()?;
+                for node in cluster.nodes() {
+                    let metrics = Metrics::scrape(&http, &node.ops_url()).await?;
+                    let value = |name| metrics.value(name, &[]).with_context(|| format!("no metric {name}"));
+                    syncs += value("holdfast_raft_log_fsyncs")?;
+                    entries += value("holdfast_raft_last_log_index")?;
+                    applying += value("holdfast_state_apply_seconds")?;
+                    hashing += value("holdfast_state_hash_seconds")?;
+                }
+                (syncs, entries, applying, hashing)
+            }
+            Self::Etcd(cluster) => (
+                cluster.metric("etcd_disk_wal_fsync_duration_seconds_count").await?,
+                cluster.metric("etcd_server_proposals_applied_total").await?,
+                0.0,
+                0.0,
+            ),
+        };
+        let servers = self.pids().into_iter().map(process::cpu_seconds);
+        Ok(ResourceCounters {
+            servers_cpu_seconds: servers.collect::<Result<_>>()?,
+            generator_cpu_seconds: process::cpu_seconds(std::process::id())?,
+            log_syncs,
+            log_entries,
+            apply_seconds,
+            hash_seconds,
+        })
+    }
+
+    /// The memory of the largest node, in megabytes.
+    pub(super) fn memory_mb(&self) -> Result<f64> {
+        largest(self.pids().into_iter().map(process::resident_mb))
+    }
+
+    /// The disk space of the largest node, in megabytes.
+    pub(super) fn disk_mb(&self) -> Result<f64> {
+        largest(self.data_dirs().iter().map(|dir| process::disk_mb(dir)))
+    }
+}
+
+impl ResourceCounters {
+    /// Returns the CPU time of all servers since an earlier sample.
+    pub(super) fn servers_since(&self, earlier: &Self) -> f64 {
+        self.each_since(earlier).sum()
+    }
+
+    /// Returns the CPU time of the busiest server since an earlier sample.
+    pub(super) fn busiest_since(&self, earlier: &Self) -> f64 {
+        self.each_since(earlier).fold(0.0, f64::max)
+    }
+
+    fn each_since(&self, earlier: &Self) -> impl Iterator<Item = f64> {
+        self.servers_cpu_seconds
+            .iter()
+            .zip(&earlier.servers_cpu_seconds)
+            .map(|(later, earlier)| later - earlier)
+    }
+}
+
+fn largest(values: impl Iterator<Item = Result<f64>>) -> Result<f64> {
+    values.reduce(|one, other| Ok(one?.max(other?))).context("no process runs")?
+}
+
+/// An etcd binary on the PATH.
+pub(super) fn etcd_on_path() -> Option<PathBuf> {
+    let path = std::env::var_os("PATH")?;
+    std::env::split_paths(&path).map(|dir| dir.join("etcd")).find(|file| is_executable(file))
+}
+
+fn is_executable(file: &Path) -> bool {
+    use std::os::unix::fs::PermissionsExt as _;
+    file.metadata().is_ok_and(|metadata| metadata.is_file() && metadata.permissions().mode() & 0o111 != 0)
+}

@@ -1,0 +1,60 @@
+//! Checks the OpenAPI document against the router, and provokes the documented responses that no other test receives.
+//!
+//! Each error code is provoked on every route that documents it: by the route's example request with one defect, or by
+//! putting the cluster into the state that the code reports.
+
+mod acquire;
+mod compaction;
+mod conditions;
+mod full_disk;
+mod inputs;
+mod outages;
+mod overload;
+mod routes;
+
+use std::net::SocketAddr;
+
+use holdfast_tests::harness::openapi::{ApiOperation, SampleRequest, document};
+use tokio::task::JoinSet;
+
+use crate::rest::wire::{RawRequest, exchange, raw_request};
+
+/// Converts a sample into a raw request.
+fn request(sample: &SampleRequest<'_>) -> RawRequest {
+    let mut request = raw_request(&sample.operation.method, sample.target());
+    for (name, value) in &sample.headers {
+        request = request.header(name, value);
+    }
+    match &sample.body {
+        Some((media_type, body)) => request.header("Content-Type", media_type).body(body.clone()),
+        None => request,
+    }
+}
+
+/// The routes that document the error `code`. Panics if there is none, because the calling test would be vacuous.
+pub(crate) fn routes_with_error(code: &str) -> Vec<&'static ApiOperation> {
+    let operations: Vec<_> = document().operations.iter().filter(|route| route.refuses(code)).collect();
+    assert!(!operations.is_empty(), "no route is refused with {code}");
+    operations
+}
+
+/// Sends the example requests of these routes concurrently, and checks that each fails with `status` and `code`.
+pub(crate) async fn all_rejected(
+    address: SocketAddr,
+    operations: Vec<&'static ApiOperation>,
+    status: u16,
+    code: &'static str,
+) {
+    let mut asked = JoinSet::new();
+    for operation in operations {
+        asked.spawn(async move {
+            let response = exchange(address, &request(&SampleRequest::of(operation)).bytes()).await;
+            let response = response.unwrap_or_else(|error| panic!("{}: {error}", operation.name()));
+            assert_eq!(response.value()["code"], code, "{}: {}", operation.name(), response.shown());
+            assert_eq!(response.status, status, "{}: {}", operation.name(), response.shown());
+        });
+    }
+    while let Some(ended) = asked.join_next().await {
+        ended.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()));
+    }
+}

@@ -1,0 +1,117 @@
+//! Controls the nodes of the local Kubernetes, through the scripts in `tests/kube`.
+
+use std::os::fd::OwnedFd;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
+
+use crate::program::run;
+
+/// Names the folder of those scripts. Without it, the steps that need them are skipped.
+const SCRIPTS_ENV: &str = "HOLDFAST_E2E_NODE_SCRIPTS";
+
+/// Injects faults into Kubernetes nodes and the control plane.
+#[derive(Clone, Debug)]
+pub(crate) struct NodeControl {
+    scripts: PathBuf,
+}
+
+/// The processes of a pod, found in advance so that they can be killed without delay. They are held as pidfds, because the
+/// id of an exited process may be reused.
+#[derive(Debug)]
+pub(crate) struct PodProcesses {
+    processes: Vec<OwnedFd>,
+}
+
+impl NodeControl {
+    /// Returns `None` unless the tests run on the local Kubernetes.
+    pub(crate) fn find() -> Option<Self> {
+        std::env::var_os(SCRIPTS_ENV).map(|scripts| Self { scripts: PathBuf::from(scripts) })
+    }
+
+    /// Cuts the power of a node. No connection to it is reset.
+    pub(crate) async fn kill(&self, node: &str) -> Result<()> {
+        self.node("kill", node).await
+    }
+
+    /// Cuts the power of a node and empties its volumes.
+    pub(crate) async fn wipe(&self, node: &str) -> Result<()> {
+        self.node("wipe", node).await
+    }
+
+    /// Boots a node with its existing volumes.
+    pub(crate) async fn start(&self, node: &str) -> Result<()> {
+        self.node("start", node).await
+    }
+
+    async fn node(&self, action: &str, node: &str) -> Result<()> {
+        self.script("node", &[action, number(node)?]).await.map(drop)
+    }
+
+    /// Partitions the pods of two nodes from each other.
+    pub(crate) async fn cut(&self, one: &str, other: &str) -> Result<()> {
+        self.between(one, other, "-I").await
+    }
+
+    /// Heals the partition between two nodes.
+    pub(crate) async fn heal(&self, one: &str, other: &str) -> Result<()> {
+        self.between(one, other, "-D").await
+    }
+
+    async fn between(&self, one: &str, other: &str, action: &str) -> Result<()> {
+        let [one, other] = [number(one)?, number(other)?].map(|number| format!("10.244.{number}.0/24"));
+        for (from, to) in [(&one, &other), (&other, &one)] {
+            let rule = ["iptables", "--wait", action, "FORWARD", "-s", from, "-d", to, "-j", "DROP"];
+            self.script("in", &rule).await?;
+        }
+        Ok(())
+    }
+
+    /// Pauses the API server and the controllers for this long, and waits until they work again.
+    pub(crate) async fn freeze(&self, time: Duration) -> Result<()> {
+        self.script("freeze", &[&time.as_secs().to_string()]).await.map(drop)
+    }
+
+    /// Finds the processes of a pod.
+    pub(crate) async fn pod_processes(&self, namespace: &str, pod: &str) -> Result<PodProcesses> {
+        let found = self.script("processes", &[namespace, pod]).await?;
+        let ids = found.split_whitespace().map(|id| {
+            let id = id.parse::<i32>().with_context(|| format!("read process id {id:?}"))?;
+            let pid = Pid::from_raw(id).context("0 is no process")?;
+            pidfd_open(pid, PidfdFlags::empty()).with_context(|| format!("hold process {id}"))
+        });
+        Ok(PodProcesses { processes: ids.collect::<Result<_>>()? })
+    }
+
+    async fn script(&self, name: &str, args: &[&str]) -> Result<String> {
+        let path = self.scripts.join(name);
+        run(path.to_str().context("the scripts have a path in UTF-8")?, args, "").await?.text()
+    }
+}
+
+/// Returns the number by which the scripts identify a node.
+fn number(node: &str) -> Result<&str> {
+    node.strip_prefix("node").with_context(|| format!("{node} has no number"))
+}
+
+impl PodProcesses {
+    /// Whether there is nothing to kill.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.processes.is_empty()
+    }
+
+    /// Stops them at once (SIGSTOP).
+    pub(crate) fn stop(&self) -> Result<()> {
+        let stopped = self.processes.iter().try_for_each(|process| pidfd_send_signal(process, Signal::STOP));
+        stopped.context("stop a process")
+    }
+
+    /// Kills them at once (SIGKILL). Ignores those that have exited.
+    pub(crate) fn kill(&self) {
+        for process in &self.processes {
+            let _ = pidfd_send_signal(process, Signal::KILL);
+        }
+    }
+}
