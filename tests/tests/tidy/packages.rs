@@ -69,8 +69,8 @@ const DIRECTION: &[(&str, &[&str])] = &[
         ],
     ),
     ("holdfast-operator", &["holdfast-crds", "holdfast-api", "holdfast-runtime"]),
-    ("holdfast-tests", &["holdfast-api", "holdfast-crds", "holdfast-core"]),
-    ("holdfast-bench", &["holdfast-tests"]),
+    ("holdfast-tests", &["holdfast-api", "holdfast-crds", "holdfast-core", "holdfast-runtime"]),
+    ("holdfast-bench", &["holdfast-tests", "holdfast-runtime"]),
 ];
 
 /// Libraries that only the listed packages of the workspace may depend on directly.
