@@ -77,7 +77,7 @@ pub struct ClusterView {
     /// Addresses of the responding node. Available even before it belongs to a cluster.
     #[serde(rename = "self")]
     pub this_node: NodeView,
-    /// Access policy of the cluster.
+    /// Always `open`, for clients that know no other value. `access` has the mode of a secure node.
     pub policy: AccessPolicy,
     /// Disk status of the responding node.
     #[serde(default, skip_serializing_if = "Option::is_none")]

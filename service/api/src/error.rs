@@ -9,6 +9,7 @@ use std::{fmt, str::FromStr};
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    access::{QuotaView, Right},
     claims::{ContestName, EndReason},
     locks::HolderView,
     watch::EventId,
@@ -32,7 +33,7 @@ pub enum ErrorCode {
     FutureRevision,
     /// The request has no valid credentials.
     Unauthenticated,
-    /// The caller is not permitted to perform this operation.
+    /// The caller is not permitted to perform this operation, or it would exceed a quota.
     Forbidden,
     /// The namespace does not exist.
     NamespaceNotFound,
@@ -40,7 +41,7 @@ pub enum ErrorCode {
     SessionNotFound,
     /// The claim does not exist, and there is no record of an ended claim with this id.
     ClaimNotFound,
-    /// The config key does not exist at the requested revision.
+    /// The config key does not exist at the requested revision, or the policy record does not exist.
     KeyNotFound,
     /// The node is not a member of the cluster.
     MemberNotFound,
@@ -487,9 +488,16 @@ pub struct Problem {
     /// For `membership-changed`: the log id of the current membership.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub membership_log_id: Option<String>,
-    /// For `unsupported-media-type`: a corrected `curl` command for the same request.
+    /// For `unsupported-media-type`: a corrected `curl` command for the same request. For `forbidden`: the
+    /// command or the Kubernetes manifest that would allow the request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hint: Option<String>,
+    /// For `forbidden`: the right that the caller lacks.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub missing: Option<Box<Right>>,
+    /// For `forbidden`: the quota that the request would exceed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub quota: Option<Box<QuotaView>>,
     /// The request id, for finding the request in the node logs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub request_id: Option<String>,
@@ -541,6 +549,8 @@ impl Problem {
             resume: None,
             membership_log_id: None,
             hint: None,
+            missing: None,
+            quota: None,
             request_id: None,
         }
     }
@@ -662,7 +672,7 @@ impl Problem {
         self
     }
 
-    /// Sets the corrected `curl` command.
+    /// Sets the command or manifest that corrects the error.
     pub fn with_hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = Some(hint.into());
         self

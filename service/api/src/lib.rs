@@ -7,6 +7,7 @@
 //! | `namespaces`, `sessions`, `config`, `cluster` | request and response bodies, one module per resource |
 //! | `claims`, `locks`, `lock_sets`, `elections` | request and response bodies for locks and elections |
 //! | `watch` | the events of watches |
+//! | `access` | roles, bindings and the other policy records, and the rights of a caller |
 //! | `gossip` | node status as reported by gossip |
 //! | `client` (feature `client`) | an async client with failover, retries, lock guards and watches |
 //! | `duration`, `log_level`, `text` | parsing of durations, log levels and text files for command-line tools |
@@ -34,6 +35,7 @@ pub mod config;
 
 pub mod watch;
 
+pub mod access;
 pub mod cluster;
 pub mod gossip;
 

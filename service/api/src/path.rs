@@ -5,7 +5,7 @@
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
-use crate::claims::ContestKind;
+use crate::{access::RecordKind, claims::ContestKind};
 
 /// What is encoded in a segment: all but the unreserved characters of RFC 3986 and `:`, which ids may contain.
 const SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~').remove(b':');
@@ -28,6 +28,12 @@ pub const CLUSTER_MEMBERS: &str = "/v1/cluster/members";
 pub const CLUSTER_LEVEL: &str = "/v1/cluster/level";
 /// Path for transferring leadership.
 pub const CLUSTER_TRANSFER_LEADER: &str = "/v1/cluster/transfer-leader";
+/// Path of the caller's identity and rights.
+pub const ACCESS_SELF: &str = "/v1/access/self";
+/// Path for checking a right.
+pub const ACCESS_CHECK: &str = "/v1/access/check";
+/// Path of the report of denials.
+pub const ACCESS_REPORT: &str = "/v1/access/report";
 
 /// Percent-encodes one path segment.
 #[must_use]
@@ -213,6 +219,18 @@ pub fn promote(id: crate::cluster::NodeId) -> String {
 #[must_use]
 pub fn rebuild(id: crate::cluster::NodeId) -> String {
     format!("{}/rebuild", member(id))
+}
+
+/// `/v1/access/{kind}`
+#[must_use]
+pub fn records(kind: &RecordKind) -> String {
+    format!("/v1/access/{}", segment(kind.as_str()))
+}
+
+/// `/v1/access/{kind}/{name}`
+#[must_use]
+pub fn record(kind: &RecordKind, name: &str) -> String {
+    format!("{}/{}", records(kind), segment(name))
 }
 
 #[cfg(test)]
