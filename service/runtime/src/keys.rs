@@ -1,44 +1,31 @@
 //! Secrets in files: keys that authenticate peers or encrypt gossip, and tokens. A running node
 //! reloads a changed file, so secrets can be rotated without a restart.
 //!
-//! ```text
-//!   file ──(each second)──► changed, and the same twice? ──► valid? ──► Secret::current
-//!                                                              └──► no: a warning; the previous secret stays
-//! ```
-//!
 //! A key is rotated in three steps, each completed on all nodes before the next: add the new key as
 //! the second line, move it to the first, and remove the old key. No message or `Debug` output
 //! contains any part of a secret.
 
 use std::fmt;
-use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::str::FromStr;
-use std::sync::Arc;
-use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use holdfast_api::text;
-use sha2::{Digest, Sha256};
-use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use crate::exit::{ExitReason, Fatal};
+use crate::exit::Fatal;
+pub use crate::reload::Secret;
+use crate::reload::{FileError, SecretFiles};
 
 /// Bytes of a key.
 const KEY_BYTES: usize = 32;
 /// Maximum number of keys in a file: the current, the previous and the next one.
 const KEYS_MAX: usize = 3;
-/// Interval at which a file is checked for changes.
-const POLL_PERIOD: Duration = Duration::from_secs(1);
 
 /// The reason why a secret file is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SecretError {
-    /// The file cannot be read as text.
-    #[error("{reason}")]
-    Unreadable { reason: String },
     /// No line has a secret.
     #[error("file is empty, apart from blank lines and # comments")]
     Empty,
@@ -57,6 +44,7 @@ pub enum SecretError {
 }
 
 /// A secret key.
+#[derive(Clone)]
 pub struct SecretKey([u8; KEY_BYTES]);
 
 impl SecretKey {
@@ -86,6 +74,11 @@ impl KeyRing {
     pub fn all(&self) -> &[SecretKey] {
         &self.0
     }
+
+    /// Returns whether `key` is one of these keys.
+    pub fn contains(&self, key: &SecretKey) -> bool {
+        self.0.iter().any(|known| known.0 == key.0)
+    }
 }
 
 impl FromStr for KeyRing {
@@ -106,35 +99,6 @@ impl FromStr for KeyRing {
     }
 }
 
-/// The last valid contents of a secret file. Clones share them.
-pub struct Secret<T> {
-    current: watch::Receiver<Arc<T>>,
-}
-
-impl<T> Secret<T> {
-    /// Returns the current secret.
-    pub fn current(&self) -> Arc<T> {
-        Arc::clone(&self.current.borrow())
-    }
-
-    /// Creates a secret that has no file and never changes.
-    pub fn fixed(secret: T) -> Self {
-        Self { current: watch::channel(Arc::new(secret)).1 }
-    }
-}
-
-impl<T> Clone for Secret<T> {
-    fn clone(&self) -> Self {
-        Self { current: self.current.clone() }
-    }
-}
-
-impl<T> fmt::Debug for Secret<T> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Secret")
-    }
-}
-
 /// Reads the file given by a flag, if any, and spawns a task on `tasks` that reloads it when it
 /// changes.
 ///
@@ -149,87 +113,17 @@ where
     T: FromStr<Err = SecretError> + Send + Sync + 'static,
 {
     let Some(path) = path else { return Ok(None) };
-    let (file, secret) = SecretFile::open(flag, path)
-        .await
-        .map_err(|error| Fatal::new(ExitReason::Usage, format!("--{flag} {}: {error}", path.display())))?;
+    let (file, secret) = open(flag, path).await?;
     tasks.spawn(file.follow());
     Ok(Some(secret))
 }
 
-/// The digest of a file, or the error from reading it. A digest avoids keeping a copy of the
-/// secret.
-type FileDigest = Result<[u8; 32], SecretError>;
-
-/// A secret file that is polled for the life of the node.
-struct SecretFile<T> {
-    flag: &'static str,
-    path: PathBuf,
-    sender: watch::Sender<Arc<T>>,
-    /// The result of the last poll.
-    last_polled: FileDigest,
-    /// The contents that were last loaded or rejected.
-    last_handled: FileDigest,
-}
-
-impl<T: FromStr<Err = SecretError>> SecretFile<T> {
-    async fn open(flag: &'static str, path: &Path) -> Result<(Self, Secret<T>), SecretError> {
-        let text = read(path).await?;
-        let (sender, current) = watch::channel(Arc::new(text.parse::<T>()?));
-        let last_polled: FileDigest = Ok(digest(&text));
-        let file =
-            Self { flag, path: path.to_owned(), sender, last_handled: last_polled.clone(), last_polled };
-        Ok((file, Secret { current }))
-    }
-
-    async fn follow(mut self) {
-        loop {
-            tokio::time::sleep(POLL_PERIOD).await;
-            self.poll().await;
-        }
-    }
-
-    /// Reloads a changed file once two consecutive polls agree. Before that it may be partly
-    /// written.
-    async fn poll(&mut self) {
-        let text = read(&self.path).await;
-        let polled = text.as_ref().map(|text| digest(text)).map_err(Clone::clone);
-        if polled != self.last_polled {
-            self.last_polled = polled;
-        } else if polled != self.last_handled {
-            self.last_handled = polled;
-            self.reload(text);
-        }
-    }
-
-    fn reload(&self, text: Result<String, SecretError>) {
-        let (flag, path) = (self.flag, self.path.display());
-        match text.and_then(|text| text.parse::<T>()) {
-            Ok(secret) => {
-                self.sender.send_replace(Arc::new(secret));
-                tracing::info!(flag, %path, "reloaded secret file");
-            }
-            Err(error) => {
-                tracing::warn!(
-                    flag,
-                    %path,
-                    %error,
-                    "failed to reload secret file; keeping the previous contents"
-                );
-            }
-        }
-    }
-}
-
-async fn read(path: &Path) -> Result<String, SecretError> {
-    let path = path.to_owned();
-    let read = move || text::read(std::fs::File::open(path)?, text::SECRET_BYTES_MAX);
-    let text =
-        tokio::task::spawn_blocking(read).await.unwrap_or_else(|error| Err(io::Error::from(error).into()));
-    text.map_err(|error| SecretError::Unreadable { reason: error.to_string() })
-}
-
-fn digest(text: &str) -> [u8; 32] {
-    Sha256::digest(text).into()
+async fn open<T>(flag: &'static str, path: &Path) -> Result<(SecretFiles<T, 1>, Secret<T>), Fatal>
+where
+    T: FromStr<Err = SecretError>,
+{
+    let parse = |[text]: &[String; 1]| text.parse::<T>().map_err(|error| FileError::new(0, error));
+    SecretFiles::open([(flag, path.to_owned())], text::SECRET_BYTES_MAX, parse).await
 }
 
 #[cfg(test)]
@@ -238,7 +132,7 @@ mod tests {
 
     use tokio::task::JoinSet;
 
-    use super::{KeyRing, Secret, SecretError, SecretFile, follow};
+    use super::{KeyRing, SecretError, follow, open};
     use crate::exit::ExitReason;
 
     /// The base64 of 32 bytes that are all the same.
@@ -288,8 +182,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("peer.key");
         std::fs::write(&path, ONES).unwrap();
-        let (mut file, secret): (SecretFile<KeyRing>, Secret<KeyRing>) =
-            SecretFile::open("peer-key-file", &path).await.unwrap();
+        let (mut file, secret) = open::<KeyRing>("peer-key-file", &path).await.unwrap();
         let first = secret.current();
         assert_eq!(bytes(&first), [1]);
         for broken in [Some("broken"), Some(""), None] {

@@ -1,5 +1,5 @@
 //! The process-level utilities that all crates of a Holdfast node share: exit codes, the log queue,
-//! shutdown stages, secret files, socket options and seeded bugs for tests.
+//! shutdown stages, secret files, certificates, TLS, socket options and seeded bugs for tests.
 //!
 //! Of the project's crates it depends only on `holdfast-api`, for reading text files.
 
@@ -7,5 +7,8 @@ pub mod drain;
 pub mod exit;
 pub mod keys;
 pub mod log_queue;
+pub mod pki;
+mod reload;
 pub mod seeded_bugs;
 pub mod socket;
+pub mod tls;
