@@ -35,12 +35,18 @@ operator:
 
 # Namespaces that the operator watches; all namespaces if empty. It gets permissions on workloads only in these. They
 # include reading Secrets, because a HoldfastConfig can take its value from one.
+# A tenant of a secured cluster (`spec.security.tenants`) needs to be watched to get the cluster's CA and to use
+# HoldfastAccess resources.
 watchNamespaces: []
+
+# Refuse to bootstrap a cluster that has no `spec.security`. Existing clusters are not affected.
+requireSecurity: false
 
 rbac:
   # Let the operator read the cluster-scoped Nodes, PersistentVolumes and StorageClasses, and patch PersistentVolumes
   # (for `spec.storage.onScaleIn: RetainVolume`). If false, members whose Kubernetes node was deleted are reported but
-  # not replaced, and the operator cannot check whether volumes can be expanded.
+  # not replaced, and the operator cannot check whether volumes can be expanded. With `watchNamespaces`, it then cannot
+  # see that a tenant's namespace was deleted either: remove such a tenant from the cluster's spec or from that list.
   clusterReader: true
   # Add the Holdfast resources to the built-in `view`, `edit` and `admin` ClusterRoles.
   aggregatedRoles: true
@@ -58,7 +64,8 @@ crds:
 cluster:
   enabled: false
   name: holdfast
-  # The HoldfastCluster spec; see `kubectl explain holdfastcluster.spec`.
+  # The HoldfastCluster spec; see `kubectl explain holdfastcluster.spec`. For TLS and access control, set
+  # `security: {mode: Enforced}`.
   spec: {}
 
 # Keep one operator pod running while Kubernetes nodes are drained. Applies only if `operator.replicas` is above 1.
@@ -67,10 +74,12 @@ podDisruptionBudget:
 
 # Restrict ingress to the operator and member pods, port by port. Covers the clusters in `watchNamespaces`, or in the
 # release namespace if that list is empty. Requires a network plugin that enforces NetworkPolicies.
+# Egress is not restricted. If your own policies do that, allow the members of a secured cluster to reach the Kubernetes
+# API server and any OIDC issuers: the leader fetches their signing keys.
 networkPolicy:
   enabled: false
   # Sources allowed to reach the API (port 7700), in the format of a NetworkPolicy's `from`; all sources if empty.
-  # Holdfast has no access control for data yet, so this is the only protection for your locks and keys.
+  # For a cluster without `spec.security`, this is the only protection of its locks and keys.
   clients: []
 
 # A ServiceMonitor (Prometheus Operator) for the operator's metrics. For the metrics of a cluster's members, set
@@ -88,5 +97,6 @@ prometheusRule:
 
 # `helm test` acquires and releases a lock.
 test:
-  # The cluster to test, as http://NAME.NAMESPACE.svc:7700. Defaults to the initial cluster (`cluster.enabled`).
+  # The cluster to test, as http://NAME.NAMESPACE.svc:7700. Defaults to the initial cluster (`cluster.enabled`). For a
+  # secured cluster, use https://; the release namespace must be the cluster's namespace or one of its tenants.
   endpoint: ""

@@ -26,8 +26,39 @@ groups:
         annotations:
           summary: "The disk of the leader {{ $labels.namespace }}/{{ $labels.pod }} is full."
           description: "Writes that add data are rejected. Delete keys or increase `spec.storage.size`."
+      - alert: HoldfastCertificateExpiring
+        expr: holdfast_tls_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The {{ $labels.certificate }} certificate of {{ $labels.namespace }}/{{ $labels.pod }} expires within 14 days."
+          description: "Clients and members cannot connect after that. Check that the operator runs, and renew the certificate if it is your own."
+      - alert: HoldfastCertificateUnusable
+        expr: holdfast_tls_reload_failed == 1
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.namespace }}/{{ $labels.pod }} cannot load its new TLS files."
+          description: "The member keeps using the previous ones, but would not start again. Its log names the file and the cause."
+      - alert: HoldfastAuditLinesDropped
+        expr: increase(holdfast_audit_lines_dropped_total[10m]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.namespace }}/{{ $labels.pod }} has dropped audit lines."
+          description: "The audit log is written faster than it is collected, and is incomplete. Check the log pipeline of the Kubernetes node."
   - name: holdfast-clusters
     rules:
+      - alert: HoldfastClusterOpen
+        expr: holdfast_cluster_secured == 0
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: "Cluster {{ $labels.namespace }}/{{ $labels.cluster }} is not secured."
+          description: "Its `Secured` condition has the cause. Unless `spec.security.mode` is `Enforced`, any client can read and write every key and acquire every lock."
       - alert: HoldfastQuorumLost
         expr: holdfast_cluster_quorum_margin < 0
         for: 1m

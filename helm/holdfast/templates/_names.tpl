@@ -42,6 +42,18 @@ http://{{ .Values.cluster.name }}.{{ .Release.Namespace }}.svc:7700
 {{- end -}}
 {{- end -}}
 
+{{/* Trust ConfigMap and token audience of the cluster that `helm test` uses; empty if that cluster is open. */}}
+{{- define "holdfast.testTrust" -}}
+{{- $service := "^https://([-a-z0-9]+[.][-a-z0-9]+)[.]svc:7700/?$" -}}
+{{- if .Values.test.endpoint -}}
+{{- if regexMatch $service .Values.test.endpoint -}}
+{{ regexReplaceAll $service .Values.test.endpoint "${1}" }}.holdfast
+{{- end -}}
+{{- else if and .Values.cluster.enabled (.Values.cluster.spec).security -}}
+{{ .Values.cluster.name }}.{{ .Release.Namespace }}.holdfast
+{{- end -}}
+{{- end -}}
+
 {{/* Pod and container settings required by the `restricted` Pod Security Standard. */}}
 {{- define "holdfast.podSecurity" -}}
 runAsNonRoot: true

@@ -61,6 +61,10 @@ spec:
             - name: HOLDFAST_OPERATOR_FIRST_CLUSTER
               value: {{ include "holdfast.operator" . }}-first-cluster
             {{- end }}
+            {{- if .Values.requireSecurity }}
+            - name: HOLDFAST_OPERATOR_REQUIRE_SECURITY
+              value: "true"
+            {{- end }}
             # Default image for clusters that do not set `spec.image`.
             - name: HOLDFAST_IMAGE_REPOSITORY
               value: {{ .Values.image.repository | quote }}

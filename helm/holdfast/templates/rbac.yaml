@@ -5,10 +5,10 @@
   resources: [holdfastclusters, holdfastconfigs]
   verbs: [get, list, watch, patch]
 - apiGroups: [holdfast.dev]
-  resources: [holdfastbackups]
+  resources: [holdfastbackups, holdfastaccesses]
   verbs: [get, list, watch]
 - apiGroups: [holdfast.dev]
-  resources: [holdfastclusters/status, holdfastconfigs/status, holdfastbackups/status]
+  resources: [holdfastclusters/status, holdfastconfigs/status, holdfastbackups/status, holdfastaccesses/status]
   verbs: [patch, update]
 - apiGroups: [apps]
   resources: [statefulsets]
@@ -28,14 +28,22 @@
 - apiGroups: [""]
   resources: [services]
   verbs: [get, create, patch]
-# A cluster's keys Secret is created once and never updated. Secrets that HoldfastConfigs refer to are read by name
-# and polled, not watched, so a change is picked up within a minute.
+# Secrets are updated only for clusters with `spec.security`: certificates and the admin token. Secrets that other
+# resources refer to are read by name and polled, not watched, so a change is picked up within a minute.
 - apiGroups: [""]
   resources: [secrets]
-  verbs: [get, create]
+  verbs: [get, create, update, patch]
+# The operator writes only the ConfigMaps that give pods the CA and the endpoint of a secured cluster.
 - apiGroups: [""]
   resources: [configmaps]
-  verbs: [get, list, watch]
+  verbs: [get, list, watch, create, update, delete]
+# A tenant is identified by the UID of its namespace.
+- apiGroups: [""]
+  resources: [namespaces]
+  verbs: {{ if .Values.watchNamespaces }}[get]{{ else }}[get, list, watch]{{ end }}
+- apiGroups: [cert-manager.io]
+  resources: [certificates]
+  verbs: [get, create, patch, delete]
 - apiGroups: [batch]
   resources: [jobs]
   verbs: [get, list, watch, create, delete]
@@ -165,6 +173,13 @@ rules:
   - apiGroups: [storage.k8s.io]
     resources: [storageclasses]
     verbs: [get]
+  {{- with .Values.watchNamespaces }}
+  # A deleted namespace takes its Role with it. This rule lets the operator see that such a tenant is gone.
+  - apiGroups: [""]
+    resources: [namespaces]
+    resourceNames: {{ toJson . }}
+    verbs: [get]
+  {{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding

@@ -1,4 +1,5 @@
 {{- if include "holdfast.testEndpoint" . }}
+{{- $trust := include "holdfast.testTrust" . }}
 # Acquires a lock, prints its holder and releases it. `helm test --logs` shows the output.
 apiVersion: v1
 kind: Pod
@@ -30,9 +31,26 @@ spec:
       image: {{ include "holdfast.image" . | quote }}
       imagePullPolicy: {{ .Values.image.pullPolicy }}
       command: ["holdfast", "lock", "run", "helm-test", "--wait", "60s", "--", "holdfast", "lock", "get", "helm-test"]
+      {{- if $trust }}
+      volumeMounts:
+        - name: holdfast
+          mountPath: /var/run/secrets/holdfast.dev
+      {{- else }}
       env:
         - name: HOLDFAST_ENDPOINT
           value: {{ include "holdfast.testEndpoint" . | quote }}
+      {{- end }}
       securityContext:
         {{- include "holdfast.containerSecurity" . | nindent 8 }}
+  {{- if $trust }}
+  volumes:
+    - name: holdfast
+      projected:
+        sources:
+          - configMap:
+              name: {{ $trust }}
+          - serviceAccountToken:
+              path: token
+              audience: {{ $trust }}
+  {{- end }}
 {{- end }}
