@@ -54,6 +54,19 @@ pub(crate) enum FailedAttempt {
     Uncertain { error: AttemptError, retry_after: Option<Duration>, replays: bool },
 }
 
+impl FailedAttempt {
+    /// Makes a 401 retryable: the credential may be renewed, or another node may already know its key.
+    pub(crate) fn retrying_unauthenticated(self) -> Self {
+        match self {
+            Self::Final(ClientError::Problem(problem)) if problem.code() == ErrorCode::Unauthenticated => {
+                let error = AttemptError::Problem(problem);
+                Self::NotApplied { error, retry_after: None, retry_target: RetryTarget::OtherEndpoint }
+            }
+            Self::Final(_) | Self::NotApplied { .. } | Self::Uncertain { .. } => self,
+        }
+    }
+}
+
 /// The destination of the next attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RetryTarget {

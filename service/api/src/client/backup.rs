@@ -55,7 +55,7 @@ impl Client {
             body: None,
         };
         let deadline = CallDeadline::after(self.timeouts.overall);
-        let (mut endpoint, mut attempts) = (self.transport.current(), 0);
+        let (mut endpoint, mut attempts, mut tls_faults) = (self.transport.current(), 0, 0);
         loop {
             attempts += 1;
             let timeout = deadline.remaining().min(self.timeouts.attempt);
@@ -78,7 +78,7 @@ impl Client {
                 endpoint = self.transport.after(endpoint);
             }
             let pause = self.transport.pause(attempts, retry_after, retry_target);
-            if deadline.remaining() <= pause {
+            if deadline.remaining() <= pause || self.transport.is_misconfigured(&mut tls_faults, &error) {
                 return Err(not_applied_error(attempts, error));
             }
             tokio::time::sleep(pause).await;

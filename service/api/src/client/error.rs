@@ -1,6 +1,6 @@
 //! The error types of the client.
 
-use std::{fmt, time::Duration};
+use std::{fmt, path::Path, time::Duration};
 
 use crate::{
     client::sse::StreamFault,
@@ -91,7 +91,7 @@ impl fmt::Display for InvalidRequest {
 #[derive(Debug, thiserror::Error)]
 pub enum AttemptError {
     /// The connection failed, so the request was not sent.
-    #[error("cannot connect: {0}")]
+    #[error("cannot connect: {}{}", .0, tls_fault(.0).map(|fault| format!(": {fault}")).unwrap_or_default())]
     Connect(#[source] reqwest::Error),
     /// The connection broke or timed out. The request may have been sent.
     #[error("no response: {0}")]
@@ -117,6 +117,45 @@ pub enum AttemptError {
     /// A stream delivered no data for this long.
     #[error("no data received for {0:?}")]
     Silent(Duration),
+}
+
+/// A TLS misconfiguration, which retries do not fix.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum TlsFault {
+    /// The endpoint is `https://`, but the server speaks plain HTTP.
+    #[error("the server does not speak TLS")]
+    NotTls,
+    /// No trusted CA has signed the server's certificate.
+    #[error("the server's certificate is not signed by a trusted CA")]
+    UnknownCa,
+    /// The server's certificate lacks the expected name.
+    #[error("the server's certificate is for another name")]
+    WrongName,
+    /// The server's certificate has expired, or is not valid yet.
+    #[error("the server's certificate has expired, or is not valid yet")]
+    Expired,
+    /// The server's certificate is unacceptable for another reason.
+    #[error("the server's certificate is invalid")]
+    InvalidCertificate,
+}
+
+impl AttemptError {
+    /// Returns the TLS misconfiguration that made this attempt fail, if there is one.
+    #[must_use]
+    pub fn tls_fault(&self) -> Option<TlsFault> {
+        if let Self::Connect(error) = self { tls_fault(error) } else { None }
+    }
+}
+
+#[cfg(feature = "tls")]
+fn tls_fault(error: &reqwest::Error) -> Option<TlsFault> {
+    super::tls::fault_of(error)
+}
+
+#[cfg(not(feature = "tls"))]
+const fn tls_fault(_error: &reqwest::Error) -> Option<TlsFault> {
+    None
 }
 
 impl ClientError {
@@ -165,19 +204,49 @@ impl From<Problem> for ClientError {
     }
 }
 
+const ENDPOINT_FORMS: &str = if cfg!(feature = "tls") {
+    "expected http://host:port or host:port, with an optional path; or https:// for TLS"
+} else {
+    "expected http://host:port or host:port, with an optional path; https:// requires the feature `tls` of holdfast-api"
+};
+
 /// The error returned when a client cannot be built.
 #[derive(Debug, thiserror::Error)]
 pub enum BuildError {
     /// The list of endpoints is empty.
     #[error("at least one endpoint is required")]
     NoEndpoint,
-    /// An endpoint is not of the form `http://host:port` or `host:port`, with an optional path.
-    #[error("invalid endpoint {0:?}: expected http://host:port or host:port, with an optional path")]
+    /// An endpoint is not of the form `http://host:port`, `https://host:port` or `host:port`, with an optional
+    /// path; or it is `https://` and the feature `tls` is off.
+    #[error("invalid endpoint {0:?}: {ENDPOINT_FORMS}")]
     Endpoint(String),
-    /// The admin token contains characters that are not allowed.
-    #[error("the admin token must contain only visible ASCII characters")]
+    /// The token contains characters that are not allowed.
+    #[error("the token must contain only visible ASCII characters")]
     Token,
     /// The HTTP client could not be created.
     #[error("cannot create the HTTP client: {0}")]
     Http(#[from] reqwest::Error),
+}
+
+/// An unusable client setting. The message names the file or variable, and never quotes a credential.
+#[derive(Debug, thiserror::Error)]
+#[error("{message}")]
+pub struct SetupError {
+    message: String,
+}
+
+impl SetupError {
+    pub(super) const fn new(message: String) -> Self {
+        Self { message }
+    }
+
+    pub(super) fn file(kind: &str, path: &Path, why: impl fmt::Display) -> Self {
+        Self::new(format!("{kind} {}: {why}", path.display()))
+    }
+}
+
+impl From<BuildError> for SetupError {
+    fn from(error: BuildError) -> Self {
+        Self::new(error.to_string())
+    }
 }

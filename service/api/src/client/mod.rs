@@ -26,6 +26,7 @@
 //!   a clock that keeps running during a system suspend.
 //! - [`Client::watch_config`] returns a [`Watch`], an event stream that resumes on any endpoint.
 //! - [`Client::back_up`] downloads a [`Backup`] of the whole store.
+//! - With the feature `tls`, `Client::from_environment` connects a Kubernetes pod to a secure cluster.
 //!
 //! The client retries a request only if the retry cannot apply it twice. Every write that is not idempotent
 //! by id carries an `Idempotency-Key`, by default a new one per call. If a call fails,
@@ -36,14 +37,17 @@
 //!
 //! See `docs/client.md` in the repository for a guide with more examples.
 
+mod access;
 mod acquire;
 mod attempt;
 mod backup;
+mod builder;
 mod claims;
 mod clock;
 mod cluster;
 mod compat;
 mod config;
+mod credentials;
 mod error;
 mod guard;
 mod hedge;
@@ -52,7 +56,11 @@ mod level;
 mod locks;
 mod pool;
 mod session;
+#[cfg(feature = "tls")]
+mod settings;
 mod sse;
+#[cfg(feature = "tls")]
+mod tls;
 mod transport;
 mod watch;
 
@@ -63,30 +71,33 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use reqwest::{
-    Method, Url,
-    header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, InvalidHeaderValue},
+    Method,
+    header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue},
 };
 use serde::{Serialize, de::DeserializeOwned};
 
 use crate::{
     client::{
         attempt::WireRequest,
-        compat::ResponseDecoder,
         hedge::Hedge,
-        pool::Pool,
-        transport::{CallResponse, ClientTimeouts, OnRetry, Transport},
+        transport::{CallResponse, ClientTimeouts, Transport},
     },
     header,
 };
 
 pub use backup::Backup;
+pub use builder::ClientBuilder;
 pub use clock::{BootClock, LeaseClock, LeaseTime, ManualClock, Sleep};
 pub use config::{ConfigValue, ConfigWritten, IdempotencyKey, TxnOptions, WriteCondition, WriteOptions};
-pub use error::{AttemptError, BuildError, ClientError, InvalidRequest, ProtocolError};
+pub use error::{AttemptError, BuildError, ClientError, InvalidRequest, ProtocolError, SetupError, TlsFault};
 pub use guard::{LockGuard, LockRequest};
 pub use lease::Lost;
 pub use session::{Session, SessionBuilder};
+#[cfg(feature = "tls")]
+pub use settings::{ClientSettings, POD_DIR};
 pub use sse::StreamFault;
+#[cfg(feature = "tls")]
+pub use tls::TlsOptions;
 pub use watch::{Watch, WatchError, WatchItem, Watched};
 
 pub(crate) use transport::Replay;
@@ -137,127 +148,10 @@ pub struct Client {
     transport: Arc<Transport>,
     clock: Arc<dyn LeaseClock>,
     timeouts: ClientTimeouts,
-}
-
-/// A builder for a [`Client`].
-#[derive(Debug)]
-#[must_use]
-pub struct ClientBuilder {
-    endpoints: Vec<String>,
-    authorization: Option<Result<HeaderValue, InvalidHeaderValue>>,
-    clock: Arc<dyn LeaseClock>,
-    timeouts: ClientTimeouts,
-    on_retry: Option<OnRetry>,
-    decoder: ResponseDecoder,
-}
-
-impl ClientBuilder {
-    /// Sets the timeout of one attempt, after which the call is retried. The default is 5 s. A request that
-    /// waits for a lock gets its wait time in addition.
-    pub const fn attempt_timeout(mut self, timeout: Duration) -> Self {
-        self.timeouts.attempt = timeout;
-        self
-    }
-
-    /// Sets the timeout of a whole call, including retries. The default is 30 s. A request that waits for a
-    /// lock gets its wait time in addition.
-    pub const fn deadline(mut self, deadline: Duration) -> Self {
-        self.timeouts.overall = deadline;
-        self
-    }
-
-    /// Sets how long a watch may receive no events before it reconnects. The default is 2.5 s; the server
-    /// sends a progress event every second.
-    pub const fn silence_limit(mut self, silence: Duration) -> Self {
-        self.timeouts.silence = silence;
-        self
-    }
-
-    /// Sets the admin token for membership changes, backups and forced releases. The token is sent in
-    /// cleartext with every request, to every endpoint that is used.
-    pub fn admin_token(mut self, token: &str) -> Self {
-        let value = HeaderValue::from_str(&format!("Bearer {token}")).map(|mut value| {
-            value.set_sensitive(true);
-            value
-        });
-        self.authorization = Some(value);
-        self
-    }
-
-    /// Sets a callback that receives the endpoint and the error of every attempt that fails without a
-    /// definite result, and of every watch connection that breaks. It runs before the retry, if there is one,
-    /// and must not block.
-    pub fn on_retry(mut self, callback: impl Fn(&str, &AttemptError) + Send + Sync + 'static) -> Self {
-        self.on_retry = Some(OnRetry(Box::new(callback)));
-        self
-    }
-
-    /// Sets a callback that receives the name and value of each field of a successful response or an event
-    /// that the client replaced or skipped because it does not know the value. This happens only with a newer
-    /// server. The callback must not block.
-    pub fn on_unknown(mut self, callback: impl Fn(&str, &str) + Send + Sync + 'static) -> Self {
-        self.decoder = ResponseDecoder(Some(Arc::new(callback)));
-        self
-    }
-
-    /// Sets the clock on which leases are measured. The default is [`BootClock`].
-    pub fn clock(mut self, clock: Arc<dyn LeaseClock>) -> Self {
-        self.clock = clock;
-        self
-    }
-
-    /// Builds the client without sending any request.
-    ///
-    /// # Errors
-    /// [`BuildError`] if there is no endpoint, an endpoint is malformed, or the admin token is invalid.
-    pub fn build(self) -> Result<Client, BuildError> {
-        let endpoints =
-            self.endpoints.iter().map(|text| parse_endpoint(text)).collect::<Result<Vec<_>, _>>()?;
-        if endpoints.is_empty() {
-            return Err(BuildError::NoEndpoint);
-        }
-        let mut every_call = HeaderMap::new();
-        if let Some(authorization) = self.authorization {
-            every_call.insert(AUTHORIZATION, authorization.map_err(|_| BuildError::Token)?);
-        }
-        let pool = Pool::new(every_call, self.timeouts.attempt.min(CONNECT_TIMEOUT_MAX))?;
-        let transport = Arc::new(Transport::new(pool, endpoints, self.on_retry, self.decoder));
-        Ok(Client { transport, clock: self.clock, timeouts: self.timeouts })
-    }
-}
-
-fn parse_endpoint(text: &str) -> Result<Url, BuildError> {
-    let invalid = || BuildError::Endpoint(text.to_owned());
-    let with_scheme = if text.contains("://") { text.to_owned() } else { format!("http://{text}") };
-    let url = Url::parse(&with_scheme).map_err(|_| invalid())?;
-    let bare = url.scheme() == "http"
-        && url.query().is_none()
-        && url.fragment().is_none()
-        && url.username().is_empty()
-        && url.password().is_none();
-    if bare { Ok(url) } else { Err(invalid()) }
+    namespace: Arc<str>,
 }
 
 impl Client {
-    /// Returns a builder for a client of these endpoints, each `http://host:port` or `host:port`, followed
-    /// by a path if a reverse proxy serves the API below one. The client starts with the first endpoint.
-    pub fn builder(endpoints: impl IntoIterator<Item = impl Into<String>>) -> ClientBuilder {
-        ClientBuilder {
-            endpoints: endpoints.into_iter().map(Into::into).collect(),
-            authorization: None,
-            clock: Arc::new(BootClock),
-            timeouts: ClientTimeouts {
-                attempt: ATTEMPT_TIMEOUT_DEFAULT,
-                overall: DEADLINE_DEFAULT,
-                silence: SILENCE_DEFAULT,
-                hedge: HEDGE_DELAY,
-                overdue: OVERDUE_AFTER,
-            },
-            on_retry: None,
-            decoder: ResponseDecoder::default(),
-        }
-    }
-
     /// Creates a client for these endpoints with the default timeouts.
     ///
     /// # Errors
@@ -284,6 +178,18 @@ impl Client {
     #[must_use]
     pub const fn deadline(&self) -> Duration {
         self.timeouts.overall
+    }
+
+    /// Returns the endpoints as URLs.
+    pub fn endpoints(&self) -> impl Iterator<Item = &str> {
+        self.transport.endpoints.iter().map(|url| url.as_str().trim_end_matches('/'))
+    }
+
+    /// Returns the namespace that the environment or the pod directory names, or else `default`. Calls do not use
+    /// it implicitly: pass it as their namespace.
+    #[must_use]
+    pub fn default_namespace(&self) -> &str {
+        &self.namespace
     }
 
     pub(crate) fn clock(&self) -> &Arc<dyn LeaseClock> {

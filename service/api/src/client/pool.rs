@@ -8,23 +8,28 @@ use std::{
     time::Duration,
 };
 
-use reqwest::header::HeaderMap;
-
 use crate::client::{POOL_IDLE, TCP_USER_TIMEOUT};
+
+/// The settings of every connection.
+#[derive(Debug)]
+pub(crate) struct PoolSettings {
+    pub(crate) connect_timeout: Duration,
+    #[cfg(feature = "tls")]
+    pub(crate) tls: crate::client::TlsOptions,
+}
 
 /// The connections that the clones of a client share.
 #[derive(Debug)]
 pub(crate) struct Pool {
-    headers: HeaderMap,
-    connect_timeout: Duration,
+    settings: PoolSettings,
     shared: Mutex<reqwest::Client>,
 }
 
 impl Pool {
-    /// Creates an empty pool. Every request carries `headers`.
-    pub(crate) fn new(headers: HeaderMap, connect_timeout: Duration) -> reqwest::Result<Self> {
-        let shared = Mutex::new(build(&headers, connect_timeout)?);
-        Ok(Self { headers, connect_timeout, shared })
+    /// Creates an empty pool.
+    pub(crate) fn new(settings: PoolSettings) -> reqwest::Result<Self> {
+        let shared = Mutex::new(build(&settings)?);
+        Ok(Self { settings, shared })
     }
 
     /// Returns the HTTP client that reuses the shared connections.
@@ -35,7 +40,15 @@ impl Pool {
     /// Returns an HTTP client without any connection.
     pub(crate) fn fresh(&self) -> reqwest::Client {
         // The same settings have been built once already.
-        build(&self.headers, self.connect_timeout).unwrap_or_else(|_| self.shared())
+        build(&self.settings).unwrap_or_else(|_| self.shared())
+    }
+
+    /// Returns whether a new connection may present another client certificate.
+    pub(crate) fn identity_can_change(&self) -> bool {
+        #[cfg(feature = "tls")]
+        return self.settings.tls.identity_can_change();
+        #[cfg(not(feature = "tls"))]
+        false
     }
 
     /// Shares the connections of `http` from here on. Requests in flight are not affected.
@@ -44,15 +57,17 @@ impl Pool {
     }
 }
 
-fn build(headers: &HeaderMap, connect_timeout: Duration) -> reqwest::Result<reqwest::Client> {
-    reqwest::Client::builder()
+fn build(settings: &PoolSettings) -> reqwest::Result<reqwest::Client> {
+    let builder = reqwest::Client::builder();
+    #[cfg(feature = "tls")]
+    let builder = builder.tls_backend_preconfigured(settings.tls.rustls_config());
+    builder
         .http1_only()
         .no_proxy()
-        .default_headers(headers.clone())
         .redirect(reqwest::redirect::Policy::none())
         // Only the transport retries, because only it knows which requests are idempotent.
         .retry(reqwest::retry::never())
-        .connect_timeout(connect_timeout)
+        .connect_timeout(settings.connect_timeout)
         .pool_idle_timeout(POOL_IDLE)
         .tcp_nodelay(true)
         .tcp_keepalive(TCP_USER_TIMEOUT / 2)

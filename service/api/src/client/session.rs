@@ -301,7 +301,8 @@ impl KeepaliveTask {
                 () = clock.sleep_until(due_at) => {
                     last_sent_at = clock.now();
                     // Retrying beyond the lease is pointless, because the session is lost by then.
-                    let client = self.client.with_deadline(self.lease.remaining());
+                    let mut client = self.client.with_deadline(self.lease.remaining());
+                    client.timeouts.is_persistent = true;
                     // An error that does not end the session may be transient, and the next keepalive is due
                     // soon enough.
                     let _ = keep_alive_once(&client, &self.id, &self.lease).await;
@@ -336,7 +337,7 @@ impl KeepaliveTask {
 /// Returns whether retrying a release that failed with this error is pointless.
 fn is_definite(error: &ClientError) -> bool {
     match error {
-        ClientError::Problem(problem) => !problem.retryable,
+        ClientError::Problem(problem) => !problem.retryable && problem.code() != ErrorCode::Unauthenticated,
         ClientError::Protocol { .. } | ClientError::InvalidRequest(_) => true,
         ClientError::OutcomeUnknown { .. } | ClientError::Unreachable { .. } => false,
     }

@@ -12,12 +12,15 @@
 
 use std::{
     fmt,
-    sync::atomic::{AtomicUsize, Ordering},
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
     time::Duration,
 };
 
 use rand::Rng;
-use reqwest::Url;
+use reqwest::{Url, header::AUTHORIZATION};
 use tokio::time::Instant;
 
 use crate::{
@@ -26,6 +29,7 @@ use crate::{
         attempt::{FailedAttempt, RetryTarget, WireRequest, WireResponse, attempt, open},
         clock::{CallDeadline, LeaseClock, LeaseTime},
         compat::ResponseDecoder,
+        credentials::BearerToken,
         error::{AttemptError, ClientError, InvalidRequest},
         hedge::{Hedge, Round},
         pool::Pool,
@@ -68,12 +72,15 @@ pub(crate) struct ClientTimeouts {
     pub(crate) hedge: Duration,
     /// The delay before a write to a session or claim is hedged.
     pub(crate) overdue: Duration,
+    /// Whether a call uses all its time even after a 401 or a TLS fault, in case a file is replaced meanwhile.
+    pub(crate) is_persistent: bool,
 }
 
 type RetryCallback = dyn Fn(&str, &AttemptError) + Send + Sync;
 
 /// The callback for failed attempts.
-pub(crate) struct OnRetry(pub(crate) Box<RetryCallback>);
+#[derive(Clone)]
+pub(crate) struct OnRetry(pub(crate) Arc<RetryCallback>);
 
 impl fmt::Debug for OnRetry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -97,21 +104,23 @@ pub(crate) struct CallResponse {
 pub(crate) struct Transport {
     pub(super) pool: Pool,
     pub(super) decoder: ResponseDecoder,
-    endpoints: Vec<Url>,
+    pub(super) endpoints: Vec<Url>,
+    token: Option<BearerToken>,
     on_retry: Option<OnRetry>,
     /// The index of the endpoint that responded last. Calls start there.
     current: AtomicUsize,
 }
 
 impl Transport {
-    pub(crate) fn new(
+    pub(super) fn new(
         pool: Pool,
         endpoints: Vec<Url>,
+        token: Option<BearerToken>,
         on_retry: Option<OnRetry>,
         decoder: ResponseDecoder,
     ) -> Self {
         assert!(!endpoints.is_empty(), "a transport has at least one endpoint");
-        Self { pool, decoder, endpoints, on_retry, current: AtomicUsize::new(0) }
+        Self { pool, decoder, endpoints, token, on_retry, current: AtomicUsize::new(0) }
     }
 
     /// Makes attempts until the outcome is definite or the deadline has passed.
@@ -125,15 +134,22 @@ impl Transport {
         let started_at = Instant::now();
         let deadline = CallDeadline::after(timeouts.overall.saturating_add(call.wait));
         let send = |http: reqwest::Client, endpoint: usize| async move {
-            let (request, wait) = call.attempt_at(started_at.elapsed());
+            let (mut request, wait) = call.attempt_at(started_at.elapsed());
             let url = self.url(endpoint, &request.path_and_query).map_err(FailedAttempt::Final)?;
+            self.authorize(endpoint, &mut request);
             let timeout = deadline.remaining().min(timeouts.attempt.saturating_add(wait));
             let sent_at = clock.now();
-            attempt(&http, url, &request, timeout).await.map(|wire| (wire, sent_at))
+            let result = attempt(&http, url, &request, timeout).await.map(|wire| (wire, sent_at));
+            if timeouts.is_persistent {
+                result.map_err(FailedAttempt::retrying_unauthenticated)
+            } else {
+                result
+            }
         };
         let mut next = self.current();
         let mut state = CallState { replay: call.replay, attempts: 0, uncertain: false };
         let (mut failures, mut last) = (0, AttemptError::NoTime);
+        let mut tls_faults = 0;
         while !deadline.remaining().is_zero() {
             let Round { result, endpoint, attempts, uncertain } = self.round(next, hedge, send).await;
             state.attempts += attempts;
@@ -164,6 +180,9 @@ impl Transport {
                     (retry_after, RetryTarget::OtherEndpoint)
                 }
             };
+            if !timeouts.is_persistent && self.is_misconfigured(&mut tls_faults, &last) {
+                break;
+            }
             next = if retry_target == RetryTarget::SameEndpoint { endpoint } else { self.after(endpoint) };
             failures += 1;
             let pause = self.pause(failures, retry_after, retry_target);
@@ -175,6 +194,25 @@ impl Transport {
             }
         }
         Err(state.give_up(last))
+    }
+
+    fn authorize(&self, endpoint: usize, request: &mut WireRequest) {
+        if let Some(header) =
+            self.token.as_ref().and_then(|token| token.header_for(&self.endpoints[endpoint]))
+        {
+            request.headers.insert(AUTHORIZATION, header);
+        }
+    }
+
+    /// Returns whether a credential comes from a file, so that a later attempt may have a new one.
+    pub(crate) fn credential_can_change(&self) -> bool {
+        self.token.as_ref().map_or_else(|| self.pool.identity_can_change(), BearerToken::can_change)
+    }
+
+    /// Counts consecutive TLS faults, and returns whether every endpoint has had one.
+    pub(crate) fn is_misconfigured(&self, tls_faults: &mut u32, error: &AttemptError) -> bool {
+        *tls_faults = if error.tls_fault().is_some() { tls_faults.saturating_add(1) } else { 0 };
+        u32::try_from(self.endpoints.len()).unwrap_or(u32::MAX).max(CONNECTIONS_PER_PAUSE) <= *tls_faults
     }
 
     /// Reports a failed attempt, and stops reusing connections if they may lead to a node that cannot serve.
@@ -207,7 +245,9 @@ impl Transport {
     ) -> Round<reqwest::Response> {
         let send = |http: reqwest::Client, endpoint: usize| async move {
             let url = self.url(endpoint, &request.path_and_query).map_err(FailedAttempt::Final)?;
-            open(&http, url, request, timeout).await
+            let mut request = request.clone();
+            self.authorize(endpoint, &mut request);
+            open(&http, url, &request, timeout).await
         };
         self.round(first, hedge, send).await
     }
@@ -291,14 +331,18 @@ impl CallState {
     }
 
     /// Ends the call with a rejection. The rejection covers earlier attempts only if the server looked up the
-    /// idempotency record. It does not when its disk is full, and may not have for an unknown code.
+    /// idempotency record. It does not when it denies access or its disk is full, and may not have for an
+    /// unknown code.
     fn rejected(self, mut error: ClientError) -> ClientError {
         if let ClientError::Problem(problem) = &mut error
             && self.uncertain
             && self.replay != Replay::Read
             && problem.applied == Applied::No
             && (self.replay == Replay::ById
-                || matches!(problem.known_code(), Some(ErrorCode::DiskReserve) | None))
+                || matches!(
+                    problem.known_code(),
+                    Some(ErrorCode::DiskReserve | ErrorCode::Unauthenticated | ErrorCode::Forbidden) | None
+                ))
         {
             problem.applied = Applied::Unknown;
         }

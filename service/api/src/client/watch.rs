@@ -189,7 +189,8 @@ impl WatchError {
     }
 }
 
-/// An event stream that resumes automatically after leader changes, node restarts and broken connections.
+/// An event stream that resumes automatically after leader changes, node restarts, broken connections and the
+/// renewal of its credential.
 ///
 /// If the query has no starting point, the watch starts at the store's revision when it connects. That
 /// starting point is fixed only once the first item is delivered; a reconnect before then moves it.
@@ -228,6 +229,10 @@ struct ReconnectState {
     /// The deadline for the first frame. `None` once a frame has arrived.
     deadline: Option<CallDeadline>,
     has_connected: bool,
+    /// The number of consecutive TLS faults.
+    tls_faults: u32,
+    /// The deadline for a new credential, after a 401.
+    credential_deadline: Option<CallDeadline>,
 }
 
 impl Client {
@@ -357,9 +362,14 @@ impl<C: Watched> Watch<C> {
         let hedge = Hedge::After(self.client.timeouts.hedge);
         let round = self.client.transport.open(self.endpoint, &request, timeout, hedge).await;
         self.endpoint = round.endpoint;
-        match round.result {
+        match round.result.map_err(|failure| self.await_credential(failure)) {
             Ok(response) => self.connected(response),
             Err(FailedAttempt::NotApplied { error, retry_after, retry_target }) => {
+                if !self.retry.has_connected
+                    && self.client.transport.is_misconfigured(&mut self.retry.tls_faults, &error)
+                {
+                    return Err(not_applied_error(mem::take(&mut self.retry).failures + 1, error).into());
+                }
                 self.failed(error, retry_after, retry_target);
                 Ok(())
             }
@@ -369,6 +379,28 @@ impl<C: Watched> Watch<C> {
             }
             Err(FailedAttempt::Final(error)) => Err(watch_error(error)),
         }
+    }
+
+    /// Gives a watch that has been open the client's deadline to find a renewed credential in its file.
+    fn await_credential(&mut self, failure: FailedAttempt) -> FailedAttempt {
+        let is_unauthenticated = matches!(&failure, FailedAttempt::Final(error) if error.code() == Some(ErrorCode::Unauthenticated));
+        if !(is_unauthenticated && self.retry.has_connected && self.client.transport.credential_can_change())
+        {
+            return failure;
+        }
+        let overall = self.client.timeouts.overall;
+        if self
+            .retry
+            .credential_deadline
+            .get_or_insert_with(|| CallDeadline::after(overall))
+            .remaining()
+            .is_zero()
+        {
+            return failure;
+        }
+        // A connection keeps the client certificate with which it was opened.
+        self.client.transport.pool.replace(self.client.transport.pool.fresh());
+        failure.retrying_unauthenticated()
     }
 
     fn request(&self) -> WireRequest {
@@ -532,7 +564,8 @@ impl<C: Watched> Watch<C> {
     /// Handles an `error` event, with which the server ends the stream.
     fn handle_error(&mut self, frame: &SseFrame) -> Result<(), WatchError> {
         let problem: Problem = self.read_data(frame)?;
-        if !problem.retryable {
+        // After a credential has expired, the next connection may have a new one.
+        if !problem.retryable && problem.code() != ErrorCode::Unauthenticated {
             return Err(watch_error(problem.into()));
         }
         // The watch's own position takes precedence over the server's, and a partial state has no position.

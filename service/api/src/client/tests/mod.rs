@@ -3,6 +3,7 @@
 mod backup;
 mod compat;
 mod config;
+mod credentials;
 mod failover;
 mod guard;
 mod mock_server;

@@ -397,8 +397,9 @@ fn an_endpoint_is_a_host_with_an_optional_port_and_path() {
     for good in ["127.0.0.1:7700", "http://localhost:7700", "http://[::1]:7700/", "localhost/api"] {
         assert!(Client::new([good]).is_ok(), "{good}");
     }
-    for bad in ["", "https://localhost:7700", "http://localhost/?a", "http://user@localhost", "localhost:x"] {
+    for bad in ["", "ftp://localhost:7700", "http://localhost/?a", "http://user@localhost", "localhost:x"] {
         assert!(Client::new([bad]).is_err(), "{bad}");
     }
+    assert_eq!(Client::new(["https://localhost:7700"]).is_ok(), cfg!(feature = "tls"));
     assert!(Client::new(Vec::<String>::new()).is_err());
 }

@@ -433,3 +433,46 @@ async fn the_watch_of_a_session_ends_with_it() {
     }
     assert_eq!(server.lines(), ["GET /v1/sessions/s/events"]);
 }
+
+fn expired_after(revision: u64) -> MockAction {
+    let expired = Problem::new(ErrorCode::Unauthenticated, "the token has expired");
+    stream(change(revision) + &error(&expired), StreamEnd::Finish)
+}
+
+#[tokio::test]
+async fn a_watch_waits_for_its_token_file_to_be_renewed() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, "old").unwrap();
+    let (respond, signal) = oneshot::channel();
+    let rejected =
+        MockAction::RespondWhen(signal, problem(Problem::new(ErrorCode::Unauthenticated, "expired")));
+    let server = MockServer::start([expired_after(5), rejected, stream(change(6), StreamEnd::Stay)]).await;
+    let mut watch = watch_of(&unhedged(Client::builder([server.address()]).token_file(file.path()).unwrap()));
+    let (items, ()) = tokio::join!(items(&mut watch, 2), async {
+        server.wait_for(2).await;
+        std::fs::write(&file, "new").unwrap();
+        respond.send(()).unwrap();
+    });
+    assert_eq!(items, ["change 5", "change 6"]);
+    let resumed = &server.requests()[2];
+    assert_eq!(
+        (resumed.headers["authorization"].as_str(), last_event_id(resumed)),
+        ("Bearer new", Some("ab-5"))
+    );
+}
+
+#[tokio::test]
+async fn a_watch_fails_if_its_token_is_fixed_or_is_not_renewed_in_time() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, "old").unwrap();
+    for is_fixed in [true, false] {
+        let rejections = (0..10).map(|_| super::credentials::unauthenticated());
+        let server = MockServer::start(std::iter::once(expired_after(5)).chain(rejections)).await;
+        let builder = Client::builder([server.address()]).deadline(Duration::from_millis(200));
+        let builder = if is_fixed { builder.token("old") } else { builder.token_file(file.path()).unwrap() };
+        let mut watch = watch_of(&unhedged(builder));
+        assert_eq!(items(&mut watch, 1).await, ["change 5"]);
+        assert_eq!(with_timeout(watch.next()).await.unwrap_err().code(), Some(ErrorCode::Unauthenticated));
+        assert_eq!(server.requests().len() == 2, is_fixed);
+    }
+}
