@@ -18,11 +18,12 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use clap::{Args, Parser, Subcommand};
+use holdfast_api::client::{POD_DIR, TlsOptions};
 use holdfast_api::cluster::ClusterView;
 use tokio_util::sync::CancellationToken;
 
 use crate::harness::openapi::document;
-use crate::harness::{Polled, Workload, WorkloadOptions, poll, poll_every};
+use crate::harness::{CallScope, Polled, Workload, WorkloadOptions, http_builder, poll, poll_every};
 use crate::history::{Header, Ledger, Recording};
 
 /// The line that `run` prints when the load has started.
@@ -67,9 +68,10 @@ enum Command {
 
 #[derive(Clone, Debug, Args)]
 struct RunArgs {
-    /// The address that spreads connections over the members
+    /// The address that spreads connections over the members. Without it, the load connects over TLS with the
+    /// pod's Holdfast volume, and needs the role `monitor` in addition to `user`
     #[arg(long, value_name = "URL")]
-    endpoint: String,
+    endpoint: Option<String>,
     /// The prefix of all key and lock names; must be new to the cluster
     #[arg(long, value_name = "NAME")]
     scope: String,
@@ -104,13 +106,44 @@ pub async fn main(options: Options) -> Result<()> {
     }
 }
 
+/// The cluster under load.
+struct LoadTarget {
+    endpoint: String,
+    tls: TlsOptions,
+    scope: CallScope,
+}
+
+impl LoadTarget {
+    fn of(endpoint: Option<String>) -> Result<Self> {
+        if let Some(endpoint) = endpoint {
+            return Ok(Self { endpoint, tls: TlsOptions::default(), scope: CallScope::default() });
+        }
+        let dir = Path::new(POD_DIR);
+        let read = |name: &str| std::fs::read_to_string(dir.join(name)).map(|text| text.trim().to_owned());
+        let namespace = read("namespace").unwrap_or_else(|_| CallScope::default().namespace);
+        Ok(Self {
+            endpoint: read("endpoint").with_context(|| format!("read the endpoint in {POD_DIR}"))?,
+            tls: TlsOptions::default().ca_file(dir.join("ca.crt"))?,
+            scope: CallScope { namespace, token_file: Some(dir.join("token")) },
+        })
+    }
+
+    fn http(&self) -> reqwest::ClientBuilder {
+        http_builder().tls_backend_preconfigured(self.tls.rustls_config())
+    }
+}
+
 async fn run(args: RunArgs, folder: &Path) -> Result<()> {
     // Compiling the schemas takes a while. At the first response, that would count as an outage.
     document();
     let call_limit = Duration::from_secs(args.timeout);
-    let pools = writer_pools(&args.endpoint, call_limit).await?;
+    let target = LoadTarget::of(args.endpoint)?;
+    let pools = writer_pools(&target, call_limit).await?;
     let options = WorkloadOptions { call_limit, ..workload(args.seed, &args.scope) };
-    let work = Workload::new(options, vec![args.endpoint]).with_writer_pools(pools);
+    let work = Workload::new(options, vec![target.endpoint.clone()])
+        .with_http(target.http())?
+        .with_call_scope(target.scope)
+        .with_writer_pools(pools);
     let stop = CancellationToken::new();
     let order = async {
         work.recorder().wait_informative(WORKING_MIN, START_TIMEOUT).await?;
@@ -132,12 +165,13 @@ async fn run(args: RunArgs, folder: &Path) -> Result<()> {
 }
 
 /// Returns a pool with one open connection for each writer. Connects until every member has one of them.
-async fn writer_pools(endpoint: &str, timeout: Duration) -> Result<Vec<reqwest::Client>> {
-    let pool = || reqwest::Client::builder().no_proxy().timeout(timeout).build();
+async fn writer_pools(target: &LoadTarget, timeout: Duration) -> Result<Vec<reqwest::Client>> {
+    let pool = || target.http().timeout(timeout).build();
     let mut by_member = BTreeMap::new();
     let mut connect = async || {
         let pool = pool()?;
-        let view: ClusterView = pool.get(format!("{endpoint}/v1/cluster")).send().await?.json().await?;
+        let request = target.scope.authorize(pool.get(format!("{}/v1/cluster", target.endpoint)));
+        let view: ClusterView = request.send().await?.error_for_status()?.json().await?;
         by_member.insert(view.node_id, pool);
         let is_complete = view.members.iter().all(|member| by_member.contains_key(&member.id));
         ensure!(is_complete, "reached only {:?}", by_member.keys());
@@ -178,7 +212,7 @@ mod tests {
         let options = Options::try_parse_from(line).unwrap();
         assert_eq!(options.folder, Path::new("/load"));
         let Command::Run(args) = options.command else { panic!("it runs") };
-        assert_eq!((args.endpoint.as_str(), args.seed, args.timeout), ("http://a:7700", 7, 30));
+        assert_eq!((args.endpoint.as_deref(), args.seed, args.timeout), (Some("http://a:7700"), 7, 30));
         assert!(Options::try_parse_from(["holdfast-load", "run"]).is_err());
     }
 

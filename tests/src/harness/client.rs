@@ -1,7 +1,9 @@
-//! Sends one call over plain HTTP, classifies the response and records the operation.
+//! Sends one call without the client library, classifies the response and records the operation.
 //!
 //! The status code determines the outcome: 2xx is applied, 4xx and 503 are definitely not applied, and anything else is
 //! unknown. A failure to connect is not applied; a connection that breaks later has an unknown outcome.
+
+use std::path::PathBuf;
 
 use anyhow::Result;
 use reqwest::{Client, Method, RequestBuilder, StatusCode, header};
@@ -14,8 +16,30 @@ use crate::history::{
     Call, CallRejection, CallResult, ClaimName, ClientId, Condition, HeldClaim, LockName, Outcome, ValueId,
 };
 
-/// The namespace of all workloads.
-const NAMESPACE_URL: &str = "/v1/namespaces/default";
+/// The namespace and the credential of a client's calls.
+#[derive(Clone, Debug)]
+pub struct CallScope {
+    /// The namespace of the keys and locks.
+    pub namespace: String,
+    /// A file with a bearer token, which is read for every call.
+    pub token_file: Option<PathBuf>,
+}
+
+impl Default for CallScope {
+    fn default() -> Self {
+        Self { namespace: "default".to_owned(), token_file: None }
+    }
+}
+
+impl CallScope {
+    /// Adds the token to a request. If the file is unreadable, the node's 401 shows that.
+    pub fn authorize(&self, request: RequestBuilder) -> RequestBuilder {
+        match self.token_file.as_ref().and_then(|path| std::fs::read_to_string(path).ok()) {
+            Some(token) => request.bearer_auth(token.trim()),
+            None => request,
+        }
+    }
+}
 
 /// A response that violates the API.
 #[derive(Debug, thiserror::Error)]
@@ -48,6 +72,7 @@ pub struct CallClient {
     http: Client,
     recorder: Recorder,
     id: ClientId,
+    scope: CallScope,
 }
 
 struct ParsedResponse {
@@ -87,12 +112,18 @@ struct HolderBody {
 impl CallClient {
     /// Creates the client `id`. The timeout of `http` limits each call.
     pub fn new(http: Client, recorder: Recorder, id: ClientId) -> Self {
-        Self { http, recorder, id }
+        Self { http, recorder, id, scope: CallScope::default() }
+    }
+
+    /// Sets the namespace and the credential.
+    #[must_use]
+    pub fn with_scope(self, scope: CallScope) -> Self {
+        Self { scope, ..self }
     }
 
     /// Sends `call` to one node and records it with its outcome.
     pub async fn send(&self, api_url: &str, call: Call) -> Result<Outcome, CallError> {
-        let request = request(&self.http, api_url, &call);
+        let request = self.scope.authorize(request(&self.http, api_url, &self.scope.namespace, &call));
         let invoked_ns = self.recorder.now_ns();
         let sent = transmit(request).await;
         let at_ns = self.recorder.now_ns();
@@ -104,14 +135,15 @@ impl CallClient {
     }
 }
 
-fn request(http: &Client, api_url: &str, call: &Call) -> RequestBuilder {
+fn request(http: &Client, api_url: &str, namespace: &str, call: &Call) -> RequestBuilder {
     let url = |path: String| format!("{api_url}{path}");
-    let claim_url =
-        |lock: &LockName, claim: &ClaimName| url(format!("{NAMESPACE_URL}/locks/{lock}/claims/{claim}"));
+    let claim_url = |lock: &LockName, claim: &ClaimName| {
+        url(format!("/v1/namespaces/{namespace}/locks/{lock}/claims/{claim}"))
+    };
     match call {
-        Call::Read { key } => http.get(url(format!("{NAMESPACE_URL}/config/{key}"))),
+        Call::Read { key } => http.get(url(format!("/v1/namespaces/{namespace}/config/{key}"))),
         Call::Write { key, value, condition, guard } => {
-            let request = http.put(url(format!("{NAMESPACE_URL}/config/{key}")));
+            let request = http.put(url(format!("/v1/namespaces/{namespace}/config/{key}")));
             let request = conditional(request, *condition)
                 .header(header::CONTENT_TYPE, "text/plain")
                 .body(value.0.to_string());
@@ -123,7 +155,7 @@ fn request(http: &Client, api_url: &str, call: &Call) -> RequestBuilder {
             }
         }
         Call::Delete { key, condition } => {
-            conditional(http.delete(url(format!("{NAMESPACE_URL}/config/{key}"))), *condition)
+            conditional(http.delete(url(format!("/v1/namespaces/{namespace}/config/{key}"))), *condition)
         }
         Call::OpenSession { session, ttl_ms } => {
             http.put(url(format!("/v1/sessions/{session}"))).json(&json!({ "ttl_ms": ttl_ms }))
@@ -137,7 +169,7 @@ fn request(http: &Client, api_url: &str, call: &Call) -> RequestBuilder {
             http.put(claim_url(lock, claim)).json(&body)
         }
         Call::Release { lock, claim } => http.delete(claim_url(lock, claim)),
-        Call::LookAtLock { lock } => http.get(url(format!("{NAMESPACE_URL}/locks/{lock}"))),
+        Call::LookAtLock { lock } => http.get(url(format!("/v1/namespaces/{namespace}/locks/{lock}"))),
     }
 }
 
@@ -302,7 +334,9 @@ mod tests {
 
     #[test]
     fn a_guarded_cas_is_sent_with_its_headers() {
-        let request = request(&Client::new(), "http://127.0.0.1:1", &write()).build().unwrap();
+        let request = request(&crate::harness::http_client(), "http://127.0.0.1:1", "default", &write())
+            .build()
+            .unwrap();
         assert_eq!(request.method(), Method::PUT);
         assert_eq!(request.url().path(), "/v1/namespaces/default/config/k");
         assert_eq!(request.headers()["if-match"], "\"3\"");

@@ -1,15 +1,19 @@
 //! A cluster of real nodes, formed as an administrator would: one node bootstraps it, and each other node joins as a
 //! learner and is promoted when it has caught up.
 
+mod secure;
+
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
+use holdfast_api::access::AccessStatus;
 use reqwest::StatusCode;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::harness::binary::Binary;
 use crate::harness::cpu;
+use crate::harness::http::http_builder;
 use crate::harness::loop_disk::LoopDisk;
 use crate::harness::metrics::Metrics;
 use crate::harness::network::Network;
@@ -17,6 +21,7 @@ use crate::harness::node::{Node, NodeOptions};
 use crate::harness::openapi::send;
 use crate::harness::poll::{Polled, poll};
 use crate::harness::scratch::Scratch;
+use crate::harness::security::Security;
 
 /// Timeout of the harness's own requests.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -78,6 +83,9 @@ pub struct ClusterStatus {
     /// The members.
     #[serde(default)]
     pub members: Vec<Member>,
+    /// The access mode and the certificates, unless the node is in mode `open`.
+    #[serde(default)]
+    pub access: Option<AccessStatus>,
 }
 
 impl ClusterStatus {
@@ -92,6 +100,7 @@ pub struct Cluster {
     // Declared before `scratch`, so that the processes exit before their data is removed.
     nodes: Vec<Node>,
     http: reqwest::Client,
+    security: Option<Security>,
     scratch: Scratch,
     _cpu: cpu::CpuShare,
 }
@@ -132,8 +141,8 @@ impl Cluster {
     }
 
     async fn empty(scratch: Scratch) -> Result<Self> {
-        let http = reqwest::Client::builder().no_proxy().timeout(REQUEST_TIMEOUT).build()?;
-        Ok(Self { nodes: Vec::new(), http, scratch, _cpu: cpu::some().await })
+        let http = http_builder().timeout(REQUEST_TIMEOUT).build()?;
+        Ok(Self { nodes: Vec::new(), http, security: None, scratch, _cpu: cpu::some().await })
     }
 
     async fn formed(mut self) -> Result<Self> {
@@ -191,11 +200,14 @@ impl Cluster {
         bail!("start failed {START_ATTEMPTS} times: {}", self.nodes[index].describe())
     }
 
-    /// Starts one more node of the same binary, which waits to be added. Returns its index.
+    /// Starts one more node with the binary and the access mode of the first, which waits to be added. Returns its index.
     pub async fn start_another(&mut self, options: &NodeOptions) -> Result<usize> {
         let binary = self.nodes.first().context("there is a first node")?.binary().clone();
         let index = self.nodes.len();
-        let node = Node::new(&binary, self.scratch.path(), &format!("n{index}"), options.clone())?;
+        let mut node = Node::new(&binary, self.scratch.path(), &format!("n{index}"), options.clone())?;
+        if let Some(security) = &self.security {
+            node.secure(security, self.nodes[0].mode());
+        }
         self.nodes.push(node);
         self.first_start(index).await?;
         Ok(index)
@@ -439,7 +451,7 @@ impl Cluster {
         self.nodes.iter().map(Node::api_url).collect()
     }
 
-    /// The harness's own HTTP client, which has a short timeout.
+    /// The harness's own HTTP client, which has a short timeout. It sends the admin token of a secure cluster.
     pub fn http(&self) -> &reqwest::Client {
         &self.http
     }

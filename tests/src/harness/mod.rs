@@ -8,7 +8,7 @@
 //! ```
 //!
 //! [`openapi`] validates responses against the OpenAPI document. A [`Network`] gives every node its own host and
-//! creates partitions between them.
+//! creates partitions between them. [`Security`] has the certificates and the admin token of a secure cluster.
 //!
 //! Every wait polls a condition until a deadline. A timeout reports the last observed state and the tails of the nodes'
 //! logs. No process outlives the value that started it.
@@ -19,6 +19,8 @@ mod client;
 mod cluster;
 pub mod cpu;
 mod event_stream;
+mod http;
+pub mod issuer;
 mod log_tail;
 mod loop_disk;
 mod metrics;
@@ -32,15 +34,18 @@ mod ports;
 mod recorder;
 mod relay;
 mod scratch;
+mod security;
 mod shell;
 pub mod soak;
 mod workload;
 
 pub use binary::{Binary, write_program};
 pub use checkout::in_checkout;
-pub use client::{CallClient, CallError};
+pub use client::{CallClient, CallError, CallScope};
 pub use cluster::{Cluster, ClusterStatus, Member, SelfRecord};
 pub use event_stream::{EventStream, RejectedStream, SentEvent};
+pub use holdfast_runtime::tls::AccessMode;
+pub use http::{http_builder, http_client};
 pub use loop_disk::LoopDisk;
 pub use metrics::{MetricSample, Metrics, MetricsError};
 pub use nemesis::{FaultAction, FaultMix, InjectedFault, Nemesis, Schedule, ScheduledFault};
@@ -52,5 +57,6 @@ pub use ports::PortReservation;
 pub use recorder::{Recorder, save_recording};
 pub use relay::Relay;
 pub use scratch::Scratch;
+pub use security::{Security, TestCa, TestCertificate};
 pub use shell::{Shell, TerminalOutput};
 pub use workload::{OperationCounts, Workload, WorkloadOptions};

@@ -7,6 +7,7 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
+use holdfast_runtime::tls::AccessMode;
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 
 use crate::harness::binary::Binary;
@@ -15,6 +16,7 @@ use crate::harness::loop_disk::LoopDisk;
 use crate::harness::network::Host;
 use crate::harness::poll::{Polled, poll};
 use crate::harness::ports::PortReservation;
+use crate::harness::security::Security;
 
 /// Lines of a node's log that an error shows.
 const LOG_LINES_SHOWN: usize = 40;
@@ -59,6 +61,8 @@ pub struct Node {
     disk: Option<LoopDisk>,
     /// Its host in a private network, if it has one.
     host: Option<Host>,
+    security: Option<Security>,
+    mode: AccessMode,
 }
 
 impl Node {
@@ -68,7 +72,19 @@ impl Node {
         std::fs::create_dir_all(&data_dir).with_context(|| format!("create {}", data_dir.display()))?;
         let log = dir.join(format!("{name}.log"));
         let (name, binary, addresses) = (name.to_owned(), binary.clone(), pick_addresses()?);
-        Ok(Self { name, binary, options, data_dir, log, addresses, child: None, disk: None, host: None })
+        Ok(Self {
+            name,
+            binary,
+            options,
+            data_dir,
+            log,
+            addresses,
+            child: None,
+            disk: None,
+            host: None,
+            security: None,
+            mode: AccessMode::Open,
+        })
     }
 
     /// Places the node on its own host. Call this before the first start.
@@ -106,6 +122,11 @@ impl Node {
         if !has_flag(DISK_RESERVE[0]) {
             command.args(DISK_RESERVE);
         }
+        for (flag, value) in self.security.iter().flat_map(|security| security.flags(self.mode)) {
+            if !has_flag(flag) {
+                command.arg(flag).arg(value);
+            }
+        }
         command.args(&self.options.args);
         if !has_flag("--advertise-host") {
             command.args(["--advertise-host", &self.addresses.api.ip().to_string()]);
@@ -131,6 +152,16 @@ impl Node {
     /// Replaces the binary. Takes effect at the next start.
     pub fn set_binary(&mut self, binary: &Binary) {
         self.binary = binary.clone();
+    }
+
+    /// Sets the access mode, and the files that it needs. Takes effect at the next start.
+    pub fn secure(&mut self, security: &Security, mode: AccessMode) {
+        (self.security, self.mode) = (Some(security.clone()), mode);
+    }
+
+    /// Replaces the extra arguments, which override the flags of [`Self::secure`]. Takes effect at the next start.
+    pub fn set_args(&mut self, args: Vec<String>) {
+        self.options.args = args;
     }
 
     /// Sets an environment variable. Takes effect at the next start.
@@ -282,8 +313,23 @@ impl Node {
         &self.log
     }
 
-    /// The base URL of its REST API.
+    /// The access mode that [`Self::secure`] has set.
+    pub const fn mode(&self) -> AccessMode {
+        self.mode
+    }
+
+    /// The base URL of its REST API: `https` in a secure mode.
     pub fn api_url(&self) -> String {
+        if self.mode.is_secure() { self.tls_url() } else { self.plain_url() }
+    }
+
+    /// The `https` URL of its API port.
+    pub fn tls_url(&self) -> String {
+        format!("https://{}", self.addresses.api)
+    }
+
+    /// The `http` URL of its API port.
+    pub fn plain_url(&self) -> String {
         format!("http://{}", self.addresses.api)
     }
 

@@ -9,12 +9,17 @@ use serde_json::Value;
 use crate::harness::binary::Binary;
 
 /// Variables that affect the CLI. They are not inherited, so that only the test sets them.
-const REMOVED_ENV: [&str; 8] = [
+const REMOVED_ENV: [&str; 13] = [
     "HOLDFAST_TIMEOUT",
     "HOLDFAST_ENDPOINT",
     "HOLDFAST_NAMESPACE",
     "HOLDFAST_TOKEN",
     "HOLDFAST_TOKEN_FILE",
+    "HOLDFAST_CA_FILE",
+    "HOLDFAST_CERT_FILE",
+    "HOLDFAST_KEY_FILE",
+    "HOLDFAST_TLS_SERVER_NAME",
+    "HOLDFAST_POD_DIR",
     "NO_COLOR",
     "CLICOLOR",
     "CLICOLOR_FORCE",

@@ -15,7 +15,8 @@ use rand::{Rng as _, SeedableRng as _};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use crate::harness::client::CallClient;
+use crate::harness::client::{CallClient, CallScope};
+use crate::harness::http::http_builder;
 use crate::harness::recorder::Recorder;
 use crate::history::{
     Call, CallRejection, CallResult, ClaimName, ClientId, Condition, Guard, History, Key, LockName, Outcome,
@@ -124,12 +125,32 @@ pub struct Workload {
     endpoints: Vec<String>,
     recorder: Recorder,
     writer_pools: Vec<reqwest::Client>,
+    http: Option<reqwest::Client>,
+    call_scope: CallScope,
 }
 
 impl Workload {
     /// Prepares clients for the base URLs `endpoints`; nothing is sent yet.
     pub fn new(options: WorkloadOptions, endpoints: Vec<String>) -> Self {
-        Self { options, endpoints, recorder: Recorder::default(), writer_pools: Vec::new() }
+        Self {
+            options,
+            endpoints,
+            recorder: Recorder::default(),
+            writer_pools: Vec::new(),
+            http: None,
+            call_scope: CallScope::default(),
+        }
+    }
+
+    /// Builds the HTTP client from `http`, for example with a CA and a token.
+    pub fn with_http(self, http: reqwest::ClientBuilder) -> Result<Self> {
+        Ok(Self { http: Some(http.timeout(self.options.call_limit).build()?), ..self })
+    }
+
+    /// Sets the namespace and the credential of all calls.
+    #[must_use]
+    pub fn with_call_scope(self, call_scope: CallScope) -> Self {
+        Self { call_scope, ..self }
     }
 
     /// Gives the writers these connection pools, in order, instead of the one that all clients share.
@@ -142,13 +163,15 @@ impl Workload {
     /// first response that violates the API.
     pub async fn run(&self, stop: &CancellationToken) -> Result<History> {
         let mut clients = JoinSet::new();
-        let http = reqwest::Client::builder().no_proxy().timeout(self.options.call_limit).build()?;
+        let http =
+            self.http.clone().map_or_else(|| http_builder().timeout(self.options.call_limit).build(), Ok)?;
         let writers = self.options.writer_ids();
         let mut writer_pools = self.writer_pools.iter();
         for id in 0..writers.end {
             let http = if writers.contains(&id) { writer_pools.next().unwrap_or(&http) } else { &http };
             let client = WorkloadClient {
-                calls: CallClient::new(http.clone(), self.recorder.clone(), ClientId(id)),
+                calls: CallClient::new(http.clone(), self.recorder.clone(), ClientId(id))
+                    .with_scope(self.call_scope.clone()),
                 options: self.options.clone(),
                 endpoints: self.endpoints.clone(),
                 rng: StdRng::seed_from_u64(self.options.seed ^ (u64::from(id) << 32)),

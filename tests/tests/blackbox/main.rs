@@ -2,6 +2,7 @@
 //!
 //! Every scenario fails if it was vacuous: too few kills, writes or grants prove nothing.
 
+mod access;
 mod auth;
 mod backup;
 mod browsers;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use holdfast_tests::harness::openapi::send;
-use holdfast_tests::harness::{Cluster, Polled, poll};
+use holdfast_tests::harness::{Cluster, Polled, http_builder, poll};
 use reqwest::{Client, Method, RequestBuilder};
 use serde_json::{Value, json};
 
@@ -60,7 +60,7 @@ impl JsonResponse {
 impl ContractApi {
     /// The API of one node of the cluster.
     pub(super) fn of(cluster: &Cluster, index: usize) -> Result<Self> {
-        let http = Client::builder().no_proxy().timeout(REQUEST_TIMEOUT).build()?;
+        let http = http_builder().timeout(REQUEST_TIMEOUT).build()?;
         Ok(Self { http, url: cluster.nodes()[index].api_url() })
     }
 

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
-use holdfast_tests::harness::{Cluster, EventStream};
+use holdfast_tests::harness::{Cluster, EventStream, http_builder};
 use serde_json::{Value, json};
 use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpStream;
@@ -54,7 +54,7 @@ async fn isolate(cluster: &mut Cluster, node: usize, name: &str) -> Result<()> {
     let anonymous =
         begin(address, &raw_request("POST", format!("{lock}/claims")).json(&wait("anonymous"))).await?;
     wait_for_claims(address, &lock, &["named", "anonymous"]).await?;
-    let http = reqwest::Client::builder().no_proxy().build()?;
+    let http = http_builder().build()?;
     let mut streams = Vec::new();
     for path in [
         format!("{BASE}/watch"),

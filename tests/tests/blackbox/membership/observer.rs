@@ -6,7 +6,7 @@ use anyhow::{Context, Result, bail, ensure};
 use holdfast_api::client::{Client, WriteOptions};
 use holdfast_api::cluster::{MemberRole, Phase};
 use holdfast_api::query::{Consistency, ReadQuery};
-use holdfast_tests::harness::{Cluster, EventStream, NodeOptions, Shell};
+use holdfast_tests::harness::{Cluster, EventStream, NodeOptions, Shell, http_builder};
 use reqwest::StatusCode;
 
 use crate::membership::admin::{MembershipAdmin, TargetRole, join_request};
@@ -54,7 +54,7 @@ async fn observe(cluster: &mut Cluster) -> Result<()> {
     let voters = Client::new(&cluster.endpoints()[..OBSERVER])?;
     let here = Client::new([&cluster.endpoints()[OBSERVER]])?;
     let url = format!("{}/v1/namespaces/default/watch?prefix=seen", cluster.endpoints()[OBSERVER]);
-    let streaming = reqwest::Client::builder().no_proxy().build()?;
+    let streaming = http_builder().build()?;
     let mut stream = match EventStream::open(&streaming, &url, None).await? {
         Ok(stream) => stream,
         Err(rejected) => bail!("no stream: {rejected:?}"),

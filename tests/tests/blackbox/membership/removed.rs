@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Result, bail, ensure};
 use holdfast_api::cluster::Phase;
 use holdfast_tests::harness::openapi::send;
-use holdfast_tests::harness::{Cluster, EventStream, NodeOptions};
+use holdfast_tests::harness::{Cluster, EventStream, NodeOptions, http_builder};
 use reqwest::StatusCode;
 use serde_json::json;
 
@@ -81,7 +81,7 @@ async fn end_streams(cluster: &Cluster) -> Result<()> {
     admin.make(1, TargetRole::Observer).await?;
     cluster.wait_node_serving(1).await?;
     let url = format!("{}/v1/namespaces/default/watch", cluster.endpoints()[1]);
-    let streaming = reqwest::Client::builder().no_proxy().build()?;
+    let streaming = http_builder().build()?;
     let mut stream = match EventStream::open(&streaming, &url, None).await? {
         Ok(stream) => stream,
         Err(rejected) => bail!("no stream: {rejected:?}"),

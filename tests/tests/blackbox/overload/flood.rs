@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
+use holdfast_tests::harness::http_builder;
 use holdfast_tests::harness::openapi::send;
 use reqwest::{Client, StatusCode, header};
 use serde_json::Value;
@@ -24,7 +25,7 @@ pub(super) struct WriteOutcomes {
 
 /// Runs `writers` clients for `length`, with one request in flight each.
 pub(super) async fn write(endpoints: &[String], writers: usize, length: Duration) -> Result<WriteOutcomes> {
-    let http = Client::builder().no_proxy().timeout(Duration::from_secs(30)).build()?;
+    let http = http_builder().timeout(Duration::from_secs(30)).build()?;
     let until = Instant::now() + length;
     let mut running = JoinSet::new();
     for writer in 0..writers {

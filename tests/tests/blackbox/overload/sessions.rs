@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, ensure};
+use holdfast_tests::harness::http_builder;
 use holdfast_tests::harness::openapi::send;
 use reqwest::{Client, StatusCode};
 use serde_json::json;
@@ -27,7 +28,7 @@ impl RenewedSessions {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let thread = std::thread::spawn(move || {
             runtime.block_on(async {
-                let http = Client::builder().no_proxy().timeout(Duration::from_secs(5)).build()?;
+                let http = http_builder().timeout(Duration::from_secs(5)).build()?;
                 let mut kept = JoinSet::new();
                 for session in 0..number {
                     let endpoint = endpoints[session % endpoints.len()].clone();

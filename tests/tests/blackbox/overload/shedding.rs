@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use holdfast_tests::harness::openapi::send;
-use holdfast_tests::harness::{Cluster, Metrics, Polled, cpu, poll};
-use reqwest::{Client, StatusCode};
+use holdfast_tests::harness::{Cluster, Metrics, Polled, cpu, http_builder, poll};
+use reqwest::StatusCode;
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
 
@@ -50,7 +50,7 @@ async fn overload(cluster: &Cluster) -> Result<()> {
     large?;
 
     // Allow no time to recover: rejected requests are finished, and few were admitted.
-    let http = Client::builder().no_proxy().timeout(SERVED_WITHIN).build()?;
+    let http = http_builder().timeout(SERVED_WITHIN).build()?;
     for (number, endpoint) in endpoints.iter().enumerate() {
         let written = flood::put(&http, endpoint, &format!("after/{number}"), vec![b'x'; 100]).await?;
         ensure!(written, "node {number} refuses a write after the overload");
@@ -74,7 +74,7 @@ async fn overload(cluster: &Cluster) -> Result<()> {
     );
     ensure!(memory < MEMORY_MIB_MAX, "a node took {memory} MiB");
 
-    let http = Client::builder().no_proxy().build()?;
+    let http = http_builder().build()?;
     let stored = flood::stored(&http, &endpoints[leader]).await?;
     let lost = outcomes.written.difference(&stored).next();
     ensure!(lost.is_none(), "{lost:?} was acknowledged and is not there");
@@ -104,7 +104,7 @@ const LARGE_WRITES: usize = 3;
 
 /// Sends large writes, all of which must be rejected.
 async fn large_writes(endpoint: &str) -> Result<()> {
-    let http = Client::builder().no_proxy().timeout(Duration::from_secs(30)).build()?;
+    let http = http_builder().timeout(Duration::from_secs(30)).build()?;
     for number in 0..LARGE_WRITES {
         let written =
             flood::put(&http, endpoint, &format!("large/{number}"), vec![b'x'; LARGE_BYTES]).await?;

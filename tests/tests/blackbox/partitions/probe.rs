@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use holdfast_tests::harness::openapi::send;
-use holdfast_tests::harness::{Polled, poll};
+use holdfast_tests::harness::{Polled, http_builder, poll};
 use reqwest::StatusCode;
 use tokio::task::JoinSet;
 use tokio::time::MissedTickBehavior;
@@ -38,7 +38,7 @@ pub(super) struct AvailabilityProbe {
 impl AvailabilityProbe {
     /// Starts writing.
     pub(super) fn start(endpoints: Vec<String>) -> Result<Self> {
-        let http = reqwest::Client::builder().no_proxy().timeout(WRITE_TIMEOUT).build()?;
+        let http = http_builder().timeout(WRITE_TIMEOUT).build()?;
         let results = Arc::<Mutex<Vec<ProbeWrite>>>::default();
         let mut writer = JoinSet::new();
         writer.spawn(write_forever(http, endpoints, Arc::clone(&results)));

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use holdfast_tests::harness::{
     Binary, CallClient, Cluster, Network, NodeOptions, OperationCounts, Polled, Recorder, Scratch, Workload,
-    WorkloadOptions, cpu, poll, save_recording, soak,
+    WorkloadOptions, cpu, http_builder, poll, save_recording, soak,
 };
 use holdfast_tests::history::{Budget, ClientId, Header, Ledger, Recording, check};
 use tokio_util::sync::CancellationToken;
@@ -72,7 +72,7 @@ impl PartitionedCluster {
 
     /// A client whose calls are checked together with all others. Each needs its own `number`.
     pub(super) fn client(&self, number: u32) -> Result<CallClient> {
-        let http = reqwest::Client::builder().no_proxy().timeout(CALL_TIMEOUT).build()?;
+        let http = http_builder().timeout(CALL_TIMEOUT).build()?;
         Ok(CallClient::new(http, self.recorder.clone(), ClientId(OWN_CLIENTS + number)))
     }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use holdfast_tests::harness::{CallClient, Recorder};
+use holdfast_tests::harness::{CallClient, Recorder, http_builder};
 use holdfast_tests::history::{
     Call, CallRejection, CallResult, ClaimName, ClientId, Condition, Guard, Key, LockName, Outcome,
     SessionName, ValueId,
@@ -73,7 +73,7 @@ pub(super) struct LongHeldLock {
 impl LongHeldLock {
     pub(super) async fn acquire(recorder: &Recorder, endpoints: &[String], member: usize) -> Result<Self> {
         let claimant = |id, timeout, endpoints| {
-            let http = reqwest::Client::builder().no_proxy().timeout(timeout).build()?;
+            let http = http_builder().timeout(timeout).build()?;
             anyhow::Ok(Claimant {
                 client: CallClient::new(http, recorder.clone(), ClientId(id)),
                 id,

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 use holdfast_tests::harness::openapi::{BufferedResponse, send};
-use holdfast_tests::harness::{Binary, EventStream};
+use holdfast_tests::harness::{Binary, EventStream, http_builder};
 use reqwest::{Method, RequestBuilder};
 use serde_json::{Value, json};
 
@@ -27,7 +27,7 @@ pub(super) struct NodeApi {
 
 impl NodeApi {
     pub(super) fn new(endpoint: &str, namespace: &str) -> Result<Self> {
-        let http = reqwest::Client::builder().no_proxy().timeout(STEP_TIMEOUT).build()?;
+        let http = http_builder().timeout(STEP_TIMEOUT).build()?;
         Ok(Self { http, endpoint: endpoint.to_owned(), namespace: namespace.to_owned() })
     }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use holdfast_tests::harness::EventStream;
+use holdfast_tests::harness::{EventStream, http_builder};
 use holdfast_tests::history::{CallResult, History, Outcome};
 use reqwest::StatusCode;
 use serde_json::Value;
@@ -16,7 +16,7 @@ const RECONNECT_PAUSE: Duration = Duration::from_millis(50);
 
 /// Returns the `change` events up to that of [`LAST_KEY`]. After a disconnect, resumes at the next endpoint.
 pub(super) async fn watch(endpoints: &[String]) -> Result<Vec<Value>> {
-    let http = reqwest::Client::builder().no_proxy().build()?;
+    let http = http_builder().build()?;
     let (mut changes, mut last_id) = (Vec::new(), None::<String>);
     let mut deadline = tokio::time::Instant::now() + STEP_TIMEOUT;
     for endpoint in endpoints.iter().cycle() {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use holdfast_api::watch::{EventId, Progress};
 use holdfast_tests::harness::openapi::send;
-use holdfast_tests::harness::{Cluster, EventStream, NodeOptions, RejectedStream, SentEvent};
+use holdfast_tests::harness::{Cluster, EventStream, NodeOptions, RejectedStream, SentEvent, http_builder};
 use reqwest::Method;
 use serde_json::Value;
 
@@ -32,7 +32,7 @@ impl WatchFixture {
     pub(super) async fn start(count: usize, args: &[&str]) -> Result<Self> {
         let args = args.iter().map(ToString::to_string).collect();
         let cluster = Cluster::start_with(count, &NodeOptions { args, env: Vec::new() }).await?;
-        let http = reqwest::Client::builder().no_proxy().build()?;
+        let http = http_builder().build()?;
         Ok(Self { cluster, http })
     }
 

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
+use holdfast_tests::harness::http_builder;
 use holdfast_tests::harness::openapi::send;
 use reqwest::{Method, StatusCode};
 use serde_json::{Value, json};
@@ -56,7 +57,7 @@ struct LockerClient {
 impl Lockers {
     /// Creates the sessions.
     pub(super) async fn new(endpoints: &[String]) -> Result<Self> {
-        let http = reqwest::Client::builder().no_proxy().timeout(TIMEOUT).build()?;
+        let http = http_builder().timeout(TIMEOUT).build()?;
         let nodes = LockerClient { http, endpoints: endpoints.to_vec() };
         for number in 0..SESSIONS {
             let path = format!("/v1/sessions/{}", session(number));

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use holdfast_api::watch::EventId;
-use holdfast_tests::harness::{EventStream, SentEvent};
+use holdfast_tests::harness::{EventStream, SentEvent, http_builder};
 use serde_json::Value;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -86,7 +86,7 @@ struct WatcherContext {
 
 impl WatcherPool {
     pub(super) fn new(endpoints: &[String]) -> Result<Self> {
-        let http = reqwest::Client::builder().no_proxy().connect_timeout(Duration::from_secs(2)).build()?;
+        let http = http_builder().connect_timeout(Duration::from_secs(2)).build()?;
         let shared = Arc::new(WatcherContext {
             http,
             endpoints: endpoints.to_vec(),

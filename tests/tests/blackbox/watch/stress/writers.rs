@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
+use holdfast_tests::harness::http_builder;
 use holdfast_tests::harness::openapi::send;
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
@@ -72,7 +73,7 @@ struct WriterContext {
 
 impl KeyWriters {
     pub(super) fn start(endpoints: &[String], seed: u64) -> Result<Self> {
-        let http = reqwest::Client::builder().no_proxy().timeout(TIMEOUT).build()?;
+        let http = http_builder().timeout(TIMEOUT).build()?;
         let shared =
             Arc::new(WriterContext { http, endpoints: endpoints.to_vec(), last_revision: AtomicU64::new(0) });
         let stop = CancellationToken::new();

@@ -1,0 +1,11 @@
+//! Secure clusters: TLS, credentials, policy, quotas and the audit log.
+
+mod audit;
+mod cli;
+mod credentials;
+mod matrix;
+mod migration;
+mod patterns;
+mod quotas;
+mod routes;
+mod tls;
