@@ -1,20 +1,22 @@
 //! `holdfast cluster`: forms a cluster of running nodes, shows it and changes its members, over the client alone.
 
 use clap::{Args, Subcommand};
+use holdfast_api::access::{AccessStatus, ClusterStatus};
 use holdfast_api::client::ClientError;
 use holdfast_api::cluster::{
     BootstrapRequest, ClusterView, DiskRoom, DiskView, LevelView, MemberRole, MemberView, MembershipView,
     NodeId, PromoteRequest, TransferRequest,
 };
 use holdfast_api::gossip::{GossipNode, GossipView};
+use holdfast_api::terminal::printable;
 use holdfast_api::{ErrorCode, duration};
 use holdfast_runtime::exit::{ExitReason, Fatal};
 
-use crate::health;
 use crate::membership::{ClusterClient, JoinGoal, JoinProgress};
 use crate::output::{self, Format};
 use crate::progress::ProgressLine;
-use crate::target::{ClientTarget, Endpoints};
+use crate::target::ClientTarget;
+use crate::{access, health};
 
 /// The flags of `holdfast cluster`.
 #[derive(Debug, Args)]
@@ -189,8 +191,7 @@ pub async fn run(args: ClusterArgs, target: ClientTarget) -> Result<(), Fatal> {
                 (true, false) => JoinGoal::Voter,
                 (false, false) => JoinGoal::Learner,
             };
-            let joining =
-                ClusterClient::new(Endpoints::with_options(std::slice::from_ref(&node), None, retries)?);
+            let joining = cluster.for_status_of(&node, retries)?;
             add(&cluster, &node, &joining, goal, output).await
         }
         Command::Promote { member } => promote(&cluster, &member, output).await,
@@ -224,22 +225,25 @@ struct StatusOutput {
     /// Absent if the node does not report levels, as one of the first release does not.
     #[serde(skip_serializing_if = "Option::is_none")]
     levels: Option<LevelView>,
+    /// Absent in mode `open`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    access: Option<AccessStatus>,
 }
 
 async fn status(cluster: &ClusterClient, output: Format) -> Result<(), Fatal> {
     let client = cluster.status_client();
-    let (view, levels) = tokio::join!(cluster.view_with_health(), client.cluster_level());
-    let view = view?;
+    let (status, levels) = tokio::join!(cluster.status_with_health(), client.cluster_level());
+    let ClusterStatus { cluster: view, access } = status?;
     let levels = levels.ok().map(|levels| levels.value).filter(|_| !view.members.is_empty());
     match (health::outage(&view), output) {
         (Some(outage), Format::Table) => output::line(&format!("{outage}\n"))?,
         (Some(outage), Format::Json | Format::Yaml) => output::warning(&outage),
         (None, _) => {}
     }
-    output::result(output, &StatusOutput { view, levels }, show_status)
+    output::result(output, &StatusOutput { view, levels, access }, show_status)
 }
 
-fn show_status(StatusOutput { view, levels }: &StatusOutput) -> Result<(), Fatal> {
+fn show_status(StatusOutput { view, levels, access }: &StatusOutput) -> Result<(), Fatal> {
     let leader = match view.leader {
         Some(leader) => {
             let name =
@@ -255,6 +259,7 @@ fn show_status(StatusOutput { view, levels }: &StatusOutput) -> Result<(), Fatal
     if let Some(levels) = levels {
         output::line(&format!("level     {}", levels.level))?;
     }
+    access.iter().try_for_each(show_access)?;
     output::line(&format!("revision  {}\n", view.revision))?;
     if view.members.is_empty() {
         return output::line(
@@ -283,6 +288,20 @@ fn show_status(StatusOutput { view, levels }: &StatusOutput) -> Result<(), Fatal
         output::line("\nA membership change is in progress (joint consensus); the leader will complete it.")?;
     }
     Ok(())
+}
+
+fn show_access(status: &AccessStatus) -> Result<(), Fatal> {
+    let policy = if status.policy_ready { "" } else { "; the policy cannot be written yet" };
+    output::line(&format!("access    {}{policy}", printable(status.mode.as_str())))?;
+    output::line(&format!(
+        "tls       certificate expires at {}",
+        access::date(status.certificate_expires_at)
+    ))?;
+    let Some(issuer) = &status.kubernetes else { return Ok(()) };
+    let since = issuer.unreachable_since.map(|since| format!("; unreachable since {}", access::date(since)));
+    let error = issuer.error.as_deref().map(|error| format!("; {}", printable(error)));
+    let trouble = since.unwrap_or_default() + &error.unwrap_or_default();
+    output::line(&format!("issuer    Kubernetes, signing keys: {}{trouble}", issuer.keys))
 }
 
 fn show_members(members: &[MemberView], leader: Option<NodeId>) -> Result<(), Fatal> {

@@ -2,7 +2,7 @@
 
 use std::error::Error;
 
-use holdfast_api::client::{AttemptError, ClientError, InvalidRequest};
+use holdfast_api::client::{AttemptError, ClientError, InvalidRequest, TlsFault};
 use holdfast_api::terminal::printable;
 use holdfast_api::{Applied, ErrorCode, Problem, duration};
 use holdfast_runtime::exit::ExitReason;
@@ -25,7 +25,7 @@ pub fn exit_codes() -> String {
 const fn meaning(exit_reason: ExitReason) -> &'static str {
     match exit_reason {
         ExitReason::Refused => {
-            "negative result (`config diff`, `cluster health`), or an error not listed below"
+            "negative result (`config diff`, `cluster health`, `can-i`), or an error not listed below"
         }
         ExitReason::Usage => "invalid command line",
         ExitReason::NotFound => "not found, or no longer exists",
@@ -132,6 +132,9 @@ pub fn describe(error: &ClientError) -> String {
     match error {
         ClientError::Problem(problem) => {
             text.push_str(&holders(problem));
+            if let Some(hint) = problem.hint.as_ref().filter(|_| problem.code() == ErrorCode::Forbidden) {
+                text.push_str(&format!("\n  to allow it:{}", indented(hint)));
+            }
             if problem.applied == Applied::Unknown {
                 text.push_str("\n  warning: an earlier attempt of this request may have been applied");
             }
@@ -144,8 +147,16 @@ pub fn describe(error: &ClientError) -> String {
     text
 }
 
+/// Puts each line of a server's text on an indented line of its own.
+pub(crate) fn indented(text: &str) -> String {
+    text.lines().flat_map(|line| ["\n    ".to_owned(), printable(line)]).collect()
+}
+
 /// Describes a failed attempt briefly, without the URL of the request.
 pub(crate) fn describe_attempt(attempt: &AttemptError) -> String {
+    if let Some(fault) = attempt.tls_fault() {
+        return format!("cannot connect: {fault}");
+    }
     match (attempt, root_cause(attempt)) {
         (AttemptError::Connect(_), Some(cause)) => format!("cannot connect: {cause}"),
         (AttemptError::NoAnswer(_), Some(cause)) => format!("no response: {cause}"),
@@ -180,14 +191,21 @@ fn holders(problem: &Problem) -> String {
 /// Returns advice, if there is any beyond the error message.
 pub fn advice(error: &ClientError) -> Option<&'static str> {
     match error {
+        ClientError::Problem(problem) if problem.quota.is_some() => Some(
+            "`holdfast whoami` shows the usage; an admin can raise the limit with `holdfast access quota put`",
+        ),
+        ClientError::Problem(problem) if requires_tls(problem) => Some(
+            "use https:// in --endpoint or HOLDFAST_ENDPOINT, and pass the cluster's CA with --ca-file or HOLDFAST_CA_FILE",
+        ),
         ClientError::Problem(problem) => problem.known_code().map_or(
             Some("the node is newer than this client; upgrade holdfast for advice on this error"),
             advice_on,
         ),
-        ClientError::Unreachable { .. } => Some(
+        ClientError::Unreachable { last, .. } => Some(last.tls_fault().map_or(
             "check that the node is running and that --endpoint or HOLDFAST_ENDPOINT is its API address; \
              --timeout sets how long to retry",
-        ),
+            advice_on_tls,
+        )),
         ClientError::OutcomeUnknown { .. } => {
             Some("the request may have been applied, or may still be; check before you retry")
         }
@@ -199,11 +217,28 @@ pub fn advice(error: &ClientError) -> Option<&'static str> {
     }
 }
 
+/// Returns whether a secure node rejected the request because it came over plain HTTP.
+fn requires_tls(problem: &Problem) -> bool {
+    problem.code() == ErrorCode::Forbidden && problem.missing.is_none() && problem.detail.contains("https://")
+}
+
+fn advice_on_tls(fault: TlsFault) -> &'static str {
+    if fault == TlsFault::NotTls {
+        "use http:// in --endpoint or HOLDFAST_ENDPOINT if the node is in mode open, or check that the port is its API port"
+    } else if fault == TlsFault::UnknownCa {
+        "pass the cluster's CA certificate with --ca-file or HOLDFAST_CA_FILE"
+    } else if fault == TlsFault::WrongName {
+        "use one of the certificate's names in --endpoint, or pass it with --tls-server-name"
+    } else {
+        "check this machine's clock, and the certificate in the nodes' --tls-cert-file"
+    }
+}
+
 const fn advice_on(code: ErrorCode) -> Option<&'static str> {
     Some(match code {
         ErrorCode::Unauthenticated => {
-            "pass a valid admin token with --token-file, HOLDFAST_TOKEN_FILE or HOLDFAST_TOKEN; the nodes \
-             accept the tokens in their --admin-token-file"
+            "pass a valid token with --token-file, HOLDFAST_TOKEN_FILE or HOLDFAST_TOKEN; admin tokens are in \
+             the nodes' --admin-token-file"
         }
         ErrorCode::NamespaceNotFound => {
             "check -n or HOLDFAST_NAMESPACE against `holdfast namespace list`, or run `holdfast namespace \

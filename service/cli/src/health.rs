@@ -1,5 +1,6 @@
 //! `holdfast cluster health`, and the quorum check that `holdfast cluster status` shares with it.
 
+use holdfast_api::client::ClientError;
 use holdfast_api::cluster::{ClusterView, DiskRoom, Health, MemberRole, MemberView, Phase};
 use holdfast_api::gossip::{GossipNode, NodeStatus};
 use holdfast_api::query::ReadQuery;
@@ -49,7 +50,12 @@ async fn problems(cluster: &ClusterClient) -> Result<Vec<String>, Fatal> {
     // A node's status can be seconds out of date, but a linearizable read needs a quorum now.
     let (client, namespace) = (cluster.status_client(), NamespaceName::default_namespace());
     let read = client.get_namespace(namespace.as_str(), &ReadQuery::default()).await;
-    read.map_err(|error| cluster.failed("confirm a quorum", &error))?;
+    // The role monitor may not read a namespace, but a node confirms a missing right with a quorum too.
+    let is_missing_right =
+        |error: &ClientError| matches!(error, ClientError::Problem(problem) if problem.missing.is_some());
+    if let Some(error) = read.err().filter(|error| !is_missing_right(error)) {
+        return Err(cluster.failed("confirm a quorum", &error));
+    }
     let view = cluster.view_with_health().await?;
     // Behind a proxy or a load balancer, the leader's own address may be out of reach.
     let gossip = if view.members.iter().any(|member| member.health.is_none()) {

@@ -1,5 +1,6 @@
 //! The commands of `holdfast` that are clients of a cluster, and the output and error handling that all commands share.
 
+pub mod access;
 pub mod cluster;
 pub mod config;
 mod descendants;
@@ -20,3 +21,5 @@ pub mod session;
 pub mod signal;
 pub mod target;
 mod warnings;
+
+pub use names::shell_word;

@@ -46,6 +46,8 @@ enum Command {
     ///   HOLDFAST_SESSION        the session ID
     ///   HOLDFAST_CLAIM          the claim ID
     ///   HOLDFAST_ENDPOINT       the cluster endpoints
+    /// With TLS, it also gets the variables of --ca-file, --cert-file, --key-file, --token-file
+    /// and --tls-server-name.
     ///
     /// The fencing token increases with every grant. Any process can be paused between checking
     /// its lock and writing, so each resource that CMD writes to should reject a token lower
@@ -101,7 +103,8 @@ enum Command {
     /// The holder may believe that it still holds the lock until its next request. Only
     /// resources that check the fencing token are protected from it.
     ///
-    /// Requires an admin token if the nodes are configured with one.
+    /// Requires an admin token if the nodes are configured with one. In a secure cluster, the
+    /// role owner is enough.
     #[command(
         verbatim_doc_comment,
         after_help = "Examples:

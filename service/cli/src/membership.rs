@@ -7,14 +7,15 @@ use std::fmt;
 use std::time::{Duration, Instant};
 
 use holdfast_api::ErrorCode;
-use holdfast_api::client::{Client, ClientError};
+use holdfast_api::access::ClusterStatus;
+use holdfast_api::client::{Client, ClientBuilder, ClientError};
 use holdfast_api::cluster::{
     AddMemberRequest, ClusterView, JoinRole, MemberRole, MemberView, MembershipView, NodeId, NodeView,
     PromoteRequest, SnapshotProgress,
 };
 use holdfast_runtime::exit::{ExitReason, Fatal};
 
-use crate::target::Endpoints;
+use crate::target::{Endpoints, Retries};
 
 /// The default timeout of a status request.
 const STATUS_DEADLINE: Duration = Duration::from_secs(5);
@@ -86,9 +87,22 @@ impl ClusterClient {
     /// Creates a client for these endpoints without sending a request.
     ///
     /// # Errors
-    /// As [`Endpoints::at`].
+    /// As [`Endpoints::new`].
     pub fn at(endpoints: &[String]) -> Result<Self, Fatal> {
-        Endpoints::at(endpoints).map(Self::new)
+        Self::with(Client::builder(endpoints))
+    }
+
+    /// Like [`at`](Self::at), with the endpoints, credentials and TLS settings of a builder.
+    ///
+    /// # Errors
+    /// As [`Endpoints::new`].
+    pub fn with(builder: ClientBuilder) -> Result<Self, Fatal> {
+        Endpoints::new(builder, Retries::default()).map(Self::new)
+    }
+
+    /// Returns a client for the status of one node, which need not be a member.
+    pub(crate) fn for_status_of(&self, address: &str, retries: Retries) -> Result<Self, Fatal> {
+        self.endpoints.for_status_of(address, retries).map(Self::new)
     }
 
     /// Wraps existing endpoints.
@@ -121,7 +135,11 @@ impl ClusterClient {
     /// # Errors
     /// [`Fatal`] if no endpoint responds.
     pub async fn view(&self) -> Result<ClusterView, Fatal> {
-        let response = self.status_client().cluster().await;
+        Ok(self.status().await?.cluster)
+    }
+
+    async fn status(&self) -> Result<ClusterStatus, Fatal> {
+        let response = self.status_client().cluster_status().await;
         Ok(response.map_err(|error| self.failed("get the cluster status", &error))?.value)
     }
 
@@ -131,14 +149,19 @@ impl ClusterClient {
     /// # Errors
     /// As [`ClusterClient::view`].
     pub(crate) async fn view_with_health(&self) -> Result<ClusterView, Fatal> {
-        let mut view = self.view().await?;
-        if let Some(led) = leader_view(&view).await {
+        Ok(self.status_with_health().await?.cluster)
+    }
+
+    /// Like [`view_with_health`](Self::view_with_health), with the access state of the responding node.
+    pub(crate) async fn status_with_health(&self) -> Result<ClusterStatus, Fatal> {
+        let ClusterStatus { cluster: mut view, access } = self.status().await?;
+        if let Some(led) = leader_view(self, &view).await {
             view.members = led.members;
             view.membership_log_id = led.membership_log_id;
             view.joint = led.joint;
             view.removed = led.removed;
         }
-        Ok(view)
+        Ok(ClusterStatus { cluster: view, access })
     }
 
     /// Returns the cluster status and the membership log id that a change must expect.
@@ -268,10 +291,11 @@ impl ClusterClient {
 }
 
 /// Returns the leader's view, if the leader is not the responding node and is reachable from here.
-async fn leader_view(view: &ClusterView) -> Option<ClusterView> {
+async fn leader_view(cluster: &ClusterClient, view: &ClusterView) -> Option<ClusterView> {
     let leader = view.leader.filter(|leader| *leader != view.node_id)?;
     let member = view.members.iter().find(|member| member.id == leader)?;
-    let client = Client::builder([&member.api]).deadline(LEADER_DEADLINE).build().ok()?;
+    let client =
+        cluster.for_status_of(&member.api, Retries::default()).ok()?.client().with_deadline(LEADER_DEADLINE);
     let led = client.cluster().await.ok()?.value;
     (led.cluster_id == view.cluster_id && led.leader == Some(led.node_id)).then_some(led)
 }

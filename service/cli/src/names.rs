@@ -58,7 +58,7 @@ pub(crate) fn warn_about_prefix(prefix: &str) {
 }
 
 /// Quotes a name for a command that the user may paste into a shell.
-pub(crate) fn shell_word(name: &str) -> String {
+pub fn shell_word(name: &str) -> String {
     if name.chars().all(|c| c.is_alphanumeric() || "/._:-".contains(c)) {
         return name.to_owned();
     }

@@ -1,11 +1,12 @@
 //! The flags that all client commands share, the client built from them, and actionable error messages.
 
-use std::path::{Path, PathBuf};
+use std::ffi::OsString;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
-use holdfast_api::client::{Client, ClientBuilder, ClientError, WatchError};
+use holdfast_api::client::{Client, ClientBuilder, ClientError, ClientSettings, WatchError};
 use holdfast_api::duration;
 use holdfast_runtime::exit::{ExitReason, Fatal};
 
@@ -17,35 +18,21 @@ use crate::warnings::ClientWarnings;
 const CALL_DEADLINE: Duration = Duration::from_secs(15);
 /// Below this timeout, the client's default attempt timeout leaves no time for a second attempt.
 const SHORT_TIMEOUT: Duration = Duration::from_secs(10);
-/// The variable that holds an admin token. There is no flag for it, because every local user can see a
-/// process's arguments.
-const TOKEN_ENV: &str = "HOLDFAST_TOKEN";
+/// The address of a local node. The scheme depends on whether there is a CA.
+const ENDPOINT_DEFAULT: &str = "127.0.0.1:7700";
 
 /// The flags that all client commands share, accepted before and after the command's name.
 #[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "Global options")]
 pub struct GlobalArgs {
     /// API URLs of one or more cluster nodes, tried in order. Behind a proxy, a URL can have a
-    /// path
-    #[arg(
-        long,
-        env = "HOLDFAST_ENDPOINT",
-        value_name = "URL[,URL]",
-        value_delimiter = ',',
-        default_value = "http://127.0.0.1:7700",
-        global = true
-    )]
+    /// path [default: that of the pod's Holdfast volume, or 127.0.0.1:7700]
+    #[arg(long, env = "HOLDFAST_ENDPOINT", value_name = "URL[,URL]", value_delimiter = ',', global = true)]
     endpoint: Vec<String>,
-    /// Namespace of the locks, elections and keys
-    #[arg(
-        short,
-        long,
-        env = "HOLDFAST_NAMESPACE",
-        value_name = "NS",
-        default_value = "default",
-        global = true
-    )]
-    namespace: String,
+    /// Namespace of the locks, elections and keys [default: that of the pod's Holdfast volume, or
+    /// default]
+    #[arg(short, long, env = "HOLDFAST_NAMESPACE", value_name = "NS", global = true)]
+    namespace: Option<String>,
     /// Output format: table, json or yaml. The last two use the field names of the REST API
     #[arg(
         short,
@@ -63,13 +50,28 @@ pub struct GlobalArgs {
     // Parsed by `ClientTarget::of`: a bad value in the environment must not stop `holdfast serve`.
     #[arg(long, env = "HOLDFAST_TIMEOUT", value_name = "TIME", global = true)]
     timeout: Option<String>,
-    /// File whose first entry is an admin token, for clusters that require one. Alternatively,
-    /// set HOLDFAST_TOKEN to the token itself
+    /// File whose first entry is a bearer token: a static token, a JWT or an admin token.
+    /// Alternatively, set HOLDFAST_TOKEN to the token itself
+    // There is no flag for the token, because every local user can see a process's arguments.
     #[arg(long, env = "HOLDFAST_TOKEN_FILE", value_name = "PATH", global = true)]
     token_file: Option<PathBuf>,
+    /// PEM file with the CAs that verify the nodes, instead of the system's. With it, an
+    /// endpoint without a scheme is https
+    // Not a `PathBuf`, for which an empty variable is an error.
+    #[arg(long, env = "HOLDFAST_CA_FILE", value_name = "PATH", global = true)]
+    ca_file: Option<OsString>,
+    /// PEM file with a client certificate
+    #[arg(long, env = "HOLDFAST_CERT_FILE", value_name = "PATH", global = true)]
+    cert_file: Option<OsString>,
+    /// PEM file with the key of the client certificate [default: --cert-file]
+    #[arg(long, env = "HOLDFAST_KEY_FILE", value_name = "PATH", global = true)]
+    key_file: Option<OsString>,
+    /// Name that the nodes' certificate must have [default: the endpoint's host]
+    #[arg(long, env = "HOLDFAST_TLS_SERVER_NAME", value_name = "NAME", global = true)]
+    tls_server_name: Option<String>,
 }
 
-/// A client with its endpoints, admin token and retry settings.
+/// A client with its endpoints, credentials and retry settings.
 #[derive(Debug)]
 pub struct Endpoints {
     client: Client,
@@ -77,7 +79,8 @@ pub struct Endpoints {
     base: Client,
     count: usize,
     listed: String,
-    token: Option<String>,
+    /// The credentials and TLS settings, for requests to other nodes.
+    builder: ClientBuilder,
     retries: Retries,
 }
 
@@ -91,46 +94,56 @@ pub struct Retries {
 }
 
 impl Endpoints {
-    /// Creates a client with default settings, without sending a request.
+    /// Creates a client with these retry settings, without sending a request.
     ///
     /// # Errors
-    /// [`Fatal`] if an endpoint is malformed.
-    pub fn at(endpoints: &[String]) -> Result<Self, Fatal> {
-        Self::with_options(endpoints, None, Retries::default())
-    }
-
-    /// Creates a client with an optional admin token and these retry settings.
-    ///
-    /// # Errors
-    /// As [`Endpoints::at`].
-    pub fn with_options(endpoints: &[String], token: Option<&str>, retries: Retries) -> Result<Self, Fatal> {
-        let mut client = Client::builder(endpoints);
+    /// [`Fatal`] if an endpoint or the token is malformed.
+    pub fn new(builder: ClientBuilder, retries: Retries) -> Result<Self, Fatal> {
+        let mut client = builder.clone();
         if let Some(warnings) = retries.warnings.clone() {
             let unknown = Arc::clone(&warnings);
             client = client.on_unknown(move |field, value| unknown.report_unknown(field, value));
             client = client.on_retry(move |endpoint, error| warnings.report(endpoint, error));
         }
-        let client = token.into_iter().fold(client, ClientBuilder::admin_token);
-        let base = client.build().map_err(|error| Fatal::new(ExitReason::Usage, error.to_string()))?;
-        let count = endpoints.len();
+        let base = client.build().map_err(usage)?;
+        let urls: Vec<&str> = base.endpoints().collect();
+        let (count, listed) = (urls.len(), urls.join(", "));
         let client = limited(&base, retries.timeout.unwrap_or(CALL_DEADLINE), count);
-        Ok(Self {
-            client,
-            base,
-            count,
-            listed: endpoints.join(", "),
-            token: token.map(str::to_owned),
-            retries,
-        })
+        Ok(Self { client, base, count, listed, builder, retries })
     }
 
-    /// Returns a single node with the same admin token and timeout, and without retry warnings.
+    /// Returns a single node with the same credentials and timeout, and without retry warnings.
     ///
     /// # Errors
-    /// As [`Endpoints::at`].
-    pub(crate) fn at_node(&self, url: &str) -> Result<Self, Fatal> {
+    /// As [`Endpoints::new`].
+    pub(crate) fn at_node(&self, address: &str) -> Result<Self, Fatal> {
         let retries = Retries { timeout: self.retries.timeout, warnings: None };
-        Self::with_options(&[url.to_owned()], self.token.as_deref(), retries)
+        let builder = self.builder.clone().endpoints([self.node_url(address)]);
+        Ok(Self { listed: address.to_owned(), ..Self::new(builder, retries)? })
+    }
+
+    /// Returns a single node whose status is to be read. Over plain HTTP that needs no token, so none is sent.
+    ///
+    /// # Errors
+    /// As [`Endpoints::new`].
+    pub(crate) fn for_status_of(&self, address: &str, retries: Retries) -> Result<Self, Fatal> {
+        let url = self.node_url(address);
+        let builder =
+            if is_https(&url) { self.builder.clone().endpoints([url]) } else { Client::builder([url]) };
+        Ok(Self { listed: address.to_owned(), ..Self::new(builder, retries)? })
+    }
+
+    /// Gives the scheme of the endpoints to an address that has none, such as one in the membership.
+    fn node_url(&self, address: &str) -> String {
+        match (address.contains("://"), self.uses_tls()) {
+            (true, _) => address.to_owned(),
+            (false, true) => format!("https://{address}"),
+            (false, false) => format!("http://{address}"),
+        }
+    }
+
+    fn uses_tls(&self) -> bool {
+        self.base.endpoints().any(is_https)
     }
 
     /// Returns the client.
@@ -179,6 +192,7 @@ fn parse_timeout(text: &str) -> Result<Duration, Fatal> {
 #[derive(Debug)]
 pub struct ClientTarget {
     endpoints: Endpoints,
+    settings: ClientSettings,
     /// The namespace of the locks, elections and keys.
     pub namespace: String,
     /// The output format.
@@ -189,22 +203,28 @@ impl ClientTarget {
     /// Builds the target from the flags, without sending a request.
     ///
     /// # Errors
-    /// [`Fatal`] if an endpoint or the timeout is malformed, or the token cannot be read.
+    /// [`Fatal`] if an endpoint or the timeout is malformed, or a file is unusable.
     pub fn of(globals: GlobalArgs) -> Result<Self, Fatal> {
-        let GlobalArgs { endpoint, namespace, output, timeout, token_file } = globals;
-        let timeout = timeout.filter(|text| !text.is_empty()).as_deref().map(parse_timeout).transpose()?;
-        let token = match token_file {
-            Some(path) => Some(first_token(&path)?),
-            // The variable is often a whole file, from a Secret or `$(cat FILE)`.
-            None => holdfast_api::text::first_entry(std::env::var(TOKEN_ENV).unwrap_or_default().as_bytes())
-                .map_err(|error| Fatal::new(ExitReason::Usage, format!("{TOKEN_ENV}: {error}")))?,
-        };
-        let endpoints = Endpoints::with_options(
-            &endpoint,
-            token.as_deref(),
-            Retries { timeout, warnings: Some(Arc::default()) },
-        )?;
-        Ok(Self { endpoints, namespace, output })
+        let timeout =
+            globals.timeout.filter(|text| !text.is_empty()).as_deref().map(parse_timeout).transpose()?;
+        let path = |value: Option<OsString>| value.filter(|value| !value.is_empty()).map(PathBuf::from);
+        // The flags already fall back to their variables; this adds those that have no flag.
+        let mut settings = ClientSettings::from_environment().map_err(usage)?;
+        settings.endpoints = globals.endpoint;
+        settings.default_endpoint = Some(ENDPOINT_DEFAULT.to_owned());
+        settings.namespace = globals.namespace;
+        settings.token_file = globals.token_file;
+        settings.ca_file = path(globals.ca_file);
+        settings.cert_file = path(globals.cert_file);
+        settings.key_file = path(globals.key_file);
+        settings.tls_server_name = globals.tls_server_name.filter(|name| !name.is_empty());
+        let retries = Retries { timeout, warnings: Some(Arc::default()) };
+        let mut endpoints = Endpoints::new(settings.builder().map_err(usage)?, retries)?;
+        if !settings.endpoints.is_empty() {
+            endpoints.listed = settings.endpoints.join(", ");
+        }
+        let namespace = endpoints.client.default_namespace().to_owned();
+        Ok(Self { endpoints, settings, namespace, output: globals.output })
     }
 
     /// Returns the number of endpoints.
@@ -212,9 +232,26 @@ impl ClientTarget {
         self.endpoints.count
     }
 
-    /// Returns the endpoints in the format of `--endpoint`.
-    pub(crate) fn endpoint_list(&self) -> String {
-        self.endpoints.listed.replace(", ", ",")
+    /// Returns the variables with which a child process reaches the same cluster as the same subject.
+    pub(crate) fn child_variables(&self) -> Vec<(&'static str, OsString)> {
+        let mut variables = vec![("HOLDFAST_ENDPOINT", self.endpoints.listed.replace(", ", ",").into())];
+        if !self.endpoints.uses_tls() {
+            return variables;
+        }
+        let ClientSettings { ca_file, cert_file, key_file, token_file, tls_server_name, .. } = &self.settings;
+        variables.extend(tls_server_name.as_ref().map(|name| ("HOLDFAST_TLS_SERVER_NAME", name.into())));
+        for (name, path) in [
+            ("HOLDFAST_CA_FILE", ca_file),
+            ("HOLDFAST_CERT_FILE", cert_file),
+            ("HOLDFAST_KEY_FILE", key_file),
+            ("HOLDFAST_TOKEN_FILE", token_file),
+        ] {
+            // A pipe cannot be read again, and the child may change its working directory.
+            let path =
+                path.as_ref().filter(|path| path.is_file()).and_then(|path| std::path::absolute(path).ok());
+            variables.extend(path.map(|path| (name, path.into())));
+        }
+        variables
     }
 
     /// Returns the endpoints, without the namespace and output format.
@@ -268,11 +305,10 @@ impl ClientTarget {
     }
 }
 
-/// Reads the first token of a file. The file may be the nodes' own, with several entries.
-fn first_token(path: &Path) -> Result<String, Fatal> {
-    let unusable =
-        |why: String| Fatal::new(ExitReason::Usage, format!("--token-file {}: {why}", path.display()));
-    let file = std::fs::File::open(path).map_err(|error| unusable(error.to_string()))?;
-    let first = holdfast_api::text::first_entry(file).map_err(|error| unusable(error.to_string()))?;
-    first.ok_or_else(|| unusable("the file is empty, apart from blank lines and # comments".to_owned()))
+fn usage(error: impl std::fmt::Display) -> Fatal {
+    Fatal::new(ExitReason::Usage, error.to_string())
+}
+
+fn is_https(url: &str) -> bool {
+    url.get(.."https://".len()).is_some_and(|scheme| scheme.eq_ignore_ascii_case("https://"))
 }

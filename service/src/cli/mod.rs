@@ -4,7 +4,8 @@
 //!   dev, serve           run nodes in this process
 //!   lock, config,        clients of a cluster, configured by the global flags;
 //!   session, namespace,  all but `backup` are in `holdfast-cli`
-//!   cluster, backup
+//!   cluster, backup,
+//!   access, whoami, can-i
 //!   restore, repair      work on a data directory, offline
 //!   man, completions     describe the command line itself:  manual, formats
 //!   gossip-sim           measures gossip on simulated clusters
@@ -29,6 +30,7 @@ use std::time::Duration;
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
+use holdfast_cli::access::{self, AccessArgs, CanIArgs};
 use holdfast_cli::cluster::ClusterArgs;
 use holdfast_cli::config::ConfigArgs;
 use holdfast_cli::elect::ElectArgs;
@@ -53,10 +55,11 @@ use crate::cli::restore::RestoreArgs;
 /// Holdfast serves locks with fencing tokens and configuration values over REST. A cluster
 /// replicates them with Raft and loses no data when a minority of its nodes is lost.
 ///
-/// The client commands (lock, config, elect, session, namespace, cluster and backup)
-/// connect to the nodes given by --endpoint. They print tables, or the REST API response
-/// with -o json or -o yaml. Data goes to standard output, everything else to standard
-/// error.
+/// The client commands (lock, config, elect, session, namespace, access, whoami, can-i,
+/// cluster and backup) connect to the nodes given by --endpoint. In a Kubernetes pod, they
+/// use the cluster's volume at /var/run/secrets/holdfast.dev, or at HOLDFAST_POD_DIR. They
+/// print tables, or the REST API response with -o json or -o yaml. Data goes to standard
+/// output, everything else to standard error.
 ///
 /// To try them, start a local cluster with `holdfast dev`. Every command shows examples
 /// with --help.
@@ -87,11 +90,34 @@ enum Command {
     Session(SessionArgs),
     /// Manage namespaces, which separate the locks and keys of teams
     Namespace(NamespaceArgs),
+    /// Manage the tokens, roles, bindings and quotas of a secure cluster
+    ///
+    /// A request is allowed if a binding gives its subject a role that covers it. These commands
+    /// require TLS, and an admin token or the role admin.
+    #[command(after_help = "Example:
+  holdfast access token create ci --role user > ci.token
+  holdfast whoami --token-file ci.token")]
+    Access(AccessArgs),
+    /// Show your subject, roles and quota usage in a secure cluster
+    #[command(after_help = "Examples:
+  holdfast whoami
+  holdfast whoami --token-file ci.token -o json")]
+    Whoami,
+    /// Check whether the policy allows an action
+    ///
+    /// Prints yes and exits with 0, or prints no and exits with 1. In mode permissive, this is
+    /// the decision that mode enforced would make.
+    #[command(after_help = "Examples:
+  holdfast can-i acquire locks/nightly
+  holdfast can-i read 'keys/app/*' -n shop --as sa:billing/worker
+  holdfast can-i backup")]
+    CanI(CanIArgs),
     /// Bootstrap a cluster, show its status, and manage its members
     ///
     /// Members are added and removed one at a time while the cluster serves requests. A change
     /// that would lose quorum is rejected. If the nodes are configured with admin tokens, every
-    /// subcommand except `status`, `health` and `gossip` requires one.
+    /// subcommand except `status`, `health` and `gossip` requires one. If they enforce an access
+    /// policy, those three require the role monitor, and the others the role admin.
     Cluster(ClusterArgs),
     /// Back up a running cluster to a file
     ///
@@ -99,7 +125,8 @@ enum Command {
     /// continue while it runs. FILE appears only once the backup is complete and verified. It
     /// is not encrypted, and only its owner can read it.
     ///
-    /// Requires an admin token if the nodes are configured with one.
+    /// Requires an admin token if the nodes are configured with one. In a secure cluster, the
+    /// role backup is enough.
     #[command(
         verbatim_doc_comment,
         after_help = "Examples:
@@ -133,6 +160,7 @@ enum Command {
     /// Prints the address of each node and example requests, then runs until Ctrl-C.
     #[command(after_help = "Examples:
   holdfast dev
+  holdfast dev --secure
   holdfast dev --nodes 1 --data-dir .holdfast")]
     Dev(DevArgs),
     /// Run one node
@@ -173,7 +201,7 @@ const LOCAL_COMMANDS: [&str; 9] =
     ["dev", "serve", "backup verify", "restore", "repair", "completions", "man", "gossip-sim", "openapi"];
 /// The commands that work on the whole cluster. They accept a namespace, so that a shell alias can set one,
 /// but their help omits it.
-const CLUSTER_WIDE_COMMANDS: [&str; 4] = ["session", "namespace", "cluster", "backup"];
+const CLUSTER_WIDE_COMMANDS: [&str; 5] = ["session", "namespace", "whoami", "cluster", "backup"];
 
 /// The time that blocking tasks get to finish at shutdown.
 const BLOCKING_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -202,6 +230,9 @@ pub fn run() -> ExitCode {
         Command::Namespace(args) => {
             run_client_command(globals, async |target| namespace::run(args, &target).await)
         }
+        Command::Access(args) => run_client_command(globals, async |target| access::run(args, &target).await),
+        Command::Whoami => run_client_command(globals, async |target| access::whoami(&target).await),
+        Command::CanI(args) => run_client_command(globals, async |target| access::can_i(args, &target).await),
         Command::Cluster(args) => {
             run_client_command(globals, async |target| cluster::run(args, target).await)
         }

@@ -106,7 +106,7 @@ impl LockHolder<'_> {
             .env("HOLDFAST_FENCING_TOKEN", guard.fencing_token().to_string())
             .env("HOLDFAST_SESSION", session)
             .env("HOLDFAST_CLAIM", guard.claim())
-            .env("HOLDFAST_ENDPOINT", run.target.endpoint_list())
+            .envs(run.target.child_variables())
             // Ctrl-C and Ctrl-Z are for main and the command.
             .process_group(0)
             .stdin(Stdio::from(OwnedFd::from(theirs)))

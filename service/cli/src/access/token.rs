@@ -1,0 +1,157 @@
+//! `holdfast access token`: static tokens, which are generated here. The cluster gets only their digests.
+
+use std::time::Duration;
+
+use base64::Engine;
+use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use clap::{Args, Subcommand};
+use holdfast_api::access::Token;
+use holdfast_api::duration::{self, DurationError};
+use holdfast_runtime::exit::Fatal;
+use serde_json::json;
+use sha2::{Digest, Sha256};
+
+use crate::access::grant::{self, BindingScope};
+use crate::access::{date, failed, records, unix_now};
+use crate::output;
+use crate::target::ClientTarget;
+
+/// The start of every token, by which secret scanners can recognize one.
+const TOKEN_PREFIX: &str = "holdfast_";
+/// The longest name, which leaves space in a record's name for the suffix of the ID.
+const NAME_LENGTH: usize = 100;
+
+#[derive(Debug, Subcommand)]
+pub(super) enum TokenCommand {
+    /// Create a token for the subject token:NAME, and print it
+    ///
+    /// The token is printed only this once. A name can have several tokens, so to rotate one,
+    /// create another and then delete the old one by its ID.
+    #[command(after_help = "Examples:
+  holdfast access token create ci --role user > ci.token
+  holdfast access token create nightly --role backup --all-namespaces --ttl 365d")]
+    Create(CreateArgs),
+    /// List the IDs, subjects and expiry times of the tokens
+    #[command(after_help = "Example:
+  holdfast access token list")]
+    List,
+    /// Delete one token, or all tokens of a name; the bindings of their subject remain
+    #[command(after_help = "Examples:
+  holdfast access token delete ci.5f0c2a9e
+  holdfast access token delete ci")]
+    Delete {
+        /// ID of a token, or a name
+        #[arg(value_name = "ID|NAME")]
+        name: String,
+    },
+}
+
+#[derive(Debug, Args)]
+#[command(mut_arg("all_namespaces", |arg| arg.requires("role")))]
+pub(super) struct CreateArgs {
+    /// Name of the token's holder: letters, digits, dots, dashes and underscores
+    #[arg(value_name = "NAME", value_parser = parse_name)]
+    name: String,
+    /// Lifetime of the token, such as 12h or 365d
+    #[arg(long, value_name = "TIME", default_value = "90d", value_parser = parse_lifetime)]
+    ttl: Duration,
+    /// Also give this role to token:NAME, as `holdfast access grant` does
+    #[arg(long, value_name = "ROLE")]
+    role: Option<String>,
+    #[command(flatten)]
+    scope: BindingScope,
+}
+
+fn parse_name(text: &str) -> Result<String, String> {
+    let name = text.strip_prefix("token:").unwrap_or(text);
+    let is_valid = name.starts_with(|c: char| c.is_ascii_alphanumeric())
+        && name.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c))
+        && name.len() <= NAME_LENGTH;
+    is_valid.then(|| name.to_owned()).ok_or_else(|| {
+        format!("expected up to {NAME_LENGTH} letters, digits, dots, dashes and underscores, starting with a letter or digit")
+    })
+}
+
+/// Parses a duration, or a whole number of days.
+fn parse_lifetime(text: &str) -> Result<Duration, String> {
+    let lifetime = match text.strip_suffix('d').and_then(|days| days.parse::<u32>().ok()) {
+        Some(days) => Ok(Duration::from_secs(u64::from(days) * 86_400)),
+        None => duration::parse(text),
+    };
+    match lifetime {
+        Ok(lifetime) if lifetime.as_secs() > 0 => Ok(lifetime),
+        Ok(_) => Err("it must be at least 1s".to_owned()),
+        Err(error @ DurationError::TooLong) => Err(error.to_string()),
+        Err(_) => Err("expected a number with a unit (d, h, m or s), such as 90d or 12h".to_owned()),
+    }
+}
+
+pub(super) async fn run(command: TokenCommand, target: &ClientTarget) -> Result<(), Fatal> {
+    match command {
+        TokenCommand::Create(args) => create(args, target).await,
+        TokenCommand::List => records::list::<Token>(target).await,
+        TokenCommand::Delete { name } => delete(target, &name).await,
+    }
+}
+
+async fn create(args: CreateArgs, target: &ClientTarget) -> Result<(), Fatal> {
+    let CreateArgs { name, ttl, role, scope } = args;
+    let subject = format!("token:{name}");
+    // First, so that a misspelled role leaves no token behind.
+    let rights = match role {
+        Some(role) => grant::describe(&grant::grant(target, &subject, &role, &scope).await?),
+        None => format!("to give it rights, run `holdfast access grant {subject} ROLE`"),
+    };
+    let token = format!("{TOKEN_PREFIX}{}", BASE64_URL_SAFE_NO_PAD.encode(rand::random::<[u8; 32]>()));
+    let sha256 = format!("{:x}", Sha256::digest(&token));
+    let (id, expires_at) = (format!("{name}.{sha256:.8}"), unix_now().saturating_add(ttl.as_secs()));
+    let record = Token {
+        name: id.clone(),
+        subject: Some(subject.clone()),
+        sha256,
+        expires_at: Some(expires_at),
+        ..Token::default()
+    };
+    let written = target.client().put_record(&record).await;
+    written.map_err(|error| failed(target, &format!("create token {id}"), &error))?;
+    let created = json!({ "name": id, "subject": subject, "expires_at": expires_at, "token": token });
+    output::result(target.output, &created, |_| {
+        output::line(&token)?;
+        output::notice(&format!(
+            "token {id} expires at {}, and cannot be shown again; use it with --token-file or HOLDFAST_TOKEN\n{rights}",
+            date(expires_at)
+        ));
+        Ok(())
+    })
+}
+
+async fn delete(target: &ClientTarget, name: &str) -> Result<(), Fatal> {
+    let mut tokens = records::fetch_all::<Token>(target).await?.items;
+    let subject = format!("token:{}", name.strip_prefix("token:").unwrap_or(name));
+    tokens.retain(|token| token.name == name || token.subject.as_ref() == Some(&subject));
+    if tokens.is_empty() {
+        return Err(records::not_found::<Token>(target, "delete", name));
+    }
+    let mut lines = Vec::new();
+    // Nothing is printed meanwhile, because a closed pipe would end the command with tokens left.
+    for Token { name, .. } in &tokens {
+        let deleted = target.client().delete_record::<Token>(name).await;
+        deleted.map_err(|error| failed(target, &format!("delete token {name}"), &error))?;
+        lines.push(format!("token {name} deleted"));
+    }
+    output::done(target.output, &lines.join("\n"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::parse_lifetime;
+
+    #[test]
+    fn a_lifetime_may_be_in_days() {
+        let seconds = |text| parse_lifetime(text).map(|lifetime| lifetime.as_secs());
+        assert_eq!(["90d", "1h30m"].map(seconds), [Ok(7_776_000), Ok(5_400)]);
+        for text in ["", "0d", "0", "500ms", "90", "1.5d", "-1d", "1y"] {
+            assert!(seconds(text).is_err(), "{text}");
+        }
+    }
+}
