@@ -22,6 +22,18 @@ are the rules that JSON Schema cannot express.
 {{- $errors = append $errors "storage.size must be a quantity of at least 1Gi" -}}
 {{- end -}}
 
+{{- $tls := (.security).tls | default dict -}}
+{{- if and $tls.secretName $tls.issuerRef -}}
+{{- $errors = append $errors "security.tls: at most one of secretName and issuerRef may be set" -}}
+{{- end -}}
+{{- if and $tls.secretName $tls.extraNames -}}
+{{- $errors = append $errors "security.tls: extraNames cannot be added to the certificate in secretName" -}}
+{{- end -}}
+{{- $clientCA := (.security).clientCA -}}
+{{- if and (kindIs "map" $clientCA) (eq (not ($clientCA).configMapName) (not ($clientCA).secretName)) -}}
+{{- $errors = append $errors "security.clientCA: exactly one of configMapName and secretName must be set" -}}
+{{- end -}}
+
 {{- $requests := (.resources).requests | default dict -}}
 {{- range $part, $amounts := .resources -}}
 {{- range $name, $amount := $amounts -}}

@@ -1,0 +1,292 @@
+//! Computes the policy that a cluster should have, from its spec, its tenants and the `HoldfastAccess` resources.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use holdfast_api::access::{Binding, Issuer, Quota, Resource, Role, Rule, Verb};
+use holdfast_crds::HoldfastAccess;
+use holdfast_crds::access::{ALL_NAMESPACES, AccessResource, AccessRule, AccessVerb};
+use holdfast_crds::cluster::{IssuerSpec, SecuritySpec};
+use kube::ResourceExt;
+
+use crate::access::observe::{AccessList, TenantNamespace};
+use crate::access::records::{Origin, Policy, PolicyKind, PolicyRecord, RecordKey};
+
+/// The Holdfast namespace of the pods in the cluster's own Kubernetes namespace.
+pub(super) const DEFAULT_NAMESPACE: &str = "default";
+/// Limit of the `HoldfastAccess` resources of one tenant for one cluster. The oldest ones count.
+pub(super) const TENANT_ACCESSES_MAX: usize = 64;
+/// Limit of the subjects and rule names in them, so that no tenant can fill the policy.
+pub(super) const TENANT_BYTES_MAX: usize = 32 << 10;
+/// The roles that a tenant may grant. A custom role could be changed to allow anything.
+const TENANT_ROLES: [&str; 3] = ["viewer", "user", "owner"];
+/// The roles that apply to the whole cluster.
+const CLUSTER_ROLES: [&str; 3] = ["monitor", "backup", "admin"];
+
+/// What the plan is computed from.
+pub(super) struct PlanInputs<'a> {
+    /// The cluster's Kubernetes namespace.
+    pub(super) home: &'a str,
+    pub(super) security: &'a SecuritySpec,
+    pub(super) namespaces: &'a BTreeMap<String, TenantNamespace>,
+    pub(super) accesses: &'a AccessList,
+    pub(super) current: &'a Policy,
+}
+
+/// Records that are written in order. One that fails stops the rest of its group.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct RecordGroup {
+    pub(super) origin: Origin,
+    pub(super) records: Vec<PolicyRecord>,
+}
+
+/// The reason for which a `HoldfastAccess` grants nothing.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Ineligible {
+    NotATenant(String),
+    NotAllowed(String),
+}
+
+/// The desired policy.
+#[derive(Debug, Default)]
+pub(super) struct PolicyPlan {
+    /// The records that should exist. The first group is the default access of the cluster's own namespace.
+    pub(super) groups: Vec<RecordGroup>,
+    /// The operator's records that should no longer exist.
+    pub(super) stale: Vec<RecordKey>,
+    /// The tenants, including those whose namespace is unreadable.
+    pub(super) tenants: BTreeSet<String>,
+    /// The namespaces that `*` selects, but whose name is taken by a Holdfast namespace that is not theirs.
+    pub(super) withheld: BTreeSet<String>,
+    /// By UID of the `HoldfastAccess`.
+    pub(super) ineligible: BTreeMap<String, Ineligible>,
+}
+
+/// Name of the binding of a `HoldfastAccess`.
+pub(super) fn access_binding(uid: &str) -> String {
+    format!("k8s-access-{uid}")
+}
+
+/// Name of the binding and of the quota of a tenant.
+fn tenant_record(tenant: &str) -> String {
+    format!("k8s-tenant-{tenant}")
+}
+
+fn service_accounts(namespace: &str) -> String {
+    format!("sa:{namespace}/*")
+}
+
+pub(super) fn plan(inputs: &PlanInputs<'_>) -> PolicyPlan {
+    let mut plan = PolicyPlan { groups: vec![home_group(inputs.home)], ..PolicyPlan::default() };
+    plan.groups.extend(inputs.security.issuers.iter().map(issuer_group));
+    for (name, namespace) in inputs.namespaces.iter().filter(|(name, _)| *name != inputs.home) {
+        let uid = match namespace {
+            TenantNamespace::Exists { uid, .. } if !inputs.may_have_namespace(name, uid) => {
+                plan.withheld.insert(name.clone());
+                continue;
+            }
+            TenantNamespace::Exists { uid, .. } => Some(uid.clone()),
+            TenantNamespace::Unwatched | TenantNamespace::Unreadable => None,
+        };
+        plan.tenants.insert(name.clone());
+        if !inputs.is_unreadable(name) {
+            plan.groups.push(tenant_group(name, uid, inputs.security));
+        }
+    }
+    let mut accesses: Vec<&HoldfastAccess> = inputs.accesses.items.iter().collect();
+    accesses.retain(|access| access.metadata.deletion_timestamp.is_none());
+    accesses.sort_by_key(|access| (access.creation_timestamp(), access.uid()));
+    let mut usage: BTreeMap<String, (usize, usize)> = BTreeMap::new();
+    for access in accesses {
+        let namespace = access.namespace().unwrap_or_default();
+        let (count, bytes) = usage.entry(namespace.clone()).or_default();
+        let texts = access.spec.subjects.iter().chain(access.spec.rules.iter().map(|rule| &rule.name));
+        *count += 1;
+        *bytes += texts.map(String::len).sum::<usize>();
+        let target = if namespace == inputs.home {
+            Ok(home_target(access))
+        } else if inputs.is_unreadable(&namespace) {
+            continue;
+        } else {
+            tenant_target(access, &namespace, (*count, *bytes), &plan)
+        };
+        match target {
+            Ok(target) => plan.groups.push(access_group(access, target)),
+            Err(reason) => drop(plan.ineligible.insert(access.uid().unwrap_or_default(), reason)),
+        }
+    }
+    let wanted: BTreeSet<RecordKey> =
+        plan.groups.iter().flat_map(|group| &group.records).map(PolicyRecord::key).collect();
+    let unwanted = inputs.current.iter().filter(|(key, _)| !wanted.contains(*key));
+    let stale = unwanted.filter(|(_, record)| inputs.is_stale(record, &plan)).map(|(key, _)| key.clone());
+    plan.stale = stale.collect();
+    plan
+}
+
+impl PlanInputs<'_> {
+    fn has_namespace(&self, name: &str) -> bool {
+        self.current.contains_key(&(PolicyKind::Namespace, name.to_owned()))
+    }
+
+    fn is_unreadable(&self, name: &str) -> bool {
+        name != self.home && self.namespaces.get(name) == Some(&TenantNamespace::Unreadable)
+    }
+
+    /// Whether a Kubernetes namespace gets the Holdfast namespace of its name. Unless the spec names the tenant, that
+    /// must be new or created for this very namespace: any user who may create a namespace could otherwise read the
+    /// data of a deleted one.
+    fn may_have_namespace(&self, name: &str, uid: &str) -> bool {
+        let quota = self.current.get(&(PolicyKind::Quota, tenant_record(name)));
+        let is_own =
+            matches!(quota, Some(PolicyRecord::Quota(quota)) if quota.tenant_uid.as_deref() == Some(uid));
+        let is_new = !self.has_namespace(name) && name != DEFAULT_NAMESPACE;
+        is_own || is_new || self.security.tenants.iter().any(|tenant| tenant == name)
+    }
+
+    /// Whether a record that the plan does not contain is to be deleted.
+    fn is_stale(&self, record: &PolicyRecord, plan: &PolicyPlan) -> bool {
+        match record.origin() {
+            None => false,
+            Some(Origin::Cluster) => true,
+            // The quota records whose data the namespace has, and stays as long as that.
+            Some(Origin::Tenant(name)) if matches!(record, PolicyRecord::Quota(_)) => {
+                !self.has_namespace(&name) && !self.is_unreadable(&name)
+            }
+            Some(Origin::Tenant(name)) => !self.is_unreadable(&name),
+            Some(Origin::Access { namespace, .. }) => {
+                let is_watched = self.namespaces.get(&namespace) != Some(&TenantNamespace::Unwatched);
+                let may_grant = namespace == self.home || (is_watched && plan.tenants.contains(&namespace));
+                !may_grant || (self.accesses.is_complete_in(&namespace) && !self.is_unreadable(&namespace))
+            }
+        }
+    }
+}
+
+fn user_binding(name: &str, kube_namespace: &str, namespace: &str, origin: &Origin) -> PolicyRecord {
+    PolicyRecord::Binding(Binding {
+        name: name.to_owned(),
+        role: "user".to_owned(),
+        subjects: vec![service_accounts(kube_namespace)],
+        namespace: namespace.to_owned(),
+        managed_by: Some(origin.managed_by()),
+    })
+}
+
+fn home_group(home: &str) -> RecordGroup {
+    let (name, origin) = ("k8s-default", Origin::Cluster);
+    let quota = Quota {
+        name: name.to_owned(),
+        account: Some(service_accounts(home)),
+        unlimited: true,
+        managed_by: Some(origin.managed_by()),
+        ..Quota::default()
+    };
+    let records = vec![PolicyRecord::Quota(quota), user_binding(name, home, DEFAULT_NAMESPACE, &origin)];
+    RecordGroup { origin, records }
+}
+
+fn issuer_group(spec: &IssuerSpec) -> RecordGroup {
+    let IssuerSpec { name, url, audience, groups_claim, ca } = spec.clone();
+    let managed_by = Some(Origin::Cluster.managed_by());
+    let issuer = Issuer { name, url, audience, groups_claim, ca, managed_by };
+    RecordGroup { origin: Origin::Cluster, records: vec![PolicyRecord::Issuer(issuer)] }
+}
+
+/// The quota comes first: a namespace that exists without it would never be given to its tenant.
+fn tenant_group(tenant: &str, uid: Option<String>, security: &SecuritySpec) -> RecordGroup {
+    let (name, origin) = (tenant_record(tenant), Origin::Tenant(tenant.to_owned()));
+    let limits = security.tenant_quota.clone().unwrap_or_default();
+    let limit = |limit: Option<i64>| limit.map(|limit| u64::try_from(limit).unwrap_or_default());
+    let binding = user_binding(&name, tenant, tenant, &origin);
+    let quota = Quota {
+        name,
+        namespace: Some(tenant.to_owned()),
+        account: Some(service_accounts(tenant)),
+        unlimited: false,
+        bytes: limit(limits.bytes),
+        keys: limit(limits.keys),
+        claims: limit(limits.claims),
+        sessions: limit(limits.sessions),
+        writes_per_second: limit(limits.writes_per_second),
+        write_bytes_per_second: limit(limits.write_bytes_per_second),
+        tenant_uid: uid,
+        managed_by: Some(origin.managed_by()),
+    };
+    let records = vec![PolicyRecord::Quota(quota), PolicyRecord::Namespace(tenant.to_owned()), binding];
+    RecordGroup { origin, records }
+}
+
+/// Returns the Holdfast namespace of a resource in the cluster's own namespace.
+fn home_target(access: &HoldfastAccess) -> &str {
+    let is_cluster_role = access.spec.role.as_deref().is_some_and(|role| CLUSTER_ROLES.contains(&role));
+    access.spec.namespace.as_deref().unwrap_or(if is_cluster_role {
+        ALL_NAMESPACES
+    } else {
+        DEFAULT_NAMESPACE
+    })
+}
+
+/// Returns the Holdfast namespace of a resource in another namespace, if it may grant what it asks for. `count` and
+/// `bytes` include it and the older ones there.
+fn tenant_target<'a>(
+    access: &HoldfastAccess,
+    namespace: &'a str,
+    (count, bytes): (usize, usize),
+    plan: &PolicyPlan,
+) -> Result<&'a str, Ineligible> {
+    if plan.withheld.contains(namespace) {
+        return Err(Ineligible::NotATenant(format!(
+            "the Holdfast namespace {namespace} was not created for this Kubernetes namespace; to give it to this \
+             one, add {namespace} to spec.security.tenants of the cluster"
+        )));
+    }
+    if !plan.tenants.contains(namespace) {
+        return Err(Ineligible::NotATenant(format!(
+            "{namespace} is not in spec.security.tenants of the cluster"
+        )));
+    }
+    let excess = if access.spec.namespace.as_ref().is_some_and(|target| target != namespace) {
+        format!("this tenant can grant rights only in the Holdfast namespace {namespace}")
+    } else if access.spec.role.as_deref().is_some_and(|role| !TENANT_ROLES.contains(&role)) {
+        format!("a tenant can grant only rules, or one of the roles {}", TENANT_ROLES.join(", "))
+    } else if TENANT_ACCESSES_MAX < count {
+        format!("this tenant already has {TENANT_ACCESSES_MAX} HoldfastAccess resources for the cluster")
+    } else if TENANT_BYTES_MAX < bytes {
+        format!("the subjects and rule names of this tenant exceed {TENANT_BYTES_MAX} bytes")
+    } else {
+        return Ok(namespace);
+    };
+    Err(Ineligible::NotAllowed(excess))
+}
+
+fn access_group(access: &HoldfastAccess, target: &str) -> RecordGroup {
+    let uid = access.uid().unwrap_or_default();
+    let name = access_binding(&uid);
+    let origin = Origin::Access { namespace: access.namespace().unwrap_or_default(), uid };
+    let managed_by = Some(origin.managed_by());
+    let mut records = Vec::new();
+    let role = access.spec.role.clone().unwrap_or_else(|| {
+        // Each generation has its own role, so that subjects and rules change in one write, that of the binding.
+        let name = format!("{name}-{}", access.metadata.generation.unwrap_or_default());
+        let rules = access.spec.rules.iter().map(rule).collect();
+        records.push(PolicyRecord::Role(Role { name: name.clone(), rules, managed_by: managed_by.clone() }));
+        name
+    });
+    let (subjects, namespace) = (access.spec.subjects.clone(), target.to_owned());
+    records.push(PolicyRecord::Binding(Binding { name, role, subjects, namespace, managed_by }));
+    RecordGroup { origin, records }
+}
+
+fn rule(rule: &AccessRule) -> Rule {
+    let verb = match rule.verb {
+        AccessVerb::Read => Verb::Read,
+        AccessVerb::Write => Verb::Write,
+        AccessVerb::Acquire => Verb::Acquire,
+        AccessVerb::Break => Verb::Break,
+    };
+    let resource = match rule.resource {
+        AccessResource::Keys => Resource::Keys,
+        AccessResource::Locks => Resource::Locks,
+        AccessResource::Elections => Resource::Elections,
+    };
+    Rule { verb, resource, name: rule.name.clone() }
+}

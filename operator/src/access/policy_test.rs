@@ -1,0 +1,271 @@
+//! Tests planning and applying together, on a policy in memory.
+
+use std::collections::BTreeMap;
+
+use holdfast_api::access::Binding;
+use holdfast_crds::HoldfastAccess;
+use holdfast_crds::cluster::{SecurityMode, SecuritySpec};
+use serde_json::{Value, json};
+
+use crate::access::apply::{PolicyWriter, WriteError, apply};
+use crate::access::observe::{AccessList, TenantNamespace};
+use crate::access::plan::{Ineligible, PlanInputs, PolicyPlan, TENANT_ACCESSES_MAX, TENANT_BYTES_MAX, plan};
+use crate::access::records::{Policy, PolicyKind, PolicyRecord, RecordKey};
+
+const HOME: &str = "user default sa:data/*";
+const SHOP: &str = "user shop sa:shop/*";
+
+/// A cluster in the namespace `data`, and the Kubernetes around it.
+struct TestCluster {
+    security: SecuritySpec,
+    namespaces: BTreeMap<String, TenantNamespace>,
+    accesses: AccessList,
+    policy: Policy,
+    writes: usize,
+    /// The number of writes after which the cluster is unavailable.
+    writes_max: usize,
+}
+
+impl PolicyWriter for TestCluster {
+    async fn put(&mut self, record: &PolicyRecord) -> Result<(), WriteError> {
+        if matches!(record, PolicyRecord::Binding(binding) if !binding.subjects[0].contains(':')) {
+            return Err(WriteError::Rejected("malformed subject".to_owned()));
+        }
+        self.count_write()?;
+        self.policy.insert(record.key(), record.clone());
+        Ok(())
+    }
+
+    async fn delete(&mut self, key: &RecordKey) -> Result<(), WriteError> {
+        self.count_write()?;
+        self.policy.remove(key);
+        Ok(())
+    }
+}
+
+impl TestCluster {
+    /// Returns a cluster with these tenants, in a Kubernetes with the namespace `shop`.
+    fn new(tenants: &[&str]) -> Self {
+        let tenants = tenants.iter().map(|&tenant| tenant.to_owned()).collect();
+        let mut cluster = Self {
+            security: SecuritySpec { tenants, ..SecuritySpec::new(SecurityMode::Enforced) },
+            namespaces: BTreeMap::new(),
+            accesses: AccessList::default(),
+            policy: Policy::new(),
+            writes: 0,
+            writes_max: usize::MAX,
+        };
+        cluster.insert(PolicyRecord::Namespace("default".to_owned()));
+        cluster.create_namespace("shop", "first");
+        cluster
+    }
+
+    fn count_write(&mut self) -> Result<(), WriteError> {
+        if self.writes == self.writes_max {
+            return Err(WriteError::Unavailable("no leader".to_owned()));
+        }
+        self.writes += 1;
+        Ok(())
+    }
+
+    fn insert(&mut self, record: PolicyRecord) {
+        self.policy.insert(record.key(), record);
+    }
+
+    fn create_namespace(&mut self, name: &str, uid: &str) {
+        let namespace = TenantNamespace::Exists { uid: uid.to_owned(), is_terminating: false };
+        self.namespaces.insert(name.to_owned(), namespace);
+    }
+
+    /// Creates or edits a `HoldfastAccess`, by default for the subject `token:UID`.
+    fn grant(&mut self, namespace: &str, uid: &str, mut spec: Value) {
+        spec["clusterRef"] = json!("prod");
+        if spec["subjects"].is_null() {
+            spec["subjects"] = json!([format!("token:{uid}")]);
+        }
+        let mut access = HoldfastAccess::new(uid, serde_json::from_value(spec).unwrap());
+        let earlier =
+            self.accesses.items.extract_if(.., |other| other.metadata.name.as_deref() == Some(uid)).next();
+        access.metadata.generation =
+            Some(earlier.and_then(|earlier| earlier.metadata.generation).unwrap_or(0) + 1);
+        (access.metadata.namespace, access.metadata.uid) = (Some(namespace.to_owned()), Some(uid.to_owned()));
+        self.accesses.items.push(access);
+    }
+
+    async fn try_reconcile(&mut self) -> Result<(PolicyPlan, Vec<Option<String>>), WriteError> {
+        let (Self { security, namespaces, accesses, .. }, current) = (&*self, self.policy.clone());
+        let plan = plan(&PlanInputs { home: "data", security, namespaces, accesses, current: &current });
+        let rejections = apply(self, &plan, &current).await?;
+        Ok((plan, rejections))
+    }
+
+    /// Reconciles, and checks that a second reconcile writes nothing.
+    async fn reconcile(&mut self) -> (PolicyPlan, Vec<Option<String>>) {
+        let result = self.try_reconcile().await.unwrap();
+        let writes = self.writes;
+        self.try_reconcile().await.unwrap();
+        assert_eq!(self.writes, writes);
+        result
+    }
+
+    /// Describes each binding as its role or rules, its namespace and its subjects.
+    fn bindings(&self) -> Vec<String> {
+        let bindings = self.policy.values().filter_map(|record| {
+            let PolicyRecord::Binding(binding) = record else { return None };
+            let role = match self.policy.get(&(PolicyKind::Role, binding.role.clone())) {
+                Some(PolicyRecord::Role(role)) => format!("{}:{}", role.rules[0].verb, role.rules[0].name),
+                _ => binding.role.clone(),
+            };
+            Some(format!("{role} {} {}", binding.namespace, binding.subjects.join(",")))
+        });
+        bindings.collect()
+    }
+
+    fn has(&self, kind: PolicyKind, name: &str) -> bool {
+        self.policy.contains_key(&(kind, name.to_owned()))
+    }
+}
+
+#[tokio::test]
+async fn a_tenant_gets_its_namespace_and_quota_and_its_data_stays_when_it_goes() {
+    let mut cluster = TestCluster::new(&["*"]);
+    cluster.security.tenant_quota = serde_json::from_value(json!({ "keys": 5 })).unwrap();
+    for name in ["data", "default"] {
+        cluster.create_namespace(name, name);
+    }
+    cluster.reconcile().await;
+    assert_eq!(cluster.bindings(), [HOME, SHOP]);
+    let quota = &cluster.policy[&(PolicyKind::Quota, "k8s-tenant-shop".to_owned())];
+    assert!(matches!(quota, PolicyRecord::Quota(quota) if quota.keys == Some(5) && !quota.unlimited));
+    cluster.namespaces.remove("shop");
+    cluster.reconcile().await;
+    assert_eq!(cluster.bindings(), [HOME]);
+    assert!(cluster.has(PolicyKind::Namespace, "shop") && cluster.has(PolicyKind::Quota, "k8s-tenant-shop"));
+    cluster.policy.remove(&(PolicyKind::Namespace, "shop".to_owned()));
+    cluster.reconcile().await;
+    assert!(!cluster.has(PolicyKind::Quota, "k8s-tenant-shop"));
+}
+
+#[tokio::test]
+async fn a_recreated_namespace_inherits_nothing_until_it_is_named() {
+    let mut cluster = TestCluster::new(&["*"]);
+    cluster.reconcile().await;
+    cluster.create_namespace("shop", "second");
+    cluster.grant("shop", "a", json!({ "role": "owner" }));
+    let (plan, _) = cluster.reconcile().await;
+    assert_eq!(cluster.bindings(), [HOME]);
+    assert!(plan.withheld.contains("shop") && matches!(plan.ineligible["a"], Ineligible::NotATenant(_)));
+    cluster.security.tenants.push("shop".to_owned());
+    cluster.reconcile().await;
+    cluster.security.tenants.pop();
+    cluster.reconcile().await;
+    assert_eq!(cluster.bindings(), ["owner shop token:a", HOME, SHOP]);
+}
+
+#[tokio::test]
+async fn a_tenant_grants_only_within_its_namespace_and_the_home_namespace_grants_anything() {
+    let mut cluster = TestCluster::new(&["shop"]);
+    cluster.grant("data", "a", json!({ "role": "backup" }));
+    cluster.grant("data", "b", json!({ "role": "owner", "namespace": "shop" }));
+    cluster.grant("data", "c", json!({ "role": "custom" }));
+    cluster.grant("shop", "d", json!({ "rules": [{ "verb": "break", "resource": "locks", "name": "a/*" }] }));
+    cluster.grant("shop", "e", json!({ "role": "admin" }));
+    cluster.grant("shop", "f", json!({ "role": "custom" }));
+    cluster.grant("shop", "g", json!({ "role": "viewer", "namespace": "*" }));
+    cluster.grant("shop", "h", json!({ "role": "viewer", "namespace": "default" }));
+    cluster.grant("other", "i", json!({ "role": "viewer" }));
+    let (plan, _) = cluster.reconcile().await;
+    let granted =
+        ["backup * token:a", "owner shop token:b", "custom default token:c", "break:a/* shop token:d"];
+    assert_eq!(cluster.bindings(), [&granted[..], &[HOME, SHOP]].concat());
+    assert_eq!(plan.ineligible.keys().collect::<Vec<_>>(), ["e", "f", "g", "h", "i"]);
+}
+
+#[tokio::test]
+async fn a_tenant_has_a_limited_number_and_size_of_grants() {
+    let mut cluster = TestCluster::new(&["shop"]);
+    for number in (0..=TENANT_ACCESSES_MAX).rev() {
+        cluster.grant("shop", &format!("{number:03}"), json!({ "role": "viewer" }));
+    }
+    let (plan, _) = cluster.reconcile().await;
+    assert_eq!(plan.ineligible.into_keys().collect::<Vec<_>>(), [format!("{TENANT_ACCESSES_MAX:03}")]);
+    cluster.grant("shop", "001", json!({ "role": "viewer", "subjects": [":".repeat(TENANT_BYTES_MAX)] }));
+    cluster.reconcile().await;
+    assert_eq!(cluster.bindings(), ["viewer shop token:000", HOME, SHOP]);
+}
+
+#[tokio::test]
+async fn an_incomplete_view_revokes_only_what_the_spec_rules_out() {
+    let mut cluster = TestCluster::new(&["shop"]);
+    cluster.grant("data", "a", json!({ "role": "viewer" }));
+    cluster.grant("shop", "b", json!({ "role": "viewer" }));
+    cluster.reconcile().await;
+    let before = cluster.policy.clone();
+    cluster.accesses = AccessList { items: Vec::new(), unlisted: vec![None] };
+    cluster.reconcile().await;
+    assert_eq!(cluster.policy, before);
+    cluster.accesses.unlisted.clear();
+    cluster.namespaces.insert("shop".to_owned(), TenantNamespace::Unreadable);
+    cluster.reconcile().await;
+    assert_eq!(cluster.bindings(), ["viewer shop token:b", HOME, SHOP]);
+    cluster.accesses.unlisted = vec![Some("shop".to_owned())];
+    cluster.namespaces.clear();
+    cluster.reconcile().await;
+    assert_eq!(cluster.bindings(), [HOME]);
+}
+
+#[tokio::test]
+async fn foreign_records_are_never_changed() {
+    let mut cluster = TestCluster::new(&["shop"]);
+    for (name, managed_by) in [("by-hand", None), ("k8s-tenant-shop", Some("holdfast-operators".to_owned()))]
+    {
+        let (role, namespace) = ("viewer".to_owned(), "*".to_owned());
+        let subjects = vec![format!("token:{name}")];
+        cluster.insert(PolicyRecord::Binding(Binding {
+            name: name.to_owned(),
+            role,
+            subjects,
+            namespace,
+            managed_by,
+        }));
+    }
+    let (_, rejections) = cluster.reconcile().await;
+    assert_eq!(cluster.bindings(), ["viewer * token:by-hand", HOME, "viewer * token:k8s-tenant-shop"]);
+    assert!(rejections[1].as_ref().unwrap().contains("holdfast access binding delete k8s-tenant-shop"));
+}
+
+#[tokio::test]
+async fn a_rejected_edit_grants_nothing_and_issuers_follow_the_spec() {
+    let mut cluster = TestCluster::new(&["shop"]);
+    let issuer = json!([{ "name": "ci", "url": "https://ci.example", "audience": "holdfast" }]);
+    cluster.security.issuers = serde_json::from_value(issuer).unwrap();
+    cluster.grant("data", "a", json!({ "role": "viewer" }));
+    cluster.reconcile().await;
+    assert!(cluster.has(PolicyKind::Issuer, "ci"));
+    cluster.security.issuers.clear();
+    cluster.grant("data", "a", json!({ "role": "viewer", "subjects": ["malformed"] }));
+    cluster.grant("data", "b", json!({ "role": "viewer" }));
+    cluster.reconcile().await;
+    assert_eq!(cluster.bindings(), ["viewer default token:b", HOME, SHOP]);
+    assert!(!cluster.has(PolicyKind::Issuer, "ci"));
+}
+
+#[tokio::test]
+async fn an_interrupted_reconcile_mixes_no_generations_and_is_completed_by_the_next() {
+    let rules = |verb: &str, subject: &str| json!({ "rules": [{ "verb": verb, "resource": "keys", "name": "*" }], "subjects": [subject] });
+    let (old, new) = ("read:* default token:old", "write:* default token:new");
+    for writes in 0..=6 {
+        let mut cluster = TestCluster::new(&["*"]);
+        cluster.grant("data", "a", rules("read", "token:old"));
+        cluster.reconcile().await;
+        cluster.grant("data", "a", rules("write", "token:new"));
+        cluster.create_namespace("billing", "first");
+        cluster.writes_max = cluster.writes + writes;
+        assert_eq!(cluster.try_reconcile().await.is_ok(), writes == 6);
+        assert!([old, new].contains(&cluster.bindings()[0].as_str()), "{:?}", cluster.bindings());
+        cluster.writes_max = usize::MAX;
+        cluster.reconcile().await;
+        assert_eq!(cluster.bindings(), [new, HOME, "user billing sa:billing/*", SHOP]);
+        assert!(!cluster.has(PolicyKind::Role, "k8s-access-a-1"));
+    }
+}

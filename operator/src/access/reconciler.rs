@@ -1,0 +1,281 @@
+//! Reconciles the access to one cluster: its policy, its trust ConfigMaps and the status of its `HoldfastAccess`
+//! resources.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use holdfast_crds::cluster::SecuritySpec;
+use holdfast_crds::{HoldfastAccess, HoldfastCluster, names};
+use k8s_openapi::api::apps::v1::StatefulSet;
+use kube::runtime::events::{EventType, Recorder};
+use kube::{Api, Resource, ResourceExt};
+
+use crate::access::ClusterKey;
+use crate::access::apply::{self, WriteError};
+use crate::access::observe::{self, AccessList, TenantNamespace};
+use crate::access::plan::{DEFAULT_NAMESPACE, Ineligible, PlanInputs, PolicyPlan, access_binding, plan};
+use crate::access::records::Origin;
+use crate::access::trust::TrustMaps;
+use crate::condition::{ConditionStatus, ConditionValue, reason_of, set_condition, set_stalled};
+use crate::controller::{ControllerContext, publish_event};
+use crate::kubernetes::{CallError, failed, now, post_params};
+use crate::members::{ca_bundle, serves_tls, service_client};
+
+/// Deadline of a call to the cluster with all its retries. It outlasts an election.
+const CALL_DEADLINE: Duration = Duration::from_secs(5);
+
+const READY: &str = "Ready";
+const GRANTED: &str = "Granted";
+const CLUSTER_NOT_FOUND: &str = "ClusterNotFound";
+const CLUSTER_OPEN: &str = "ClusterOpen";
+const CLUSTER_UNAVAILABLE: &str = "ClusterUnavailable";
+const NOT_A_TENANT: &str = "NotATenant";
+const NOT_ALLOWED: &str = "NotAllowed";
+const REJECTED: &str = "Rejected";
+
+pub(super) struct AccessReconciler {
+    pub(super) context: ControllerContext,
+    pub(super) recorder: Recorder,
+    /// The ID of this installation.
+    pub(super) operator: String,
+}
+
+/// When a cluster is to be reconciled again, if nothing changes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Requeue {
+    /// It is open or does not exist.
+    Never,
+    Periodically,
+    /// Something failed that may succeed in a moment.
+    Soon,
+}
+
+/// The result of writing a cluster's policy.
+struct WrittenPolicy {
+    plan: PolicyPlan,
+    /// For each group of the plan.
+    rejections: Vec<Option<String>>,
+    namespaces: BTreeMap<String, TenantNamespace>,
+}
+
+impl AccessReconciler {
+    pub(super) async fn reconcile(&self, key: &ClusterKey) -> Result<Requeue, CallError> {
+        let (context, mut problems) = (&self.context, Vec::new());
+        let ClusterKey { namespace, name } = key;
+        let mut cluster = None;
+        if context.watches(namespace) {
+            let clusters: Api<HoldfastCluster> = Api::namespaced(context.kube.clone(), namespace);
+            cluster = clusters.get_opt(name).await.map_err(failed("read the HoldfastCluster"))?;
+        }
+        let is_secured =
+            cluster.as_ref().is_some_and(|found| found.spec.security.is_some() || serves_tls(found));
+        if is_secured && self.has_other_owner(key).await? {
+            return Ok(Requeue::Periodically);
+        }
+        let accesses = observe::accesses(context, key, &mut problems).await;
+        let cluster = match cluster {
+            Some(cluster) if is_secured => cluster,
+            Some(_) => {
+                let message = format!("the cluster {namespace}/{name} has no spec.security");
+                return Ok(Box::pin(self.clean_up(key, &accesses, CLUSTER_OPEN, &message)).await);
+            }
+            None => {
+                let message =
+                    format!("there is no cluster {name} in {namespace}, or that namespace is not watched");
+                return Ok(Box::pin(self.clean_up(key, &accesses, CLUSTER_NOT_FOUND, &message)).await);
+            }
+        };
+        let requeue = Box::pin(self.reconcile_secured(key, &cluster, &accesses, &mut problems)).await?;
+        if !problems.is_empty() {
+            let (about, note) = (cluster.object_ref(&()), problems.join("; "));
+            publish_event(&self.recorder, &about, EventType::Warning, "AccessIncomplete", &note).await;
+        }
+        Ok(requeue)
+    }
+
+    /// Whether another installation owns the cluster. It may watch other namespaces, and so want another policy.
+    async fn has_other_owner(&self, key: &ClusterKey) -> Result<bool, CallError> {
+        let sets: Api<StatefulSet> = Api::namespaced(self.context.kube.clone(), &key.namespace);
+        let set = sets.get_metadata_opt(&names::stateful_set(&key.name)).await;
+        let set = set.map_err(failed("read the StatefulSet"))?;
+        let owner = set.as_ref().and_then(|set| set.annotations().get(names::ANNOTATION_OPERATOR));
+        Ok(owner.is_some_and(|owner| *owner != self.operator))
+    }
+
+    /// Deletes the trust ConfigMaps of a cluster that is open or gone, and reports that in its `HoldfastAccess`es.
+    async fn clean_up(
+        &self,
+        key: &ClusterKey,
+        accesses: &AccessList,
+        reason: &'static str,
+        message: &str,
+    ) -> Requeue {
+        let mut problems = Vec::new();
+        if self.context.watches(&key.namespace) {
+            let mut maps = TrustMaps::list(&self.context, key, &mut problems).await;
+            for namespace in maps.namespaces() {
+                problems.extend(maps.delete(&namespace).await.err());
+            }
+        }
+        for access in &accesses.items {
+            problems.extend(self.write_status(access, reason, message.to_owned()).await.err());
+        }
+        if problems.is_empty() {
+            return Requeue::Never;
+        }
+        tracing::debug!(?key, ?problems, "cleaning up the access to a cluster failed");
+        Requeue::Periodically
+    }
+
+    async fn reconcile_secured(
+        &self,
+        key: &ClusterKey,
+        cluster: &HoldfastCluster,
+        accesses: &AccessList,
+        problems: &mut Vec<String>,
+    ) -> Result<Requeue, CallError> {
+        let mut maps = TrustMaps::list(&self.context, key, problems).await;
+        let ca = ca_bundle(&self.context.kube, cluster).await?;
+        // A new CA must reach the clients even while the cluster is unavailable.
+        let mut failed_writes = BTreeMap::new();
+        if let Some(ca) = &ca {
+            for namespace in maps.namespaces() {
+                failed_writes
+                    .insert(namespace.clone(), maps.write(cluster, ca, &namespace, false).await.err());
+            }
+        }
+        let refreshed: BTreeSet<String> = failed_writes.keys().cloned().collect();
+        problems.extend(failed_writes.into_values().flatten());
+        let (Some(security), Some(ca), true) = (&cluster.spec.security, ca, serves_tls(cluster)) else {
+            self.report_unavailable(accesses, "the members are changing their access mode", problems).await;
+            return Ok(Requeue::Periodically);
+        };
+        let written = match Box::pin(self.write_policy(key, cluster, security, accesses, problems)).await {
+            Ok(written) => written,
+            Err(cause) => {
+                self.report_unavailable(accesses, &cause, problems).await;
+                // While the members start or are down, the cluster's own conditions have the cause.
+                let conditions = cluster.status.iter().flat_map(|status| &status.conditions);
+                if conditions.into_iter().any(|found| found.type_ == "Available" && found.status == "True") {
+                    problems.push(format!("update the access policy: {cause}"));
+                }
+                return Ok(Requeue::Soon);
+            }
+        };
+        // A pod starts once its ConfigMap exists, so that comes after its binding.
+        for (tenant, namespace) in &written.namespaces {
+            let is_active = matches!(namespace, TenantNamespace::Exists { is_terminating: false, .. });
+            if is_active && written.plan.tenants.contains(tenant) && !refreshed.contains(tenant) {
+                problems.extend(maps.write(cluster, &ca, tenant, false).await.err());
+            }
+        }
+        for namespace in refreshed {
+            if namespace != key.namespace && !written.plan.tenants.contains(&namespace) {
+                problems.extend(maps.delete(&namespace).await.err());
+            }
+        }
+        let is_synced = written.rejections.first().is_some_and(Option::is_none);
+        problems.extend(maps.write(cluster, &ca, &key.namespace, is_synced).await.err());
+        Box::pin(self.report(accesses, &written, problems)).await;
+        Ok(Requeue::Periodically)
+    }
+
+    async fn write_policy(
+        &self,
+        key: &ClusterKey,
+        cluster: &HoldfastCluster,
+        security: &SecuritySpec,
+        accesses: &AccessList,
+        problems: &mut Vec<String>,
+    ) -> Result<WrittenPolicy, String> {
+        let client = service_client(&self.context.kube, cluster).await.map_err(|error| error.to_string())?;
+        let mut client = client.with_deadline(CALL_DEADLINE);
+        let current = apply::read(&client).await.map_err(|error| error.to_string())?;
+        let namespaces = observe::tenants(&self.context, &security.tenants, problems).await;
+        let namespaces = namespaces.map_err(|error| error.to_string())?;
+        let home = &key.namespace;
+        let plan = plan(&PlanInputs { home, security, namespaces: &namespaces, accesses, current: &current });
+        let rejections = apply::apply(&mut client, &plan, &current).await;
+        let rejections = rejections.map_err(|error: WriteError| error.to_string())?;
+        Ok(WrittenPolicy { plan, rejections, namespaces })
+    }
+
+    /// Writes the result of each `HoldfastAccess` to its status, and adds the other failures to `problems`.
+    async fn report(&self, accesses: &AccessList, written: &WrittenPolicy, problems: &mut Vec<String>) {
+        let WrittenPolicy { plan, rejections, .. } = written;
+        let mut results = BTreeMap::new();
+        for (group, rejection) in plan.groups.iter().zip(rejections) {
+            match (&group.origin, rejection) {
+                (Origin::Access { uid, .. }, None) => {
+                    results.insert(
+                        uid,
+                        (GRANTED, format!("the cluster has the binding {}", access_binding(uid))),
+                    );
+                }
+                (Origin::Access { uid, .. }, Some(cause)) => {
+                    drop(results.insert(uid, (REJECTED, cause.clone())))
+                }
+                (Origin::Tenant(name), Some(cause)) => problems.push(format!("tenant {name}: {cause}")),
+                (Origin::Cluster, Some(cause)) => problems.push(cause.clone()),
+                (Origin::Tenant(_) | Origin::Cluster, None) => {}
+            }
+        }
+        results.extend(plan.ineligible.iter().map(|(uid, ineligible)| match ineligible {
+            Ineligible::NotATenant(message) => (uid, (NOT_A_TENANT, message.clone())),
+            Ineligible::NotAllowed(message) => (uid, (NOT_ALLOWED, message.clone())),
+        }));
+        // Every Kubernetes has a namespace `default`, and `*` never makes it a tenant.
+        problems.extend(plan.withheld.iter().filter(|name| *name != DEFAULT_NAMESPACE).map(|name| {
+            format!(
+                "{name} is not a tenant, because the Holdfast namespace {name} was not created for it: add it to \
+                 spec.security.tenants, or delete the Holdfast namespace"
+            )
+        }));
+        for access in &accesses.items {
+            if let Some((reason, message)) = results.remove(&access.uid().unwrap_or_default()) {
+                problems.extend(self.write_status(access, reason, message).await.err());
+            }
+        }
+    }
+
+    /// Reports that the policy cannot be written, in the resources whose current generation has no result yet.
+    async fn report_unavailable(&self, accesses: &AccessList, cause: &str, problems: &mut Vec<String>) {
+        for access in &accesses.items {
+            let status = access.status.as_ref();
+            let status = status.filter(|status| status.observed_generation == access.metadata.generation);
+            let reason = status.and_then(|status| reason_of(&status.conditions, READY));
+            // An unchanged reason keeps its message: each write would trigger another reconcile.
+            if matches!(reason, None | Some(CLUSTER_NOT_FOUND | CLUSTER_OPEN)) {
+                problems.extend(self.write_status(access, CLUSTER_UNAVAILABLE, cause.to_owned()).await.err());
+            }
+        }
+    }
+
+    /// Writes the status if it has changed. A resource that changed meanwhile triggers another reconcile.
+    async fn write_status(
+        &self,
+        access: &HoldfastAccess,
+        reason: &'static str,
+        message: String,
+    ) -> Result<(), String> {
+        let (mut status, generation) =
+            (access.status.clone().unwrap_or_default(), access.metadata.generation);
+        let is_ready = if reason == GRANTED { ConditionStatus::True } else { ConditionStatus::False };
+        let value = ConditionValue { status: is_ready, reason: reason.into(), message };
+        let stalled = [NOT_A_TENANT, NOT_ALLOWED, REJECTED].contains(&reason).then(|| value.clone());
+        status.observed_generation = generation;
+        set_condition(&mut status.conditions, READY, value, generation, now());
+        set_stalled(&mut status.conditions, stalled, generation, now());
+        if access.status.as_ref() == Some(&status) {
+            return Ok(());
+        }
+        let api: Api<HoldfastAccess> =
+            Api::namespaced(self.context.kube.clone(), &access.namespace().unwrap_or_default());
+        let updated = HoldfastAccess { status: Some(status), ..access.clone() };
+        let written = api.replace_status(&access.name_any(), &post_params(), &updated).await;
+        match written.map_err(failed("update the status of a HoldfastAccess")) {
+            Err(error) if !error.is_stale() => Err(error.to_string()),
+            _ => Ok(()),
+        }
+    }
+}
