@@ -10,6 +10,7 @@ use holdfast_tests::history::{Budget, Recording, check, longest_outage};
 use holdfast_tests::load;
 use serde_json::json;
 
+use crate::applications::{add_credentials, grant, push};
 use crate::cluster::KubeCluster;
 use crate::kube::Kube;
 use crate::retry::{TIMEOUT, eventually};
@@ -65,15 +66,28 @@ impl LoadPod {
         let service = names::client_service(&cluster.name);
         let endpoint = format!("http://{service}.{}.svc:7700", kube.namespace());
         let (seed, timeout) = (seed()?.to_string(), seconds.to_string());
-        let container = json!({
+        let mut container = json!({
             "name": "clients",
             "image": IMAGE,
-            "command": [PROGRAM, "run", "--endpoint", endpoint, "--scope", scope, "--seed", seed, "--timeout", timeout],
+            "command": [PROGRAM, "run", "--scope", scope, "--seed", seed, "--timeout", timeout],
             // Responses are validated against the OpenAPI document, which the harness finds relative to this path.
             "env": [{ "name": "CARGO_MANIFEST_DIR", "value": "/tests" }],
             "volumeMounts": [{ "name": "load", "mountPath": "/load" }],
         });
         let mut spec = json!({ "volumes": [{ "name": "load", "emptyDir": {} }] });
+        if cluster.read().await?.spec.security.is_some() {
+            // The load reads the membership, to connect to every member.
+            let subjects = [format!("sa:{}/default", kube.namespace())];
+            grant(
+                &kube,
+                &pod,
+                &json!({ "clusterRef": cluster.name, "role": "monitor", "subjects": subjects }),
+            )
+            .await?;
+            add_credentials(cluster, &mut container, &mut spec);
+        } else {
+            push(&mut container["command"], json!(format!("--endpoint={endpoint}")));
+        }
         if let Some(node) = node {
             spec["nodeSelector"] = json!({ "kubernetes.io/hostname": node });
         }

@@ -17,7 +17,9 @@ use crate::retry::{TIMEOUT, eventually};
 use crate::{pods, table};
 
 /// The binary in the members' image.
-const HOLDFAST: &str = "/usr/local/bin/holdfast";
+pub(crate) const HOLDFAST: &str = "/usr/local/bin/holdfast";
+/// The admin token in a member's container.
+const ADMIN_TOKEN: &str = "--token-file=/etc/holdfast/keys/admin-token";
 /// Its exit code for a missing key.
 const NOT_FOUND: i32 = 3;
 /// The timeout of a request to a pod, which may be on a silent Kubernetes node.
@@ -109,7 +111,12 @@ impl KubeCluster {
     async fn view_now(&self) -> Result<ClusterView> {
         let mut seen = Vec::new();
         for pod in self.pods().await? {
-            match self.view_of(pods::name(&pod)).await {
+            let view = if pods::is_secured(&pod) {
+                self.secured_view_of(&pod).await
+            } else {
+                self.view_of(pods::name(&pod)).await
+            };
+            match view {
                 Ok(view) if view.leader == Some(view.node_id) => return Ok(view),
                 Ok(view) => seen.push(format!("{}: {:?}", view.name, view.phase)),
                 Err(error) => seen.push(format!("{error:#}")),
@@ -118,7 +125,13 @@ impl KubeCluster {
         bail!("no member of {} is the leader: {seen:?}", self.name)
     }
 
-    /// Returns one member's view.
+    /// Returns the view of a secured member. The API server's proxy cannot send it a token.
+    async fn secured_view_of(&self, pod: &Pod) -> Result<ClusterView> {
+        let output = self.holdfast_in(pod, &["cluster", "status", "-o", "json"]).await?.text()?;
+        serde_json::from_str(&output).with_context(|| format!("read the status in {output:?}"))
+    }
+
+    /// Returns the view of an open member.
     pub(crate) async fn view_of(&self, pod: &str) -> Result<ClusterView> {
         let namespace = self.kube.namespace();
         let path = format!("/api/v1/namespaces/{namespace}/pods/{pod}:7700/proxy/v1/cluster");
@@ -200,11 +213,16 @@ impl KubeCluster {
         Ok(pvcs)
     }
 
-    /// Runs `holdfast` in one of the pods.
+    /// Runs `holdfast` in one of the pods, as the admin if the cluster is secured.
     pub(crate) async fn holdfast(&self, args: &[&str]) -> Result<CommandOutput> {
         let pods = self.pods().await?;
         let pod = pods.iter().find(|pod| pods::is_ready(pod)).context("a pod has to be ready")?;
+        self.holdfast_in(pod, args).await
+    }
+
+    async fn holdfast_in(&self, pod: &Pod, args: &[&str]) -> Result<CommandOutput> {
         let mut all = vec!["exec", pods::name(pod), "--container", names::CONTAINER, "--", HOLDFAST];
+        all.extend(pods::is_secured(pod).then_some(ADMIN_TOKEN));
         all.extend(args);
         self.kube.try_kubectl(&all).await
     }

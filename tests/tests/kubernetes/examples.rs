@@ -18,6 +18,8 @@ const GUIDE: &str = "docs/kubernetes.md";
 pub(crate) const README: Section = Section("README.md", "On Kubernetes");
 pub(crate) const INSTALL: Section = Section(GUIDE, "Install the operator");
 pub(crate) const CREATE: Section = Section(GUIDE, "Create a cluster");
+pub(crate) const TENANTS: Section = Section(GUIDE, "Tenants");
+pub(crate) const GRANT: Section = Section(GUIDE, "Grant access");
 pub(crate) const CHANGE: Section = Section(GUIDE, "Change a cluster");
 pub(crate) const PLUGIN: Section = Section(GUIDE, "The kubectl plugin");
 pub(crate) const CONFIG: Section = Section(GUIDE, "Configuration from Git");
@@ -27,8 +29,8 @@ pub(crate) const FINALIZERS: Section = Section(GUIDE, "Finalizers without the op
 pub(crate) const BACKUP: Section = Section("docs/backup.md", "On Kubernetes");
 pub(crate) const TOKEN: Section = Section("docs/security.md", "On Kubernetes");
 
-/// Commands that provide Kubernetes, the image and the plugin. `.ci/run-e2e` does that instead.
-const SETUP: [&str; 3] = ["kind ", "make image", "install -D "];
+/// Commands that provide Kubernetes, the image, the plugin and namespaces. `.ci/run-e2e` and the suites do that instead.
+const SETUP: [&str; 4] = ["kind ", "make image", "install -D ", "kubectl create namespace "];
 
 impl Section {
     /// A shell script for each example, in order.
@@ -134,8 +136,10 @@ mod tests {
 
     #[test]
     fn every_section_with_a_kubernetes_example_is_known_to_the_suites() {
-        let run =
-            [README, INSTALL, CREATE, CHANGE, PLUGIN, CONFIG, DELETE, UNINSTALL, FINALIZERS, BACKUP, TOKEN];
+        let run = [
+            README, INSTALL, CREATE, TENANTS, GRANT, CHANGE, PLUGIN, CONFIG, DELETE, UNINSTALL, FINALIZERS,
+            BACKUP, TOKEN,
+        ];
         assert!(run.iter().all(|section| section.scripts().is_ok()));
         // Its commands need a registry.
         let not_run = Section("docs/install.md", "Release archive, image and chart");

@@ -42,6 +42,13 @@ impl Kube {
         &self.namespace
     }
 
+    /// Creates the default namespace, with the `restricted` Pod Security Standard.
+    pub(crate) async fn create_namespace(&self) -> Result<()> {
+        self.kubectl(&["create", "namespace", &self.namespace]).await?;
+        let restricted = "pod-security.kubernetes.io/enforce=restricted";
+        self.kubectl(&["label", "namespace", &self.namespace, restricted]).await.map(drop)
+    }
+
     /// Runs kubectl, which may fail.
     pub(crate) async fn try_kubectl(&self, args: &[&str]) -> Result<CommandOutput> {
         run("kubectl", &self.named(args), "").await

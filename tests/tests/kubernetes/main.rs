@@ -1,17 +1,20 @@
 //! End-to-end tests on a real Kubernetes, through helm, kubectl, and REST from pods.
 //!
 //! ```text
-//!   smoke      run by CI: the beginning of the tour, scaling to five voters, and deletion of the leader's pod
+//!   smoke      run by CI: the README's enforced cluster, scaling to five voters, and deletion of the leader's pod
 //!   upgrade    operator and members go from the last release to this build, back, and forward again
-//!   tour       a cluster-wide operator: the examples, rejections, changes and node failures under load, Helm
+//!   security   tenants and grants; an open cluster becomes enforced and changes its CA under load; a short outage
+//!   tour       a cluster-wide operator and an open cluster: rejections, changes and node failures under load, Helm
 //!   lifecycle  a namespaced operator: config and backup resources, and a crash after each kind of step
 //!   faults     another one: missing images, deleted PVCs and status, quotas, two operators at once
+//!   outage     a lock outlasts an outage of the API server that is longer than its holder's token lives
 //! ```
 //!
-//! The upgrade suite runs alone because it changes the CRDs, and the tour because it measures times. The last two run together.
+//! The upgrade suite runs alone because it changes the CRDs, and the tour because it measures times. Lifecycle and faults run together.
 //! `make e2e` runs the smoke suite, and `SUITES=tour,lifecycle` others; `STEPS=drain,rolling` selects steps by parts of their titles.
 //! Without `make e2e` the test passes and touches no cluster, even if `KUBECONFIG` is set.
 
+mod applications;
 mod changes;
 mod clients;
 mod cluster;
@@ -21,20 +24,24 @@ mod helm_changes;
 mod helm_release;
 mod images;
 mod kube;
+mod migration;
 mod node_failures;
 mod nodes;
 mod operator_crashes;
 mod operator_killer;
+mod outage;
 mod pods;
 mod program;
 mod pvcs;
 mod resources;
 mod retry;
+mod security;
 mod split_brain;
 mod stalls;
 mod steps;
 mod suite;
 mod table;
+mod tenants;
 mod tour;
 mod upgrade;
 
@@ -52,12 +59,15 @@ use crate::nodes::NodeControl;
 use crate::retry::TIMEOUT;
 use crate::suite::{STEPS_ENV, Suite};
 
-/// The suites to run, or `all`: every suite but the smoke suite, which the tour includes.
+/// The suites to run, or `all`: every suite but smoke and outage, which run alone.
 const SUITES_ENV: &str = "HOLDFAST_E2E";
 const SEED_DEFAULT: u64 = 20_260_601;
-const SUITES: [&str; 5] = ["smoke", "upgrade", "tour", "lifecycle", "faults"];
+const SUITES: [&str; 7] = ["smoke", "outage", "upgrade", "security", "tour", "lifecycle", "faults"];
+/// The namespaces of the suites.
+const NAMESPACES: [&str; 7] =
+    [tour::HOME, tenants::BILLING, tenants::SHOP, "upgrade", "tour", "lifecycle", "faults"];
 /// The plural names of Holdfast's CRDs.
-const CRDS: [&str; 3] = ["holdfastclusters", "holdfastconfigs", "holdfastbackups"];
+const CRDS: [&str; 4] = ["holdfastclusters", "holdfastconfigs", "holdfastbackups", "holdfastaccesses"];
 
 /// Returns the seed of all random choices.
 fn seed() -> Result<u64> {
@@ -71,19 +81,26 @@ async fn the_selected_suites_pass_on_kubernetes() -> Result<()> {
         writeln!(std::io::stdout(), "kubernetes: not run: use `make e2e`")?;
         return Ok(());
     };
-    let wanted: Vec<&str> = if wanted == "all" { SUITES[1..].to_vec() } else { wanted.split(',').collect() };
+    let wanted: Vec<&str> = if wanted == "all" { SUITES[2..].to_vec() } else { wanted.split(',').collect() };
     let unknown: Vec<_> = wanted.iter().filter(|suite| !SUITES.contains(suite)).collect();
     ensure!(unknown.is_empty(), "{SUITES_ENV} names {unknown:?}, and there are {SUITES:?}");
     let kube = Kube::connect().await?;
     reject_used_cluster(&kube).await?;
     let nodes = NodeControl::find();
     let mut failed = Vec::new();
-    let smoke = Suite::new("smoke", &kube);
-    ensure!(wanted == ["smoke"] || !wanted.contains(&"smoke"), "the smoke suite runs alone");
+    let is_alone = |suite: &&str| wanted == [*suite] || !wanted.contains(suite);
+    ensure!(SUITES[..2].iter().all(is_alone), "the suites {:?} run alone", &SUITES[..2]);
+    let smoke = Suite::within("smoke", tour::HOME, &kube);
     failed.extend(smoke.run_if(wanted == ["smoke"], tour::smoke(&smoke)).await);
+    let outage = Suite::within("outage", tour::HOME, &kube);
+    failed.extend(outage.run_if(wanted == ["outage"], outage::run_steps(&outage, nodes.as_ref())).await);
     let upgrade = Suite::new("upgrade", &kube);
     failed.extend(upgrade.run_if(wanted.contains(&"upgrade"), upgrade::run_steps(&upgrade)).await);
     upgrade::clean_up(&upgrade).await?;
+    let security = Suite::within("security", tour::HOME, &kube);
+    let steps = security::run_steps(&security, nodes.as_ref());
+    failed.extend(security.run_if(wanted.contains(&"security"), steps).await);
+    upgrade::clean_up(&security).await?;
     let tour = Suite::new("tour", &kube);
     failed.extend(tour.run_if(wanted.contains(&"tour"), tour::run_steps(&tour, nodes.as_ref())).await);
     tour::clean_up(&tour).await?;
@@ -97,7 +114,10 @@ async fn the_selected_suites_pass_on_kubernetes() -> Result<()> {
     failed.extend(one.into_iter().chain(other));
     ensure!(failed.is_empty(), "seed {}: failed: {failed:?}", seed()?);
     clean_up(&kube).await?;
-    let has_steps = [&smoke, &upgrade, &tour].into_iter().chain(&suites).any(|suite| suite.has_steps.get());
+    let has_steps = [&smoke, &outage, &upgrade, &security, &tour]
+        .into_iter()
+        .chain(&suites)
+        .any(|suite| suite.has_steps.get());
     ensure!(has_steps, "{STEPS_ENV} selects no step of {wanted:?}");
     Ok(())
 }
@@ -108,7 +128,7 @@ async fn reject_used_cluster(kube: &Kube) -> Result<()> {
     let objects = kube.kubectl(&["get", "customresourcedefinitions,namespaces", "-o", "name"]).await?;
     let is_deleted = |object: &&str| {
         let namespace = object.strip_prefix("namespace/");
-        let is_of_suite = |name: &str| name == tour::SYSTEM || SUITES.contains(&name);
+        let is_of_suite = |name: &str| name == tour::SYSTEM || NAMESPACES.contains(&name);
         object.ends_with(".holdfast.dev") || namespace.is_some_and(is_of_suite)
     };
     let existing: Vec<&str> = objects.lines().filter(is_deleted).collect();
@@ -123,12 +143,12 @@ fn release_within(kube: &Kube) -> String {
 
 /// Removes everything that the suites installed. Not called after a failure, so that the state can be inspected.
 async fn clean_up(kube: &Kube) -> Result<()> {
-    for suite in SUITES {
+    for suite in ["lifecycle", "faults"] {
         let kube = kube.within(suite);
         kube.helm(&["uninstall", &release_within(&kube), "--ignore-not-found"]).await?;
     }
     let delete = ["delete", "namespaces", "--ignore-not-found", "--wait=false"];
-    kube.kubectl(&[&delete[..], &SUITES].concat()).await?;
+    kube.kubectl(&[&delete[..], &NAMESPACES].concat()).await?;
     for kind in CRDS {
         let object = format!("customresourcedefinitions/{kind}.holdfast.dev");
         kube.kubectl(&["delete", &object]).await?;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 
-use crate::program::run;
+use crate::program::{run, run_for};
 
 /// Names the folder of those scripts. Without it, the steps that need them are skipped.
 const SCRIPTS_ENV: &str = "HOLDFAST_E2E_NODE_SCRIPTS";
@@ -71,7 +71,9 @@ impl NodeControl {
 
     /// Pauses the API server and the controllers for this long, and waits until they work again.
     pub(crate) async fn freeze(&self, time: Duration) -> Result<()> {
-        self.script("freeze", &[&time.as_secs().to_string()]).await.map(drop)
+        let path = self.scripts.join("freeze");
+        let path = path.to_str().context("the scripts have a path in UTF-8")?;
+        run_for(path, &[&time.as_secs().to_string()], time).await?.text().map(drop)
     }
 
     /// Finds the processes of a pod.

@@ -27,6 +27,14 @@ pub(crate) fn is_ready(pod: &Pod) -> bool {
     is_ready && pod.metadata.deletion_timestamp.is_none()
 }
 
+/// Whether a member's pod has a certificate.
+pub(crate) fn is_secured(pod: &Pod) -> bool {
+    let containers = pod.spec.iter().flat_map(|spec| &spec.containers);
+    containers
+        .flat_map(|container| container.env.iter().flatten())
+        .any(|env| env.name == "HOLDFAST_TLS_CERT_FILE")
+}
+
 /// Returns a value that stays equal as long as no pod is replaced or restarted.
 pub(crate) fn runs(pods: &[Pod]) -> PodRuns {
     pods.iter().map(|pod| (name(pod).to_owned(), (uid(pod).to_owned(), restarts(pod)))).collect()

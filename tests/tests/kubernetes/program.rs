@@ -46,10 +46,15 @@ impl CommandOutput {
 /// Runs a program with this input.
 pub(crate) async fn run(program: &str, args: &[&str], input: &str) -> Result<CommandOutput> {
     // Boxed, because nearly every future of the suites contains this one.
-    Box::pin(run_to_exit(program, args, input)).await
+    Box::pin(run_to_exit(program, args, input, COMMAND_TIMEOUT)).await
 }
 
-async fn run_to_exit(program: &str, args: &[&str], input: &str) -> Result<CommandOutput> {
+/// Runs a program that is meant to take `time`.
+pub(crate) async fn run_for(program: &str, args: &[&str], time: Duration) -> Result<CommandOutput> {
+    Box::pin(run_to_exit(program, args, "", time + COMMAND_TIMEOUT)).await
+}
+
+async fn run_to_exit(program: &str, args: &[&str], input: &str, limit: Duration) -> Result<CommandOutput> {
     let command_line = format!("{program} {}", args.join(" "));
     let mut command = Command::new(program);
     command.args(args).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
@@ -58,8 +63,8 @@ async fn run_to_exit(program: &str, args: &[&str], input: &str) -> Result<Comman
     // If the command exits without reading its input, its own output explains more than this error.
     let _ = stdin.write_all(input.as_bytes()).await;
     drop(stdin);
-    let ended = tokio::time::timeout(COMMAND_TIMEOUT, child.wait_with_output()).await;
-    let output = ended.with_context(|| format!("`{command_line}` took longer than {COMMAND_TIMEOUT:?}"))?;
+    let ended = tokio::time::timeout(limit, child.wait_with_output()).await;
+    let output = ended.with_context(|| format!("`{command_line}` took longer than {limit:?}"))?;
     let output = output.with_context(|| format!("wait for `{command_line}`"))?;
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let (text, stderr) = (text(&output.stdout), text(&output.stderr));

@@ -76,7 +76,8 @@ async fn becomes(cluster: &KubeCluster, key: &str, wanted: Option<&str>) -> Resu
 }
 
 async fn token(kube: &Kube) -> Result<()> {
-    let script = format!("{}\necho ${{#HOLDFAST_TOKEN}}", examples::TOKEN.scripts()?.join("\n"));
+    let export = examples::TOKEN.scripts()?.into_iter().find(|script| script.contains("HOLDFAST_TOKEN"));
+    let script = format!("{}\necho ${{#HOLDFAST_TOKEN}}", export.context("no example reads the token")?);
     let length: usize = UserShell::open(kube).await?.run(&script).await?.trim().parse()?;
     ensure!(16 <= length, "the token has {length} characters");
     Ok(())

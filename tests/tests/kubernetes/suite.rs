@@ -30,7 +30,12 @@ pub(crate) struct Suite {
 impl Suite {
     /// Returns a suite whose namespace has the same name.
     pub(crate) fn new(name: &'static str, kube: &Kube) -> Self {
-        let (kube, began) = (kube.within(name), Instant::now());
+        Self::within(name, name, kube)
+    }
+
+    /// Returns a suite with a namespace of another name.
+    pub(crate) fn within(name: &'static str, namespace: &str, kube: &Kube) -> Self {
+        let (kube, began) = (kube.within(namespace), Instant::now());
         Self { name, kube, began, has_steps: Cell::default(), exceeded: RefCell::default() }
     }
 
@@ -96,9 +101,7 @@ impl Suite {
                 return None;
             }
             let result = async {
-                self.kube.kubectl(&["create", "namespace", self.name]).await?;
-                let restricted = "pod-security.kubernetes.io/enforce=restricted";
-                self.kube.kubectl(&["label", "namespace", self.name, restricted]).await?;
+                self.kube.create_namespace().await?;
                 stages.await?;
                 let exceeded = self.exceeded.take();
                 ensure!(exceeded.is_empty(), "bounds were exceeded: {exceeded:?}");
@@ -116,6 +119,8 @@ impl Suite {
 
     async fn dump(&self) -> Result<String> {
         let script = repository("tests/kube/dump");
-        run(script.to_str().context("the script has a path in UTF-8")?, &[self.name], "").await?.text()
+        run(script.to_str().context("the script has a path in UTF-8")?, &[self.kube.namespace()], "")
+            .await?
+            .text()
     }
 }

@@ -3,11 +3,13 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
+use serde_json::json;
 
-use crate::cluster::{KubeCluster, voters};
-use crate::examples::{self, Section, follow};
+use crate::cluster::{KubeCluster, is, voters};
+use crate::examples::{self, follow};
 use crate::helm_release::HelmRelease;
 use crate::nodes::NodeControl;
+use crate::retry::TIMEOUT;
 use crate::suite::Suite;
 use crate::{changes, evictions, helm_changes, node_failures, pods};
 
@@ -15,30 +17,62 @@ use crate::{changes, evictions, helm_changes, node_failures, pods};
 pub(crate) const SYSTEM: &str = "holdfast";
 pub(crate) const RELEASE: &str = "holdfast";
 pub(crate) const CLUSTER: &str = "prod";
+/// The namespace of the README's cluster.
+pub(crate) const HOME: &str = "data";
+const FIRST_LOCK: &str = "from helm install to the first lock";
 /// The longest time from `helm install` to the first lock.
 const READY_WITHIN: Duration = Duration::from_secs(90);
 /// This step transfers the leadership, which an idle operator reports only at its next periodic reconcile. It comes right
 /// before a change, so that no step waits for that.
 const PLUGIN: &str = "the examples of the kubectl plugin run";
 
-/// Installs the operator as this section says, and creates and uses a first cluster.
-async fn begin(suite: &Suite, install: Section) -> Result<(HelmRelease, KubeCluster)> {
+/// Follows the README, which installs the operator, creates an enforced cluster and acquires a lock from a pod.
+pub(crate) async fn follow_readme(suite: &Suite) -> Result<KubeCluster> {
     let cluster = KubeCluster::named(&suite.kube, CLUSTER);
     let started = async {
         let began = Instant::now();
-        follow(&suite.kube, install).await?;
+        let output = follow(&suite.kube, examples::README).await?;
+        suite.bound(FIRST_LOCK, began.elapsed(), READY_WITHIN);
+        ensure!(
+            output.contains(&format!("sa:{HOME}/default")),
+            "the pod is not its ServiceAccount: {output}"
+        );
         follow(&suite.kube, examples::CREATE).await?;
-        suite.bound("from helm install to the first lock", began.elapsed(), READY_WITHIN);
-        let view = cluster.settled().await?;
-        ensure!(voters(&view) == 3, "the suite goes on with three voters: {view:?}");
-        Ok(())
+        ensure!(is(&cluster.read().await?, "Secured"), "the cluster is not secured");
+        has_three_voters(&cluster).await
     };
-    suite.stage("the examples install the operator, create a cluster and acquire a lock", started).await?;
+    suite
+        .stage("the README installs the operator, and a pod acquires a lock as its ServiceAccount", started)
+        .await?;
+    Ok(cluster)
+}
+
+/// Installs the operator as the guide says, and creates and uses an open cluster.
+async fn begin(suite: &Suite) -> Result<(HelmRelease, KubeCluster)> {
+    let started = async {
+        let began = Instant::now();
+        follow(&suite.kube, examples::INSTALL).await?;
+        let cluster =
+            KubeCluster::create(&suite.kube, CLUSTER, &json!({ "storage": { "size": "10Gi" } })).await?;
+        suite.kube.wait(&cluster.object(), "condition=Ready", TIMEOUT).await?;
+        cluster.token("report").await?;
+        suite.bound(FIRST_LOCK, began.elapsed(), READY_WITHIN);
+        has_three_voters(&cluster).await?;
+        Ok(cluster)
+    };
+    let cluster =
+        suite.stage("the example installs the operator, and an open cluster grants a lock", started).await?;
     Ok((HelmRelease::named(&suite.kube.within(SYSTEM), RELEASE), cluster))
 }
 
+async fn has_three_voters(cluster: &KubeCluster) -> Result<()> {
+    let view = cluster.settled().await?;
+    ensure!(voters(&view) == 3, "the suite goes on with three voters: {view:?}");
+    Ok(())
+}
+
 pub(crate) async fn smoke(suite: &Suite) -> Result<()> {
-    let (_, cluster) = begin(suite, examples::README).await?;
+    let cluster = follow_readme(suite).await?;
     suite.step(PLUGIN, plugin(&cluster)).await?;
     changes::smoke(suite, &cluster).await?;
     follow(&suite.kube, examples::DELETE).await?;
@@ -46,7 +80,7 @@ pub(crate) async fn smoke(suite: &Suite) -> Result<()> {
 }
 
 pub(crate) async fn run_steps(suite: &Suite, nodes: Option<&NodeControl>) -> Result<()> {
-    let (release, cluster) = begin(suite, examples::INSTALL).await?;
+    let (release, cluster) = begin(suite).await?;
     suite.step("four voters or none are refused with a reason", refused_sizes(&cluster)).await?;
     suite
         .step("an eviction that would cost the quorum is refused", evictions::second_eviction(&cluster))

@@ -77,6 +77,14 @@ async fn upgrade(suite: &Suite) -> Result<()> {
     let members = ids(&cluster.settled().await?);
     let holders = [HolderPod::start(&cluster, OLD).await?, HolderPod::start(&cluster, NEW).await?];
     let clients = LoadPod::start(&cluster, "upgrade", None).await?;
+    let unprepared = async {
+        let runs = cluster.runs().await?;
+        release.upgrade(&chart_of(OLD)?, &values(NEW)).await?;
+        undisturbed(&cluster, 599, &runs).await
+    };
+    suite
+        .stage("the new operator works with the CRDs and permissions of the last release", unprepared)
+        .await?;
     let (mut operator_tag, mut members_tag) = (OLD, OLD);
     for (grace_seconds, (component, tag)) in (601..).zip(CHANGES) {
         let title = format!("{component:?} to image {tag}");
