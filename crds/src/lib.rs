@@ -4,6 +4,7 @@
 //!   cluster   HoldfastCluster: the desired and observed state of one cluster
 //!   config    HoldfastConfig: a configuration key that the operator keeps in sync
 //!   backup    HoldfastBackup: a verified backup in a PVC
+//!   access    HoldfastAccess: a grant of rights in a secured cluster
 //!   names     labels, annotations and object names shared by the operator, the chart and the tests
 //!   yaml      the CRDs as YAML, printed by `crdgen` and checked in under `crds/yaml`
 //! ```
@@ -20,12 +21,14 @@
 
 pub mod cluster;
 
+pub mod access;
 pub mod backup;
 pub mod config;
 
 pub mod names;
 pub mod yaml;
 
+pub use access::{HoldfastAccess, HoldfastAccessSpec, HoldfastAccessStatus};
 pub use backup::{HoldfastBackup, HoldfastBackupSpec, HoldfastBackupStatus};
 pub use cluster::{HoldfastCluster, HoldfastClusterSpec, HoldfastClusterStatus};
 pub use config::{HoldfastConfig, HoldfastConfigSpec, HoldfastConfigStatus};

@@ -15,6 +15,8 @@ pub const ANNOTATION_SPEC_HASH: &str = "holdfast.dev/spec-hash";
 pub const ANNOTATION_OPERATOR: &str = "holdfast.dev/operator";
 /// Annotation on the `HoldfastCluster`: the last valid spec, which stays in effect while the spec is invalid.
 pub const ANNOTATION_LAST_VALID_SPEC: &str = "holdfast.dev/last-valid-spec";
+/// Annotation on the CA Secret: its presence makes the operator replace the CA.
+pub const ANNOTATION_ROTATE_CA: &str = "holdfast.dev/rotate-ca";
 
 /// Name of the container that runs the member.
 pub const CONTAINER: &str = "holdfast";
@@ -27,6 +29,12 @@ pub const SECRET_PEER_KEY: &str = "peer-key";
 pub const SECRET_GOSSIP_KEY: &str = "gossip-key";
 /// Entry of the cluster's Secret that holds the admin token.
 pub const SECRET_ADMIN_TOKEN: &str = "admin-token";
+/// Entry of a TLS Secret that holds the certificate chain.
+pub const SECRET_CERTIFICATE: &str = "tls.crt";
+/// Entry of a TLS Secret that holds the private key.
+pub const SECRET_PRIVATE_KEY: &str = "tls.key";
+/// Entry of a TLS Secret that holds the CA bundle.
+pub const SECRET_CA: &str = "ca.crt";
 
 /// Name of the StatefulSet. Like the client Service and the PodDisruptionBudget, it has the cluster's name.
 #[must_use]
@@ -50,6 +58,31 @@ pub fn nodes_service(cluster: &str) -> String {
 #[must_use]
 pub fn keys_secret(cluster: &str) -> String {
     format!("{cluster}-keys")
+}
+
+/// Name of the Secret with the certificate and the CA bundle that the members mount.
+#[must_use]
+pub fn tls_secret(cluster: &str) -> String {
+    format!("{cluster}-tls")
+}
+
+/// Name of the Secret with the operator's CA and its key. No pod mounts it.
+#[must_use]
+pub fn ca_secret(cluster: &str) -> String {
+    format!("{cluster}-ca")
+}
+
+/// Name of the cert-manager Certificate, and of the Secret that cert-manager writes for it.
+#[must_use]
+pub fn issued_certificate(cluster: &str) -> String {
+    format!("{cluster}-issued")
+}
+
+/// The DNS name of the client Service. Members, the operator and the plugin require it of the members'
+/// certificate, whatever address they dial.
+#[must_use]
+pub fn tls_name(cluster: &str, namespace: &str) -> String {
+    format!("{}.{namespace}.svc", client_service(cluster))
 }
 
 /// Name of the Job that restores a backup into the first member's volume.

@@ -3,9 +3,16 @@
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use kube::CustomResourceExt;
 
-use crate::{HoldfastBackup, HoldfastCluster, HoldfastConfig};
+use crate::{HoldfastAccess, HoldfastBackup, HoldfastCluster, HoldfastConfig};
 
 /// Returns all CRDs.
+#[must_use]
+pub fn all() -> Vec<CustomResourceDefinition> {
+    vec![HoldfastCluster::crd(), HoldfastConfig::crd(), HoldfastBackup::crd(), HoldfastAccess::crd()]
+}
+
+/// Returns the CRDs of `HoldfastCluster`, `HoldfastConfig` and `HoldfastBackup`.
+#[deprecated(note = "omits newer CRDs; use `all`")]
 #[must_use]
 pub fn definitions() -> [CustomResourceDefinition; 3] {
     [HoldfastCluster::crd(), HoldfastConfig::crd(), HoldfastBackup::crd()]

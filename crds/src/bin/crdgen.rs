@@ -7,7 +7,7 @@ use holdfast_crds::yaml;
 
 fn main() -> std::io::Result<()> {
     let folder = std::env::args_os().nth(1).map(PathBuf::from);
-    for definition in yaml::definitions() {
+    for definition in yaml::all() {
         let text = yaml::to_yaml(&definition);
         match &folder {
             Some(folder) => {

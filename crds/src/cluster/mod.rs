@@ -1,8 +1,13 @@
 //! `HoldfastCluster`: the desired and observed state of one Holdfast cluster.
 
+mod security;
 mod spec;
 mod status;
 
+pub use security::{
+    CaRotationStatus, CaRotationStep, ClientCaSpec, IssuerRef, IssuerSpec, SecurityMode, SecuritySpec,
+    SecurityStatus, TenantQuota, TlsSpec, TokenReplacement,
+};
 pub use spec::{
     BootstrapSpec, Deletion, FromBackup, HoldfastCluster, HoldfastClusterSpec, ImageSpec, LogFormat,
     LogLevel, LogSpec, MonitoringSpec, PodTemplateSpec, PullPolicy, PullSecret, RaftSpec, RepairMode,

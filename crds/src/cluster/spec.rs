@@ -9,7 +9,7 @@ use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 
-use crate::cluster::HoldfastClusterStatus;
+use crate::cluster::{HoldfastClusterStatus, SecuritySpec};
 
 /// A Holdfast cluster, which serves locks, leader elections and configuration over REST.
 #[derive(CustomResource, JsonSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -40,6 +40,7 @@ use crate::cluster::HoldfastClusterStatus;
     printcolumn(name = "Margin", type_ = "integer", json_path = ".status.quorum.margin", priority = "1"),
     printcolumn(name = "Next", type_ = "string", json_path = ".status.plan.nextStep", priority = "1"),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
+    printcolumn(name = "Secured", type_ = "string", json_path = ".status.conditions[?(@.type==\"Secured\")].status"),
     validation = Rule::new("size(self.metadata.name) <= 40").message("name must be at most 40 characters, so that derived pod names and labels fit"),
     validation = Rule::new("self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')").message("name must be a valid Service name: it must start with a letter and contain no dots")
 )]
@@ -82,6 +83,11 @@ pub struct HoldfastClusterSpec {
     /// Initial data of the cluster. If omitted, the cluster starts empty. Immutable.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bootstrap: Option<BootstrapSpec>,
+    /// TLS, authentication and authorization. If omitted, the cluster is open:
+    /// any client that reaches it can read and change everything. Adding or removing it, or
+    /// changing its mode, restarts the members one at a time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub security: Option<SecuritySpec>,
 }
 
 impl Default for HoldfastClusterSpec {
@@ -102,6 +108,7 @@ impl Default for HoldfastClusterSpec {
             pod_template: PodTemplateSpec::default(),
             monitoring: MonitoringSpec::default(),
             bootstrap: None,
+            security: None,
         }
     }
 }

@@ -5,7 +5,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::ImageSpec;
+use crate::cluster::{ImageSpec, SecurityStatus};
 
 /// Observed state of the cluster. The operator also keeps its own state between
 /// reconciles in `clusterId`, `grant`, `intent`, `image`, `members` and
@@ -67,6 +67,9 @@ pub struct HoldfastClusterStatus {
     /// Quorum size and remaining fault tolerance.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub quorum: Option<QuorumStatus>,
+    /// State of TLS and of the access mode. Absent for an open cluster.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub security: Option<SecurityStatus>,
     /// One entry for each slot (StatefulSet ordinal) that has a pod, a PVC or a member.
     #[schemars(length(max = 16))]
     pub members: Vec<MemberStatus>,
@@ -200,11 +203,19 @@ pub struct HoldfastClusterStatus {
     /// - `MultipleMembersDown` (False): More than one voter is unhealthy, so the
     ///   operator deletes no data.
     ///
-    /// `Secured`: Always False in this release, because clients are not
-    /// authenticated.
+    /// `Secured`: All members require TLS and enforce the policy.
+    /// - `Enforced` (True): They do.
     /// - `ClientsOpen` (False): Members authenticate each other and admin requests
     ///   need a token, but clients are not authenticated and only gossip is
-    ///   encrypted. Restrict port 7700 with a NetworkPolicy.
+    ///   encrypted. Set `spec.security`.
+    /// - `Permissive` (False): A member does not enforce the policy.
+    /// - `ReplacingAdminToken` (False): The admin token from the time when the
+    ///   cluster was open is still valid.
+    /// - `IssuerUnreadable` (False): The members lack the keys that sign
+    ///   ServiceAccount tokens.
+    /// - `CertificateExpiring` (False): The members' certificate expires within 14
+    ///   days.
+    /// - `NotObserved` (Unknown): No member reports its mode.
     /// - `KeysMissing` (False): The Secret `NAME-keys` is missing or lacks a key.
     ///
     /// `Paused`: The operator makes no changes to the cluster.
@@ -478,6 +489,12 @@ pub struct BlockedBy {
     ///   the cause.
     /// - `RestoreFailed`: The backup could not be restored. Check the log of the
     ///   restore Job, then delete the Job to retry.
+    /// - `ImageTooOld`: The members' image does not support `spec.security`. Set a
+    ///   newer `spec.image`.
+    /// - `CertificateUnavailable`: The source in `spec.security.tls` has no usable
+    ///   certificate. Running members keep the one that they have.
+    /// - `SecurityRequired`: The operator creates no open clusters. Set
+    ///   `spec.security`.
     ///
     /// Guards under which the operator waits:
     /// - `Paused`: `spec.paused` is set.
@@ -494,6 +511,8 @@ pub struct BlockedBy {
     ///   permanently gone, delete its Node object.
     /// - `EarlierResource`: A StatefulSet of this name is still being deleted, or
     ///   was left by an earlier resource.
+    /// - `Securing`: A certificate, the issuer keys, the bindings or the trust
+    ///   ConfigMaps are not in place yet, or the admin token is being replaced.
     pub guard: String,
     /// Cause of the block and, where there is one, the remedy.
     pub reason: String,

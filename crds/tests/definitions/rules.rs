@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use holdfast_crds::{HoldfastBackup, HoldfastCluster, HoldfastConfig, yaml};
+use holdfast_crds::{HoldfastAccess, HoldfastBackup, HoldfastCluster, HoldfastConfig, yaml};
 use kube::CustomResourceExt;
 use kube::core::cel::{compile_schema, validate_cel, validate_cel_update, validate_compiled};
 use serde::Serialize;
@@ -85,7 +85,35 @@ fn of_clusters() -> Vec<RuleCase> {
         |file: &str| with("bootstrap", json!({"fromBackup": {"claimName": "backups", "file": file}}));
     let labels = |key: &str| with("podTemplate", json!({"labels": {key: "x"}}));
     let annotations = |key: &str| with("podTemplate", json!({"annotations": {key: "x"}}));
+    let security = |field: &str, value: Value| with("security", json!({"mode": "Enforced", field: value}));
     vec![
+        on_creation(
+            "at most one of secretName and issuerRef may be set",
+            "spec.security.tls",
+            vec![security("tls", json!({})), security("tls", json!({"issuerRef": {"name": "company"}}))],
+            vec![security("tls", json!({"secretName": "mine", "issuerRef": {"name": "company"}}))],
+        ),
+        on_creation(
+            "extraNames cannot be added to the certificate in secretName",
+            "spec.security.tls",
+            vec![
+                security("tls", json!({"secretName": "mine"})),
+                security("tls", json!({"extraNames": ["a"]})),
+            ],
+            vec![security("tls", json!({"secretName": "mine", "extraNames": ["a"]}))],
+        ),
+        on_creation(
+            "exactly one of configMapName and secretName must be set",
+            "spec.security.clientCA",
+            vec![
+                security("clientCA", json!({"configMapName": "a"})),
+                security("clientCA", json!({"secretName": "a"})),
+            ],
+            vec![
+                security("clientCA", json!({})),
+                security("clientCA", json!({"configMapName": "a", "secretName": "a"})),
+            ],
+        ),
         on_creation(
             "name must be at most 40 characters, so that derived pod names and labels fit",
             "",
@@ -216,9 +244,56 @@ fn of_others() -> Vec<RuleCase> {
     ]
 }
 
+fn of_access() -> Vec<RuleCase> {
+    let access = |cluster: &str, mut spec: Value| {
+        (spec["clusterRef"], spec["subjects"]) = (json!(cluster), json!(["sa:shop/reports"]));
+        json!({"metadata": {"name": "reports"}, "spec": spec})
+    };
+    let role = |cluster: &str, role: &str| access(cluster, json!({"role": role}));
+    let rules = |verb: &str, resource: &str| json!([{"verb": verb, "resource": resource, "name": "*"}]);
+    let rule = |verb: &str, resource: &str| access("prod", json!({"rules": rules(verb, resource)}));
+    let case = |message, field, before, valid, invalid| RuleCase {
+        message,
+        field,
+        validate: validate::<HoldfastAccess>,
+        before,
+        valid,
+        invalid,
+    };
+    vec![
+        case(
+            "exactly one of role and rules must be set",
+            "spec",
+            None,
+            vec![role("prod", "viewer"), rule("read", "keys")],
+            vec![
+                access("prod", json!({})),
+                access("prod", json!({"role": "viewer", "rules": rules("read", "keys")})),
+            ],
+        ),
+        case(
+            "write applies to keys; acquire and break apply to locks and elections",
+            "spec.rules[0]",
+            None,
+            vec![rule("read", "locks"), rule("write", "keys"), rule("break", "elections")],
+            vec![rule("write", "locks"), rule("acquire", "keys")],
+        ),
+        case(
+            "clusterRef and clusterNamespace are immutable; create a new HoldfastAccess",
+            "spec",
+            Some(role("prod", "viewer")),
+            vec![role("prod", "user")],
+            vec![
+                role("test", "viewer"),
+                access("prod", json!({"role": "viewer", "clusterNamespace": "data"})),
+            ],
+        ),
+    ]
+}
+
 #[test]
 fn each_rule_accepts_its_valid_examples_and_rejects_its_invalid_ones() {
-    for case in of_clusters().into_iter().chain(of_others()) {
+    for case in of_clusters().into_iter().chain(of_others()).chain(of_access()) {
         for valid in &case.valid {
             let invalid = (case.validate)(valid, case.before.as_ref());
             assert!(invalid.is_empty(), "{valid} is refused: {invalid:?}");
@@ -245,7 +320,7 @@ fn a_volume_size_may_be_a_number_of_bytes() {
 #[test]
 fn every_rule_has_examples() {
     let mut messages = BTreeSet::new();
-    for definition in yaml::definitions() {
+    for definition in yaml::all() {
         let schema = schema_of(&definition);
         let nodes = nodes(&schema).into_iter().filter(|(path, _)| !path.starts_with(".status"));
         let rules =
@@ -256,6 +331,6 @@ fn every_rule_has_examples() {
             assert!(messages.insert(message.to_owned()), "two rules say {message:?}");
         }
     }
-    let cases = of_clusters().into_iter().chain(of_others());
+    let cases = of_clusters().into_iter().chain(of_others()).chain(of_access());
     assert_eq!(messages, cases.map(|case| case.message.to_owned()).collect());
 }

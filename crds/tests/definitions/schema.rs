@@ -19,7 +19,7 @@ use crate::{nodes, schema_of};
 #[test]
 fn the_checked_in_crds_match_the_types() {
     let package = std::env::var_os("CARGO_MANIFEST_DIR").unwrap_or(env!("CARGO_MANIFEST_DIR").into());
-    for definition in yaml::definitions() {
+    for definition in yaml::all() {
         let name = format!("{}.yaml", definition.spec.names.plural);
         let path = Path::new(&package).join("yaml").join(&name);
         let text = yaml::to_yaml(&definition);
@@ -39,7 +39,7 @@ fn the_checked_in_crds_match_the_types() {
 /// Checks for constructs that an API server rejects in a schema, or accepts with a surprising effect.
 #[test]
 fn every_schema_is_structural() {
-    for definition in yaml::definitions() {
+    for definition in yaml::all() {
         let schema = schema_of(&definition);
         for (path, node) in nodes(&schema) {
             let shown = format!("{}{path}", definition.spec.names.kind);
@@ -67,7 +67,7 @@ fn every_schema_is_structural() {
 /// whose rules cost too much.
 #[test]
 fn every_list_and_map_has_a_bound_and_no_rule_costs_too_much() {
-    for definition in yaml::definitions() {
+    for definition in yaml::all() {
         let (kind, schema) = (&definition.spec.names.kind, schema_of(&definition));
         for (path, node) in nodes(&schema) {
             assert!(node["type"] != "array" || node["maxItems"].is_u64(), "{kind}{path} may be endless");
@@ -107,7 +107,7 @@ fn an_empty_spec_gets_the_defaults_of_the_rust_type() {
 /// kstatus treats a resource without `status.observedGeneration` as ready.
 #[test]
 fn a_new_resource_has_observed_generation_zero() {
-    for definition in yaml::definitions() {
+    for definition in yaml::all() {
         let filled = apply_defaults(&schema_of(&definition), &json!({"spec": {}}));
         assert_eq!(filled["status"]["observedGeneration"], 0, "{}", definition.spec.names.kind);
     }
@@ -124,6 +124,9 @@ fn schema_defaults_equal_the_defaults_of_the_types() {
     }
     check_defaults::<HoldfastCluster, HoldfastClusterSpec>(
         &json!({"storage": {"size": "20Gi"}, "replicas": 5}),
+    );
+    check_defaults::<HoldfastCluster, HoldfastClusterSpec>(
+        &json!({"security": {"mode": "Enforced", "clientCA": {"secretName": "a"}, "tenantQuota": {}}}),
     );
     check_defaults::<HoldfastConfig, HoldfastConfigSpec>(
         &json!({"clusterRef": "prod", "key": "a/b", "value": ""}),
