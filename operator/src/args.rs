@@ -89,6 +89,9 @@ pub struct RunArgs {
     /// ConfigMap in the operator's namespace whose cluster.yaml key holds a HoldfastCluster to apply
     #[arg(long, env = "HOLDFAST_OPERATOR_FIRST_CLUSTER", value_name = "NAME")]
     first_cluster: Option<String>,
+    /// Create only clusters that have spec.security; existing open clusters keep running
+    #[arg(long, env = "HOLDFAST_OPERATOR_REQUIRE_SECURITY")]
+    pub(crate) require_security: bool,
     /// Log level: error, warn, info, debug or trace, or a filter such as info,holdfast_operator=debug
     #[arg(
         long,

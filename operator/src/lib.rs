@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `cluster` | The `HoldfastCluster` controller. Its public modules are exported from the crate root. |
 //! | [`config`] | The `HoldfastConfig` controller. |
+//! | `access` | The controller of a secured cluster's policy, `HoldfastAccess` and trust ConfigMaps. |
 //! | [`backup`] | The `HoldfastBackup` controller, and the command of its Jobs. |
 //! | [`plugin`] | `kubectl holdfast`. |
 //! | [`args`], [`run`], `exit`, `metrics`, `telemetry` | The process: flags, leader election, probes, logs. |
@@ -12,6 +13,7 @@
 //!
 //! Each controller decides with pure functions, from quorum reads. A watch only triggers a reconcile.
 
+mod access;
 pub mod backup;
 mod cluster;
 pub mod config;

@@ -15,6 +15,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::{Registry, Unit};
 
+use crate::cluster::conditions::SECURED;
 use crate::cluster::plan::Guard;
 
 /// How long a cluster's metrics are exported after its last reconcile. It may have been deleted.
@@ -90,6 +91,7 @@ pub(crate) struct OperatorMetrics {
     margin: Family<ClusterLabels, Gauge>,
     members: Family<MemberLabels, Gauge>,
     step_age: Family<ClusterLabels, Gauge>,
+    secured: Family<ClusterLabels, Gauge>,
     clusters: Mutex<BTreeMap<ClusterLabels, CachedStatus>>,
 }
 
@@ -106,6 +108,7 @@ impl OperatorMetrics {
             margin: Family::default(),
             members: Family::default(),
             step_age: Family::default(),
+            secured: Family::default(),
             clusters: Mutex::default(),
         };
         metrics.registered()
@@ -155,6 +158,11 @@ impl OperatorMetrics {
             "Time since the cluster's current step started",
             Unit::Seconds,
             self.step_age.clone(),
+        );
+        registry.register(
+            "cluster_secured",
+            "1 if the cluster's Secured condition is True, 0 if it is False",
+            self.secured.clone(),
         );
         self
     }
@@ -209,17 +217,23 @@ impl OperatorMetrics {
     }
 
     fn update_gauges(&self, clusters: &BTreeMap<ClusterLabels, CachedStatus>, now: Timestamp) {
-        let Self { holds, margin, members, step_age, .. } = self;
+        let Self { holds, margin, members, step_age, secured, .. } = self;
         holds.clear();
         margin.clear();
         members.clear();
         step_age.clear();
+        secured.clear();
         for (labels, CachedStatus { status, .. }) in clusters {
             if let Some(quorum) = &status.quorum {
                 margin.get_or_create(labels).set(i64::from(quorum.margin));
             }
             if let Some(intent) = &status.intent {
                 step_age.get_or_create(labels).set(now.duration_since(intent.since.0).as_secs());
+            }
+            if let Some(known) =
+                status.conditions.iter().find(|one| one.type_ == SECURED && one.status != "Unknown")
+            {
+                secured.get_or_create(labels).set(i64::from(known.status == "True"));
             }
             for blocked in &status.plan.blocked_by {
                 holds.get_or_create(&GuardLabel { guard: blocked.guard.clone() }).inc();
@@ -254,6 +268,7 @@ mod tests {
 
     use super::{OperatorMetrics, ReconcileResult};
     use crate::cluster::plan::Guard;
+    use crate::condition::{ConditionStatus, ConditionValue, set_condition};
     use crate::fixtures::at;
 
     /// Returns the names of the samples that Prometheus' Python parser finds in a page.
@@ -276,9 +291,17 @@ mod tests {
         metrics.record_reconcile(ReconcileResult::Ok, Duration::from_millis(5));
         metrics.record_step("AddMember", ReconcileResult::Blocked);
         let waits = BlockedBy { guard: "CatchingUp".to_owned(), reason: String::new(), since: Time(at(0)) };
+        let mut conditions = Vec::new();
+        let open = ConditionValue {
+            status: ConditionStatus::False,
+            reason: "ClientsOpen".into(),
+            message: String::new(),
+        };
+        set_condition(&mut conditions, "Secured", open, None, at(0));
         let status = HoldfastClusterStatus {
             quorum: Some(QuorumStatus { voters: 3, size: 2, healthy_voters: 2, margin: 0 }),
             plan: PlanStatus { next_step: String::new(), blocked_by: vec![waits] },
+            conditions,
             ..HoldfastClusterStatus::default()
         };
         metrics.record_status("apps", "prod", status);
@@ -286,6 +309,7 @@ mod tests {
         let text = metrics.encode(at(10));
         for line in [
             "holdfast_operator_leading 1\n",
+            "holdfast_cluster_secured{namespace=\"apps\",cluster=\"prod\"} 0\n",
             "holdfast_operator_reconciles_total{result=\"ok\"} 1\n",
             "holdfast_operator_steps_total{step=\"AddMember\",result=\"held\"} 1\n",
             "holdfast_operator_holds{guard=\"CatchingUp\"} 1\n",

@@ -12,8 +12,10 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use kube::api::ObjectMeta;
 use kube::{Resource, ResourceExt};
 
-use crate::cluster::build::{KEYS_PATH, container_security, image_reference, pod_security, pull_policy};
-use crate::members::API_PORT;
+use crate::cluster::build::{
+    KEYS_PATH, TLS_PATH, container_security, image_reference, pod_security, pull_policy,
+};
+use crate::members::is_tls;
 
 /// Label of a backup's Job and pods: the UID of the `HoldfastBackup`. They lack the cluster label, which
 /// selects members.
@@ -30,8 +32,8 @@ pub(super) fn name(uid: &str) -> String {
     format!("backup-{uid}")
 }
 
-/// Builds the Job of a backup.
-pub(super) fn job(backup: &HoldfastBackup, image: &ImageSpec) -> Job {
+/// Builds the Job of a backup, which reaches the cluster at `urls`.
+pub(super) fn job(backup: &HoldfastBackup, image: &ImageSpec, urls: &[String]) -> Job {
     let uid = backup.uid().unwrap_or_default();
     let labels = [
         ("app.kubernetes.io/name".to_owned(), "holdfast-backup".to_owned()),
@@ -50,7 +52,7 @@ pub(super) fn job(backup: &HoldfastBackup, image: &ImageSpec) -> Job {
         backoff_limit: Some(RETRIES),
         template: PodTemplateSpec {
             metadata: Some(ObjectMeta { labels: Some(labels.into()), ..ObjectMeta::default() }),
-            spec: Some(pod(backup, &uid, image)),
+            spec: Some(pod(backup, &uid, image, urls)),
         },
         ..JobSpec::default()
     };
@@ -58,10 +60,10 @@ pub(super) fn job(backup: &HoldfastBackup, image: &ImageSpec) -> Job {
 }
 
 /// The image is pulled with the ServiceAccount's pull secrets, because the operator is configured with none.
-fn pod(backup: &HoldfastBackup, uid: &str, image: &ImageSpec) -> PodSpec {
-    PodSpec {
+fn pod(backup: &HoldfastBackup, uid: &str, image: &ImageSpec, urls: &[String]) -> PodSpec {
+    let mut pod = PodSpec {
         automount_service_account_token: Some(false),
-        containers: vec![container(backup, uid, image)],
+        containers: vec![container(uid, image, urls)],
         enable_service_links: Some(false),
         // Each failed pod keeps its termination message.
         restart_policy: Some("Never".to_owned()),
@@ -71,20 +73,40 @@ fn pod(backup: &HoldfastBackup, uid: &str, image: &ImageSpec) -> PodSpec {
         termination_grace_period_seconds: Some(1),
         volumes: Some(volumes(backup)),
         ..PodSpec::default()
+    };
+    if urls.iter().any(|url| is_tls(url)) {
+        let (cluster, container) = (&backup.spec.cluster_ref, &mut pod.containers[0]);
+        container.env.get_or_insert_default().extend([
+            variable("HOLDFAST_CA_FILE", format!("{TLS_PATH}/{}", names::SECRET_CA)),
+            variable(
+                "HOLDFAST_TLS_SERVER_NAME",
+                names::tls_name(cluster, &backup.namespace().unwrap_or_default()),
+            ),
+        ]);
+        container.volume_mounts.get_or_insert_default().push(mount("tls", TLS_PATH, true));
+        pod.volumes.get_or_insert_default().push(secret_entry(
+            "tls",
+            names::tls_secret(cluster),
+            names::SECRET_CA,
+        ));
     }
+    pod
 }
 
-fn container(backup: &HoldfastBackup, uid: &str, image: &ImageSpec) -> Container {
-    let service = names::client_service(&backup.spec.cluster_ref);
-    let endpoint = format!("http://{service}.{}.svc:{API_PORT}", backup.namespace().unwrap_or_default());
-    let variable =
-        |name: &str, value: String| EnvVar { name: name.to_owned(), value: Some(value), ..EnvVar::default() };
-    let mount = |name: &str, path: &str, is_read_only| VolumeMount {
+fn variable(name: &str, value: String) -> EnvVar {
+    EnvVar { name: name.to_owned(), value: Some(value), ..EnvVar::default() }
+}
+
+fn mount(name: &str, path: &str, is_read_only: bool) -> VolumeMount {
+    VolumeMount {
         name: name.to_owned(),
         mount_path: path.to_owned(),
         read_only: Some(is_read_only),
         ..VolumeMount::default()
-    };
+    }
+}
+
+fn container(uid: &str, image: &ImageSpec, urls: &[String]) -> Container {
     let quantities = |of: &[(&str, &str)]| {
         of.iter().map(|&(name, amount)| (name.to_owned(), Quantity(amount.to_owned()))).collect()
     };
@@ -93,7 +115,7 @@ fn container(backup: &HoldfastBackup, uid: &str, image: &ImageSpec) -> Container
         name: "backup".to_owned(),
         command: Some(command.map(ToOwned::to_owned).to_vec()),
         env: Some(vec![
-            variable("HOLDFAST_ENDPOINT", endpoint),
+            variable("HOLDFAST_ENDPOINT", urls.join(",")),
             variable("HOLDFAST_TOKEN_FILE", format!("{KEYS_PATH}/{}", names::SECRET_ADMIN_TOKEN)),
         ]),
         image: image_reference(image),
@@ -112,27 +134,32 @@ fn container(backup: &HoldfastBackup, uid: &str, image: &ImageSpec) -> Container
 }
 
 fn volumes(backup: &HoldfastBackup) -> Vec<Volume> {
-    let token = names::SECRET_ADMIN_TOKEN.to_owned();
     let claim = PersistentVolumeClaimVolumeSource {
         claim_name: backup.spec.claim_name.clone(),
         ..PersistentVolumeClaimVolumeSource::default()
     };
-    let keys = SecretVolumeSource {
-        secret_name: Some(names::keys_secret(&backup.spec.cluster_ref)),
-        // Readable only by the owner and the container's group.
-        default_mode: Some(0o440),
-        items: Some(vec![KeyToPath { key: token.clone(), path: token, ..KeyToPath::default() }]),
-        ..SecretVolumeSource::default()
-    };
     vec![
         Volume { name: "backup".to_owned(), persistent_volume_claim: Some(claim), ..Volume::default() },
-        Volume { name: "keys".to_owned(), secret: Some(keys), ..Volume::default() },
+        secret_entry("keys", names::keys_secret(&backup.spec.cluster_ref), names::SECRET_ADMIN_TOKEN),
     ]
+}
+
+/// Builds a volume with one entry of a Secret.
+fn secret_entry(volume: &str, secret: String, key: &str) -> Volume {
+    let source = SecretVolumeSource {
+        secret_name: Some(secret),
+        // Readable only by the owner and the container's group.
+        default_mode: Some(0o440),
+        items: Some(vec![KeyToPath { key: key.to_owned(), path: key.to_owned(), ..KeyToPath::default() }]),
+        ..SecretVolumeSource::default()
+    };
+    Volume { name: volume.to_owned(), secret: Some(source), ..Volume::default() }
 }
 
 #[cfg(test)]
 mod tests {
     use super::{LABEL_BACKUP, job};
+    use crate::members::service_url;
     use holdfast_crds::cluster::ImageSpec;
     use holdfast_crds::{HoldfastBackup, HoldfastBackupSpec};
     use serde_json::{Value, json};
@@ -144,6 +171,10 @@ mod tests {
 
     /// The Job of a backup of the cluster `prod`, as JSON.
     fn made() -> Value {
+        made_for(&[service_url("prod", "apps", false)])
+    }
+
+    fn made_for(urls: &[String]) -> Value {
         let spec = HoldfastBackupSpec {
             cluster_ref: "prod".to_owned(),
             claim_name: "nightly".to_owned(),
@@ -152,7 +183,7 @@ mod tests {
         let mut backup = HoldfastBackup::new("monday", spec);
         backup.metadata.namespace = Some("apps".to_owned());
         backup.metadata.uid = Some("0f8b7a52".to_owned());
-        serde_json::to_value(job(&backup, &image())).unwrap()
+        serde_json::to_value(job(&backup, &image(), urls)).unwrap()
     }
 
     #[test]
@@ -201,5 +232,22 @@ mod tests {
         assert_eq!(pod["volumes"][0]["persistentVolumeClaim"]["claimName"], "nightly");
         let expected = json!([{ "key": "admin-token", "path": "admin-token" }]);
         assert_eq!(pod["volumes"][1]["secret"]["items"], expected, "no other key leaves the Secret");
+    }
+
+    #[test]
+    fn the_pod_of_a_secured_cluster_gets_the_ca_but_not_the_members_key() {
+        let job = made_for(&["http://10.0.0.1:7700".to_owned(), service_url("prod", "apps", true)]);
+        let pod = &job["spec"]["template"]["spec"];
+        let expected = json!([
+            { "name": "HOLDFAST_ENDPOINT", "value": "http://10.0.0.1:7700,https://prod.apps.svc:7700" },
+            { "name": "HOLDFAST_TOKEN_FILE", "value": "/etc/holdfast/keys/admin-token" },
+            { "name": "HOLDFAST_CA_FILE", "value": "/etc/holdfast/tls/ca.crt" },
+            { "name": "HOLDFAST_TLS_SERVER_NAME", "value": "prod.apps.svc" },
+        ]);
+        assert_eq!(pod["containers"][0]["env"], expected);
+        assert_eq!(pod["containers"][0]["volumeMounts"][2]["mountPath"], "/etc/holdfast/tls");
+        let secret = &pod["volumes"][2]["secret"];
+        assert_eq!(secret["secretName"], "prod-tls");
+        assert_eq!(secret["items"], json!([{ "key": "ca.crt", "path": "ca.crt" }]));
     }
 }

@@ -26,6 +26,7 @@ use crate::cluster::observe::{job_obstacle, job_state};
 use crate::cluster::observed::Obstacle;
 use crate::controller::{ControllerContext, publish_event};
 use crate::kubernetes::{CallError, failed, is_not_found, post_params};
+use crate::members::{cluster_urls, service_url};
 
 /// How often a pending backup checks its prerequisites.
 const PENDING_POLL_INTERVAL: Duration = Duration::from_secs(10);
@@ -183,8 +184,14 @@ impl BackupReconciler {
     }
 
     async fn create_job(&self, backup: &HoldfastBackup) -> Result<(), CallError> {
+        let (name, clusters) = (&backup.spec.cluster_ref, self.api_for::<HoldfastCluster>(backup));
+        let urls = match clusters.get_opt(name).await.map_err(failed("read the HoldfastCluster"))? {
+            Some(cluster) => Box::pin(cluster_urls(&self.kube, &cluster)).await?,
+            // The Job fails, and the backup with it.
+            None => vec![service_url(name, &backup.namespace().unwrap_or_default(), false)],
+        };
         let jobs: Api<Job> = self.api_for(backup);
-        match jobs.create(&post_params(), &job::job(backup, &self.image)).await {
+        match jobs.create(&post_params(), &job::job(backup, &self.image, &urls)).await {
             Ok(_) => Ok(()),
             // A concurrent reconcile created it.
             Err(kube::Error::Api(status)) if status.is_already_exists() => Ok(()),

@@ -120,7 +120,7 @@ fn write_record(path: &Path, record: &BackupRecord) -> anyhow::Result<()> {
     Ok(draft.keep()?)
 }
 
-/// Runs `holdfast backup`, which reads the endpoint and the token from the environment.
+/// Runs `holdfast backup`, which reads the endpoint, the CA and the token from the environment.
 fn back_up(draft: &Path) -> anyhow::Result<BackupOutput> {
     let mut command = Command::new("holdfast");
     command.args(["backup", "--force", "--output", "json"]).arg(draft).stdin(Stdio::null());

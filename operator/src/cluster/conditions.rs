@@ -20,6 +20,9 @@ use crate::cluster::plan::{Activity, Decision, Guard, Plan};
 use crate::cluster::stalls;
 use crate::condition::{ConditionStatus, ConditionValue, set_condition};
 
+/// The condition that is True while all members enforce the policy.
+pub(crate) const SECURED: &str = "Secured";
+
 /// The inputs from which the conditions are computed.
 #[derive(Clone, Copy)]
 pub(crate) struct ConditionInputs<'a> {
@@ -53,12 +56,14 @@ pub(crate) fn of(inputs: ConditionInputs<'_>, now: Timestamp) -> Vec<Condition> 
         ("ClusterIdConsistent", inputs.cluster_id()),
         (stalls::STORAGE_READY, inputs.storage()),
         ("RepairAllowed", inputs.repair()),
-        ("Secured", inputs.secured()),
+        (SECURED, inputs.secured()),
         ("Paused", inputs.paused()),
     ];
     let generation = Some(inputs.desired.identity.generation);
     let mut all = inputs.observed.status.conditions.clone();
-    for (kind, value) in values {
+    // `security` has set that condition already, unless the cluster is open or lacks its keys.
+    let is_secured_set = inputs.observed.has_keys && inputs.observed.status.security.is_some();
+    for (kind, value) in values.into_iter().filter(|(kind, _)| *kind != SECURED || !is_secured_set) {
         set_condition(&mut all, kind, value, generation, now);
     }
     all
@@ -90,7 +95,10 @@ pub(crate) const fn needs_user_action(guard: Guard) -> bool {
         | Guard::VolumeExpansion
         | Guard::RestoreFailed
         | Guard::PodBlocked
-        | Guard::ApplyFailed => true,
+        | Guard::ApplyFailed
+        | Guard::ImageTooOld
+        | Guard::CertificateUnavailable
+        | Guard::SecurityRequired => true,
         Guard::Paused
         | Guard::Unreachable
         | Guard::InFlight
@@ -100,7 +108,8 @@ pub(crate) const fn needs_user_action(guard: Guard) -> bool {
         | Guard::Evidence
         | Guard::ReplacementRate
         | Guard::MachineUnreachable
-        | Guard::EarlierResource => false,
+        | Guard::EarlierResource
+        | Guard::Securing => false,
     }
 }
 
@@ -449,8 +458,8 @@ impl<'a> ConditionInputs<'a> {
             );
         }
         let message = "members authenticate each other and admin requests need a token, but clients are not \
-             authenticated and only gossip is encrypted; use a NetworkPolicy to restrict port 7700 to \
-             trusted pods";
+             authenticated and only gossip is encrypted; set spec.security, or use a NetworkPolicy to \
+             restrict port 7700 to trusted pods";
         value(ConditionStatus::False, "ClientsOpen", message)
     }
 

@@ -24,6 +24,8 @@ pub(crate) struct ClusterContext {
     pub(crate) operator: String,
     /// The default image of members.
     pub(crate) image: ImageSpec,
+    /// Whether only secured clusters are bootstrapped.
+    pub(crate) requires_security: bool,
     pub(crate) events: EventPublisher,
     pub(crate) metrics: Arc<OperatorMetrics>,
     pub(crate) capabilities: CapabilityCache,
@@ -46,6 +48,8 @@ pub(super) struct ReconcileMemory {
     pub(super) text_written_at: Option<Instant>,
     /// When the API server last pruned the version and level fields from the status, if it still does.
     pub(super) levels_pruned_at: Option<Instant>,
+    /// Whether the warning that the cluster is open has been published.
+    pub(super) is_open_reported: bool,
     /// Recent warnings, with the time at which each was published.
     warnings: HashMap<String, Instant>,
     /// A copy of the last valid spec, because `kubectl replace` drops the annotation that holds it.

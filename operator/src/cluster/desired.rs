@@ -1,10 +1,12 @@
 //! The desired state: a validated `HoldfastCluster` with the operator's defaults filled in.
 
 use holdfast_crds::cluster::{
-    Deletion, FromBackup, LogSpec, PodTemplateSpec, PullPolicy, RaftSpec, RepairSpec, ResourcesSpec, ScaleIn,
-    SchedulingSpec, ServiceSpec,
+    ClientCaSpec, Deletion, FromBackup, LogSpec, PodTemplateSpec, PullPolicy, RaftSpec, RepairSpec,
+    ResourcesSpec, ScaleIn, SchedulingSpec, SecurityMode, SecuritySpec, ServiceSpec,
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+
+use crate::cluster::build::{pod_template, spec_hash};
 
 /// Identifies a `HoldfastCluster`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -70,6 +72,29 @@ pub struct PodShape {
     pub scheduling: SchedulingSpec,
     /// The user's additional labels and annotations.
     pub own: PodTemplateSpec,
+    /// `None` if the members are open.
+    pub security: Option<MemberSecurity>,
+}
+
+/// The security settings in the pod template.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct MemberSecurity {
+    /// The access mode. Between open and enforced it differs from that of the spec.
+    pub mode: SecurityMode,
+    /// The CA bundle for client certificates.
+    pub client_ca: Option<ClientCaSpec>,
+    /// Hours for which ServiceAccount tokens outlast an outage of the Kubernetes API.
+    pub outage_grace_hours: i32,
+}
+
+impl MemberSecurity {
+    pub(crate) fn of(spec: &SecuritySpec) -> Self {
+        Self {
+            mode: spec.mode,
+            client_ca: spec.client_ca.clone(),
+            outage_grace_hours: spec.outage_grace_hours,
+        }
+    }
 }
 
 /// The members' volumes.
@@ -118,4 +143,17 @@ pub struct Desired {
     pub has_service_monitor: bool,
     /// The backup from which the cluster is bootstrapped.
     pub from_backup: Option<FromBackup>,
+    /// `None` if the cluster is to be open.
+    pub security: Option<SecuritySpec>,
+}
+
+impl Desired {
+    /// Sets the access mode of the pod template, where `None` is open.
+    pub(crate) fn set_mode(&mut self, mode: Option<SecurityMode>) {
+        self.pods.security = mode.map(|mode| {
+            let spec = self.security.clone().unwrap_or_else(|| SecuritySpec::new(mode));
+            MemberSecurity { mode, ..MemberSecurity::of(&spec) }
+        });
+        self.spec_hash = spec_hash(&pod_template(&self.identity, &self.pods));
+    }
 }

@@ -7,12 +7,13 @@
 //! ```
 //!
 //! `controller` schedules reconciles, and `reconcile` runs this pipeline once. `children` applies the
-//! objects that no plan depends on, and `last_valid` keeps a spec in effect while an edit is invalid.
+//! objects that no plan depends on, `security` keeps the certificates and chooses the access mode, and `last_valid`
+//! keeps a spec in effect while an edit is invalid.
 //!
 //! The modules of the first group below are pure: they use no clock, randomness or I/O.
 
 pub mod build;
-mod conditions;
+pub(crate) mod conditions;
 pub mod desired;
 pub mod evidence;
 pub mod observed;
@@ -30,3 +31,4 @@ mod invalid;
 pub(crate) mod last_valid;
 pub mod observe;
 mod reconcile;
+mod security;

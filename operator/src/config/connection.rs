@@ -10,10 +10,12 @@ use holdfast_api::client::{Answer, Client, ClientError, ProtocolError, WatchErro
 use holdfast_api::config::{ConfigItem, ConfigList};
 use holdfast_api::query::{ListQuery, WatchQuery};
 use holdfast_crds::HoldfastCluster;
+use holdfast_crds::cluster::SecurityStatus;
 use kube::ResourceExt;
+use tokio_util::sync::CancellationToken;
 
 use crate::config::decide::{KeyObservation, StoreState, StoredValue, TypedValue};
-use crate::members::{ServiceClientError, service_client};
+use crate::members::{ServiceClientError, security_status, serves_tls, service_client};
 
 /// Deadline of a call with all its retries. It outlasts an election.
 const CALL_DEADLINE: Duration = Duration::from_secs(8);
@@ -22,6 +24,8 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a cluster counts as unavailable after a failed read. Otherwise each of its keys would wait for
 /// the same deadline in turn, and delay the keys of other clusters.
 const UNAVAILABLE_TTL: Duration = Duration::from_secs(5);
+/// How long a client of pod addresses is used, while a cluster has both open and secured pods.
+const POD_ADDRESSES_TTL: Duration = Duration::from_secs(2);
 
 /// The connections to all clusters.
 #[derive(Debug, Default)]
@@ -36,6 +40,11 @@ pub(super) struct StoreConnection {
     /// The UID of the `HoldfastCluster`. A recreated resource of the same name has a different admin token.
     pub(super) cluster_uid: String,
     pub(super) client: Client,
+    /// The `status.security` for which the client was created. It determines the URLs, the CAs and the token.
+    security: Option<SecurityStatus>,
+    /// Cancelled when that changes, so that no watch resumes with this client.
+    pub(super) outdated: CancellationToken,
+    created: Instant,
     known: Mutex<ConnectionCache>,
 }
 
@@ -60,17 +69,44 @@ impl StoreConnections {
     ) -> Result<Arc<StoreConnection>, ServiceClientError> {
         let key = (cluster.namespace().unwrap_or_default(), cluster.name_any());
         let cluster_uid = cluster.uid().unwrap_or_default();
+        self.drop_outdated(cluster);
         let known = self.lock().get(&key).cloned();
-        if let Some(connection) = known
-            && connection.cluster_uid == cluster_uid
+        let is_open = cluster.spec.security.is_none() && security_status(cluster).is_none();
+        if let Some(connection) = &known
+            && (is_open || serves_tls(cluster) || connection.created.elapsed() < POD_ADDRESSES_TTL)
         {
-            return Ok(connection);
+            return Ok(Arc::clone(connection));
         }
         let client = service_client(kube, cluster).await?;
         let client = client.with_deadline(CALL_DEADLINE).with_attempt_timeout(ATTEMPT_TIMEOUT);
-        let connection = Arc::new(StoreConnection { cluster_uid, client, known: Mutex::default() });
-        self.lock().insert(key, Arc::clone(&connection));
+        let security = security_status(cluster).cloned();
+        let mut known = self.lock();
+        // The watches of a connection that this one replaces must end on a later change too.
+        let outdated = known.get(&key).map(|earlier| earlier.outdated.clone()).unwrap_or_default();
+        let connection = StoreConnection {
+            cluster_uid,
+            client,
+            security,
+            outdated,
+            created: Instant::now(),
+            known: Mutex::default(),
+        };
+        let connection = Arc::new(connection);
+        known.insert(key, Arc::clone(&connection));
         Ok(connection)
+    }
+
+    /// Drops the connection to a cluster, and ends its watches, if it was created for another state of the cluster.
+    pub(super) fn drop_outdated(&self, cluster: &HoldfastCluster) {
+        let key = (cluster.namespace().unwrap_or_default(), cluster.name_any());
+        let mut known = self.lock();
+        if let Some(connection) = known.get(&key)
+            && (cluster.uid().unwrap_or_default() != connection.cluster_uid
+                || security_status(cluster) != connection.security.as_ref())
+        {
+            connection.outdated.cancel();
+            known.remove(&key);
+        }
     }
 
     /// Drops the connection to a deleted cluster.
@@ -211,7 +247,9 @@ impl RequestFailure {
 
 #[cfg(test)]
 mod tests {
-    use super::{RequestFailure, stored_value};
+    use super::{Arc, RequestFailure, SecurityStatus, StoreConnections, stored_value};
+    use crate::fixtures::api_server::ApiServer;
+    use crate::fixtures::cluster;
     use holdfast_api::client::{AttemptError, ClientError, InvalidRequest};
     use holdfast_api::config::{ConfigItem, ConfigList};
     use holdfast_api::{ErrorCode, Problem};
@@ -234,6 +272,22 @@ mod tests {
         };
         assert_eq!(stored_value(list("app/color"), "app/color").map(|found| found.revision), Some(7));
         assert_eq!(stored_value(list("app/colors"), "app/color"), None);
+    }
+
+    #[tokio::test]
+    async fn a_connection_is_kept_until_the_clusters_security_changes() {
+        let (kube, connections) = (ApiServer::with([]).client(), StoreConnections::default());
+        let mut cluster = cluster(|_| {});
+        let first = connections.get(&kube, &cluster).await.unwrap();
+        assert!(Arc::ptr_eq(&first, &connections.get(&kube, &cluster).await.unwrap()));
+        cluster.status.get_or_insert_default().security =
+            Some(SecurityStatus { serves_tls: true, ..SecurityStatus::default() });
+        connections.drop_outdated(&cluster);
+        assert!(first.outdated.is_cancelled());
+        assert!(
+            connections.get(&kube, &cluster).await.is_err(),
+            "without a CA there is no client, not a plain one"
+        );
     }
 
     #[test]

@@ -34,7 +34,7 @@ use std::sync::Arc;
 
 use futures_util::StreamExt;
 use futures_util::stream;
-use holdfast_crds::HoldfastConfig;
+use holdfast_crds::{HoldfastCluster, HoldfastConfig};
 use kube::core::DeserializeGuard;
 use kube::runtime::controller::{Config, ReconcileRequest, trigger_self};
 use kube::runtime::reflector::{self, ObjectRef};
@@ -92,5 +92,13 @@ async fn run_controller(context: ControllerContext, scope: Option<String>) {
         log_result(result);
         ready(())
     });
-    tokio::join!(logged, watch::watch_keys(reconciler, triggers));
+    let clusters =
+        watcher(scoped_api::<DeserializeGuard<HoldfastCluster>>(kube, scope), watcher::Config::default());
+    let followed = clusters.default_backoff().applied_objects().for_each(|cluster| {
+        if let Ok(DeserializeGuard(Ok(cluster))) = cluster {
+            reconciler.connections.drop_outdated(&cluster);
+        }
+        ready(())
+    });
+    tokio::join!(logged, Box::pin(followed), watch::watch_keys(Arc::clone(&reconciler), triggers));
 }

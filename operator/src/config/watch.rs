@@ -60,6 +60,8 @@ enum KeyWatchError {
     Watch(#[from] WatchError),
     #[error("the watch timed out: no event or progress notification received")]
     IdleTimeout,
+    #[error("the cluster's access mode, certificates or admin token have changed")]
+    ConnectionOutdated,
     #[error("the controller has stopped")]
     ControllerStopped,
 }
@@ -138,9 +140,10 @@ async fn watch_scope(
                 }
                 checked = Instant::now();
             }
-            let item = tokio::time::timeout(IDLE_TIMEOUT, events.next())
-                .await
-                .map_err(|_| KeyWatchError::IdleTimeout)??;
+            let item =
+                connection.outdated.run_until_cancelled(tokio::time::timeout(IDLE_TIMEOUT, events.next()));
+            let item = Box::pin(item).await.ok_or(KeyWatchError::ConnectionOutdated)?;
+            let item = item.map_err(|_| KeyWatchError::IdleTimeout)??;
             position = events.position();
             let changes = match item {
                 WatchItem::Change(event) => event.changes,

@@ -138,6 +138,22 @@ pub(super) enum PluginCommand {
   kubectl holdfast backup prod --claim backups"
     )]
     Backup(PluginBackupArgs),
+    /// Replace the operator's CA of a secured cluster
+    ///
+    /// The operator adds a new CA to the trusted ones, switches the members' certificate after
+    /// `spec.security.tls.caOverlapHours`, and then removes the old CA. No member restarts.
+    /// This command only requests the rotation; `status.security.caRotation` shows its progress.
+    #[command(
+        verbatim_doc_comment,
+        after_help = "Examples:
+  kubectl holdfast rotate-ca
+  kubectl holdfast rotate-ca prod -n data"
+    )]
+    RotateCa {
+        /// Name of the HoldfastCluster [default: the only one in the namespace]
+        #[arg(value_name = "CLUSTER")]
+        cluster: Option<String>,
+    },
 }
 
 /// The arguments of `backup`.

@@ -9,6 +9,7 @@
 //! | `target`, `forward` | Select the cluster, and reach its members through port-forwards or directly. |
 //! | `status`, `why`, `warnings` | Show the resource, the evidence and the plan. |
 //! | `locks`, `transfer`, `backup` | Send requests to the members. |
+//! | `rotate` | Asks the operator for a new CA. |
 //! | `output`, `error` | Print results, and map errors to exit codes. |
 
 mod command_line;
@@ -21,6 +22,7 @@ mod why;
 
 mod backup;
 mod locks;
+mod rotate;
 mod transfer;
 
 mod forward;
@@ -82,6 +84,7 @@ async fn run(CommandLine { globals, command }: CommandLine) -> Result<(), Plugin
         PluginCommand::TransferLeader { cluster, to } => {
             transfer::run(&target.await?, cluster.as_deref(), to.as_deref(), format).await
         }
+        PluginCommand::RotateCa { cluster } => rotate::run(&target.await?, cluster.as_deref(), format).await,
         PluginCommand::Backup(args) => {
             let (cluster, destination) = args.read().map_err(|why| {
                 let next = "see `kubectl holdfast backup --help` for examples";

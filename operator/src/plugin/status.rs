@@ -19,7 +19,7 @@ use crate::cluster::evidence::{
 use crate::cluster::observe::{self, ClusterLevels, LevelResponse};
 use crate::cluster::observed::{MemberResponse, Observed, Slot};
 use crate::cluster::validate::validate;
-use crate::members::Members;
+use crate::members::{Members, url};
 use crate::plugin::error::PluginError;
 use crate::plugin::output::{self, OutputFormat};
 use crate::plugin::target::{KubeTarget, MemberPod};
@@ -99,7 +99,7 @@ async fn query_member(
     pod: &MemberPod,
 ) -> Option<(MemberResponse, LevelResponse)> {
     let route = target.route_to(pod).await.ok()?;
-    let client = members.client(&route.endpoint()).ok()?;
+    let client = members.client(&url(&route.endpoint(), pod.is_secured)).ok()?;
     let timeout = target.timeout.unwrap_or(RESPONSE_TIMEOUT);
     let client = client.with_attempt_timeout(timeout).with_deadline(timeout);
     let responses = observe::with_level(&client, observe::query_status(&client, &pod.name)).await;

@@ -6,17 +6,18 @@ use std::pin::pin;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use holdfast_api::client::{AttemptError, Client, ClientBuilder, ClientError};
+use holdfast_api::client::{AttemptError, Client, ClientError};
 use holdfast_api::terminal::printable;
+use holdfast_crds::access::trust_config_map;
 use holdfast_crds::{HoldfastCluster, names};
-use k8s_openapi::api::core::v1::{Pod, Secret};
+use k8s_openapi::api::core::v1::{ConfigMap, Pod, Secret};
 use kube::api::ListParams;
 use kube::config::{KubeConfigOptions, Kubeconfig, KubeconfigError};
 use kube::{Api, Config, ResourceExt};
 
 use crate::exit::ExitReason;
 use crate::kubernetes::{self, is_forbidden, root_cause};
-use crate::members::{self, API_PORT};
+use crate::members::{self, API_PORT, Members};
 use crate::plugin::command_line::Globals;
 use crate::plugin::error::PluginError;
 use crate::plugin::forward::PortForward;
@@ -143,22 +144,31 @@ impl KubeTarget {
             ));
         };
         self.check_port_forward(first).await?;
-        let token = self.admin_token(cluster).await?;
+        let token = self.secret(&names::keys_secret(cluster), "read the admin token").await?;
+        let bundle = if pods.iter().any(|pod| pod.is_secured) {
+            Some(Box::pin(self.ca_bundle(cluster)).await?)
+        } else {
+            None
+        };
+        let members = Members::new(token.as_ref().and_then(members::admin_token));
+        let members = members.with_ca(bundle.as_deref(), cluster, &self.namespace);
         let mut routes = Vec::new();
         for pod in &pods {
             routes.push(self.route_to(pod).await?);
         }
-        let names = routes.iter().zip(pods).map(|(route, pod)| (route.endpoint(), pod.name));
+        let names = routes.iter().zip(&pods).map(|(route, pod)| (route.endpoint(), pod.name.clone()));
         let unreported = UnreportedPods(Mutex::new(names.collect()));
-        let client = Client::builder(routes.iter().map(PodRoute::endpoint))
-            .deadline(self.timeout.unwrap_or(CALL_DEADLINE))
-            .on_retry(move |endpoint, error| {
+        let urls =
+            routes.iter().zip(&pods).map(|(route, pod)| members::url(&route.endpoint(), pod.is_secured));
+        let client = members.builder(urls).deadline(self.timeout.unwrap_or(CALL_DEADLINE)).on_retry(
+            move |endpoint, error| {
                 if let Some(warning) = unreported.warning(endpoint, error) {
                     output::warning(&warning);
                 }
-            });
-        let client = token.as_deref().into_iter().fold(client, ClientBuilder::admin_token).build();
-        let client = client.map_err(|error| PluginError::new(ExitReason::Refused, error.to_string()))?;
+            },
+        );
+        let client =
+            client.build().map_err(|error| PluginError::new(ExitReason::Refused, error.to_string()))?;
         Ok(MemberConnection { client, routes, cluster: cluster.to_owned() })
     }
 
@@ -176,17 +186,34 @@ impl KubeTarget {
         })
     }
 
-    /// Reads the admin token. Returns `None` if the user may not read it, or the cluster has none.
-    async fn admin_token(&self, cluster: &str) -> Result<Option<String>, PluginError> {
+    /// Reads a Secret. Returns `None` if the user may not read it, or it does not exist.
+    async fn secret(&self, name: &str, what: &str) -> Result<Option<Secret>, PluginError> {
         let secrets: Api<Secret> = Api::namespaced(self.kube.clone(), &self.namespace);
-        let secret = match secrets.get_opt(&names::keys_secret(cluster)).await {
-            Ok(secret) => secret,
-            Err(error) if is_forbidden(&error) => None,
-            Err(error) => {
-                return Err(PluginError::of_kubernetes("read the admin token", "get secrets", &error));
-            }
-        };
-        Ok(secret.as_ref().and_then(members::admin_token))
+        match secrets.get_opt(name).await {
+            Err(error) if is_forbidden(&error) => Ok(None),
+            read => read.map_err(|error| PluginError::of_kubernetes(what, "get secrets", &error)),
+        }
+    }
+
+    /// Reads a secured cluster's CAs from its TLS Secret or, if the user may not read that, from its trust ConfigMap.
+    async fn ca_bundle(&self, cluster: &str) -> Result<String, PluginError> {
+        let what = format!("read the CA of cluster {cluster}");
+        let tls = self.secret(&names::tls_secret(cluster), &what).await?;
+        if let Some(bundle) = tls.and_then(|tls| members::bundle_of(&tls, cluster)) {
+            return Ok(bundle);
+        }
+        let maps: Api<ConfigMap> = Api::namespaced(self.kube.clone(), &self.namespace);
+        let name = trust_config_map(cluster, &self.namespace);
+        let map = maps
+            .get(&name)
+            .await
+            .map_err(|error| PluginError::of_kubernetes(&what, "get configmaps", &error))?;
+        map.data.and_then(|mut data| data.remove(names::SECRET_CA)).ok_or_else(|| {
+            PluginError::new(
+                ExitReason::NotFound,
+                format!("cannot {what}: ConfigMap {name} has no {}", names::SECRET_CA),
+            )
+        })
     }
 
     fn pod_api(&self) -> Api<Pod> {
@@ -224,7 +251,7 @@ impl UnreportedPods {
     /// Returns the warning about a pod's first failed attempt. It names the pod, because the local port of a
     /// port-forward means nothing to the user.
     fn warning(&self, endpoint: &str, error: &AttemptError) -> Option<String> {
-        let address = endpoint.trim_start_matches("http://");
+        let address = endpoint.split_once("://").map_or(endpoint, |(_, address)| address);
         let pod = self.0.lock().unwrap_or_else(PoisonError::into_inner).remove(address)?;
         Some(format!("pod {pod}: {}; retrying", printable(&root_cause(error))))
     }
@@ -304,6 +331,8 @@ pub(super) struct MemberPod {
     pub(super) slot: u32,
     /// Its name, which is also the member's.
     pub(super) name: String,
+    /// Whether it must be reached over TLS.
+    pub(super) is_secured: bool,
     ip: IpAddr,
     is_ready: bool,
 }
@@ -316,7 +345,8 @@ impl MemberPod {
         let status = pod.status.as_ref()?;
         let is_ready = status.conditions.iter().flatten().any(|c| c.type_ == "Ready" && c.status == "True");
         let ip = status.pod_ip.as_ref()?.parse().ok()?;
-        (status.phase.as_deref() == Some("Running")).then_some(Self { slot, name, ip, is_ready })
+        let is_secured = members::is_secured(pod);
+        (status.phase.as_deref() == Some("Running")).then_some(Self { slot, name, is_secured, ip, is_ready })
     }
 }
 
@@ -413,7 +443,13 @@ mod tests {
             MemberPod::of("prod", &serde_json::from_value(pod).unwrap())
         };
         let running = |is_ready| {
-            Some(MemberPod { slot: 1, name: "prod-1".to_owned(), ip: "10.0.0.7".parse().unwrap(), is_ready })
+            Some(MemberPod {
+                slot: 1,
+                name: "prod-1".to_owned(),
+                is_secured: false,
+                ip: "10.0.0.7".parse().unwrap(),
+                is_ready,
+            })
         };
         assert_eq!(pod("Running", "True"), running(true));
         assert_eq!(pod("Running", "False"), running(false));

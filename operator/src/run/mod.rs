@@ -28,7 +28,7 @@ use crate::metrics::OperatorMetrics;
 use crate::run::first_cluster::FirstCluster;
 use crate::run::leader_election::{Candidate, run_while_leader};
 use crate::run::ops::{ProbeState, serve};
-use crate::{backup, config, telemetry};
+use crate::{access, backup, config, telemetry};
 
 /// Runs the operator until it receives SIGTERM or SIGINT.
 #[must_use]
@@ -131,6 +131,7 @@ impl Controllers {
             kube: kube.clone(),
             operator: args.id(&namespace),
             image: args.image(),
+            requires_security: args.require_security,
             events: EventPublisher::new(kube.clone(), &identity),
             metrics,
             capabilities: CapabilityCache::default(),
@@ -151,6 +152,7 @@ impl Controllers {
         tokio::select! {
             () = Box::pin(controller::run(Arc::new(context), &namespaces, term.clone())) => {}
             () = Box::pin(config::run(shared.clone(), term.clone())) => {}
+            () = Box::pin(access::run(shared.clone(), args.id(&namespace), term.clone())) => {}
             () = Box::pin(backup::run(shared, term.clone())) => {}
             () = Box::pin(first_cluster) => {}
         }

@@ -10,8 +10,8 @@ use holdfast_crds::cluster::ImageSpec;
 use serde::Serialize;
 
 use super::{
-    budget, client_service, first_claim, keys, labels, matching, nodes_service, pod_template, restore_job,
-    selector, selector_labels, service_monitor, spec_hash, stateful_set,
+    budget, client_service, first_claim, issued_certificate, keys, labels, matching, nodes_service,
+    pod_template, restore_job, selector, selector_labels, service_monitor, spec_hash, stateful_set,
 };
 use crate::cluster::desired::Desired;
 use crate::cluster::validate::validate;
@@ -55,6 +55,12 @@ fn objects(desired: &Desired) -> String {
     if desired.has_service_monitor {
         objects.push(yaml(&service_monitor(desired)));
     }
+    if let Some(tls) = desired.security.as_ref().map(|security| &security.tls) {
+        let issuer = tls.issuer_ref.as_ref();
+        objects.extend(
+            issuer.map(|issuer| yaml(&issued_certificate(&desired.identity, issuer, &tls.extra_names))),
+        );
+    }
     objects.join("---\n")
 }
 
@@ -81,12 +87,39 @@ fn a_full_resource_matches_its_golden_file() {
     check("full");
 }
 
+#[test]
+fn a_secured_resource_matches_its_golden_file() {
+    check("secured");
+}
+
+#[test]
+fn tenants_and_certificates_restart_no_pod_and_an_opened_cluster_gets_its_old_template() {
+    let mut desired = desired("secured");
+    let (hash, security) = (desired.spec_hash.clone(), desired.security.as_mut().unwrap());
+    (security.tenants, security.tls) = Default::default();
+    let mode = security.mode;
+    desired.set_mode(Some(mode));
+    assert_eq!(desired.spec_hash, hash);
+    let mut minimal = self::desired("minimal");
+    let hash = minimal.spec_hash.clone();
+    minimal.set_mode(Some(mode));
+    assert_ne!(minimal.spec_hash, hash);
+    minimal.set_mode(None);
+    assert_eq!(minimal.spec_hash, hash);
+}
+
 /// A member ignores an unknown variable, so a misspelled one would go unnoticed.
 #[test]
 fn a_member_reads_every_variable_of_its_pod() {
-    let sources =
-        ["args", "raft"].map(|file| read(&package().join(format!("../service/node/src/config/{file}.rs"))));
-    let desired = desired("minimal");
+    let sources = [
+        "node/src/config/args",
+        "node/src/config/raft",
+        "node/src/config/tls",
+        "node/src/config/access",
+        "cli/src/target",
+    ];
+    let sources = sources.map(|file| read(&package().join(format!("../service/{file}.rs"))));
+    let desired = desired("secured");
     let template = pod_template(&desired.identity, &desired.pods);
     let variables = template.spec.unwrap().containers.remove(0).env.unwrap();
     assert!(10 < variables.len());

@@ -10,6 +10,11 @@ use k8s_openapi::api::core::v1::Secret;
 use crate::cluster::build::owned;
 use crate::cluster::desired::Desired;
 
+/// Formats an admin token. It is URL-safe, because users paste it into shells and headers.
+pub(crate) fn admin_token(random: [u8; 32]) -> String {
+    URL_SAFE_NO_PAD.encode(random)
+}
+
 /// Builds the Secret with the peer key, the gossip key and the admin token, 32 random bytes each. It is
 /// created only once, because members with different keys cannot communicate.
 #[must_use]
@@ -18,8 +23,7 @@ pub fn keys(desired: &Desired, random: [[u8; 32]; 3]) -> Secret {
     let texts = BTreeMap::from([
         (SECRET_PEER_KEY.to_owned(), STANDARD.encode(peer)),
         (SECRET_GOSSIP_KEY.to_owned(), STANDARD.encode(gossip)),
-        // URL-safe, because users paste it into shells and headers.
-        (SECRET_ADMIN_TOKEN.to_owned(), URL_SAFE_NO_PAD.encode(admin)),
+        (SECRET_ADMIN_TOKEN.to_owned(), admin_token(admin)),
     ]);
     Secret {
         metadata: owned(&desired.identity, names::keys_secret(&desired.identity.name)),

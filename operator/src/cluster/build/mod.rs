@@ -6,6 +6,7 @@
 //! | `service` | The client Service, the headless Service and the ServiceMonitor. |
 //! | `stateful_set` | The StatefulSet and its PVCs. |
 //! | `pod` | The pod template, and the hash that identifies an outdated pod. |
+//! | `security` | The additions to a secured pod, the certificate Secrets and the cert-manager Certificate. |
 //! | `budget` | The PodDisruptionBudget. |
 //! | `restore` | The Job that restores a backup as the first member's data. |
 //!
@@ -17,6 +18,7 @@ mod keys;
 mod pod;
 mod port;
 mod restore;
+mod security;
 mod service;
 mod stateful_set;
 
@@ -33,10 +35,12 @@ use kube::Resource;
 use crate::cluster::desired::Identity;
 
 pub use budget::{Headcount, budget, budget_for};
+pub(crate) use keys::admin_token;
 pub use keys::keys;
 pub(crate) use pod::{KEYS_PATH, container_security, image_reference, pod_security, pull_policy};
 pub use pod::{pod_template, spec_hash};
 pub use restore::restore_job;
+pub(crate) use security::{TLS_PATH, certificate_names, issued_certificate, mode_of, tls_secret};
 pub use service::{client_service, nodes_service, service_monitor};
 pub use stateful_set::{first_claim, stateful_set};
 

@@ -20,7 +20,7 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use sha2::{Digest, Sha256};
 
 use crate::cluster::build::port::{self, Port};
-use crate::cluster::build::{labels, matching, selector_labels};
+use crate::cluster::build::{labels, matching, security, selector_labels};
 use crate::cluster::desired::{Identity, PodShape, SpecHash};
 
 /// Mount path of a member's data volume.
@@ -47,7 +47,11 @@ pub fn pod_template(identity: &Identity, shape: &PodShape) -> PodTemplateSpec {
         annotations: Some(shape.own.annotations.clone()),
         ..ObjectMeta::default()
     };
-    let mut template = PodTemplateSpec { metadata: Some(metadata), spec: Some(member_pod(identity, shape)) };
+    let mut pod = member_pod(identity, shape);
+    if let Some(settings) = &shape.security {
+        security::secure(&mut pod, identity, settings);
+    }
+    let mut template = PodTemplateSpec { metadata: Some(metadata), spec: Some(pod) };
     let SpecHash(hash) = spec_hash(&template);
     if let Some(annotations) = annotations_of(&mut template) {
         annotations.insert(ANNOTATION_SPEC_HASH.to_owned(), hash);
@@ -73,7 +77,7 @@ fn annotations_of(template: &mut PodTemplateSpec) -> Option<&mut BTreeMap<String
     template.metadata.as_mut()?.annotations.as_mut()
 }
 
-/// Builds the pod spec of a member.
+/// Builds the pod spec of an open member.
 fn member_pod(identity: &Identity, shape: &PodShape) -> PodSpec {
     let container = Container {
         command: Some(vec!["holdfast".to_owned(), "serve".to_owned()]),

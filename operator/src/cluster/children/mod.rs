@@ -97,7 +97,7 @@ fn name_of(object: &Value) -> &str {
 
 /// Applies an object unless a foreign one has its name. Taking that one over would break its purpose, and it
 /// would be deleted with the cluster.
-async fn apply_owned<K>(
+pub(super) async fn apply_owned<K>(
     api: &Api<K>,
     desired: &Desired,
     object: &Value,
@@ -153,7 +153,7 @@ fn objects(kube: &kube::Client, kind: &ApiResource, desired: &Desired) -> Api<Dy
 }
 
 /// Deletes an obsolete object if the cluster owns it.
-async fn remove(
+pub(super) async fn remove(
     kube: &kube::Client,
     kind: &ApiResource,
     desired: &Desired,
@@ -166,7 +166,7 @@ async fn remove(
         // An operator that may not read this kind has never created one.
         Err(error) if is_forbidden(&error) => return Ok(()),
         Err(error) => {
-            return Err(failed("check for an obsolete PodDisruptionBudget or ServiceMonitor")(error).into());
+            return Err(failed("check for an obsolete object")(error).into());
         }
     };
     if !found.owner_references().iter().any(|owner| owner.uid == desired.identity.uid) {
@@ -174,7 +174,7 @@ async fn remove(
     }
     let itself = Preconditions { uid: found.uid(), resource_version: None };
     let deleted = objects.delete(name, &DeleteParams::background().preconditions(itself)).await;
-    match deleted.map_err(failed("delete an obsolete PodDisruptionBudget or ServiceMonitor")) {
+    match deleted.map_err(failed("delete an obsolete object")) {
         Ok(_) => Ok(()),
         Err(error) if error.is_stale() => Ok(()),
         Err(error) => Err(error.into()),

@@ -28,7 +28,14 @@ impl StepFixture {
     fn before(server: &ApiServer) -> Self {
         let desired = desired(|_| {});
         let observed = observed(&desired, 3);
-        let observation = Observation { observed, members: Members::new(None), pods: BTreeMap::new() };
+        let observation = Observation {
+            observed,
+            members: Members::new(None),
+            pods: BTreeMap::new(),
+            template_mode: None,
+            keys: None,
+            tls: None,
+        };
         Self { kube: server.client(), desired, cluster: cluster(|_| {}), observation }
     }
 

@@ -1,6 +1,7 @@
 //! Reads the cluster level, and the version and supported level of each member.
 //!
-//! These values are only reported. No plan depends on them, and the operator never raises the level.
+//! No plan depends on these values, and the operator never raises the level. They also show whether an image supports
+//! the secure modes.
 
 use std::collections::BTreeMap;
 

@@ -2,7 +2,7 @@
 //!
 //! | Module | Reads |
 //! |---|---|
-//! | `objects` | The StatefulSet, pods, PVCs, keys Secret and restore Job. |
+//! | `objects` | The StatefulSet, pods, PVCs, Secrets and restore Job. |
 //! | `kube_nodes`, `affinity` | Nodes, volumes and the storage class. Without permission they are unknown. |
 //! | `obstacles` | The events of objects with which Kubernetes makes no progress. |
 //! | `responses`, `levels` | Each member's cluster, gossip and level views, in parallel, by pod address. |
@@ -17,6 +17,7 @@ mod responses;
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
+use holdfast_crds::cluster::SecurityMode;
 use holdfast_crds::{HoldfastCluster, names};
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::batch::v1::Job;
@@ -24,9 +25,10 @@ use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, Secret};
 use kube::api::ListParams;
 use kube::{Api, ResourceExt};
 
+use crate::cluster::build::mode_of;
 use crate::cluster::observed::{Observed, ObservedPod, ObservedPvc, ObservedSlot, Slot};
 use crate::kubernetes::{CallError, failed};
-use crate::members::{Members, STATUS_TIMEOUT, admin_token};
+use crate::members::{self, Members, STATUS_TIMEOUT, admin_token};
 
 pub(crate) use levels::{ClusterLevels, LevelResponse, with_level};
 pub(crate) use objects::job_state;
@@ -34,7 +36,6 @@ pub(crate) use obstacles::of_job as job_obstacle;
 pub(crate) use responses::{MemberClients, query_status};
 
 /// One observation of a cluster, with the means to act on it.
-#[derive(Debug)]
 pub struct Observation {
     /// The input of the plan.
     pub observed: Observed,
@@ -42,6 +43,18 @@ pub struct Observation {
     pub members: Members,
     /// The pod objects.
     pub(crate) pods: BTreeMap<Slot, Pod>,
+    /// The access mode of the StatefulSet's pod template, if there is a StatefulSet. The inner `None` is open.
+    pub(crate) template_mode: Option<Option<SecurityMode>>,
+    pub(crate) keys: Option<Secret>,
+    /// The TLS Secret. It is not read for an open cluster.
+    pub(crate) tls: Option<Secret>,
+}
+
+impl std::fmt::Debug for Observation {
+    /// Omits the Secrets.
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Observation").field("observed", &self.observed).finish_non_exhaustive()
+    }
 }
 
 /// Reads a cluster's objects and queries its members. `cluster` must be freshly read, because its status is
@@ -118,7 +131,15 @@ pub async fn objects(kube: &kube::Client, cluster: &HoldfastCluster) -> Result<O
         restore: restore_seen,
         can_grow_volumes,
     };
-    Ok(Observation { observed, members: Members::new(keys.as_ref().and_then(admin_token)), pods })
+    let template_mode = set.as_ref().map(|set| mode_of(set.spec.template.spec.as_ref()));
+    let uses_tls = cluster.spec.security.is_some()
+        || template_mode.flatten().is_some()
+        || pods.values().any(members::is_secured);
+    let tls = if uses_tls { Box::pin(members::tls_secret(kube, cluster)).await? } else { None };
+    let bundle = tls.as_ref().and_then(|tls| members::bundle_of(tls, &name));
+    let members = Members::new(keys.as_ref().and_then(admin_token));
+    let members = members.with_ca(bundle.as_deref(), &name, &namespace).with_pods(pods.values());
+    Ok(Observation { observed, members, pods, template_mode, keys, tls })
 }
 
 /// Reads the restore Job of a cluster that is bootstrapped from a backup. Ignores a foreign Job of that name,

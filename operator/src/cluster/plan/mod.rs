@@ -62,8 +62,8 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// The plan as the status reports it, with causes that the plan itself does not depend on. An invalid spec comes
-    /// first, because conditions show the first cause.
+    /// The plan as the status reports it, with causes that the plan itself does not depend on. An invalid spec and an
+    /// old image come first, because conditions show the first cause.
     pub(crate) fn blocked_by(self, causes: Vec<Blocked>, describe: impl FnOnce(&Step) -> String) -> Self {
         if causes.is_empty() {
             return self;
@@ -74,7 +74,9 @@ impl Plan {
             Decision::Done => Hold { next: "finish reconciling".to_owned(), reasons: Vec::new() },
         };
         hold.reasons.extend(causes);
-        hold.reasons.sort_by_key(|blocked| blocked.guard != Guard::InvalidSpec);
+        hold.reasons.sort_by_key(|blocked| {
+            (blocked.guard != Guard::InvalidSpec, blocked.guard != Guard::ImageTooOld)
+        });
         Self { decision: Decision::Hold(hold), activity: self.activity, look_again: self.look_again }
     }
 }
@@ -208,6 +210,14 @@ pub enum Guard {
     PodBlocked,
     /// The API server rejects a request of the operator, or a foreign object has the name of one of the cluster's.
     ApplyFailed,
+    /// The members' image does not support the secure modes.
+    ImageTooOld,
+    /// The source of the members' certificate has no usable one.
+    CertificateUnavailable,
+    /// The operator bootstraps no open cluster.
+    SecurityRequired,
+    /// A part of securing the cluster has not finished.
+    Securing,
 }
 
 impl Guard {
@@ -238,6 +248,10 @@ impl Guard {
             Self::EarlierResource => "EarlierResource",
             Self::PodBlocked => "PodBlocked",
             Self::ApplyFailed => "ApplyFailed",
+            Self::ImageTooOld => "ImageTooOld",
+            Self::CertificateUnavailable => "CertificateUnavailable",
+            Self::SecurityRequired => "SecurityRequired",
+            Self::Securing => "Securing",
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Reconciles one `HoldfastCluster`. Each pass executes at most one step.
 //!
 //! 1. Read and validate the resource, and observe the cluster.
-//! 2. Apply the keys, the pod labels and the Services.
+//! 2. Advance the certificates and the access mode. Apply the keys, the pod labels and the Services.
 //! 3. Plan, and write the status with the planned step as its intent.
 //! 4. Read the resource and observe the cluster again, and check the invariants.
 //! 5. Execute the step, publish an event, and requeue at once.
@@ -30,6 +30,7 @@ use crate::cluster::last_valid::{self, InEffect};
 use crate::cluster::observe::{self, ClusterLevels, Observation};
 use crate::cluster::observed::{Observed, Slot};
 use crate::cluster::plan::{Blocked, Decision, Guard, Hold, Plan, Step, invariants, plan};
+use crate::cluster::security::{self, SecurityOutcome};
 use crate::cluster::status::{self, StatusChange};
 use crate::cluster::validate::inherited_image;
 use crate::cluster::{children, evidence, invalid, stalls};
@@ -161,21 +162,49 @@ impl<'a> ClusterReconciler<'a> {
             self.report_other_owner(&owner).await;
             return Ok(REQUEUE_UNMANAGED);
         }
-        status::settle(&self.desired, &mut observation.observed, self.now);
         self.context.monitor.update(&self.desired, &observation);
         if !self.desired.is_deleting {
             Box::pin(last_valid::record(&self.context.kube, &mut self.cluster)).await?;
             let spec = self.cluster.spec.clone();
             self.context.memories.with(&self.reference, |memory| memory.last_valid = Some(spec));
+        }
+        let security = security::reconcile(
+            self.context,
+            &self.cluster,
+            &mut self.desired,
+            &mut observation,
+            &levels,
+            self.now,
+        );
+        let security = Box::pin(security).await;
+        status::settle(&self.desired, &mut observation.observed, self.now);
+        if !self.desired.is_deleting {
             Box::pin(self.apply_children(&mut observation)).await;
         }
         self.stalls.extend(stalls::pod(&self.desired, &observation.observed, self.now));
-        let plan = plan(&self.desired, &observation.observed, self.now);
+        let plan = self.with_security(plan(&self.desired, &observation.observed, self.now), security);
         Box::pin(self.write_status(&observation.observed, &levels, &plan)).await?;
         match plan.decision {
             Decision::Step(step) => Box::pin(self.execute_step(&step)).await,
             Decision::Hold(_) | Decision::Done => Ok(plan.look_again),
         }
+    }
+
+    /// Blocks a bootstrap that security forbids, and adds the guards of security to those that the status reports. One
+    /// that clears by itself is added only if the plan has nothing else to do.
+    fn with_security(&mut self, mut plan: Plan, security: SecurityOutcome) -> Plan {
+        let SecurityOutcome { mut blocked, no_bootstrap, look_again } = security;
+        if let Decision::Step(Step::Grant | Step::Restore | Step::Bootstrap { .. }) = &plan.decision
+            && let Some(cause) = no_bootstrap
+        {
+            blocked.retain(|other| *other != cause);
+            plan.decision =
+                Decision::Hold(Hold { next: "bootstrap the cluster".to_owned(), reasons: vec![cause] });
+            plan.look_again = REQUEUE_REJECTED;
+        }
+        blocked.retain(|blocked| needs_user_action(blocked.guard) || plan.decision == Decision::Done);
+        self.stalls.extend(blocked);
+        Plan { look_again: look_again.map_or(plan.look_again, |soon| soon.min(plan.look_again)), ..plan }
     }
 
     /// Returns the operator installation that owns the cluster, if it is another one.

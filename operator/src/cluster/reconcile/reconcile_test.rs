@@ -1,25 +1,19 @@
 //! Tests which writes a reconcile makes, in which order, and when it makes none.
 
-use std::sync::Arc;
-
 use holdfast_crds::HoldfastCluster;
-use holdfast_crds::cluster::{BootstrapSpec, FromBackup, HoldfastClusterSpec};
+use holdfast_crds::cluster::{BootstrapSpec, FromBackup, HoldfastClusterSpec, SecurityMode, SecuritySpec};
 use holdfast_crds::names::ANNOTATION_LAST_VALID_SPEC;
 use kube::core::Status;
 use serde_json::{Value, json};
 
 use super::{ClusterReconciler, PRUNED_RETRY, REQUEUE_NOW, reconcile};
-use crate::cluster::children::Monitor;
-use crate::cluster::context::{ClusterContext, ReconcileMemories};
-use crate::cluster::events::EventPublisher;
+use crate::cluster::context::ClusterContext;
 use crate::cluster::last_valid::InEffect;
 use crate::cluster::observe::{ClusterLevels, LevelResponse};
 use crate::cluster::observed::{MemberResponse, Slot};
 use crate::cluster::plan::plan;
 use crate::fixtures::api_server::ApiServer;
-use crate::fixtures::{NAME, cluster, desired, image, observed, view};
-use crate::kubernetes::CapabilityCache;
-use crate::metrics::OperatorMetrics;
+use crate::fixtures::{NAME, cluster, context, desired, observed, view};
 
 const CLUSTER: &str = "holdfastclusters/prod";
 
@@ -29,20 +23,6 @@ fn server(change: impl FnOnce(&mut HoldfastClusterSpec)) -> ApiServer {
     cluster["metadata"]["resourceVersion"] = json!("1");
     let keys = json!({"peer-key": "eA==", "gossip-key": "eA==", "admin-token": "eA=="});
     ApiServer::with([(CLUSTER, cluster), ("secrets/prod-keys", json!({"metadata": {}, "data": keys}))])
-}
-
-fn context(server: &ApiServer) -> ClusterContext {
-    let kube = server.client();
-    ClusterContext {
-        operator: "apps/holdfast".to_owned(),
-        image: image(),
-        events: EventPublisher::new(kube.clone(), "operator-0"),
-        metrics: Arc::new(OperatorMetrics::new()),
-        capabilities: CapabilityCache::default(),
-        memories: ReconcileMemories::default(),
-        monitor: Monitor::default(),
-        kube,
-    }
 }
 
 /// Returns the writes, except for events, Services and the record of the last valid spec.
@@ -269,6 +249,57 @@ async fn a_pod_that_a_quota_rejects_is_reported_with_the_event() {
     });
     run(&operator, 1).await;
     assert_stalled(&server, "PodBlocked", "StatefulSet prod: FailedCreate: exceeded quota");
+}
+
+#[tokio::test]
+async fn an_operator_that_requires_security_bootstraps_only_a_secured_cluster() {
+    // There is no StatefulSet yet on which the new template could be tried.
+    let server = server(|_| {}).on_request(|asked, _| {
+        (asked == "PATCH statefulsets/prod").then(|| Status::failure("", "NotFound").with_code(404))
+    });
+    let operator = ClusterContext { requires_security: true, ..context(&server) };
+    run(&operator, 2).await;
+    assert_stalled(&server, "SecurityRequired", "set spec.security");
+    assert_eq!(changes(&server), ["PUT holdfastclusters/prod/status: -"]);
+    edit(&server, |cluster| cluster["spec"]["security"] = json!({"mode": "Enforced"}));
+    run(&operator, 2).await;
+    let set = server.object("statefulsets/prod").unwrap();
+    assert_eq!(set["spec"]["template"]["spec"]["containers"][0]["command"][2], "--access=enforced");
+    let status = &server.object(CLUSTER).unwrap()["status"];
+    assert_eq!(
+        (&status["security"]["mode"], &status["security"]["beganOpen"]),
+        (&json!("Enforced"), &json!(false))
+    );
+    let writes = changes(&server);
+    run(&operator, 3).await;
+    assert_eq!(
+        changes(&server)[writes.len()..],
+        ["PUT holdfastclusters/prod/status: -"],
+        "the status settles"
+    );
+}
+
+#[tokio::test]
+async fn a_secured_cluster_is_not_bootstrapped_without_its_certificate() {
+    let mut security = SecuritySpec::new(SecurityMode::Enforced);
+    security.tls.secret_name = Some("mine".to_owned());
+    let server = server(|spec| spec.security = Some(security));
+    run(&context(&server), 3).await;
+    assert_stalled(&server, "CertificateUnavailable", "Secret mine");
+    assert_eq!(changes(&server), ["PUT holdfastclusters/prod/status: -"]);
+}
+
+#[tokio::test]
+async fn a_running_open_cluster_gets_one_warning() {
+    let server = server(|spec| spec.paused = true);
+    edit(&server, |cluster| cluster["status"] = json!({"clusterId": "c1"}));
+    run(&context(&server), 3).await;
+    let mut reasons = Vec::new();
+    server.edit(|objects| {
+        reasons.extend(objects.values().map(|event| json!([event["type"], event["reason"]])))
+    });
+    assert_eq!(reasons.iter().filter(|found| **found == json!(["Warning", "ClientsOpen"])).count(), 1);
+    assert!(!server.changes().iter().any(|change| change.starts_with("PATCH events")));
 }
 
 /// Writes the status of a healthy cluster whose members run a release without levels. Returns the stored status.

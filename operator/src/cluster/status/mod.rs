@@ -64,6 +64,7 @@ pub(crate) fn next(
         leader: leader_view.map(leader),
         membership,
         quorum,
+        security: earlier.security.clone(),
         members,
         grant: earlier.grant.clone(),
         intent: earlier.intent.clone(),

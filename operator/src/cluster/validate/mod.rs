@@ -4,17 +4,20 @@
 //! The operator's own checks follow, which compare quantities or need more than a schema can express.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::LazyLock;
 
 use holdfast_crds::HoldfastCluster;
-use holdfast_crds::cluster::{HoldfastClusterSpec, ImageSpec, PullPolicy, ResourcesSpec};
+use holdfast_crds::cluster::{HoldfastClusterSpec, ImageSpec, PullPolicy, ResourcesSpec, SecuritySpec};
+use holdfast_crds::names;
+use holdfast_runtime::pki;
 use kube::CustomResourceExt;
 use kube::core::cel::{CompiledSchema, compile_schema, validate_compiled};
 use serde_json::json;
 
 use crate::amount::Amount;
 use crate::cluster::build::{image_reference, pod_template, spec_hash};
-use crate::cluster::desired::{ClusterSize, Desired, Identity, Image, PodShape, Storage};
+use crate::cluster::desired::{ClusterSize, Desired, Identity, Image, MemberSecurity, PodShape, Storage};
 
 #[cfg(test)]
 mod validate_test;
@@ -64,6 +67,7 @@ pub fn validate(cluster: &HoldfastCluster, defaults: &ImageSpec) -> Result<Desir
         pod_template: own,
         monitoring,
         bootstrap,
+        security,
     } = &cluster.spec;
     let mut faults = SpecErrors::default();
     let identity = identity(cluster, &mut faults);
@@ -76,6 +80,9 @@ pub fn validate(cluster: &HoldfastCluster, defaults: &ImageSpec) -> Result<Desir
     check_keys("spec.podTemplate.annotations", &own.annotations, &mut faults);
     check_labels("spec.scheduling.nodeSelector", &scheduling.node_selector, &mut faults);
     check_keys("spec.service.annotations", &service.annotations, &mut faults);
+    if let Some(security) = security {
+        check_security(security, &identity.name, &mut faults);
+    }
     let is_deleting = cluster.metadata.deletion_timestamp.is_some();
     if !is_deleting && !faults.0.is_empty() {
         return Err(faults.0);
@@ -88,6 +95,7 @@ pub fn validate(cluster: &HoldfastCluster, defaults: &ImageSpec) -> Result<Desir
         log: log.clone(),
         scheduling: scheduling.clone(),
         own: own.clone(),
+        security: security.as_ref().map(MemberSecurity::of),
     };
     Ok(Desired {
         is_deleting,
@@ -108,6 +116,7 @@ pub fn validate(cluster: &HoldfastCluster, defaults: &ImageSpec) -> Result<Desir
         service: service.clone(),
         has_service_monitor: monitoring.service_monitor,
         from_backup: bootstrap.as_ref().map(|bootstrap| bootstrap.from_backup.clone()),
+        security: security.clone(),
     })
 }
 
@@ -278,6 +287,36 @@ fn is_resource(name: &str) -> bool {
         || name.contains('/')
 }
 
+fn check_security(security: &SecuritySpec, cluster: &str, faults: &mut SpecErrors) {
+    let own = [names::tls_secret(cluster), names::ca_secret(cluster)];
+    if let Some(name) = security.tls.secret_name.as_ref().filter(|name| own.contains(name)) {
+        let reason = format!("the operator writes Secret {name} itself; give your Secret another name");
+        faults.add("spec.security.tls.secretName", reason);
+    }
+    for name in security.tls.extra_names.iter().filter(|name| !is_certificate_name(name)) {
+        let reason =
+            format!("{name:?} is not an IP address or a lower-case DNS name, which may start with `*.`");
+        faults.add("spec.security.tls.extraNames", reason);
+    }
+    for (at, issuer) in security.issuers.iter().enumerate() {
+        if let Some(Err(error)) = issuer.ca.as_deref().map(pki::trust_roots) {
+            faults.add(format!("spec.security.issuers[{at}].ca"), error.to_string());
+        }
+    }
+}
+
+fn is_certificate_name(name: &str) -> bool {
+    name.parse::<IpAddr>().is_ok() || is_domain(name.strip_prefix("*.").unwrap_or(name))
+}
+
+/// Whether this is a DNS name in lower case.
+fn is_domain(text: &str) -> bool {
+    let is_part = |part: &str| {
+        !part.is_empty() && is_label(part) && !part.contains(|c: char| c == '_' || c.is_ascii_uppercase())
+    };
+    text.len() <= 253 && text.split('.').all(is_part)
+}
+
 fn check_labels(field: &str, labels: &BTreeMap<String, String>, faults: &mut SpecErrors) {
     check_keys(field, labels, faults);
     for (key, value) in labels.iter().filter(|(_, value)| !is_label(value)) {
@@ -309,10 +348,8 @@ fn is_label(text: &str) -> bool {
 /// Whether this is a valid label or annotation key.
 fn is_key(text: &str) -> bool {
     let is_name = |name: &str| !name.is_empty() && is_label(name);
-    let is_of_domain =
-        |part: &str| is_name(part) && !part.contains(|c: char| c == '_' || c.is_ascii_uppercase());
     match text.split_once('/') {
-        Some((domain, name)) => domain.len() <= 253 && domain.split('.').all(is_of_domain) && is_name(name),
+        Some((domain, name)) => is_domain(domain) && is_name(name),
         None => is_name(text),
     }
 }

@@ -33,6 +33,28 @@ fn wanted(cluster: &HoldfastCluster, defaults: &ImageSpec) -> Desired {
 }
 
 #[test]
+fn errors_in_the_security_settings_name_their_field() {
+    let fields = |mut security: Value| {
+        security["mode"] = json!("Enforced");
+        let faults = faults(&json!({"security": security}));
+        faults.iter().map(|fault| fault.split(':').next().unwrap().to_owned()).collect::<Vec<_>>()
+    };
+    let names = json!(["locks.example.com", "*.example.com", "10.0.0.7", "fd00::7"]);
+    assert_eq!(fields(json!({"tenants": ["*", "shop"], "tls": {"extraNames": names}})), [""; 0]);
+    for name in ["https://example.com", "a..b", "Example.com", "a.*.com", "host:7700"] {
+        assert_eq!(
+            fields(json!({"tls": {"extraNames": [name]}})),
+            ["spec.security.tls.extraNames"],
+            "{name}"
+        );
+    }
+    assert_eq!(fields(json!({"tls": {"secretName": "prod-tls"}})), ["spec.security.tls.secretName"]);
+    assert_eq!(fields(json!({"clientCA": {}})), ["spec.security.clientCA"]);
+    let issuer = json!({"name": "sso", "url": "https://sso.example", "audience": "locks", "ca": "not PEM"});
+    assert_eq!(fields(json!({"issuers": [issuer]})), ["spec.security.issuers[0].ca"]);
+}
+
+#[test]
 fn an_empty_spec_is_a_cluster_of_three() {
     let desired = wanted(&cluster(&json!({})), &operator("1.0"));
     assert_eq!(desired.size.voters(), 3);
