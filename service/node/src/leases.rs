@@ -6,6 +6,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use holdfast_core::access::{Denial, Requester};
 use holdfast_core::deadlines::{Deadlines, Renewal};
 use holdfast_core::domain::{Change, ClaimRef, ClaimView, Command, Event, Expire, SessionState, WaitRef};
 use holdfast_core::{LeaderId, Revision, SessionId};
@@ -86,6 +87,8 @@ pub struct Renewed {
 pub(crate) enum KeepaliveError {
     /// The session is over, or was never seen.
     Gone(Option<SessionState>),
+    /// The requester may not renew the session.
+    Denied(Box<Denial>),
     /// This node cannot confirm that it is the leader.
     Read(ReadError),
 }
@@ -221,6 +224,7 @@ impl Leases {
     pub(crate) async fn keepalive(
         &self,
         handle: &Handle,
+        requester: &Requester,
         session: &SessionId,
         received_at_ms: u64,
         may_wait_for_disk: bool,
@@ -236,9 +240,15 @@ impl Leases {
             };
             // A follower may have applied more than this node, and shown that to a client.
             let is_current = handle.wait_applied_for(committed, APPLY_TIMEOUT).await;
-            let (state, claims, revision) = handle.read(|view| {
-                Ok((view.session(session)?, view.session_claims(session)?, view.meta()?.revision))
-            })?;
+            let read = handle.read(|view| {
+                if requester.is_enforced
+                    && let Err(denial) = view.check_renewal(&handle.policy(), requester, session)?
+                {
+                    return Ok(Err(KeepaliveError::Denied(Box::new(denial))));
+                }
+                Ok(Ok((view.session(session)?, view.session_claims(session)?, view.meta()?.revision)))
+            });
+            let (state, claims, revision) = read??;
             if !matches!(state, Some(SessionState::Live(_))) {
                 return Err(KeepaliveError::Gone(state));
             }

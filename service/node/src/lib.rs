@@ -2,7 +2,7 @@
 //!
 //! [`Node`] starts and stops it. Front ends call its [`Service`](service::Service), and depend on no crate below this one.
 
-mod audit;
+pub mod audit;
 pub mod auth;
 pub mod backup;
 mod compaction;

@@ -5,11 +5,14 @@ mod access;
 mod admission;
 mod agreement;
 mod arrival;
+mod audit;
 mod disk;
 mod gossip;
+mod identity;
 mod level;
 mod log;
 mod streams;
+mod tls;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -17,6 +20,7 @@ use std::time::Duration;
 
 use holdfast_peer::{Channel, PeerMetrics, RejectionReason};
 use holdfast_raft::{RaftCounters, Role};
+use holdfast_runtime::tls::Tls;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, NoLabelSet};
 use prometheus_client::metrics::MetricType;
@@ -26,7 +30,8 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::{Registry, Unit};
 
-use crate::auth::Denial;
+use crate::audit::Audit;
+use crate::auth::{Authenticator, Denial};
 use crate::gossip::GossipCounters;
 use crate::metrics::access::AccessCounters;
 use crate::metrics::admission::AdmissionGauges;
@@ -171,6 +176,9 @@ impl Metrics {
         counters: Arc<RaftCounters>,
         peers: Arc<PeerMetrics>,
         gossip: Arc<GossipCounters>,
+        tls: Option<&Tls>,
+        auth: &Authenticator,
+        audit: &Audit,
     ) -> Self {
         let mut registry = Registry::with_prefix("holdfast");
         let requests =
@@ -209,6 +217,9 @@ impl Metrics {
         admission.register(&mut registry);
         let access = AccessCounters::default();
         access.register(&mut registry);
+        tls::register(&mut registry, tls);
+        registry.register_collector(Box::new(identity::IdentityMetrics(auth.counters())));
+        registry.register_collector(Box::new(audit::AuditMetrics(audit.counters())));
         let arrival = ArrivalGauges::default();
         arrival.register(&mut registry);
         let disk = DiskGauges::default();

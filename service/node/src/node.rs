@@ -15,6 +15,7 @@ use holdfast_raft::{self as raft, Handle, RaftCounters, RaftPeers, StartError, S
 use holdfast_runtime::drain::{DrainControl, DrainStage, drain};
 use holdfast_runtime::exit::{ExitReason, Fatal};
 use holdfast_runtime::keys;
+use holdfast_runtime::tls::Tls;
 use holdfast_storage::data_dir::{DataDir, ExpectedIdentity, OpenError};
 use holdfast_storage::record::FailureKind;
 use holdfast_storage::space::Fullness;
@@ -23,7 +24,8 @@ use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use crate::auth::Policy;
+use crate::audit::Audit;
+use crate::auth::Authenticator;
 use crate::compaction;
 use crate::config::NodeConfig;
 use crate::disk::{self, SpaceMonitor};
@@ -31,7 +33,7 @@ use crate::gossip::{self, Gossiper};
 use crate::leases::Leases;
 use crate::metrics::Metrics;
 use crate::ready::silence_max;
-use crate::service::{Forwarder, Service};
+use crate::service::{DenialLog, Forwarder, Service};
 use crate::waits::Waits;
 use crate::watch::Feed;
 
@@ -78,6 +80,8 @@ impl Node {
             keys::follow("admin-token-file", config.admin_token_file.as_deref(), &mut loops).await?;
         let gossip_keys =
             keys::follow("gossip-key-file", config.gossip_key_file.as_deref(), &mut loops).await?;
+        let tls = Tls::follow(config.access_mode, config.tls.as_ref(), &mut loops).await?;
+        let (auth, audit) = (Authenticator::new(admin_tokens), Audit::start(&config)?);
         let data = open_data(&config).await?;
         let space = SpaceMonitor::open(Arc::clone(&data), config.disk_reserve_bytes).await?;
         let identity = data.identity();
@@ -86,6 +90,7 @@ impl Node {
             node: identity.node_id,
             software: peer::SOFTWARE.to_owned(),
             keys: peer_keys.clone(),
+            tls: tls.clone(),
         };
         let pool = PeerPool::new(own, Arc::clone(&peer_metrics));
         pool.limit_transfer_rate(config.snapshot_bytes_per_second);
@@ -114,6 +119,9 @@ impl Node {
             counters,
             Arc::clone(&peer_metrics),
             Arc::clone(&gossip_counters),
+            tls.as_ref(),
+            &auth,
+            &audit,
         ));
         let parts = gossip::GossiperParts {
             sockets: gossip,
@@ -136,7 +144,10 @@ impl Node {
             waits: waits.clone(),
             feed: feed.clone(),
             drain,
-            policy: admin_tokens.map_or(Policy::Open, Policy::Administered),
+            tls: tls.clone(),
+            auth,
+            audit,
+            denials: DenialLog::default(),
             admission: Arc::default(),
             forwarder: Forwarder::default(),
             leader_changed: Notify::new(),
@@ -145,7 +156,7 @@ impl Node {
         });
         let calls = RaftPeers::new(handle.clone(), pool, Arc::clone(&data), snapshots);
         let calls = Arc::new(calls.with_forwarding(service.forward_handler()));
-        let peer_server = peer::serve(peers, calls, peer_metrics, peer_keys, stop_peers.clone());
+        let peer_server = peer::serve(peers, calls, peer_metrics, peer_keys, tls, stop_peers.clone());
         loops.spawn(leases.follow(handle.clone(), waits, feed, notices));
         loops.spawn(space.run(handle.clone()));
         loops.spawn(disk::reclaim_space(handle, data, kept));
@@ -266,6 +277,7 @@ impl Node {
             tracing::debug!("peer server had already stopped");
         }
         self.service.raft.flush().await;
+        self.service.audit.flush().await;
     }
 }
 
@@ -406,6 +418,8 @@ fn start_background_tasks(service: &Arc<Service>, loops: &mut JoinSet<()>) {
         service.config.compaction_period,
     ));
     loops.spawn(initialize_store(handle.clone(), Arc::clone(service)));
+    loops.spawn(Arc::clone(service).raise_level_for_policy());
+    loops.spawn(Arc::clone(service).fetch_keys());
 
     let silence_max = silence_max(settings.election_ms_max);
     loops.spawn(handle.clone().watch_quorum(silence_max));

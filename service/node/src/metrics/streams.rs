@@ -45,8 +45,8 @@ impl StreamGauges {
              watched object has ended or its namespace was deleted), `slow_reader` (the client read too \
              slowly), `shutting_down` (the node is stopping), `no_leader` (the node has lost contact with \
              the quorum), `compacted` (a required revision was \
-             compacted), `history_changed` (the store has a different history, as after a restore) or \
-             `failed` (the state could not be read)",
+             compacted), `history_changed` (the store has a different history, as after a restore), \
+             `failed` (the state could not be read) or `denied` (the credential expired or the right was revoked)",
             self.ends.clone(),
         );
         registry.register(

@@ -3,24 +3,29 @@
 //! The node that received the request holds the wait, and learns of the grant when it applies that entry. Meanwhile it
 //! renews the wait at the leader, which keeps the claim from timing out there and renews the session that the claim created.
 //! The response to a renewal also reports a grant that this node has not applied yet, so a lagging node misses none.
+//!
+//! A wait whose caller may no longer renew its session is cancelled, unless the claim was granted first.
 
 mod leader;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_core::access::Policy;
 use holdfast_core::domain::{
     Acquire, AcquireSet, ClaimOwner, ClaimRef, ClaimState, Command, EndReason, Holder, IfHeld, LockSetState,
     Rejection, WaitRef,
 };
 use holdfast_core::{FencingToken, LockName, Revision, SessionId};
 use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 pub(super) use self::leader::{DropWait, EndWait, Enqueue, RenewWait};
 use self::leader::{OpenRequest, WaitProgress};
-use crate::auth::{Resource, Verb};
 use crate::service::read::StateAt;
+use crate::service::request::AccessRequest;
 use crate::service::route::{Effect, Executor};
 use crate::service::{Caller, Result, Revised, Service, ServiceError};
 use crate::waits::{RENEW_PERIOD, Waiter};
@@ -85,16 +90,6 @@ impl Acquisition {
         match self {
             Self::Claim(acquire) => acquire.claim.clone(),
             Self::Set(acquire) => ClaimRef::lock_set(acquire.namespace.clone(), acquire.claim.clone()),
-        }
-    }
-
-    fn resources(&self) -> Vec<Resource> {
-        let claim = self.claim();
-        match self {
-            Self::Claim(_) => vec![Resource::Claim(claim)],
-            Self::Set(acquire) => {
-                acquire.locks.keys().map(|lock| Resource::Claim(claim.of_lock(lock))).collect()
-            }
         }
     }
 
@@ -171,10 +166,19 @@ impl Service {
     /// # Errors
     /// See [`ServiceError`].
     pub async fn acquire(&self, caller: &Caller, acquisition: Acquisition) -> Result<Revised<Acquired>> {
-        self.authorize(&caller.identity, Verb::Write, &acquisition.resources())?;
+        let command = acquisition.command();
+        let audited = self.authorize(caller, AccessRequest::Write(&command)).await?;
+        audited.finish(self.acquire_authorized(caller, acquisition).await)
+    }
+
+    async fn acquire_authorized(
+        &self,
+        caller: &Caller,
+        acquisition: Acquisition,
+    ) -> Result<Revised<Acquired>> {
         let (wait, _) = acquisition.wait();
         if wait.is_zero() {
-            return self.on_leader(caller, Enqueue { acquisition, request: None }).await;
+            return self.on_leader(caller, &Enqueue { acquisition, request: None }).await;
         }
         // Once its claim is queued, the request cannot be rejected.
         caller.permit.reserve_wait()?;
@@ -192,6 +196,8 @@ impl Service {
     ) -> Result<Revised<Acquired>> {
         let (claim, id, asked_at) = (acquisition.claim(), rand::random(), Instant::now());
         let waiter = self.waits.register(claim.clone());
+        let mut policy = self.raft.watch_policy();
+        policy.mark_unchanged();
         let first = self
             .call(caller, executor, &Enqueue { acquisition: acquisition.clone(), request: Some(id) })
             .await?;
@@ -199,7 +205,8 @@ impl Service {
         caller.permit.begin_wait();
         let is_own_session = acquisition.own_ttl_ms().is_some();
         let request = OpenRequest { id, wait: WaitRef { claim, enqueued }, session, is_own_session };
-        let mut wait = LockWait { service: self, caller, executor, waiter, request, is_settled: false };
+        let mut wait =
+            LockWait { service: self, caller, executor, waiter, policy, request, is_settled: false };
         let leadership = if let Executor::Local(leader) = executor { Some(leader) } else { None };
         let detail = tokio::select! {
             biased;
@@ -219,6 +226,7 @@ struct LockWait<'a> {
     caller: &'a Caller,
     executor: Executor,
     waiter: Waiter,
+    policy: watch::Receiver<Arc<Policy>>,
     request: OpenRequest,
     /// Whether the claim has left its queue, which the leader knows without a message.
     is_settled: bool,
@@ -239,6 +247,15 @@ impl LockWait<'_> {
         loop {
             tokio::select! {
                 biased;
+                Ok(()) = self.policy.changed(), if caller.requester().is_enforced => {
+                    // An older policy than the claim's is not the current one. The leader checks each renewal, too.
+                    if self.request.wait.enqueued < service.policy().revision()
+                        && let Ok(Err(denial)) = service.decide(caller.requester(), &AccessRequest::Renew(&self.request.session))
+                    {
+                        return self.cancel(denial.into()).await;
+                    }
+                    continue;
+                }
                 () = self.waiter.changed() => {
                     if let Some(result) = self.applied_result(lease) {
                         self.is_settled = true;
@@ -253,13 +270,24 @@ impl LockWait<'_> {
                 return service.call(caller, executor, &end).await.map_err(interrupted);
             }
             let renew = RenewWait(self.request.clone());
-            match service.call(caller, executor, &renew).await.map_err(interrupted)? {
-                WaitProgress::Queued { remaining_ms } => lease = (asked_at, remaining_ms),
-                WaitProgress::Granted(held) => {
+            match service.call(caller, executor, &renew).await {
+                Ok(WaitProgress::Queued { remaining_ms }) => lease = (asked_at, remaining_ms),
+                Ok(WaitProgress::Granted(held)) => {
                     self.is_settled = true;
                     return Ok(held);
                 }
+                Err(error) if error.denial_reason().is_some() => return self.cancel(error).await,
+                Err(error) => return Err(interrupted(error)),
             }
+        }
+    }
+
+    /// Takes the claim out of its queues, and returns the denial. A grant that came first is returned instead: the lock is held.
+    async fn cancel(&self, denial: ServiceError) -> Result<Revised<Acquired>> {
+        let end = EndWait { wait: self.request.wait.clone(), cancel: true };
+        match self.service.call(self.caller, self.executor, &end).await {
+            Err(ServiceError::WaitTimeout | ServiceError::Rejected(_)) => Err(denial),
+            result => result.map_err(interrupted),
         }
     }
 

@@ -9,14 +9,16 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream};
-use holdfast_core::NodeId;
+use holdfast_core::access::Need;
+use holdfast_core::{NodeId, Revision};
 use holdfast_raft::{Handle, ReadError};
 use holdfast_runtime::drain::Drain;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 
 use crate::backup::{Manifest, Packer};
-use crate::service::{ClusterAdmin, Result, ServiceError};
+use crate::service::request::AccessRequest;
+use crate::service::{Caller, Result, Service, ServiceError};
 
 /// Parts that are packed before the client reads them.
 const PARTS_AHEAD_MAX: usize = 4;
@@ -29,17 +31,46 @@ pub struct Backup {
     pub parts: BoxStream<'static, io::Result<Bytes>>,
 }
 
-impl ClusterAdmin<'_> {
+/// The operation of a caller that may copy the whole state.
+#[derive(Clone, Copy)]
+pub struct BackupReader<'a> {
+    service: &'a Service,
+    caller: &'a Caller,
+}
+
+fn backup_request() -> AccessRequest<'static> {
+    AccessRequest::Privileged { need: Need::Backup, action: "backup", resource: "cluster".to_owned() }
+}
+
+impl Service {
+    /// Checks that the caller may take a backup.
+    ///
+    /// # Errors
+    /// The caller has neither the admin token nor the role `backup`.
+    pub async fn backup_reader<'a>(&'a self, caller: &'a Caller) -> Result<BackupReader<'a>> {
+        self.require(caller, backup_request()).await?;
+        Ok(BackupReader { service: self, caller })
+    }
+}
+
+impl BackupReader<'_> {
     /// Starts a backup. Unless it is `stale`, it has every write that was acknowledged before this call.
     ///
     /// # Errors
     /// See [`ServiceError`].
     pub async fn backup(self, stale: bool) -> Result<Backup> {
+        let audited = self.service.authorize(self.caller, backup_request()).await?;
+        audited.finish_with(self.start(stale).await, |backup| Some(Revision::new(backup.manifest.revision)))
+    }
+
+    async fn start(self, stale: bool) -> Result<Backup> {
         let Self { service, caller } = self;
         service.check_open()?;
         let permit = service.admission.begin_backup()?;
         if !stale {
             service.reach(service.confirmed_revision(caller).await?).await?;
+            // The newer policy may have revoked the caller.
+            service.check(caller, &backup_request(), true).await?;
         }
         let (begin, begun) = oneshot::channel();
         let (parts, ready) = mpsc::channel(PARTS_AHEAD_MAX);

@@ -4,14 +4,15 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use holdfast_core::access::Requester;
 use holdfast_core::{NodeId, Revision};
 
-use crate::auth::Identity;
+use crate::auth::Authenticated;
 use crate::service::{Permit, Result, ServiceError};
 
 /// The identity and the admission of one request.
 pub struct Caller {
-    pub(super) identity: Identity,
+    pub(super) authenticated: Authenticated,
     pub(super) permit: Arc<Permit>,
     /// The id under which the leader logs the request, if it is forwarded.
     pub(super) request_id: Option<String>,
@@ -23,9 +24,9 @@ pub struct Caller {
 
 impl Caller {
     /// Returns the caller of an admitted request.
-    pub fn new(identity: Identity, permit: Arc<Permit>) -> Self {
+    pub fn new(authenticated: Authenticated, permit: Arc<Permit>) -> Self {
         Self {
-            identity,
+            authenticated,
             permit,
             request_id: None,
             relay: None,
@@ -46,9 +47,14 @@ impl Caller {
         Self { relay: Some(relay), is_relayed, ..self }
     }
 
-    /// Returns the identity that the request presented.
-    pub const fn identity(&self) -> &Identity {
-        &self.identity
+    /// Returns the result of authenticating the request.
+    pub const fn authenticated(&self) -> &Authenticated {
+        &self.authenticated
+    }
+
+    /// Returns the caller as the policy sees it.
+    pub const fn requester(&self) -> &Requester {
+        &self.authenticated.requester
     }
 
     /// Returns the capacity that the request holds.

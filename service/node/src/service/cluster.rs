@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_api::cluster::{BootstrapView, LevelView, MemberLevelView, MembershipView, TransferView};
+use holdfast_core::access::{Need, Requester};
 use holdfast_core::domain::Level;
 use holdfast_core::membership::StepRefusal;
 use holdfast_core::{Member, NodeId};
@@ -12,8 +13,9 @@ use holdfast_storage::data_dir::OpenError;
 use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::auth::{Identity, Resource, Verb};
+use crate::auth::Identity;
 use crate::service::forward::{Lane, Operation};
+use crate::service::request::AccessRequest;
 use crate::service::route::Effect;
 use crate::service::status::api_id;
 use crate::service::{Caller, ClusterRefusal, Result, Revised, Service, ServiceError};
@@ -39,27 +41,27 @@ pub enum MemberChange {
 /// The operations of a caller that may administer the cluster.
 #[derive(Clone, Copy)]
 pub struct ClusterAdmin<'a> {
-    pub(super) service: &'a Service,
-    pub(super) caller: &'a Caller,
+    service: &'a Service,
+    caller: &'a Caller,
 }
 
 impl Service {
     /// Checks that the caller may administer the cluster, so that a front end can do that before it reads a request body.
     ///
     /// # Errors
-    /// [`ServiceError::Denied`].
-    pub fn cluster_admin<'a>(&'a self, caller: &'a Caller) -> Result<ClusterAdmin<'a>> {
-        self.authorize_admin(&caller.identity)?;
+    /// The caller has neither the admin token nor the role `admin`.
+    pub async fn cluster_admin<'a>(&'a self, caller: &'a Caller) -> Result<ClusterAdmin<'a>> {
+        self.require(caller, AccessRequest::admin("administer", "cluster")).await?;
         Ok(ClusterAdmin { service: self, caller })
     }
 
     /// Returns the cluster level, and the level that each member reports to this node. That needs no leader.
     ///
     /// # Errors
-    /// [`ServiceError::Denied`].
+    /// The caller may not read the cluster's status.
     pub async fn cluster_level(&self, caller: &Caller) -> Result<Revised<LevelView>> {
-        self.authorize(&caller.identity, Verb::Read, &[Resource::Cluster])?;
-        Ok(self.level_view().await)
+        let audited = self.authorize(caller, AccessRequest::Monitor).await?;
+        audited.finish(Ok(self.level_view().await))
     }
 
     async fn level_view(&self) -> Revised<LevelView> {
@@ -69,11 +71,6 @@ impl Service {
         let members = self.raft.level_reports().await.into_iter().map(member).collect();
         self.revised(LevelView::new(self.raft.cluster_level().0, members))
     }
-
-    /// The leader repeats this check for a forwarded operation, because its admin tokens may differ from the other node's.
-    fn authorize_admin(&self, identity: &Identity) -> Result<()> {
-        self.authorize(identity, Verb::Administer, &[Resource::Cluster])
-    }
 }
 
 impl ClusterAdmin<'_> {
@@ -82,6 +79,16 @@ impl ClusterAdmin<'_> {
     /// # Errors
     /// See [`ServiceError`].
     pub async fn bootstrap(
+        self,
+        node: NodeId,
+        cluster_id: Option<String>,
+    ) -> Result<Revised<(BootstrapView, bool)>> {
+        let audited =
+            self.service.authorize(self.caller, AccessRequest::admin("bootstrap", "cluster")).await?;
+        audited.finish(self.create_cluster(node, cluster_id).await)
+    }
+
+    async fn create_cluster(
         self,
         node: NodeId,
         cluster_id: Option<String>,
@@ -137,9 +144,15 @@ impl ClusterAdmin<'_> {
         change: MemberChange,
         expected: String,
     ) -> Result<Revised<MembershipView>> {
-        let operation = ChangeMembers { identity: self.caller.identity.clone(), id, change, expected };
+        let action = match change {
+            MemberChange::Add(_) => "add-member",
+            MemberChange::Promote => "promote-member",
+            MemberChange::Remove => "remove-member",
+            MemberChange::SetAddresses(_) => "set-member-address",
+        };
+        let operation = ChangeMembers { identity: self.identity(), id, change, expected };
         let Revised { value: AsJson(value), revision } =
-            self.service.on_leader(self.caller, operation).await?;
+            self.on_leader(action, format!("members/{id}"), operation).await?;
         Ok(Revised { value, revision })
     }
 
@@ -153,9 +166,12 @@ impl ClusterAdmin<'_> {
         peer: &str,
         expected: &str,
     ) -> Result<Revised<MembershipView>> {
+        let request = AccessRequest::admin("set-local-address", format!("members/{id}"));
+        let audited = self.service.authorize(self.caller, request).await?;
         let set = self.service.raft.set_local_address(id, peer, expected).await;
-        set.map_err(|error| membership_error(error, false))?;
-        Ok(self.service.membership_view())
+        audited.finish(
+            set.map(|_| self.service.membership_view()).map_err(|error| membership_error(error, false)),
+        )
     }
 
     /// Transfers the leadership to a voter, by default to the best one.
@@ -163,9 +179,9 @@ impl ClusterAdmin<'_> {
     /// # Errors
     /// See [`ServiceError`].
     pub async fn transfer_leader(self, to: Option<NodeId>) -> Result<Revised<TransferView>> {
-        let operation = TransferLeader { identity: self.caller.identity.clone(), to };
+        let operation = TransferLeader { identity: self.identity(), to };
         let Revised { value: (leader, term), revision } =
-            self.service.on_leader(self.caller, operation).await?;
+            self.on_leader("transfer-leader", "cluster".to_owned(), operation).await?;
         Ok(Revised { value: TransferView { leader: api_id(leader), term }, revision })
     }
 
@@ -174,9 +190,9 @@ impl ClusterAdmin<'_> {
     /// # Errors
     /// See [`ServiceError`].
     pub async fn raise_level(self, level: Level) -> Result<Revised<LevelView>> {
-        let operation = RaiseLevel { identity: self.caller.identity.clone(), level };
+        let operation = RaiseLevel { identity: self.identity(), level };
         let Revised { value: AsJson(value), revision } =
-            self.service.on_leader(self.caller, operation).await?;
+            self.on_leader("raise-level", format!("levels/{}", level.0), operation).await?;
         Ok(Revised { value, revision })
     }
 
@@ -185,9 +201,27 @@ impl ClusterAdmin<'_> {
     /// # Errors
     /// See [`ServiceError`].
     pub async fn rebuild_member(self, id: NodeId) -> Result<Revised<bool>> {
-        self.service
-            .on_leader(self.caller, RebuildMember { identity: self.caller.identity.clone(), id })
-            .await
+        self.on_leader(
+            "rebuild-member",
+            format!("members/{id}"),
+            RebuildMember { identity: self.identity(), id },
+        )
+        .await
+    }
+
+    fn identity(self) -> Identity {
+        self.caller.authenticated.identity.clone()
+    }
+
+    /// Audits an operation, and executes it on the leader.
+    async fn on_leader<T>(
+        self,
+        action: &'static str,
+        resource: String,
+        operation: impl Operation<Output = Revised<T>>,
+    ) -> Result<Revised<T>> {
+        let audited = self.service.authorize(self.caller, AccessRequest::admin(action, resource)).await?;
+        audited.finish(self.service.on_leader(self.caller, &operation).await)
     }
 }
 
@@ -271,9 +305,9 @@ impl Operation for ChangeMembers {
         Lane::Admin
     }
 
-    async fn execute(&self, leader: &Service) -> Result<Self::Output> {
+    async fn execute(&self, leader: &Service, requester: &Requester) -> Result<Self::Output> {
         let (Self { identity, id, change, expected }, raft) = (self, &leader.raft);
-        leader.authorize_admin(identity)?;
+        leader.check_privilege(identity, requester, Need::Admin)?;
         let changed = match change {
             MemberChange::Add(member) => raft.add_learner(*id, member.clone(), expected).await,
             MemberChange::Promote => raft.promote(*id, expected).await,
@@ -306,8 +340,8 @@ impl Operation for TransferLeader {
         Lane::Admin
     }
 
-    async fn execute(&self, leader: &Service) -> Result<Self::Output> {
-        leader.authorize_admin(&self.identity)?;
+    async fn execute(&self, leader: &Service, requester: &Requester) -> Result<Self::Output> {
+        leader.check_privilege(&self.identity, requester, Need::Admin)?;
         let status = leader.raft.transfer(self.to).await.map_err(|error| membership_error(error, false))?;
         Ok(leader.revised((status.leader.unwrap_or(leader.node_id), status.term)))
     }
@@ -330,8 +364,8 @@ impl Operation for RaiseLevel {
         Lane::Admin
     }
 
-    async fn execute(&self, leader: &Service) -> Result<Self::Output> {
-        leader.authorize_admin(&self.identity)?;
+    async fn execute(&self, leader: &Service, requester: &Requester) -> Result<Self::Output> {
+        leader.check_privilege(&self.identity, requester, Need::Admin)?;
         leader.raft.raise_level(self.level).await.map_err(|error| ServiceError::of_proposal(error, false))?;
         let Revised { value, revision } = leader.level_view().await;
         Ok(Revised { value: AsJson(value), revision })
@@ -355,8 +389,8 @@ impl Operation for RebuildMember {
         Lane::Admin
     }
 
-    async fn execute(&self, leader: &Service) -> Result<Revised<bool>> {
-        leader.authorize_admin(&self.identity)?;
+    async fn execute(&self, leader: &Service, requester: &Requester) -> Result<Revised<bool>> {
+        leader.check_privilege(&self.identity, requester, Need::Admin)?;
         let rebuilt = leader.raft.rebuild(self.id, &leader.peers).await.map_err(|error| {
             let detail = error.to_string();
             match error {

@@ -1,7 +1,7 @@
 //! The errors of the service layer. Each front end maps them to its own protocol.
 
-use holdfast_core::Revision;
 use holdfast_core::domain::{Fault, Rejection, SessionState, Success};
+use holdfast_core::{Revision, access};
 use holdfast_raft::{ProposeError, ReadError};
 use holdfast_runtime::drain::Drain;
 use serde::{Deserialize, Serialize};
@@ -24,7 +24,7 @@ pub enum ServiceError {
     Rejected(Box<Rejection>),
     /// The same, and the rejection is stored under the request's idempotency key: a retry gets it again.
     RejectedUnderKey(Box<Rejection>),
-    /// The caller may not do this.
+    /// The operation needs the admin token. A denial by the policy is [`Rejection::Denied`].
     Denied(Denial),
     /// No leader with a quorum could be reached.
     NoLeader(String),
@@ -66,6 +66,8 @@ pub enum ServiceError {
     Unsupported,
     /// The caller's [`Relay`](crate::service::Relay) has the response.
     Relayed,
+    /// The request has no valid credential.
+    Unauthenticated(String),
 }
 
 /// The reason why an administrative operation is not possible. Add variants only at the end.
@@ -182,6 +184,12 @@ impl From<Rejection> for ServiceError {
     }
 }
 
+impl From<access::Denial> for ServiceError {
+    fn from(denial: access::Denial) -> Self {
+        Rejection::from(denial).into()
+    }
+}
+
 impl From<ReadError> for ServiceError {
     fn from(error: ReadError) -> Self {
         match error {
@@ -212,6 +220,7 @@ impl From<KeepaliveError> for ServiceError {
                 Rejection::SessionExpired { reason }.into()
             }
             KeepaliveError::Gone(Some(SessionState::Live(_)) | None) => Rejection::SessionNotFound.into(),
+            KeepaliveError::Denied(denial) => (*denial).into(),
             KeepaliveError::Read(error) => error.into(),
         }
     }

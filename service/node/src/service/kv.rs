@@ -1,15 +1,16 @@
 //! Config keys: writes, transactions, and reads of the present and of the history.
 
 use bytes::Bytes;
+use holdfast_core::access::Resource;
 use holdfast_core::domain::{
-    Command, Compare, ConfigAt, ConfigEntry, ConfigHistory, ConfigItem, ConfigQuery, DeleteConfig, LockRef,
-    Meta, Page, PutConfig, Rejection, ReplayKey, RollbackConfig, Success, Txn, TxnOp, TxnResult,
+    Command, ConfigAt, ConfigEntry, ConfigHistory, ConfigItem, ConfigQuery, DeleteConfig, Meta, Page,
+    PutConfig, Rejection, ReplayKey, RollbackConfig, Success, Txn, TxnResult,
 };
-use holdfast_core::{ConfigKey, NamespaceName, Revision, SessionId};
+use holdfast_core::{ConfigKey, NamespaceName, Revision};
 use serde::{Deserialize, Serialize};
 
-use crate::auth::{Resource, Verb};
 use crate::service::read::StateAt;
+use crate::service::request::AccessRequest;
 use crate::service::write::Propose;
 use crate::service::{Caller, PageRequest, Query, Result, Revised, Service, ServiceError};
 
@@ -50,14 +51,6 @@ pub struct TxnOutcome {
     pub results: Vec<TxnResult>,
 }
 
-fn key_resource(namespace: &NamespaceName, key: &ConfigKey) -> Resource {
-    Resource::Key(namespace.clone(), key.clone())
-}
-
-fn session_resource(session: Option<&SessionId>) -> Option<Resource> {
-    session.map(|session| Resource::Session(Some(session.clone())))
-}
-
 fn key_write(Revised { value, revision }: Revised<Success>) -> Result<Revised<KeyWrite>> {
     let Success::ConfigPut { create_revision, mod_revision, version } = value else {
         return Err(ServiceError::unexpected(&value));
@@ -76,9 +69,7 @@ impl Service {
         put: PutConfig,
         options: WriteOptions,
     ) -> Result<Revised<KeyWrite>> {
-        let mut resources = vec![key_resource(&put.namespace, &put.key)];
-        resources.extend(session_resource(put.session.as_ref()));
-        key_write(self.write(caller, &resources, options.propose(Command::PutConfig(put))).await?)
+        key_write(self.write(caller, options.propose(Command::PutConfig(put))).await?)
     }
 
     /// Deletes a key.
@@ -91,8 +82,7 @@ impl Service {
         delete: DeleteConfig,
         options: WriteOptions,
     ) -> Result<Revision> {
-        let resources = [key_resource(&delete.namespace, &delete.key)];
-        Ok(self.write(caller, &resources, options.propose(Command::DeleteConfig(delete))).await?.revision)
+        Ok(self.write(caller, options.propose(Command::DeleteConfig(delete))).await?.revision)
     }
 
     /// Writes again the value that a key had at a revision.
@@ -105,8 +95,7 @@ impl Service {
         rollback: RollbackConfig,
         options: WriteOptions,
     ) -> Result<Revised<KeyWrite>> {
-        let resources = [key_resource(&rollback.namespace, &rollback.key)];
-        key_write(self.write(caller, &resources, options.propose(Command::RollbackConfig(rollback))).await?)
+        key_write(self.write(caller, options.propose(Command::RollbackConfig(rollback))).await?)
     }
 
     /// Executes a transaction. The caller needs access to everything that either branch could touch.
@@ -119,27 +108,7 @@ impl Service {
         txn: Txn,
         replay: Option<ReplayKey>,
     ) -> Result<Revised<TxnOutcome>> {
-        let namespace = &txn.namespace;
-        let compared = txn.compare.iter().map(|compare| match compare {
-            Compare::Key { key, .. } => key_resource(namespace, key),
-            Compare::Lock { lock, .. } => {
-                Resource::Lock(LockRef { namespace: namespace.clone(), lock: lock.clone() })
-            }
-        });
-        let (mut read, mut written) = (compared.collect::<Vec<_>>(), Vec::new());
-        for op in txn.success.iter().chain(&txn.failure) {
-            match op {
-                TxnOp::Get { key } => read.push(key_resource(namespace, key)),
-                TxnOp::Delete { key } => written.push(key_resource(namespace, key)),
-                TxnOp::Put { key, session, .. } => {
-                    written.push(key_resource(namespace, key));
-                    written.extend(session_resource(session.as_ref()));
-                }
-            }
-        }
-        self.authorize(&caller.identity, Verb::Read, &read)?;
-        let Revised { value, revision } =
-            self.write(caller, &written, Propose::new(Command::Txn(txn), replay)).await?;
+        let Revised { value, revision } = self.write(caller, Propose::new(Command::Txn(txn), replay)).await?;
         let Success::Txn { succeeded, revision: written_at, results } = value else {
             return Err(ServiceError::unexpected(&value));
         };
@@ -185,8 +154,8 @@ pub struct GetConfig {
 impl Query for GetConfig {
     type Output = ConfigItem;
 
-    fn resource(&self) -> Resource {
-        key_resource(&self.namespace, &self.key)
+    fn request(&self) -> AccessRequest<'_> {
+        AccessRequest::Key(&self.namespace, &self.key)
     }
 
     fn run(&self, state: &StateAt<'_>) -> Result<ConfigItem> {
@@ -217,8 +186,8 @@ impl Query for ListConfig {
     type Output = Page<ConfigEntry, ConfigKey>;
     const IS_SCAN: bool = true;
 
-    fn resource(&self) -> Resource {
-        Resource::Keys(self.namespace.clone(), self.page.prefix.clone())
+    fn request(&self) -> AccessRequest<'_> {
+        AccessRequest::Prefix(&self.namespace, Resource::Keys, &self.page.prefix)
     }
 
     fn run(&self, state: &StateAt<'_>) -> Result<Page<ConfigEntry, ConfigKey>> {
@@ -257,8 +226,8 @@ impl Query for GetHistory {
     type Output = ConfigHistory;
     const IS_SCAN: bool = true;
 
-    fn resource(&self) -> Resource {
-        key_resource(&self.namespace, &self.key)
+    fn request(&self) -> AccessRequest<'_> {
+        AccessRequest::Key(&self.namespace, &self.key)
     }
 
     fn run(&self, state: &StateAt<'_>) -> Result<ConfigHistory> {
@@ -291,8 +260,8 @@ impl Query for ConfigVersions {
     type Output = [Option<Bytes>; 2];
     const IS_SCAN: bool = true;
 
-    fn resource(&self) -> Resource {
-        key_resource(&self.namespace, &self.key)
+    fn request(&self) -> AccessRequest<'_> {
+        AccessRequest::Key(&self.namespace, &self.key)
     }
 
     fn run(&self, state: &StateAt<'_>) -> Result<[Option<Bytes>; 2]> {

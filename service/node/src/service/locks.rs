@@ -1,5 +1,6 @@
 //! Locks, lock sets and elections: releases, the published value, and reads. `acquire` has the rest.
 
+use holdfast_core::access::{Need, Requester, Resource, Verb};
 use holdfast_core::domain::{
     ClaimRef, ClaimState, Command, ElectionValueView, LockRef, LockSetState, LockView, Page, Proclaim,
     Rejection, ReplayKey, Success,
@@ -8,9 +9,10 @@ use holdfast_core::{ClaimId, FencingToken, LockName, NamespaceName, Revision, Se
 use serde::{Deserialize, Serialize};
 
 use crate::audit;
-use crate::auth::{Identity, Resource, Verb};
+use crate::auth::Identity;
 use crate::service::forward::{Lane, Operation};
 use crate::service::read::StateAt;
+use crate::service::request::AccessRequest;
 use crate::service::route::Effect;
 use crate::service::write::Propose;
 use crate::service::{Caller, PageRequest, Query, Result, Revised, Service, ServiceError};
@@ -24,8 +26,7 @@ impl Service {
     /// # Errors
     /// See [`ServiceError`].
     pub async fn release(&self, caller: &Caller, claim: ClaimRef) -> Result<Revision> {
-        let resources = [Resource::Claim(claim.clone())];
-        Ok(self.write(caller, &resources, Propose::new(Command::Release { claim }, None)).await?.revision)
+        Ok(self.write(caller, Propose::new(Command::Release { claim }, None)).await?.revision)
     }
 
     /// Publishes the value of an election's leader.
@@ -38,18 +39,22 @@ impl Service {
         proclaim: Proclaim,
         replay: Option<ReplayKey>,
     ) -> Result<Revision> {
-        let resources = [Resource::Lock(proclaim.election.clone())];
-        Ok(self.write(caller, &resources, Propose::new(Command::Proclaim(proclaim), replay)).await?.revision)
+        Ok(self.write(caller, Propose::new(Command::Proclaim(proclaim), replay)).await?.revision)
     }
 
     /// Checks that the caller may administer a lock, so that a front end can do that before it reads a request body.
     ///
     /// # Errors
-    /// [`ServiceError::Denied`].
-    pub fn lock_admin<'a>(&'a self, caller: &'a Caller, lock: LockRef) -> Result<LockAdmin<'a>> {
-        self.authorize(&caller.identity, Verb::Administer, &[Resource::Lock(lock.clone())])?;
+    /// The caller has neither the admin token nor the right `break`.
+    pub async fn lock_admin<'a>(&'a self, caller: &'a Caller, lock: LockRef) -> Result<LockAdmin<'a>> {
+        self.require(caller, force_release_request(&lock)).await?;
         Ok(LockAdmin { service: self, caller, lock })
     }
+}
+
+fn force_release_request(lock: &LockRef) -> AccessRequest<'static> {
+    let resource = AccessRequest::Lock(lock).to_string();
+    AccessRequest::Privileged { need: Need::lock(Verb::Break, lock), action: "force-release", resource }
 }
 
 /// The operations of a caller that may administer a lock.
@@ -71,12 +76,10 @@ impl LockAdmin<'_> {
         replay: Option<ReplayKey>,
     ) -> Result<Revised<ForceReleased>> {
         let Self { service, caller, lock } = self;
-        service
-            .on_leader(
-                caller,
-                ForceRelease { identity: caller.identity.clone(), lock, token, reason, replay },
-            )
-            .await
+        let audited = service.authorize(caller, force_release_request(&lock)).await?;
+        let operation =
+            ForceRelease { identity: caller.authenticated.identity.clone(), lock, token, reason, replay };
+        audited.finish(service.on_leader(caller, &operation).await)
     }
 }
 
@@ -112,12 +115,15 @@ impl Operation for ForceRelease {
         Lane::Release
     }
 
-    async fn execute(&self, leader: &Service) -> Result<Self::Output> {
+    async fn execute(&self, leader: &Service, requester: &Requester) -> Result<Self::Output> {
         let Self { identity, lock, token, reason, replay } = self;
-        leader.authorize(identity, Verb::Administer, &[Resource::Lock(lock.clone())])?;
+        leader.check_privilege(identity, requester, Need::lock(Verb::Break, lock))?;
+        // The right is enforced in mode `permissive` too.
+        let requester =
+            Requester { is_enforced: requester.principal().is_some(), actor: requester.actor.clone() };
         let audit = audit::ForceRelease::prepare(&leader.raft, lock, *token, reason);
         let command = Command::ForceRelease { lock: lock.clone(), token: *token, reason: reason.clone() };
-        let applied = leader.propose(command, *replay, self.effect()).await?;
+        let applied = leader.propose(&requester, command, *replay, self.effect()).await?;
         let Success::ForceReleased { claim, session, revision } = applied.value else {
             return Err(ServiceError::unexpected(&applied.value));
         };
@@ -155,8 +161,8 @@ pub struct GetLock(pub LockRef);
 impl Query for GetLock {
     type Output = LockInfo;
 
-    fn resource(&self) -> Resource {
-        Resource::Lock(self.0.clone())
+    fn request(&self) -> AccessRequest<'_> {
+        AccessRequest::Lock(&self.0)
     }
 
     fn run(&self, state: &StateAt<'_>) -> Result<LockInfo> {
@@ -180,8 +186,8 @@ impl Query for ListLocks {
     type Output = Page<LockInfo, LockName>;
     const IS_SCAN: bool = true;
 
-    fn resource(&self) -> Resource {
-        Resource::Locks(self.namespace.clone(), self.page.prefix.clone())
+    fn request(&self) -> AccessRequest<'_> {
+        AccessRequest::Prefix(&self.namespace, Resource::Locks, &self.page.prefix)
     }
 
     fn run(&self, state: &StateAt<'_>) -> Result<Page<LockInfo, LockName>> {
@@ -208,8 +214,8 @@ impl Query for GetClaim {
     type Output = (ClaimState, Option<u64>);
     const NEEDS_DEADLINES: bool = true;
 
-    fn resource(&self) -> Resource {
-        Resource::Claim(self.0.clone())
+    fn request(&self) -> AccessRequest<'_> {
+        AccessRequest::Claim(self.0.clone())
     }
 
     fn run(&self, state: &StateAt<'_>) -> Result<(ClaimState, Option<u64>)> {
@@ -229,8 +235,8 @@ impl Query for GetLockSet {
     type Output = (LockSetState, Option<u64>);
     const NEEDS_DEADLINES: bool = true;
 
-    fn resource(&self) -> Resource {
-        Resource::Claim(ClaimRef::lock_set(self.0.clone(), self.1.clone()))
+    fn request(&self) -> AccessRequest<'_> {
+        AccessRequest::Claim(ClaimRef::lock_set(self.0.clone(), self.1.clone()))
     }
 
     fn run(&self, state: &StateAt<'_>) -> Result<(LockSetState, Option<u64>)> {

@@ -1,12 +1,13 @@
 //! The service layer: every operation that a client can ask of a node, independent of the protocol.
 //!
-//! A front end admits a request, parses it, calls one method of [`Service`] and renders the result. The method authorizes
+//! A front end authenticates and admits a request, parses it, calls one method of [`Service`] and renders the result. The method authorizes
 //! the [`Caller`], routes the operation to the leader if it needs one, retries it where that is safe, and waits. Raft is
 //! private to this crate, so no front end can skip one of these steps.
 
 mod acquire;
 mod admission;
 mod ages;
+mod authorization;
 mod backup;
 mod caller;
 mod cluster;
@@ -16,7 +17,10 @@ mod kv;
 mod leadership;
 mod locks;
 mod namespaces;
+mod policy;
 mod read;
+mod report;
+mod request;
 mod route;
 #[cfg(test)]
 mod service_test;
@@ -31,14 +35,15 @@ use holdfast_core::{NodeId, Revision};
 use holdfast_peer::PeerPool;
 use holdfast_raft::{Handle, Status};
 use holdfast_runtime::drain::Drain;
+use holdfast_runtime::tls::Tls;
 use holdfast_storage::data_dir::DataDir;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 use tokio::sync::watch::Receiver;
 
 pub use self::acquire::{Acquired, Acquisition, Positions, Tokens};
-pub use self::admission::{Admission, Limit, Permit, Priority, SMALL_BYTES_MAX};
-pub use self::backup::Backup;
+pub use self::admission::{Account, Admission, Charge, Limit, Permit, Priority, SMALL_BYTES_MAX, Share};
+pub use self::backup::{Backup, BackupReader};
 pub use self::caller::{Caller, Relay, RelayTarget};
 pub use self::cluster::{ClusterAdmin, MemberChange};
 pub use self::error::{ClusterRefusal, ServiceError};
@@ -46,10 +51,14 @@ pub(crate) use self::forward::Forwarder;
 pub use self::kv::{ConfigVersions, GetConfig, GetHistory, KeyWrite, ListConfig, TxnOutcome, WriteOptions};
 pub use self::locks::{ForceReleased, GetClaim, GetLock, GetLockSet, ListLocks, LockAdmin, LockInfo};
 pub use self::namespaces::{GetNamespace, ListNamespaces};
+pub use self::policy::{AccessAdmin, RecordChange, SelfInfo};
 pub use self::read::{PageRequest, Query, ReadMode};
+pub(crate) use self::report::DenialLog;
+pub use self::report::{Report, ReportRow};
 pub use self::sessions::{GetSession, ListSessions, SessionInfo};
 pub use self::watch::{InitialState, OpenWatch, WatchFrom};
-use crate::auth::{Identity, Policy, Resource, Verb};
+use crate::audit::Audit;
+use crate::auth::Authenticator;
 use crate::config::NodeConfig;
 use crate::gossip::GossipSnapshot;
 use crate::leases::Leases;
@@ -81,7 +90,10 @@ pub struct Service {
     pub(crate) waits: Waits,
     pub(crate) feed: Feed,
     pub(crate) drain: Drain,
-    pub(crate) policy: Policy,
+    pub(crate) tls: Option<Tls>,
+    pub(crate) auth: Authenticator,
+    pub(crate) audit: Audit,
+    pub(crate) denials: DenialLog,
     pub(crate) admission: Arc<Admission>,
     pub(crate) forwarder: Forwarder,
     pub(crate) leader_changed: Notify,
@@ -103,6 +115,11 @@ impl Service {
     /// Returns the settings of this node.
     pub const fn config(&self) -> &NodeConfig {
         &self.config
+    }
+
+    /// Returns this node's certificates, in a secure mode.
+    pub const fn tls(&self) -> Option<&Tls> {
+        self.tls.as_ref()
     }
 
     /// Returns the revision that this node has applied.
@@ -155,14 +172,6 @@ impl Service {
 
     fn readiness<'a>(&self, status: &'a Status) -> Readiness<'a> {
         Readiness::new(&self.raft, status, self.config.raft.election_ms_max)
-    }
-
-    /// The only access check.
-    fn authorize(&self, identity: &Identity, verb: Verb, resources: &[Resource]) -> Result<()> {
-        self.policy.authorize(identity, verb, resources).map_err(|denial| {
-            self.metrics.denied(denial);
-            ServiceError::Denied(denial)
-        })
     }
 
     /// Attaches this node's revision to a result.

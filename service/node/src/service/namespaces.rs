@@ -1,11 +1,12 @@
 //! Namespaces, which are created explicitly and can be deleted when they are empty.
 
+use holdfast_core::access::{Need, authorize};
 use holdfast_core::domain::{Command, NamespaceView, Page, Rejection, ReplayKey, Success};
-use holdfast_core::{NamespaceName, Revision};
+use holdfast_core::{NamespaceName, Revision, limits};
 use serde::{Deserialize, Serialize};
 
-use crate::auth::Resource;
 use crate::service::read::StateAt;
+use crate::service::request::AccessRequest;
 use crate::service::write::Propose;
 use crate::service::{Caller, PageRequest, Query, Result, Revised, Service, ServiceError};
 
@@ -20,9 +21,8 @@ impl Service {
         name: NamespaceName,
         replay: Option<ReplayKey>,
     ) -> Result<Revised<(Revision, bool)>> {
-        let resources = [Resource::Namespace(Some(name.clone()))];
         let Revised { value, revision } =
-            self.write(caller, &resources, Propose::new(Command::CreateNamespace { name }, replay)).await?;
+            self.write(caller, Propose::new(Command::CreateNamespace { name }, replay)).await?;
         let Success::Namespace { create_revision, created } = value else {
             return Err(ServiceError::unexpected(&value));
         };
@@ -39,11 +39,7 @@ impl Service {
         name: NamespaceName,
         replay: Option<ReplayKey>,
     ) -> Result<Revision> {
-        let resources = [Resource::Namespace(Some(name.clone()))];
-        Ok(self
-            .write(caller, &resources, Propose::new(Command::DeleteNamespace { name }, replay))
-            .await?
-            .revision)
+        Ok(self.write(caller, Propose::new(Command::DeleteNamespace { name }, replay)).await?.revision)
     }
 }
 
@@ -54,8 +50,8 @@ pub struct GetNamespace(pub NamespaceName);
 impl Query for GetNamespace {
     type Output = NamespaceView;
 
-    fn resource(&self) -> Resource {
-        Resource::Namespace(Some(self.0.clone()))
+    fn request(&self) -> AccessRequest<'_> {
+        AccessRequest::Namespace(&self.0)
     }
 
     fn run(&self, state: &StateAt<'_>) -> Result<NamespaceView> {
@@ -63,7 +59,7 @@ impl Query for GetNamespace {
     }
 }
 
-/// Lists namespaces by name.
+/// Lists namespaces by name: where the policy is enforced, those in which the caller has a right.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct ListNamespaces(pub PageRequest<NamespaceName>);
 
@@ -71,13 +67,35 @@ impl Query for ListNamespaces {
     type Output = Page<NamespaceView, NamespaceName>;
     const IS_SCAN: bool = true;
 
-    fn resource(&self) -> Resource {
-        Resource::Namespace(None)
+    fn request(&self) -> AccessRequest<'_> {
+        AccessRequest::Own("namespaces")
     }
 
     fn run(&self, state: &StateAt<'_>) -> Result<Page<NamespaceView, NamespaceName>> {
-        let mut page = state.view.namespaces(self.0.after.as_ref(), self.0.limit)?;
-        page.items.retain(|namespace| namespace.name.as_str().starts_with(&self.0.prefix));
-        Ok(page)
+        let PageRequest { prefix, after, limit } = &self.0;
+        let has_prefix = |namespace: &NamespaceView| namespace.name.as_str().starts_with(prefix);
+        let Some((policy, requester)) = state.restricted_reader() else {
+            let mut page = state.view.namespaces(after.as_ref(), *limit)?;
+            page.items.retain(has_prefix);
+            return Ok(page);
+        };
+        // A page ends at a visible namespace, because its cursor is a name.
+        let (mut items, mut after) = (Vec::<NamespaceView>::new(), after.clone());
+        loop {
+            let page = state.view.namespaces(after.as_ref(), limits::PAGE_ROWS_MAX)?;
+            for namespace in page.items.into_iter().filter(has_prefix) {
+                if authorize(policy, requester, &[Need::Namespace(namespace.name.clone())]).is_err() {
+                    continue;
+                }
+                if let Some(last) = items.last().filter(|_| *limit <= items.len()) {
+                    return Ok(Page { next: Some(last.name.clone()), items });
+                }
+                items.push(namespace);
+            }
+            after = page.next;
+            if after.is_none() {
+                return Ok(Page { items, next: None });
+            }
+        }
     }
 }

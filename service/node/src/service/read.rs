@@ -8,14 +8,15 @@
 
 use std::time::Duration;
 
+use holdfast_core::access::{KeySource, Policy, Requester};
 use holdfast_core::domain::{Rejection, View};
 use holdfast_core::{LogTime, NamespaceName, Revision, SessionId};
 use holdfast_raft::StateReader;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::auth::{Resource, Verb};
 use crate::service::forward::{Lane, Operation, Tagged};
+use crate::service::request::AccessRequest;
 use crate::service::route::{Effect, Executor};
 use crate::service::{Caller, Result, Revised, Service, ServiceError};
 
@@ -50,9 +51,16 @@ pub struct StateAt<'a> {
     pub(super) view: &'a View<'a, StateReader<'a>>,
     /// The replicated clock.
     pub(super) now: LogTime,
+    /// The reader, if the policy is enforced for it.
+    reader: Option<(&'a Policy, &'a Requester)>,
 }
 
 impl StateAt<'_> {
+    /// Returns the reader, if lists must show it only what it has a right to.
+    pub(super) fn restricted_reader(&self) -> Option<(&Policy, &Requester)> {
+        self.reader.filter(|(policy, requester)| !policy.is_admin(requester))
+    }
+
     /// Returns the time that a session has left, if this node is the leader.
     pub(super) fn remaining_ms(&self, session: &SessionId) -> Option<u64> {
         self.service.leases.remaining_ms(session)
@@ -72,8 +80,8 @@ pub trait Query: Tagged {
     /// Whether its result has the remaining time of a session.
     const NEEDS_DEADLINES: bool = false;
 
-    /// Returns what the caller must be allowed to read.
-    fn resource(&self) -> Resource;
+    /// Returns what it reads.
+    fn request(&self) -> AccessRequest<'_>;
 
     /// Computes the result, without waiting for anything.
     ///
@@ -93,10 +101,10 @@ impl<Q: Query> Operation for Q {
         Lane::Query
     }
 
-    async fn execute(&self, leader: &Service) -> Result<Self::Output> {
+    async fn execute(&self, leader: &Service, requester: &Requester) -> Result<Self::Output> {
         leader.raft.confirm_leadership().await?;
         let _scan = if Q::IS_SCAN { Some(leader.admission.begin_scan().await?) } else { None };
-        leader.read_state(None, |state| self.run(state))
+        leader.read_as(requester, &self.request(), None, |state| self.run(state))
     }
 }
 
@@ -123,7 +131,7 @@ impl Operation for ReadIndex {
         Lane::ReadIndex
     }
 
-    async fn execute(&self, leader: &Service) -> Result<LogPosition> {
+    async fn execute(&self, leader: &Service, _: &Requester) -> Result<LogPosition> {
         leader.raft.confirm_leadership().await?;
         let applied = leader.raft.applied();
         Ok(LogPosition {
@@ -131,6 +139,27 @@ impl Operation for ReadIndex {
             revision: applied.revision,
             now: leader.raft.log_time(),
         })
+    }
+}
+
+/// Fetches an issuer's keys unless that was done recently, and then acts as [`ReadIndex`].
+#[derive(Serialize, Deserialize)]
+pub(super) struct RefreshKeys(KeySource);
+
+impl Operation for RefreshKeys {
+    type Output = LogPosition;
+
+    fn effect(&self) -> Effect {
+        Effect::ReadOnly
+    }
+
+    fn lane(&self) -> Lane {
+        Lane::Query
+    }
+
+    async fn execute(&self, leader: &Service, requester: &Requester) -> Result<LogPosition> {
+        leader.auth.refresh_keys(&self.0).await;
+        ReadIndex.execute(leader, requester).await
     }
 }
 
@@ -145,22 +174,33 @@ impl Service {
         mode: ReadMode,
         query: Q,
     ) -> Result<Revised<Q::Output>> {
-        self.authorize(&caller.identity, Verb::Read, &[query.resource()])?;
-        match mode {
+        let audited = self.begin(caller, query.request());
+        audited.finish(match mode {
             ReadMode::Linearizable => {
                 self.route(caller, Effect::ReadOnly, |executor| {
                     self.read_linearizable(caller, executor, &query)
                 })
                 .await
             }
-            ReadMode::AtLeast(revision) => {
-                if self.revision().as_u64() < revision {
-                    caller.permit.while_waiting(self.raft.wait_revision(revision)).await??;
-                }
-                self.read_local(caller, None, &query).await
-            }
+            ReadMode::AtLeast(revision) => self.read_at_least(caller, revision, &query).await,
             ReadMode::Stale => self.read_local(caller, None, &query).await,
+        })
+    }
+
+    async fn read_at_least<Q: Query>(
+        &self,
+        caller: &Caller,
+        revision: u64,
+        query: &Q,
+    ) -> Result<Revised<Q::Output>> {
+        if caller.requester().is_enforced {
+            // This confirms a denial with the leader, and keeps a denied request from waiting.
+            self.check(caller, &query.request(), false).await?;
         }
+        if self.revision().as_u64() < revision {
+            caller.permit.while_waiting(self.raft.wait_revision(revision)).await??;
+        }
+        self.read_local(caller, None, query).await
     }
 
     async fn read_linearizable<Q: Query>(
@@ -180,7 +220,7 @@ impl Service {
             }
         }
         // One at a time, which also bounds the memory for results in transit.
-        let scan = if Q::IS_SCAN { Some(self.admission.begin_scan().await?) } else { None };
+        let scan = if Q::IS_SCAN { Some(caller.permit.take_scan().await?) } else { None };
         let result = self.call(caller, executor, query).await?;
         caller.permit.keep_scan(scan);
         Ok(result)
@@ -195,7 +235,25 @@ impl Service {
         if Q::IS_SCAN {
             caller.permit.begin_scan().await?;
         }
-        self.read_state(now, |state| query.run(state))
+        self.read_as(caller.requester(), &query.request(), now, |state| query.run(state))
+    }
+
+    /// Like [`Self::read_state`], but first decides the request on that same state.
+    pub(super) fn read_as<T>(
+        &self,
+        requester: &Requester,
+        request: &AccessRequest<'_>,
+        now: Option<LogTime>,
+        read: impl FnOnce(&StateAt<'_>) -> Result<T>,
+    ) -> Result<Revised<T>> {
+        self.read_state(now, |state| {
+            if !requester.is_enforced {
+                return read(state);
+            }
+            let policy = self.policy();
+            request.check(state.view, &policy, requester)??;
+            read(&StateAt { reader: Some((&policy, requester)), ..*state })
+        })
     }
 
     /// Reads this node's state at one moment. `now` is the leader's reading of the replicated clock, if it sent one.
@@ -207,7 +265,8 @@ impl Service {
         let now = now.unwrap_or_else(|| self.log_time());
         self.raft.read(|view| {
             let revision = view.meta()?.revision;
-            Ok(read(&StateAt { service: self, view, now }).map(|value| Revised { value, revision }))
+            Ok(read(&StateAt { service: self, view, now, reader: None })
+                .map(|value| Revised { value, revision }))
         })?
     }
 
@@ -238,8 +297,50 @@ impl Service {
         confirmed
     }
 
+    /// Waits until this node has every policy change that was acknowledged before this call.
+    pub(super) async fn catch_up(&self, caller: &Caller) -> Result<()> {
+        let revision = self.confirmed_revision(caller).await.map_err(access_undecided)?;
+        self.reach(revision).await.map_err(access_undecided)
+    }
+
+    /// Like [`Self::catch_up`], for a request that is not authenticated yet: it asks the leader only once. The leader first
+    /// refreshes the keys of an issuer, if one is given.
+    pub(crate) async fn sync_with_leader(&self, refresh: Option<KeySource>) -> Result<()> {
+        let position = match refresh {
+            Some(source) => self.position_from_leader(&RefreshKeys(source)).await,
+            None => self.position_from_leader(&ReadIndex).await,
+        };
+        self.reach(position.map_err(access_undecided)?.revision).await.map_err(access_undecided)
+    }
+
+    async fn position_from_leader(
+        &self,
+        operation: &impl Operation<Output = LogPosition>,
+    ) -> Result<LogPosition> {
+        let (status, requester) = (self.raft.status(), Requester::ANONYMOUS);
+        if status.leading.is_some() {
+            return operation.execute(self, &requester).await;
+        }
+        let (leader, _) = self.find_leader(&status, &mut false).await?;
+        self.forward(leader, status.term, operation, &requester, None).await.0
+    }
+
     /// Waits until this node has applied a revision.
     pub(super) async fn reach(&self, revision: Revision) -> Result<()> {
         Ok(self.raft.wait_revision(revision.as_u64()).await?)
     }
+}
+
+/// Keeps the error of an access check from being taken for that of the request, which was not executed.
+fn access_undecided(error: ServiceError) -> ServiceError {
+    if matches!(
+        error,
+        ServiceError::OutcomeUnknown { .. }
+            | ServiceError::RevisionNotReached { .. }
+            | ServiceError::Unsupported
+    ) {
+        let detail = "this node cannot get the current access policy from the leader; nothing was changed";
+        return ServiceError::no_leader(detail);
+    }
+    error
 }

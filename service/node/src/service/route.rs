@@ -9,6 +9,7 @@
 
 use std::time::Duration;
 
+use holdfast_core::access::Requester;
 use holdfast_core::{LeaderId, NodeId};
 use holdfast_raft::{ProposeError, ReadError, Status};
 use tokio::time::Instant;
@@ -65,8 +66,8 @@ pub(super) enum Executor {
 
 impl Service {
     /// Executes an operation on the leader.
-    pub(super) async fn on_leader<O: Operation>(&self, caller: &Caller, operation: O) -> Result<O::Output> {
-        self.route(caller, operation.effect(), |executor| self.call(caller, executor, &operation)).await
+    pub(super) async fn on_leader<O: Operation>(&self, caller: &Caller, operation: &O) -> Result<O::Output> {
+        self.route(caller, operation.effect(), |executor| self.call(caller, executor, operation)).await
     }
 
     /// Runs `attempt` with the current leader until it has a result, or must not be retried.
@@ -114,7 +115,10 @@ impl Service {
             } else if lost_response.is_some() && error.is_lack_of_capacity() {
                 REPLAY_TIMEOUT
             } else {
-                return Err(error);
+                // A denial comes before the replay lookup, so it says nothing about an earlier attempt either.
+                let is_undecided =
+                    |_: &ServiceError| effect != Effect::ReadOnly && error.denial_reason().is_some();
+                return Err(lost_response.filter(is_undecided).unwrap_or(error));
             };
             let may_retry = || Instant::now() < base + timeout;
             // The pause is limited, because the cause of the error may also have been a broken connection.
@@ -226,7 +230,11 @@ impl Service {
     ///
     /// Nothing is sent to a silent leader, because the outcome would be unknown. For the same reason, the one that gossip
     /// names must first confirm that it leads.
-    async fn find_leader(&self, status: &Status, may_use_gossip: &mut bool) -> Result<(NodeId, bool)> {
+    pub(super) async fn find_leader(
+        &self,
+        status: &Status,
+        may_use_gossip: &mut bool,
+    ) -> Result<(NodeId, bool)> {
         let is_other_member =
             |node: &NodeId| *node != self.node_id && status.membership.members.contains_key(node);
         if let Some(leader) = self.readiness(status).leader().filter(is_other_member) {
@@ -235,8 +243,11 @@ impl Service {
         let named = self.gossip_snapshot().leader.filter(|leader| status.term <= leader.term.0);
         if let Some(node) = named.map(|leader| leader.node).filter(is_other_member)
             && std::mem::take(may_use_gossip)
-            && let Ok((Ok(()) | Err(ServiceError::Unsupported), _)) =
-                tokio::time::timeout(PING_TIMEOUT, self.forward(node, status.term, &Ping, None)).await
+            && let Ok((Ok(()) | Err(ServiceError::Unsupported), _)) = tokio::time::timeout(
+                PING_TIMEOUT,
+                self.forward(node, status.term, &Ping, &Requester::ANONYMOUS, None),
+            )
+            .await
         {
             return Ok((node, false));
         }

@@ -13,12 +13,15 @@ use tokio_util::sync::CancellationToken;
 use super::{
     Acquired, Acquisition, Caller, GetConfig, Priority, ReadMode, Service, ServiceError, Tokens, WriteOptions,
 };
-use crate::auth::Identity;
+use crate::auth::Authenticated;
 use crate::config::{NodeConfig, ServeArgs};
 use crate::{Node, PeerListeners};
 
 async fn caller(service: &Service) -> Caller {
-    Caller::new(Identity::Anonymous, Arc::new(service.admission().admit(Priority::Normal, 0).await.unwrap()))
+    Caller::new(
+        Authenticated::anonymous(),
+        Arc::new(service.admission().admit(Priority::Normal, 0).await.unwrap()),
+    )
 }
 
 fn claim(id: &str) -> ClaimRef {
@@ -63,7 +66,7 @@ async fn a_lock_is_acquired_and_guards_a_write_without_a_front_end() {
     let node = Node::start(config, listeners, CancellationToken::new()).await.unwrap();
     let (service, admin) = (node.service(), caller(node.service()).await);
     assert_eq!(acquire(service, "early", IfHeld::Refuse).await, Err(ServiceError::NotBootstrapped));
-    service.cluster_admin(&admin).unwrap().bootstrap(service.node_id(), None).await.unwrap();
+    service.cluster_admin(&admin).await.unwrap().bootstrap(service.node_id(), None).await.unwrap();
 
     let first = acquire(service, "first", IfHeld::Refuse).await.unwrap();
     assert_eq!(put(service, "by the first", first).await, Ok(1));

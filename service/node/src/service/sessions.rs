@@ -1,15 +1,16 @@
 //! Sessions, which own claims and ephemeral keys and expire unless they are renewed.
 
+use holdfast_core::access::Requester;
 use holdfast_core::domain::{
     ClaimView, Command, Page, Rejection, SessionSpec, SessionState, SessionView, Success,
 };
 use holdfast_core::{Revision, SessionId};
 use serde::{Deserialize, Serialize};
 
-use crate::auth::{Resource, Verb};
 use crate::leases::Renewed;
 use crate::service::forward::{Lane, Operation};
 use crate::service::read::StateAt;
+use crate::service::request::AccessRequest;
 use crate::service::route::Effect;
 use crate::service::write::Propose;
 use crate::service::{Caller, PageRequest, Query, Result, Revised, Service, ServiceError};
@@ -43,10 +44,6 @@ impl StateAt<'_> {
     }
 }
 
-fn resource(id: &SessionId) -> Resource {
-    Resource::Session(Some(id.clone()))
-}
-
 impl Service {
     /// Creates a session, or renews it if it exists with these settings. Also returns whether this call created it.
     ///
@@ -58,8 +55,9 @@ impl Service {
         id: SessionId,
         spec: SessionSpec,
     ) -> Result<Revised<(SessionInfo, bool)>> {
-        self.authorize(&caller.identity, Verb::Write, &[resource(&id)])?;
-        self.on_leader(caller, CreateSession { id, spec }).await
+        let command = Command::CreateSession { id: id.clone(), spec: spec.clone() };
+        let audited = self.authorize(caller, AccessRequest::Write(&command)).await?;
+        audited.finish(self.on_leader(caller, &CreateSession { id, spec }).await)
     }
 
     /// Renews a session. This adds no log entry.
@@ -67,8 +65,8 @@ impl Service {
     /// # Errors
     /// See [`ServiceError`].
     pub async fn keepalive(&self, caller: &Caller, id: SessionId) -> Result<Renewed> {
-        self.authorize(&caller.identity, Verb::Write, &[resource(&id)])?;
         let id = &id;
+        let audited = self.begin(caller, AccessRequest::Renew(id));
         let attempt = |executor| async move {
             let send = |may_wait_for_disk| async move {
                 self.call(caller, executor, &Keepalive { id: id.clone(), may_wait_for_disk }).await
@@ -79,7 +77,9 @@ impl Service {
             };
             renewed.ok_or_else(ServiceError::not_leading)
         };
-        self.route(caller, Effect::Idempotent, attempt).await
+        audited.finish_with(self.route(caller, Effect::Idempotent, attempt).await, |renewed| {
+            Some(renewed.revision)
+        })
     }
 
     /// Ends a session, and with it everything that it owns.
@@ -87,10 +87,7 @@ impl Service {
     /// # Errors
     /// See [`ServiceError`].
     pub async fn end_session(&self, caller: &Caller, id: SessionId) -> Result<Revision> {
-        Ok(self
-            .write(caller, &[resource(&id)], Propose::new(Command::EndSession { id }, None))
-            .await?
-            .revision)
+        Ok(self.write(caller, Propose::new(Command::EndSession { id }, None)).await?.revision)
     }
 }
 
@@ -111,17 +108,17 @@ impl Operation for CreateSession {
         Lane::Write
     }
 
-    async fn execute(&self, leader: &Service) -> Result<Self::Output> {
+    async fn execute(&self, leader: &Service, requester: &Requester) -> Result<Self::Output> {
         let (id, received_at_ms) = (self.id.clone(), leader.leases.now_ms());
         let command = Command::CreateSession { id: id.clone(), spec: self.spec.clone() };
-        let Revised { value, revision } = leader.propose(command, None, self.effect()).await?;
+        let Revised { value, revision } = leader.propose(requester, command, None, self.effect()).await?;
         let Success::Session { create_revision, spec, created } = value else {
             return Err(ServiceError::unexpected(&value));
         };
         let mut existing = None;
         if !created {
             // A client counts its lease from when it sent the request, even a repeated one.
-            leader.leases.keepalive(&leader.raft, &id, received_at_ms, true).await?;
+            leader.leases.keepalive(&leader.raft, requester, &id, received_at_ms, true).await?;
             let read = leader.read_state(None, |state| match state.view.session(&id)? {
                 Some(SessionState::Live(session)) => state.session_info(session).map(Some),
                 Some(SessionState::Ended { .. }) | None => Ok(None),
@@ -152,10 +149,13 @@ impl Operation for Keepalive {
         if self.may_wait_for_disk { Lane::Release } else { Lane::Lease }
     }
 
-    async fn execute(&self, leader: &Service) -> Result<Option<Renewed>> {
+    async fn execute(&self, leader: &Service, requester: &Requester) -> Result<Option<Renewed>> {
         // The TTL counts from the receipt at the leader, which is no earlier than when the client sent the request.
         let received_at_ms = leader.leases.now_ms();
-        Ok(leader.leases.keepalive(&leader.raft, &self.id, received_at_ms, self.may_wait_for_disk).await?)
+        Ok(leader
+            .leases
+            .keepalive(&leader.raft, requester, &self.id, received_at_ms, self.may_wait_for_disk)
+            .await?)
     }
 }
 
@@ -167,8 +167,8 @@ impl Query for GetSession {
     type Output = SessionInfo;
     const NEEDS_DEADLINES: bool = true;
 
-    fn resource(&self) -> Resource {
-        resource(&self.0)
+    fn request(&self) -> AccessRequest<'_> {
+        AccessRequest::Session(&self.0)
     }
 
     fn run(&self, state: &StateAt<'_>) -> Result<SessionInfo> {
@@ -179,7 +179,7 @@ impl Query for GetSession {
     }
 }
 
-/// Lists live sessions by id.
+/// Lists live sessions by id: where the policy is enforced, the caller's own.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct ListSessions(pub PageRequest<SessionId>);
 
@@ -188,12 +188,17 @@ impl Query for ListSessions {
     const IS_SCAN: bool = true;
     const NEEDS_DEADLINES: bool = true;
 
-    fn resource(&self) -> Resource {
-        Resource::Session(None)
+    fn request(&self) -> AccessRequest<'_> {
+        AccessRequest::Own("sessions")
     }
 
     fn run(&self, state: &StateAt<'_>) -> Result<Page<SessionInfo, SessionId>> {
-        let found = state.view.sessions(self.0.after.as_ref(), self.0.limit)?;
+        let (after, limit) = (self.0.after.as_ref(), self.0.limit);
+        let found = match state.restricted_reader().map(|(_, requester)| requester.subject()) {
+            None => state.view.sessions(after, limit)?,
+            Some(Some(owner)) => state.view.sessions_of(owner, after, limit)?,
+            Some(None) => Page { items: Vec::new(), next: None },
+        };
         let (mut items, mut owned, mut last) = (Vec::new(), 0, None);
         for session in found.items {
             owned += session.owned;

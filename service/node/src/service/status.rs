@@ -1,5 +1,8 @@
 //! This node's view of the cluster, in the status types of the API.
 
+use std::time::UNIX_EPOCH;
+
+use holdfast_api::access::{AccessMode, AccessStatus, ClusterStatus, IssuerStatus};
 use holdfast_api::cluster::{
     AccessPolicy, ClusterView, DiskRoom, DiskView, Health, MemberRole, MemberView, MembershipView,
     NodeId as ApiNodeId, NodeView, SnapshotProgress,
@@ -12,7 +15,7 @@ use holdfast_peer::SOFTWARE;
 use holdfast_raft::Status;
 use holdfast_storage::space::{Fullness, Space};
 
-use crate::auth::{Policy, Resource, Verb};
+use crate::service::request::AccessRequest;
 use crate::service::{Caller, Result, Revised, Service};
 
 pub(super) const fn api_id(node: NodeId) -> ApiNodeId {
@@ -24,9 +27,9 @@ impl Service {
     ///
     /// # Errors
     /// The caller may not read the cluster's status.
-    pub fn gossip_view(&self, caller: &Caller) -> Result<Revised<GossipView>> {
-        self.authorize(&caller.identity, Verb::Read, &[Resource::Cluster])?;
-        Ok(self.revised(self.gossip_snapshot().view.clone()))
+    pub async fn gossip_view(&self, caller: &Caller) -> Result<Revised<GossipView>> {
+        let audited = self.authorize(caller, AccessRequest::Monitor).await?;
+        audited.finish(Ok(self.revised(self.gossip_snapshot().view.clone())))
     }
 
     pub(super) fn membership_view(&self) -> Revised<MembershipView> {
@@ -39,8 +42,12 @@ impl Service {
     ///
     /// # Errors
     /// The caller may not read it, or the state cannot be read.
-    pub fn cluster_status(&self, caller: &Caller) -> Result<Revised<ClusterView>> {
-        self.authorize(&caller.identity, Verb::Read, &[Resource::Cluster])?;
+    pub async fn cluster_status(&self, caller: &Caller) -> Result<Revised<ClusterStatus>> {
+        let audited = self.authorize(caller, AccessRequest::Monitor).await?;
+        audited.finish(self.status())
+    }
+
+    fn status(&self) -> Result<Revised<ClusterStatus>> {
         let status = self.raft.status();
         let removed = self.raft.read(|view| view.removed_nodes())?;
         let applied = self.raft.applied();
@@ -71,10 +78,8 @@ impl Service {
                 gossip: config.gossip_advertised.clone(),
                 ops: config.ops_advertised.clone(),
             },
-            // This is the policy for data, which admin tokens do not guard.
-            policy: match &self.policy {
-                Policy::Open | Policy::Administered(_) => AccessPolicy::Open,
-            },
+            // Released clients know no other value. `access` has the mode.
+            policy: AccessPolicy::Open,
             disk: Some(disk(self.data.space())),
             joint: status.membership.is_joint().then(|| [ids(old), ids(new)]),
             removed: removed.into_iter().map(api_id).collect(),
@@ -85,7 +90,30 @@ impl Service {
                 .map(|bytes| SnapshotProgress { bytes_done: bytes.done, bytes_total: bytes.total }),
             version: Some(version(SOFTWARE)),
         };
-        Ok(Revised { value: view, revision: applied.revision })
+        Ok(Revised {
+            value: ClusterStatus { cluster: view, access: self.access_status() },
+            revision: applied.revision,
+        })
+    }
+
+    fn access_status(&self) -> Option<AccessStatus> {
+        let tls = self.tls.as_ref()?;
+        let certificate = tls.certificate();
+        let kubernetes = self.kubernetes_keys().map(|keys| IssuerStatus {
+            keys: u32::try_from(keys.keys).unwrap_or(u32::MAX),
+            unreachable_since: keys
+                .outage_since
+                .map(|since| since.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()),
+            error: keys.error,
+        });
+        Some(AccessStatus {
+            mode: if tls.mode().is_enforced() { AccessMode::Enforced } else { AccessMode::Permissive },
+            certificate_fingerprint: certificate.fingerprint,
+            certificate_expires_at: u64::try_from(certificate.not_after.as_second()).unwrap_or(0),
+            ca_fingerprints: tls.authorities().into_iter().map(|ca| ca.fingerprint).collect(),
+            policy_ready: self.is_policy_ready(),
+            kubernetes,
+        })
     }
 }
 

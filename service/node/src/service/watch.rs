@@ -3,13 +3,20 @@
 //! The node that received the request serves the watch from its own state. It asks the leader only where the watch begins, and
 //! only if it cannot tell: a watch that resumes after a revision that this node has needs no leader to start.
 
+use std::sync::Arc;
+
 use holdfast_core::Revision;
+use holdfast_core::access::{Denial, Need, Requester, Verb, authorize};
 use holdfast_core::domain::{Rejection, SessionState};
 use holdfast_raft::Handle;
+use holdfast_runtime::seeded_bugs::{self, SeededBug};
 
-use crate::auth::{Resource, Verb};
-use crate::service::{Caller, LockInfo, Result, Service, ServiceError, SessionInfo};
-use crate::watch::{InitialFrame, Listing, StreamStart, Subject, WatchBounds, WatchStream, WatchTarget};
+use crate::service::request::AccessRequest;
+use crate::service::{Caller, LockInfo, Result, Service, ServiceError, SessionInfo, Share};
+use crate::watch::{
+    FrameCheck, InitialFrame, Listing, StreamStart, Subject, WatchBounds, WatchFrame, WatchStream,
+    WatchTarget,
+};
 
 /// The position at which a watch begins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -62,13 +69,29 @@ impl Service {
     /// # Errors
     /// See [`ServiceError`].
     pub async fn watch(
-        &self,
+        self: &Arc<Self>,
         caller: &Caller,
         subject: Subject,
         from: WatchFrom,
         stale: bool,
     ) -> Result<OpenWatch> {
-        self.authorize(&caller.identity, Verb::Read, &resources(&subject))?;
+        let audited = self.begin(caller, AccessRequest::Watch(&subject));
+        audited
+            .finish_with(self.open_watch(caller, subject.clone(), from, stale).await, |open| Some(open.after))
+    }
+
+    async fn open_watch(
+        self: &Arc<Self>,
+        caller: &Caller,
+        subject: Subject,
+        from: WatchFrom,
+        stale: bool,
+    ) -> Result<OpenWatch> {
+        let requester = caller.requester();
+        if requester.is_enforced {
+            self.check(caller, &AccessRequest::Watch(&subject), stale).await?;
+        }
+        let share = caller.permit.share_stream(self.config.streams_max)?;
         let full = || {
             ServiceError::Overloaded("too many watch streams on this node; retry on another node".to_owned())
         };
@@ -88,7 +111,7 @@ impl Service {
                 if let Some(history) = history {
                     // Revisions of different histories cannot be compared.
                     self.reach(newest).await?;
-                    if history != self.subject_state(&subject, from)?.bounds.history {
+                    if history != self.subject_state(requester, &subject, from)?.bounds.history {
                         return Err(ServiceError::HistoryChanged);
                     }
                 }
@@ -97,20 +120,67 @@ impl Service {
             self.reach(newest).await?;
             confirmed = Some(newest);
         }
-        let mut state = self.subject_state(&subject, from)?;
+        let mut state = self.subject_state(requester, &subject, from)?;
         if state.is_absent(&subject) && confirmed.is_none() && !stale {
             // Only the leader can confirm that the subject does not exist.
             self.reach(self.confirmed_revision(caller).await?).await?;
-            state = self.subject_state(&subject, from)?;
+            state = self.subject_state(requester, &subject, from)?;
         }
+        let check = requester.is_enforced.then(|| self.frame_check(caller, subject.clone(), &state, share));
         let start = start(subject, from, confirmed, &state)?;
         let (history, after) = (start.target.history, start.after);
         let stream = WatchStream::new(&self.feed, permit, self.raft.clone(), self.drain.clone(), start);
-        Ok(OpenWatch { history, after, initial: state.initial, stream })
+        Ok(OpenWatch { history, after, initial: state.initial, stream: stream.with_check(check) })
     }
 
-    fn subject_state(&self, subject: &Subject, from: WatchFrom) -> Result<SubjectState> {
-        let read = self.read_state(None, |state| {
+    /// Returns the check that each frame of an open watch must pass. The policy that it reads is never older than the frame, so
+    /// no change after a revocation is sent. An idle stream has a progress frame each second.
+    fn frame_check(
+        self: &Arc<Self>,
+        caller: &Caller,
+        subject: Subject,
+        state: &SubjectState,
+        share: Option<Share>,
+    ) -> FrameCheck {
+        let (service, caller) = (Arc::clone(self), caller.authenticated.clone());
+        // Before this revision, the retained events of a session may be those of another owner's session with the same id.
+        let owned_since = match &state.session {
+            Some(SessionState::Live(session)) => session.create_revision,
+            Some(SessionState::Ended { revision, .. }) => revision.next(),
+            None => Revision::ZERO,
+        };
+        let mut checked_at = None;
+        Box::new(move |frame| {
+            // The stream counts for its account as long as it has this check.
+            let _share = &share;
+            if seeded_bugs::active(SeededBug::WatchNotRechecked) {
+                return Ok(());
+            }
+            let (policy, requester) = (service.policy(), &caller.requester);
+            service.recheck(&caller)?;
+            if checked_at.replace(policy.revision()) != Some(policy.revision()) {
+                service.decide(requester, &AccessRequest::Watch(&subject))??;
+            }
+            if let (Subject::Session(id), WatchFrame::Change(delivery)) = (&subject, frame)
+                && delivery.revision() < owned_since
+                && let Some(subject) = requester.subject()
+            {
+                let needs: Vec<_> = delivery.locks().map(|lock| Need::lock(Verb::Read, lock)).collect();
+                // The denial itself would name the lock.
+                authorize(&policy, requester, &needs)
+                    .map_err(|_| Denial::NotOwner { subject: subject.clone(), session: Some(id.clone()) })?;
+            }
+            Ok(())
+        })
+    }
+
+    fn subject_state(
+        &self,
+        requester: &Requester,
+        subject: &Subject,
+        from: WatchFrom,
+    ) -> Result<SubjectState> {
+        let read = self.read_as(requester, &AccessRequest::Watch(subject), None, |state| {
             let session = if let Subject::Session(id) = subject { state.view.session(id)? } else { None };
             let initial = match (from, subject, &session) {
                 (WatchFrom::State, Subject::Lock(lock), _) => {
@@ -124,18 +194,6 @@ impl Service {
             Ok(SubjectState { bounds: WatchBounds::of(state.view, subject)?, session, initial })
         });
         Ok(read?.value)
-    }
-}
-
-fn resources(subject: &Subject) -> Vec<Resource> {
-    match subject {
-        Subject::Config { namespace, prefixes } => prefixes
-            .as_slice()
-            .iter()
-            .map(|prefix| Resource::Keys(namespace.clone(), prefix.clone()))
-            .collect(),
-        Subject::Lock(lock) => vec![Resource::Lock(lock.clone())],
-        Subject::Session(id) => vec![Resource::Session(Some(id.clone()))],
     }
 }
 

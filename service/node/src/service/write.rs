@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use holdfast_core::Revision;
+use holdfast_core::access::Requester;
 use holdfast_core::domain::{
     Command, DeleteConfig, Guard, LockRef, Precondition, PutConfig, Rejection, ReplayKey, RollbackConfig,
     Success, TxnOp,
@@ -10,8 +11,8 @@ use holdfast_core::domain::{
 use holdfast_runtime::seeded_bugs::{self, SeededBug};
 use serde::{Deserialize, Serialize};
 
-use crate::auth::{Resource, Verb};
 use crate::service::forward::{Lane, Operation};
+use crate::service::request::AccessRequest;
 use crate::service::route::Effect;
 use crate::service::{Caller, Result, Revised, Service, ServiceError};
 
@@ -52,7 +53,7 @@ impl Operation for Propose {
         if self.is_release() { Lane::Release } else { Lane::Write }
     }
 
-    async fn execute(&self, leader: &Service) -> Result<Revised<Success>> {
+    async fn execute(&self, leader: &Service, requester: &Requester) -> Result<Revised<Success>> {
         let mut command = self.command.clone();
         if !self.one_of.is_empty() {
             Box::pin(leader.select_precondition(&mut command, &self.one_of)).await?;
@@ -62,33 +63,35 @@ impl Operation for Propose {
         {
             Box::pin(leader.check_guard_early(put)).await?;
         }
-        leader.propose(command, self.replay, self.effect()).await
+        leader.propose(requester, command, self.replay, self.effect()).await
     }
 }
 
 impl Service {
-    /// Authorizes a write of `resources`, and executes it on the leader.
-    pub(super) async fn write(
-        &self,
-        caller: &Caller,
-        resources: &[Resource],
-        write: Propose,
-    ) -> Result<Revised<Success>> {
-        self.authorize(&caller.identity, Verb::Write, resources)?;
-        self.on_leader(caller, write).await
+    /// Authorizes a write, and executes it on the leader.
+    pub(super) async fn write(&self, caller: &Caller, write: Propose) -> Result<Revised<Success>> {
+        let audited = self.authorize(caller, AccessRequest::Write(&write.command)).await?;
+        audited.finish(self.on_leader(caller, &write).await)
     }
 
-    /// Proposes a command on this node, and waits until it is applied.
+    /// Proposes a command on this node, and waits until it is applied. The state machine checks the requester's rights.
     pub(super) async fn propose(
         &self,
-        command: Command,
+        requester: &Requester,
+        mut command: Command,
         replay: Option<ReplayKey>,
         effect: Effect,
     ) -> Result<Revised<Success>> {
+        // In mode `permissive`, writes must work beside members that do not support the policy yet.
+        if requester.is_enforced || self.is_policy_ready() || matches!(command, Command::Access(_)) {
+            command = command.on_behalf_of(requester);
+        }
         let applied = self.raft.propose(command, replay).await;
         let applied = applied.map_err(|error| ServiceError::of_proposal(error, effect != Effect::Once))?;
         match applied.outcome {
             Ok(value) => Ok(Revised { value, revision: applied.revision }),
+            // These are not stored under the idempotency key.
+            Err(rejection @ (Rejection::Denied(_) | Rejection::QuotaExceeded(_))) => Err(rejection.into()),
             Err(rejection) if replay.is_some() => Err(ServiceError::RejectedUnderKey(Box::new(rejection))),
             Err(rejection) => Err(rejection.into()),
         }

@@ -32,6 +32,8 @@ pub enum EndKind {
     HistoryChanged,
     /// The state cannot be read.
     Failed,
+    /// Its credential expired, or its caller lost the right.
+    Denied,
 }
 
 /// Monotonic counters of the watch streams of a node.
@@ -59,7 +61,7 @@ impl FrameKind {
 
 impl EndKind {
     /// Every kind.
-    pub const ALL: [Self; 7] = [
+    pub const ALL: [Self; 8] = [
         Self::Over,
         Self::SlowReader,
         Self::ShuttingDown,
@@ -67,6 +69,7 @@ impl EndKind {
         Self::Compacted,
         Self::HistoryChanged,
         Self::Failed,
+        Self::Denied,
     ];
 
     /// The kind as a label.
@@ -79,6 +82,7 @@ impl EndKind {
             Self::Compacted => "compacted",
             Self::HistoryChanged => "history_changed",
             Self::Failed => "failed",
+            Self::Denied => "denied",
         }
     }
 }

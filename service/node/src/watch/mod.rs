@@ -32,5 +32,6 @@ pub use counters::{EndKind, FrameKind};
 pub use feed::{Feed, StreamPermit};
 pub use history::{Listing, WatchBounds, WatchTarget};
 pub use queue::Delivery;
+pub(crate) use stream::FrameCheck;
 pub use stream::{InitialFrame, StreamStart, WatchEndReason, WatchFrame, WatchStream};
 pub use subject::{Prefixes, Subject};

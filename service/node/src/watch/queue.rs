@@ -4,9 +4,10 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use holdfast_core::Revision;
+use holdfast_core::domain::LockRef;
 
 use crate::watch::commit::{CommittedRevision, SharedChange};
-use crate::watch::subject::Subject;
+use crate::watch::subject::{Subject, claim_of};
 
 /// Maximum number of queued revisions.
 const FRAMES_MAX: usize = 1_024;
@@ -63,6 +64,11 @@ impl Delivery {
             Selection::Some(changes) => changes,
         };
         changes.iter().map(Arc::as_ref)
+    }
+
+    /// The locks that the changes are about.
+    pub(crate) fn locks(&self) -> impl Iterator<Item = &LockRef> {
+        self.changes().filter_map(|shared| claim_of(shared.change())).map(|(claim, _)| &claim.lock)
     }
 
     fn bytes(&self) -> usize {

@@ -21,6 +21,7 @@ use holdfast_runtime::drain::Drain;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::service::ServiceError;
 use crate::watch::commit::CommittedRevision;
 use crate::watch::counters::{EndKind, FrameKind};
 use crate::watch::feed::{Feed, RingRead, StreamPermit};
@@ -100,7 +101,12 @@ pub enum WatchEndReason {
         /// The storage error.
         reason: String,
     },
+    /// The credential is no longer valid, or the caller has lost the right to the subject.
+    Denied(Box<ServiceError>),
 }
+
+/// Decides whether the reader may still get a frame.
+pub(crate) type FrameCheck = Box<dyn FnMut(&WatchFrame) -> Result<(), ServiceError> + Send + Sync>;
 
 /// The starting point of a stream.
 #[derive(Debug)]
@@ -166,6 +172,7 @@ pub struct WatchStream<P> {
     /// was last empty.
     last_handoff: Instant,
     away: Duration,
+    check: Option<FrameCheck>,
     _permit: StreamPermit,
 }
 
@@ -220,17 +227,32 @@ impl<P: HistorySource> WatchStream<P> {
             last_frame: now,
             last_handoff: now,
             away: Duration::ZERO,
+            check: None,
             _permit: permit,
         }
+    }
+
+    /// Makes the stream end at the first frame that fails a check, in place of that frame.
+    pub(crate) fn with_check(self, check: Option<FrameCheck>) -> Self {
+        Self { check, ..self }
     }
 
     /// Returns the next frame, or `None` at the end. Cancel safe.
     pub async fn next(&mut self) -> Option<WatchFrame> {
         let now = Instant::now();
         self.away += now.duration_since(std::mem::replace(&mut self.last_handoff, now));
+        let position = self.listing.is_none().then_some(self.delivered);
         let frame = self.pull().await;
         self.last_handoff = Instant::now();
-        let frame = frame?;
+        let mut frame = frame?;
+        if let Some(check) = &mut self.check
+            && !self.is_done
+            && let Err(error) = check(&frame)
+        {
+            self.count_end(EndKind::Denied);
+            self.is_done = true;
+            frame = WatchFrame::End { reason: WatchEndReason::Denied(Box::new(error)), resume: position };
+        }
         self.feed.counters().count_frame(frame.kind());
         self.last_frame = self.last_handoff;
         Some(frame)
@@ -432,6 +454,7 @@ impl<P: HistorySource> WatchStream<P> {
             WatchEndReason::SlowReader
             | WatchEndReason::ShuttingDown
             | WatchEndReason::Isolated
+            | WatchEndReason::Denied(_)
             | WatchEndReason::Failed { .. } => Some(self.delivered),
             WatchEndReason::NamespaceGone
             | WatchEndReason::Compacted { .. }
@@ -462,6 +485,7 @@ impl WatchEndReason {
             Self::Compacted { .. } => EndKind::Compacted,
             Self::HistoryChanged => EndKind::HistoryChanged,
             Self::Failed { .. } => EndKind::Failed,
+            Self::Denied(_) => EndKind::Denied,
         }
     }
 }

@@ -363,7 +363,8 @@ impl Simulation {
             WatchEndReason::ShuttingDown
             | WatchEndReason::Isolated
             | WatchEndReason::HistoryChanged
-            | WatchEndReason::Failed { .. } => {
+            | WatchEndReason::Failed { .. }
+            | WatchEndReason::Denied(_) => {
                 panic!("{reason:?} did not happen")
             }
         }

@@ -92,7 +92,8 @@ impl Subject {
                 | Change::SetQueued { .. }
                 | Change::SetGranted { .. }
                 | Change::Proclaimed { .. }
-                | Change::SessionOwns { .. } => false,
+                | Change::SessionOwns { .. }
+                | Change::PolicyChanged => false,
             },
             Self::Lock(lock) => claim_of(change).is_some_and(|(claim, _)| claim.lock == *lock),
             Self::Session(session) => match change {
@@ -107,7 +108,8 @@ impl Subject {
                 | Change::SetQueued { .. }
                 | Change::SetGranted { .. }
                 | Change::Proclaimed { .. }
-                | Change::SessionOwns { .. } => false,
+                | Change::SessionOwns { .. }
+                | Change::PolicyChanged => false,
             },
         }
     }
@@ -129,7 +131,7 @@ impl Subject {
 
 /// Returns the lock claim that a change concerns, and its session. A lock set is reported through
 /// the claims on its locks.
-fn claim_of(change: &Change) -> Option<(&ClaimRef, Option<&SessionId>)> {
+pub(super) fn claim_of(change: &Change) -> Option<(&ClaimRef, Option<&SessionId>)> {
     let of = match change {
         Change::ClaimQueued { claim, session, .. }
         | Change::ClaimGranted { claim, session, .. }
@@ -143,7 +145,8 @@ fn claim_of(change: &Change) -> Option<(&ClaimRef, Option<&SessionId>)> {
         | Change::ConfigDeleted { .. }
         | Change::SetQueued { .. }
         | Change::SetGranted { .. }
-        | Change::SessionOwns { .. } => None,
+        | Change::SessionOwns { .. }
+        | Change::PolicyChanged => None,
     };
     of.filter(|(claim, _)| !claim.lock.lock.is_lock_sets())
 }

@@ -1,11 +1,13 @@
 //! The leader's part of an acquisition: it proposes the claim, and tracks the requests that wait for it on any node.
 
 use holdfast_core::SessionId;
+use holdfast_core::access::Requester;
 use holdfast_core::domain::{ClaimRef, Command, Rejection, Success, WaitRef};
 use serde::{Deserialize, Serialize};
 
 use crate::service::acquire::ended;
 use crate::service::forward::{Lane, Operation};
+use crate::service::request::AccessRequest;
 use crate::service::route::Effect;
 use crate::service::{Acquired, Acquisition, Positions, Result, Revised, Service, ServiceError, Tokens};
 
@@ -82,10 +84,10 @@ impl Operation for Enqueue {
         Lane::Write
     }
 
-    async fn execute(&self, leader: &Service) -> Result<Revised<Acquired>> {
+    async fn execute(&self, leader: &Service, requester: &Requester) -> Result<Revised<Acquired>> {
         let (own_ttl_ms, received_at_ms) = (self.acquisition.own_ttl_ms(), leader.leases.now_ms());
         let Revised { value, revision } =
-            leader.propose(self.acquisition.command(), None, self.effect()).await?;
+            leader.propose(requester, self.acquisition.command(), None, self.effect()).await?;
         let mut value = leader.acquired(value)?;
         match &mut value {
             // The deadlines follow the state a moment later, and a new session has its whole TTL.
@@ -93,7 +95,8 @@ impl Operation for Enqueue {
             Acquired::Held { session, remaining_ms, .. } if own_ttl_ms.is_some() => {
                 // A client counts its lease from when it sent a request that did not wait, even a repeated one.
                 let renewed =
-                    Box::pin(leader.leases.keepalive(&leader.raft, session, received_at_ms, true)).await?;
+                    Box::pin(leader.leases.keepalive(&leader.raft, requester, session, received_at_ms, true))
+                        .await?;
                 *remaining_ms = renewed.map(|renewed| renewed.remaining_ms);
             }
             Acquired::Held { .. } => {}
@@ -132,7 +135,10 @@ impl Operation for RenewWait {
         Lane::Lease
     }
 
-    async fn execute(&self, leader: &Service) -> Result<WaitProgress> {
+    async fn execute(&self, leader: &Service, requester: &Requester) -> Result<WaitProgress> {
+        if requester.is_enforced {
+            leader.decide(requester, &AccessRequest::Renew(&self.0.session))??;
+        }
         if !leader.open_request(&self.0).await? {
             let now = leader.read_state(None, |state| state.acquired(&self.0.wait.claim))?;
             if matches!(now.value, Acquired::Held { .. }) {
@@ -161,7 +167,7 @@ impl Operation for EndWait {
         Lane::Release
     }
 
-    async fn execute(&self, leader: &Service) -> Result<Revised<Acquired>> {
+    async fn execute(&self, leader: &Service, _: &Requester) -> Result<Revised<Acquired>> {
         if !self.cancel {
             // A follower may have applied the grant before the leader, and shown it in a read.
             leader.raft.confirm_leadership().await?;
@@ -209,7 +215,7 @@ impl Operation for DropWait {
         Lane::Lease
     }
 
-    async fn execute(&self, leader: &Service) -> Result<()> {
+    async fn execute(&self, leader: &Service, _: &Requester) -> Result<()> {
         leader.waits.close(&self.claim, self.id);
         Ok(())
     }

@@ -9,7 +9,8 @@
 //! leader that lacks a tag responds with [`ServiceError::Unsupported`]. So does, in effect, a leader of the first release,
 //! which lacks the whole peer call.
 //!
-//! The node that received the request has authorized it. The leader trusts its peers, as Raft does.
+//! The node that received the request has authenticated it, and sends the requester ahead of the operation unless that is
+//! [`Requester::ANONYMOUS`]. The leader trusts its peers, as Raft does.
 
 mod batching;
 mod serve;
@@ -20,6 +21,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use holdfast_core::access::Requester;
 use holdfast_core::{NodeId, Revision};
 use holdfast_raft::ForwardError;
 use serde::de::DeserializeOwned;
@@ -30,9 +32,12 @@ use self::batching::LeaderLink;
 use self::serve::Remainders;
 use crate::service::route::{Effect, Executor};
 use crate::service::{Caller, Result, Service, ServiceError};
-use crate::service::{acquire, cluster, kv, locks, namespaces, read, sessions, write};
+use crate::service::{acquire, cluster, kv, locks, namespaces, read, report, sessions, write};
 
 pub(super) const NO_RESPONSE: &str = "the request was forwarded to the leader, but no response arrived";
+
+/// The tag of a requester, which an operation follows.
+const REQUESTER_TAG: u8 = 0;
 
 /// A type that has a tag on the wire. Only this module can assign one.
 pub trait Tagged: Serialize + DeserializeOwned + Send + Sync {
@@ -43,12 +48,18 @@ pub trait Tagged: Serialize + DeserializeOwned + Send + Sync {
 /// Work for the leader. It runs the same code for its own clients as for those of other nodes.
 pub(super) trait Operation: Tagged {
     type Output: Serialize + DeserializeOwned + Send;
+    /// Whether other nodes reject it.
+    const NEEDS_LEADER: bool = true;
 
     fn effect(&self) -> Effect;
 
     fn lane(&self) -> Lane;
 
-    fn execute(&self, leader: &Service) -> impl Future<Output = Result<Self::Output>> + Send;
+    fn execute(
+        &self,
+        leader: &Service,
+        requester: &Requester,
+    ) -> impl Future<Output = Result<Self::Output>> + Send;
 }
 
 macro_rules! operations {
@@ -59,8 +70,8 @@ macro_rules! operations {
 
         /// Executes an encoded operation, and returns its encoded result.
         fn dispatch<'a>(leader: &'a Service, request: &'a [u8]) -> BoxFuture<'a, Bytes> {
-            match request.split_first() {
-                $(Some(($tag, body)) => Box::pin(serve::execute::<$operation>(leader, body)),)*
+            match split_requester(request) {
+                $(Some((requester, [$tag, body @ ..])) => Box::pin(serve::execute::<$operation>(leader, requester, body)),)*
                 _ => Box::pin(async { encode(&Result::<()>::Err(ServiceError::Unsupported)) }),
             }
         }
@@ -83,6 +94,8 @@ operations! {
     12 => cluster::TransferLeader,
     13 => cluster::RebuildMember,
     14 => cluster::RaiseLevel,
+    15 => read::RefreshKeys,
+    16 => report::ListDenials,
     32 => namespaces::GetNamespace,
     33 => namespaces::ListNamespaces,
     34 => sessions::GetSession,
@@ -112,7 +125,7 @@ impl Operation for Ping {
         Lane::Lease
     }
 
-    async fn execute(&self, _: &Service) -> Result<()> {
+    async fn execute(&self, _: &Service, _: &Requester) -> Result<()> {
         Ok(())
     }
 }
@@ -150,6 +163,40 @@ fn encode_operation<O: Tagged>(operation: &O) -> Bytes {
     encode(&(O::TAG, operation))
 }
 
+fn encode_request<O: Tagged>(requester: &Requester, operation: &O) -> Bytes {
+    if *requester == Requester::ANONYMOUS {
+        return encode_operation(operation);
+    }
+    encode(&(REQUESTER_TAG, requester, O::TAG, operation))
+}
+
+/// Splits a request into its requester and its encoded operation. Returns `None` if the requester cannot be decoded.
+fn split_requester(request: &[u8]) -> Option<(Requester, &[u8])> {
+    match request {
+        [REQUESTER_TAG, rest @ ..] => postcard::take_from_bytes(rest).ok(),
+        _ => Some((Requester::ANONYMOUS, request)),
+    }
+}
+
+fn decode_result<O: Operation>(
+    operation: &O,
+    response: std::result::Result<(Bytes, Revision), ForwardError>,
+) -> (Result<O::Output>, Option<Revision>) {
+    let unknown = |detail| ServiceError::unknown(detail, operation.effect() != Effect::Once);
+    let error = match response {
+        Ok((result, revision)) => match postcard::from_bytes(&result) {
+            Ok(result) => return (result, Some(revision)),
+            Err(_) => unknown("this node cannot decode the leader's response"),
+        },
+        Err(ForwardError::Unsupported) => ServiceError::Unsupported,
+        Err(ForwardError::NoResponse) => unknown(NO_RESPONSE),
+        Err(ForwardError::NotSent) => {
+            ServiceError::no_leader("cannot connect to the leader; nothing was changed")
+        }
+    };
+    (Err(error), None)
+}
+
 /// The forwarding state of one node.
 #[derive(Default)]
 pub(crate) struct Forwarder {
@@ -168,40 +215,33 @@ impl Service {
         operation: &O,
     ) -> Result<O::Output> {
         match executor {
-            Executor::Local(_) => operation.execute(self).await,
+            Executor::Local(_) => operation.execute(self, caller.requester()).await,
             Executor::Remote { node, term, .. } => {
-                let (result, revision) = self.forward(node, term, operation, caller.request_id.clone()).await;
+                let (result, revision) =
+                    self.forward(node, term, operation, caller.requester(), caller.request_id.clone()).await;
                 *caller.server() = revision.map(|revision| (node, revision));
                 result
             }
         }
     }
 
-    /// Sends an operation to another node once. Also returns that node's revision, if it responded.
+    /// Sends an operation to the leader once. Also returns the leader's revision, if it responded.
     pub(super) async fn forward<O: Operation>(
         &self,
         leader: NodeId,
         term: u64,
         operation: &O,
+        requester: &Requester,
         request_id: Option<String>,
     ) -> (Result<O::Output>, Option<Revision>) {
-        let unknown = |detail| ServiceError::unknown(detail, operation.effect() != Effect::Once);
-        let error = match self
-            .link(leader, term)
-            .call(operation.lane(), encode_operation(operation), request_id)
-            .await
-        {
-            Ok((result, revision)) => match postcard::from_bytes(&result) {
-                Ok(result) => return (result, Some(revision)),
-                Err(_) => unknown("this node cannot decode the leader's response"),
-            },
-            Err(ForwardError::Unsupported) => ServiceError::Unsupported,
-            Err(ForwardError::NoResponse) => unknown(NO_RESPONSE),
-            Err(ForwardError::NotSent) => {
-                ServiceError::no_leader("cannot connect to the leader; nothing was changed")
-            }
-        };
-        (Err(error), None)
+        let request = encode_request(requester, operation);
+        decode_result(operation, self.link(leader, term).call(operation.lane(), request, request_id).await)
+    }
+
+    /// Sends an operation that needs no leader to another member, once.
+    pub(super) async fn call_member<O: Operation>(&self, member: NodeId, operation: &O) -> Result<O::Output> {
+        let link = Arc::new(LeaderLink::new(self.raft.clone(), member, self.raft.status().term));
+        decode_result(operation, link.call(operation.lane(), encode_operation(operation), None).await).0
     }
 
     /// Sends an operation to another node, and ignores what becomes of it.

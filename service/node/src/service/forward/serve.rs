@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesOrdered;
+use holdfast_core::access::Requester;
 use holdfast_raft::ForwardHandler;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -78,9 +79,12 @@ impl Service {
 }
 
 /// Decodes and executes one operation, and encodes its result. A forwarded operation is never forwarded again.
-pub(super) async fn execute<O: Operation>(leader: &Service, body: &[u8]) -> Bytes {
+pub(super) async fn execute<O: Operation>(leader: &Service, requester: Requester, body: &[u8]) -> Bytes {
     let result: Result<O::Output> = async {
         let operation: O = postcard::from_bytes(body).map_err(|_| ServiceError::Unsupported)?;
+        if !O::NEEDS_LEADER {
+            return operation.execute(leader, &requester).await;
+        }
         if operation.lane() != Lane::Admin {
             leader.check_open()?;
         }
@@ -90,7 +94,7 @@ pub(super) async fn execute<O: Operation>(leader: &Service, body: &[u8]) -> Byte
         if leader.raft.status().leading.is_none() {
             return Err(ServiceError::not_leading());
         }
-        leader.until_isolated(operation.effect(), operation.execute(leader)).await
+        leader.until_isolated(operation.effect(), operation.execute(leader, &requester)).await
     }
     .await;
     encode(&result)

@@ -1,11 +1,14 @@
 //! The encoding of forwarded operations, which nodes of different versions share.
 
 use bytes::Bytes;
+use holdfast_core::access::{Actor, Principal, Requester, Subject};
 use holdfast_core::domain::{Command, Rejection, Success};
 use holdfast_core::{ConfigKey, NamespaceName, Revision, SessionId};
 
 use super::serve::Remainders;
-use super::{BatchResults, ForwardedCall, ResponseChunk, encode, encode_operation};
+use super::{
+    BatchResults, ForwardedCall, ResponseChunk, encode, encode_operation, encode_request, split_requester,
+};
 use crate::service::read::ReadIndex;
 use crate::service::write::Propose;
 use crate::service::{ClusterRefusal, GetConfig, Result, Revised, ServiceError};
@@ -24,6 +27,17 @@ fn calls_and_operations_keep_their_encoding() {
     };
     assert_eq!(encode(&batch), b"\x00\x01\x01\x02\x01\x01r"[..]);
     assert_eq!(encode(&ForwardedCall::Remainder(9)), b"\x01\x09"[..]);
+}
+
+#[test]
+fn a_requester_precedes_its_operation_and_a_damaged_one_is_not_anonymous() {
+    assert_eq!(encode_request(&Requester::ANONYMOUS, &ReadIndex), b"\x02"[..]);
+    assert_eq!(split_requester(b"\x02"), Some((Requester::ANONYMOUS, &b"\x02"[..])));
+    let principal = Principal::new(Subject::new("token:a").unwrap());
+    let requester = Requester { actor: Actor::Principal(principal), is_enforced: true };
+    let request = encode_request(&requester, &ReadIndex);
+    assert_eq!(split_requester(&request), Some((requester, &b"\x02"[..])));
+    assert_eq!(split_requester(&request[..4]), None);
 }
 
 #[test]

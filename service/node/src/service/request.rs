@@ -1,0 +1,197 @@
+//! What a request does, in the terms of the policy and the audit log. Each operation describes itself, and the rights that it
+//! needs follow from that description here.
+
+use std::fmt;
+
+use holdfast_core::access::{AccessChange, Denial, Need, Policy, Requester, Resource, Verb, authorize};
+use holdfast_core::domain::{ClaimRef, Command, Fault, LockRef, Tables, TxnOp, View};
+use holdfast_core::{ConfigKey, NamespaceName, SessionId};
+
+use crate::config::AuditLevel;
+use crate::watch::Subject;
+
+/// The keys of a transaction that the audit log names.
+const TXN_KEYS_LOGGED_MAX: usize = 16;
+
+/// The subject of an access check.
+pub enum AccessRequest<'a> {
+    /// A command, which the state machine checks again when it applies it.
+    Write(&'a Command),
+    /// A keepalive, or the renewal of an open wait.
+    Renew(&'a SessionId),
+    /// A watch.
+    Watch(&'a Subject),
+    /// A read of one key, or of its history.
+    Key(&'a NamespaceName, &'a ConfigKey),
+    /// A list of the keys or locks with a prefix.
+    Prefix(&'a NamespaceName, Resource, &'a str),
+    /// A read of a lock or an election.
+    Lock(&'a LockRef),
+    /// A read of a claim or a lock set.
+    Claim(ClaimRef),
+    /// A read of a session.
+    Session(&'a SessionId),
+    /// A read of a namespace.
+    Namespace(&'a NamespaceName),
+    /// A read that needs only a valid credential, because it returns only what belongs to the caller.
+    Own(&'static str),
+    /// A read of the cluster's status.
+    Monitor,
+    /// An operation that needs the admin token or this right, in every mode.
+    Privileged {
+        /// The right.
+        need: Need,
+        /// The name of the operation.
+        action: &'static str,
+        /// What it acts on.
+        resource: String,
+    },
+}
+
+impl AccessRequest<'_> {
+    /// Returns an operation that needs the role `admin`.
+    pub(super) fn admin(action: &'static str, resource: impl Into<String>) -> Self {
+        Self::Privileged { need: Need::Admin, action, resource: resource.into() }
+    }
+
+    /// Decides the request on one state, whether or not the policy is enforced.
+    pub(super) fn check(
+        &self,
+        view: &View<'_, impl Tables>,
+        policy: &Policy,
+        requester: &Requester,
+    ) -> Result<Result<(), Denial>, Fault> {
+        let needs = |needs: &[Need]| Ok(authorize(policy, requester, needs));
+        match self {
+            Self::Write(command) => view.check_command(policy, requester, command),
+            Self::Renew(id) => view.check_renewal(policy, requester, id),
+            Self::Session(id) => view.check_session(policy, requester, id),
+            Self::Watch(Subject::Session(id)) => view.check_session(policy, requester, id),
+            Self::Claim(claim) => view.check_claim_read(policy, requester, claim),
+            Self::Key(namespace, key) => needs(&[Need::key(namespace, Verb::Read, key)]),
+            Self::Prefix(namespace, resource, prefix) => {
+                needs(&[Need::prefix(namespace, Verb::Read, *resource, prefix)])
+            }
+            Self::Watch(Subject::Config { namespace, prefixes }) => {
+                let need = |prefix: &String| Need::prefix(namespace, Verb::Read, Resource::Keys, prefix);
+                needs(&prefixes.as_slice().iter().map(need).collect::<Vec<_>>())
+            }
+            Self::Lock(lock) => needs(&[Need::lock(Verb::Read, lock)]),
+            Self::Watch(Subject::Lock(lock)) => needs(&[Need::lock(Verb::Read, lock)]),
+            Self::Namespace(name) => needs(&[Need::Namespace((*name).clone())]),
+            Self::Own(_) => needs(&[]),
+            Self::Monitor => needs(&[Need::Monitor]),
+            Self::Privileged { need, .. } => needs(std::slice::from_ref(need)),
+        }
+    }
+
+    /// Returns the name of the action in the audit log, and the lowest audit level that logs it.
+    pub(super) fn action(&self) -> (&'static str, AuditLevel) {
+        match self {
+            Self::Write(command) => command_action(command),
+            Self::Privileged { action, .. } => (action, AuditLevel::Admin),
+            Self::Renew(_) => ("keepalive", AuditLevel::All),
+            Self::Watch(_) => ("watch", AuditLevel::All),
+            Self::Prefix(..) => ("list", AuditLevel::All),
+            Self::Key(..)
+            | Self::Lock(_)
+            | Self::Claim(_)
+            | Self::Session(_)
+            | Self::Namespace(_)
+            | Self::Own(_)
+            | Self::Monitor => ("read", AuditLevel::All),
+        }
+    }
+}
+
+fn command_action(command: &Command) -> (&'static str, AuditLevel) {
+    let (admin, write) = (AuditLevel::Admin, AuditLevel::Writes);
+    match command {
+        Command::As { command, .. } => command_action(command),
+        Command::CreateNamespace { .. } => ("create-namespace", admin),
+        Command::DeleteNamespace { .. } => ("delete-namespace", admin),
+        Command::ForceRelease { .. } => ("force-release", admin),
+        Command::Access(AccessChange::Delete { .. }) => ("delete-policy", admin),
+        Command::Access(AccessChange::Put(_) | AccessChange::SetKeys { .. }) => ("put-policy", admin),
+        Command::CreateSession { .. } => ("create-session", write),
+        Command::EndSession { .. } => ("end-session", write),
+        Command::Acquire(_) | Command::AcquireSet(_) => ("acquire", write),
+        Command::Release { .. } | Command::CancelWait(_) => ("release", write),
+        Command::Proclaim(_) => ("proclaim", write),
+        Command::PutConfig(_) => ("put-key", write),
+        Command::DeleteConfig(_) => ("delete-key", write),
+        Command::RollbackConfig(_) => ("rollback-key", write),
+        Command::Txn(_) => ("txn", write),
+        Command::Found { .. } | Command::Tick | Command::Expire(_) | Command::Compact(_) => {
+            ("maintain", admin)
+        }
+    }
+}
+
+/// Names the resource. The text never contains a value.
+impl fmt::Display for AccessRequest<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Write(command) => write_command(f, command),
+            Self::Renew(id) | Self::Session(id) => write!(f, "sessions/{id}"),
+            Self::Watch(Subject::Session(id)) => Self::Session(id).fmt(f),
+            Self::Watch(Subject::Lock(lock)) => Self::Lock(lock).fmt(f),
+            Self::Watch(Subject::Config { namespace, prefixes }) => {
+                write!(f, "{namespace}/keys/{}*", prefixes.as_slice().join("*,"))
+            }
+            Self::Key(namespace, key) => write!(f, "{namespace}/keys/{key}"),
+            Self::Prefix(namespace, resource, prefix) => write!(f, "{namespace}/{resource}/{prefix}*"),
+            Self::Lock(LockRef { namespace, lock }) => match lock.as_election() {
+                Some(election) => write!(f, "{namespace}/elections/{election}"),
+                None => write!(f, "{namespace}/locks/{lock}"),
+            },
+            Self::Claim(ClaimRef { lock, claim }) if lock.lock.is_lock_sets() => {
+                write!(f, "{}/lock-sets/{claim}", lock.namespace)
+            }
+            Self::Claim(ClaimRef { lock, claim }) => {
+                write!(f, "{}/claims/{claim}", AccessRequest::Lock(lock))
+            }
+            Self::Namespace(name) => write!(f, "namespaces/{name}"),
+            Self::Own(resource) => f.write_str(resource),
+            Self::Monitor => f.write_str("cluster"),
+            Self::Privileged { resource, .. } => f.write_str(resource),
+        }
+    }
+}
+
+fn write_command(f: &mut fmt::Formatter<'_>, command: &Command) -> fmt::Result {
+    let resource = match command {
+        Command::As { command, .. } => AccessRequest::Write(command),
+        Command::CreateNamespace { name } | Command::DeleteNamespace { name } => {
+            AccessRequest::Namespace(name)
+        }
+        Command::CreateSession { id, .. } | Command::EndSession { id } => AccessRequest::Session(id),
+        Command::Acquire(acquire) => AccessRequest::Claim(acquire.claim.clone()),
+        Command::AcquireSet(set) => {
+            let locks: Vec<_> = set.locks.keys().map(|lock| lock.as_str()).collect();
+            return write!(f, "{}/lock-sets/{} ({})", set.namespace, set.claim, locks.join(","));
+        }
+        Command::Release { claim } => AccessRequest::Claim(claim.clone()),
+        Command::CancelWait(wait) => AccessRequest::Claim(wait.claim.clone()),
+        Command::ForceRelease { lock, .. } => AccessRequest::Lock(lock),
+        Command::Proclaim(proclaim) => AccessRequest::Lock(&proclaim.election),
+        Command::PutConfig(put) => AccessRequest::Key(&put.namespace, &put.key),
+        Command::DeleteConfig(delete) => AccessRequest::Key(&delete.namespace, &delete.key),
+        Command::RollbackConfig(rollback) => AccessRequest::Key(&rollback.namespace, &rollback.key),
+        Command::Txn(txn) => {
+            let mut keys: Vec<_> =
+                txn.success.iter().chain(&txn.failure).map(TxnOp::key).map(ConfigKey::as_str).collect();
+            let omitted = keys.split_off(keys.len().min(TXN_KEYS_LOGGED_MAX)).len();
+            write!(f, "{}/keys/{}", txn.namespace, keys.join(","))?;
+            return if omitted == 0 { Ok(()) } else { write!(f, " and {omitted} more") };
+        }
+        Command::Access(AccessChange::Put(record)) => return write!(f, "{}s/{}", record.kind(), record.name),
+        Command::Access(AccessChange::Delete { kind, name }) => return write!(f, "{kind}s/{name}"),
+        Command::Access(AccessChange::SetKeys { .. })
+        | Command::Found { .. }
+        | Command::Tick
+        | Command::Expire(_)
+        | Command::Compact(_) => AccessRequest::Monitor,
+    };
+    write!(f, "{resource}")
+}
