@@ -1,0 +1,141 @@
+//! Authenticates a request according to the node's mode, and asks the leader before it rejects what may only be new.
+
+use std::time::{Duration, SystemTime};
+
+use holdfast_core::access::{Actor, KeySource, Requester};
+
+use crate::audit::{AuditLevel, Event, Outcome};
+use crate::auth::error::CredentialError;
+use crate::auth::verify::{Verified, Verifier};
+use crate::auth::{Authenticated, Credentials, Identity, now_ms, system_time};
+use crate::service::{Service, ServiceError};
+
+/// How long a node tries to catch up with the leader.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
+/// The same, when the leader first fetches an issuer's keys.
+const REFRESH_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A credential that was not accepted.
+struct Rejected {
+    error: CredentialError,
+    /// `false` if it might be valid, because this node may lag behind the leader.
+    is_certain: bool,
+}
+
+impl Service {
+    /// Returns the client that presents these credentials. Only `enforced` mode rejects a request here; in the other modes a
+    /// client without a valid credential is anonymous.
+    ///
+    /// # Errors
+    /// [`ServiceError::Unauthenticated`] says what is wrong with the credential. [`ServiceError::NoLeader`] means that this
+    /// node does not know the credential and cannot rule out that it lags.
+    pub async fn authenticate(
+        &self,
+        credentials: Credentials<'_>,
+        request_id: Option<&str>,
+    ) -> Result<Authenticated, ServiceError> {
+        let mode = self.config.access_mode;
+        let mut caller = Authenticated {
+            requester: Requester { actor: Actor::Anonymous, is_enforced: mode.is_enforced() },
+            identity: credentials.bearer.map_or(Identity::Anonymous, Identity::bearer),
+            address: credentials.address,
+            is_tls: credentials.is_tls,
+            ..Authenticated::anonymous()
+        };
+        if self.auth.is_admin_token(&caller.identity) {
+            caller.requester.actor = Actor::AdminToken;
+            return Ok(caller);
+        }
+        if !mode.is_secure() {
+            return Ok(caller);
+        }
+        let result = match self.verify(&credentials, &caller.identity) {
+            // Boxed, so that other requests need no memory for this case.
+            Err(error) if error.depends_on_policy() && (mode.is_enforced() || self.is_policy_ready()) => {
+                Box::pin(self.verify_with_leader(&credentials, &caller.identity, error)).await
+            }
+            result => result.map_err(|error| Rejected { error, is_certain: true }),
+        };
+        let Rejected { error, is_certain } = match result {
+            Ok(Verified { principal, expires_ms, pod }) => {
+                caller.requester.actor = Actor::Principal(principal);
+                return Ok(Authenticated { expires_at: expires_ms.and_then(system_time), pod, ..caller });
+            }
+            Err(rejected) => rejected,
+        };
+        self.auth.counters.failures.get_or_create(&[("reason", error.reason())]).inc();
+        if !mode.is_enforced() {
+            caller.ignored = (error != CredentialError::Missing).then(|| error.to_string());
+            return Ok(caller);
+        }
+        let reason = error.to_string();
+        let event = Event { caller: &caller, request_id, action: "authenticate", resource: &"" };
+        self.audit.record(AuditLevel::Admin, &event, Outcome::Denied(&reason));
+        Err(if is_certain {
+            ServiceError::Unauthenticated(reason)
+        } else {
+            ServiceError::NoLeader(format!(
+                "this node cannot verify the credential, because it is not in sync with a leader; nothing was \
+                 changed; according to its own state, {reason}"
+            ))
+        })
+    }
+
+    /// Checks that the credential of a long-running request has not expired or left the admin token file.
+    pub(crate) fn recheck(&self, caller: &Authenticated) -> Result<(), ServiceError> {
+        let error = if !caller.requester.is_enforced {
+            return Ok(());
+        } else if caller.expires_at.is_some_and(|end| end <= SystemTime::now()) {
+            CredentialError::ExpiredInUse
+        } else if caller.requester.actor == Actor::AdminToken && !self.auth.is_admin_token(&caller.identity) {
+            CredentialError::AdminTokenRemoved
+        } else {
+            return Ok(());
+        };
+        Err(ServiceError::Unauthenticated(error.to_string()))
+    }
+
+    /// Verifies the credentials against this node's copy of the policy. A bad token never falls back to the certificate.
+    fn verify(
+        &self,
+        credentials: &Credentials<'_>,
+        identity: &Identity,
+    ) -> Result<Verified, CredentialError> {
+        let policy = self.policy();
+        let verifier = Verifier {
+            policy: &policy,
+            kubernetes: self.config.access.kubernetes.as_ref(),
+            now_ms: now_ms(),
+        };
+        match (credentials.bearer, identity, credentials.certificate) {
+            (None, _, None) => Err(CredentialError::Missing),
+            _ if !credentials.is_tls => Err(CredentialError::NotTls),
+            (Some(token), Identity::Bearer(digest), _) => verifier.bearer(token, digest, &self.auth.jwts),
+            (None, _, Some(certificate)) => verifier.certificate(certificate),
+            (Some(_), Identity::Anonymous, _) => Err(CredentialError::UnknownToken),
+        }
+    }
+
+    /// Verifies the credentials again after this node has caught up, and then after the leader has fetched a missing key.
+    async fn verify_with_leader(
+        &self,
+        credentials: &Credentials<'_>,
+        identity: &Identity,
+        first_error: CredentialError,
+    ) -> Result<Verified, Rejected> {
+        if !self.auth.catch_up.join(self.try_sync(None, CATCH_UP_TIMEOUT)).await {
+            return Err(Rejected { error: first_error, is_certain: false });
+        }
+        let (mut result, mut is_certain) = (self.verify(credentials, identity), true);
+        if let Err(CredentialError::NoKeys(source) | CredentialError::UnknownKey(source)) = &result {
+            let round = self.try_sync(Some(source.clone()), REFRESH_TIMEOUT);
+            is_certain = self.auth.source(source).refresh.join(round).await;
+            result = self.verify(credentials, identity);
+        }
+        result.map_err(|error| Rejected { error, is_certain })
+    }
+
+    async fn try_sync(&self, refresh: Option<KeySource>, timeout: Duration) -> bool {
+        matches!(tokio::time::timeout(timeout, Box::pin(self.sync_with_leader(refresh))).await, Ok(Ok(())))
+    }
+}

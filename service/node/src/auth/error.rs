@@ -1,0 +1,101 @@
+//! The reasons why a credential is rejected. None of the messages repeats any part of it.
+
+use holdfast_core::access::KeySource;
+
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(super) enum CredentialError {
+    #[error(
+        "the request has no credential; send a token as `Authorization: Bearer TOKEN` (CLI: --token-file), or a \
+         client certificate"
+    )]
+    Missing,
+    #[error("only the admin token is accepted without TLS; use https://")]
+    NotTls,
+    #[error(
+        "the bearer token is not an admin token, a registered token or a JWT; it may have been deleted: create \
+         one with `holdfast access token create`"
+    )]
+    UnknownToken,
+    #[error("the token has expired; create a new one with `holdfast access token create`")]
+    StaticTokenExpired,
+    #[error("the admin token was removed from this node's --admin-token-file; use a current one")]
+    AdminTokenRemoved,
+    #[error("the credential has expired; reconnect with a current one")]
+    ExpiredInUse,
+    #[error("the credential was revoked; get a new one, or see `holdfast access revocation list`")]
+    Revoked,
+    #[error("the JWT is invalid: {0}")]
+    InvalidJwt(&'static str),
+    #[error("the JWT is invalid: its `{0}` claim is missing or has the wrong type")]
+    InvalidClaim(&'static str),
+    #[error(
+        "the JWT is from an issuer that this cluster does not trust; add it with `holdfast access issuer put`, \
+         or for ServiceAccount tokens set --kubernetes-audience on the nodes"
+    )]
+    UnknownIssuer,
+    #[error("the JWT is meant for another audience; request a token with the audience {0:?}")]
+    WrongAudience(String),
+    #[error(
+        "the cluster has not yet been able to fetch the signing keys of the JWT's issuer; the leader's log has \
+         the cause"
+    )]
+    NoKeys(KeySource),
+    #[error("the JWT is signed with a key that its issuer does not list; request a new token")]
+    UnknownKey(KeySource),
+    #[error("the JWT has expired; request a new token, or read the token file again")]
+    JwtExpired(KeySource),
+    #[error("{0}; use a certificate from the nodes' --client-ca-file, or a token")]
+    Certificate(String),
+    #[error("the client certificate has expired; renew it and reconnect")]
+    CertificateExpired,
+}
+
+/// The values of the metric label `reason`.
+pub(super) const REASONS: [&str; 4] = ["missing", "invalid", "expired", "revoked"];
+
+impl CredentialError {
+    /// Returns whether a newer copy of the policy might accept the credential.
+    pub(super) const fn depends_on_policy(&self) -> bool {
+        match self {
+            Self::UnknownToken
+            | Self::StaticTokenExpired
+            | Self::Revoked
+            | Self::UnknownIssuer
+            | Self::WrongAudience(_)
+            | Self::NoKeys(_)
+            | Self::UnknownKey(_)
+            | Self::JwtExpired(KeySource::Kubernetes) => true,
+            Self::Missing
+            | Self::NotTls
+            | Self::AdminTokenRemoved
+            | Self::ExpiredInUse
+            | Self::InvalidJwt(_)
+            | Self::InvalidClaim(_)
+            | Self::JwtExpired(_)
+            | Self::Certificate(_)
+            | Self::CertificateExpired => false,
+        }
+    }
+
+    /// Returns the value of the metric label `reason`.
+    pub(super) const fn reason(&self) -> &'static str {
+        match self {
+            Self::Missing => "missing",
+            Self::Revoked => "revoked",
+            Self::StaticTokenExpired
+            | Self::ExpiredInUse
+            | Self::JwtExpired(_)
+            | Self::CertificateExpired => "expired",
+            Self::NotTls
+            | Self::UnknownToken
+            | Self::AdminTokenRemoved
+            | Self::InvalidJwt(_)
+            | Self::InvalidClaim(_)
+            | Self::UnknownIssuer
+            | Self::WrongAudience(_)
+            | Self::NoKeys(_)
+            | Self::UnknownKey(_)
+            | Self::Certificate(_) => "invalid",
+        }
+    }
+}

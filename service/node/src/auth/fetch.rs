@@ -1,0 +1,203 @@
+//! Fetches signing keys over HTTPS, from the Kubernetes API server or from an OIDC issuer. Redirects and proxies are not used.
+
+use std::error::Error;
+use std::fs::File;
+use std::path::Path;
+use std::time::Duration;
+
+use holdfast_api::text;
+use holdfast_core::access::{Issuer, KeySet};
+use holdfast_runtime::pki;
+use reqwest::header::{ACCEPT, AUTHORIZATION, HeaderMap, HeaderValue};
+use reqwest::{Client, Response, StatusCode, Url};
+use rustls::RootCertStore;
+use serde_json::Value;
+
+use crate::auth::jwks;
+use crate::config::KubernetesConfig;
+
+/// How long one request may take.
+const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
+/// The largest discovery document or key set.
+const DOCUMENT_BYTES_MAX: usize = 256 << 10;
+/// The largest CA file.
+const CA_BYTES_MAX: u64 = 1 << 20;
+/// The longest issuer URL.
+const URL_BYTES_MAX: usize = 1024;
+const DISCOVERY_PATH: &str = "/.well-known/openid-configuration";
+
+/// The result of one attempt to fetch keys.
+pub(super) struct Fetched {
+    /// The issuer and its current keys, without an outage.
+    pub(super) keys: Result<KeySet, String>,
+    /// Whether the API server is down. An error such as 403, or an unreadable file on this node, is not an outage.
+    pub(super) is_down: bool,
+}
+
+struct FetchError {
+    message: String,
+    is_down: bool,
+}
+
+impl From<String> for FetchError {
+    fn from(message: String) -> Self {
+        Self { message, is_down: false }
+    }
+}
+
+/// Checks the address and the CA of an issuer.
+///
+/// # Errors
+/// The cause, which does not repeat the address.
+pub fn check_issuer(url: &str, ca_pem: Option<&str>) -> Result<(), String> {
+    let is_plain_text = url.len() <= URL_BYTES_MAX && url.bytes().all(|byte| byte.is_ascii_graphic());
+    let parsed = Url::parse(url).ok().filter(|_| is_plain_text && url.starts_with("https://"));
+    let parsed = parsed.ok_or_else(|| {
+        format!("the address must be an https:// URL of at most {URL_BYTES_MAX} characters")
+    })?;
+    if !parsed.username().is_empty() || parsed.password().or(parsed.query()).or(parsed.fragment()).is_some() {
+        return Err("the address must not have a user name, password, query or fragment".to_owned());
+    }
+    ca_pem.map(roots_of).transpose().map(drop)
+}
+
+/// Fetches the keys of ServiceAccount tokens. They always come from the API server itself: its `jwks_uri` may be an address
+/// that pods cannot reach, and must not get this node's token.
+pub(super) async fn kubernetes(config: &KubernetesConfig) -> Fetched {
+    let base = config.api_url.trim_end_matches('/');
+    let files = config.clone();
+    let client = match blocking(move || kubernetes_client(&files)).await {
+        Ok(client) => client,
+        Err(message) => return Fetched { keys: Err(message), is_down: false },
+    };
+    let keys = async {
+        let discovery = get_json(&client, &format!("{base}{DISCOVERY_PATH}")).await?;
+        let issuer =
+            discovery["issuer"].as_str().filter(|issuer| (1..=URL_BYTES_MAX).contains(&issuer.len()));
+        let issuer = issuer.ok_or_else(|| "the discovery document has no valid `issuer`".to_owned())?;
+        get_keys(&client, issuer, &format!("{base}/openid/v1/jwks")).await
+    };
+    // A server without its database still serves the keys from memory, but cannot issue tokens.
+    let readyz = format!("{base}/readyz");
+    let (keys, ready) = tokio::join!(keys, get(&client, &readyz));
+    let is_down = keys.as_ref().is_err_and(|error| error.is_down) || ready.is_err_and(|error| error.is_down);
+    Fetched { keys: keys.map_err(|error| error.message), is_down }
+}
+
+/// Fetches the keys of an OIDC issuer through its discovery document.
+pub(super) async fn oidc(issuer: &Issuer) -> Fetched {
+    let keys = async {
+        let ca_pem = issuer.ca_pem.clone();
+        let client = blocking(move || {
+            client(ca_pem.as_deref().map_or_else(system_roots, roots_of)?, HeaderMap::new())
+        })
+        .await?;
+        let discovery =
+            get_json(&client, &format!("{}{DISCOVERY_PATH}", issuer.url.trim_end_matches('/'))).await?;
+        if discovery["issuer"] != issuer.url {
+            let named: String = discovery["issuer"].to_string().chars().take(URL_BYTES_MAX).collect();
+            return Err(format!(
+                "the discovery document names the issuer {named}; the URL must match exactly"
+            )
+            .into());
+        }
+        let url = discovery["jwks_uri"].as_str().and_then(|url| Url::parse(url).ok());
+        let url = url
+            .filter(|url| url.scheme() == "https" && url.username().is_empty() && url.password().is_none());
+        let url = url.ok_or_else(|| "the discovery document has no https `jwks_uri`".to_owned())?;
+        get_keys(&client, &issuer.url, url.as_str()).await
+    };
+    Fetched { keys: keys.await.map_err(|error: FetchError| error.message), is_down: false }
+}
+
+async fn blocking(build: impl FnOnce() -> Result<Client, String> + Send + 'static) -> Result<Client, String> {
+    tokio::task::spawn_blocking(build).await.map_err(|error| error.to_string())?
+}
+
+fn kubernetes_client(config: &KubernetesConfig) -> Result<Client, String> {
+    let roots = read_file("kubernetes-ca-file", &config.ca_file, |file| {
+        roots_of(&text::read(file, CA_BYTES_MAX).map_err(|error| error.to_string())?)
+    })?;
+    let mut token = read_file("kubernetes-token-file", &config.token_file, |file| {
+        let token = text::first_entry(file).map_err(|error| error.to_string())?.ok_or("the file is empty")?;
+        Ok(HeaderValue::try_from(format!("Bearer {token}"))
+            .map_err(|_| "the file does not contain a token")?)
+    })?;
+    token.set_sensitive(true);
+    client(roots, HeaderMap::from_iter([(AUTHORIZATION, token)]))
+}
+
+fn read_file<T>(flag: &str, path: &Path, parse: impl FnOnce(File) -> Result<T, String>) -> Result<T, String> {
+    let parsed = File::open(path).map_err(|error| error.to_string()).and_then(parse);
+    parsed.map_err(|error| format!("--{flag} {}: {error}", path.display()))
+}
+
+fn roots_of(pem: &str) -> Result<RootCertStore, String> {
+    pki::trust_roots(pem).map_err(|error| format!("the CA is invalid: {error}"))
+}
+
+fn system_roots() -> Result<RootCertStore, String> {
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+    if roots.is_empty() {
+        return Err(
+            "this system has no trusted CA certificates; put the issuer's CA into its record".to_owned()
+        );
+    }
+    Ok(roots)
+}
+
+fn client(roots: RootCertStore, headers: HeaderMap) -> Result<Client, String> {
+    let tls = rustls::ClientConfig::builder_with_provider(pki::provider())
+        .with_safe_default_protocol_versions()
+        .map_err(|error| error.to_string())?
+        .with_root_certificates(roots)
+        .with_no_client_auth();
+    Client::builder()
+        .tls_backend_preconfigured(tls)
+        .https_only(true)
+        .no_proxy()
+        .redirect(reqwest::redirect::Policy::none())
+        .timeout(FETCH_TIMEOUT)
+        .user_agent(concat!("holdfast/", env!("CARGO_PKG_VERSION")))
+        .default_headers(headers)
+        .build()
+        .map_err(|error| error.to_string())
+}
+
+async fn get_keys(client: &Client, issuer: &str, url: &str) -> Result<KeySet, FetchError> {
+    let keys = jwks::parse(&get_json(client, url).await?).map_err(|error| format!("GET {url}: {error}"))?;
+    Ok(KeySet { issuer: issuer.to_owned(), keys, outage: None })
+}
+
+async fn get_json(client: &Client, url: &str) -> Result<Value, FetchError> {
+    let mut response = get(client, url).await?;
+    let mut body = Vec::new();
+    while let Some(chunk) = response.chunk().await.map_err(|error| unreachable(url, error))? {
+        if DOCUMENT_BYTES_MAX < body.len() + chunk.len() {
+            return Err(format!("GET {url}: the response is larger than {DOCUMENT_BYTES_MAX} bytes").into());
+        }
+        body.extend_from_slice(&chunk);
+    }
+    serde_json::from_slice(&body)
+        .map_err(|error| format!("GET {url}: the response is not JSON: {error}").into())
+}
+
+async fn get(client: &Client, url: &str) -> Result<Response, FetchError> {
+    // The API server serves its keys only as `application/jwk-set+json`.
+    let response =
+        client.get(url).header(ACCEPT, "*/*").send().await.map_err(|error| unreachable(url, error))?;
+    let status = response.status();
+    if status.is_success() {
+        return Ok(response);
+    }
+    let hint = if status.is_redirection() { "; redirects are not followed" } else { "" };
+    let is_down = status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS;
+    Err(FetchError { message: format!("GET {url}: {status}{hint}"), is_down })
+}
+
+fn unreachable(url: &str, error: reqwest::Error) -> FetchError {
+    let error = error.without_url();
+    let cause = std::iter::successors(Some(&error as &dyn Error), |error| (*error).source()).last();
+    FetchError { message: format!("GET {url}: {}", cause.unwrap_or(&error)), is_down: true }
+}

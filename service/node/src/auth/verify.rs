@@ -1,0 +1,323 @@
+//! Verifies tokens and client certificates against one copy of the policy, at one time.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, Weak};
+
+use holdfast_core::access::{self, GROUPS_MAX, KeySet, KeySource, Outage, Policy, Principal, Subject};
+use holdfast_runtime::tls::ClientCertificate;
+use jiff::Timestamp;
+
+use crate::auth::error::CredentialError::{self, InvalidClaim, InvalidJwt};
+use crate::auth::jwks::is_accepted;
+use crate::auth::jwt::Jwt;
+use crate::auth::{TokenDigest, lock, millis};
+use crate::config::KubernetesConfig;
+
+/// How far the clocks of an issuer and a node may differ.
+const CLOCK_SKEW_MS: u64 = 60_000;
+/// The longest time between a JWT's `iat` and `exp`.
+const JWT_LIFETIME_MS_MAX: u64 = 86_400_000;
+/// How long the kubelets have to renew their tokens after an outage of the API server.
+pub(super) const RECOVERY_MS: u64 = 600_000;
+/// Verified JWTs that a node remembers.
+const CACHED_JWTS_MAX: usize = 10_000;
+
+/// A valid credential.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Verified {
+    pub(super) principal: Principal,
+    /// When it stops being accepted.
+    pub(super) expires_ms: Option<u64>,
+    pub(super) pod: Option<String>,
+}
+
+/// A JWT whose signature and claims are valid, apart from what depends on the time.
+struct SignedJwt {
+    source: KeySource,
+    principal: Principal,
+    pod: Option<String>,
+    not_before_ms: u64,
+    expires_ms: u64,
+    key_retired_ms: Option<u64>,
+}
+
+/// JWTs by digest, so that each signature is checked once. Every change of the policy empties it.
+#[derive(Default)]
+pub(super) struct JwtCache(Mutex<CachedJwts>);
+
+#[derive(Default)]
+struct CachedJwts {
+    policy: Weak<Policy>,
+    by_digest: HashMap<[u8; 32], Arc<SignedJwt>>,
+}
+
+impl JwtCache {
+    fn get(&self, policy: &Arc<Policy>, digest: &TokenDigest) -> Option<Arc<SignedJwt>> {
+        let cached = lock(&self.0);
+        cached
+            .by_digest
+            .get(digest.bytes())
+            .filter(|_| cached.policy.as_ptr() == Arc::as_ptr(policy))
+            .cloned()
+    }
+
+    fn insert(&self, policy: &Arc<Policy>, digest: &TokenDigest, jwt: Arc<SignedJwt>) {
+        let mut cached = lock(&self.0);
+        if cached.policy.as_ptr() != Arc::as_ptr(policy) || CACHED_JWTS_MAX <= cached.by_digest.len() {
+            *cached = CachedJwts { policy: Arc::downgrade(policy), by_digest: HashMap::new() };
+        }
+        cached.by_digest.insert(*digest.bytes(), jwt);
+    }
+}
+
+pub(super) struct Verifier<'a> {
+    pub(super) policy: &'a Arc<Policy>,
+    pub(super) kubernetes: Option<&'a KubernetesConfig>,
+    pub(super) now_ms: u64,
+}
+
+impl Verifier<'_> {
+    /// Verifies a static token or a JWT.
+    pub(super) fn bearer(
+        &self,
+        token: &[u8],
+        digest: &TokenDigest,
+        cache: &JwtCache,
+    ) -> Result<Verified, CredentialError> {
+        let stored_digest = access::TokenDigest(*digest.bytes());
+        if let Some(record) = self.policy.token(&stored_digest) {
+            if record.expires_ms.is_some_and(|end| end <= self.now_ms) {
+                return Err(CredentialError::StaticTokenExpired);
+            }
+            let principal = Principal {
+                issued_ms: record.created_ms,
+                token_digest: Some(stored_digest),
+                ..Principal::new(record.subject.clone())
+            };
+            return self.unless_revoked(Verified { principal, expires_ms: record.expires_ms, pod: None });
+        }
+        let jwt = match cache.get(self.policy, digest) {
+            Some(jwt) => jwt,
+            None => {
+                let jwt = Arc::new(self.check_jwt(&Jwt::parse(token)?)?);
+                cache.insert(self.policy, digest, Arc::clone(&jwt));
+                jwt
+            }
+        };
+        if !is_accepted(jwt.key_retired_ms, self.now_ms) {
+            return Err(CredentialError::UnknownKey(jwt.source.clone()));
+        }
+        if self.now_ms + CLOCK_SKEW_MS < jwt.not_before_ms {
+            return Err(InvalidJwt("it is not valid yet; check the clocks of its issuer and of this node"));
+        }
+        // Only the API server's key set ever has an outage.
+        let outage = self.policy.keys(&jwt.source).and_then(|keys| keys.outage.as_ref());
+        let grace_ms = self.kubernetes.map_or(0, |config| millis(config.outage_grace));
+        let expires_ms = accepted_until_ms(jwt.expires_ms, outage, grace_ms, self.now_ms);
+        if expires_ms <= self.now_ms {
+            return Err(CredentialError::JwtExpired(jwt.source.clone()));
+        }
+        self.unless_revoked(Verified {
+            principal: jwt.principal.clone(),
+            expires_ms: Some(expires_ms),
+            pod: jwt.pod.clone(),
+        })
+    }
+
+    /// Finds the subject of a client certificate whose chain the TLS handshake has checked.
+    pub(super) fn certificate(&self, certificate: &ClientCertificate) -> Result<Verified, CredentialError> {
+        let invalid = |why: &str| CredentialError::Certificate(format!("the client certificate {why}"));
+        let certificate =
+            certificate.as_ref().map_err(|why| CredentialError::Certificate(why.to_string()))?;
+        let unix_ms = |time: Timestamp| u64::try_from(time.as_millisecond()).unwrap_or(0);
+        let expires_ms = unix_ms(certificate.not_after);
+        if expires_ms <= self.now_ms {
+            return Err(CredentialError::CertificateExpired);
+        }
+        let subject = match (&certificate.uris[..], &certificate.common_name) {
+            ([uri], _) => format!("cert:{uri}"),
+            ([], Some(name)) => format!("cn:{name}"),
+            ([], None) => return Err(invalid("has neither a URI name nor a common name")),
+            _ => return Err(invalid("has more than one URI name")),
+        };
+        let subject =
+            Subject::new(subject).map_err(|_| invalid("has a name that cannot be used as a subject"))?;
+        let principal = Principal { issued_ms: unix_ms(certificate.not_before), ..Principal::new(subject) };
+        self.unless_revoked(Verified { principal, expires_ms: Some(expires_ms), pod: None })
+    }
+
+    fn unless_revoked(&self, verified: Verified) -> Result<Verified, CredentialError> {
+        if self.policy.is_revoked(&verified.principal) { Err(CredentialError::Revoked) } else { Ok(verified) }
+    }
+
+    fn check_jwt(&self, jwt: &Jwt<'_>) -> Result<SignedJwt, CredentialError> {
+        let (source, groups_claim) = self.find_issuer(jwt)?;
+        let keys = self.policy.keys(&source).ok_or_else(|| CredentialError::NoKeys(source.clone()))?;
+        let key_retired_ms = check_signature(jwt, keys, &source)?;
+        let (issued_ms, expires_ms) = (jwt.time_ms("iat")?, jwt.time_ms("exp")?);
+        if expires_ms < issued_ms {
+            return Err(InvalidJwt("it expires before it was issued"));
+        }
+        if JWT_LIFETIME_MS_MAX < expires_ms - issued_ms {
+            return Err(InvalidJwt("its lifetime is longer than 24 hours; request a shorter one"));
+        }
+        let not_before_ms =
+            if jwt.claims.contains_key("nbf") { jwt.time_ms("nbf")? } else { 0 }.max(issued_ms);
+        let name = jwt.text("sub")?;
+        let (subject, groups, pod) = match &source {
+            KeySource::Kubernetes => {
+                let account =
+                    name.strip_prefix("system:serviceaccount:").and_then(|rest| rest.split_once(':'));
+                let (namespace, name) = account
+                    .filter(|(namespace, _)| !namespace.contains('/'))
+                    .ok_or(InvalidJwt("its subject is not a ServiceAccount"))?;
+                let pod = jwt.claims.get("kubernetes.io").and_then(|claim| claim["pod"]["name"].as_str());
+                (format!("sa:{namespace}/{name}"), Vec::new(), pod.map(str::to_owned))
+            }
+            KeySource::Oidc(issuer) => {
+                let groups = groups_claim.map(|claim| self.groups(issuer, jwt.texts(claim)));
+                (format!("oidc:{issuer}/{name}"), groups.unwrap_or_default(), None)
+            }
+        };
+        let subject =
+            Subject::new(subject).map_err(|_| InvalidJwt("its `sub` claim cannot be used as a subject"))?;
+        let principal = Principal { groups, issued_ms, ..Principal::new(subject) };
+        Ok(SignedJwt { source, principal, pod, not_before_ms, expires_ms, key_retired_ms })
+    }
+
+    /// Returns the trusted issuer that has the token's `iss` and one of its audiences, and that issuer's groups claim.
+    fn find_issuer(&self, jwt: &Jwt<'_>) -> Result<(KeySource, Option<&str>), CredentialError> {
+        let url = jwt.text("iss")?;
+        if jwt.texts("aud").next().is_none() {
+            return Err(InvalidClaim("aud"));
+        }
+        let is_for = |audience: &str| jwt.texts("aud").any(|given| given == audience);
+        let kubernetes_url = self.policy.keys(&KeySource::Kubernetes).map(|keys| keys.issuer.as_str());
+        let kubernetes = self.kubernetes.filter(|_| kubernetes_url == Some(url));
+        if kubernetes.is_some_and(|config| is_for(&config.audience)) {
+            return Ok((KeySource::Kubernetes, None));
+        }
+        let oidc = || self.policy.issuers().filter(|(_, issuer)| issuer.url == url);
+        if let Some((name, issuer)) = oidc().find(|(_, issuer)| is_for(&issuer.audience)) {
+            return Ok((KeySource::Oidc(name.to_owned()), issuer.groups_claim.as_deref()));
+        }
+        if kubernetes_url.is_none() && self.kubernetes.is_some_and(|config| is_for(&config.audience)) {
+            return Err(CredentialError::NoKeys(KeySource::Kubernetes));
+        }
+        let audience = kubernetes.map(|config| &config.audience).or_else(|| Some(&oidc().next()?.1.audience));
+        Err(audience.cloned().map_or(CredentialError::UnknownIssuer, CredentialError::WrongAudience))
+    }
+
+    /// Returns the groups that count, those with bindings first. The others fill the rest, because this node may not have
+    /// applied their binding yet.
+    fn groups<'n>(&self, issuer: &str, names: impl Iterator<Item = &'n str>) -> Vec<Subject> {
+        let mut groups: Vec<_> =
+            names.filter_map(|name| Subject::new(format!("group:{issuer}/{name}")).ok()).collect();
+        groups.sort_by_cached_key(|group| (!self.policy.has_bindings(group), group.clone()));
+        groups.dedup();
+        groups.truncate(GROUPS_MAX);
+        groups
+    }
+}
+
+/// Returns the end of a JWT's validity. A token that was valid when its issuer went down stays valid until the kubelet has had
+/// time to renew it.
+fn accepted_until_ms(expires_ms: u64, outage: Option<&Outage>, grace_ms: u64, now_ms: u64) -> u64 {
+    let end = expires_ms + CLOCK_SKEW_MS;
+    let Some(outage) = outage.filter(|outage| outage.since_ms <= end) else { return end };
+    let recovered = outage.until_ms.unwrap_or(now_ms).saturating_add(RECOVERY_MS);
+    end.max(recovered.min(expires_ms + grace_ms))
+}
+
+/// Checks the signature, and returns when the issuer stopped listing its key.
+fn check_signature(jwt: &Jwt<'_>, keys: &KeySet, source: &KeySource) -> Result<Option<u64>, CredentialError> {
+    // An issuer with a single key need not name it, and may give the same id to the next one.
+    let is_single = keys.keys.iter().filter(|key| key.retired_ms.is_none()).count() == 1;
+    let named = || keys.keys.iter().filter(|key| jwt.key_id.as_ref().map_or(is_single, |id| *id == key.id));
+    match named().take(2).find(|key| jwt.is_signed_by(&key.key)) {
+        Some(key) => Ok(key.retired_ms),
+        None if jwt.key_id.is_none() && !is_single => {
+            Err(InvalidJwt("its issuer has several keys, and its header has no `kid`"))
+        }
+        None if jwt.key_id.is_none() || named().next().is_none() => {
+            Err(CredentialError::UnknownKey(source.clone()))
+        }
+        None => Err(InvalidJwt("its signature or algorithm does not match the issuer's key")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use holdfast_core::access::{KeySource, Outage, Policy, Principal, Subject};
+    use holdfast_runtime::pki::CertificateInfo;
+    use jiff::Timestamp;
+
+    use super::{CredentialError, JwtCache, SignedJwt, Verifier, accepted_until_ms};
+    use crate::auth::Identity;
+
+    const MINUTE: u64 = 60_000;
+
+    #[test]
+    fn the_outage_grace_covers_tokens_that_were_valid_and_is_limited() {
+        // In minutes; the token expires at 100.
+        for (since, until, grace, now, expected) in [
+            (90, None, 1440, 500, 510),
+            (101, None, 1440, 500, 510),
+            (102, None, 1440, 500, 101),
+            (90, Some(200), 1440, 500, 210),
+            (10, Some(20), 1440, 50, 101),
+            (90, None, 1440, 5000, 1540),
+            (90, None, 0, 500, 101),
+        ] {
+            let outage = Outage { since_ms: since * MINUTE, until_ms: until.map(|until| until * MINUTE) };
+            let end = accepted_until_ms(100 * MINUTE, Some(&outage), grace * MINUTE, now * MINUTE);
+            assert_eq!(end, expected * MINUTE, "{outage:?} at {now}");
+        }
+    }
+
+    #[test]
+    fn a_cached_jwt_ends_with_its_expiry_its_key_or_the_policy() {
+        let Identity::Bearer(digest) = Identity::bearer(b"cached") else { unreachable!() };
+        let (policy, cache, source) = (Arc::<Policy>::default(), JwtCache::default(), KeySource::Kubernetes);
+        let jwt = |key_retired_ms| SignedJwt {
+            source: source.clone(),
+            principal: Principal::new(Subject::new("sa:billing/worker").unwrap()),
+            pod: None,
+            not_before_ms: 0,
+            expires_ms: 100 * MINUTE,
+            key_retired_ms,
+        };
+        let error = |policy, minute: u64| {
+            Verifier { policy, kubernetes: None, now_ms: minute * MINUTE }
+                .bearer(b"cached", &digest, &cache)
+                .err()
+        };
+        cache.insert(&policy, &digest, Arc::new(jwt(None)));
+        assert_eq!(error(&policy, 100), None);
+        assert_eq!(error(&policy, 101), Some(CredentialError::JwtExpired(source.clone())));
+        let next_policy = Arc::default();
+        assert_eq!(error(&next_policy, 1), Some(CredentialError::UnknownToken));
+        cache.insert(&policy, &digest, Arc::new(jwt(Some(0))));
+        assert_eq!(error(&policy, 59), None);
+        assert_eq!(error(&policy, 60), Some(CredentialError::UnknownKey(source.clone())));
+    }
+
+    #[test]
+    fn a_certificate_expires_on_an_open_connection() {
+        let certificate = Ok(CertificateInfo {
+            fingerprint: String::new(),
+            common_name: Some("app".to_owned()),
+            names: Vec::new(),
+            uris: Vec::new(),
+            not_before: Timestamp::UNIX_EPOCH,
+            not_after: Timestamp::from_millisecond(1000).unwrap(),
+            pem: String::new(),
+        });
+        let error = |now_ms| {
+            Verifier { policy: &Arc::default(), kubernetes: None, now_ms }.certificate(&certificate).err()
+        };
+        assert_eq!((error(999), error(1000)), (None, Some(CredentialError::CertificateExpired)));
+    }
+}

@@ -1,0 +1,207 @@
+//! Settings for ServiceAccount tokens and the audit log.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::{Args, ValueEnum};
+use holdfast_runtime::tls::AccessMode;
+
+use crate::auth::check_issuer;
+use crate::config::ConfigError;
+
+/// Where the kubelet mounts a pod's own token and the API server's CA.
+const SERVICE_ACCOUNT_DIR: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
+const OUTAGE_GRACE_HOURS_DEFAULT: u64 = 24;
+/// One week.
+const OUTAGE_GRACE_HOURS_MAX: u64 = 168;
+
+/// The events that the audit log records. Each level includes those before it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
+pub enum AuditLevel {
+    /// Administrative actions and denied requests.
+    Admin,
+    /// Also writes, including lock and session changes.
+    Writes,
+    /// Also reads, watches and keepalives.
+    All,
+}
+
+/// The flags.
+#[derive(Debug, Clone, Default, Args)]
+pub struct AccessArgs {
+    /// Accept Kubernetes ServiceAccount tokens that have this audience, such as
+    /// prod.data.holdfast. Use a different one for each cluster, and never the API server's own.
+    /// Requires --access permissive or enforced
+    #[arg(long, env = "HOLDFAST_KUBERNETES_AUDIENCE", value_name = "AUDIENCE")]
+    pub kubernetes_audience: Option<String>,
+    /// HTTPS address of the Kubernetes API server, from which the leader fetches the keys that
+    /// sign ServiceAccount tokens [default: from KUBERNETES_SERVICE_HOST and
+    /// KUBERNETES_SERVICE_PORT]
+    #[arg(long, env = "HOLDFAST_KUBERNETES_API_URL", value_name = "URL")]
+    pub kubernetes_api_url: Option<String>,
+    /// File with the token that this node sends to the API server. Read again for each fetch
+    /// [default: /var/run/secrets/kubernetes.io/serviceaccount/token]
+    #[arg(long, env = "HOLDFAST_KUBERNETES_TOKEN_FILE", value_name = "PATH")]
+    pub kubernetes_token_file: Option<PathBuf>,
+    /// PEM file with the CA of the API server. Read again for each fetch
+    /// [default: /var/run/secrets/kubernetes.io/serviceaccount/ca.crt]
+    #[arg(long, env = "HOLDFAST_KUBERNETES_CA_FILE", value_name = "PATH")]
+    pub kubernetes_ca_file: Option<PathBuf>,
+    /// How long after its expiry a ServiceAccount token is still accepted while the API server
+    /// is down and cannot renew it, in hours (0 to 168). 0 turns this off [default: 24]
+    #[arg(long, env = "HOLDFAST_OUTAGE_GRACE_HOURS", value_name = "HOURS")]
+    pub outage_grace_hours: Option<u64>,
+    /// File to which the audit log is appended, one JSON object per line. It is created again
+    /// after it is moved or deleted [default: standard output]
+    #[arg(long, env = "HOLDFAST_AUDIT_FILE", value_name = "PATH")]
+    pub audit_file: Option<PathBuf>,
+    /// Events that the audit log records. With --access open there is no audit log unless this
+    /// flag or --audit-file is set [default: admin]
+    #[arg(long, env = "HOLDFAST_AUDIT_LEVEL", value_name = "LEVEL")]
+    pub audit_level: Option<AuditLevel>,
+}
+
+/// The validated settings.
+#[derive(Debug, Clone, Default)]
+pub struct AccessConfig {
+    /// `None` if ServiceAccount tokens are not accepted.
+    pub kubernetes: Option<KubernetesConfig>,
+    /// `None` if there is no audit log.
+    pub audit_level: Option<AuditLevel>,
+    /// `None` for standard output.
+    pub audit_file: Option<PathBuf>,
+}
+
+/// How ServiceAccount tokens are verified.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct KubernetesConfig {
+    /// The audience that a token must have.
+    pub audience: String,
+    /// The address of the API server.
+    pub api_url: String,
+    /// This node's token for the API server.
+    pub token_file: PathBuf,
+    /// The CA of the API server.
+    pub ca_file: PathBuf,
+    /// How long past its expiry a token may be accepted during an outage.
+    pub outage_grace: Duration,
+}
+
+impl AccessArgs {
+    /// Merges the flags with the file, applies the defaults and validates the result.
+    ///
+    /// # Errors
+    /// [`ConfigError`] names the flag.
+    pub(super) fn resolve(self, file: Self, mode: AccessMode) -> Result<AccessConfig, ConfigError> {
+        let merged = Self {
+            kubernetes_audience: self.kubernetes_audience.or(file.kubernetes_audience),
+            kubernetes_api_url: self.kubernetes_api_url.or(file.kubernetes_api_url),
+            kubernetes_token_file: self.kubernetes_token_file.or(file.kubernetes_token_file),
+            kubernetes_ca_file: self.kubernetes_ca_file.or(file.kubernetes_ca_file),
+            outage_grace_hours: self.outage_grace_hours.or(file.outage_grace_hours),
+            audit_file: self.audit_file.or(file.audit_file),
+            audit_level: self.audit_level.or(file.audit_level),
+        };
+        let is_audited = mode.is_secure() || merged.audit_file.is_some();
+        Ok(AccessConfig {
+            audit_level: merged.audit_level.or(is_audited.then_some(AuditLevel::Admin)),
+            audit_file: merged.audit_file.clone(),
+            kubernetes: merged.kubernetes(mode)?,
+        })
+    }
+
+    fn kubernetes(self, mode: AccessMode) -> Result<Option<KubernetesConfig>, ConfigError> {
+        let Some(audience) = self.kubernetes_audience else {
+            let path = |path: PathBuf| path.display().to_string();
+            let dependent = [
+                ("kubernetes-api-url", self.kubernetes_api_url),
+                ("kubernetes-token-file", self.kubernetes_token_file.map(path)),
+                ("kubernetes-ca-file", self.kubernetes_ca_file.map(path)),
+                ("outage-grace-hours", self.outage_grace_hours.map(|hours| hours.to_string())),
+            ];
+            return match dependent.into_iter().find_map(|(flag, value)| Some((flag, value?))) {
+                Some((flag, value)) => {
+                    Err(ConfigError::invalid(flag, value, "it requires --kubernetes-audience"))
+                }
+                None => Ok(None),
+            };
+        };
+        let invalid_audience = |why: &str| ConfigError::invalid("kubernetes-audience", &audience, why);
+        if !mode.is_secure() {
+            return Err(invalid_audience("it requires --access permissive or --access enforced"));
+        }
+        if audience.is_empty() || !audience.bytes().all(|byte| byte.is_ascii_graphic()) {
+            return Err(invalid_audience("it must be one or more visible ASCII characters"));
+        }
+        let api_url = self.kubernetes_api_url.or_else(in_cluster_url).ok_or_else(|| {
+            invalid_audience("KUBERNETES_SERVICE_HOST is not set; outside a pod, set --kubernetes-api-url")
+        })?;
+        // The address is not repeated, because it may be invalid for containing a password.
+        check_issuer(&api_url, None).map_err(|why| ConfigError::invalid("kubernetes-api-url", "URL", why))?;
+        let hours = self.outage_grace_hours.unwrap_or(OUTAGE_GRACE_HOURS_DEFAULT);
+        if OUTAGE_GRACE_HOURS_MAX < hours {
+            let why = format!("it must be from 0 to {OUTAGE_GRACE_HOURS_MAX}");
+            return Err(ConfigError::invalid("outage-grace-hours", hours, why));
+        }
+        let mounted = |name| PathBuf::from(SERVICE_ACCOUNT_DIR).join(name);
+        Ok(Some(KubernetesConfig {
+            audience,
+            api_url,
+            token_file: self.kubernetes_token_file.unwrap_or_else(|| mounted("token")),
+            ca_file: self.kubernetes_ca_file.unwrap_or_else(|| mounted("ca.crt")),
+            outage_grace: Duration::from_secs(hours * 3600),
+        }))
+    }
+}
+
+/// Returns the address of the API server that Kubernetes gives to every pod.
+fn in_cluster_url() -> Option<String> {
+    let host = std::env::var("KUBERNETES_SERVICE_HOST").ok()?;
+    let port = std::env::var("KUBERNETES_SERVICE_PORT").unwrap_or_else(|_| "443".to_owned());
+    Some(if host.contains(':') {
+        format!("https://[{host}]:{port}")
+    } else {
+        format!("https://{host}:{port}")
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_runtime::tls::AccessMode::{Enforced, Open};
+
+    use super::{AccessArgs, AuditLevel};
+
+    #[test]
+    fn an_open_node_has_an_audit_log_only_on_request() {
+        let level = |args: AccessArgs, mode| args.resolve(AccessArgs::default(), mode).unwrap().audit_level;
+        assert_eq!(level(AccessArgs::default(), Open), None);
+        assert_eq!(level(AccessArgs::default(), Enforced), Some(AuditLevel::Admin));
+        let with_file = AccessArgs { audit_file: Some("audit.log".into()), ..AccessArgs::default() };
+        assert_eq!(level(with_file, Open), Some(AuditLevel::Admin));
+    }
+
+    #[test]
+    fn unusable_kubernetes_settings_name_their_flag() {
+        let valid = AccessArgs {
+            kubernetes_audience: Some("prod.data.holdfast".into()),
+            kubernetes_api_url: Some("https://127.0.0.1:1".into()),
+            ..AccessArgs::default()
+        };
+        assert!(AccessArgs::default().resolve(valid.clone(), Enforced).unwrap().kubernetes.is_some());
+        let with_url = |url: &str| AccessArgs { kubernetes_api_url: Some(url.into()), ..valid.clone() };
+        for (args, mode, expected) in [
+            (valid.clone(), Open, "requires --access"),
+            (
+                AccessArgs { kubernetes_audience: None, ..valid.clone() },
+                Enforced,
+                "requires --kubernetes-audience",
+            ),
+            (AccessArgs { outage_grace_hours: Some(169), ..valid.clone() }, Enforced, "from 0 to 168"),
+            (with_url("http://127.0.0.1:1"), Enforced, "https://"),
+            (with_url("https://me:hunter2@127.0.0.1:1"), Enforced, "--kubernetes-api-url"),
+        ] {
+            let error = args.resolve(AccessArgs::default(), mode).unwrap_err().to_string();
+            assert!(error.contains(expected) && !error.contains("hunter2"), "{error}");
+        }
+    }
+}
