@@ -12,6 +12,7 @@
 //! | `client` (feature `client`) | an async client with failover, retries, lock guards and watches |
 //! | `duration`, `log_level`, `text` | parsing of durations, log levels and text files for command-line tools |
 //!
+//! The feature `tls` adds `https://` endpoints to the client.
 //! The feature `schema` adds JSON schemas for the types, from which the OpenAPI document is generated.
 //!
 //! The server rejects unknown fields in request bodies. Responses may gain new fields, so clients must ignore
@@ -57,6 +58,6 @@ pub mod draft;
 pub use error::{Applied, ErrorCode, Problem};
 
 // Makes rustdoc compile the examples of the client guide.
-#[cfg(all(doctest, feature = "client"))]
+#[cfg(all(doctest, feature = "tls"))]
 #[doc = include_str!("../../../docs/client.md")]
 struct ClientGuide;

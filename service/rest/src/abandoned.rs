@@ -16,7 +16,7 @@ use holdfast_node::service::Caller;
 use crate::App;
 use crate::error::{self, ApiError};
 use crate::relay::HttpRelay;
-use crate::request::Context;
+use crate::request::{Context, with_relay};
 
 /// How long a node tries to release an abandoned claim. After that, the claim ends with its wait or session.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(20);
@@ -39,8 +39,8 @@ impl ReleaseOnDrop {
     /// Guards the claim at `path`, which the request of `context` is about to create.
     pub(super) fn new(app: &Arc<App>, context: &Context, claim: ClaimRef, path: &str) -> Self {
         let relay = Arc::new(context.relay.delete(path));
-        let caller = Caller::new(context.caller.identity().clone(), Arc::clone(context.caller.permit()));
-        let caller = caller.with_relay(Arc::clone(&relay) as _, false);
+        let caller = Caller::new(context.caller.authenticated().clone(), Arc::clone(context.caller.permit()));
+        let caller = with_relay(caller, &relay, false);
         Self(Some(PendingRelease { app: Arc::clone(app), caller, relay, claim }))
     }
 

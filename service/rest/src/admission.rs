@@ -8,11 +8,13 @@ use axum::body::HttpBody as _;
 use axum::extract::Request;
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use holdfast_api::header;
-use holdfast_node::service::{Admission, Limit, Permit, Priority, SMALL_BYTES_MAX, Service};
-use http::{HeaderValue, Method};
+use holdfast_api::{header, path};
+use holdfast_node::service::{Admission, Limit, Permit, Priority, SMALL_BYTES_MAX, ServiceError};
+use http::Method;
 
-use crate::connection::OVERFLOW_TIMEOUT;
+use crate::App;
+use crate::authentication::{Identified, closing, is_public};
+use crate::connection::{ClientConnection, OVERFLOW_TIMEOUT};
 use crate::connections::OverflowConnection;
 use crate::error::ApiError;
 use crate::request::{Admitted, TXN_BODY_BYTES_MAX};
@@ -25,6 +27,12 @@ fn priority(method: &Method, route: &str) -> Priority {
         }
         Method::POST if route.ends_with("/keepalive") => Priority::Exempt,
         _ if route.ends_with("/force-release") || route.starts_with("/v1/cluster") => Priority::Admin,
+        // Access can be withdrawn under any load.
+        _ if route.starts_with("/v1/access/")
+            && ![path::ACCESS_SELF, path::ACCESS_CHECK].contains(&route) =>
+        {
+            Priority::Admin
+        }
         _ => Priority::Normal,
     }
 }
@@ -47,35 +55,62 @@ fn body_bytes(request: &Request, priority: Priority) -> Option<usize> {
 }
 
 /// Handles a request if the node has capacity for it, and rejects it otherwise.
-pub(super) async fn admit(service: &Service, request: Request, route: &str, next: Next) -> Response {
+pub(super) async fn admit(
+    app: &App,
+    identified: Identified,
+    connection: &ClientConnection,
+    request: Request,
+    route: &str,
+    next: Next,
+) -> Response {
+    let admission = app.service.admission();
+    let priority = priority(request.method(), route);
     let is_overflow = request.extensions().get::<OverflowConnection>().is_some();
-    let mut response = handle(service.admission(), request, route, is_overflow, next).await.into_response();
-    if is_overflow {
-        response.headers_mut().insert(http::header::CONNECTION, HeaderValue::from_static("close"));
+    let shared = if is_overflow { Ok(()) } else { share_connection(app, &identified, connection, route) };
+    // A connection beyond a limit gets one request, and only an urgent one.
+    let is_excess = is_overflow || shared.is_err();
+    if is_excess && priority == Priority::Normal {
+        let error = shared.err().unwrap_or_else(|| admission.reject(Limit::Connections));
+        return closing(ApiError::from(error).into_response());
     }
-    response
+    let response = handle(admission, identified, request, priority, is_excess, next).await.into_response();
+    if is_excess { closing(response) } else { response }
+}
+
+/// Counts a connection against the account of its first authenticated request.
+fn share_connection(
+    app: &App,
+    identified: &Identified,
+    connection: &ClientConnection,
+    route: &str,
+) -> Result<(), ServiceError> {
+    if let Some(account) = &identified.account
+        && connection.share().get().is_none()
+        && !is_public(route)
+    {
+        let share = app.service.admission().share_connection(account, app.connections.max())?;
+        connection.share().get_or_init(|| share);
+    }
+    Ok(())
 }
 
 async fn handle(
     admission: &Arc<Admission>,
+    Identified { caller, account }: Identified,
     mut request: Request,
-    route: &str,
-    is_overflow: bool,
+    priority: Priority,
+    is_excess: bool,
     next: Next,
 ) -> Result<Response, ApiError> {
-    let priority = priority(request.method(), route);
-    if is_overflow && priority == Priority::Normal {
-        return Err(admission.reject(Limit::Connections).into());
-    }
     let body_bytes = body_bytes(&request, priority);
-    let permit = Arc::new(admission.admit(priority, body_bytes.unwrap_or(0)).await?);
+    let permit = Arc::new(admission.admit_for(account.as_ref(), priority, body_bytes.unwrap_or(0)).await?);
     let only_reads = request.method().is_safe();
-    let admitted = Admitted::new(&mut request, Arc::clone(&permit));
+    let admitted = Admitted::new(&request, caller, Arc::clone(&permit));
     request.extensions_mut().insert(admitted.clone());
     if body_bytes.is_none() {
         request = request.map(|chunked| body::metered(chunked, Arc::clone(&permit)));
     }
-    if is_overflow {
+    if is_excess {
         request = request.map(|sent| body::within(sent, OVERFLOW_TIMEOUT));
     }
     let response = next.run(request).await;

@@ -19,9 +19,9 @@ use crate::{App, read, respond};
 
 pub(crate) async fn get(State(app): State<Arc<App>>, request: Request) -> Result<Response, ApiError> {
     let (context, _) = Context::split(request);
-    let admin = app.service.cluster_admin(&context.caller)?;
+    let reader = app.service.backup_reader(&context.caller).await?;
     let SnapshotQuery { consistency } = read::query(&context)?;
-    let Backup { manifest, parts } = admin.backup(consistency == Some(Consistency::Stale)).await?;
+    let Backup { manifest, parts } = reader.backup(consistency == Some(Consistency::Stale)).await?;
     let mut response = Response::new(Body::from_stream(parts));
     let headers = response.headers_mut();
     headers.insert(http::header::CONTENT_TYPE, HeaderValue::from_static(header::BACKUP));

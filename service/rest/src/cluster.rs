@@ -30,19 +30,19 @@ fn node_id(id: ApiNodeId, pointer: &str) -> Result<NodeId, ApiError> {
 /// `GET /v1/cluster`: this node's view, also while it waits or has no quorum.
 pub(crate) async fn status(State(app): State<Arc<App>>, request: Request) -> Result<Response, ApiError> {
     let (context, _) = Context::without_query(request)?;
-    Ok(ok(&app.service.cluster_status(&context.caller)?))
+    Ok(ok(&app.service.cluster_status(&context.caller).await?))
 }
 
 /// `GET /v1/cluster/gossip`: the health of all nodes, as far as this one knows it.
 pub(crate) async fn gossip(State(app): State<Arc<App>>, request: Request) -> Result<Response, ApiError> {
     let (context, _) = Context::without_query(request)?;
-    Ok(ok(&app.service.gossip_view(&context.caller)?))
+    Ok(ok(&app.service.gossip_view(&context.caller).await?))
 }
 
 /// `POST /v1/cluster/bootstrap`: make this node the first member of a new cluster.
 pub(crate) async fn bootstrap(State(app): State<Arc<App>>, request: Request) -> Result<Response, ApiError> {
     let (context, body) = Context::without_query(request)?;
-    let admin = app.service.cluster_admin(&context.caller)?;
+    let admin = app.service.cluster_admin(&context.caller).await?;
     let (BootstrapRequest { node_id: named, cluster_id }, _) = request::json(&context, body).await?;
     let Revised { value: (view, is_new), revision } =
         admin.bootstrap(node_id(named, "/node_id")?, cluster_id).await?;
@@ -52,7 +52,7 @@ pub(crate) async fn bootstrap(State(app): State<Arc<App>>, request: Request) -> 
 /// `POST /v1/cluster/members`: add a waiting node as a learner, or as an observer for good.
 pub(crate) async fn add(State(app): State<Arc<App>>, request: Request) -> Result<Response, ApiError> {
     let (context, body) = Context::without_query(request)?;
-    let admin = app.service.cluster_admin(&context.caller)?;
+    let admin = app.service.cluster_admin(&context.caller).await?;
     let (request, _) = request::json::<AddMemberRequest>(&context, body).await?;
     let AddMemberRequest { id, name, api, peer, gossip, role, expected_membership_log_id } = request;
     let suffrage = match role {
@@ -74,7 +74,7 @@ pub(crate) async fn set_address(
     request: Request,
 ) -> Result<Response, ApiError> {
     let (context, body) = Context::without_query(request)?;
-    let admin = app.service.cluster_admin(&context.caller)?;
+    let admin = app.service.cluster_admin(&context.caller).await?;
     let id = path_id(&id)?;
     let (request, _) = request::json::<SetAddressRequest>(&context, body).await?;
     let SetAddressRequest { api, peer, gossip, expected_membership_log_id: expected, local } = request;
@@ -108,7 +108,7 @@ pub(crate) async fn promote(
     request: Request,
 ) -> Result<Response, ApiError> {
     let (context, body) = Context::without_query(request)?;
-    let admin = app.service.cluster_admin(&context.caller)?;
+    let admin = app.service.cluster_admin(&context.caller).await?;
     let id = path_id(&id)?;
     let (PromoteRequest { expected_membership_log_id }, _) = request::json(&context, body).await?;
     Ok(ok(&admin.change_member(id, MemberChange::Promote, expected_membership_log_id).await?))
@@ -129,7 +129,7 @@ pub(crate) async fn remove(
     request: Request,
 ) -> Result<Response, ApiError> {
     let (context, _) = Context::split(request);
-    let admin = app.service.cluster_admin(&context.caller)?;
+    let admin = app.service.cluster_admin(&context.caller).await?;
     let id = path_id(&id)?;
     let RemoveQuery { expected_membership_log_id } = read::query(&context)?;
     Ok(ok(&admin.change_member(id, MemberChange::Remove, expected_membership_log_id).await?))
@@ -150,7 +150,7 @@ pub(crate) async fn level(State(app): State<Arc<App>>, request: Request) -> Resu
 /// `POST /v1/cluster/level`: raise the cluster level.
 pub(crate) async fn raise_level(State(app): State<Arc<App>>, request: Request) -> Result<Response, ApiError> {
     let (context, body) = Context::without_query(request)?;
-    let admin = app.service.cluster_admin(&context.caller)?;
+    let admin = app.service.cluster_admin(&context.caller).await?;
     let (RaiseLevelRequest { level }, _) = request::json(&context, body).await?;
     let view = admin.raise_level(Level(level)).await?;
     if level < view.value.level {
@@ -164,7 +164,7 @@ pub(crate) async fn raise_level(State(app): State<Arc<App>>, request: Request) -
 /// `POST /v1/cluster/transfer-leader`: hand the leadership over.
 pub(crate) async fn transfer(State(app): State<Arc<App>>, request: Request) -> Result<Response, ApiError> {
     let (context, body) = Context::without_query(request)?;
-    let admin = app.service.cluster_admin(&context.caller)?;
+    let admin = app.service.cluster_admin(&context.caller).await?;
     let (TransferRequest { to }, _) = request::json(&context, body).await?;
     let to = to.map(|to| node_id(to, "/to")).transpose()?;
     Ok(ok(&admin.transfer_leader(to).await?))
@@ -177,7 +177,7 @@ pub(crate) async fn rebuild(
     request: Request,
 ) -> Result<Response, ApiError> {
     let (context, _) = Context::without_query(request)?;
-    let admin = app.service.cluster_admin(&context.caller)?;
+    let admin = app.service.cluster_admin(&context.caller).await?;
     let id = path_id(&id)?;
     let Revised { value: rebuilt, revision } = admin.rebuild_member(id).await?;
     Ok(respond::json(StatusCode::OK, &RebuildView { id: ApiNodeId(id.as_u64()), rebuilt }, revision))

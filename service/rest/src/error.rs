@@ -2,16 +2,19 @@
 //! statuses.
 
 use axum::response::{IntoResponse, Response};
+use holdfast_api::access::QuotaView;
 use holdfast_api::claims::EndReason as ApiEndReason;
 use holdfast_api::error::StuckView;
 use holdfast_api::locks::HolderView;
 use holdfast_api::{ErrorCode, Problem, header};
+use holdfast_core::access::{self, QuotaExceeded};
 use holdfast_core::domain::{EndReason, Holder, LockKind, Rejection, StuckWait};
 use holdfast_core::{InvalidName, Revision};
 use holdfast_node::auth::Denial;
 use holdfast_node::service::{ClusterRefusal, ServiceError};
 use http::{HeaderValue, StatusCode};
 
+use crate::access::rights;
 use crate::lock_names::{api_mode, api_name, kind_and_name};
 
 /// A rejected or failed request, with the problem document to send.
@@ -76,6 +79,7 @@ impl From<ServiceError> for ApiError {
             ServiceError::Rejected(rejection) => from_rejection(*rejection),
             ServiceError::RejectedUnderKey(rejection) => stored_under_key(from_rejection(*rejection)),
             ServiceError::Denied(denial) => unauthenticated(denial),
+            ServiceError::Unauthenticated(detail) => unchanged(ErrorCode::Unauthenticated, &detail),
             ServiceError::NoLeader(detail) => no_leader(detail),
             ServiceError::ShuttingDown(detail) => retry_later(ErrorCode::ShuttingDown, detail),
             ServiceError::NotBootstrapped => not_bootstrapped(),
@@ -163,6 +167,31 @@ fn unauthenticated(denial: Denial) -> ApiError {
         Denial::WrongToken => "the admin token is not valid on this node; nothing was changed",
     };
     ApiError::new(ErrorCode::Unauthenticated, detail)
+}
+
+/// Returns an error whose detail ends by saying that the request had no effect.
+fn unchanged(code: ErrorCode, cause: &str) -> ApiError {
+    const UNCHANGED: &str = "; nothing was changed";
+    ApiError::new(code, format!("{}{UNCHANGED}", cause.trim_end_matches(UNCHANGED)))
+}
+
+/// Converts a denial by the policy. The authentication middleware adds the hint.
+fn denied(denial: &access::Denial) -> ApiError {
+    if matches!(denial, access::Denial::ClaimTaken { .. }) {
+        return from_rejection(Rejection::ClaimConflict);
+    }
+    let code = if denial.is_unauthenticated() { ErrorCode::Unauthenticated } else { ErrorCode::Forbidden };
+    let mut error = unchanged(code, &denial.to_string());
+    error.0.missing = denial.need().map(|need| Box::new(rights::right(need)));
+    error
+}
+
+fn quota_exceeded(exceeded: &QuotaExceeded) -> ApiError {
+    let QuotaExceeded { target, quota, limit, used } = exceeded;
+    let mut error = unchanged(ErrorCode::Forbidden, &exceeded.to_string());
+    let (name, resource) = (target.clone(), quota.as_str().to_owned());
+    error.0.quota = Some(Box::new(QuotaView { name, resource, used: Some(*used), limit: Some(*limit) }));
+    error
 }
 
 fn retry_later(code: ErrorCode, detail: impl Into<String>) -> ApiError {
@@ -282,7 +311,11 @@ pub(crate) fn from_rejection(rejection: Rejection) -> ApiError {
                 ),
             )
         }
-        Rejection::WouldDeadlock { stuck } => would_deadlock(stuck),
+        Rejection::WouldDeadlock { stuck } => would_deadlock(stuck, 0),
+        Rejection::WouldDeadlockWithHidden { stuck, hidden } => would_deadlock(stuck, hidden),
+        Rejection::Denied(denial) => denied(&denial),
+        Rejection::QuotaExceeded(exceeded) => quota_exceeded(&exceeded),
+        Rejection::InvalidAccess(invalid) => ApiError::new(Code::InvalidField, invalid.to_string()),
         Rejection::ClaimConflict => ApiError::new(
             Code::ClaimConflict,
             "a claim with this id already exists with different parameters",
@@ -368,8 +401,8 @@ fn bound(what: &str, max: u64) -> ApiError {
     overloaded(format!("limit of {max} {what} reached; nothing was changed"))
 }
 
-/// Returns the error for a wait that would deadlock, with the cycle of waits.
-fn would_deadlock(stuck: Vec<StuckWait>) -> ApiError {
+/// Returns the error for a wait that would deadlock, with the waits of the cycle that the caller may read.
+fn would_deadlock(stuck: Vec<StuckWait>, hidden: u64) -> ApiError {
     let wait = |StuckWait { session, session_name, lock, namespace }| StuckView {
         session: String::from(session),
         session_name: Some(session_name).filter(|name| !name.is_empty()),
@@ -379,6 +412,8 @@ fn would_deadlock(stuck: Vec<StuckWait>) -> ApiError {
     let stuck: Vec<_> = stuck.into_iter().map(wait).collect();
     let ways =
         stuck.iter().map(|wait| format!("session {} waits for {}", wait.session, wait.waits_for.as_str()));
+    let ways = ways
+        .chain((hidden != 0).then(|| format!("and {hidden} waits on locks that the caller may not read")));
     let detail = format!("waiting would cause a deadlock: {}", ways.collect::<Vec<_>>().join(", "));
     ApiError::new(ErrorCode::WouldDeadlock, detail).map(|problem| problem.with_stuck(stuck))
 }

@@ -4,8 +4,10 @@
 //! crate and `holdfast-api` know HTTP status codes.
 
 mod abandoned;
+mod access;
 mod acquire;
 mod admission;
+mod authentication;
 mod backup;
 mod browser;
 mod claims;
@@ -66,6 +68,7 @@ impl App {
     /// Serves requests until `stop` is cancelled, and then for a limited time those in flight.
     pub async fn serve(self: Arc<Self>, listener: TcpListener, stop: CancellationToken) {
         let connections = Arc::clone(&self.connections);
-        server::serve(listener, router::router(self), connections, stop).await;
+        let tls = self.service.tls().cloned();
+        server::serve_with(tls, listener, router::router(self), connections, stop).await;
     }
 }

@@ -95,7 +95,7 @@ pub(crate) async fn force_release(
 ) -> Result<Response, ApiError> {
     let (context, body) = Context::without_query(request)?;
     let lock = lock_ref(ContestKind::Lock, namespace, lock)?;
-    let admin = app.service.lock_admin(&context.caller, lock.clone())?;
+    let admin = app.service.lock_admin(&context.caller, lock.clone()).await?;
     let (ForceReleaseRequest { fencing_token, reason }, sent) = request::json(&context, body).await?;
     let reason = short_text("/reason", reason, limits::REASON_BYTES_MAX)?;
     let token = FencingToken::of_grant(Revision::new(fencing_token));

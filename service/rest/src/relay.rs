@@ -109,6 +109,14 @@ impl HttpRelay {
         lock(&self.request).body = body;
     }
 
+    /// Replaces the client's idempotency key with one in hex.
+    pub(crate) fn set_idempotency_key(&self, key: &str) {
+        let mut request = lock(&self.request);
+        if let Some((_, value)) = request.headers.iter_mut().find(|(name, _)| name == "idempotency-key") {
+            *value = HeaderValue::from_str(key).expect("hex digits are ASCII");
+        }
+    }
+
     /// Relays a `POST` as a `PUT` of the id that this node chose, which is safe to retry.
     pub(crate) fn put_at(&self, path: &str) {
         let mut request = lock(&self.request);

@@ -14,9 +14,9 @@ use holdfast_api::config::WriteGuard;
 use holdfast_api::{ErrorCode, Problem, header};
 use holdfast_core::domain::{Guard, ReplayKey};
 use holdfast_core::{FencingToken, NamespaceName, Revision, limits};
-use holdfast_node::auth::Identity;
+use holdfast_node::auth::Authenticated;
 use holdfast_node::service::{Caller, Permit};
-use http::header::{AUTHORIZATION, CONTENT_ENCODING};
+use http::header::CONTENT_ENCODING;
 use http::{HeaderMap, HeaderValue, Method, Uri};
 pub(crate) use json::{json, json_up_to};
 use serde_json::{Map, Value};
@@ -46,6 +46,9 @@ const BODY_SLOW_AFTER: Duration = Duration::from_millis(250);
 /// The largest idempotency key: a UUID with a prefix is far shorter.
 pub(super) const IDEMPOTENCY_KEY_BYTES_MAX: usize = 256;
 
+/// The first part of every idempotency scope and derived id, as in the records that earlier releases stored.
+const SCOPE: &[u8] = b"anonymous";
+
 /// The request extension of an admitted request.
 #[derive(Clone)]
 pub(crate) struct Admitted {
@@ -54,17 +57,23 @@ pub(crate) struct Admitted {
 }
 
 impl Admitted {
-    pub(crate) fn new(request: &mut Request, permit: Arc<Permit>) -> Self {
-        let identity = identity(request.headers_mut());
+    pub(crate) fn new(request: &Request, identity: Authenticated, permit: Arc<Permit>) -> Self {
         let relay = Arc::new(HttpRelay::of(request, Arc::clone(&permit)));
         let is_relayed = request.headers().contains_key(header::FORWARDED);
         // The router has set it.
         let id =
             request.headers().get(header::REQUEST_ID).and_then(|id| id.to_str().ok()).unwrap_or_default();
-        let caller =
-            Caller::new(identity, permit).with_request_id(id).with_relay(Arc::clone(&relay) as _, is_relayed);
+        let caller = with_relay(Caller::new(identity, permit).with_request_id(id), &relay, is_relayed);
         Self { caller: Arc::new(caller), relay }
     }
+}
+
+/// Lets a request be relayed, unless the policy is enforced for it: the leader would execute it unchecked.
+pub(crate) fn with_relay(caller: Caller, relay: &Arc<HttpRelay>, is_relayed: bool) -> Caller {
+    if caller.requester().is_enforced {
+        return caller;
+    }
+    caller.with_relay(Arc::clone(relay) as _, is_relayed)
 }
 
 /// The parts of a request besides its path parameters and body.
@@ -127,7 +136,9 @@ impl Context {
         Ok(Some(text))
     }
 
-    /// The `Idempotency-Key`, if one was sent.
+    /// The `Idempotency-Key`, if one was sent. That of a subject is hashed with the subject, so no two subjects share a key.
+    ///
+    /// The relay gets the same key, so that a retry finds its record whichever release the leader runs.
     pub(crate) fn idempotency_key(&self) -> Result<Option<String>, ApiError> {
         let Some(key) = self.text_header(header::IDEMPOTENCY_KEY)? else { return Ok(None) };
         let key = key.trim().trim_matches('"').trim();
@@ -137,7 +148,10 @@ impl Context {
                 &format!("must be 1 to {IDEMPOTENCY_KEY_BYTES_MAX} bytes long"),
             ));
         }
-        Ok(Some(key.to_owned()))
+        let Some(subject) = self.caller.requester().subject() else { return Ok(Some(key.to_owned())) };
+        let key = hex(&digest(&[subject.as_str().as_bytes(), key.as_bytes()]));
+        self.relay.set_idempotency_key(&key);
+        Ok(Some(key))
     }
 
     /// The replay key of this request, if it carries an `Idempotency-Key`.
@@ -147,7 +161,7 @@ impl Context {
     pub(crate) fn replay_key(&self, namespace: &str, body: &[u8]) -> Result<Option<ReplayKey>, ApiError> {
         let Some(key) = self.idempotency_key()? else { return Ok(None) };
         let scope = digest(&[
-            self.caller.identity().scope().as_bytes(),
+            SCOPE,
             namespace.as_bytes(),
             self.method.as_str().as_bytes(),
             self.uri.path().as_bytes(),
@@ -185,40 +199,21 @@ impl Context {
     /// gets the same id, and is random otherwise.
     pub(crate) fn chosen_id(&self) -> Result<String, ApiError> {
         let bytes: [u8; 32] = match self.idempotency_key()? {
-            Some(key) => digest(&[
-                self.caller.identity().scope().as_bytes(),
-                self.method.as_str().as_bytes(),
-                self.uri.path().as_bytes(),
-                key.as_bytes(),
-            ]),
+            Some(key) => {
+                digest(&[SCOPE, self.method.as_str().as_bytes(), self.uri.path().as_bytes(), key.as_bytes()])
+            }
             None => rand::random(),
         };
-        Ok(bytes[..16].iter().map(|byte| format!("{byte:02x}")).collect())
+        Ok(hex(&bytes[..16]))
     }
 }
 
-/// Returns the caller's identity from `Authorization`. Anything other than a single bearer token (RFC 6750)
-/// counts as anonymous, because a proxy may have added its own credentials.
-fn identity(headers: &mut HeaderMap) -> Identity {
-    if !headers.contains_key(AUTHORIZATION) {
-        return Identity::Anonymous;
-    }
-    for (_, value) in headers.iter_mut().filter(|(name, _)| *name == AUTHORIZATION) {
-        // The header is forwarded to the leader, but must never be logged.
-        value.set_sensitive(true);
-    }
-    let mut values = headers.get_all(AUTHORIZATION).iter();
-    let (Some(only), None) = (values.next(), values.next()) else { return Identity::Anonymous };
-    match only.as_bytes().split_first_chunk::<7>() {
-        Some((scheme, token)) if scheme.eq_ignore_ascii_case(b"Bearer ") => {
-            Identity::bearer(token.trim_ascii())
-        }
-        Some(_) | None => Identity::Anonymous,
-    }
+pub(crate) fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// Hashes the parts with SHA-256, each prefixed with its length so that the encoding is unambiguous.
-fn digest(parts: &[&[u8]]) -> [u8; 32] {
+pub(crate) fn digest(parts: &[&[u8]]) -> [u8; 32] {
     let mut hash = Sha256::new();
     for part in parts {
         hash.update((part.len() as u64).to_be_bytes());

@@ -15,12 +15,13 @@ use holdfast_node::metrics::RequestLabels;
 use holdfast_node::service::Service;
 use tracing::Instrument;
 
+use crate::connection::ClientConnection;
 use crate::error::{self, ApiError};
 use crate::explain::Explaining;
 use crate::respond::node_header;
 use crate::{
-    App, admission, backup, browser, claims, cluster, config, elections, history, lock_sets, locks,
-    namespaces, openapi, pages, request, sessions, txn, unread_body, watch,
+    App, access, authentication, backup, browser, claims, cluster, config, elections, history, lock_sets,
+    locks, namespaces, openapi, pages, request, sessions, txn, unread_body, watch,
 };
 
 /// The header values that name this node and its cluster, built once.
@@ -44,7 +45,7 @@ impl NodeHeaders {
     }
 }
 
-/// The routes of the REST API. They are a list, because a router cannot enumerate its routes.
+/// The routes that every access mode has. They are a list, because a router cannot enumerate its routes.
 pub(crate) fn routes() -> Vec<(String, MethodRouter<Arc<App>>)> {
     let namespace = "/v1/namespaces/{namespace}";
     let lock = "/v1/namespaces/{namespace}/locks/{lock}";
@@ -103,7 +104,8 @@ pub(crate) fn routes() -> Vec<(String, MethodRouter<Arc<App>>)> {
 /// Returns the routes with their middleware.
 pub(crate) fn router(app: Arc<App>) -> Explaining {
     let conditions = axum::middleware::from_fn(request::conditions::reject_unsupported);
-    let routes = routes().into_iter().fold(Router::new(), |router, (path, methods)| {
+    let of_access = if app.service.tls().is_some() { access::routes() } else { Vec::new() };
+    let routes = routes().into_iter().chain(of_access).fold(Router::new(), |router, (path, methods)| {
         router.route(&path, methods.route_layer(conditions.clone()))
     });
     let routes = routes
@@ -115,8 +117,13 @@ pub(crate) fn router(app: Arc<App>) -> Explaining {
     Explaining::new(routes)
 }
 
-async fn no_route(request: Request) -> ApiError {
-    ApiError::new(ErrorCode::RouteNotFound, request::target::no_route(request.uri().path()))
+async fn no_route(State(app): State<Arc<App>>, request: Request) -> ApiError {
+    let path = request.uri().path();
+    let mut detail = request::target::no_route(path);
+    if path.starts_with("/v1/access/") && app.service.tls().is_none() {
+        detail.push_str("; this node has no access control: it runs with `--access open`");
+    }
+    ApiError::new(ErrorCode::RouteNotFound, detail)
 }
 
 /// Returns the request's id: the client's if it is usable, else a new one.
@@ -153,7 +160,7 @@ async fn around(State(app): State<Arc<App>>, mut request: Request, next: Next) -
     {
         ApiError::from(closed).into_response()
     } else {
-        admission::admit(&app.service, request, route, next).instrument(span.clone()).await
+        authentication::handle(&app, request, route, next).instrument(span.clone()).await
     };
     drop(in_flight);
     if is_router_rejection(&response) {
@@ -183,7 +190,9 @@ async fn around(State(app): State<Arc<App>>, mut request: Request, next: Next) -
 
 /// Returns whether another node relayed the request to a third one, which had this address before.
 fn is_for_another(app: &App, request: &Request) -> bool {
+    // Over TLS, the header is a client's, and is rejected as such.
     request.headers().get(header::FORWARDED_TO).is_some_and(|meant| *meant != app.headers.served_by)
+        && !request.extensions().get().is_some_and(ClientConnection::is_tls)
 }
 
 /// Returns whether the router rejected the path before a handler saw it, which it does in plain text.

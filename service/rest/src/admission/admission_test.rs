@@ -30,6 +30,7 @@ fn keepalives_and_releases_are_exempt_and_administration_has_its_own_priority() 
         ("POST", "/v1/namespaces/{namespace}/locks/{lock}/force-release"),
         ("GET", "/v1/cluster"),
         ("POST", "/v1/cluster/transfer-leader"),
+        ("DELETE", "/v1/access/bindings/{name}"),
     ] {
         assert_eq!(priority_of(method, route), Priority::Admin, "{method} {route}");
     }
@@ -40,6 +41,7 @@ fn keepalives_and_releases_are_exempt_and_administration_has_its_own_priority() 
         ("DELETE", "/v1/namespaces/{namespace}/config/{*key}"),
         ("DELETE", "/v1/namespaces/{namespace}"),
         ("POST", "/v1/namespaces/{namespace}/txn"),
+        ("POST", "/v1/access/check"),
         ("GET", "unmatched"),
     ] {
         assert_eq!(priority_of(method, route), Priority::Normal, "{method} {route}");

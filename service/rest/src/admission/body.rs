@@ -8,9 +8,8 @@ use std::time::Duration;
 use axum::body::{Body, HttpBody};
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
-use holdfast_node::service::Permit;
+use holdfast_node::service::{Charge, Permit};
 use hyper::body::{Frame, SizeHint};
-use tokio::sync::OwnedSemaphorePermit;
 
 /// The part of a large response that is sent at once. A connection buffers no more than this beside what is counted.
 pub(super) const SLICE_BYTES: usize = 64 << 10;
@@ -39,7 +38,7 @@ pub(super) fn within(body: Body, timeout: Duration) -> Body {
 }
 
 /// Sends a response body slice by slice, and keeps its charge until the last one.
-pub(super) fn sliced(body: Body, charge: OwnedSemaphorePermit) -> Body {
+pub(super) fn sliced(body: Body, charge: Charge) -> Body {
     Body::new(Sliced { body, rest: Bytes::new(), _charge: charge })
 }
 
@@ -47,7 +46,7 @@ struct Sliced {
     body: Body,
     /// The bytes that were taken from the body and are not sent yet.
     rest: Bytes,
-    _charge: OwnedSemaphorePermit,
+    _charge: Charge,
 }
 
 impl HttpBody for Sliced {

@@ -24,12 +24,13 @@ mod unions;
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
+use holdfast_api::access::AccessStatus;
 use holdfast_api::{ErrorCode, Problem, header};
 pub(super) use page::{file, index, show, to_page};
 use serde_json::{Map, Value, json};
 
 use crate::openapi::route::{
-    ADMIN_TOKEN, Route, Schemas, by_status, error_response_name, header_references, reference,
+    ADMIN_TOKEN, BEARER_TOKEN, Route, Schemas, by_status, error_response_name, header_references, reference,
 };
 use crate::pages;
 
@@ -97,7 +98,14 @@ fn document(groups: Vec<RouteGroup>) -> Value {
                     "scheme": "bearer",
                     "description": "One of the tokens in the nodes' `--admin-token-file`. Required for \
                         cluster changes, backups and forced lock releases. Nodes that run \
-                        without a token file require no token.",
+                        without a token file require no token. In the secure modes, the token of a subject that has the \
+                        operation's right works too.",
+                },
+                BEARER_TOKEN: {
+                    "type": "http",
+                    "scheme": "bearer",
+                    "description": "A ServiceAccount token, an OIDC token, a static token or the admin token. Mode \
+                        `enforced` requires one of these or a client certificate.",
                 },
             },
         },
@@ -105,10 +113,13 @@ fn document(groups: Vec<RouteGroup>) -> Value {
 }
 
 /// Returns the schemas by name, with the store's limits.
-fn described(schemas: Schemas) -> Map<String, Value> {
+fn described(mut schemas: Schemas) -> Map<String, Value> {
+    let access = reference::<AccessStatus>(&mut schemas);
     let value = |schema| serde_json::to_value(schema).expect("a schema is plain data");
     let mut schemas: Map<String, Value> =
         schemas.into_iter().map(|(name, schema)| (name, value(schema))).collect();
+    // The response is a `ClusterStatus`, but generated clients know it by this name.
+    schemas["ClusterView"]["properties"]["access"] = access;
     bounds::add_limits(&mut schemas);
     unions::reshape(&mut schemas);
     schemas

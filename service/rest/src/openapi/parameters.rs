@@ -11,7 +11,7 @@ use crate::request::IDEMPOTENCY_KEY_BYTES_MAX;
 const SEGMENT: &str = "[A-Za-z0-9][A-Za-z0-9._:-]{0,127}";
 
 /// Describes a path parameter, by the name that the router uses.
-pub(super) fn in_path(name: &str, method: &str) -> Value {
+pub(super) fn in_path(name: &str, method: &str, path: &str) -> Value {
     let segments = format!("{SEGMENT}(/{SEGMENT})*");
     // Only the server creates ids with this prefix, but any client may use them.
     let own = if method == "put" { "(?!c-)" } else { "" };
@@ -40,6 +40,11 @@ pub(super) fn in_path(name: &str, method: &str) -> Value {
             let about = "Config key: segments separated by `/`. Send `/` either literally or as `%2F`.";
             (about, format!("{segment}(/{segment})*"), limits::KEY_BYTES_MAX, "app/settings")
         }
+        "name" if path.contains("/revocations/") => {
+            let about = "The subject. Encode each `/` as `%2F`.";
+            (about, r"[a-z]+:[^\x00-\x1f\x7f-\x9f]+".to_owned(), 512, "token:retired")
+        }
+        "name" => ("Name of the record.", SEGMENT.to_owned(), limits::ID_BYTES_MAX, "reports"),
         "id" => ("Node id.", "(?!0{16})[0-7][0-9a-f]{15}".to_owned(), 16, "000000000000002a"),
         "code" => {
             let schema = json!({ "type": "string", "enum": ErrorCode::ALL.map(ErrorCode::as_str).to_vec() });

@@ -12,13 +12,17 @@ use utoipa::openapi::path::ParameterIn;
 use utoipa::openapi::{RefOr, schema::Schema};
 use utoipa::{IntoParams, ToSchema};
 
-use crate::admission;
 use crate::openapi::bounds::narrow;
 use crate::openapi::parameters::{self, RequestHeader};
 use crate::request::OCTETS;
+use crate::{admission, authentication};
 
-/// The name of the only security scheme.
+/// The security scheme of the routes that need a token in mode `open` too.
 pub(super) const ADMIN_TOKEN: &str = "adminToken";
+/// The security scheme of all other routes, in the secure modes.
+pub(super) const BEARER_TOKEN: &str = "bearerToken";
+/// The field of an operation that names the right it needs. The introduction lists its values.
+pub(super) const RIGHT_FIELD: &str = "x-holdfast-right";
 
 /// Schemas by name, with one entry per reference.
 pub(super) type Schemas = Vec<(String, RefOr<Schema>)>;
@@ -35,6 +39,8 @@ pub(super) struct Route {
     successes: BTreeMap<u16, SuccessResponse>,
     /// Whether the route requires an admin token if the nodes have one.
     administers: bool,
+    /// What the caller needs in mode `enforced`.
+    right: Option<&'static str>,
     /// The error codes that the route can return.
     pub(super) errors: BTreeSet<ErrorCode>,
     /// The schemas that the route references.
@@ -68,6 +74,10 @@ impl Route {
             // Every route rejects unknown query parameters.
             errors.insert(ErrorCode::InvalidField);
         }
+        let is_public = authentication::is_public(path);
+        if !is_public {
+            errors.extend([ErrorCode::Unauthenticated, ErrorCode::Forbidden]);
+        }
         if !path.starts_with("/v1/cluster") {
             errors.insert(ErrorCode::ShuttingDown);
         }
@@ -75,7 +85,7 @@ impl Route {
             errors.insert(ErrorCode::NamespaceNotFound);
         }
         let names = path.split('{').skip(1).filter_map(|rest| rest.split_once('}'));
-        let parameters: Vec<Value> = names.map(|(name, _)| parameters::in_path(name, method)).collect();
+        let parameters: Vec<Value> = names.map(|(name, _)| parameters::in_path(name, method, path)).collect();
         if !parameters.is_empty() {
             errors.insert(ErrorCode::InvalidName);
         }
@@ -89,6 +99,7 @@ impl Route {
             body: None,
             successes: BTreeMap::new(),
             administers: false,
+            right: is_public.then_some("none"),
             errors,
             schemas: Schemas::new(),
         }
@@ -129,7 +140,13 @@ impl Route {
     /// Marks an admin route: one that overrides other clients, changes the cluster, or copies all its data.
     pub(super) fn administers(mut self) -> Self {
         self.administers = true;
-        self.refuses(&[ErrorCode::Unauthenticated])
+        self.needs("admin")
+    }
+
+    /// Declares the right that the caller needs.
+    pub(super) fn needs(mut self, right: &'static str) -> Self {
+        self.right = Some(right);
+        self
     }
 
     /// Adds the errors of a route that needs the leader.
@@ -265,6 +282,21 @@ impl Route {
         self
     }
 
+    /// Adds the response of a list of policy records.
+    pub(super) fn gives_records<T: ToSchema>(mut self, example: &Value) -> Self {
+        let schema = json!({
+            "type": "object",
+            "title": format!("{}List", T::name()),
+            "required": ["items", "revision"],
+            "properties": {
+                "items": { "type": "array", "items": reference::<T>(&mut self.schemas) },
+                "revision": { "type": "integer", "minimum": 0, "description": "Store revision at which the list was read." },
+            },
+        });
+        let content = json!({ "schema": schema, "example": { "items": [example], "revision": 812 } });
+        self.success(200, "The records, sorted by name.", Some(("application/json", content)))
+    }
+
     /// Adds a JSON response that has no schema type.
     pub(super) fn gives_json(self, status: u16, about: &'static str, example: Value) -> Self {
         let schema = json!({ "type": "object", "additionalProperties": true });
@@ -305,9 +337,13 @@ impl Route {
         if let Some(body) = &self.body {
             members.insert("requestBody".to_owned(), body.clone());
         }
-        if self.administers {
-            // The empty requirement is for nodes without tokens.
-            members.insert("security".to_owned(), json!([{ ADMIN_TOKEN: [] }, {}]));
+        if let Some(right) = self.right {
+            members.insert(RIGHT_FIELD.to_owned(), right.into());
+        }
+        if !authentication::is_public(self.path) {
+            let scheme = if self.administers { ADMIN_TOKEN } else { BEARER_TOKEN };
+            // The empty requirement is for client certificates, and for nodes that require no token.
+            members.insert("security".to_owned(), json!([{ scheme: [] }, {}]));
         }
         operation
     }

@@ -5,7 +5,8 @@ use std::path::Path;
 
 use serde_json::Value;
 
-use super::text;
+use super::route::RIGHT_FIELD;
+use super::{INTRODUCTION, text};
 
 fn document() -> Value {
     serde_json::from_str(text()).unwrap()
@@ -73,8 +74,24 @@ fn every_reference_resolves_and_every_component_is_used() {
 fn the_document_has_exactly_the_paths_of_the_router() {
     let document = document();
     let described: BTreeSet<String> = document["paths"].as_object().unwrap().keys().cloned().collect();
-    let routed = crate::router::routes().into_iter().map(|(path, _)| path.replace("{*", "{"));
+    let routed = crate::router::routes()
+        .into_iter()
+        .chain(crate::access::routes())
+        .map(|(path, _)| path.replace("{*", "{"));
     assert_eq!(described, routed.collect());
+}
+
+#[test]
+fn every_operation_declares_a_right_that_the_introduction_explains() {
+    let document = document();
+    for (path, operations) in document["paths"].as_object().unwrap() {
+        for (method, operation) in operations.as_object().unwrap() {
+            let right = operation[RIGHT_FIELD].as_str();
+            let right = right.unwrap_or_else(|| panic!("{method} {path} declares no right: call `needs`"));
+            let mut rows = INTRODUCTION.lines().filter_map(|line| line.split('|').nth(1));
+            assert!(rows.any(|values| values.contains(&format!("`{right}`"))), "{method} {path}: {right}");
+        }
+    }
 }
 
 #[test]

@@ -127,7 +127,8 @@ fn config_change(change: &Change, revision: Revision) -> Option<ConfigChange> {
         | Change::SetQueued { .. }
         | Change::SetGranted { .. }
         | Change::Proclaimed { .. }
-        | Change::SessionOwns { .. } => None,
+        | Change::SessionOwns { .. }
+        | Change::PolicyChanged => None,
     }
 }
 
@@ -167,7 +168,8 @@ fn lock_change(change: &Change, revision: Revision) -> Option<LockChange> {
         | Change::ConfigDeleted { .. }
         | Change::SetQueued { .. }
         | Change::SetGranted { .. }
-        | Change::SessionOwns { .. } => None,
+        | Change::SessionOwns { .. }
+        | Change::PolicyChanged => None,
     }
 }
 
@@ -206,7 +208,8 @@ fn session_change(change: &Change) -> Option<SessionChange> {
         | Change::SetQueued { .. }
         | Change::SetGranted { .. }
         | Change::Proclaimed { .. }
-        | Change::SessionOwns { .. } => None,
+        | Change::SessionOwns { .. }
+        | Change::PolicyChanged => None,
     }
 }
 
@@ -236,6 +239,7 @@ fn problem(reason: &WatchEndReason) -> Problem {
             ErrorCode::HistoryChanged,
             "the store was restored from a backup; restart the watch with initial=state",
         ),
+        WatchEndReason::Denied(error) => ServiceError::clone(error).into(),
         WatchEndReason::Failed { reason } => {
             error::outcome_unknown(format!("failed to read the node's state: {reason}"), true)
         }

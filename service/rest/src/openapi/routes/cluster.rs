@@ -51,14 +51,14 @@ pub(super) fn routes() -> Vec<Route> {
     };
     let promote = PromoteRequest { expected_membership_log_id: membership() };
     vec![
-        Route::get("/v1/cluster", "getCluster", "Get this node's view of the cluster")
+        Route::get("/v1/cluster", "getCluster", "Get this node's view of the cluster").needs("monitor")
             .about("Served locally, even if the node has no leader or has not yet joined a cluster.")
             .gives::<ClusterView>(
                 200,
                 "The cluster status.",
                 &[golden!("cluster"), golden!("cluster_waiting")],
             ),
-        Route::get("/v1/cluster/gossip", "getGossip", "Get this node's gossip view of all nodes")
+        Route::get("/v1/cluster/gossip", "getGossip", "Get this node's gossip view of all nodes").needs("monitor")
             .about(
                 "Served locally, and needs no leader. A node with gossip disabled lists only itself. The \
                  view is advisory: a node that is marked dead remains a member, and no session or lock is \
@@ -129,7 +129,7 @@ pub(super) fn routes() -> Vec<Route> {
             .asks_the_leader()
             .refuses(&[ErrorCode::MemberNotFound, ErrorCode::NotCaughtUp, ErrorCode::ChangeInFlight])
             .gives::<TransferView>(200, "The leader after the transfer.", &[golden!("transfer")]),
-        Route::get("/v1/cluster/level", "getClusterLevel", "Get the cluster level and the members' versions")
+        Route::get("/v1/cluster/level", "getClusterLevel", "Get the cluster level and the members' versions").needs("monitor")
             .about(
                 "The node that receives the request calls every member, and needs no leader. A member that does not \
                  respond within a second is listed without `version` and `supported_level`.",
@@ -155,7 +155,7 @@ pub(super) fn routes() -> Vec<Route> {
                  interrupted download leaves a truncated file, so check it with `holdfast backup verify`.",
             )
             .queries::<SnapshotQuery>(&[])
-            .administers()
+            .administers().needs("backup")
             .asks_the_leader()
             .refuses(&[ErrorCode::RevisionNotReached, ErrorCode::ShuttingDown])
             .gives_bytes(200, "The backup file.", header::BACKUP)

@@ -20,6 +20,7 @@ pub(super) fn routes() -> Vec<Route> {
     let mut routes = item_routes();
     routes.extend(history_routes());
     let watch = Route::get("/v1/namespaces/{namespace}/watch", "watchConfig", "Watch config items")
+        .needs("read keys")
         .about(
             "Delivers every change exactly once and in order, with one event per revision. `prefix` can be \
              repeated. With `initial=state`, the stream starts with the current items.",
@@ -38,6 +39,7 @@ fn item_routes() -> Vec<Route> {
     let unmet = [ErrorCode::RevisionMismatch, ErrorCode::StaleToken];
     vec![
         Route::put(ONE, "putConfig", "Write a config item")
+            .needs("write keys")
             .about(
                 "The request body is stored as the value, together with its `Content-Type`. Use `If-Match` \
                  or `If-None-Match` for a compare-and-swap, and `Holdfast-Guard` to write only while a lock \
@@ -56,6 +58,7 @@ fn item_routes() -> Vec<Route> {
             .with_headers(201, &["ETag"])
             .with_headers(200, &["ETag"]),
         Route::get(ONE, "getConfig", "Read a config item")
+            .needs("read keys")
             .about(
                 "The response body is the raw value, with its media type. Use `at_revision` to read an \
                  earlier version.",
@@ -70,12 +73,14 @@ fn item_routes() -> Vec<Route> {
             .with_headers(200, &["ETag"])
             .with_headers(304, &["ETag"]),
         Route::delete(ONE, "deleteConfig", "Delete a config item")
+            .needs("write keys")
             .request_headers(&conditions)
             .asks_the_leader()
             .replays()
             .refuses(&unmet)
             .gives_nothing(204, "The item was deleted, or did not exist."),
         Route::get("/v1/namespaces/{namespace}/config", "listConfig", "List config items")
+            .needs("read keys")
             .about(
                 "All pages of a list are read at the same revision. Set `values=true` to include the values.",
             )
@@ -84,6 +89,7 @@ fn item_routes() -> Vec<Route> {
             .refuses(&[ErrorCode::OutOfRange, ErrorCode::FutureRevision, ErrorCode::RevisionCompacted])
             .gives::<ConfigList>(200, "A page of items, sorted by key.", &[golden!("config_list")]),
         Route::post("/v1/namespaces/{namespace}/txn", "transact", "Run a transaction")
+            .needs("write keys")
             .about(
                 "Runs `success` if all conditions in `compare` are true, and `failure` otherwise. The \
                  chosen operations are applied atomically, in one revision. Add a condition on a lock's \
@@ -137,6 +143,7 @@ fn history_routes() -> Vec<Route> {
             "getConfigHistory",
             "Get the history of a config item",
         )
+        .needs("read keys")
         .queries::<HistoryQuery>(&[])
         .consistency_errors()
         .refuses(&[ErrorCode::KeyNotFound, ErrorCode::OutOfRange])
@@ -150,6 +157,7 @@ fn history_routes() -> Vec<Route> {
             "diffConfig",
             "Compare two revisions of a config item",
         )
+        .needs("read keys")
         .queries::<DiffQuery>(&[])
         .consistency_errors()
         .refuses(&[ErrorCode::KeyNotFound, ErrorCode::FutureRevision, ErrorCode::RevisionCompacted])
@@ -163,6 +171,7 @@ fn history_routes() -> Vec<Route> {
             "rollBackConfig",
             "Roll back a config item to an earlier revision",
         )
+        .needs("write keys")
         .about("A rollback writes a new version, so it can itself be rolled back.")
         .request_headers(&[
             RequestHeader::IfMatch,

@@ -22,9 +22,11 @@ fn exclusive() -> Value {
 
 pub(super) fn routes() -> Vec<Route> {
     let create = Route::post(CANDIDATES, "campaign", "Campaign in an election")
+        .needs("acquire elections")
         .about("Works like acquiring an exclusive lock. The candidate that holds it is the leader.")
         .replays();
     let take = Route::put(CANDIDATE, "campaignAs", "Campaign with a client-chosen candidate id")
+        .needs("acquire elections")
         .about("Safe to retry if the response is lost.")
         .refuses(&[ErrorCode::ClaimConflict]);
     let events = Route::get(
@@ -32,16 +34,21 @@ pub(super) fn routes() -> Vec<Route> {
         "watchElection",
         "Watch an election",
     )
+    .needs("read elections")
     .about("Streams an event whenever a candidate joins, becomes leader, publishes a value or leaves.")
     .queries::<EventsQuery>(&[]);
     vec![
         locks::located(locks::claims(create).narrows_body(&exclusive())),
         locks::claims(take).narrows_body(&exclusive()),
-        locks::claim(Route::get(CANDIDATE, "getCandidate", "Get a candidate")),
+        locks::claim(Route::get(CANDIDATE, "getCandidate", "Get a candidate").needs("read elections")),
         Route::delete(CANDIDATE, "resign", "Resign as leader, or withdraw a candidate")
+            .needs("owner")
             .asks_the_leader()
             .gives_nothing(204, "The candidacy was ended, or had already ended."),
-        Route::get(ONE, "getElection", "Get an election and its leader").reads().gives::<ElectionView>(
+        Route::get(ONE, "getElection", "Get an election and its leader")
+            .needs("read elections")
+            .reads()
+            .gives::<ElectionView>(
             200,
             "The election. `leader` is null if there is no leader.",
             &[golden!("election"), golden!("election_idle")],
@@ -51,6 +58,7 @@ pub(super) fn routes() -> Vec<Route> {
             "proclaim",
             "Publish a value as the election's leader",
         )
+        .needs("owner")
         .about(
             "Publishes a value, such as the leader's address. The request must carry the fencing token of \
              the current leader. The value is removed when that leadership ends.",

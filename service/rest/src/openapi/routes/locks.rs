@@ -82,6 +82,7 @@ pub(super) fn routes() -> Vec<Route> {
 
 fn claim_routes() -> Vec<Route> {
     let create = Route::post(CLAIMS, "claimLock", "Acquire a lock")
+        .needs("acquire locks")
         .about(
             "With `wait_ms`, the request blocks until the lock is granted or the wait times out. Without \
              `session`, the server creates a session for the claim with a TTL of `ttl_ms`. It can be \
@@ -89,6 +90,7 @@ fn claim_routes() -> Vec<Route> {
         )
         .replays();
     let take = Route::put(CLAIM, "claimLockAs", "Acquire a lock with a client-chosen claim id")
+        .needs("acquire locks")
         .about(
             "Safe to retry if the response is lost: a claim is never granted twice, and it keeps its \
              position in the queue.",
@@ -97,8 +99,9 @@ fn claim_routes() -> Vec<Route> {
     vec![
         located(claims(create).refuses(&[ErrorCode::LockModeConflict])),
         claims(take),
-        claim(Route::get(CLAIM, "getClaim", "Get a claim")),
+        claim(Route::get(CLAIM, "getClaim", "Get a claim").needs("read locks")),
         Route::delete(CLAIM, "releaseClaim", "Release a lock, or leave its queue")
+            .needs("owner")
             .about(
                 "Ends only this claim. An unknown claim id is recorded as ended, so a delayed request with \
                  that id cannot acquire the lock.",
@@ -116,6 +119,7 @@ fn set_routes() -> Vec<Route> {
         ..LockSetRequest::default()
     };
     let take = Route::put(SET, "claimLockSet", "Acquire several locks atomically")
+        .needs("acquire locks")
         .about(
             "A waiting set is queued on each of its locks and holds none of them until it can acquire all \
              of them. Each lock gets its own fencing token.",
@@ -136,14 +140,16 @@ fn set_routes() -> Vec<Route> {
                 &[golden!("lock_set_queued")],
             ),
         Route::get(SET, "getLockSet", "Get a lock set")
+            .needs("read locks")
             .reads()
             .refuses(&[ErrorCode::ClaimNotFound])
             .gives::<LockSetView>(
-            200,
-            "The state of the lock set.",
-            &[golden!("lock_set_held"), golden!("lock_set_queued"), golden!("lock_set_lost")],
-        ),
+                200,
+                "The state of the lock set.",
+                &[golden!("lock_set_held"), golden!("lock_set_queued"), golden!("lock_set_lost")],
+            ),
         Route::delete(SET, "releaseLockSet", "Release a lock set, or leave its queues")
+            .needs("owner")
             .asks_the_leader()
             .gives_nothing(204, "The claim was ended, or had already ended."),
     ]
@@ -153,10 +159,12 @@ fn lock_routes() -> Vec<Route> {
     let lock = "/v1/namespaces/{namespace}/locks/{lock}";
     let force = ForceReleaseRequest { fencing_token: 812, reason: "the holder hangs".to_owned() };
     let events = Route::get("/v1/namespaces/{namespace}/locks/{lock}/events", "watchLock", "Watch a lock")
+        .needs("read locks")
         .about("Streams an event whenever a claim on the lock is queued, is granted or ends.")
         .queries::<EventsQuery>(&[]);
     vec![
         Route::get(lock, "getLock", "Get a lock with its holders and waiters")
+            .needs("read locks")
             .about("A lock that was never used is reported as free, not as missing.")
             .reads()
             .gives::<LockView>(
@@ -169,6 +177,7 @@ fn lock_routes() -> Vec<Route> {
             "listLocks",
             "List locks that are in use or were used recently",
         )
+        .needs("read locks")
         .queries::<ListQuery>(&["at_revision", "values"])
         .consistency_errors()
         .refuses(&[ErrorCode::OutOfRange])
@@ -183,6 +192,7 @@ fn lock_routes() -> Vec<Route> {
              holder is never released by mistake.",
         )
         .administers()
+        .needs("break locks")
         .takes::<ForceReleaseRequest>(sent(&force))
         .asks_the_leader()
         .replays()

@@ -1,5 +1,6 @@
 //! The descriptions of all routes, in the order in which a new user needs them.
 
+mod access;
 mod cluster;
 mod config;
 mod elections;
@@ -44,6 +45,11 @@ pub(super) fn all() -> Vec<RouteGroup> {
             namespaces::routes(),
         ),
         group("Cluster", "Cluster status, membership, leadership and backups.", cluster::routes()),
+        group(
+            "Access",
+            "Roles, bindings, credentials and quotas. Only the secure modes have these routes.",
+            access::routes(),
+        ),
         group("Documentation", "Error code reference and API documentation.", pages::routes()),
     ]
 }

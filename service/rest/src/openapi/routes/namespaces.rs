@@ -14,6 +14,7 @@ const ONE: &str = "/v1/namespaces/{namespace}";
 pub(super) fn routes() -> Vec<Route> {
     vec![
         Route::get("/v1/namespaces", "listNamespaces", "List namespaces")
+            .needs("authenticated")
             .queries::<ListQuery>(&["at_revision", "values"])
             .consistency_errors()
             .refuses(&[ErrorCode::InvalidName, ErrorCode::OutOfRange])
@@ -23,16 +24,19 @@ pub(super) fn routes() -> Vec<Route> {
                 &[golden!("namespace_list")],
             ),
         Route::get(ONE, "getNamespace", "Get a namespace")
+            .needs("namespace")
             .reads()
             .refuses(&[ErrorCode::NamespaceNotFound])
             .gives::<NamespaceView>(200, "The namespace.", &[golden!("namespace")]),
         Route::put(ONE, "createNamespace", "Create a namespace")
+            .needs("admin")
             .may_take::<NoFields>(json!({}))
             .adds_data()
             .replays()
             .gives::<NamespaceView>(201, "The namespace was created.", &[golden!("namespace")])
             .gives::<NamespaceView>(200, "The namespace already existed.", &[golden!("namespace")]),
         Route::delete(ONE, "deleteNamespace", "Delete an empty namespace")
+            .needs("admin")
             .about(
                 "A namespace that has keys, claims or active lock delays cannot be deleted. Neither can \
                  `default`.",

@@ -25,6 +25,7 @@ fn request() -> SessionRequest {
 pub(super) fn routes() -> Vec<Route> {
     let gone = [ErrorCode::SessionNotFound, ErrorCode::SessionExpired];
     let events = Route::get("/v1/sessions/{session}/events", "watchSession", "Watch a session")
+        .needs("owner")
         .about(
             "Streams an event whenever a claim of the session is queued, is granted or ends. The last event \
              reports the end of the session.",
@@ -33,6 +34,7 @@ pub(super) fn routes() -> Vec<Route> {
         .refuses(&gone);
     vec![
         Route::put(ONE, "createSession", "Create a session with a client-chosen id")
+            .needs("session")
             .about(
                 "A session id cannot be reused after the session ends. Repeating the request with the same \
                  body renews the session. Omitted fields get their defaults, so the body is optional.",
@@ -43,6 +45,7 @@ pub(super) fn routes() -> Vec<Route> {
             .gives::<SessionView>(201, "The session was created.", &[golden!("session")])
             .gives::<SessionView>(200, "The session already existed and was renewed.", &[golden!("session")]),
         Route::post(ALL, "createSessionWithAnyId", "Create a session with a server-generated id")
+            .needs("session")
             .may_take::<SessionRequest>(sent(&request()))
             .adds_data()
             .replays()
@@ -54,6 +57,7 @@ pub(super) fn routes() -> Vec<Route> {
             )
             .with_headers(201, &["Location"]),
         Route::post("/v1/sessions/{session}/keepalive", "renewSession", "Send a keepalive for a session")
+            .needs("owner")
             .about(
                 "Send a keepalive every third of the TTL. Count the lease from the time you *sent* the last \
                  successful keepalive, never from the time its response arrived.",
@@ -67,13 +71,16 @@ pub(super) fn routes() -> Vec<Route> {
                 &[golden!("keepalive")],
             ),
         Route::get(ONE, "getSession", "Get a session and its claims")
+            .needs("owner")
             .reads()
             .refuses(&gone)
             .gives::<SessionView>(200, "The session.", &[golden!("session")]),
         Route::delete(ONE, "endSession", "End a session, releasing its locks and deleting its keys")
+            .needs("owner")
             .asks_the_leader()
             .gives_nothing(204, "The session was ended, or had already ended."),
         Route::get(ALL, "listSessions", "List live sessions")
+            .needs("authenticated")
             .queries::<ListQuery>(&["at_revision", "values"])
             .consistency_errors()
             .refuses(&[ErrorCode::InvalidName, ErrorCode::OutOfRange])

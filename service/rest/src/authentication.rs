@@ -1,0 +1,166 @@
+//! Identifies the caller of a request, before it is admitted and before its body is read.
+
+use axum::extract::Request;
+use axum::middleware::Next;
+use axum::response::{IntoResponse, Response};
+use holdfast_api::{ErrorCode, header};
+use holdfast_core::access::Actor;
+use holdfast_node::auth::{Authenticated, Credentials};
+use holdfast_node::service::{Account, Service};
+use holdfast_runtime::tls::Tls;
+use http::header::{AUTHORIZATION, CONNECTION, HOST};
+use http::uri::Authority;
+use http::{HeaderMap, HeaderValue, StatusCode};
+
+use crate::access::hint;
+use crate::connection::ClientConnection;
+use crate::error::ApiError;
+use crate::request::invalid_header;
+use crate::{App, admission};
+
+/// The caller of a request that may go on to admission.
+pub(crate) struct Identified {
+    pub(crate) caller: Authenticated,
+    /// The account whose share of the node the request uses.
+    pub(crate) account: Option<Account>,
+}
+
+/// Returns whether a route needs no credential. Any other path needs one, even if no route matches it.
+pub(crate) fn is_public(route: &str) -> bool {
+    matches!(route.split('/').nth(1), Some("errors" | "docs" | "openapi.json"))
+}
+
+/// Authenticates a request, and then admits and handles it.
+pub(super) async fn handle(app: &App, mut request: Request, route: &str, next: Next) -> Response {
+    let tls = app.service.tls();
+    let is_enforced = tls.is_some_and(|tls| tls.mode().is_enforced());
+    let connection: ClientConnection = request.extensions().get().cloned().unwrap_or_default();
+    if let Some(tls) = tls.filter(|_| is_enforced && !connection.is_tls()) {
+        return closing(requires_tls("this node", tls, request.headers()).into_response());
+    }
+    let response = match identify(&app.service, request.headers_mut(), &connection, route).await {
+        Err(error) => error.into_response(),
+        Ok(identified) => {
+            let subject = identified.caller.requester.subject().cloned();
+            let response = admission::admit(app, identified, &connection, request, route, next).await;
+            match subject.filter(|_| response.status() == StatusCode::FORBIDDEN) {
+                Some(subject) => hint::add(&app.service, &subject, response).await,
+                None => response,
+            }
+        }
+    };
+    if is_enforced && response.status() == StatusCode::UNAUTHORIZED { closing(response) } else { response }
+}
+
+async fn identify(
+    service: &Service,
+    headers: &mut HeaderMap,
+    connection: &ClientConnection,
+    route: &str,
+) -> Result<Identified, ApiError> {
+    let mode = service.tls().map(Tls::mode).unwrap_or_default();
+    // Nodes relay only in plain HTTP, so `permissive` still serves the followers of the first release. The headers
+    // give no right in any mode.
+    if connection.is_tls()
+        && let Some(name) = headers.keys().find(|name| name.as_str().starts_with("holdfast-forwarded"))
+    {
+        return Err(invalid_header(name.as_str(), "is reserved for requests between nodes"));
+    }
+    if is_public(route) {
+        // All readers of the documentation together get the share of one account.
+        let account = mode.is_enforced().then(|| Account {
+            name: "anonymous".to_owned(),
+            writes_per_second: 0,
+            write_bytes_per_second: 0,
+        });
+        return Ok(Identified { caller: Authenticated::anonymous(), account });
+    }
+    if headers.contains_key(AUTHORIZATION) {
+        for (_, value) in headers.iter_mut().filter(|(name, _)| *name == AUTHORIZATION) {
+            value.set_sensitive(true);
+        }
+    }
+    let credentials = Credentials {
+        bearer: bearer(headers, mode.is_secure()),
+        certificate: connection.certificate(),
+        is_tls: connection.is_tls(),
+        address: Some(connection.address()),
+    };
+    let request_id = headers.get(header::REQUEST_ID).and_then(|id| id.to_str().ok());
+    let caller = service.authenticate(credentials, request_id).await?;
+    if !mode.is_secure() {
+        return Ok(Identified { caller, account: None });
+    }
+    if caller.requester.actor != Actor::Anonymous {
+        connection.mark_identified();
+    }
+    // The relay to a leader of the first release is plain HTTP, and that leader knows only the admin token.
+    if caller.requester.actor != Actor::AdminToken {
+        headers.remove(AUTHORIZATION);
+    }
+    Ok(Identified { account: service.account(&caller.requester), caller })
+}
+
+/// Returns the bearer token (RFC 6750). Other schemes are ignored, because a proxy may have added its own credentials.
+///
+/// A token that is missing after its scheme, or that is not the only credential, counts as none in mode `open`. In the
+/// secure modes it counts as an invalid one, so that the request does not fall back to a client certificate.
+fn bearer(headers: &HeaderMap, is_secure: bool) -> Option<&[u8]> {
+    let values = headers.get_all(AUTHORIZATION);
+    let (scheme, rest) = values.iter().find_map(|value| {
+        value.as_bytes().split_first_chunk::<6>().filter(|(scheme, _)| scheme.eq_ignore_ascii_case(b"Bearer"))
+    })?;
+    if rest.starts_with(b" ") && values.iter().nth(1).is_none() {
+        return Some(rest.trim_ascii());
+    }
+    is_secure.then_some(&scheme[..0])
+}
+
+/// Returns the error for plain HTTP, with the address to use instead.
+pub(crate) fn requires_tls(what: &str, tls: &Tls, headers: &HeaderMap) -> ApiError {
+    let host = headers.get(HOST).and_then(|host| Authority::try_from(host.as_bytes()).ok());
+    let host = host.as_ref().map(Authority::as_str).filter(|host| !host.contains('@')).unwrap_or(tls.name());
+    ApiError::new(
+        ErrorCode::Forbidden,
+        format!("{what} requires TLS: use https://{host}; nothing was changed"),
+    )
+}
+
+/// Makes a response the last one of its connection.
+pub(crate) fn closing(mut response: Response) -> Response {
+    response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+    response
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{AUTHORIZATION, HeaderMap, HeaderValue, bearer, is_public};
+
+    #[test]
+    fn a_malformed_bearer_token_is_invalid_in_the_secure_modes_and_absent_otherwise() {
+        for (sent, open, secure) in [
+            (&[][..], None, None),
+            (&["Basic eA=="], None, None),
+            (&["bearer  abc "], Some("abc"), Some("abc")),
+            (&["Bearer"], None, Some("")),
+            (&["Bearer\tabc"], None, Some("")),
+            (&["Bearer a", "Bearer a"], None, Some("")),
+            (&["Basic eA==", "Bearer a"], None, Some("")),
+        ] {
+            let mut headers = HeaderMap::new();
+            for value in sent {
+                headers.append(AUTHORIZATION, HeaderValue::from_static(value));
+            }
+            assert_eq!(bearer(&headers, false), open.map(str::as_bytes), "{sent:?}");
+            assert_eq!(bearer(&headers, true), secure.map(str::as_bytes), "{sent:?}");
+        }
+    }
+
+    #[test]
+    fn only_the_documentation_is_public() {
+        for (route, _) in crate::router::routes().into_iter().chain(crate::access::routes()) {
+            assert_eq!(is_public(&route), !route.starts_with("/v1/"), "{route}");
+        }
+        assert!(!is_public("unmatched"));
+    }
+}
