@@ -27,6 +27,7 @@ use std::ops::RangeInclusive;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use holdfast_core::NodeId;
 use holdfast_runtime::keys::{KeyRing, SecretKey};
+use holdfast_runtime::tls::ChannelBinding;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::frame::{Frame, FrameError, FrameType, FramedStream, PROTOCOL_VERSION};
@@ -350,6 +351,7 @@ pub(super) async fn initiate<S>(
     link: &mut FramedStream<S>,
     hello: &Hello,
     keys: Option<&KeyRing>,
+    binding: Option<ChannelBinding>,
 ) -> Result<String, HandshakeError>
 where
     S: AsyncRead + AsyncWrite,
@@ -357,7 +359,7 @@ where
     let exchange = async {
         match keys {
             None => initiate_without_key(link, hello).await,
-            Some(keys) => initiate_with_key(link, hello, keys.first()).await,
+            Some(keys) => initiate_with_key(link, hello, keys.first(), binding).await,
         }
     };
     tokio::time::timeout(HANDSHAKE_TIMEOUT, exchange).await.map_err(|_| HandshakeError::TimedOut)?
@@ -379,6 +381,7 @@ async fn initiate_with_key<S>(
     link: &mut FramedStream<S>,
     hello: &Hello,
     key: &SecretKey,
+    binding: Option<ChannelBinding>,
 ) -> Result<String, HandshakeError>
 where
     S: AsyncRead + AsyncWrite,
@@ -392,7 +395,7 @@ where
     }
     let acceptor_nonce = Nonce::try_from(&challenge.payload[..])
         .map_err(|_| FrameError::Malformed { what: "handshake challenge" })?;
-    let transcript = Transcript { hello, dialer_nonce, acceptor_nonce };
+    let transcript = Transcript { hello, dialer_nonce, acceptor_nonce, binding };
     send_frame(link, FrameType::HelloProof, &transcript.prove(HandshakeRole::Dialer, key)).await?;
     let HelloResponse { decision, proof } = HelloResponse::of(link.reader.next().await?)?;
     trusted_decision(decision, transcript.is_valid_proof(HandshakeRole::Acceptor, key, &proof))
@@ -474,8 +477,8 @@ where
     ReceivedHello::decode(expect_frame(link, FrameType::Hello).await?)
 }
 
-/// The acceptor's second step: verifies that the dialer knows one of `keys`. Returns this node's
-/// proof, made with the same key, because during a rotation the dialer may know no other. Does
+/// The acceptor's second step: verifies that the dialer knows one of `keys`. Returns that key and
+/// this node's proof, made with the same key, because during a rotation the dialer may know no other. Does
 /// nothing if neither side has keys.
 ///
 /// # Errors
@@ -484,7 +487,8 @@ pub(super) async fn challenge<S>(
     link: &mut FramedStream<S>,
     greeting: &ReceivedHello,
     keys: Option<&KeyRing>,
-) -> Result<Result<Option<Proof>, HandshakeRejection>, FrameError>
+    binding: Option<ChannelBinding>,
+) -> Result<Result<Option<(SecretKey, Proof)>, HandshakeRejection>, FrameError>
 where
     S: AsyncRead + AsyncWrite,
 {
@@ -497,10 +501,10 @@ where
     let acceptor_nonce: Nonce = rand::random();
     send_frame(link, FrameType::HelloChallenge, &acceptor_nonce).await?;
     let proof = expect_frame(link, FrameType::HelloProof).await?;
-    let transcript = Transcript { hello: &greeting.hello, dialer_nonce, acceptor_nonce };
+    let transcript = Transcript { hello: &greeting.hello, dialer_nonce, acceptor_nonce, binding };
     let matching_key = transcript.matching_key(HandshakeRole::Dialer, keys, &proof);
     Ok(matching_key
-        .map(|key| Some(transcript.prove(HandshakeRole::Acceptor, key)))
+        .map(|key| Some((key.clone(), transcript.prove(HandshakeRole::Acceptor, key))))
         .ok_or(HandshakeRejection::WrongKey))
 }
 

@@ -37,7 +37,7 @@ async fn connected(address: SocketAddr) -> FramedStream<TcpStream> {
 fn a_proof_is_good_for_one_side_of_one_handshake_by_one_key() {
     let said = hello(id(1), id(2), Channel::Control);
     let (dialer_nonce, acceptor_nonce): (Nonce, Nonce) = ([3; 32], [4; 32]);
-    let transcript = Transcript { hello: &said, dialer_nonce, acceptor_nonce };
+    let transcript = Transcript { hello: &said, dialer_nonce, acceptor_nonce, binding: None };
     let (own, other) = (keys(&[1]).current(), keys(&[2]).current());
     let proof = transcript.prove(HandshakeRole::Dialer, own.first());
     assert!(transcript.is_valid_proof(HandshakeRole::Dialer, own.first(), &proof));
@@ -52,13 +52,13 @@ fn a_proof_is_good_for_one_side_of_one_handshake_by_one_key() {
         Hello { channel: Channel::Append, ..said.clone() },
         Hello { cluster_id: "cluster-b".to_owned(), ..said.clone() },
     ] {
-        let altered = Transcript { hello: &hello, dialer_nonce, acceptor_nonce };
+        let altered = Transcript { hello: &hello, dialer_nonce, acceptor_nonce, binding: None };
         assert!(!altered.is_valid_proof(HandshakeRole::Dialer, own.first(), &proof), "{hello:?}");
     }
     for (dialer_nonce, acceptor_nonce) in
         [([4; 32], acceptor_nonce), (dialer_nonce, [3; 32]), (acceptor_nonce, dialer_nonce)]
     {
-        let altered = Transcript { hello: &said, dialer_nonce, acceptor_nonce };
+        let altered = Transcript { hello: &said, dialer_nonce, acceptor_nonce, binding: None };
         assert!(!altered.is_valid_proof(HandshakeRole::Dialer, own.first(), &proof), "{altered:?}");
     }
 }
@@ -182,7 +182,7 @@ async fn a_replayed_proof_is_rejected() {
         send(&mut link, FrameType::Hello, &greeting).await;
         let acceptor_nonce = Nonce::try_from(&receive(&mut link).await.payload[..]).unwrap();
         if overheard.is_empty() {
-            let transcript = Transcript { hello: &said, dialer_nonce, acceptor_nonce };
+            let transcript = Transcript { hello: &said, dialer_nonce, acceptor_nonce, binding: None };
             overheard = transcript.prove(HandshakeRole::Dialer, keys(&[1]).current().first()).to_vec();
         }
         send(&mut link, FrameType::HelloProof, &overheard).await;

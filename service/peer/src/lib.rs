@@ -12,8 +12,8 @@
 //!
 //! Each channel has its own TCP connection, so a slow one never delays another: a heartbeat does
 //! not queue behind a megabyte of entries. Every connection starts with a handshake that names both
-//! nodes and the cluster, and authenticates the nodes if they have a peer key. Later frames are
-//! neither encrypted nor authenticated.
+//! nodes and the cluster, and authenticates the nodes if they have a peer key. In the secure modes all
+//! of this runs inside mutual TLS. Without TLS, later frames are neither encrypted nor authenticated.
 //!
 //! The wire format is big-endian, encoded explicitly (`frame`, `handshake`, `transfer`) and pinned
 //! by golden tests. Only the handshake has optional fields. Any other change needs a new protocol
@@ -43,6 +43,8 @@ mod key_test;
 mod server_test;
 #[cfg(test)]
 mod test_support;
+#[cfg(test)]
+mod tls_test;
 #[cfg(test)]
 mod transfer_test;
 #[cfg(test)]

@@ -1,6 +1,8 @@
 //! The client side of the transport: one [`Peer`] for each node that this node connects to.
 
-use std::collections::HashMap;
+mod dialer;
+
+use std::collections::{HashMap, HashSet};
 use std::io;
 use std::net::SocketAddr;
 use std::num::NonZeroU64;
@@ -10,21 +12,21 @@ use std::time::Duration;
 use bytes::Bytes;
 use holdfast_core::NodeId;
 use holdfast_runtime::keys::{KeyRing, Secret};
+use holdfast_runtime::tls::Tls;
 use tokio::io::AsyncReadExt;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::address_book::{AddressBook, AddressSource};
-use crate::frame::{FrameError, FramedStream};
-use crate::handshake::{
-    self, CallChannel, Channel, HandshakeError, HandshakeRejection, Hello, RejectionReason,
-};
-use crate::limits::{CONNECT_TIMEOUT, HINT_CONNECT_TIMEOUT, TRANSFER_IDLE, WRITE_STALL};
+use crate::frame::FrameError;
+use crate::handshake::{CallChannel, Channel, HandshakeRejection};
+use crate::limits::{CONNECT_TIMEOUT, TRANSFER_IDLE, WRITE_STALL};
 use crate::metrics::PeerMetrics;
 use crate::rpc_channel::{CallError, PendingCall, RpcChannel};
-use crate::stream::{self, PeerStream};
+use crate::stream;
 use crate::transfer::{self, RateLimiter, SendOptions, SourceFile, TransferError};
+pub(super) use dialer::Dialer;
 
 /// Time within which the listener of a dead process drops a connection that it accepted.
 const DROP_TIMEOUT: Duration = Duration::from_millis(100);
@@ -40,6 +42,8 @@ pub struct PeerIdentity {
     pub software: String,
     /// The keys for mutual authentication.
     pub keys: Option<Secret<KeyRing>>,
+    /// The certificate and the CAs, in the secure modes.
+    pub tls: Option<Tls>,
 }
 
 /// The reason why a connection could not be established.
@@ -48,6 +52,12 @@ pub enum DialError {
     /// The address does not resolve, or the TCP connection failed.
     #[error("cannot connect to {address}: {cause}")]
     Unreachable { address: Arc<str>, cause: Arc<io::Error> },
+    /// The remote side has no TLS, or one side does not trust the other's certificate.
+    #[error(
+        "TLS handshake with {address} failed: {cause}; both nodes need a secure --access mode, and a \
+         certificate for the same --tls-name from a CA that the other trusts"
+    )]
+    Tls { address: Arc<str>, cause: Arc<io::Error> },
     /// The peer rejected the handshake.
     #[error("{address} rejected the connection: {rejection}")]
     Refused { address: Arc<str>, rejection: HandshakeRejection },
@@ -68,6 +78,7 @@ impl DialError {
     const fn may_be_elsewhere(&self) -> bool {
         match self {
             Self::Unreachable { .. }
+            | Self::Tls { .. }
             | Self::Handshake { .. }
             | Self::Silent { .. }
             | Self::Unauthenticated { .. } => true,
@@ -102,6 +113,8 @@ struct PoolShared {
     address_book: watch::Sender<AddressBook>,
     /// The software version of each peer at the last handshake.
     software: Mutex<HashMap<NodeId, String>>,
+    /// The addresses at which the last dial was rejected after a fallback to plaintext.
+    rejected_in_plaintext: Mutex<HashSet<Arc<str>>>,
     /// Cancelled once a peer reports that this node was removed from the cluster.
     removed: CancellationToken,
     /// Shared by all file transfers.
@@ -119,6 +132,7 @@ impl PeerPool {
             cluster_id: OnceLock::new(),
             address_book: watch::Sender::default(),
             software: Mutex::default(),
+            rejected_in_plaintext: Mutex::default(),
             removed: CancellationToken::new(),
             rate_limiter: OnceLock::new(),
             metrics,
@@ -349,142 +363,5 @@ impl Peer {
             () = shared.stop.cancelled() => Err(TransferError::Cancelled),
             sent = sending => sent,
         }
-    }
-}
-
-/// A connection after its handshake, and its remote address.
-type Established = (FramedStream<PeerStream>, SocketAddr);
-
-/// Makes connections to one peer.
-#[derive(Debug, Clone)]
-pub(super) struct Dialer {
-    shared: Arc<PoolShared>,
-    peer: NodeId,
-    address: Arc<str>,
-}
-
-impl Dialer {
-    /// Connects and performs the handshake.
-    ///
-    /// # Errors
-    /// See [`DialError`].
-    pub(super) async fn dial(&self, channel: Channel) -> Result<FramedStream<PeerStream>, DialError> {
-        let metrics = self.shared.metrics.channel(channel);
-        let dialed = self.connect(channel).await;
-        match &dialed {
-            Ok(_) => metrics.connected(),
-            Err(error) => {
-                metrics.dial_failed();
-                match error {
-                    DialError::Refused { rejection, .. } => {
-                        self.shared.metrics.count_rejection_received(rejection.reason());
-                        if *rejection == HandshakeRejection::Removed {
-                            self.shared.removed.cancel();
-                        }
-                    }
-                    DialError::Unauthenticated { .. } => {
-                        self.shared.metrics.count_rejection_sent(RejectionReason::WrongKey);
-                    }
-                    DialError::Unreachable { .. }
-                    | DialError::Handshake { .. }
-                    | DialError::Silent { .. } => {}
-                }
-            }
-        }
-        let (mut link, at) = dialed?;
-        self.shared.note(self.peer, AddressSource::Dialed, at);
-        link.opened(metrics);
-        Ok(link)
-    }
-
-    /// Connects to the peer, and starts over as soon as it is seen at a new address.
-    async fn connect(&self, channel: Channel) -> Result<Established, DialError> {
-        let mut address_book = self.shared.address_book.subscribe();
-        loop {
-            let known = address_book.borrow().candidates(self.peer, &self.address);
-            let has_moved = |now: &AddressBook| {
-                now.candidates(self.peer, &self.address).iter().any(|at| !known.contains(at))
-            };
-            tokio::select! {
-                result = self.connect_first_at(&known, channel) => return result,
-                // It cannot fail while `shared` has the sender.
-                () = async { drop(address_book.wait_for(has_moved).await) } => {}
-            }
-        }
-    }
-
-    /// Tries each address at which the peer was seen, and then its advertised address.
-    async fn connect_first_at(
-        &self,
-        seen_at: &[SocketAddr],
-        channel: Channel,
-    ) -> Result<Established, DialError> {
-        for at in seen_at {
-            match self.connect_at(&at.to_string().into(), HINT_CONNECT_TIMEOUT, channel).await {
-                Err(error) if error.may_be_elsewhere() => {
-                    tracing::debug!(peer = %self.peer, %error, "peer is not at an address at which it was seen");
-                }
-                result => return result,
-            }
-        }
-        self.connect_at(&self.address, CONNECT_TIMEOUT, channel).await
-    }
-
-    async fn connect_at(
-        &self,
-        address: &Arc<str>,
-        within: Duration,
-        channel: Channel,
-    ) -> Result<Established, DialError> {
-        let address = || Arc::clone(address);
-        let unreachable = |cause| DialError::Unreachable { address: address(), cause: Arc::new(cause) };
-        let stall_max = stall_max(channel);
-        let stream = stream::connect(&address(), within, stall_max).await.map_err(unreachable)?;
-        let at = stream.peer_addr().map_err(unreachable)?;
-        let mut link = FramedStream::new(stream, stall_max);
-        let hello = Hello {
-            from: self.shared.identity.node,
-            to: self.peer,
-            channel,
-            cluster_id: self.shared.cluster_id.get().cloned().unwrap_or_default(),
-            software: self.shared.identity.software.clone(),
-        };
-        let keys = self.shared.identity.keys.as_ref().map(Secret::current);
-        let result = handshake::initiate(&mut link, &hello, keys.as_deref()).await;
-        let software = result.map_err(|error| match error {
-            HandshakeError::Refused(rejection) => DialError::Refused { address: address(), rejection },
-            HandshakeError::Broken(cause) => {
-                DialError::Handshake { address: address(), cause: Arc::new(cause) }
-            }
-            HandshakeError::TimedOut => DialError::Silent { address: address() },
-            HandshakeError::Unauthenticated => DialError::Unauthenticated { address: address() },
-        })?;
-        self.shared.software().insert(self.peer, software);
-        Ok((link, at))
-    }
-
-    pub(super) const fn peer(&self) -> NodeId {
-        self.peer
-    }
-
-    pub(super) fn address(&self) -> &str {
-        &self.address
-    }
-
-    pub(super) fn metrics(&self) -> &Arc<PeerMetrics> {
-        &self.shared.metrics
-    }
-
-    pub(super) fn stop(&self) -> &CancellationToken {
-        &self.shared.stop
-    }
-}
-
-/// Returns the time for which a peer may accept no data. It is longer for transfers, because the
-/// receiver fsyncs each file before it reads on.
-const fn stall_max(channel: Channel) -> Duration {
-    match channel {
-        Channel::Append | Channel::Control => WRITE_STALL,
-        Channel::Snapshot => TRANSFER_IDLE,
     }
 }

@@ -2,17 +2,21 @@
 //!
 //! A proof is an HMAC-SHA256 over both node ids, the cluster id, the channel, a nonce from each
 //! side and the role of the prover. It is therefore valid for one handshake only, and cannot be
-//! reflected to its sender. It does not protect later frames: an attacker who can modify traffic
-//! can do so after the handshake.
+//! reflected to its sender. Inside TLS it also covers the channel binding, so a host that has a
+//! certificate but no key cannot relay the proofs of two nodes. Without TLS it does not protect later
+//! frames: an attacker who can modify traffic can do so after the handshake.
 
 use hmac::{Hmac, Mac};
 use holdfast_runtime::keys::{KeyRing, SecretKey};
+use holdfast_runtime::tls::ChannelBinding;
 use sha2::Sha256;
 
 use crate::handshake::Hello;
 
 /// Domain separation: no MAC that the key produces elsewhere can be mistaken for a proof.
 const CONTEXT: &[u8] = b"holdfast peer handshake 1";
+/// Replaces [`CONTEXT`] inside TLS, where the channel binding follows it.
+const TLS_CONTEXT: &[u8] = b"holdfast peer handshake in TLS 1";
 
 /// Bytes of a [`Nonce`]; the number is on the wire.
 pub(super) const NONCE_BYTES: u8 = 32;
@@ -39,6 +43,8 @@ pub(super) struct Transcript<'a> {
     pub(super) hello: &'a Hello,
     pub(super) dialer_nonce: Nonce,
     pub(super) acceptor_nonce: Nonce,
+    /// Identifies the TLS connection, if there is one.
+    pub(super) binding: Option<ChannelBinding>,
 }
 
 impl Transcript<'_> {
@@ -63,11 +69,13 @@ impl Transcript<'_> {
     }
 
     fn mac(&self, side: HandshakeRole, key: &SecretKey) -> Hmac<Sha256> {
-        let Self { hello, dialer_nonce, acceptor_nonce } = self;
+        let Self { hello, dialer_nonce, acceptor_nonce, binding } = self;
         let Hello { from, to, channel, cluster_id, software: _ } = hello;
         Hmac::<Sha256>::new_from_slice(key.bytes())
             .expect("HMAC takes keys of any length")
-            .chain_update(CONTEXT)
+            .chain_update(
+                binding.map_or_else(|| CONTEXT.to_vec(), |binding| [TLS_CONTEXT, &binding].concat()),
+            )
             .chain_update([side as u8, channel.code()])
             .chain_update(from.as_u64().to_be_bytes())
             .chain_update(to.as_u64().to_be_bytes())

@@ -11,8 +11,10 @@ use bytes::{Buf, Bytes};
 use futures_util::future::FutureExt;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use holdfast_core::NodeId;
-use holdfast_runtime::keys::{KeyRing, Secret};
+use holdfast_runtime::keys::{KeyRing, Secret, SecretKey};
+use holdfast_runtime::tls::{ChannelBinding, HANDSHAKE_RECORD, Tls};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::oneshot;
 use tokio::task::{JoinError, JoinHandle, JoinSet};
 use tokio_util::sync::CancellationToken;
 
@@ -36,9 +38,10 @@ pub fn serve<P: PeerService>(
     service: Arc<P>,
     metrics: Arc<PeerMetrics>,
     keys: Option<Secret<KeyRing>>,
+    tls: Option<Tls>,
     shutdown: CancellationToken,
 ) -> JoinHandle<()> {
-    let server = PeerServer { service, metrics, keys, shutdown, open: Mutex::default() };
+    let server = PeerServer { service, metrics, keys, tls, shutdown, open: Mutex::default() };
     tokio::spawn(Arc::new(server).run(listener))
 }
 
@@ -46,6 +49,7 @@ struct PeerServer<P> {
     service: Arc<P>,
     metrics: Arc<PeerMetrics>,
     keys: Option<Secret<KeyRing>>,
+    tls: Option<Tls>,
     shutdown: CancellationToken,
     open: Mutex<OpenConnections>,
 }
@@ -103,9 +107,16 @@ impl<P: PeerService> PeerServer<P> {
     }
 
     async fn connection(&self, socket: TcpStream, remote: SocketAddr) -> Result<(), ConnectionError> {
-        let stream = stream::accepted(socket).map_err(FrameError::Io)?;
+        let socket = stream::accepted(socket).map_err(FrameError::Io)?;
+        let secured = self.shutdown.run_until_cancelled(stream::secure(socket, self.tls.as_ref())).await;
+        let Some(mut stream) = secured.transpose().map_err(FrameError::Io)? else { return Ok(()) };
+        let (proved, key) = oneshot::channel();
+        if let (Some(_), Some(keys)) = (&self.tls, &self.keys) {
+            stream::close_on_removal_of_key(&mut stream, keys.clone(), key.map(Result::ok));
+        }
+        let binding = stream.binding();
         let mut link = FramedStream::new(stream, WRITE_STALL);
-        let handshaken = self.shutdown.run_until_cancelled(self.handshake(&mut link)).await;
+        let handshaken = self.shutdown.run_until_cancelled(self.handshake(&mut link, binding, proved)).await;
         let Some((hello, registration)) = handshaken.transpose()? else { return Ok(()) };
         let Hello { from, to: _, channel, cluster_id: _, software } = hello;
         tracing::debug!(peer = %from, channel = channel.name(), software, "peer connected");
@@ -131,12 +142,14 @@ impl<P: PeerService> PeerServer<P> {
         served.map_err(|error| ConnectionError::Calls { from, channel, error })
     }
 
-    /// Performs the acceptor's side of the handshake.
+    /// Performs the acceptor's side of the handshake, and sends the dialer's key to `proved`.
     async fn handshake(
         &self,
         link: &mut FramedStream<PeerStream>,
+        binding: Option<ChannelBinding>,
+        proved: oneshot::Sender<SecretKey>,
     ) -> Result<(Hello, Registration<'_>), ConnectionError> {
-        let (hello, proof) = match self.authenticate(link).await? {
+        let (hello, proof) = match self.authenticate(link, binding, proved).await? {
             Ok(known) => known,
             Err(rejection) => return Err(self.refuse(link, rejection, None).await),
         };
@@ -155,14 +168,23 @@ impl<P: PeerService> PeerServer<P> {
     async fn authenticate(
         &self,
         link: &mut FramedStream<PeerStream>,
+        binding: Option<ChannelBinding>,
+        proved: oneshot::Sender<SecretKey>,
     ) -> Result<Result<(Hello, Option<Proof>), HandshakeRejection>, FrameError> {
         let greeting = match handshake::read_hello(link).await? {
             Ok(greeting) => greeting,
             Err(rejection) => return Ok(Err(rejection)),
         };
         let keys = self.keys.as_ref().map(Secret::current);
-        let proof = handshake::challenge(link, &greeting, keys.as_deref()).await?;
-        Ok(proof.map(|proof| (greeting.hello, proof)))
+        let challenged = handshake::challenge(link, &greeting, keys.as_deref(), binding).await?;
+        Ok(challenged.map(|authenticated| {
+            let (key, proof) = authenticated.unzip();
+            if let Some(key) = key {
+                // A node without TLS does not wait for the key.
+                let _ = proved.send(key);
+            }
+            (greeting.hello, proof)
+        }))
     }
 
     async fn refuse(
@@ -233,6 +255,12 @@ impl From<FrameError> for ConnectionError {
 /// them.
 fn log_end(remote: SocketAddr, error: &ConnectionError) {
     match error {
+        // A node in the permissive mode tries TLS first.
+        ConnectionError::Handshake(FrameError::TooLong { bytes, .. })
+            if bytes >> 24 == usize::from(HANDSHAKE_RECORD) =>
+        {
+            tracing::debug!(%remote, "closed a TLS connection, because this node has no TLS");
+        }
         ConnectionError::Handshake(error) if error.is_protocol_violation() => {
             tracing::warn!(%remote, %error, "closed a connection that does not use the peer protocol");
         }

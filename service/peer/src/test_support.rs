@@ -11,6 +11,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use holdfast_core::NodeId;
 use holdfast_runtime::keys::{KeyRing, Secret};
+use holdfast_runtime::tls::Tls;
 use tempfile::TempDir;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, watch};
@@ -214,22 +215,27 @@ impl TestNode {
     }
 
     pub(super) async fn start_at(node: NodeId, address: SocketAddr) -> Self {
-        Self::serve(node, address, None).await
+        Self::serve(node, address, None, None).await
     }
 
     /// Starts a node that accepts only authenticated peers.
     pub(super) async fn start_with(node: NodeId, keys: Secret<KeyRing>) -> Self {
-        Self::serve(node, "127.0.0.1:0".parse().unwrap(), Some(keys)).await
+        Self::serve(node, "127.0.0.1:0".parse().unwrap(), Some(keys), None).await
     }
 
-    async fn serve(node: NodeId, address: SocketAddr, keys: Option<Secret<KeyRing>>) -> Self {
+    pub(super) async fn serve(
+        node: NodeId,
+        address: SocketAddr,
+        keys: Option<Secret<KeyRing>>,
+        tls: Option<Tls>,
+    ) -> Self {
         let listener = TcpListener::bind(address).await.unwrap();
         let address = listener.local_addr().unwrap();
         let service = Arc::new(TestService::new(node));
         let metrics = Arc::<PeerMetrics>::default();
         let shutdown = CancellationToken::new();
         let server =
-            crate::serve(listener, Arc::clone(&service), Arc::clone(&metrics), keys, shutdown.clone());
+            crate::serve(listener, Arc::clone(&service), Arc::clone(&metrics), keys, tls, shutdown.clone());
         Self { service, metrics, address, shutdown, server }
     }
 
@@ -251,8 +257,17 @@ pub(super) fn pool(node: NodeId) -> (PeerPool, Arc<PeerMetrics>) {
 
 /// Like [`pool`], with keys.
 pub(super) fn pool_with(node: NodeId, keys: Option<Secret<KeyRing>>) -> (PeerPool, Arc<PeerMetrics>) {
+    secure_pool(node, keys, None)
+}
+
+/// Like [`pool`], with keys and TLS.
+pub(super) fn secure_pool(
+    node: NodeId,
+    keys: Option<Secret<KeyRing>>,
+    tls: Option<Tls>,
+) -> (PeerPool, Arc<PeerMetrics>) {
     let metrics = Arc::<PeerMetrics>::default();
-    let identity = PeerIdentity { node, software: "0.1.0".to_owned(), keys };
+    let identity = PeerIdentity { node, software: "0.1.0".to_owned(), keys, tls };
     let pool = PeerPool::new(identity, Arc::clone(&metrics));
     pool.join_cluster(CLUSTER).unwrap();
     (pool, metrics)
@@ -265,7 +280,7 @@ pub(super) fn hello(from: NodeId, to: NodeId, channel: Channel) -> Hello {
 /// Connects and performs the handshake, so that a test can send arbitrary frames.
 pub(super) async fn connect_raw(address: SocketAddr, hello: &Hello) -> FramedStream<TcpStream> {
     let mut link = FramedStream::new(TcpStream::connect(address).await.unwrap(), WRITE_STALL);
-    handshake::initiate(&mut link, hello, None).await.unwrap();
+    handshake::initiate(&mut link, hello, None, None).await.unwrap();
     link.opened(&Arc::default());
     link
 }

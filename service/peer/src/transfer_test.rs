@@ -22,7 +22,7 @@ use crate::{Channel, FileSpec, HandshakeRejection, SourceFile, TransferError};
 type Frames<'a> = &'a [(FrameType, &'a [u8])];
 
 /// Files of every interesting size, with bytes that differ from chunk to chunk.
-fn sample() -> BTreeMap<String, Vec<u8>> {
+pub(super) fn sample() -> BTreeMap<String, Vec<u8>> {
     let sizes = [0, 1, CHUNK_BYTES - 1, CHUNK_BYTES, CHUNK_BYTES + 1, 3 * CHUNK_BYTES + 77];
     let content =
         |bytes| (0..bytes).map(|n| u8::try_from((n ^ (n >> 8) ^ (n >> 16)) % 256).unwrap()).collect();
@@ -34,7 +34,7 @@ fn source(name: &str, path: PathBuf, content: &[u8]) -> SourceFile {
     SourceFile { spec, path, crc: crc32c::crc32c(content) }
 }
 
-fn on_disk(files: &BTreeMap<String, Vec<u8>>) -> (TempDir, Vec<SourceFile>) {
+pub(super) fn on_disk(files: &BTreeMap<String, Vec<u8>>) -> (TempDir, Vec<SourceFile>) {
     let dir = TempDir::new().unwrap();
     let sources = files.iter().map(|(name, content)| {
         let path = dir.path().join(name);
