@@ -50,6 +50,11 @@ impl ConnectionLimit {
         Arc::new(Self { max, open: AtomicUsize::new(0) })
     }
 
+    /// Returns the limit, without the overflow connections.
+    pub(crate) const fn max(&self) -> usize {
+        self.max
+    }
+
     /// Returns the number of open connections.
     pub(crate) fn open(&self) -> usize {
         self.open.load(Ordering::Relaxed)

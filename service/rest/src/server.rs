@@ -5,13 +5,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::response::Response;
+use holdfast_runtime::tls::Tls;
 use hyper::body::Incoming;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tower::{Service, ServiceExt as _};
 
-use crate::connection::{self, ConnectionTimeouts, ExchangeCounter};
+use crate::connection::{self, Acceptor, ConnectionTimeouts, ExchangeCounter};
 use crate::connections::{ConnectionLimit, OverflowConnection};
 
 /// The idle timeout between requests. Common clients keep an idle connection for at most 90 s. A client that
@@ -47,13 +48,25 @@ impl<S> HttpService for S where
 {
 }
 
-/// Serves requests until `stop` fires, then lets the requests in flight end.
+/// Serves plaintext requests until `stop` fires, then lets the requests in flight end.
 pub(crate) async fn serve(
     listener: TcpListener,
     service: impl HttpService,
     limit: Arc<ConnectionLimit>,
     stop: CancellationToken,
 ) {
+    serve_with(None, listener, service, limit, stop).await;
+}
+
+/// Like [`serve`]. With `tls`, it also serves connections that start with a TLS handshake.
+pub(crate) async fn serve_with(
+    tls: Option<Tls>,
+    listener: TcpListener,
+    service: impl HttpService,
+    limit: Arc<ConnectionLimit>,
+    stop: CancellationToken,
+) {
+    let acceptor = Acceptor::new(tls);
     let timeouts = ConnectionTimeouts { idle: IDLE_TIMEOUT, head: HEAD_TIMEOUT };
     let mut connections = JoinSet::new();
     let mut tracker = IdleTracker::default();
@@ -65,27 +78,32 @@ pub(crate) async fn serve(
             Some(_) = connections.join_next(), if !connections.is_empty() => continue,
         };
         match accepted {
-            Ok((stream, _)) => {
+            Ok((socket, address)) => {
+                let Some(pending) = acceptor.admit(address) else { continue };
                 let slot = limit.admit();
                 if slot.as_ref().is_none_or(|slot| slot.is_overflow) {
                     tracker.close_idle(Instant::now());
                 }
                 let Some(slot) = slot else { continue };
                 // A socket that cannot be prepared is dead; its connection notices that.
-                let _ = holdfast_runtime::socket::prepare(&stream, CLIENT_STALL_TIMEOUT);
+                let _ = holdfast_runtime::socket::prepare(&socket, CLIENT_STALL_TIMEOUT);
                 let is_overflow = slot.is_overflow;
                 let timeouts = if is_overflow { ConnectionTimeouts::OVERFLOW } else { timeouts };
-                let service = service.clone().map_request(move |mut request: http::Request<Incoming>| {
-                    if is_overflow {
-                        request.extensions_mut().insert(OverflowConnection);
-                    }
-                    request
-                });
+                let service = service.clone();
                 let (exchanges, close) = (ExchangeCounter::default(), stop.child_token());
                 tracker.add(exchanges.clone(), close.clone());
-                let serving = connection::serve(stream, service, timeouts, exchanges, close);
                 connections.spawn(async move {
-                    serving.await;
+                    let established =
+                        close.run_until_cancelled(pending.establish(socket, timeouts.idle)).await;
+                    let Some((stream, client)) = established.flatten() else { return };
+                    let service = service.map_request(move |mut request: http::Request<Incoming>| {
+                        request.extensions_mut().insert(client.clone());
+                        if is_overflow {
+                            request.extensions_mut().insert(OverflowConnection);
+                        }
+                        request
+                    });
+                    connection::serve(stream, service, timeouts, exchanges, close).await;
                     drop(slot);
                 });
             }

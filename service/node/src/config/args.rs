@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
 
-use crate::config::{BootstrapArgs, RaftArgs};
+use crate::config::{AccessArgs, BootstrapArgs, RaftArgs, TlsArgs};
 
 /// The format of log lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -62,7 +62,7 @@ pub struct ServeArgs {
     #[arg(long, env = "HOLDFAST_CLUSTER_ID", value_name = "ID")]
     pub cluster_id: Option<String>,
     /// File with the shared key that authenticates connections between nodes, the same on all
-    /// nodes. It does not encrypt them. A key is 32 bytes in base64
+    /// nodes. It does not encrypt them; see --access. A key is 32 bytes in base64
     /// (`openssl rand -base64 32`). For rotation the file may hold up to three keys, one per
     /// line: the first is used, all are accepted. Reloaded when it changes
     #[arg(long, env = "HOLDFAST_PEER_KEY_FILE", value_name = "PATH")]
@@ -103,6 +103,12 @@ pub struct ServeArgs {
     /// [default: 5% of the disk, at least 32 MiB and at most 1 GiB]
     #[arg(long, env = "HOLDFAST_DISK_RESERVE_BYTES", value_name = "BYTES")]
     pub disk_reserve_bytes: Option<u64>,
+    /// The access mode and TLS.
+    #[command(flatten)]
+    pub tls: TlsArgs,
+    /// ServiceAccount tokens and the audit log.
+    #[command(flatten)]
+    pub access: AccessArgs,
     /// Raft timing, for slow disks and networks.
     #[command(flatten)]
     pub raft: RaftArgs,

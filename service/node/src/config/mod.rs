@@ -5,13 +5,18 @@
 //! (limits, retention) are replicated; this module has only the initial values that a bootstrapping
 //! node proposes.
 
+mod access;
 mod args;
 mod bootstrap;
 mod file;
 mod node;
 mod raft;
+mod tls;
 
+pub use access::{AccessArgs, AccessConfig, AuditLevel, KubernetesConfig};
 pub use args::{LogFormat, ServeArgs};
 pub use bootstrap::BootstrapArgs;
+pub use holdfast_runtime::tls::AccessMode;
 pub use node::{ConfigError, Hosts, NodeConfig, check_name};
 pub use raft::RaftArgs;
+pub use tls::TlsArgs;

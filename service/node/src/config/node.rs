@@ -8,8 +8,9 @@ use std::time::Duration;
 use holdfast_core::domain::Settings;
 use holdfast_core::{Member, Suffrage};
 use holdfast_raft::RaftConfig;
+use holdfast_runtime::tls::{AccessMode, TlsFiles};
 
-use crate::config::{LogFormat, ServeArgs, bootstrap, file};
+use crate::config::{AccessConfig, LogFormat, ServeArgs, bootstrap, file};
 
 /// An invalid configuration. The process exits with code 2.
 #[derive(Debug, thiserror::Error)]
@@ -76,6 +77,12 @@ pub struct NodeConfig {
     pub peer_key_file: Option<PathBuf>,
     /// The file with the admin tokens.
     pub admin_token_file: Option<PathBuf>,
+    /// The level of protection.
+    pub access_mode: AccessMode,
+    /// The TLS files. They are set exactly in the secure modes, which also have peer keys and admin tokens.
+    pub tls: Option<TlsFiles>,
+    /// The settings of ServiceAccount tokens and the audit log.
+    pub access: AccessConfig,
     /// Raft timing and snapshot settings.
     pub raft: RaftConfig,
     /// The replicated settings that this node proposes if it bootstraps a cluster.
@@ -134,6 +141,10 @@ impl NodeConfig {
         let advertised = |field: &'static str, addr: SocketAddr| advertise(field, host.as_deref(), addr);
         let name = args.name.or(file.name).unwrap_or_else(host_name);
         check_name(&name)?;
+        let peer_key_file = args.peer_key_file.or(file.peer_key_file);
+        let admin_token_file = args.admin_token_file.or(file.admin_token_file);
+        let (access_mode, tls) =
+            args.tls.resolve(file.tls, peer_key_file.as_deref(), admin_token_file.as_deref())?;
         Ok(Self {
             api_advertised: advertised("api-addr", api_addr)?,
             peer_advertised: advertised("peer-addr", peer_addr)?,
@@ -149,8 +160,11 @@ impl NodeConfig {
             ops_addr,
             gossip_seeds: gossip_seeds(args.gossip_seeds.or(file.gossip_seeds).unwrap_or_default())?,
             gossip_key_file: args.gossip_key_file.or(file.gossip_key_file),
-            peer_key_file: args.peer_key_file.or(file.peer_key_file),
-            admin_token_file: args.admin_token_file.or(file.admin_token_file),
+            peer_key_file,
+            admin_token_file,
+            access_mode,
+            tls,
+            access: args.access.resolve(file.access, access_mode)?,
             raft: args.raft.resolve(file.raft)?,
             bootstrap: bootstrap::resolve(args.bootstrap, file.bootstrap)?,
             compaction_period: compaction_period(args.compaction_period_ms.or(file.compaction_period_ms))?,
@@ -381,6 +395,39 @@ mod tests {
             let error = resolve(&["--name", "n1", flag, value]).unwrap_err().to_string();
             assert!(error.starts_with(&format!("{flag} {value}: it must be from ")), "{error}");
         }
+    }
+
+    #[test]
+    fn the_tls_flags_must_fit_the_access_mode() {
+        let error = |flags: &[&str]| resolve(flags).unwrap_err().to_string();
+        assert_eq!(
+            error(&[
+                "--access",
+                "permissive",
+                "--tls-key-file",
+                "k",
+                "--tls-name",
+                "db",
+                "--peer-key-file",
+                "p"
+            ]),
+            "--access permissive: this mode requires --tls-cert-file, --tls-ca-file, --admin-token-file"
+        );
+        assert!(error(&["--client-ca-file", "c"]).ends_with("or remove --client-ca-file"));
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("holdfast.yaml");
+        let text = "access: permissive\ntls-cert-file: c\ntls-key-file: k\ntls-ca-file: a\ntls-name: db\n\
+            client-ca-file: u\npeer-key-file: p\nadmin-token-file: t\n";
+        std::fs::write(&path, text).unwrap();
+        let file = path.to_str().unwrap();
+        let config = resolve(&["--config", file, "--access", "enforced"]).unwrap();
+        let tls = config.tls.unwrap();
+        assert!(config.access_mode.is_enforced() && tls.name == "db");
+        let paths = [tls.certificate, tls.key, tls.ca, tls.client_ca.unwrap()];
+        assert_eq!(paths, ["c", "k", "a", "u"].map(std::path::PathBuf::from));
+        assert!(
+            error(&["--config", file, "--access", "open"]).starts_with("--access open: this mode has no TLS")
+        );
     }
 
     #[test]

@@ -1,0 +1,208 @@
+//! The start of a connection: chooses TLS or plaintext by its first byte, and records what handlers
+//! need to know about its client.
+
+use std::collections::HashMap;
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
+
+use holdfast_node::service::Share;
+use holdfast_runtime::tls::{ClientCertificate, Stream, TLS_HANDSHAKE_TIMEOUT, Tls, starts_with_tls};
+use tokio::net::TcpStream;
+
+/// In the enforced mode, the most connections from one IP address that have not authenticated yet.
+const UNIDENTIFIED_PER_ADDRESS_MAX: usize = 256;
+
+/// The request extension that describes the connection of a request. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct ClientConnection(Arc<ClientState>);
+
+struct ClientState {
+    address: SocketAddr,
+    is_tls: bool,
+    certificate: Option<ClientCertificate>,
+    unidentified: Option<UnidentifiedSlot>,
+    share: OnceLock<Share>,
+}
+
+impl ClientConnection {
+    /// Returns the client's address.
+    pub(crate) fn address(&self) -> SocketAddr {
+        self.0.address
+    }
+
+    /// Returns whether the connection uses TLS.
+    pub(crate) fn is_tls(&self) -> bool {
+        self.0.is_tls
+    }
+
+    /// Returns the certificate that the client presented, if any.
+    pub(crate) fn certificate(&self) -> Option<&ClientCertificate> {
+        self.0.certificate.as_ref()
+    }
+
+    /// Records that the client has authenticated, which exempts the connection from the limit per address.
+    pub(crate) fn mark_identified(&self) {
+        if let Some(slot) = &self.0.unidentified {
+            slot.release();
+        }
+    }
+
+    /// Returns the connection's part of an account's connections, which ends with the connection.
+    pub(crate) fn share(&self) -> &OnceLock<Share> {
+        &self.0.share
+    }
+}
+
+impl Default for ClientConnection {
+    /// A plaintext connection from the local host.
+    fn default() -> Self {
+        Self(Arc::new(ClientState::plain((Ipv4Addr::LOCALHOST, 0).into(), None)))
+    }
+}
+
+impl ClientState {
+    const fn plain(address: SocketAddr, unidentified: Option<UnidentifiedSlot>) -> Self {
+        Self { address, is_tls: false, certificate: None, unidentified, share: OnceLock::new() }
+    }
+}
+
+/// Admits the new connections of one port.
+pub(crate) struct Acceptor {
+    tls: Option<Tls>,
+    unidentified: Arc<UnidentifiedCounts>,
+}
+
+/// An admitted connection from which nothing was read yet.
+pub(crate) struct PendingConnection {
+    tls: Option<Tls>,
+    client: ClientState,
+}
+
+impl Acceptor {
+    pub(crate) fn new(tls: Option<Tls>) -> Self {
+        Self { tls, unidentified: Arc::default() }
+    }
+
+    /// Returns `None` if the address has too many connections without an identity.
+    pub(crate) fn admit(&self, address: SocketAddr) -> Option<PendingConnection> {
+        let mut slot = None;
+        if let Some(tls) = self.tls.as_ref().filter(|tls| tls.mode().is_enforced()) {
+            slot = UnidentifiedSlot::take(&self.unidentified, address.ip());
+            if slot.is_none() {
+                tls.counters().unidentified_rejected.fetch_add(1, Ordering::Relaxed);
+                return None;
+            }
+        }
+        Some(PendingConnection { tls: self.tls.clone(), client: ClientState::plain(address, slot) })
+    }
+}
+
+impl PendingConnection {
+    /// Performs the TLS handshake if the client starts one. Returns `None` if it fails, or if the
+    /// client is silent for too long. `idle` is the connection's idle timeout.
+    pub(crate) async fn establish(
+        self,
+        socket: TcpStream,
+        idle: Duration,
+    ) -> Option<(Stream, ClientConnection)> {
+        let Self { tls, mut client } = self;
+        let Some(tls) = tls else { return Some((Stream::plain(socket), ClientConnection(Arc::new(client)))) };
+        match Box::pin(negotiate(&tls, socket, idle)).await {
+            Ok((stream, certificate)) => {
+                (client.is_tls, client.certificate) = (stream.is_tls(), certificate);
+                Some((stream, ClientConnection(Arc::new(client))))
+            }
+            Err(error) => {
+                tracing::debug!(remote = %client.address, %error, "connection ended before its first request");
+                None
+            }
+        }
+    }
+}
+
+async fn negotiate(
+    tls: &Tls,
+    socket: TcpStream,
+    idle: Duration,
+) -> io::Result<(Stream, Option<ClientCertificate>)> {
+    // A plaintext client may open a connection long before it uses it. A TLS client starts at once.
+    let silence_max = if tls.mode().is_enforced() { idle.min(TLS_HANDSHAKE_TIMEOUT) } else { idle };
+    if starts_with_tls(&socket, silence_max).await? {
+        tls.accept_client(socket, idle).await
+    } else {
+        Ok((Stream::plain(socket), None))
+    }
+}
+
+/// The number of connections without an identity, by IP address.
+#[derive(Default)]
+struct UnidentifiedCounts(Mutex<HashMap<IpAddr, usize>>);
+
+impl UnidentifiedCounts {
+    fn lock(&self) -> MutexGuard<'_, HashMap<IpAddr, usize>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Counts one connection until it is released or dropped.
+struct UnidentifiedSlot {
+    counts: Arc<UnidentifiedCounts>,
+    address: IpAddr,
+    is_held: AtomicBool,
+}
+
+impl UnidentifiedSlot {
+    fn take(counts: &Arc<UnidentifiedCounts>, address: IpAddr) -> Option<Self> {
+        let mut by_address = counts.lock();
+        let count = by_address.entry(address).or_default();
+        if UNIDENTIFIED_PER_ADDRESS_MAX <= *count {
+            return None;
+        }
+        *count += 1;
+        Some(Self { counts: Arc::clone(counts), address, is_held: AtomicBool::new(true) })
+    }
+
+    fn release(&self) {
+        if !self.is_held.swap(false, Ordering::Relaxed) {
+            return;
+        }
+        let mut by_address = self.counts.lock();
+        if let Some(count) = by_address.get_mut(&self.address) {
+            *count -= 1;
+            if *count == 0 {
+                by_address.remove(&self.address);
+            }
+        }
+    }
+}
+
+impl Drop for UnidentifiedSlot {
+    fn drop(&mut self) {
+        self.release();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::IpAddr;
+    use std::sync::Arc;
+
+    use super::{UNIDENTIFIED_PER_ADDRESS_MAX, UnidentifiedSlot};
+
+    #[test]
+    fn each_address_has_its_own_limit_and_a_slot_is_released_once() {
+        let counts = Arc::default();
+        let take = |last: u8| UnidentifiedSlot::take(&counts, IpAddr::from([127, 0, 0, last]));
+        let mut slots: Vec<_> = (0..UNIDENTIFIED_PER_ADDRESS_MAX).map(|_| take(1).unwrap()).collect();
+        assert!(take(1).is_none() && take(2).is_some());
+        slots[0].release();
+        slots[0].release();
+        slots[0] = take(1).unwrap();
+        assert!(take(1).is_none());
+        drop(slots);
+        assert!(counts.lock().is_empty());
+    }
+}
