@@ -14,14 +14,22 @@
 //! that retry at once: rejecting them as fast as they ask would cost more than their work.
 //!
 //! A request that only waits returns its work permit, so that others can work.
+//!
+//! A request of an [`Account`] first takes from the account's share of each pool, and so queues behind that account's own
+//! requests only.
 
+mod account;
+mod permit;
+
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::Instant;
 
+pub use self::account::{Account, Share};
+use self::account::{Accounts, Counted};
+pub use self::permit::Permit;
 use crate::service::{Result, ServiceError};
 
 /// Concurrent requests of normal priority. The log takes all waiting proposals in one write, so more of them would only
@@ -61,11 +69,20 @@ pub enum Limit {
     Connections,
     /// Backups.
     Backups,
+    /// An account's share of another limit, or its write rate.
+    Account,
 }
 
 impl Limit {
-    pub(crate) const ALL: [Self; 6] =
-        [Self::Work, Self::Waits, Self::Bodies, Self::Responses, Self::Connections, Self::Backups];
+    pub(crate) const ALL: [Self; 7] = [
+        Self::Work,
+        Self::Waits,
+        Self::Bodies,
+        Self::Responses,
+        Self::Connections,
+        Self::Backups,
+        Self::Account,
+    ];
 
     /// Returns the value of the limit's metric label.
     pub(crate) const fn label(self) -> &'static str {
@@ -76,6 +93,7 @@ impl Limit {
             Self::Responses => "answers",
             Self::Connections => "connections",
             Self::Backups => "backups",
+            Self::Account => "account",
         }
     }
 
@@ -92,6 +110,7 @@ impl Limit {
                  requests; nothing was changed"
             }
             Self::Backups => "too many concurrent backups on this node; retry later or on another node",
+            Self::Account => "the account exceeds its share of this node; nothing was changed",
         }
     }
 }
@@ -107,30 +126,120 @@ pub enum Priority {
     Normal,
 }
 
+/// A resource of which a request takes some units.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Pool {
+    Work,
+    Admin,
+    Waits,
+    Scans,
+    Bodies,
+    Responses,
+}
+
+impl Pool {
+    const ALL: [Self; 6] = [Self::Work, Self::Admin, Self::Waits, Self::Scans, Self::Bodies, Self::Responses];
+
+    const fn of(priority: Priority) -> Option<Self> {
+        match priority {
+            Priority::Exempt => None,
+            Priority::Admin => Some(Self::Admin),
+            Priority::Normal => Some(Self::Work),
+        }
+    }
+
+    /// Returns its size on a node, and the limit that it counts as.
+    const fn limit(self) -> (usize, Limit) {
+        match self {
+            Self::Work => (WORK_MAX, Limit::Work),
+            Self::Admin => (ADMIN_MAX, Limit::Work),
+            Self::Waits => (WAITING_MAX, Limit::Waits),
+            Self::Scans => (SCANS_MAX, Limit::Work),
+            Self::Bodies => (BODIES_BYTES_MAX, Limit::Bodies),
+            Self::Responses => (RESPONSES_BYTES_MAX, Limit::Responses),
+        }
+    }
+}
+
+/// The pools of a node, or one account's share of them.
+#[derive(Debug)]
+struct Pools {
+    semaphores: [Arc<Semaphore>; Pool::ALL.len()],
+    shares: usize,
+}
+
+impl Pools {
+    fn new(shares: usize) -> Self {
+        Self {
+            semaphores: Pool::ALL.map(|pool| Arc::new(Semaphore::new(pool.limit().0.div_ceil(shares)))),
+            shares,
+        }
+    }
+
+    fn used(&self, pool: Pool) -> usize {
+        pool.limit().0.div_ceil(self.shares) - self.semaphores[pool as usize].available_permits()
+    }
+
+    fn is_unused(&self) -> bool {
+        Pool::ALL.iter().all(|pool| self.used(*pool) == 0)
+    }
+
+    /// Returns the permits that `units` cost. What fits the node's pool also fits an unused share of it.
+    fn permits(&self, pool: Pool, units: usize) -> u32 {
+        let units = if self.shares == 1 { units } else { units.min(pool.limit().0.div_ceil(self.shares)) };
+        u32::try_from(units).unwrap_or(u32::MAX)
+    }
+
+    fn try_take(&self, pool: Pool, units: usize) -> Option<OwnedSemaphorePermit> {
+        Arc::clone(&self.semaphores[pool as usize]).try_acquire_many_owned(self.permits(pool, units)).ok()
+    }
+
+    /// Takes permits, first come first served.
+    async fn take(&self, pool: Pool, units: usize, timeout: Duration) -> Option<OwnedSemaphorePermit> {
+        if let Some(taken) = self.try_take(pool, units) {
+            return Some(taken);
+        }
+        let queued =
+            Arc::clone(&self.semaphores[pool as usize]).acquire_many_owned(self.permits(pool, units));
+        Box::pin(tokio::time::timeout(timeout, queued)).await.ok()?.ok()
+    }
+}
+
+/// Units of one pool, which return to it when this is dropped.
+#[derive(Debug)]
+pub struct Charge {
+    node: OwnedSemaphorePermit,
+    account: Option<OwnedSemaphorePermit>,
+}
+
+impl Charge {
+    fn units(&self) -> usize {
+        self.node.num_permits()
+    }
+
+    fn merge(&mut self, more: Self) {
+        self.node.merge(more.node);
+        if let (Some(account), Some(more)) = (&mut self.account, more.account) {
+            account.merge(more);
+        }
+    }
+}
+
 /// The capacity of one node.
 #[derive(Debug)]
 pub struct Admission {
-    work: Arc<Semaphore>,
-    admin: Arc<Semaphore>,
-    waiting: Arc<Semaphore>,
-    scans: Arc<Semaphore>,
+    pools: Pools,
     backups: Arc<Semaphore>,
-    bodies: Arc<Semaphore>,
-    responses: Arc<Semaphore>,
+    accounts: Accounts,
     rejected: [AtomicU64; Limit::ALL.len()],
 }
 
 impl Default for Admission {
     fn default() -> Self {
-        let pool = |permits| Arc::new(Semaphore::new(permits));
         Self {
-            work: pool(WORK_MAX),
-            admin: pool(ADMIN_MAX),
-            waiting: pool(WAITING_MAX),
-            scans: pool(SCANS_MAX),
-            backups: pool(BACKUPS_MAX),
-            bodies: pool(BODIES_BYTES_MAX),
-            responses: pool(RESPONSES_BYTES_MAX),
+            pools: Pools::new(1),
+            backups: Arc::new(Semaphore::new(BACKUPS_MAX)),
+            accounts: Accounts::default(),
             rejected: Default::default(),
         }
     }
@@ -142,16 +251,30 @@ impl Admission {
     /// # Errors
     /// [`ServiceError::Overloaded`] if no capacity becomes free in time.
     pub async fn admit(self: &Arc<Self>, priority: Priority, body_bytes: usize) -> Result<Permit> {
-        let until = Instant::now() + QUEUE_TIMEOUT;
-        let mut held = Held::default();
-        // Bytes first, so that no request holds a work permit while it queues for them.
-        if SMALL_BYTES_MAX < body_bytes {
-            held.body = Some(self.take(&self.bodies, body_bytes, until, Limit::Bodies).await?);
-        }
-        if let Some(pool) = self.pool(priority) {
-            held.work = Some(self.take(pool, 1, until, Limit::Work).await?);
-        }
-        Ok(Permit { admission: Arc::clone(self), priority, held: Mutex::new(held) })
+        self.admit_for(None, priority, body_bytes).await
+    }
+
+    /// Like [`Self::admit`], within the share of an account.
+    ///
+    /// # Errors
+    /// [`ServiceError::Overloaded`] if no capacity becomes free in time.
+    pub async fn admit_for(
+        self: &Arc<Self>,
+        account: Option<&Account>,
+        priority: Priority,
+        body_bytes: usize,
+    ) -> Result<Permit> {
+        let account = account.map(|account| (account.clone(), self.accounts.usage(account)));
+        Permit::admit(Arc::clone(self), account, priority, body_bytes).await
+    }
+
+    /// Counts a connection of an account, on a port that accepts `connections_max` in all.
+    ///
+    /// # Errors
+    /// [`ServiceError::Overloaded`] if the account has its share.
+    pub fn share_connection(&self, account: &Account, connections_max: usize) -> Result<Share> {
+        let share = self.accounts.usage(account).count(Counted::Connection, connections_max);
+        share.ok_or_else(|| self.reject_account(account, "its share of this node's connections"))
     }
 
     /// Counts a request that a limit rejects, and returns its error.
@@ -160,14 +283,22 @@ impl Admission {
         ServiceError::Overloaded(limit.detail().to_owned())
     }
 
+    fn reject_account(&self, account: &Account, exceeded: &str) -> ServiceError {
+        self.rejected[Limit::Account as usize].fetch_add(1, Ordering::Relaxed);
+        ServiceError::Overloaded(format!(
+            "the account {:?} exceeds {exceeded}; nothing was changed",
+            account.name
+        ))
+    }
+
     /// Returns the bytes of the large request bodies that are being received or processed.
     pub fn body_bytes(&self) -> usize {
-        BODIES_BYTES_MAX - self.bodies.available_permits()
+        self.pools.used(Pool::Bodies)
     }
 
     /// Returns the bytes of the large responses that clients have not read yet.
     pub fn response_bytes(&self) -> usize {
-        RESPONSES_BYTES_MAX - self.responses.available_permits()
+        self.pools.used(Pool::Responses)
     }
 
     pub(crate) fn rejected(&self, limit: Limit) -> u64 {
@@ -175,165 +306,17 @@ impl Admission {
     }
 
     pub(crate) fn waiting(&self) -> usize {
-        WAITING_MAX - self.waiting.available_permits()
+        self.pools.used(Pool::Waits)
     }
 
     /// Returns the permit to make a backup.
     pub(super) fn begin_backup(&self) -> Result<OwnedSemaphorePermit> {
-        try_take(&self.backups, 1).ok_or_else(|| self.reject(Limit::Backups))
+        Arc::clone(&self.backups).try_acquire_owned().map_err(|_| self.reject(Limit::Backups))
     }
 
     /// Waits for the permit to read many rows or to compare texts.
     pub(super) async fn begin_scan(&self) -> Result<OwnedSemaphorePermit> {
-        self.take(&self.scans, 1, Instant::now() + RESUME_TIMEOUT, Limit::Work).await
-    }
-
-    const fn pool(&self, priority: Priority) -> Option<&Arc<Semaphore>> {
-        match priority {
-            Priority::Exempt => None,
-            Priority::Admin => Some(&self.admin),
-            Priority::Normal => Some(&self.work),
-        }
-    }
-
-    /// Takes permits, first come first served.
-    async fn take(
-        &self,
-        pool: &Arc<Semaphore>,
-        permits: usize,
-        until: Instant,
-        limit: Limit,
-    ) -> Result<OwnedSemaphorePermit> {
-        if let Some(taken) = try_take(pool, permits) {
-            return Ok(taken);
-        }
-        let queued = Arc::clone(pool).acquire_many_owned(u32::try_from(permits).unwrap_or(u32::MAX));
-        let taken = tokio::time::timeout_at(until, queued).await;
-        taken.ok().and_then(std::result::Result::ok).ok_or_else(|| self.reject(limit))
-    }
-}
-
-fn try_take(pool: &Arc<Semaphore>, permits: usize) -> Option<OwnedSemaphorePermit> {
-    Arc::clone(pool).try_acquire_many_owned(u32::try_from(permits).ok()?).ok()
-}
-
-/// The capacity of an admitted request.
-#[derive(Debug)]
-#[must_use = "dropping it returns the capacity"]
-pub struct Permit {
-    admission: Arc<Admission>,
-    priority: Priority,
-    held: Mutex<Held>,
-}
-
-/// Invariant: unless it is exempt, a request has a work permit, a wait permit, or both.
-#[derive(Debug, Default)]
-struct Held {
-    work: Option<OwnedSemaphorePermit>,
-    wait: Option<OwnedSemaphorePermit>,
-    scan: Option<OwnedSemaphorePermit>,
-    body: Option<OwnedSemaphorePermit>,
-    /// Whether a body of unknown size outgrew the free capacity.
-    is_body_rejected: bool,
-    /// Bytes for a response that is being fetched from another node.
-    response: Option<OwnedSemaphorePermit>,
-}
-
-impl Permit {
-    fn held(&self) -> MutexGuard<'_, Held> {
-        self.held.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Raises the charge for a body of unknown size to the bytes `received` so far. Returns whether there was capacity.
-    pub fn charge_body(&self, received: usize) -> bool {
-        if received <= SMALL_BYTES_MAX {
-            return true;
-        }
-        let mut held = self.held();
-        let charged = held.body.as_ref().map_or(0, OwnedSemaphorePermit::num_permits);
-        match (try_take(&self.admission.bodies, received - charged), &mut held.body) {
-            (Some(more), Some(body)) => body.merge(more),
-            (Some(first), body @ None) => *body = Some(first),
-            (None, _) => held.is_body_rejected = true,
-        }
-        !held.is_body_rejected
-    }
-
-    /// Returns whether [`Self::charge_body`] has failed.
-    pub fn is_body_rejected(&self) -> bool {
-        self.held().is_body_rejected
-    }
-
-    /// Reserves a wait permit while the request can still be rejected. Its body, which is parsed and dropped by then, stops
-    /// counting: the wait can last an hour.
-    pub(super) fn reserve_wait(&self) -> Result<()> {
-        let mut held = self.held();
-        if held.wait.is_none() {
-            let wait = try_take(&self.admission.waiting, 1);
-            held.wait = Some(wait.ok_or_else(|| self.admission.reject(Limit::Waits))?);
-        }
-        held.body = None;
-        Ok(())
-    }
-
-    /// Returns the work permit, because the request only waits from here on. It keeps the permit if too many requests wait.
-    pub fn begin_wait(&self) {
-        let mut held = self.held();
-        if held.work.is_some() && held.wait.is_none() {
-            held.wait = try_take(&self.admission.waiting, 1);
-        }
-        if held.wait.is_some() {
-            held.work = None;
-        }
-    }
-
-    /// Awaits a future without a work permit, and then takes one again.
-    ///
-    /// # Errors
-    /// [`ServiceError::Overloaded`] if no work permit becomes free in time.
-    pub async fn while_waiting<T>(&self, waiting: impl Future<Output = T>) -> Result<T> {
-        self.begin_wait();
-        let value = waiting.await;
-        let has_permit = self.held().work.is_some();
-        if !has_permit && let Some(pool) = self.admission.pool(self.priority) {
-            let work = self.admission.take(pool, 1, Instant::now() + RESUME_TIMEOUT, Limit::Work).await?;
-            self.held().work = Some(work);
-        }
-        Ok(value)
-    }
-
-    /// Takes the scan permit for the rest of the request, which includes rendering the result.
-    pub(super) async fn begin_scan(&self) -> Result<()> {
-        let has_permit = self.held().scan.is_some();
-        if !has_permit {
-            let scan = self.admission.begin_scan().await?;
-            self.held().scan = Some(scan);
-        }
-        Ok(())
-    }
-
-    /// Keeps a scan permit that was taken for this request.
-    pub(super) fn keep_scan(&self, scan: Option<OwnedSemaphorePermit>) {
-        self.held().scan = scan;
-    }
-
-    /// Reserves the bytes of a response before it is fetched from another node.
-    ///
-    /// # Errors
-    /// [`ServiceError::Overloaded`] if they do not become free in time.
-    pub async fn reserve_response(&self, bytes: usize) -> Result<()> {
-        if SMALL_BYTES_MAX < bytes {
-            let (admission, until) = (&self.admission, Instant::now() + QUEUE_TIMEOUT);
-            let reserved = admission.take(&admission.responses, bytes, until, Limit::Responses).await?;
-            self.held().response = Some(reserved);
-        }
-        Ok(())
-    }
-
-    /// Counts a large response until the returned permit is dropped. Returns `None` if there is no capacity.
-    pub fn charge_response(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
-        let reserved = self.held().response.take().filter(|reserved| bytes <= reserved.num_permits());
-        reserved.or_else(|| try_take(&self.admission.responses, bytes))
+        self.pools.take(Pool::Scans, 1, RESUME_TIMEOUT).await.ok_or_else(|| self.reject(Limit::Work))
     }
 }
 

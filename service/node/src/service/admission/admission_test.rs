@@ -7,8 +7,8 @@ use tokio::time::Instant;
 
 use super::Priority::{Admin, Exempt, Normal};
 use super::{
-    ADMIN_MAX, Admission, BODIES_BYTES_MAX, Limit, Permit, Priority, QUEUE_TIMEOUT, RESPONSES_BYTES_MAX,
-    SMALL_BYTES_MAX, WAITING_MAX, WORK_MAX,
+    ADMIN_MAX, Account, Admission, BODIES_BYTES_MAX, Limit, Permit, Priority, QUEUE_TIMEOUT,
+    RESPONSES_BYTES_MAX, SMALL_BYTES_MAX, WAITING_MAX, WORK_MAX,
 };
 use crate::service::ServiceError;
 
@@ -46,8 +46,7 @@ async fn a_body_of_unknown_size_is_charged_as_it_arrives_until_the_request_waits
 #[tokio::test]
 async fn keepalives_and_releases_are_admitted_when_every_budget_is_exhausted() {
     let admission = Arc::new(Admission::default());
-    let Admission { work, admin, waiting, scans, backups, bodies, responses, rejected: _ } = &*admission;
-    for budget in [work, admin, waiting, scans, backups, bodies, responses] {
+    for budget in admission.pools.semaphores.iter().chain([&admission.backups]) {
         budget.forget_permits(usize::MAX);
     }
     let permits = admit_many(&admission, Exempt, 0, WAITING_MAX + 1).await;
@@ -144,4 +143,39 @@ async fn scans_run_one_at_a_time() {
     assert!(futures_util::poll!(next.as_mut()).is_pending());
     drop(first);
     next.await.unwrap();
+}
+
+#[tokio::test]
+async fn an_account_that_exhausts_its_share_of_each_pool_leaves_the_rest_to_others() {
+    let admission = Arc::new(Admission::default());
+    let [shop, billing] = ["shop", "billing"].map(|name| Account {
+        name: name.to_owned(),
+        writes_per_second: 1,
+        write_bytes_per_second: 1,
+    });
+    let admit = async |account, bytes| admission.admit_for(Some(account), Normal, bytes).await;
+    let mut waiters = Vec::new();
+    for _ in 0..WAITING_MAX / 4 {
+        let permit = admit(&shop, 0).await.unwrap();
+        permit.begin_wait();
+        waiters.push(permit);
+    }
+    let mut workers = vec![admit(&shop, BODIES_BYTES_MAX / 4).await.unwrap()];
+    let _response = workers[0].charge_response(RESPONSES_BYTES_MAX / 4).unwrap();
+    let _stream = workers[0].share_stream(4).unwrap();
+    let _connection = admission.share_connection(&shop, 4).unwrap();
+    assert!(admit(&shop, SMALL_BYTES_MAX + 1).await.is_err());
+    while let Ok(permit) = admit(&shop, 0).await {
+        workers.push(permit);
+    }
+    assert_eq!((workers.len(), admission.rejected(Limit::Account)), (WORK_MAX / 4, 2));
+    drop(admission.admit_for(Some(&shop), Exempt, 0).await.unwrap());
+
+    let other = admit(&billing, BODIES_BYTES_MAX / 4).await.unwrap();
+    for (account, permit, has_capacity) in [(&shop, &workers[1], false), (&billing, &other, true)] {
+        assert_eq!(permit.reserve_wait().is_ok(), has_capacity);
+        assert_eq!(permit.charge_response(1).is_some(), has_capacity);
+        assert_eq!(permit.share_stream(4).is_ok(), has_capacity);
+        assert_eq!(admission.share_connection(account, 4).is_ok(), has_capacity);
+    }
 }
