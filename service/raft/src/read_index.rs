@@ -9,6 +9,8 @@
 //!
 //! A read must never join a round that has started: it would miss entries committed between that start and its arrival.
 
+mod follower;
+
 use tokio::sync::{mpsc, oneshot};
 
 use crate::ReadError;

@@ -13,7 +13,8 @@ use holdfast_raft::{ForwardError, Handle};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use crate::service::forward::{BatchResults, ForwardedCall, ResponseChunk, encode};
+use crate::service::forward::{BatchResults, ForwardedCall, ResponseChunk, encode, encode_operation};
+use crate::service::read::{FollowerReadIndex, ReadIndex};
 use crate::service::route::ATTEMPT_TIMEOUT;
 
 /// Operations in one batch.
@@ -128,8 +129,12 @@ impl LeaderLink {
             let (mut operations, request_ids, results): (Vec<_>, Vec<_>, Vec<_>) =
                 self.take_batch(lane).into_iter().collect();
             let is_shared = lane == Lane::ReadIndex;
-            if is_shared {
-                operations.truncate(1);
+            if is_shared && !operations.is_empty() {
+                // The vote must be read after the batch is closed.
+                operations = vec![match self.raft.last_vote() {
+                    Some((follower, vote)) => encode_operation(&FollowerReadIndex { follower, vote }),
+                    None => encode_operation(&ReadIndex),
+                }];
             }
             if !operations.is_empty() {
                 let response = self
