@@ -73,7 +73,7 @@ impl BenchClient {
     /// Watches all keys with a prefix.
     pub(super) async fn watch(self, prefix: &str) -> Result<BenchWatch> {
         match self {
-            Self::Holdfast(client) => client.watch(prefix).await.map(BenchWatch::Holdfast),
+            Self::Holdfast(client) => client.watch(prefix).await.map(Box::new).map(BenchWatch::Holdfast),
             Self::Etcd(client) => client.watch(prefix).await.map(|watch| BenchWatch::Etcd(Box::new(watch))),
         }
     }
@@ -82,7 +82,7 @@ impl BenchClient {
 /// A stream of changes of either system.
 #[derive(Debug)]
 pub(super) enum BenchWatch {
-    Holdfast(HoldfastWatch),
+    Holdfast(Box<HoldfastWatch>),
     Etcd(Box<EtcdWatch>),
 }
 

@@ -7,9 +7,11 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use holdfast_tests::harness::{Polled, PortReservation, Scratch, poll};
+use holdfast_tests::harness::{Polled, PortReservation, Scratch, Security, http_builder, poll};
 
 use crate::etcd_client::EtcdClient;
+use crate::options::AccessControl;
+use crate::server::Access;
 
 /// The timeout for bootstrap and recovery, far above their usual duration.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -17,11 +19,15 @@ const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 const QUOTA_BYTES: u64 = 8 << 30;
 
 /// A running cluster. Dropping it kills all processes and removes their data.
-#[derive(Debug)]
 pub(super) struct EtcdCluster {
     // Before `scratch`, so that the processes are gone when their data is removed.
     members: Vec<EtcdMember>,
+    /// The access of the measured clients.
+    pub(super) access: Access,
+    /// The access of the probes.
+    root: Access,
     http: reqwest::Client,
+    _security: Security,
     _scratch: Scratch,
 }
 
@@ -31,17 +37,28 @@ struct EtcdMember {
     dir: PathBuf,
     log: PathBuf,
     client: SocketAddr,
+    metrics_url: String,
     args: Vec<String>,
     child: Option<Child>,
 }
 
 impl EtcdCluster {
     /// Starts three members and waits until they have a leader.
-    pub(super) async fn start(binary: &Path) -> Result<Self> {
+    pub(super) async fn start(binary: &Path, control: AccessControl) -> Result<Self> {
         let scratch = Scratch::durable()?;
         let ports = PortReservation::take(6).and_then(PortReservation::release).context("pick free ports")?;
         let (clients, peers) = ports.split_at(3);
-        let url = |address: &SocketAddr| format!("http://{address}");
+        let (security, is_secure) = (Security::generate()?, control == AccessControl::Enforced);
+        let url = |address: &SocketAddr| format!("{}://{address}", if is_secure { "https" } else { "http" });
+        let file = |path: PathBuf| path.display().to_string();
+        let tls = [
+            ("cert-file", file(security.cert_file())),
+            ("key-file", file(security.key_file())),
+            ("peer-cert-file", file(security.cert_file())),
+            ("peer-key-file", file(security.key_file())),
+            ("peer-trusted-ca-file", file(security.ca_file())),
+            ("peer-client-cert-auth", "true".to_owned()),
+        ];
         let initial: Vec<String> =
             peers.iter().enumerate().map(|(index, peer)| format!("e{index}={}", url(peer))).collect();
         let mut members = Vec::new();
@@ -60,16 +77,34 @@ impl EtcdCluster {
                 ("quota-backend-bytes", QUOTA_BYTES.to_string()),
                 ("log-level", "warn".to_owned()),
             ];
-            let args = settings.iter().map(|(flag, value)| format!("--{flag}={value}")).collect();
+            let settings = settings.iter().chain(tls.iter().filter(|_| is_secure));
+            let args = settings.map(|(flag, value)| format!("--{flag}={value}")).collect();
             let log = scratch.path().join(format!("{name}.log"));
-            let mut member =
-                EtcdMember { binary: binary.to_owned(), dir, log, client: *client, args, child: None };
+            let mut member = EtcdMember {
+                binary: binary.to_owned(),
+                dir,
+                log,
+                client: *client,
+                metrics_url: url(client) + "/metrics",
+                args,
+                child: None,
+            };
             member.start()?;
             members.push(member);
         }
-        let http = reqwest::Client::builder().no_proxy().timeout(Duration::from_secs(5)).build()?;
-        let cluster = Self { members, http, _scratch: scratch };
-        cluster.wait_leader().await?;
+        let http = if is_secure { security.http_builder(None)? } else { http_builder() };
+        let http = http.timeout(Duration::from_secs(5)).build()?;
+        let access = if is_secure { Access::tls(&security, "h2")? } else { Access::default() };
+        let root = access.clone();
+        let mut cluster = Self { members, access, root, http, _security: security, _scratch: scratch };
+        let leader = cluster.wait_leader().await?;
+        if is_secure {
+            let password = format!("{:032x}", rand::random::<u128>());
+            let mut client = EtcdClient::new(cluster.root.to(cluster.client(leader)))?;
+            client.enable_authentication(&password).await?;
+            cluster.root = cluster.root.with_token(client.authenticate("root", &password).await?);
+            cluster.access = cluster.access.with_token(client.authenticate("bench", &password).await?);
+        }
         Ok(cluster)
     }
 
@@ -77,7 +112,7 @@ impl EtcdCluster {
     pub(super) async fn wait_leader(&self) -> Result<usize> {
         let found = poll("an etcd leader", SETTLE_TIMEOUT, async || {
             for (index, member) in self.members.iter().enumerate() {
-                let probe = async { EtcdClient::new(member.client)?.is_leader().await };
+                let probe = async { EtcdClient::new(self.root.to(member.client))?.is_leader().await };
                 if member.child.is_some() && matches!(probe.await, Ok(true)) {
                     return Polled::Ready(index);
                 }
@@ -86,7 +121,8 @@ impl EtcdCluster {
         });
         let leader = found.await?;
         let writes = poll("etcd to accept a write", SETTLE_TIMEOUT, async || {
-            let write = async { EtcdClient::new(self.members[leader].client)?.put("ready", "".into()).await };
+            let write =
+                async { EtcdClient::new(self.root.to(self.client(leader)))?.put("ready", "".into()).await };
             match tokio::time::timeout(Duration::from_secs(2), write).await {
                 Ok(Ok(())) => Polled::Ready(()),
                 Ok(Err(error)) => Polled::NotYet(format!("{error:#}")),
@@ -102,7 +138,7 @@ impl EtcdCluster {
         self.wait_leader().await?;
         for member in &self.members {
             let serves = poll("every member to serve", SETTLE_TIMEOUT, async || {
-                let read = async { EtcdClient::new(member.client)?.get("ready").await };
+                let read = async { EtcdClient::new(self.root.to(member.client))?.get("ready").await };
                 match tokio::time::timeout(Duration::from_secs(2), read).await {
                     Ok(Ok(_)) => Polled::Ready(()),
                     Ok(Err(error)) => Polled::NotYet(format!("{error:#}")),
@@ -138,8 +174,8 @@ impl EtcdCluster {
     pub(super) async fn metric(&self, name: &str) -> Result<f64> {
         let mut sum = 0.0;
         for member in self.members.iter().filter(|member| member.child.is_some()) {
-            let url = format!("http://{}/metrics", member.client);
-            let text = self.http.get(&url).send().await?.error_for_status()?.text().await?;
+            let url = &member.metrics_url;
+            let text = self.http.get(url).send().await?.error_for_status()?.text().await?;
             let value =
                 text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse::<f64>().ok());
             sum += value.with_context(|| format!("{url} has no {name}"))?;

@@ -1,6 +1,5 @@
 //! A gRPC client of etcd that uses one connection.
 
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
@@ -9,15 +8,18 @@ use futures_util::stream;
 use http::uri::PathAndQuery;
 use tokio::sync::mpsc;
 use tonic::client::Grpc;
+use tonic::metadata::AsciiMetadataValue;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Streaming};
 use tonic_prost::ProstCodec;
 
 use crate::etcd_message::{
-    EmptyMessage, LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse,
-    LockRequest, LockResponse, PutRequest, RangeRequest, RangeResponse, RequestOp, StatusResponse,
-    TxnRequest, UnlockRequest, WatchCreateRequest, WatchRequest, WatchResponse,
+    AuthenticateResponse, EmptyMessage, GrantPermissionRequest, LeaseGrantRequest, LeaseGrantResponse,
+    LeaseKeepAliveRequest, LeaseKeepAliveResponse, LockRequest, LockResponse, NamePair, Permission,
+    PutRequest, RangeRequest, RangeResponse, RequestOp, StatusResponse, TxnRequest, UnlockRequest,
+    WatchCreateRequest, WatchRequest, WatchResponse,
 };
+use crate::server::Server;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -25,6 +27,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Debug)]
 pub(super) struct EtcdClient {
     grpc: Grpc<Channel>,
+    token: Option<AsciiMetadataValue>,
     /// The lease that its locks belong to.
     lease: Option<i64>,
     keepalives: Option<KeepAlives>,
@@ -37,10 +40,23 @@ struct KeepAlives {
 }
 
 impl EtcdClient {
-    pub(super) fn new(client: SocketAddr) -> Result<Self> {
-        let endpoint = Endpoint::from_shared(format!("http://{client}"))?;
-        let channel = endpoint.tcp_nodelay(true).connect_timeout(CONNECT_TIMEOUT).connect_lazy();
-        Ok(Self { grpc: Grpc::new(channel), lease: None, keepalives: None })
+    pub(super) fn new(server: Server) -> Result<Self> {
+        let endpoint = Endpoint::from_shared(format!("http://{}", server.address))?;
+        let token = server.access.token.as_deref().map(str::parse).transpose()?;
+        let connector = tower::service_fn(move |_| {
+            let server = server.clone();
+            async move { server.connect().await }
+        });
+        let channel = endpoint.connect_timeout(CONNECT_TIMEOUT).connect_with_connector_lazy(connector);
+        Ok(Self { grpc: Grpc::new(channel), token, lease: None, keepalives: None })
+    }
+
+    fn request<T>(&self, message: T) -> Request<T> {
+        let mut request = Request::new(message);
+        if let Some(token) = &self.token {
+            request.metadata_mut().insert("token", token.clone());
+        }
+        request
     }
 
     async fn call<Q, A>(&mut self, path: &'static str, request: Q) -> Result<A>
@@ -48,9 +64,10 @@ impl EtcdClient {
         Q: prost::Message + Default + Send + Sync + 'static,
         A: prost::Message + Default + Send + Sync + 'static,
     {
+        let request = self.request(request);
         self.grpc.ready().await?;
         let path = PathAndQuery::from_static(path);
-        Ok(self.grpc.unary(Request::new(request), path, ProstCodec::<Q, A>::default()).await?.into_inner())
+        Ok(self.grpc.unary(request, path, ProstCodec::<Q, A>::default()).await?.into_inner())
     }
 
     async fn stream<Q, A>(
@@ -63,13 +80,34 @@ impl EtcdClient {
         A: prost::Message + Default + Send + Sync + 'static,
     {
         let requests = stream::unfold(sender, async |mut sender| Some((sender.recv().await?, sender)));
+        let requests = self.request(requests);
         self.grpc.ready().await?;
         let path = PathAndQuery::from_static(path);
-        Ok(self
-            .grpc
-            .streaming(Request::new(requests), path, ProstCodec::<Q, A>::default())
-            .await?
-            .into_inner())
+        Ok(self.grpc.streaming(requests, path, ProstCodec::<Q, A>::default()).await?.into_inner())
+    }
+
+    /// Creates the users `root` and `bench`, gives the second a role for all keys, and enables authentication.
+    pub(super) async fn enable_authentication(&mut self, password: &str) -> Result<()> {
+        for (path, first, second) in [
+            ("/etcdserverpb.Auth/UserAdd", "root", password),
+            ("/etcdserverpb.Auth/UserGrantRole", "root", "root"),
+            ("/etcdserverpb.Auth/UserAdd", "bench", password),
+            ("/etcdserverpb.Auth/RoleAdd", "bench", ""),
+            ("/etcdserverpb.Auth/UserGrantRole", "bench", "bench"),
+        ] {
+            self.call::<_, EmptyMessage>(path, NamePair { first: first.into(), second: second.into() })
+                .await?;
+        }
+        let all_keys = Permission { kind: Permission::READ_WRITE, key: vec![0], range_end: vec![0] };
+        let grant = GrantPermissionRequest { role: "bench".into(), permission: Some(all_keys) };
+        self.call::<_, EmptyMessage>("/etcdserverpb.Auth/RoleGrantPermission", grant).await?;
+        self.call::<_, EmptyMessage>("/etcdserverpb.Auth/AuthEnable", EmptyMessage {}).await.map(drop)
+    }
+
+    /// Returns a token of a user, which every member accepts.
+    pub(super) async fn authenticate(&mut self, user: &str, password: &str) -> Result<String> {
+        let request = NamePair { first: user.into(), second: password.into() };
+        Ok(self.call::<_, AuthenticateResponse>("/etcdserverpb.Auth/Authenticate", request).await?.token)
     }
 
     /// Returns whether the connected member is the leader.

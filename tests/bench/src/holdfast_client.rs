@@ -1,7 +1,5 @@
 //! A REST client of Holdfast that uses one connection.
 
-use std::net::SocketAddr;
-
 use anyhow::{Context, Result, bail};
 use bytes::Bytes;
 use http::{Method, StatusCode};
@@ -9,6 +7,7 @@ use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 
 use crate::http::HttpConnection;
+use crate::server::Server;
 
 const NAMESPACE: &str = "/v1/namespaces/default";
 /// The wait time of a lock request, longer than any measurement.
@@ -24,8 +23,8 @@ pub(super) struct HoldfastClient {
 }
 
 impl HoldfastClient {
-    pub(super) fn new(api: SocketAddr) -> Result<Self> {
-        Ok(Self { connection: HttpConnection::new(api)?, session: None, claims: 0 })
+    pub(super) fn new(server: Server) -> Result<Self> {
+        Ok(Self { connection: HttpConnection::new(server)?, session: None, claims: 0 })
     }
 
     async fn expect(
@@ -51,6 +50,12 @@ impl HoldfastClient {
     pub(super) async fn get(&mut self, key: &str) -> Result<Bytes> {
         let path = format!("{NAMESPACE}/config/{key}");
         self.expect(Method::GET, &path, false, Bytes::new(), &[StatusCode::OK]).await
+    }
+
+    /// Reads the first page of the keys with a prefix.
+    pub(super) async fn list(&mut self, prefix: &str) -> Result<()> {
+        let path = format!("{NAMESPACE}/config?prefix={prefix}");
+        self.expect(Method::GET, &path, false, Bytes::new(), &[StatusCode::OK]).await.map(drop)
     }
 
     pub(super) async fn put_all(&mut self, keys: &[String], value: &str) -> Result<()> {

@@ -1,22 +1,21 @@
 //! A minimal HTTP/1.1 client on one persistent connection.
 
-use std::net::SocketAddr;
-
 use anyhow::{Context, Result};
 use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::Incoming;
 use hyper::client::conn::http1::{SendRequest, handshake};
-use hyper_util::rt::TokioIo;
-use tokio::net::TcpStream;
 use tokio_util::task::AbortOnDropHandle;
+
+use crate::server::Server;
 
 /// A connection to one node. A request that fails closes it; the next one opens another.
 #[derive(Debug)]
 pub(super) struct HttpConnection {
-    address: SocketAddr,
+    server: Server,
     host: http::HeaderValue,
+    authorization: Option<http::HeaderValue>,
     open: Option<OpenConnection>,
 }
 
@@ -28,9 +27,10 @@ struct OpenConnection {
 
 impl HttpConnection {
     /// Creates the client; the first request connects.
-    pub(super) fn new(address: SocketAddr) -> Result<Self> {
-        let host = http::HeaderValue::from_str(&address.to_string())?;
-        Ok(Self { address, host, open: None })
+    pub(super) fn new(server: Server) -> Result<Self> {
+        let host = http::HeaderValue::from_str(&server.address.to_string())?;
+        let bearer = server.access.token.as_ref().map(|token| format!("Bearer {token}").parse());
+        Ok(Self { server, host, authorization: bearer.transpose()?, open: None })
     }
 
     /// Sends a request and reads the whole response.
@@ -59,13 +59,16 @@ impl HttpConnection {
         body: Bytes,
     ) -> Result<Response<Incoming>> {
         let mut request = Request::builder().method(method).uri(path).header(header::HOST, self.host.clone());
+        if let Some(authorization) = &self.authorization {
+            request = request.header(header::AUTHORIZATION, authorization.clone());
+        }
         if json {
             request = request.header(header::CONTENT_TYPE, "application/json");
         }
         let request = request.body(Full::new(body))?;
         let open = match &mut self.open {
             Some(open) => open,
-            None => self.open.insert(connect(self.address).await?),
+            None => self.open.insert(connect(&self.server).await?),
         };
         let response = async {
             open.sender.ready().await?;
@@ -75,14 +78,12 @@ impl HttpConnection {
         if response.is_err() {
             self.open = None;
         }
-        response.with_context(|| format!("send a request to {}", self.address))
+        response.with_context(|| format!("send a request to {}", self.server.address))
     }
 }
 
-async fn connect(address: SocketAddr) -> Result<OpenConnection> {
-    let stream = TcpStream::connect(address).await.with_context(|| format!("connect to {address}"))?;
-    stream.set_nodelay(true)?;
-    let (sender, connection) = handshake(TokioIo::new(stream)).await?;
+async fn connect(server: &Server) -> Result<OpenConnection> {
+    let (sender, connection) = handshake(server.connect().await?).await?;
     // A connection error also reaches the pending request.
     let task = tokio::spawn(async { drop(connection.await) });
     Ok(OpenConnection { sender, _task: AbortOnDropHandle::new(task) })

@@ -16,6 +16,7 @@ mod etcd;
 mod etcd_client;
 mod etcd_message;
 mod figures;
+mod holdfast;
 mod holdfast_client;
 mod http;
 mod options;
@@ -23,6 +24,7 @@ mod process;
 mod report;
 mod scenario;
 mod schedule;
+mod server;
 mod system;
 
 use std::process::ExitCode;

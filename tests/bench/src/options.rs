@@ -34,9 +34,12 @@ pub(super) struct BenchOptions {
     /// Keys written by `million`
     #[arg(long, default_value_t = 1_000_000)]
     pub(super) keys: usize,
-    /// The nodes that the clients connect to
-    #[arg(long, value_enum, default_value_t = TargetNodes::Leader)]
-    pub(super) target: TargetNodes,
+    /// The nodes that the clients connect to; several are measured in turn on the same cluster
+    #[arg(long, value_enum, value_delimiter = ',', default_values_t = [TargetNodes::Leader])]
+    pub(super) target: Vec<TargetNodes>,
+    /// The clusters to measure; `enforced` applies to put, get, mixed, lock-cycle and flood
+    #[arg(long, value_enum, value_delimiter = ',', default_values_t = [AccessControl::Open, AccessControl::Enforced])]
+    pub(super) access: Vec<AccessControl>,
     /// The systems to measure
     #[arg(long, value_enum, value_delimiter = ',', default_values_t = [SystemKind::Holdfast, SystemKind::Etcd])]
     pub(super) systems: Vec<SystemKind>,
@@ -60,6 +63,25 @@ pub(super) enum TargetNodes {
     All,
 }
 
+impl TargetNodes {
+    /// Returns the name of a case whose clients connect to these nodes.
+    pub(super) fn name_case(self, case: &str) -> String {
+        match self {
+            Self::Leader => case.to_owned(),
+            Self::All => format!("{case}, all nodes"),
+        }
+    }
+}
+
+/// The security of a cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(super) enum AccessControl {
+    /// No TLS and no authentication.
+    Open,
+    /// TLS for clients, mutual TLS between nodes, and a token and a role for each request.
+    Enforced,
+}
+
 /// A system to measure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, ValueEnum)]
 pub(super) enum SystemKind {
@@ -79,6 +101,11 @@ impl SystemKind {
 }
 
 impl BenchOptions {
+    /// Returns each number of clients with each target.
+    pub(super) fn loads(&self, clients: &[usize]) -> Vec<(usize, TargetNodes)> {
+        clients.iter().flat_map(|number| self.target.iter().map(|target| (*number, *target))).collect()
+    }
+
     pub(super) fn measured(&self) -> Duration {
         Duration::from_secs(self.seconds)
     }

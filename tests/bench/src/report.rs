@@ -165,13 +165,13 @@ fn table(summaries: &[SummaryRow]) -> String {
     for row in summaries {
         if row.case != case {
             case = &row.case;
-            writeln!(text, "{case:<44} {:>12} {:>12} {:>8}", "holdfast", "etcd", "ratio")
+            writeln!(text, "{case:<52} {:>12} {:>12} {:>8}", "holdfast", "etcd", "ratio")
                 .expect("writing to a string cannot fail");
         }
         let cell = |value: Option<f64>| value.map_or_else(|| "-".to_owned(), rounded);
         writeln!(
             text,
-            "  {:<42} {:>12} {:>12} {:>8}",
+            "  {:<50} {:>12} {:>12} {:>8}",
             row.figure.label(),
             cell(row.holdfast),
             cell(row.etcd),

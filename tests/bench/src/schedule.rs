@@ -9,7 +9,7 @@ use holdfast_tests::harness::{Binary, Scratch, raise_open_files};
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::figures::Measurement;
-use crate::options::{BenchOptions, SystemKind};
+use crate::options::{AccessControl, BenchOptions, SystemKind};
 use crate::report::{self, HostInfo};
 use crate::scenario::Scenario;
 use crate::system::{Binaries, System, etcd_on_path};
@@ -65,12 +65,15 @@ async fn measure(options: &BenchOptions) -> Result<bool> {
     for scenario in scenarios {
         let repeats = if scenario.is_measured_once() { 1 } else { options.repeats };
         for repeat in 0..repeats {
-            let mut order = systems.clone();
+            let clusters =
+                systems.iter().flat_map(|system| options.access.iter().map(|control| (*system, *control)));
+            let mut order: Vec<_> =
+                clusters.filter(|(system, control)| scenario.is_for(*system, *control)).collect();
             if !repeat.is_multiple_of(2) {
                 order.reverse();
             }
-            for system in order.into_iter().filter(|system| scenario.is_for(*system)) {
-                runs.extend(measure_one(*scenario, system, &binaries, options).await?);
+            for (system, control) in order {
+                runs.extend(measure_one(*scenario, system, control, &binaries, options).await?);
             }
         }
     }
@@ -85,13 +88,19 @@ async fn measure(options: &BenchOptions) -> Result<bool> {
 async fn measure_one(
     scenario: Scenario,
     kind: SystemKind,
+    control: AccessControl,
     binaries: &Binaries,
     options: &BenchOptions,
 ) -> Result<Vec<Measurement>> {
-    let mut system = System::start(kind, binaries).await.with_context(|| format!("start {}", kind.name()))?;
+    let mut system = Box::pin(System::start(kind, control, binaries))
+        .await
+        .with_context(|| format!("start {}", kind.name()))?;
     let measured = scenario.measure(&mut system, options).await;
-    let runs = measured.with_context(|| format!("measure {scenario:?} of {}", kind.name()))?;
+    let mut runs = measured.with_context(|| format!("measure {scenario:?} of {}", kind.name()))?;
     drop(system);
+    if control == AccessControl::Enforced {
+        runs.iter_mut().for_each(|run| run.case.push_str(", enforced"));
+    }
     runs.iter().for_each(|run| report::progress(&report::run_line(run)));
     tokio::time::sleep(PAUSE).await;
     Ok(runs)

@@ -4,13 +4,14 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
-use holdfast_tests::harness::{Binary, Cluster, Metrics, NodeOptions};
+use holdfast_tests::harness::{Binary, Metrics};
 
 use crate::client::BenchClient;
 use crate::etcd::EtcdCluster;
 use crate::etcd_client::EtcdClient;
+use crate::holdfast::HoldfastCluster;
 use crate::holdfast_client::HoldfastClient;
-use crate::options::{SystemKind, TargetNodes};
+use crate::options::{AccessControl, SystemKind, TargetNodes};
 use crate::process;
 
 /// The number of members of a cluster.
@@ -26,10 +27,9 @@ pub(super) struct Binaries {
 }
 
 /// A running cluster. Dropping it kills its processes and removes its data.
-#[derive(Debug)]
 pub(super) enum System {
-    Holdfast(Cluster),
-    Etcd(EtcdCluster),
+    Holdfast(Box<HoldfastCluster>),
+    Etcd(Box<EtcdCluster>),
 }
 
 /// Cumulative counters at one instant.
@@ -51,17 +51,16 @@ pub(super) struct ResourceCounters {
 
 impl System {
     /// Starts a cluster and waits until it serves.
-    pub(super) async fn start(kind: SystemKind, binaries: &Binaries) -> Result<Self> {
+    pub(super) async fn start(kind: SystemKind, control: AccessControl, binaries: &Binaries) -> Result<Self> {
         Ok(match kind {
             SystemKind::Holdfast => {
-                let options = NodeOptions::default();
-                Self::Holdfast(Cluster::start_binary(&binaries.holdfast, NODES, &options).await?)
+                Self::Holdfast(Box::new(HoldfastCluster::start(&binaries.holdfast, control).await?))
             }
             SystemKind::Etcd => {
                 let binary = binaries.etcd.as_deref().context("no etcd binary")?;
-                let cluster = EtcdCluster::start(binary).await?;
+                let cluster = EtcdCluster::start(binary, control).await?;
                 cluster.wait_serving().await?;
-                Self::Etcd(cluster)
+                Self::Etcd(Box::new(cluster))
             }
         })
     }
@@ -76,7 +75,7 @@ impl System {
     /// Waits for a leader that serves.
     pub(super) async fn leader(&self) -> Result<usize> {
         match self {
-            Self::Holdfast(cluster) => cluster.wait_leader().await,
+            Self::Holdfast(holdfast) => holdfast.cluster.wait_leader().await,
             Self::Etcd(cluster) => cluster.wait_leader().await,
         }
     }
@@ -84,7 +83,7 @@ impl System {
     /// Waits until every node serves.
     pub(super) async fn wait_serving(&self) -> Result<()> {
         match self {
-            Self::Holdfast(cluster) => cluster.wait_serving().await,
+            Self::Holdfast(holdfast) => holdfast.cluster.wait_serving().await,
             Self::Etcd(cluster) => cluster.wait_serving().await,
         }
     }
@@ -92,7 +91,7 @@ impl System {
     /// Returns a node's client address.
     pub(super) fn address(&self, index: usize) -> SocketAddr {
         match self {
-            Self::Holdfast(cluster) => cluster.nodes()[index].addresses().api,
+            Self::Holdfast(holdfast) => holdfast.cluster.nodes()[index].addresses().api,
             Self::Etcd(cluster) => cluster.client(index),
         }
     }
@@ -101,8 +100,10 @@ impl System {
     pub(super) fn client(&self, index: usize) -> Result<BenchClient> {
         let address = self.address(index);
         Ok(match self {
-            Self::Holdfast(_) => BenchClient::Holdfast(HoldfastClient::new(address)?),
-            Self::Etcd(_) => BenchClient::Etcd(Box::new(EtcdClient::new(address)?)),
+            Self::Holdfast(holdfast) => {
+                BenchClient::Holdfast(HoldfastClient::new(holdfast.access.to(address))?)
+            }
+            Self::Etcd(etcd) => BenchClient::Etcd(Box::new(EtcdClient::new(etcd.access.to(address))?)),
         })
     }
 
@@ -120,7 +121,9 @@ impl System {
     /// The ids of the running processes.
     pub(super) fn pids(&self) -> Vec<u32> {
         match self {
-            Self::Holdfast(cluster) => cluster.nodes().iter().filter_map(|node| node.process_id()).collect(),
+            Self::Holdfast(holdfast) => {
+                holdfast.cluster.nodes().iter().filter_map(|node| node.process_id()).collect()
+            }
             Self::Etcd(cluster) => cluster.pids(),
         }
     }
@@ -128,8 +131,8 @@ impl System {
     /// The directory of each node.
     pub(super) fn data_dirs(&self) -> Vec<PathBuf> {
         match self {
-            Self::Holdfast(cluster) => {
-                cluster.nodes().iter().map(|node| node.data_dir().to_owned()).collect()
+            Self::Holdfast(holdfast) => {
+                holdfast.cluster.nodes().iter().map(|node| node.data_dir().to_owned()).collect()
             }
             Self::Etcd(cluster) => cluster.data_dirs(),
         }
@@ -138,7 +141,7 @@ impl System {
     /// Kills a node (SIGKILL).
     pub(super) fn kill(&mut self, index: usize) -> Result<()> {
         match self {
-            Self::Holdfast(cluster) => cluster.node_mut(index).kill(),
+            Self::Holdfast(holdfast) => holdfast.cluster.node_mut(index).kill(),
             Self::Etcd(cluster) => cluster.kill(index),
         }
     }
@@ -146,7 +149,7 @@ impl System {
     /// Starts a killed node on its data.
     pub(super) fn start_node(&mut self, index: usize) -> Result<()> {
         match self {
-            Self::Holdfast(cluster) => cluster.node_mut(index).start(),
+            Self::Holdfast(holdfast) => holdfast.cluster.node_mut(index).start(),
             Self::Etcd(cluster) => cluster.start_member(index),
         }
     }
@@ -154,11 +157,11 @@ impl System {
     /// Reads the current counters.
     pub(super) async fn counters(&self) -> Result<ResourceCounters> {
         let (log_syncs, log_entries, apply_seconds, hash_seconds) = match self {
-            Self::Holdfast(cluster) => {
+            Self::Holdfast(holdfast) => {
                 let (mut syncs, mut entries, mut applying, mut hashing) = (0.0, 0.0, 0.0, 0.0);
                 // No pooling: the node may close an idle connection just as it is reused.
-                let http = reqwest::Client::builder().no_proxy().pool_max_idle_per_host(0).build()?;
-                for node in cluster.nodes() {
+                let http = holdfast_tests::harness::http_builder().pool_max_idle_per_host(0).build()?;
+                for node in holdfast.cluster.nodes() {
                     let metrics = Metrics::scrape(&http, &node.ops_url()).await?;
                     let value = |name| metrics.value(name, &[]).with_context(|| format!("no metric {name}"));
                     syncs += value("holdfast_raft_log_fsyncs")?;

@@ -70,7 +70,7 @@ const DIRECTION: &[(&str, &[&str])] = &[
     ),
     ("holdfast-operator", &["holdfast-crds", "holdfast-api", "holdfast-runtime"]),
     ("holdfast-tests", &["holdfast-api", "holdfast-crds", "holdfast-core", "holdfast-runtime"]),
-    ("holdfast-bench", &["holdfast-tests", "holdfast-runtime"]),
+    ("holdfast-bench", &["holdfast-tests", "holdfast-api"]),
 ];
 
 /// Libraries that only the listed packages of the workspace may depend on directly.

@@ -23,16 +23,17 @@ type LastRelease = Arc<Mutex<Option<Instant>>>;
 /// Measures hand-offs with each number of clients.
 pub(super) async fn measure(system: &System, options: &BenchOptions) -> Result<Vec<Measurement>> {
     let mut runs = Vec::new();
-    for number in CLIENTS {
-        let mut clients = system.clients(number, options.target).await?;
+    for (number, target) in options.loads(&CLIENTS) {
+        let mut clients = system.clients(number, target).await?;
         for client in &mut clients {
             client.open_session(SESSION_SECONDS).await?;
         }
         let window = Window::after(options.warmup(), options.measured());
-        let lock = format!("wanted-by-{number}");
+        let lock = format!("wanted-by-{number}-{}", runs.len());
         let ((stats, fairness), samples) =
             tokio::try_join!(run_contenders(clients, window, &lock), sample_counters(system, window))?;
-        let mut run = measurement(format!("one lock, {number} clients"), system, window, stats, &samples);
+        let case = target.name_case(&format!("one lock, {number} clients"));
+        let mut run = measurement(case, system, window, stats, &samples);
         run.figures.push((Figure::Fairness, fairness));
         runs.push(run);
     }

@@ -68,7 +68,7 @@ pub(super) async fn measure(system: &mut System, options: &BenchOptions) -> Resu
 
 fn cluster_of(system: &mut System) -> Result<&mut Cluster> {
     match system {
-        System::Holdfast(cluster) => Ok(cluster),
+        System::Holdfast(holdfast) => Ok(&mut holdfast.cluster),
         System::Etcd(_) => bail!("the join scenario supports only Holdfast"),
     }
 }
@@ -92,7 +92,7 @@ async fn fill_log(system: &mut System) -> Result<()> {
 
 async fn metric(cluster: &Cluster, node: usize, name: &str) -> Result<f64> {
     // No pooling: the node may close an idle connection just as it is reused.
-    let http = reqwest::Client::builder().no_proxy().pool_max_idle_per_host(0).build()?;
+    let http = holdfast_tests::harness::http_builder().pool_max_idle_per_host(0).build()?;
     let metrics = Metrics::scrape(&http, &cluster.nodes()[node].ops_url()).await?;
     metrics.value(name, &[]).with_context(|| format!("no metric {name}"))
 }

@@ -24,15 +24,16 @@ impl Operation for LockCycle {
 /// Measures acquire and release, as one operation, with each number of clients.
 pub(super) async fn measure(system: &System, options: &BenchOptions) -> Result<Vec<Measurement>> {
     let mut runs = Vec::new();
-    for number in &options.clients {
-        let mut clients = system.clients(*number, options.target).await?;
+    for (number, target) in options.loads(&options.clients) {
+        let mut clients = system.clients(number, target).await?;
         for client in &mut clients {
             client.open_session(SESSION_SECONDS).await?;
         }
         let window = Window::after(options.warmup(), options.measured());
         let (stats, samples) =
             tokio::try_join!(drive(clients, window, LockCycle), sample_counters(system, window))?;
-        runs.push(measurement(format!("lock and unlock, {number} clients"), system, window, stats, &samples));
+        let case = target.name_case(&format!("lock and unlock, {number} clients"));
+        runs.push(measurement(case, system, window, stats, &samples));
     }
     Ok(runs)
 }

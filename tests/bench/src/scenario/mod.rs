@@ -2,6 +2,7 @@
 
 mod contended;
 mod failover;
+mod flood;
 mod hostile;
 mod idle;
 mod join;
@@ -18,7 +19,7 @@ use anyhow::Result;
 use clap::ValueEnum;
 
 use crate::figures::Measurement;
-use crate::options::{BenchOptions, SystemKind};
+use crate::options::{AccessControl, BenchOptions, SystemKind};
 use crate::scenario::requests::RequestMix;
 use crate::system::System;
 
@@ -54,6 +55,8 @@ pub(super) enum Scenario {
     Idle,
     /// Writes beside idle, slow and malformed connections
     Hostile,
+    /// One tenant's requests while another floods an enforced cluster
+    Flood,
     /// Ten times the clients that saturate the cluster, for a minute
     Overload,
     /// A fourth node joins a cluster with half a million keys while clients write
@@ -72,14 +75,22 @@ impl Scenario {
             | Self::Contended
             | Self::Watch
             | Self::Sessions
-            | Self::Hostile => false,
+            | Self::Hostile
+            | Self::Flood => false,
         }
     }
 
     /// Returns whether the scenario applies to a system. The malformed requests and overload errors are specific to the REST
-    /// API, and the benchmark cannot add members to etcd.
-    pub(super) fn is_for(self, system: SystemKind) -> bool {
-        !matches!(self, Self::Hostile | Self::Overload | Self::Join) || system == SystemKind::Holdfast
+    /// API, etcd has no quotas per tenant, and the benchmark cannot add members to it.
+    pub(super) fn is_for(self, system: SystemKind, control: AccessControl) -> bool {
+        let has_control = match control {
+            AccessControl::Open => self != Self::Flood,
+            AccessControl::Enforced => {
+                matches!(self, Self::Put | Self::Get | Self::Mixed | Self::LockCycle | Self::Flood)
+            }
+        };
+        let is_general = !matches!(self, Self::Hostile | Self::Flood | Self::Overload | Self::Join);
+        has_control && (is_general || system == SystemKind::Holdfast)
     }
 
     /// Measures a fresh cluster.
@@ -100,6 +111,7 @@ impl Scenario {
             Self::Million => million::measure(system, options).await,
             Self::Idle => idle::measure(system).await,
             Self::Hostile => hostile::measure(system, options).await,
+            Self::Flood => flood::measure(system, options).await,
             Self::Overload => overload::measure(system, options).await,
             Self::Join => join::measure(system, options).await,
         }

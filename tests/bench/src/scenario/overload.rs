@@ -28,6 +28,7 @@ use crate::options::{BenchOptions, TargetNodes};
 use crate::scenario::requests::{RequestMix, Requests};
 use crate::scenario::sessions::{SessionGroup, open, renew};
 use crate::scenario::{KEYS, key, load, value};
+use crate::server::Access;
 use crate::system::System;
 
 /// Enough writers to saturate the cluster.
@@ -116,12 +117,12 @@ fn renewed(system: &System, mut renewals: RequestStats, alive: f64) -> Measureme
 
 /// A metric summed over all nodes.
 async fn metric(system: &System, name: &str) -> Result<f64> {
-    let System::Holdfast(cluster) = system else {
+    let System::Holdfast(holdfast) = system else {
         return Err(anyhow!("the overload scenario supports only Holdfast"));
     };
-    let http = reqwest::Client::builder().no_proxy().pool_max_idle_per_host(0).build()?;
+    let http = holdfast_tests::harness::http_builder().pool_max_idle_per_host(0).build()?;
     let mut sum = 0.0;
-    for node in cluster.nodes() {
+    for node in holdfast.cluster.nodes() {
         let metrics = Metrics::scrape(&http, &node.ops_url()).await?;
         sum += metrics.value(name, &[]).with_context(|| format!("no metric {name}"))?;
     }
@@ -171,7 +172,7 @@ async fn keep_sessions(
 async fn open_groups(leader: SocketAddr) -> Result<Vec<SessionGroup>> {
     let mut opening = JoinSet::new();
     for number in 0..CONNECTIONS {
-        let client = BenchClient::Holdfast(HoldfastClient::new(leader)?);
+        let client = BenchClient::Holdfast(HoldfastClient::new(Access::default().to(leader))?);
         opening.spawn(async move {
             let mut group = open(client, SESSIONS / CONNECTIONS).await?;
             group.client.lock(&format!("held-{number}")).await?;
@@ -208,7 +209,7 @@ async fn overload(leader: SocketAddr, window: Window) -> Result<OverloadStats> {
         let is_large = OVERLOAD_WRITERS <= number;
         let writer = OverloadWriter {
             server: leader,
-            connection: HttpConnection::new(leader)?,
+            connection: HttpConnection::new(Access::default().to(leader))?,
             value: if is_large { large.clone() } else { small.clone() },
             backs_off: number.is_multiple_of(2),
             period: is_large.then_some(LARGE_PERIOD),
@@ -256,7 +257,7 @@ impl OverloadWriter {
     async fn put(&mut self) -> Result<Option<Duration>> {
         if self.period.is_some() {
             // The server closes connections that are idle for a whole period.
-            self.connection = HttpConnection::new(self.server)?;
+            self.connection = HttpConnection::new(Access::default().to(self.server))?;
         }
         let number = rand::rng().random_range(0..KEYS);
         let path = format!("/v1/namespaces/default/config/{}", key(number));

@@ -63,13 +63,14 @@ pub(super) async fn measure(
 ) -> Result<Vec<Measurement>> {
     load(system, KEYS, 4).await?;
     let mut runs = Vec::new();
-    for number in &options.clients {
-        let clients = system.clients(*number, options.target).await?;
+    for (number, target) in options.loads(&options.clients) {
+        let clients = system.clients(number, target).await?;
         let window = Window::after(options.warmup(), options.measured());
         let work = Requests { mix, value: Bytes::copy_from_slice(value().as_bytes()) };
         let (stats, samples) =
             tokio::try_join!(drive(clients, window, work), sample_counters(system, window))?;
-        runs.push(measurement(format!("{}, {number} clients", mix.name()), system, window, stats, &samples));
+        let case = target.name_case(&format!("{}, {number} clients", mix.name()));
+        runs.push(measurement(case, system, window, stats, &samples));
     }
     Ok(runs)
 }

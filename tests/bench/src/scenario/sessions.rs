@@ -24,7 +24,9 @@ const MEASURED_MIN: Duration = Duration::from_secs(20);
 
 /// Opens the sessions, renews them and measures.
 pub(super) async fn measure(system: &System, options: &BenchOptions) -> Result<Vec<Measurement>> {
-    let clients = system.clients(CONNECTIONS, options.target).await?;
+    // Once, because the sessions of one measurement would expire during the next.
+    let target = options.target[0];
+    let clients = system.clients(CONNECTIONS, target).await?;
     let mut opening = JoinSet::new();
     for (number, client) in clients.into_iter().enumerate() {
         opening.spawn(open(client, (SESSIONS + number) / CONNECTIONS));
@@ -35,7 +37,8 @@ pub(super) async fn measure(system: &System, options: &BenchOptions) -> Result<V
     }
     let window = Window::after(RENEWAL_PERIOD, options.measured().max(MEASURED_MIN));
     let (stats, samples) = tokio::try_join!(renew_all(groups, window), sample_counters(system, window))?;
-    let mut run = measurement(format!("{SESSIONS} sessions"), system, window, stats, &samples);
+    let mut run =
+        measurement(target.name_case(&format!("{SESSIONS} sessions")), system, window, stats, &samples);
     let (before, after) = (&samples.before, &samples.after);
     let percent = |cpu_seconds: f64| 100.0 * cpu_seconds / window.seconds();
     run.figures.extend([

@@ -1,0 +1,73 @@
+//! A three-node cluster of Holdfast on loopback, with its default settings.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use holdfast_api::access::Quota;
+use holdfast_tests::harness::issuer::MockIssuer;
+use holdfast_tests::harness::{AccessMode, Binary, Cluster, NodeOptions, Polled, Security, poll};
+
+use crate::holdfast_client::HoldfastClient;
+use crate::options::AccessControl;
+use crate::server::Access;
+use crate::system::NODES;
+
+/// The Kubernetes namespace of the ServiceAccount that the measured clients use.
+const TENANT: &str = "bench";
+/// The timeout for the leader to fetch the keys of the issuer, far above the usual time.
+const KEYS_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// A running cluster.
+pub(super) struct HoldfastCluster {
+    pub(super) cluster: Cluster,
+    /// The access of the measured clients.
+    pub(super) access: Access,
+    /// The stand-in for the Kubernetes API server, if the cluster is enforced.
+    issuer: Option<MockIssuer>,
+}
+
+impl HoldfastCluster {
+    pub(super) async fn start(binary: &Binary, control: AccessControl) -> Result<Self> {
+        if control == AccessControl::Open {
+            let cluster = Cluster::start_binary(binary, NODES, &NodeOptions::default()).await?;
+            return Ok(Self { cluster, access: Access::default(), issuer: None });
+        }
+        let (security, issuer) = (Security::generate()?, MockIssuer::start().await?);
+        let options = NodeOptions { args: issuer.node_flags(), ..NodeOptions::default() };
+        let cluster =
+            Cluster::start_secured(binary, NODES, AccessMode::Enforced, &security, &options).await?;
+        // The quotas are checked, but never reached.
+        let high = Some(1 << 40);
+        let quota = Quota {
+            name: TENANT.to_owned(),
+            namespace: Some("default".to_owned()),
+            account: Some(format!("sa:{TENANT}/*")),
+            bytes: high,
+            keys: high,
+            claims: high,
+            sessions: high,
+            writes_per_second: high,
+            write_bytes_per_second: high,
+            ..Quota::default()
+        };
+        cluster.put_record(&quota).await?;
+        let anonymous = Self { cluster, access: Access::tls(&security, "http/1.1")?, issuer: Some(issuer) };
+        Ok(Self { access: anonymous.add_tenant(TENANT).await?, ..anonymous })
+    }
+
+    /// Makes a ServiceAccount of a Kubernetes namespace a user of `default`, and returns its access.
+    pub(super) async fn add_tenant(&self, tenant: &str) -> Result<Access> {
+        let issuer = self.issuer.as_ref().context("an open cluster has no tenants")?;
+        self.cluster.bind(&format!("sa:{tenant}/client"), "user", Some("default")).await?;
+        let access = self.access.with_token(issuer.service_account_token(tenant, "client"));
+        let server = access.to(self.cluster.nodes()[0].addresses().api);
+        let accepted = poll("the cluster to accept a ServiceAccount token", KEYS_TIMEOUT, async || {
+            match async { HoldfastClient::new(server.clone())?.put("ready", "".into()).await }.await {
+                Ok(()) => Polled::Ready(()),
+                Err(error) => Polled::NotYet(format!("{error:#}")),
+            }
+        });
+        accepted.await?;
+        Ok(access)
+    }
+}

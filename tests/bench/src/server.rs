@@ -1,0 +1,58 @@
+//! The address of one node, and the way to it: plain, or TLS with a token.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use anyhow::{Context, Result};
+use holdfast_tests::harness::Security;
+use hyper_util::rt::TokioIo;
+use rustls::ClientConfig;
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
+use tokio_util::either::Either;
+
+/// A connection to a node.
+pub(super) type Transport = TokioIo<Either<TcpStream, Box<TlsStream<TcpStream>>>>;
+
+/// One node, as a client sees it.
+#[derive(Clone, Debug)]
+pub(super) struct Server {
+    pub(super) address: SocketAddr,
+    pub(super) access: Access,
+}
+
+/// What a client needs besides the address. The default is that of an open cluster.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Access {
+    tls: Option<Arc<ClientConfig>>,
+    pub(super) token: Option<String>,
+}
+
+impl Access {
+    /// Returns the access to nodes that serve the certificate of `security` with an application protocol.
+    pub(super) fn tls(security: &Security, protocol: &str) -> Result<Self> {
+        let mut config = security.tls()?.rustls_config();
+        config.alpn_protocols = vec![protocol.into()];
+        Ok(Self { tls: Some(Arc::new(config)), token: None })
+    }
+
+    pub(super) fn with_token(&self, token: String) -> Self {
+        Self { tls: self.tls.clone(), token: Some(token) }
+    }
+
+    pub(super) fn to(&self, address: SocketAddr) -> Server {
+        Server { address, access: self.clone() }
+    }
+}
+
+impl Server {
+    pub(super) async fn connect(&self) -> Result<Transport> {
+        let address = self.address;
+        let stream = TcpStream::connect(address).await.with_context(|| format!("connect to {address}"))?;
+        stream.set_nodelay(true)?;
+        let Some(tls) = &self.access.tls else { return Ok(TokioIo::new(Either::Left(stream))) };
+        let handshake = TlsConnector::from(Arc::clone(tls)).connect(Security::TLS_NAME.try_into()?, stream);
+        Ok(TokioIo::new(Either::Right(Box::new(Box::pin(handshake).await?))))
+    }
+}
