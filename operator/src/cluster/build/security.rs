@@ -113,6 +113,10 @@ pub(crate) fn certificate_names(identity: &Identity, extra: &[String]) -> Vec<St
         format!("{pods}.cluster.local"),
         pods,
     ];
+    // A DNS name cannot end in a number, but the name of a namespace can be one.
+    all.retain(|name| {
+        !name.rsplit('.').next().is_some_and(|last| last.bytes().all(|byte| byte.is_ascii_digit()))
+    });
     for name in extra {
         let name = name.parse::<IpAddr>().map_or_else(|_| name.clone(), |address| address.to_string());
         if !all.contains(&name) {

@@ -94,6 +94,14 @@ mod tests {
     }
 
     #[test]
+    fn a_cluster_in_a_numeric_namespace_gets_a_certificate() {
+        let mut identity = desired(|_| {}).identity;
+        identity.namespace = "42".to_owned();
+        let issued = Authority::maintain(None, &certificate_names(&identity, &[]), START).unwrap();
+        issued.set.verify("prod.42.svc", START).unwrap();
+    }
+
+    #[test]
     fn a_ca_with_a_damaged_key_is_replaced_at_the_next_renewal() {
         let mut damaged = authority(None, START);
         damaged.ca.key = authority(None, START).ca.key;
