@@ -14,6 +14,7 @@
 //! 5. The operator decides only from what it observed: `plan` is a pure function, and executing a
 //!    stale plan is harmless.
 
+pub mod access;
 pub mod agreement;
 pub mod deadlines;
 pub mod domain;

@@ -108,3 +108,44 @@ pub const HISTORY_BYTES_MAX_DEFAULT: u64 = 1 << 30;
 pub const EVENTS_MAX_DEFAULT: u64 = 100_000;
 /// Default retention of those events: 1 h.
 pub const EVENTS_MS_DEFAULT: u64 = 3_600_000;
+
+/// A subject or a pattern of subjects. Every entry of a secured cluster carries one.
+pub const SUBJECT_BYTES_MAX: usize = 512;
+/// Groups of one credential that count for authorization.
+pub const GROUPS_MAX: usize = 32;
+/// Rules of one role.
+pub const ROLE_RULES_MAX: usize = 64;
+/// Subjects of one binding.
+pub const BINDING_SUBJECTS_MAX: usize = 64;
+/// One encoded record or key set of the policy. A few CA certificates fit.
+pub const POLICY_RECORD_BYTES_MAX: usize = 64 << 10;
+/// Records of each kind: two for every namespace. Each node keeps the whole policy in memory.
+pub const POLICY_RECORDS_MAX: usize = 20_000;
+/// Encoded bytes of all records of one kind.
+pub const POLICY_BYTES_MAX: usize = 8 << 20;
+/// OIDC issuers. The leader polls each of them.
+pub const ISSUERS_MAX: usize = 32;
+/// Keys of one issuer, retired ones included.
+pub const ISSUER_KEYS_MAX: usize = 64;
+/// The URL, audience or groups claim of an issuer.
+pub const ISSUER_TEXT_BYTES_MAX: usize = 1_024;
+/// Permitted names that the denial of a list or watch shows.
+pub const ALLOWED_SHOWN_MAX: usize = 16;
+/// Keys from before cluster level 2 whose size one entry counts, so that its apply stays short.
+pub const COUNTED_KEYS_PER_ENTRY_MAX: usize = 1_000;
+/// Idempotency records of one account under a quota: a tenth of the store's default.
+pub const ACCOUNT_REPLAY_RECORDS_MAX: u64 = 100_000;
+/// Total size of their stored responses.
+pub const ACCOUNT_REPLAY_BYTES_MAX: u64 = 16 << 20;
+/// Default quota of a namespace's current keys and values.
+pub const QUOTA_BYTES_DEFAULT: u64 = 256 << 20;
+/// Default quota of a namespace's keys.
+pub const QUOTA_KEYS_DEFAULT: u64 = 100_000;
+/// Default quota of a namespace's claims and running lock delays.
+pub const QUOTA_CLAIMS_DEFAULT: u64 = 10_000;
+/// Default quota of an account's sessions.
+pub const QUOTA_SESSIONS_DEFAULT: u64 = 5_000;
+/// Default quota of an account's writes per second.
+pub const QUOTA_WRITES_DEFAULT: u64 = 500;
+/// Default quota of the bytes that an account writes per second.
+pub const QUOTA_WRITE_BYTES_DEFAULT: u64 = 1 << 20;

@@ -247,7 +247,7 @@ fn validate_label(kind: &'static str, text: &str) -> Result<(), InvalidName> {
     Ok(())
 }
 
-fn validate_segment(kind: &'static str, text: &str) -> Result<(), InvalidName> {
+pub(crate) fn validate_segment(kind: &'static str, text: &str) -> Result<(), InvalidName> {
     check_length(kind, text, limits::ID_BYTES_MAX)?;
     check_segment(kind, text, 0)
 }

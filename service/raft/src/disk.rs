@@ -127,6 +127,9 @@ impl Handle {
 
     fn adds_data(&self, command: &Command) -> bool {
         match command {
+            Command::As { command, .. } => self.adds_data(command),
+            // The policy is small and bounded, and a full disk must not prevent a revocation or a key rotation.
+            Command::Access(_) => false,
             Command::Found { .. }
             | Command::Tick
             | Command::DeleteNamespace { .. }

@@ -3,6 +3,7 @@
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
+use holdfast_core::access::Policy;
 use holdfast_core::domain::{Applied, Command, Fault, Level, Proposal, ReplayKey, View};
 use holdfast_core::{LeaderId, LogTime, limits};
 use holdfast_peer::PeerPool;
@@ -37,7 +38,7 @@ const IN_FLIGHT_RESERVE: usize = 32_768;
 /// The time after which the outcome of a proposal is reported as unknown.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a read waits for the round that confirms the leader.
-const READ_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a read waits for the revision that it asks for.
 const REVISION_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -109,6 +110,9 @@ impl From<Fault> for ReadError {
 /// Returns a command's priority. Commands that free resources go before new work, and are admitted under overload.
 fn priority_of(command: &Command) -> ProposalPriority {
     match command {
+        Command::As { command, .. } => priority_of(command),
+        // An overload must neither delay the revocation of its cause nor let issuer keys go stale.
+        Command::Access(_) => ProposalPriority::High,
         Command::EndSession { .. }
         | Command::Release { .. }
         | Command::ForceRelease { .. }
@@ -176,6 +180,7 @@ pub(super) struct Inner {
     pub(super) disks: DiskState,
     status: watch::Receiver<Arc<Status>>,
     applied: watch::Receiver<AppliedPosition>,
+    policy: watch::Receiver<Arc<Policy>>,
     pub(super) in_flight: Semaphore,
     reserve: Semaphore,
     clock: Mutex<Option<ClockBase>>,
@@ -204,6 +209,7 @@ pub(super) struct HandleParts {
     pub(super) levels: Arc<Levels>,
     pub(super) status: watch::Receiver<Arc<Status>>,
     pub(super) applied: watch::Receiver<AppliedPosition>,
+    pub(super) policy: watch::Receiver<Arc<Policy>>,
     pub(super) read_index: ReadIndexBatcher<ConfirmedReadIndex>,
     pub(super) quorum_lost: watch::Sender<bool>,
 }
@@ -230,6 +236,7 @@ impl Handle {
             levels,
             status,
             applied,
+            policy,
             read_index,
             quorum_lost,
         } = parts;
@@ -246,6 +253,7 @@ impl Handle {
                 disks: DiskState::default(),
                 status,
                 applied,
+                policy,
                 in_flight,
                 reserve,
                 clock: Mutex::default(),
@@ -291,6 +299,26 @@ impl Handle {
     /// Returns the position up to which this node has applied the log.
     pub fn applied(&self) -> AppliedPosition {
         *self.inner.applied.borrow()
+    }
+
+    /// Returns this node's access policy. A change is published before its entry is written or notified, so the result is
+    /// never older than a view or an event that the caller already has.
+    pub fn policy(&self) -> Arc<Policy> {
+        Arc::clone(&self.inner.policy.borrow())
+    }
+
+    /// Subscribes to [`Handle::policy`].
+    pub fn watch_policy(&self) -> watch::Receiver<Arc<Policy>> {
+        self.inner.policy.clone()
+    }
+
+    /// Returns the policy at the revision of `view`. It is read from the view only if it has changed since.
+    ///
+    /// # Errors
+    /// [`Fault`] when the view cannot be read.
+    pub fn policy_of(&self, view: &View<'_, StateReader<'_>>) -> Result<Arc<Policy>, Fault> {
+        let latest = self.policy();
+        if latest.revision() == view.policy_revision()? { Ok(latest) } else { view.policy().map(Arc::new) }
     }
 
     /// Waits, without a timeout, until this node has applied the entry at `index`.

@@ -47,7 +47,7 @@ pub fn supported_level() -> Level {
 /// Returns the level that `command` needs.
 pub(super) fn level_of(command: &Command) -> Level {
     let is_seeded = active(SeededBug::NextLevel)
-        && matches!(command, Command::PutConfig(put) if put.key.as_str().starts_with("next-level/"));
+        && matches!(command.inner(), Command::PutConfig(put) if put.key.as_str().starts_with("next-level/"));
     if is_seeded { supported_level() } else { command.level() }
 }
 

@@ -67,7 +67,7 @@ pub use level::{LevelReport, LevelUnsupported, supported_level};
 pub use membership::MembershipError;
 pub use peers::RaftPeers;
 pub use rebuild::RebuildError;
-pub use restore::{begin_lineage, bootstrap_restored, revision_of};
+pub use restore::{begin_lineage, bootstrap_restored, revision_of, stored_policy};
 pub use start::{StartError, StartedRaft, start};
 pub use status::{Membership, Role, Status};
 pub use tables::StateReader;

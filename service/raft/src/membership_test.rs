@@ -21,7 +21,8 @@ async fn an_interrupted_joint_change_is_completed() {
     let dir = TempDir::new().unwrap();
     let data = Arc::new(DataDir::open(dir.path(), "n", &ExpectedIdentity::default()).unwrap());
     let node = data.identity().node_id;
-    let pool = PeerPool::new(PeerIdentity { node, software: String::new(), keys: None }, Arc::default());
+    let pool =
+        PeerPool::new(PeerIdentity { tls: None, node, software: String::new(), keys: None }, Arc::default());
     let config = RaftConfig {
         heartbeat_ms: 100,
         election_ms_min: 400,

@@ -27,7 +27,8 @@ fn heartbeat(term: u64, matching: Option<u64>) -> AppendEntriesRequest {
 /// A node with an empty log.
 async fn follower(dir: &TempDir) -> (RaftPeers, Handle) {
     let data = Arc::new(DataDir::open(dir.path(), "n", &ExpectedIdentity::default()).unwrap());
-    let identity = PeerIdentity { node: data.identity().node_id, software: String::new(), keys: None };
+    let identity =
+        PeerIdentity { tls: None, node: data.identity().node_id, software: String::new(), keys: None };
     let pool = PeerPool::new(identity, Arc::new(PeerMetrics::default()));
     let counters = Arc::new(RaftCounters::default());
     let config = RaftConfig {

@@ -10,7 +10,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::sync::Arc;
 
+use holdfast_core::access::Policy;
 use holdfast_core::domain::Lineage;
 use holdfast_core::{Member, Revision};
 use holdfast_storage::data_dir::DataDir;
@@ -30,16 +32,23 @@ pub fn revision_of(state: &StateDb) -> io::Result<Revision> {
     Ok(load_machine(state)?.meta().revision)
 }
 
+/// Returns the access policy of a state that no state machine is using.
+///
+/// # Errors
+/// When it cannot be read.
+pub fn stored_policy(state: &StateDb) -> io::Result<Arc<Policy>> {
+    Ok(Arc::clone(load_machine(state)?.policy()))
+}
+
 /// Converts the restored rows to the state after the first entry of a new lineage.
 ///
 /// # Errors
 /// When they cannot be read or written. Then the state must not be used.
 pub fn begin_lineage(state: &StateDb, lineage: &Lineage) -> io::Result<()> {
-    let mut more = true;
+    let (mut machine, mut more) = (load_machine(state)?, true);
     while more {
         let row_cache = RowCache::default();
         let reader = LiveReader::new(state, &row_cache);
-        let mut machine = load_machine(state)?;
         let mut batch = machine.batch(&reader);
         more = batch.restore(lineage).map_err(io::Error::other)?;
         state.write(tables::rows(batch.finish()))?;

@@ -33,7 +33,7 @@ struct CacheGenerations {
 
 /// Whether the row belongs to a table that entries read repeatedly. `key` begins with the table's number.
 fn is_cached(key: &[u8]) -> bool {
-    const TABLES: [u8; 7] = [
+    const TABLES: [u8; 10] = [
         Table::Meta.number(),
         Table::Namespace.number(),
         Table::Session.number(),
@@ -41,6 +41,9 @@ fn is_cached(key: &[u8]) -> bool {
         Table::Lock.number(),
         Table::Claim.number(),
         Table::ConfigHead.number(),
+        Table::SessionOwner.number(),
+        Table::AccountUsage.number(),
+        Table::NamespaceBytes.number(),
     ];
     key.first().is_some_and(|number| TABLES.contains(number))
 }

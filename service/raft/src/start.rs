@@ -158,6 +158,7 @@ pub async fn start(
         opened.await.map_err(|error| StartError::Consensus(error.to_string()))??;
     counters.attach_log(log.stats());
     let (applied, applied_watch) = watch::channel(AppliedPosition::default());
+    let (policy, policy_watch) = watch::channel(Arc::default());
     let (notices, mut notice_receiver) = mpsc::channel(NOTICES_MAX);
     let catch_up_tracker = Arc::new(CatchUpTracker::default());
     let hash_tracker = Arc::new(HashTracker::new(state.clone()));
@@ -178,6 +179,7 @@ pub async fn start(
         catch_up_tracker: Arc::clone(&catch_up_tracker),
         counters: Arc::clone(&counters),
         applied,
+        policy,
         notices,
     };
     let state_machine = StateMachine::load(parts).map_err(StartError::Load)?;
@@ -226,6 +228,7 @@ pub async fn start(
         levels,
         status: status_watch,
         applied: applied_watch,
+        policy: policy_watch,
         read_index,
         quorum_lost,
     });

@@ -12,6 +12,7 @@ use std::io;
 use std::sync::Arc;
 
 use futures_util::{FutureExt, Stream, StreamExt};
+use holdfast_core::access::Policy;
 use holdfast_core::domain::{Event, Machine, Proposal, Recount, Table};
 use holdfast_core::{LeaderId, NodeId, Term};
 use holdfast_runtime::seeded_bugs::{self, SeededBug, active};
@@ -78,6 +79,7 @@ pub(crate) struct StateMachine {
     catch_up_tracker: Arc<CatchUpTracker>,
     counters: Arc<RaftCounters>,
     applied: watch::Sender<AppliedPosition>,
+    policy: watch::Sender<Arc<Policy>>,
     notices: mpsc::Sender<Notice>,
 }
 
@@ -91,6 +93,7 @@ pub(super) struct StateMachineParts {
     pub(super) catch_up_tracker: Arc<CatchUpTracker>,
     pub(super) counters: Arc<RaftCounters>,
     pub(super) applied: watch::Sender<AppliedPosition>,
+    pub(super) policy: watch::Sender<Arc<Policy>>,
     pub(super) notices: mpsc::Sender<Notice>,
 }
 
@@ -106,6 +109,7 @@ impl StateMachine {
             catch_up_tracker,
             counters,
             applied,
+            policy,
             notices,
         } = parts;
         let machine = load_machine(&state.current())?;
@@ -124,8 +128,10 @@ impl StateMachine {
             catch_up_tracker,
             counters,
             applied,
+            policy,
             notices,
         };
+        loaded.publish_policy();
         loaded.read_applied()?;
         remove_obsolete_incoming(&loaded.snapshots, loaded.last_applied);
         Ok(loaded)
@@ -153,6 +159,25 @@ impl StateMachine {
             level: meta.level,
             at: Some(std::time::Instant::now()),
         });
+    }
+
+    /// Publishes the machine's policy. It is called before the machine's state becomes readable, so that no reader sees data
+    /// from after a revocation together with the policy from before it.
+    fn publish_policy(&self) {
+        let policy = self.machine.policy();
+        if !Arc::ptr_eq(&self.policy.borrow(), policy) {
+            self.policy.send_replace(Arc::clone(policy));
+        }
+    }
+
+    /// Makes `state` the live state.
+    fn switch_to(&mut self, state: Arc<StateDb>) -> io::Result<()> {
+        self.machine = load_machine(&state)?;
+        self.publish_policy();
+        self.hash_tracker.reset();
+        self.state.replace(state);
+        self.row_cache = RowCache::default();
+        self.read_applied()
     }
 
     /// Whether to defer snapshots, because the purge after one would remove entries that are still needed: by a member
@@ -244,6 +269,7 @@ impl StateMachine {
         let hash = codec::encode(&HASH_KEY, &self.hash);
         let written = rows.iter().map(|(key, value)| (key.as_slice(), value.as_deref()));
         let own = [(&APPLIED_KEY[..], Some(&applied[..])), (&HASH_KEY[..], Some(&hash[..]))];
+        self.publish_policy();
         state.write(written.chain(own))?;
         self.counters.applied(begun.elapsed(), hashed);
         self.hash_tracker.record(last, self.hash);
@@ -352,11 +378,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         if contained != *meta {
             return Err(io::Error::other("snapshot contents do not match the metadata from the sender"));
         }
-        self.hash_tracker.reset();
-        self.state.replace(installed);
-        self.row_cache = RowCache::default();
-        self.machine = load_machine(&self.state.current())?;
-        self.read_applied()?;
+        self.switch_to(installed.into())?;
         self.counters.snapshot_installed();
         tracing::info!(last = self.last_applied.map(|id| id.index()), "installed snapshot");
         // The receiver is gone only during shutdown.

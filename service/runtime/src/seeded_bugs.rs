@@ -53,10 +53,16 @@ pub enum SeededBug {
     TaskPanics,
     /// Not a bug but a later release: the node supports one more cluster level, which a put of a key below `next-level/` needs.
     NextLevel,
+    /// A write is authorized only before it is proposed, not when it is applied.
+    NoCheckInApply,
+    /// Apply does not check who owns a session.
+    NoOwnerCheck,
+    /// A watch is authorized only when it opens.
+    WatchNotRechecked,
 }
 
 impl SeededBug {
-    const ALL: [Self; 22] = [
+    const ALL: [Self; 25] = [
         Self::VoteNotFsynced,
         Self::AnswerBeforeFsync,
         Self::SessionCheckDropped,
@@ -79,6 +85,9 @@ impl SeededBug {
         Self::LeadershipUnconfirmed,
         Self::TaskPanics,
         Self::NextLevel,
+        Self::NoCheckInApply,
+        Self::NoOwnerCheck,
+        Self::WatchNotRechecked,
     ];
 
     /// The value of `HOLDFAST_SEEDED_BUG` that chooses it.
@@ -106,6 +115,9 @@ impl SeededBug {
             Self::LeadershipUnconfirmed => "leadership-unconfirmed",
             Self::TaskPanics => "task-panics",
             Self::NextLevel => "next-level",
+            Self::NoCheckInApply => "no-check-in-apply",
+            Self::NoOwnerCheck => "no-owner-check",
+            Self::WatchNotRechecked => "watch-not-rechecked",
         }
     }
 

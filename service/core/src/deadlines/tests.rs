@@ -323,7 +323,8 @@ impl CheckedLeader {
                 | Change::ClaimEnded { .. }
                 | Change::ConfigPut { .. }
                 | Change::ConfigDeleted { .. }
-                | Change::SessionOwns { .. } => {}
+                | Change::SessionOwns { .. }
+                | Change::PolicyChanged => {}
             }
         }
         applied

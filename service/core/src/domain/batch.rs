@@ -2,7 +2,9 @@
 //! `finish`.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
+use crate::access::Policy;
 use crate::domain::entry::Entry;
 use crate::domain::machine::{Machine, OldestTimes};
 use crate::domain::overlay::Overlay;
@@ -17,6 +19,8 @@ pub struct Batch<'a, T> {
     pub(crate) machine: &'a mut Machine,
     pub(crate) rows: Overlay<'a, T>,
     pub(crate) meta: Meta,
+    /// Copied at the first change.
+    pub(crate) policy: Arc<Policy>,
     pub(crate) oldest: OldestTimes,
 }
 
@@ -43,6 +47,7 @@ impl<'a, T: Tables> Batch<'a, T> {
         Entry {
             rows: &mut self.rows,
             meta: &mut self.meta,
+            policy: &mut self.policy,
             oldest: &mut self.oldest,
             events: Vec::new(),
             unsettled: BTreeSet::new(),
@@ -80,6 +85,7 @@ impl<'a, T: Tables> Batch<'a, T> {
             self.rows.put_meta(&self.meta);
         }
         self.machine.meta = self.meta;
+        self.machine.policy = self.policy;
         self.machine.oldest = self.oldest;
         self.machine.low_water_marks.clone_from(self.rows.low_water_marks());
         self.rows.into_changes()

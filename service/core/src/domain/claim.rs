@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 use crate::domain::entry::Entry;
-use crate::domain::lock::{Lock, holders_of, position_of};
+use crate::domain::lock::{Lock, holder_with_token, holders_of, position_of};
 use crate::domain::session::Session;
 use crate::domain::tombstone::ClaimTombstone;
 use crate::domain::{
@@ -374,10 +374,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         lock: &LockRef,
         token: FencingToken,
     ) -> Result<Option<ClaimId>, Fault> {
-        match self.lock(lock)? {
-            Some(row) => row.holders.with_token(self.rows, lock, token),
-            None => Ok(None),
-        }
+        holder_with_token(self.rows, lock, token)
     }
 
     /// The tokens of the first holders of a lock.

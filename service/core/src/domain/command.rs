@@ -4,6 +4,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
+use crate::access::{AccessChange, Requester};
 use crate::domain::{Level, Settings};
 use crate::{
     ClaimId, ConfigKey, FencingToken, LeaderId, LockName, LogTime, NamespaceName, Revision, SessionId,
@@ -102,6 +103,16 @@ pub enum Command {
     AcquireSet(AcquireSet),
     /// Publishes the value of an election's leader.
     Proclaim(Proclaim),
+    /// Runs a command for a requester, who becomes the owner of the sessions that it creates. If the policy is enforced
+    /// for the requester, its rights and quotas are checked first. A command that is not wrapped is never checked.
+    As {
+        /// The sender of the request.
+        requester: Requester,
+        /// The command.
+        command: Box<Self>,
+    },
+    /// Changes the policy.
+    Access(AccessChange),
 }
 
 /// A lock in its namespace.

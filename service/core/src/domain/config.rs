@@ -205,6 +205,12 @@ impl<T: Tables> Entry<'_, '_, T> {
         let NewValue { value, content_type, session, managed_by } = *new;
         let owner = head.as_ref().and_then(|head| head.session.as_ref());
         self.change_owner(namespace, key, owner, session)?;
+        self.resize_key(
+            namespace,
+            key,
+            head.as_ref().map(|head| head.value_bytes),
+            Some(value.len() as u64),
+        )?;
         let (create_revision, version, window) = match &head {
             Some(head) => (head.create_revision, head.version + 1, head.window),
             None => {
@@ -268,6 +274,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         expired: bool,
     ) -> Result<(), Fault> {
         self.rows.delete(Table::ConfigHead, key::config(namespace, key));
+        self.resize_key(namespace, key, Some(head.value_bytes), None)?;
         let deleted = ConfigVersion::Deleted { time: self.meta.time, expired };
         self.rows.put(Table::ConfigVersion, key::config_version(namespace, key, revision), &deleted);
         let superseded = Superseded::by_delete(key, head, self.meta.time);

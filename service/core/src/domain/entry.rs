@@ -1,7 +1,9 @@
 //! Applies one entry: the order of its steps, and the state that they share.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
+use crate::access::Policy;
 use crate::domain::machine::{OldestTimes, SeededBugs};
 use crate::domain::overlay::Overlay;
 use crate::domain::{
@@ -15,6 +17,7 @@ use crate::{LeaderId, NamespaceName, Revision};
 pub(crate) struct Entry<'e, 'a, T> {
     pub(crate) rows: &'e mut Overlay<'a, T>,
     pub(crate) meta: &'e mut Meta,
+    pub(crate) policy: &'e mut Arc<Policy>,
     pub(crate) oldest: &'e mut OldestTimes,
     pub(crate) events: Vec<Event>,
     /// Locks that lost a claim. Their waiters are granted only after all removals of the entry.
@@ -29,7 +32,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         if cfg!(debug_assertions) { self.bugs } else { SeededBugs::default() }
     }
 
-    /// Applies the entry: advances the clock, checks for an idempotent retry, ends due lock delays,
+    /// Applies the entry: advances the clock, authorizes, checks for an idempotent retry, ends due lock delays,
     /// runs the command and deletes old rows. Work that depends only on time is done in every entry
     /// of a bootstrapped store, whatever the outcome of its command.
     pub(crate) fn run(mut self, leader: LeaderId, proposal: &Proposal) -> Result<Applied, Fault> {
@@ -39,21 +42,16 @@ impl<T: Tables> Entry<'_, '_, T> {
         }
         self.meta.level = self.meta.level.max(*level);
         self.meta.time = self.meta.time.max(*time);
-        let replayed = match replay {
-            Some(replay) => self.replayed(replay)?,
-            None => None,
+        // A replay is authorized like its first attempt, so that a stored response does not outlive the right to it.
+        let decided = match (self.refuse_requester(command)?, replay) {
+            (Some(rejection), _) => Some(Err(rejection)),
+            (None, Some(replay)) => self.replayed(replay)?,
+            (None, None) => None,
         };
         self.end_due_lock_delays()?;
-        let outcome = match replayed {
+        let outcome = match decided {
             Some(outcome) => outcome,
-            None => {
-                let outcome = self.execute(leader, command)?;
-                self.settle_locks()?;
-                if let Some(replay) = replay {
-                    self.remember(replay, &outcome)?;
-                }
-                outcome
-            }
+            None => self.execute_accounted(leader, command, replay.as_ref())?,
         };
         self.log_events();
         self.drop_old()?;
@@ -64,7 +62,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         Applied { outcome, revision: self.meta.revision, events: self.events }
     }
 
-    fn execute(&mut self, leader: LeaderId, command: &Command) -> Result<Outcome, Fault> {
+    pub(crate) fn execute(&mut self, leader: LeaderId, command: &Command) -> Result<Outcome, Fault> {
         match command {
             Command::Found { cluster_id, history_id, settings } => {
                 Ok(Ok(self.found(cluster_id, *history_id, settings)))
@@ -86,6 +84,8 @@ impl<T: Tables> Entry<'_, '_, T> {
             Command::Compact(compact) => self.compact(compact),
             Command::AcquireSet(acquire) => self.acquire_set(acquire),
             Command::Proclaim(proclaim) => self.proclaim(proclaim),
+            Command::As { requester: _, command } => self.execute(leader, command),
+            Command::Access(change) => Ok(self.change_access(change)),
         }
     }
 

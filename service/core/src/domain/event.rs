@@ -134,6 +134,8 @@ pub enum Change {
         /// Claims and keys that it owns.
         owned: u64,
     },
+    /// The access policy changed.
+    PolicyChanged,
 }
 
 impl Change {
@@ -154,7 +156,8 @@ impl Change {
             | Self::NamespaceDeleted { .. }
             | Self::ConfigPut { .. }
             | Self::ConfigDeleted { .. }
-            | Self::SessionOwns { .. } => false,
+            | Self::SessionOwns { .. }
+            | Self::PolicyChanged => false,
         }
     }
 }

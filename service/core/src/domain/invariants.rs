@@ -1,6 +1,7 @@
 //! Executable invariants that hold for every state between two entries. Tests check them after each
 //! entry, and a full scan of a node's tables can check them too.
 
+mod access;
 mod config;
 mod locks;
 mod sessions;
@@ -103,11 +104,21 @@ pub enum Invariant {
     SetWhole = 38,
     /// Only an election with a leader has a value, and that leader published it.
     ValueOfLeader = 39,
+    /// Policy rows are valid, under their own keys, and no newer than the policy's revision.
+    PolicyValid = 40,
+    /// Only a live or ended session has an owner, and exactly the live ones are indexed by owner.
+    OwnerIndexed = 41,
+    /// The counters of accounts and the bytes of namespaces equal what the tables hold.
+    UsageCounted = 42,
+    /// An idempotency record of an account is in both of its indexes.
+    ReplayCharged = 43,
+    /// The tables of access control are empty below cluster level 2.
+    TablesWithinLevel = 44,
 }
 
 impl Invariant {
     /// All of them, in the order of their numbers.
-    pub const ALL: [Self; 39] = [
+    pub const ALL: [Self; 44] = [
         Self::RowsReadable,
         Self::WithinUnits,
         Self::OwnerLive,
@@ -147,6 +158,11 @@ impl Invariant {
         Self::KindKept,
         Self::SetWhole,
         Self::ValueOfLeader,
+        Self::PolicyValid,
+        Self::OwnerIndexed,
+        Self::UsageCounted,
+        Self::ReplayCharged,
+        Self::TablesWithinLevel,
     ];
 
     /// Its number.
@@ -179,6 +195,7 @@ pub fn check(tables: &impl Tables) -> Vec<Violation> {
     locks::check(&state, &mut violations);
     sessions::check(&state, &mut violations);
     config::check(&state, &mut violations);
+    access::check(&state, &mut violations);
     totals::check(&state, &mut violations);
     violations.0
 }

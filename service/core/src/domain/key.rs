@@ -6,6 +6,7 @@
 
 use std::ops::Bound;
 
+use crate::access::{KeySource, Kind, Subject, SubjectPattern};
 use crate::domain::{ClaimRef, Fault, LockRef, Table};
 use crate::{
     ClaimId, ConfigKey, FencingToken, LockName, LogTime, NamespaceName, NodeId, Revision, SessionId,
@@ -13,6 +14,9 @@ use crate::{
 
 /// The key of the only row of [`Table::Meta`].
 pub(crate) const META: &[u8] = b"";
+
+/// The key of the row of [`Table::Policy`] that has the policy's revision.
+pub(crate) const POLICY_REVISION: &[u8] = b"";
 
 const NUL: u8 = 0;
 
@@ -210,6 +214,35 @@ pub(crate) fn removed_node(id: NodeId) -> Vec<u8> {
     id.as_u64().to_be_bytes().to_vec()
 }
 
+pub(crate) fn policy_record(kind: Kind, name: &str) -> Vec<u8> {
+    joined(&[kind.as_str(), name])
+}
+
+pub(crate) fn issuer_keys(source: &KeySource) -> Vec<u8> {
+    match source {
+        KeySource::Kubernetes => joined(&["keys"]),
+        KeySource::Oidc(name) => joined(&["keys", name]),
+    }
+}
+
+pub(crate) fn owned_session_prefix(owner: &Subject) -> Vec<u8> {
+    joined(&[owner.as_str(), ""])
+}
+
+pub(crate) fn owned_session(owner: &Subject, id: &SessionId) -> Vec<u8> {
+    joined(&[owner.as_str(), id.as_str()])
+}
+
+pub(crate) fn account(account: &SubjectPattern) -> Vec<u8> {
+    account.as_str().as_bytes().to_vec()
+}
+
+pub(crate) fn account_replay(account: &SubjectPattern, sequence: u64) -> Vec<u8> {
+    let mut bytes = joined(&[account.as_str(), ""]);
+    push_u64(&mut bytes, sequence);
+    bytes
+}
+
 fn joined(parts: &[&str]) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(parts.iter().map(|part| part.len() + 1).sum::<usize>() + 8);
     for (at, part) in parts.iter().enumerate() {
@@ -246,7 +279,7 @@ impl<'k> KeyReader<'k> {
     }
 
     /// A text that ends with a NUL.
-    fn text(&mut self) -> Result<&'k str, Fault> {
+    pub(crate) fn text(&mut self) -> Result<&'k str, Fault> {
         let end = self.rest.iter().position(|byte| *byte == NUL).ok_or_else(|| self.damaged())?;
         let (text, rest) = self.rest.split_at(end);
         self.rest = &rest[1..];

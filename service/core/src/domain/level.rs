@@ -12,11 +12,13 @@ use crate::domain::{Command, Fault};
 pub struct Level(pub u32);
 
 /// The highest level that this build supports.
-pub const LEVEL: Level = Level(1);
+pub const LEVEL: Level = Level::ACCESS;
 
 impl Level {
     /// The level of the first release, and of every new cluster.
     pub const FIRST: Self = Self(1);
+    /// The level of access control: the policy, the owners of sessions, and quotas.
+    pub const ACCESS: Self = Self(2);
 
     /// Checks that a build that supports levels up to `supported` can use data of this level.
     ///
@@ -61,6 +63,7 @@ impl Command {
             | Self::Compact(_)
             | Self::AcquireSet(_)
             | Self::Proclaim(_) => Level::FIRST,
+            Self::As { .. } | Self::Access(_) => Level::ACCESS,
         }
     }
 }

@@ -174,6 +174,18 @@ pub(crate) fn holders_of(
     Ok(holders)
 }
 
+/// Returns the claim that holds a lock with exactly this token, if any.
+pub(crate) fn holder_with_token(
+    tables: &impl Tables,
+    lock: &LockRef,
+    token: FencingToken,
+) -> Result<Option<ClaimId>, Fault> {
+    match record::read::<Lock>(tables, Table::Lock, &key::lock(lock))? {
+        Some(row) => row.holders.with_token(tables, lock, token),
+        None => Ok(None),
+    }
+}
+
 /// Returns the number of waiters ahead of the claim that was queued at `enqueued`.
 pub(crate) fn position_of(
     tables: &impl Tables,

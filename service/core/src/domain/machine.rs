@@ -1,16 +1,20 @@
 //! The state machine: caches the decoded metadata row and applies batches of entries to the tables.
 
+use std::sync::Arc;
+
 use crate::LogTime;
+use crate::access::Policy;
 use crate::domain::batch::Batch;
 use crate::domain::low_water_marks::LowWaterMarks;
 use crate::domain::overlay::Overlay;
-use crate::domain::{Fault, LEVEL, Level, Meta, Table, Tables, key, record};
+use crate::domain::{Fault, LEVEL, Level, Meta, Table, Tables, View, key, record};
 
-/// Applies entries. It holds only the decoded [`Meta`] row and bounds derived from the tables. All
-/// state is in the tables, so a machine is reloaded whenever they are replaced.
+/// Applies entries. It holds only the decoded [`Meta`] row, the policy, and bounds derived from the
+/// tables. All state is in the tables, so a machine is reloaded whenever they are replaced.
 #[derive(Debug)]
 pub struct Machine {
     pub(crate) meta: Meta,
+    pub(crate) policy: Arc<Policy>,
     pub(crate) oldest: OldestTimes,
     pub(crate) low_water_marks: LowWaterMarks,
     pub(crate) bugs: SeededBugs,
@@ -69,6 +73,10 @@ pub struct SeededBugs {
     pub deadlock_by_holders: bool,
     /// A part of a lock set is granted when it fits, regardless of the other parts.
     pub set_piecemeal: bool,
+    /// Apply does not authorize the requester of a command.
+    pub no_check_in_apply: bool,
+    /// Apply takes every requester for the owner of every session.
+    pub no_owner_check: bool,
 }
 
 impl Machine {
@@ -91,6 +99,7 @@ impl Machine {
         }
         Ok(Self {
             meta: row.map(|row| record::open(Table::Meta, key::META, &row)).transpose()?.unwrap_or_default(),
+            policy: Arc::new(View::new(tables).policy()?),
             supported,
             oldest: OldestTimes::UNKNOWN,
             low_water_marks: LowWaterMarks::default(),
@@ -104,12 +113,18 @@ impl Machine {
         &self.meta
     }
 
+    /// Returns the policy as of the last finished batch.
+    #[must_use]
+    pub const fn policy(&self) -> &Arc<Policy> {
+        &self.policy
+    }
+
     /// Begins a batch over `base`, which must hold exactly the writes of the finished batches. The
     /// machine advances only when the batch is finished; a dropped batch has no effect.
     pub fn batch<'a, T: Tables>(&'a mut self, base: &'a T) -> Batch<'a, T> {
-        let (meta, oldest) = (self.meta.clone(), self.oldest);
+        let (meta, policy, oldest) = (self.meta.clone(), Arc::clone(&self.policy), self.oldest);
         let rows = Overlay::new(base, self.low_water_marks.clone());
-        Batch { machine: self, rows, meta, oldest }
+        Batch { machine: self, rows, meta, policy, oldest }
     }
 
     /// Enables seeded bugs.

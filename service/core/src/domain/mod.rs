@@ -29,6 +29,7 @@ mod overlay;
 mod state_hash;
 mod view;
 
+mod access;
 mod claim;
 mod compaction;
 mod config;

@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use std::collections::BTreeMap;
 
+use crate::access::{Denial, InvalidAccess, QuotaExceeded};
 use crate::domain::{ClaimRef, ConfigItem, Event, LockKind, LockMode, SessionSpec};
 use crate::{ConfigKey, FencingToken, LockName, NamespaceName, Revision, SessionId};
 
@@ -150,6 +151,13 @@ pub enum Success {
         compacted_revision: Revision,
         /// Whether the row limit left more to compact.
         more: bool,
+    },
+    /// The policy is as the change asked.
+    AccessChanged {
+        /// The revision of the change; none when it had no effect.
+        revision: Option<Revision>,
+        /// Whether the record or key set existed before.
+        existed: bool,
     },
 }
 
@@ -367,4 +375,17 @@ pub enum Rejection {
     /// The response to the first request with this key was too large to store. The client must read
     /// the state instead.
     ReplayAnswerNotKept,
+    /// The requester is not authorized. Never stored in an idempotency record.
+    Denied(Box<Denial>),
+    /// The command would exceed a quota. Never stored in an idempotency record.
+    QuotaExceeded(Box<QuotaExceeded>),
+    /// The change of the policy is invalid.
+    InvalidAccess(InvalidAccess),
+    /// Like [`Rejection::WouldDeadlock`], but the requester may not read all locks of the cycle.
+    WouldDeadlockWithHidden {
+        /// The waits on locks that it may read.
+        stuck: Vec<StuckWait>,
+        /// The number of the other waits.
+        hidden: u64,
+    },
 }

@@ -63,7 +63,7 @@ impl<T: Tables> Entry<'_, '_, T> {
     }
 
     /// Stores the outcome of a request, replacing an expired record of the same scope.
-    pub(crate) fn remember(&mut self, replay: &ReplayKey, outcome: &Outcome) -> Result<(), Fault> {
+    pub(crate) fn remember(&mut self, replay: &ReplayKey, outcome: &Outcome) -> Result<Replay, Fault> {
         self.forget(&replay.scope)?;
         let answer = postcard::to_stdvec(outcome).expect("an outcome holds only plain data");
         let kept = answer.len() <= REPLAY_ANSWER_BYTES_MAX;
@@ -77,18 +77,23 @@ impl<T: Tables> Entry<'_, '_, T> {
         self.rows.put(Table::Replay, key::replay(&replay.scope), &stored);
         self.rows.put(Table::ReplayAge, key::replay_age(sequence), &ReplayAge { scope: replay.scope, time });
         self.oldest.replay = self.oldest.replay.min(time);
-        Ok(())
+        Ok(stored)
     }
 
     fn forget(&mut self, scope: &[u8; 32]) -> Result<(), Fault> {
-        let key = key::replay(scope);
-        if let Some(stored) = self.rows.read::<Replay>(Table::Replay, &key)? {
-            self.rows.delete(Table::Replay, key);
-            self.rows.delete(Table::ReplayAge, key::replay_age(stored.sequence));
-            self.meta.counters.replay_records -= 1;
-            self.meta.counters.replay_bytes -= stored.answer_bytes();
+        if let Some(stored) = self.rows.read::<Replay>(Table::Replay, &key::replay(scope))? {
+            self.delete_replay(scope, stored.sequence, stored.answer_bytes());
+            self.discharge_replay(&stored)?;
         }
         Ok(())
+    }
+
+    /// Deletes a record that exists. The caller removes it from its account.
+    pub(crate) fn delete_replay(&mut self, scope: &[u8; 32], sequence: u64, answer_bytes: u64) {
+        self.rows.delete(Table::Replay, key::replay(scope));
+        self.rows.delete(Table::ReplayAge, key::replay_age(sequence));
+        self.meta.counters.replay_records -= 1;
+        self.meta.counters.replay_bytes -= answer_bytes;
     }
 
     /// Deletes the oldest records while there are too many, or they are too large or too old.

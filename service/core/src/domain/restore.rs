@@ -3,7 +3,7 @@
 //! Clients that held locks at the time of the backup have moved on, and never learn that their
 //! sessions exist in a copy of the store. The first entry of a restored store therefore ends all
 //! sessions, with everything that they own. Config and its history are kept, and so are tombstones
-//! and idempotency records.
+//! and idempotency records. The policy is kept without its static tokens, managed bindings and issuer keys.
 //!
 //! ```text
 //!   rows of the backup ──▶ restore ──▶ restore ──▶ … ──▶ an ordinary store, at the first revision of its history
@@ -99,7 +99,7 @@ impl<T: Tables> Entry<'_, '_, T> {
     /// Ends a bounded part of the state that does not survive a restore. Returns whether more may
     /// be left.
     fn end_all(mut self) -> Result<bool, Fault> {
-        let more = self.end_all_sessions()? || self.drop_all_events()?;
+        let more = self.end_all_sessions()? || self.drop_all_events()? || self.drop_restored_access();
         self.settle_without_grants()?;
         Ok(more)
     }

@@ -199,7 +199,7 @@ impl<T: Tables> Entry<'_, '_, T> {
             self.remove_claim(&claim_ref, &claim, Some(&mut session), reason, revision)?;
         }
         // The remaining owned items are keys.
-        let keys = if session.owned == 0 { Vec::new() } else { self.keys_of(id)? };
+        let keys = if session.owned == 0 { Vec::new() } else { keys_of(self.rows, id)? };
         for (namespace, key) in keys {
             let Some(head) = self.config_head(&namespace, &key)? else {
                 let row = key::config(&namespace, &key);
@@ -214,6 +214,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         }
         self.rows.delete(Table::Session, key::session(id));
         self.meta.counters.sessions -= 1;
+        self.discharge_session(id)?;
         self.age_claims_of(id, &session, revision);
         self.tombstone_session(id, reason, revision, session.tombstones_from);
         self.emit(revision, Change::SessionEnded { id: id.clone(), reason });
@@ -227,24 +228,27 @@ impl<T: Tables> Entry<'_, '_, T> {
             None => Ok(BTreeSet::new()),
         }
     }
+}
 
-    /// The config keys of a session, at most `SESSION_OWNED_MAX`.
-    fn keys_of(&self, id: &SessionId) -> Result<Vec<(NamespaceName, ConfigKey)>, Fault> {
-        let mut found = Vec::new();
-        let mut range = KeyRange::prefix(key::session_prefix(id));
-        loop {
-            let rows = record::rows(self.rows, Table::SessionKey, &range, PAGE_ROWS_MAX)?;
-            let last = rows.last().map(|(key, _)| key.clone());
-            for (key, value) in rows {
-                record::open::<()>(Table::SessionKey, &key, &value)?;
-                let mut reader = KeyReader::new(Table::SessionKey, &key);
-                reader.session()?;
-                found.push(reader.last_config()?);
-            }
-            match last {
-                Some(key) => range = range.after(key),
-                None => return Ok(found),
-            }
+/// The config keys of a session, at most `SESSION_OWNED_MAX`.
+pub(crate) fn keys_of(
+    tables: &impl Tables,
+    id: &SessionId,
+) -> Result<Vec<(NamespaceName, ConfigKey)>, Fault> {
+    let mut found = Vec::new();
+    let mut range = KeyRange::prefix(key::session_prefix(id));
+    loop {
+        let rows = record::rows(tables, Table::SessionKey, &range, PAGE_ROWS_MAX)?;
+        let last = rows.last().map(|(key, _)| key.clone());
+        for (key, value) in rows {
+            record::open::<()>(Table::SessionKey, &key, &value)?;
+            let mut reader = KeyReader::new(Table::SessionKey, &key);
+            reader.session()?;
+            found.push(reader.last_config()?);
+        }
+        match last {
+            Some(key) => range = range.after(key),
+            None => return Ok(found),
         }
     }
 }

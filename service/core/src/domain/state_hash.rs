@@ -48,7 +48,10 @@ const fn lifecycle(table: Table) -> RowLifecycle {
         | Table::Lock
         | Table::Claim
         | Table::ConfigHead
-        | Table::ElectionValue => RowLifecycle::Changes,
+        | Table::ElectionValue
+        | Table::Policy
+        | Table::AccountUsage
+        | Table::NamespaceBytes => RowLifecycle::Changes,
         Table::Holder
         | Table::Queue
         | Table::SessionClaimTombstone
@@ -61,7 +64,11 @@ const fn lifecycle(table: Table) -> RowLifecycle {
         | Table::ConfigChange
         | Table::Superseded
         | Table::SessionKey
-        | Table::Event => RowLifecycle::Once,
+        | Table::Event
+        | Table::SessionOwner
+        | Table::OwnedSession
+        | Table::AccountReplay
+        | Table::ReplayAccount => RowLifecycle::Once,
         Table::Prunable => RowLifecycle::OnceOrGone,
     }
 }

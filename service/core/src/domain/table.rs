@@ -55,11 +55,25 @@ pub enum Table {
     SessionKey = 0x16,
     /// (revision, ordinal) → a lock or session event, for watches.
     Event = 0x17,
+    /// (class, name) → the policy's revision, a record, or the keys of an issuer. From here on, tables need level 2.
+    Policy = 0x18,
+    /// Session id → the subject that owns the live or ended session.
+    SessionOwner = 0x19,
+    /// (subject, session) → (): live sessions by owner.
+    OwnedSession = 0x1a,
+    /// Account → its numbers of sessions and idempotency records.
+    AccountUsage = 0x1b,
+    /// Namespace name → the size of its current keys and values.
+    NamespaceBytes = 0x1c,
+    /// (account, sequence number) → scope: idempotency records by account and age.
+    AccountReplay = 0x1d,
+    /// Sequence number → the account of an idempotency record.
+    ReplayAccount = 0x1e,
 }
 
 impl Table {
     /// All tables, in the order of their numbers.
-    pub const ALL: [Self; 23] = [
+    pub const ALL: [Self; 30] = [
         Self::Meta,
         Self::Namespace,
         Self::Session,
@@ -83,6 +97,13 @@ impl Table {
         Self::Prunable,
         Self::SessionKey,
         Self::Event,
+        Self::Policy,
+        Self::SessionOwner,
+        Self::OwnedSession,
+        Self::AccountUsage,
+        Self::NamespaceBytes,
+        Self::AccountReplay,
+        Self::ReplayAccount,
     ];
 
     /// The table's number on disk.

@@ -1,15 +1,19 @@
 //! Scenario tests of the state machine: one test for each rule of its semantics.
 
+mod access;
 mod claims;
 mod config;
 mod expiry;
 mod golden;
+mod golden_level_2;
 mod history;
 mod invariants;
 mod levels;
 mod locks;
 mod namespaces;
 mod order;
+mod policy;
+mod quotas;
 mod replays;
 mod restore;
 mod seeded_bugs;
@@ -24,7 +28,7 @@ use std::collections::BTreeMap;
 
 use crate::domain::invariants::check;
 use crate::domain::{
-    Acquire, Applied, Change, ClaimOwner, ClaimRef, Command, Expire, Guard, IfHeld, LEVEL, LockMode, LockRef,
+    Acquire, Applied, Change, ClaimOwner, ClaimRef, Command, Expire, Guard, IfHeld, LockMode, LockRef,
     Machine, MemoryTables, Outcome, Precondition, Proposal, PutConfig, ReplayKey, SessionRef, SessionSpec,
     Settings, View, WaitRef,
 };
@@ -72,7 +76,7 @@ impl CheckedStore {
     }
 
     fn proposal(&self, command: Command, replay: Option<ReplayKey>) -> Proposal {
-        Proposal { level: LEVEL, time: LogTime::from_ms(self.now_ms), replay, command }
+        Proposal { level: command.level(), time: LogTime::from_ms(self.now_ms), replay, command }
     }
 
     fn apply(&mut self, command: Command) -> Applied {
@@ -91,9 +95,26 @@ impl CheckedStore {
         let changes = batch.finish();
         self.tables.write(changes);
         assert_eq!(check(&self.tables), [], "after {proposal:?}");
+        assert_eq!(self.view().policy().as_ref(), Ok(self.machine.policy().as_ref()));
         assert_eq!(applied.revision, self.machine.meta().revision);
         assert!(applied.events.is_sorted_by_key(|event| event.revision));
         applied
+    }
+
+    /// Applies commands that must succeed as one batch.
+    fn apply_all(&mut self, commands: impl IntoIterator<Item = Command>) {
+        let proposals: Vec<_> = commands.into_iter().map(|command| self.proposal(command, None)).collect();
+        self.apply_batch(&proposals);
+    }
+
+    fn apply_batch(&mut self, proposals: &[Proposal]) {
+        let mut batch = self.machine.batch(&self.tables);
+        for proposal in proposals {
+            batch.apply(leader(), proposal).unwrap().outcome.unwrap();
+        }
+        let changes = batch.finish();
+        self.tables.write(changes);
+        assert_eq!(check(&self.tables), []);
     }
 
     fn outcome(&mut self, command: Command) -> Outcome {
@@ -281,7 +302,8 @@ fn grants(applied: &Applied) -> Vec<(String, u64)> {
         | Change::ClaimEnded { .. }
         | Change::ConfigPut { .. }
         | Change::ConfigDeleted { .. }
-        | Change::SessionOwns { .. } => None,
+        | Change::SessionOwns { .. }
+        | Change::PolicyChanged => None,
     });
     granted.collect()
 }

@@ -301,6 +301,7 @@ impl<T: Tables> Entry<'_, '_, T> {
             }
             AgedItem::Session(id) => {
                 self.rows.delete(Table::SessionTombstone, key::session(id));
+                self.forget_owner(id)?;
                 self.meta.counters.tombstones -= 1;
                 1
             }

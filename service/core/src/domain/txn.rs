@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 
 use crate::domain::config::{ConfigHead, NewValue, WriteResult};
 use crate::domain::entry::Entry;
+use crate::domain::lock::holder_with_token;
 use crate::domain::{
-    Compare, ConfigItem, Fault, KeyTest, LockRef, Outcome, Rejection, Success, Tables, Txn, TxnOp, TxnResult,
-    View,
+    Compare, Fault, KeyTest, LockRef, Outcome, Rejection, Success, Table, Tables, Txn, TxnOp, TxnResult,
+    View, key, record,
 };
 use crate::limits::TXN_ANSWER_BYTES_MAX;
 use crate::{ConfigKey, NamespaceName, Revision, SessionId};
@@ -15,17 +16,14 @@ impl<T: Tables> Entry<'_, '_, T> {
     /// Runs a transaction. All its writes share one revision, allocated by the first that changes
     /// anything.
     pub(crate) fn txn(&mut self, txn: &Txn) -> Result<Outcome, Fault> {
-        let Txn { namespace, guard, compare, success, failure } = txn;
+        let Txn { namespace, guard, compare: _, success, failure } = txn;
         if self.namespace(namespace)?.is_none() {
             return Ok(Err(Rejection::NamespaceNotFound));
         }
         if let Some(refusal) = self.refuse_guard(namespace, guard.as_ref())? {
             return Ok(Err(refusal));
         }
-        let mut succeeded = true;
-        for condition in compare {
-            succeeded = succeeded && self.compare(namespace, condition)?;
-        }
+        let succeeded = conditions_hold(self.rows, txn)?;
         let ops = if succeeded { success } else { failure };
         if let Some(refusal) = self.refuse_ops(namespace, ops)? {
             return Ok(Err(refusal));
@@ -36,46 +34,6 @@ impl<T: Tables> Entry<'_, '_, T> {
             results.push(self.run_op(namespace, op, &mut revision)?);
         }
         Ok(Ok(Success::Txn { succeeded, revision, results }))
-    }
-
-    fn compare(&self, namespace: &NamespaceName, condition: &Compare) -> Result<bool, Fault> {
-        match condition {
-            Compare::Lock { lock, claim, token } => {
-                let lock = LockRef { namespace: namespace.clone(), lock: lock.clone() };
-                let holder = self.claim_with_token(&lock, *token)?;
-                Ok(holder.is_some_and(|holder| claim.as_ref().is_none_or(|claim| *claim == holder)))
-            }
-            Compare::Key { key, test } => {
-                let head = self.config_head(namespace, key)?;
-                self.test(namespace, key, head.as_ref(), test)
-            }
-        }
-    }
-
-    fn test(
-        &self,
-        namespace: &NamespaceName,
-        key: &ConfigKey,
-        head: Option<&ConfigHead>,
-        test: &KeyTest,
-    ) -> Result<bool, Fault> {
-        let number = |of: fn(&ConfigHead) -> u64| head.map_or(0, of);
-        Ok(match test {
-            KeyTest::ModRevision(how, given) => how.holds(&number(|head| head.mod_revision.as_u64()), given),
-            KeyTest::CreateRevision(how, given) => {
-                how.holds(&number(|head| head.create_revision.as_u64()), given)
-            }
-            KeyTest::Version(how, given) => how.holds(&number(|head| head.version), given),
-            KeyTest::Exists(given) => head.is_some() == *given,
-            KeyTest::Value(how, given) => {
-                let item = self.newest(namespace, key)?;
-                item.is_some_and(|item| how.holds(&*item.value, &**given))
-            }
-        })
-    }
-
-    fn newest(&self, namespace: &NamespaceName, key: &ConfigKey) -> Result<Option<ConfigItem>, Fault> {
-        View::new(&*self.rows).config_get(namespace, key)
     }
 
     /// Returns a rejection if any operation of the list cannot run.
@@ -127,7 +85,10 @@ impl<T: Tables> Entry<'_, '_, T> {
                 }
                 Ok(TxnResult::Deleted { key: key.clone(), deleted })
             }
-            TxnOp::Get { key } => Ok(TxnResult::Got { key: key.clone(), item: self.newest(namespace, key)? }),
+            TxnOp::Get { key } => Ok(TxnResult::Got {
+                key: key.clone(),
+                item: View::new(&*self.rows).config_get(namespace, key)?,
+            }),
         }
     }
 
@@ -137,4 +98,45 @@ impl<T: Tables> Entry<'_, '_, T> {
         }
         *shared.get_or_insert_with(|| self.take_revision())
     }
+}
+
+/// Returns whether all conditions of a transaction hold.
+pub(crate) fn conditions_hold(tables: &impl Tables, txn: &Txn) -> Result<bool, Fault> {
+    let namespace = &txn.namespace;
+    for condition in &txn.compare {
+        let holds = match condition {
+            Compare::Lock { lock, claim, token } => {
+                let lock = LockRef { namespace: namespace.clone(), lock: lock.clone() };
+                let holder = holder_with_token(tables, &lock, *token)?;
+                holder.is_some_and(|holder| claim.as_ref().is_none_or(|claim| *claim == holder))
+            }
+            Compare::Key { key, test } => passes(tables, namespace, key, test)?,
+        };
+        if !holds {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+fn passes(
+    tables: &impl Tables,
+    namespace: &NamespaceName,
+    key: &ConfigKey,
+    test: &KeyTest,
+) -> Result<bool, Fault> {
+    let head: Option<ConfigHead> = record::read(tables, Table::ConfigHead, &key::config(namespace, key))?;
+    let number = |of: fn(&ConfigHead) -> u64| head.as_ref().map_or(0, of);
+    Ok(match test {
+        KeyTest::ModRevision(how, given) => how.holds(&number(|head| head.mod_revision.as_u64()), given),
+        KeyTest::CreateRevision(how, given) => {
+            how.holds(&number(|head| head.create_revision.as_u64()), given)
+        }
+        KeyTest::Version(how, given) => how.holds(&number(|head| head.version), given),
+        KeyTest::Exists(given) => head.is_some() == *given,
+        KeyTest::Value(how, given) => {
+            let item = View::new(tables).config_get(namespace, key)?;
+            item.is_some_and(|item| how.holds(&*item.value, &**given))
+        }
+    })
 }

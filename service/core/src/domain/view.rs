@@ -157,6 +157,10 @@ impl<'a, T: Tables> View<'a, T> {
         Self(tables)
     }
 
+    pub(super) const fn tables(&self) -> &'a T {
+        self.0
+    }
+
     /// Reads the store's metadata.
     ///
     /// # Errors
@@ -329,7 +333,7 @@ impl<'a, T: Tables> View<'a, T> {
 
     /// Reads the first rows of a range. The limit is at least 1, because pagination would otherwise
     /// never end.
-    fn page<I>(
+    pub(super) fn page<I>(
         &self,
         table: Table,
         range: &KeyRange,
@@ -345,7 +349,7 @@ impl<'a, T: Tables> View<'a, T> {
     }
 
     /// All rows of a table, read in parts.
-    fn collect_all<I>(
+    pub(super) fn collect_all<I>(
         &self,
         table: Table,
         mut item: impl FnMut(&[u8], &[u8]) -> Result<I, Fault>,
@@ -365,13 +369,13 @@ impl<'a, T: Tables> View<'a, T> {
 }
 
 /// A page without its continuation key.
-struct RawPage<I> {
+pub(super) struct RawPage<I> {
     items: Vec<I>,
     more: bool,
 }
 
 impl<I> RawPage<I> {
-    fn continued<K>(self, key: impl FnOnce(&I) -> K) -> Page<I, K> {
+    pub(super) fn continued<K>(self, key: impl FnOnce(&I) -> K) -> Page<I, K> {
         let next = if self.more { self.items.last().map(key) } else { None };
         Page { items: self.items, next }
     }

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::domain::{
     Acquire, AcquireSet, ClaimOwner, ClaimRef, Command, Compact, Compare, Comparison, DeleteConfig, Expire,
-    Guard, IfHeld, KeyTest, LEVEL, LockMode, LockRef, Precondition, Proclaim, Proposal, PutConfig, ReplayKey,
+    Guard, IfHeld, KeyTest, LockMode, LockRef, Precondition, Proclaim, Proposal, PutConfig, ReplayKey,
     RollbackConfig, SessionRef, SessionSpec, Settings, Txn, TxnOp, WaitRef,
 };
 use crate::{
@@ -127,7 +127,7 @@ impl Generator {
         let found = self.model.identity.is_none() && (at == 2 || self.random.percent(80));
         let command = if found || self.random.percent(1) { self.found() } else { self.command() };
         let time = self.time();
-        let mut proposal = Proposal { level: LEVEL, time, replay: None, command };
+        let mut proposal = Proposal { level: command.level(), time, replay: None, command };
         let large = LARGE_TEXT_BYTES <= proposal.encode().len();
         if large || self.random.percent(self.profile.keyed_percent) {
             proposal = self.keyed(proposal, large);

@@ -79,7 +79,8 @@ impl EventChecker {
             }
             Change::NamespaceCreated { .. }
             | Change::NamespaceDeleted { .. }
-            | Change::SessionOwns { .. } => {}
+            | Change::SessionOwns { .. }
+            | Change::PolicyChanged => {}
         }
         Ok(())
     }

@@ -59,6 +59,7 @@ fn name_of_success(success: &Success) -> &'static str {
         Success::Compacted { rows: 0, .. } => "nothing compacted",
         Success::Compacted { more: true, .. } => "a slice compacted",
         Success::Compacted { more: false, .. } => "all compacted",
+        Success::AccessChanged { .. } => "access control",
     }
 }
 
@@ -98,6 +99,10 @@ fn name_of_rejection(rejection: &Rejection) -> &'static str {
         Rejection::TxnAnswerTooLarge { .. } => "txn answer too large",
         Rejection::ReplayKeyReused => "replay key reused",
         Rejection::ReplayAnswerNotKept => "replay answer not kept",
+        Rejection::Denied(_)
+        | Rejection::QuotaExceeded(_)
+        | Rejection::InvalidAccess(_)
+        | Rejection::WouldDeadlockWithHidden { .. } => "access control",
     }
 }
 
@@ -217,7 +222,8 @@ fn the_histories_grant_from_queues_for_every_reason() {
                     | Change::Proclaimed { .. }
                     | Change::ConfigPut { .. }
                     | Change::ConfigDeleted { .. }
-                    | Change::SessionOwns { .. } => {}
+                    | Change::SessionOwns { .. }
+                    | Change::PolicyChanged => {}
                 }
             }
             from_queue += grants;

@@ -111,7 +111,8 @@ impl RandomLeader {
             | Change::ConfigPut { .. }
             | Change::ConfigDeleted { .. }
             | Change::Proclaimed { .. }
-            | Change::SessionOwns { .. } => {}
+            | Change::SessionOwns { .. }
+            | Change::PolicyChanged => {}
         }
     }
 

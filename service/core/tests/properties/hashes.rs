@@ -42,7 +42,7 @@ impl Hashed {
     }
 }
 
-fn the_kept_hash_is_that_of_the_rows(seed: u64, log: &History) -> Result<(), String> {
+pub(crate) fn the_kept_hash_is_that_of_the_rows(seed: u64, log: &History) -> Result<(), String> {
     let (mut singly, mut batched) = (Hashed::new()?, Hashed::new()?);
     let mut random = Random::new(seed);
     let mut at = 0;

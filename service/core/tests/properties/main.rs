@@ -3,6 +3,7 @@
 //!
 //! `HOLDFAST_PROPERTY_CASES` sets how many histories each property tries (default 120).
 
+mod authorize;
 mod batching;
 mod bounds;
 mod cases;
@@ -15,6 +16,7 @@ mod deleted_rows;
 mod encoding;
 mod exhaustive;
 mod hashes;
+mod isolation;
 mod released;
 mod replica;
 mod restore;

@@ -194,7 +194,8 @@ fn key_of(change: &Change) -> Option<ConfigKey> {
         | Change::SetGranted { .. }
         | Change::Proclaimed { .. }
         | Change::ClaimEnded { .. }
-        | Change::SessionOwns { .. } => None,
+        | Change::SessionOwns { .. }
+        | Change::PolicyChanged => None,
     }
 }
 

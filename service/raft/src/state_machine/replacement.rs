@@ -12,10 +12,9 @@ use openraft::RaftLogReader;
 use openraft::storage::RaftStateMachine;
 use tokio::sync::{mpsc, watch};
 
-use super::{StateMachine, StateMachineParts, load_machine};
+use super::{StateMachine, StateMachineParts};
 use crate::applied::{AppliedPosition, Notice};
 use crate::hash_tracker::HashTracker;
-use crate::row_cache::RowCache;
 use crate::types::LogId;
 
 impl StateMachine {
@@ -32,6 +31,7 @@ impl StateMachine {
             catch_up_tracker: Arc::clone(&self.catch_up_tracker),
             counters: Arc::clone(&self.counters),
             applied: watch::Sender::new(AppliedPosition::default()),
+            policy: watch::Sender::default(),
             notices,
         });
         if shadow.is_err() {
@@ -107,14 +107,6 @@ impl StateMachine {
         let state = self.state.current();
         let flushed = tokio::task::spawn_blocking(move || state.flush()).await;
         Ok(flushed.map_err(io::Error::other)??)
-    }
-
-    fn switch_to(&mut self, state: Arc<StateDb>) -> io::Result<()> {
-        self.hash_tracker.reset();
-        self.state.replace(state);
-        self.row_cache = RowCache::default();
-        self.machine = load_machine(&self.state.current())?;
-        self.read_applied()
     }
 
     /// Fails the database when it is unknown which state is live. The node stops, and its next start uses the state

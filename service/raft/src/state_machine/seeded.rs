@@ -12,6 +12,8 @@ pub(super) fn core_bugs() -> holdfast_core::domain::SeededBugs {
         fifo_by_arrival: active(SeededBug::FifoByArrival),
         release_by_lock_name: active(SeededBug::ReleaseByLockName),
         replay_reevaluated: active(SeededBug::ReplayReevaluated),
+        no_check_in_apply: active(SeededBug::NoCheckInApply),
+        no_owner_check: active(SeededBug::NoOwnerCheck),
         // Only the core's own property tests use the others.
         ..holdfast_core::domain::SeededBugs::default()
     }

@@ -4,6 +4,9 @@ use serde::de::DeserializeOwned;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Invariant, Violations};
+use crate::access::{Subject, SubjectPattern};
+use crate::domain::access::policy::PolicyRow;
+use crate::domain::access::usage::{AccountReplay, AccountUsage, NamespaceBytes};
 use crate::domain::batch::RemovedNode;
 use crate::domain::claim::{Claim, KnownClaim};
 use crate::domain::compaction::Superseded;
@@ -55,6 +58,16 @@ pub(super) struct DecodedState {
     pub(super) session_keys: BTreeSet<(SessionId, ConfigRef)>,
     pub(super) events: BTreeMap<(Revision, u32), LoggedEvent>,
     pub(super) election_values: BTreeMap<LockRef, ElectionValue>,
+    /// Whether a table of cluster level 2 has a row.
+    pub(super) has_access_rows: bool,
+    pub(super) policy: BTreeMap<Vec<u8>, PolicyRow>,
+    pub(super) owners: BTreeMap<SessionId, Subject>,
+    /// Row keys, like those of the next two.
+    pub(super) owned_sessions: BTreeSet<Vec<u8>>,
+    pub(super) accounts: BTreeMap<Vec<u8>, AccountUsage>,
+    pub(super) account_replays: BTreeMap<Vec<u8>, AccountReplay>,
+    pub(super) replay_accounts: BTreeMap<u64, SubjectPattern>,
+    pub(super) namespace_bytes: BTreeMap<NamespaceName, NamespaceBytes>,
 }
 
 /// A row of claims that a session owns.
@@ -84,6 +97,7 @@ impl DecodedState {
     fn add(&mut self, table: Table, key: &[u8], value: &[u8]) -> Result<(), Fault> {
         let mut k = KeyReader::new(table, key);
         let row = RawRow { table, key, value };
+        self.has_access_rows |= Table::Policy <= table;
         match table {
             Table::Meta => self.meta = row.open()?,
             Table::Namespace => drop(self.namespaces.insert(k.last_namespace()?, row.open()?)),
@@ -179,6 +193,20 @@ impl DecodedState {
                 self.events.insert(place, row.open()?);
             }
             Table::ElectionValue => drop(self.election_values.insert(k.last_lock()?, row.open()?)),
+            Table::Policy => drop(self.policy.insert(key.to_vec(), row.open()?)),
+            Table::SessionOwner => drop(self.owners.insert(k.last_session()?, row.open()?)),
+            Table::OwnedSession => {
+                row.open::<()>()?;
+                self.owned_sessions.insert(key.to_vec());
+            }
+            Table::AccountUsage => drop(self.accounts.insert(key.to_vec(), row.open()?)),
+            Table::NamespaceBytes => drop(self.namespace_bytes.insert(k.last_namespace()?, row.open()?)),
+            Table::AccountReplay => drop(self.account_replays.insert(key.to_vec(), row.open()?)),
+            Table::ReplayAccount => {
+                let sequence = k.number()?;
+                k.end()?;
+                self.replay_accounts.insert(sequence, row.open()?);
+            }
         }
         Ok(())
     }

@@ -33,14 +33,17 @@ use crate::{LockName, LogTime, NodeId};
 
 const PINNED: &str = include_str!("format_1.txt");
 
+/// The name of the variants that `golden_level_2` pins.
+const LEVEL_2: &str = "level-2";
+
 /// The key under which sample records are sealed.
 const KEY: &[u8] = b"key";
 
-fn hex(bytes: &[u8]) -> String {
+pub(super) fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-fn unhex(text: &str) -> Vec<u8> {
+pub(super) fn unhex(text: &str) -> Vec<u8> {
     let digits = |at| u8::from_str_radix(&text[at..at + 2], 16).unwrap();
     (0..text.len()).step_by(2).map(digits).collect()
 }
@@ -183,6 +186,7 @@ const fn command_name(command: &Command) -> &'static str {
         Command::Compact(_) => "compact",
         Command::AcquireSet(_) => "acquire-set",
         Command::Proclaim(_) => "proclaim",
+        Command::As { .. } | Command::Access(_) => LEVEL_2,
     }
 }
 
@@ -325,6 +329,7 @@ const fn outcome_name(outcome: &Outcome) -> &'static str {
             Success::SetQueued { .. } => "set-queued",
             Success::Proclaimed { .. } => "proclaimed",
             Success::Compacted { .. } => "compacted",
+            Success::AccessChanged { .. } => LEVEL_2,
         },
         Err(rejection) => match rejection {
             Rejection::NotFounded => "not-founded",
@@ -356,6 +361,10 @@ const fn outcome_name(outcome: &Outcome) -> &'static str {
             Rejection::TxnAnswerTooLarge { .. } => "txn-answer-too-large",
             Rejection::ReplayKeyReused => "replay-key-reused",
             Rejection::ReplayAnswerNotKept => "replay-answer-not-kept",
+            Rejection::Denied(_)
+            | Rejection::QuotaExceeded(_)
+            | Rejection::InvalidAccess(_)
+            | Rejection::WouldDeadlockWithHidden { .. } => LEVEL_2,
         },
     }
 }

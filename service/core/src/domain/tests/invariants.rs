@@ -5,9 +5,10 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::access::{binding, by, put_record, subject};
 use super::{
-    CheckedStore, claim_ref, config_key, create_delayed, default_ns, expire, id, lock_ref, ns, put, queue,
-    release, rev, scope, token, try_lock, try_own,
+    CheckedStore, claim_ref, config_key, create, create_delayed, default_ns, expire, id, lock_ref, ns, put,
+    queue, release, rev, scope, token, try_lock, try_own,
 };
 use crate::domain::batch::RemovedNode;
 use crate::domain::claim::{Claim, ClaimStatus, ClaimTarget, KnownClaim};
@@ -22,8 +23,8 @@ use crate::domain::session::Session;
 use crate::domain::session_claims::group_of;
 use crate::domain::tombstone::{Age, AgedItem, ClaimTombstone, SessionTombstone};
 use crate::domain::{
-    Acquire, AcquireSet, ClaimRef, Command, DeleteConfig, EndReason, IfHeld, LockMode, LockRef, MemoryTables,
-    Meta, Precondition, Proclaim, PutConfig, Success, Table, key, record,
+    Acquire, AcquireSet, ClaimRef, Command, DeleteConfig, EndReason, IfHeld, Level, LockMode, LockRef,
+    MemoryTables, Meta, Precondition, Proclaim, PutConfig, Success, Table, key, record,
 };
 use crate::{LockName, LogTime, NodeId};
 
@@ -152,6 +153,8 @@ fn sound() -> MemoryTables {
     let (value, content_type) = (Bytes::from_static(b"v"), String::new());
     let proclaim = Proclaim { election: election(), token, value, content_type };
     store.outcome(Command::Proclaim(proclaim)).unwrap();
+    store.run(put_record("u", binding("u", "user")));
+    store.apply_keyed(scope(2), by("u", create("of-u"))).outcome.unwrap();
     let mut batch = store.machine.batch(&store.tables);
     let nodes = [1, 2].map(|number| NodeId::new(number).unwrap());
     batch.note_membership(&BTreeSet::from(nodes)).unwrap();
@@ -301,6 +304,15 @@ fn break_one(invariant: Invariant, rows: &mut RawTables) {
             let key = key::lock(&election());
             rows.edit(Table::ElectionValue, key, |value: &mut ElectionValue| value.token = token(4));
         }
+        Invariant::PolicyValid => rows.delete(Table::Policy, key::POLICY_REVISION.to_vec()),
+        Invariant::OwnerIndexed => {
+            rows.delete(Table::OwnedSession, key::owned_session(&subject("u"), &id("of-u")))
+        }
+        Invariant::UsageCounted => rows.delete(Table::AccountUsage, key::account(&subject("u").account())),
+        Invariant::ReplayCharged => {
+            rows.delete(Table::AccountReplay, key::account_replay(&subject("u").account(), 1))
+        }
+        Invariant::TablesWithinLevel => rows.meta(|meta| meta.level = Level::FIRST),
     }
 }
 
@@ -328,7 +340,7 @@ fn each_broken_invariant_is_reported_and_no_other() {
 #[test]
 fn invariants_are_numbered_without_gaps() {
     let numbers: Vec<u8> = Invariant::ALL.iter().map(|invariant| invariant.number()).collect();
-    assert_eq!(numbers, (1..=39).collect::<Vec<u8>>());
+    assert_eq!(numbers, (1..=44).collect::<Vec<u8>>());
 }
 
 #[test]

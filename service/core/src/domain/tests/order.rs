@@ -91,6 +91,7 @@ fn commands() -> impl Strategy<Value = Command> {
 /// A fixed command, or one that is derived from the state when it is applied, because random names
 /// and revisions seldom match.
 #[derive(Debug, Clone)]
+#[expect(clippy::large_enum_variant, reason = "most plans are commands")]
 enum CommandPlan {
     Given(Command),
     /// The expiry of a live session and of a wait.

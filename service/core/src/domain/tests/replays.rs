@@ -128,6 +128,7 @@ fn a_response_that_is_too_large_is_not_stored() {
         let mut entry = crate::domain::entry::Entry {
             rows: &mut batch.rows,
             meta: &mut batch.meta,
+            policy: &mut batch.policy,
             oldest: &mut batch.oldest,
             events: Vec::new(),
             unsettled: std::collections::BTreeSet::new(),

@@ -22,7 +22,7 @@ fn lineage() -> Lineage {
 }
 
 /// Restores the store in place, and returns the number of batches.
-fn restore(store: &mut CheckedStore) -> usize {
+pub(super) fn restore(store: &mut CheckedStore) -> usize {
     for slice in 1.. {
         let mut batch = store.machine.batch(&store.tables);
         let more = batch.restore(&lineage()).unwrap();

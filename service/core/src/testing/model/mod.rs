@@ -332,6 +332,7 @@ impl Model {
             Command::Compact(compact) => Ok(self.compact(compact)),
             Command::AcquireSet(acquire) => self.acquire_set(acquire, events),
             Command::Proclaim(proclaim) => self.proclaim(proclaim, events),
+            Command::As { .. } | Command::Access(_) => panic!("the model has no access control"),
         }
     }
 

@@ -1,0 +1,89 @@
+//! The owners of sessions. A session belongs to the subject that created it, for as long as it lives or has a tombstone.
+
+use crate::SessionId;
+use crate::access::{Requester, Subject};
+use crate::domain::entry::Entry;
+use crate::domain::key::{KeyRange, KeyReader};
+use crate::domain::{
+    Change, EndReason, Fault, Page, SessionState, SessionView, Table, Tables, View, key, record,
+};
+
+impl<T: Tables> View<'_, T> {
+    /// Returns the owner of a live or ended session. Sessions of anonymous requesters and of the admin token have none.
+    ///
+    /// # Errors
+    /// As [`View::meta`].
+    pub fn session_owner(&self, id: &SessionId) -> Result<Option<Subject>, Fault> {
+        record::read(self.tables(), Table::SessionOwner, &key::session(id))
+    }
+
+    /// Returns the live sessions of one owner, by id.
+    ///
+    /// # Errors
+    /// As [`View::meta`].
+    pub fn sessions_of(
+        &self,
+        owner: &Subject,
+        after: Option<&SessionId>,
+        limit: usize,
+    ) -> Result<Page<SessionView, SessionId>, Fault> {
+        let mut range = KeyRange::prefix(key::owned_session_prefix(owner));
+        if let Some(id) = after {
+            range = range.after(key::owned_session(owner, id));
+        }
+        let page = self.page(Table::OwnedSession, &range, limit, |row, value| {
+            record::open::<()>(Table::OwnedSession, row, value)?;
+            let mut reader = KeyReader::new(Table::OwnedSession, row);
+            reader.text()?;
+            match self.session(&reader.last_session()?)? {
+                Some(SessionState::Live(session)) => Ok(session),
+                Some(SessionState::Ended { .. }) | None => {
+                    Err(Fault::damaged(Table::OwnedSession, row, "its session is not live"))
+                }
+            }
+        })?;
+        Ok(page.continued(|last| last.id.clone()))
+    }
+}
+
+impl<T: Tables> Entry<'_, '_, T> {
+    /// Makes the requester the owner of the session id that its command has just used for the first time, if any.
+    pub(super) fn record_owners(&mut self, requester: &Requester) -> Result<(), Fault> {
+        let Some(owner) = requester.subject() else { return Ok(()) };
+        let mut created = 0;
+        for event in &self.events {
+            if let Change::SessionCreated { id, .. }
+            | Change::SessionEnded { id, reason: EndReason::DeletedUnseen } = &event.change
+            {
+                self.rows.put(Table::SessionOwner, key::session(id), owner);
+            }
+            if let Change::SessionCreated { id, .. } = &event.change {
+                self.rows.put(Table::OwnedSession, key::owned_session(owner, id), &());
+                created += 1;
+            }
+        }
+        if 0 < created {
+            self.update_account(&owner.account(), |usage| usage.sessions += created)?;
+        }
+        Ok(())
+    }
+
+    fn owner(&self, id: &SessionId) -> Result<Option<Subject>, Fault> {
+        if self.has_access_tables() { View::new(&*self.rows).session_owner(id) } else { Ok(None) }
+    }
+
+    /// Removes a session that ends from the live sessions of its owner.
+    pub(crate) fn discharge_session(&mut self, id: &SessionId) -> Result<(), Fault> {
+        let Some(owner) = self.owner(id)? else { return Ok(()) };
+        self.rows.delete(Table::OwnedSession, key::owned_session(&owner, id));
+        self.update_account(&owner.account(), |usage| usage.sessions -= 1).map(drop)
+    }
+
+    /// Deletes the owner of a session whose tombstone is deleted.
+    pub(crate) fn forget_owner(&mut self, id: &SessionId) -> Result<(), Fault> {
+        if self.owner(id)?.is_some() {
+            self.rows.delete(Table::SessionOwner, key::session(id));
+        }
+        Ok(())
+    }
+}

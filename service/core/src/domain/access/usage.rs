@@ -1,0 +1,389 @@
+//! The counters behind quotas, and the check of a command against them.
+//!
+//! Only growth is checked, so releases, deletes and shrinking writes pass even above a quota.
+//!
+//! The keys of a namespace may be older than cluster level 2. Each successful write there counts one more slice of them,
+//! in key order, and only changes to keys that are already counted adjust the total.
+
+use serde::{Deserialize, Serialize};
+
+use crate::access::{
+    AccountLimits, NamespaceUsage, Policy, QuotaExceeded, QuotaKind, Requester, SubjectPattern,
+};
+use crate::domain::config::ConfigHead;
+use crate::domain::entry::Entry;
+use crate::domain::key::{KeyRange, KeyReader};
+use crate::domain::replay::Replay;
+use crate::domain::txn::conditions_hold;
+use crate::domain::{
+    ClaimOwner, ClaimRef, Command, ConfigAt, Fault, PutConfig, RollbackConfig, Table, Tables, Txn, TxnOp,
+    View, claim, key, record,
+};
+use crate::limits::{
+    ACCOUNT_REPLAY_BYTES_MAX, ACCOUNT_REPLAY_RECORDS_MAX, COUNTED_KEYS_PER_ENTRY_MAX, DROPPED_PER_ENTRY_MAX,
+};
+use crate::{ConfigKey, NamespaceName};
+
+/// The size of a namespace's current keys and values. Without a row, none of them is counted.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct NamespaceBytes {
+    /// The total of the counted keys.
+    pub(crate) bytes: u64,
+    /// The last counted key; `None` once all are counted.
+    pub(crate) counted_to: Option<ConfigKey>,
+}
+
+impl NamespaceBytes {
+    pub(crate) fn counts(&self, key: &ConfigKey) -> bool {
+        self.counted_to.as_ref().is_none_or(|last| key <= last)
+    }
+}
+
+/// What an account has stored. It has a row only while it has a session or an idempotency record.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct AccountUsage {
+    /// Live sessions.
+    pub(crate) sessions: u64,
+    /// Idempotency records that were made under a quota.
+    pub(crate) replay_records: u64,
+    /// The size of their stored responses.
+    pub(crate) replay_bytes: u64,
+    /// The low-water mark of those records, so that scans skip deleted rows. Invariant: no sequence number is lower.
+    pub(crate) replay_from: u64,
+}
+
+/// A row of an account's idempotency records, with all that is needed to delete the record unread.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct AccountReplay {
+    /// The record's key.
+    pub(crate) scope: [u8; 32],
+    /// The size of its stored response.
+    pub(crate) bytes: u64,
+}
+
+/// Returns the bytes that a key counts for, given the size of its value if it exists.
+pub(crate) fn key_bytes(key: &ConfigKey, value_bytes: Option<u64>) -> u64 {
+    value_bytes.map_or(0, |value| key.as_str().len() as u64 + value)
+}
+
+fn exceeded(target: &str, quota: QuotaKind, used: u64, more: u64, limit: u64) -> Option<QuotaExceeded> {
+    (0 < more && limit < used.saturating_add(more)).then(|| QuotaExceeded {
+        target: target.to_owned(),
+        quota,
+        limit,
+        used,
+    })
+}
+
+impl<T: Tables> View<'_, T> {
+    /// Returns what a namespace holds, if it exists.
+    ///
+    /// # Errors
+    /// As [`View::meta`].
+    pub fn namespace_usage(&self, name: &NamespaceName) -> Result<Option<NamespaceUsage>, Fault> {
+        let Some(namespace) = self.namespace(name)? else { return Ok(None) };
+        let bytes = self.count_slice(name, self.namespace_bytes(name)?)?.bytes;
+        Ok(Some(NamespaceUsage {
+            bytes,
+            keys: namespace.keys,
+            claims: namespace.claims + namespace.lock_delays,
+        }))
+    }
+
+    /// Returns the number of live sessions of an account.
+    ///
+    /// # Errors
+    /// As [`View::meta`].
+    pub fn account_sessions(&self, account: &SubjectPattern) -> Result<u64, Fault> {
+        Ok(self.account_usage(account)?.sessions)
+    }
+
+    /// Returns the quota that a command would exceed in this state if quotas were enforced for the requester.
+    ///
+    /// # Errors
+    /// As [`View::meta`].
+    pub fn check_quota(
+        &self,
+        policy: &Policy,
+        requester: &Requester,
+        command: &Command,
+    ) -> Result<Option<QuotaExceeded>, Fault> {
+        let Some(limits) = policy.account_limits_if_enforced(requester) else { return Ok(None) };
+        self.exceeded_quota(policy, &limits, command)
+    }
+
+    pub(super) fn exceeded_quota(
+        &self,
+        policy: &Policy,
+        limits: &AccountLimits,
+        command: &Command,
+    ) -> Result<Option<QuotaExceeded>, Fault> {
+        match command {
+            Command::As { requester: _, command } => self.exceeded_quota(policy, limits, command),
+            Command::CreateSession { id, spec: _ } if self.session(id)?.is_some() => Ok(None),
+            Command::CreateSession { .. } => self.exceeded_by_session(limits),
+            Command::Acquire(acquire) if claim::known(self.tables(), &acquire.claim)?.is_some() => Ok(None),
+            Command::Acquire(acquire) => {
+                if matches!(acquire.owner, ClaimOwner::OwnSession { .. })
+                    && let Some(exceeded) = self.exceeded_by_session(limits)?
+                {
+                    return Ok(Some(exceeded));
+                }
+                self.exceeded_by_claims(policy, &acquire.claim.lock.namespace, 1)
+            }
+            Command::AcquireSet(set) => {
+                let claim = ClaimRef::lock_set(set.namespace.clone(), set.claim.clone());
+                if claim::known(self.tables(), &claim)?.is_some() {
+                    return Ok(None);
+                }
+                // The set is a claim of its own, beside its parts.
+                self.exceeded_by_claims(policy, &set.namespace, set.locks.len() as u64 + 1)
+            }
+            Command::PutConfig(put) => {
+                self.exceeded_by_writes(policy, &put.namespace, [(&put.key, Some(put.value.len()))])
+            }
+            Command::RollbackConfig(RollbackConfig { namespace, key, to, .. }) => {
+                let meta = self.meta()?;
+                if meta.revision < *to {
+                    return Ok(None);
+                }
+                let ConfigAt::Item(item) = self.config_at(namespace, key, *to, meta.compacted_revision)?
+                else {
+                    return Ok(None);
+                };
+                self.exceeded_by_writes(policy, namespace, [(key, Some(item.value.len()))])
+            }
+            Command::Txn(txn) => self.exceeded_by_txn(policy, txn),
+            Command::Found { .. }
+            | Command::Tick
+            | Command::CreateNamespace { .. }
+            | Command::DeleteNamespace { .. }
+            | Command::EndSession { .. }
+            | Command::CancelWait(_)
+            | Command::Release { .. }
+            | Command::ForceRelease { .. }
+            | Command::DeleteConfig(_)
+            | Command::Expire(_)
+            | Command::Compact(_)
+            | Command::Proclaim(_)
+            | Command::Access(_) => Ok(None),
+        }
+    }
+
+    fn exceeded_by_session(&self, limits: &AccountLimits) -> Result<Option<QuotaExceeded>, Fault> {
+        let used = self.account_sessions(&limits.account)?;
+        Ok(exceeded(limits.account.as_str(), QuotaKind::Sessions, used, 1, limits.sessions))
+    }
+
+    fn exceeded_by_claims(
+        &self,
+        policy: &Policy,
+        name: &NamespaceName,
+        claims: u64,
+    ) -> Result<Option<QuotaExceeded>, Fault> {
+        let (Some(limits), Some(namespace)) = (policy.namespace_limits(name), self.namespace(name)?) else {
+            return Ok(None);
+        };
+        let used = namespace.claims + namespace.lock_delays;
+        Ok(exceeded(name.as_str(), QuotaKind::Claims, used, claims, limits.claims))
+    }
+
+    /// Only the branch that runs counts. The conditions are evaluated only if a branch would exceed a quota.
+    fn exceeded_by_txn(&self, policy: &Policy, txn: &Txn) -> Result<Option<QuotaExceeded>, Fault> {
+        let by_branch = |ops: &[TxnOp]| {
+            let writes = ops.iter().filter_map(|op| match op {
+                TxnOp::Put { key, value, .. } => Some((key, Some(value.len()))),
+                TxnOp::Delete { key } => Some((key, None)),
+                TxnOp::Get { .. } => None,
+            });
+            self.exceeded_by_writes(policy, &txn.namespace, writes)
+        };
+        match (by_branch(&txn.success)?, by_branch(&txn.failure)?) {
+            (None, None) => Ok(None),
+            (success, failure) => Ok(if conditions_hold(self.tables(), txn)? { success } else { failure }),
+        }
+    }
+
+    /// Each write is a key with the size of its new value, or `None` for a delete.
+    fn exceeded_by_writes<'k>(
+        &self,
+        policy: &Policy,
+        name: &NamespaceName,
+        writes: impl IntoIterator<Item = (&'k ConfigKey, Option<usize>)>,
+    ) -> Result<Option<QuotaExceeded>, Fault> {
+        let Some(limits) = policy.namespace_limits(name) else { return Ok(None) };
+        let (mut added, mut removed) = (NamespaceUsage::default(), NamespaceUsage::default());
+        for (key, new) in writes {
+            let head: Option<ConfigHead> =
+                record::read(self.tables(), Table::ConfigHead, &key::config(name, key))?;
+            removed.keys += u64::from(head.is_some());
+            removed.bytes += key_bytes(key, head.map(|head| head.value_bytes));
+            added.keys += u64::from(new.is_some());
+            added.bytes += key_bytes(key, new.map(|bytes| bytes as u64));
+        }
+        let (keys, bytes) =
+            (added.keys.saturating_sub(removed.keys), added.bytes.saturating_sub(removed.bytes));
+        if keys == 0 && bytes == 0 {
+            return Ok(None);
+        }
+        let Some(used) = self.namespace_usage(name)? else { return Ok(None) };
+        Ok(exceeded(name.as_str(), QuotaKind::Keys, used.keys, keys, limits.keys)
+            .or_else(|| exceeded(name.as_str(), QuotaKind::Bytes, used.bytes, bytes, limits.bytes)))
+    }
+
+    fn account_usage(&self, account: &SubjectPattern) -> Result<AccountUsage, Fault> {
+        Ok(record::read(self.tables(), Table::AccountUsage, &key::account(account))?.unwrap_or_default())
+    }
+
+    fn namespace_bytes(&self, name: &NamespaceName) -> Result<Option<NamespaceBytes>, Fault> {
+        record::read(self.tables(), Table::NamespaceBytes, &key::namespace(name))
+    }
+
+    /// Returns `counted` with the next slice of uncounted keys added, if there are any.
+    fn count_slice(
+        &self,
+        name: &NamespaceName,
+        counted: Option<NamespaceBytes>,
+    ) -> Result<NamespaceBytes, Fault> {
+        let all = || KeyRange::prefix(key::text_prefix(name, ""));
+        let (mut bytes, range) = match counted {
+            None => (0, all()),
+            Some(NamespaceBytes { bytes, counted_to: Some(last) }) => {
+                (bytes, all().after(key::config(name, &last)))
+            }
+            Some(complete) => return Ok(complete),
+        };
+        let rows = record::rows(self.tables(), Table::ConfigHead, &range, COUNTED_KEYS_PER_ENTRY_MAX)?;
+        let mut last = None;
+        for (row, value) in &rows {
+            let (_, key) = KeyReader::new(Table::ConfigHead, row).last_config()?;
+            let head: ConfigHead = record::open(Table::ConfigHead, row, value)?;
+            bytes += key_bytes(&key, Some(head.value_bytes));
+            last = Some(key);
+        }
+        Ok(NamespaceBytes { bytes, counted_to: last.filter(|_| rows.len() == COUNTED_KEYS_PER_ENTRY_MAX) })
+    }
+}
+
+impl<T: Tables> Entry<'_, '_, T> {
+    /// Counts one more slice of the keys of the namespace that a command wrote to.
+    pub(super) fn count_older_keys(&mut self, command: &Command) -> Result<(), Fault> {
+        if self.has_access_tables()
+            && let Command::PutConfig(PutConfig { namespace, .. })
+            | Command::RollbackConfig(RollbackConfig { namespace, .. })
+            | Command::Txn(Txn { namespace, .. }) = command
+        {
+            let view = View::new(&*self.rows);
+            let counted = view.namespace_bytes(namespace)?;
+            if counted.as_ref().is_none_or(|counted| counted.counted_to.is_some()) {
+                let counted = view.count_slice(namespace, counted)?;
+                self.rows.put(Table::NamespaceBytes, key::namespace(namespace), &counted);
+            }
+        }
+        Ok(())
+    }
+
+    /// Adjusts the bytes of a namespace to a key whose value changes in size. `None` is an absent key.
+    pub(crate) fn resize_key(
+        &mut self,
+        namespace: &NamespaceName,
+        key: &ConfigKey,
+        from: Option<u64>,
+        to: Option<u64>,
+    ) -> Result<(), Fault> {
+        if from == to || !self.has_access_tables() {
+            return Ok(());
+        }
+        let counted = View::new(&*self.rows).namespace_bytes(namespace)?;
+        if let Some(mut counted) = counted.filter(|counted| counted.counts(key)) {
+            counted.bytes = counted.bytes + key_bytes(key, to) - key_bytes(key, from);
+            self.rows.put(Table::NamespaceBytes, key::namespace(namespace), &counted);
+        }
+        Ok(())
+    }
+
+    /// Deletes the counter of a namespace that is deleted.
+    pub(crate) fn forget_namespace_bytes(&mut self, namespace: &NamespaceName) {
+        if self.has_access_tables() {
+            self.rows.delete(Table::NamespaceBytes, key::namespace(namespace));
+        }
+    }
+
+    pub(super) fn update_account(
+        &mut self,
+        account: &SubjectPattern,
+        change: impl FnOnce(&mut AccountUsage),
+    ) -> Result<AccountUsage, Fault> {
+        let mut usage = View::new(&*self.rows).account_usage(account)?;
+        change(&mut usage);
+        if usage.sessions == 0 && usage.replay_records == 0 {
+            self.rows.delete(Table::AccountUsage, key::account(account));
+        } else {
+            self.rows.put(Table::AccountUsage, key::account(account), &usage);
+        }
+        Ok(usage)
+    }
+
+    /// Charges a new idempotency record to an account. An account above its bounds loses its own oldest records, so that it
+    /// cannot push those of others out of the store.
+    pub(super) fn charge_replay(
+        &mut self,
+        account: &SubjectPattern,
+        scope: [u8; 32],
+        replay: &Replay,
+    ) -> Result<(), Fault> {
+        let (sequence, bytes) = (replay.sequence, replay.answer_bytes());
+        let row = key::account_replay(account, sequence);
+        self.rows.put(Table::AccountReplay, row, &AccountReplay { scope, bytes });
+        self.rows.put(Table::ReplayAccount, key::replay_age(sequence), account);
+        let usage = self.update_account(account, |usage| {
+            if usage.replay_records == 0 {
+                usage.replay_from = sequence;
+            }
+            usage.replay_records += 1;
+            usage.replay_bytes += bytes;
+        })?;
+        if ACCOUNT_REPLAY_RECORDS_MAX < usage.replay_records || ACCOUNT_REPLAY_BYTES_MAX < usage.replay_bytes
+        {
+            self.drop_replays_of(account, usage)?;
+        }
+        Ok(())
+    }
+
+    fn drop_replays_of(&mut self, account: &SubjectPattern, mut usage: AccountUsage) -> Result<(), Fault> {
+        let range = KeyRange::at_or_after(key::account_replay(account, usage.replay_from));
+        let range = range.up_to(key::account_replay(account, u64::MAX));
+        for (row, value) in record::rows(self.rows, Table::AccountReplay, &range, DROPPED_PER_ENTRY_MAX)? {
+            let AccountReplay { scope, bytes } = record::open(Table::AccountReplay, &row, &value)?;
+            let mut reader = KeyReader::new(Table::AccountReplay, &row);
+            reader.text()?;
+            let sequence = reader.number()?;
+            self.delete_replay(&scope, sequence, bytes);
+            self.delete_charge(account, sequence);
+            usage.replay_records -= 1;
+            usage.replay_bytes -= bytes;
+            usage.replay_from = sequence + 1;
+        }
+        self.update_account(account, |stored| *stored = usage).map(drop)
+    }
+
+    /// Removes an idempotency record that is deleted from its account, if it has one.
+    pub(crate) fn discharge_replay(&mut self, replay: &Replay) -> Result<(), Fault> {
+        if !self.has_access_tables() {
+            return Ok(());
+        }
+        let account = self.rows.read(Table::ReplayAccount, &key::replay_age(replay.sequence))?;
+        let Some(account) = account else { return Ok(()) };
+        self.delete_charge(&account, replay.sequence);
+        self.update_account(&account, |usage| {
+            usage.replay_records -= 1;
+            usage.replay_bytes -= replay.answer_bytes();
+        })
+        .map(drop)
+    }
+
+    fn delete_charge(&mut self, account: &SubjectPattern, sequence: u64) {
+        self.rows.delete(Table::AccountReplay, key::account_replay(account, sequence));
+        self.rows.delete(Table::ReplayAccount, key::replay_age(sequence));
+    }
+}
