@@ -3,7 +3,7 @@
 //! The bookkeeping is `core::deadlines`, which knows no clock. This module gives it one (monotonic), feeds it every event in
 //! order, and turns what is due into entries. Only such an entry ends a session; nothing here does.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use holdfast_core::access::{Denial, Requester};
@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
+use crate::lock;
 use crate::waits::Waits;
 use crate::watch::Feed;
 
@@ -113,7 +114,7 @@ impl Leases {
     }
 
     fn current(&self) -> MutexGuard<'_, Current> {
-        self.inner.current.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.inner.current)
     }
 
     /// Returns the time that a session has left, if this node is the leader.

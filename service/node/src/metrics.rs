@@ -428,27 +428,27 @@ impl PeerGauges {
         registry.register(
             "peer_bytes",
             "Bytes exchanged with peers since process start, including frame headers and excluding \
-             handshakes. `channel` is `append` (log entries), `control` (votes, heartbeats, leadership \
+             handshakes. `channel` is `append` (log entries, forwarded requests), `control` (votes, heartbeats, leadership \
              transfer) or `snapshot`; `direction` is `in` (received) or `out` (sent)",
             self.bytes.clone(),
         );
         registry.register(
             "peer_frames",
             "Number of frames exchanged with peers since process start, excluding handshakes. `channel` is \
-             `append` (log entries), `control` (votes, heartbeats, leadership transfer) or `snapshot`; \
+             `append` (log entries, forwarded requests), `control` (votes, heartbeats, leadership transfer) or `snapshot`; \
              `direction` is `in` (received) or `out` (sent)",
             self.frames.clone(),
         );
         registry.register(
             "peer_connects",
             "Number of connections that this node has opened to peers since process start. `channel` is \
-             `append` (log entries), `control` (votes, heartbeats, leadership transfer) or `snapshot`",
+             `append` (log entries, forwarded requests), `control` (votes, heartbeats, leadership transfer) or `snapshot`",
             self.connects.clone(),
         );
         registry.register(
             "peer_dial_failures",
             "Number of failed attempts to connect to a peer since process start, including rejected \
-             handshakes. `channel` is `append` (log entries), `control` (votes, heartbeats, leadership \
+             handshakes. `channel` is `append` (log entries, forwarded requests), `control` (votes, heartbeats, leadership \
              transfer) or `snapshot`",
             self.dial_failures.clone(),
         );

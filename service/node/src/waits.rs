@@ -6,7 +6,7 @@
 //! The leader also counts the waiting requests of all nodes. Each counts for a limited time, because its node may fail.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use holdfast_core::domain::{Change, ClaimRef, Event};
@@ -14,6 +14,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::leases::OpenWait;
+use crate::lock;
 
 /// The longest time between two renewals of a waiting request at the leader.
 pub(crate) const RENEW_PERIOD: Duration = Duration::from_secs(1);
@@ -40,10 +41,6 @@ pub(crate) struct Waiter {
     waits: Waits,
     claim: ClaimRef,
     notify: Arc<Notify>,
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Removes some of the values of a claim, and the claim with its last one.

@@ -243,8 +243,8 @@ mod tests {
         let lacks_space = |others: DiskReports| quorum_lacks_space(id(1), &voters, &others);
         assert!(!lacks_space(DiskReports::from([(id(2), full), (id(3), free)])));
         assert!(lacks_space(DiskReports::from([(id(2), full), (id(3), full)])));
-        assert!(lacks_space(DiskReports::from([(id(2), full)])), "the third does not answer");
-        assert!(!lacks_space(DiskReports::new()), "whoever does not answer is not full");
+        assert!(lacks_space(DiskReports::from([(id(2), full)])), "the third does not respond");
+        assert!(!lacks_space(DiskReports::new()), "a member that does not respond is not full");
         let joint: [BTreeSet<NodeId>; 2] = [[id(1), id(2), id(3)].into(), [id(1), id(2)].into()];
         assert!(quorum_lacks_space(id(1), &joint, &DiskReports::from([(id(2), full), (id(3), free)])));
     }

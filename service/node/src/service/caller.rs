@@ -1,6 +1,6 @@
 //! The client of one request, as the service layer sees it.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -8,6 +8,7 @@ use holdfast_core::access::Requester;
 use holdfast_core::{NodeId, Revision};
 
 use crate::auth::Authenticated;
+use crate::lock;
 use crate::service::{Permit, Result, ServiceError};
 
 /// The identity and the admission of one request.
@@ -68,7 +69,7 @@ impl Caller {
     }
 
     pub(super) fn server(&self) -> MutexGuard<'_, Option<(NodeId, Revision)>> {
-        self.served_by.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.served_by)
     }
 }
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use holdfast_core::access::{KeySource, Policy, Requester};
 use holdfast_core::domain::{Rejection, View};
-use holdfast_core::{LogTime, NamespaceName, Revision, SessionId};
+use holdfast_core::{LeaderId, LogTime, NamespaceName, NodeId, Revision, SessionId};
 use holdfast_raft::StateReader;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -120,6 +120,13 @@ pub(super) struct LogPosition {
     now: LogTime,
 }
 
+impl LogPosition {
+    fn of(leader: &Service) -> Self {
+        let applied = leader.raft.applied();
+        Self { index: applied.index.unwrap_or(0), revision: applied.revision, now: leader.raft.log_time() }
+    }
+}
+
 impl Operation for ReadIndex {
     type Output = LogPosition;
 
@@ -133,12 +140,32 @@ impl Operation for ReadIndex {
 
     async fn execute(&self, leader: &Service, _: &Requester) -> Result<LogPosition> {
         leader.raft.confirm_leadership().await?;
-        let applied = leader.raft.applied();
-        Ok(LogPosition {
-            index: applied.index.unwrap_or(0),
-            revision: applied.revision,
-            now: leader.raft.log_time(),
-        })
+        Ok(LogPosition::of(leader))
+    }
+}
+
+/// The [`ReadIndex`] of a batch of reads, with the vote that their node had after they arrived. In a cluster of three, that
+/// vote replaces the heartbeat round.
+#[derive(Serialize, Deserialize)]
+pub(super) struct FollowerReadIndex {
+    pub(super) follower: NodeId,
+    pub(super) vote: LeaderId,
+}
+
+impl Operation for FollowerReadIndex {
+    type Output = LogPosition;
+
+    fn effect(&self) -> Effect {
+        Effect::ReadOnly
+    }
+
+    fn lane(&self) -> Lane {
+        Lane::ReadIndex
+    }
+
+    async fn execute(&self, leader: &Service, _: &Requester) -> Result<LogPosition> {
+        leader.raft.confirm_for_follower(self.follower, self.vote).await?;
+        Ok(LogPosition::of(leader))
     }
 }
 

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -11,6 +11,7 @@ use holdfast_core::access::{Policy, Requester};
 use serde::{Deserialize, Serialize};
 
 use crate::auth::Authenticated;
+use crate::lock;
 use crate::service::forward::{Lane, Operation};
 use crate::service::route::Effect;
 use crate::service::{AccessAdmin, Result, Revised, Service};
@@ -101,11 +102,11 @@ impl DenialLog {
             count: 1,
             last_unix_ms: u64::try_from(jiff::Timestamp::now().as_millisecond()).unwrap_or(0),
         };
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).record(row);
+        lock(&self.0).record(row);
     }
 
     fn rows(&self) -> Vec<ReportRow> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).0.values().cloned().collect()
+        lock(&self.0).0.values().cloned().collect()
     }
 }
 

@@ -6,13 +6,14 @@
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use holdfast_core::Revision;
 use holdfast_core::domain::Event;
 use holdfast_runtime::seeded_bugs::{self, SeededBug};
 use tokio::sync::{Notify, Semaphore, watch};
 
+use crate::lock;
 use crate::watch::commit::{CommittedRevision, commits};
 use crate::watch::counters::WatchCounters;
 
@@ -117,7 +118,7 @@ impl Feed {
     }
 
     fn ring(&self) -> MutexGuard<'_, Ring> {
-        self.inner.ring.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.inner.ring)
     }
 
     /// Appends events, in order. The state must already contain them.

@@ -17,7 +17,7 @@ mod serve;
 #[cfg(test)]
 mod wire_test;
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -30,6 +30,7 @@ use serde::{Deserialize, Serialize};
 pub(super) use self::batching::Lane;
 use self::batching::LeaderLink;
 use self::serve::Remainders;
+use crate::lock;
 use crate::service::route::{Effect, Executor};
 use crate::service::{Caller, Result, Service, ServiceError};
 use crate::service::{acquire, cluster, kv, locks, namespaces, read, report, sessions, write};
@@ -96,6 +97,7 @@ operations! {
     14 => cluster::RaiseLevel,
     15 => read::RefreshKeys,
     16 => report::ListDenials,
+    31 => read::FollowerReadIndex,
     32 => namespaces::GetNamespace,
     33 => namespaces::ListNamespaces,
     34 => sessions::GetSession,
@@ -250,7 +252,7 @@ impl Service {
     }
 
     fn link(&self, leader: NodeId, term: u64) -> Arc<LeaderLink> {
-        let mut current = self.forwarder.link.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut current = lock(&self.forwarder.link);
         match &*current {
             Some(link) if (link.leader, link.term) == (leader, term) => Arc::clone(link),
             Some(link) if term < link.term => Arc::new(LeaderLink::new(self.raft.clone(), leader, term)),

@@ -1,7 +1,7 @@
 //! The leader's side of forwarding: executes a batch, and sends its results in chunks that fit a frame.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use futures_util::StreamExt as _;
@@ -10,6 +10,7 @@ use holdfast_core::access::Requester;
 use holdfast_raft::ForwardHandler;
 use tokio_util::task::AbortOnDropHandle;
 
+use crate::lock;
 use crate::service::forward::{
     BatchResults, ForwardedCall, Lane, Operation, ResponseChunk, dispatch, encode,
 };
@@ -36,14 +37,14 @@ impl Remainders {
                 tokio::time::sleep(ATTEMPT_TIMEOUT).await;
                 remainders.take(id);
             }));
-            self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(id, (response, expiry));
+            lock(&self.0).insert(id, (response, expiry));
             id
         });
         ResponseChunk { bytes, remainder }
     }
 
     pub(super) fn take(&self, id: u64) -> Option<Bytes> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).remove(&id).map(|(bytes, _)| bytes)
+        lock(&self.0).remove(&id).map(|(bytes, _)| bytes)
     }
 }
 
