@@ -211,8 +211,8 @@ impl Tls {
         let trust = self.0.clients.current();
         let handshake = async {
             let _permit = self.0.handshakes.acquire().await.map_err(io::Error::other)?;
-            // No read buffer: clients are many, and their requests are small.
-            TlsAcceptor::from(Arc::clone(&trust.config)).accept(BufReader::with_capacity(0, socket)).await
+            // Reads bypass a buffer this small: clients are many, and their requests are small.
+            TlsAcceptor::from(Arc::clone(&trust.config)).accept(BufReader::with_capacity(1, socket)).await
         };
         let accepted = within(timeout.min(TLS_HANDSHAKE_TIMEOUT), handshake)
             .await
