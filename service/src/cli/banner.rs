@@ -1,14 +1,16 @@
 //! The banner that `dev` prints once its cluster is serving: the addresses, the data directory, and example
 //! requests.
 //!
-//! Every request is one self-contained `curl` line that works in any shell, and works again when the whole
-//! list is repeated. So no line may depend on an id that an earlier run has used, or on a variable from
-//! another line.
+//! Every command works in any POSIX shell, and works again when the whole list is repeated. So no line may
+//! depend on an id that an earlier run has used. In an open cluster each is a self-contained `curl` line.
 
 use std::fmt::Write;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use holdfast_api::path;
+use holdfast_cli::shell_word;
+
+use crate::cli::dev::SecureFiles;
 
 /// The TTL of the example lock: long enough to try the next requests, and short enough to start over.
 const TTL_SECONDS: u64 = 30;
@@ -40,8 +42,27 @@ pub(super) enum DataLocation<'a> {
     Temporary(&'a Path),
 }
 
-/// Returns the banner. There must be at least one node.
+/// Returns the banner of an open cluster. There must be at least one node.
 pub(super) fn banner(cluster_id: &str, nodes: &[BannerNode], data: DataLocation<'_>) -> String {
+    let notice = "Trusted network only: there is no access control, so any client has full access.\n\n\
+                  Try it from another terminal. Each command prints the response body and status code.";
+    format!("{}\n{notice}\n\n{}", overview(cluster_id, nodes, data), tour(&requests(nodes)))
+}
+
+/// Returns the banner of a cluster that requires TLS and credentials.
+pub(super) fn secure_banner(
+    cluster_id: &str,
+    nodes: &[BannerNode],
+    data: DataLocation<'_>,
+    files: &SecureFiles,
+) -> String {
+    let notice = "Every request needs TLS and a credential. The CA, the admin token and the audit logs are in\n\
+                  the folder `secure` of the data directory.\n\n\
+                  Try it from another terminal, in this order.";
+    format!("{}\n{notice}\n\n{}", overview(cluster_id, nodes, data), tour(&secure_requests(nodes, files)))
+}
+
+fn overview(cluster_id: &str, nodes: &[BannerNode], data: DataLocation<'_>) -> String {
     let leader = nodes.iter().find(|node| node.is_leader).map_or("no node", |node| node.name.as_str());
     let version = env!("CARGO_PKG_VERSION");
     let count =
@@ -60,17 +81,13 @@ pub(super) fn banner(cluster_id: &str, nodes: &[BannerNode], data: DataLocation<
             format!("{} (temporary: removed on exit; use --data-dir to keep data)", path.display())
         }
     };
-    let _ = write!(
-        text,
-        "\n  cluster  {cluster_id}\n  data     {kept}\n\n\
-         Trusted network only: there is no access control, so any client has full access.\n\n\
-         Try it from another terminal. Each command prints the response body and status code.\n\n"
-    );
-    for ExampleRequest { why, line } in requests(nodes) {
-        let _ = writeln!(text, "# {why}\n{line}");
-    }
-    text.push_str("\nCtrl-C stops all nodes.");
-    text
+    text + &format!("\n  cluster  {cluster_id}\n  data     {kept}\n")
+}
+
+fn tour(requests: &[ExampleRequest]) -> String {
+    let steps: String =
+        requests.iter().map(|ExampleRequest { why, line }| format!("# {why}\n{line}\n")).collect();
+    steps + "\nCtrl-C stops all nodes."
 }
 
 struct ExampleRequest {
@@ -106,6 +123,37 @@ fn requests(nodes: &[BannerNode]) -> Vec<ExampleRequest> {
         ),
         request("Get the lock: it is free.".to_owned(), format!("{}{lock}", at(1))),
     ]
+}
+
+/// Returns the commands that create an identity with a role and use it.
+fn secure_requests(nodes: &[BannerNode], files: &SecureFiles) -> Vec<ExampleRequest> {
+    let word = |path: &Path| shell_word(&path.to_string_lossy());
+    let (ca, admin, token) = (word(&files.ca()), word(&files.admin_token()), word(&files.path("ci.token")));
+    let endpoints = nodes.iter().map(|node| node.api.as_str()).collect::<Vec<_>>().join(",");
+    // A program that was not found through PATH here is not found that way in another terminal either.
+    let invoked = std::env::args_os().next().map(PathBuf::from).unwrap_or_else(|| "holdfast".into());
+    let is_path = invoked.parent().is_some_and(|parent| !parent.as_os_str().is_empty());
+    let holdfast = word(&std::env::current_exe().ok().filter(|_| is_path).unwrap_or(invoked));
+    let url = format!("{}{}", nodes[0].api, path::config_key(NAMESPACE, KEY));
+    // Comments have no quotes or parentheses, because an interactive zsh runs them as commands.
+    let steps = [
+        (
+            "Point the command line at the cluster, with the admin token.",
+            format!("export HOLDFAST_ENDPOINT={endpoints} HOLDFAST_CA_FILE={ca} HOLDFAST_TOKEN_FILE={admin}"),
+        ),
+        (
+            "Create a token with the role user.",
+            format!("{holdfast} access token create ci --role user > {token}"),
+        ),
+        ("Show its identity and rights.", format!("{holdfast} --token-file {token} whoami")),
+        ("Write a value with it.", format!("{holdfast} --token-file {token} config put {KEY} hello")),
+        (
+            "Read the value over HTTPS.",
+            format!(r#"{CURL} --cacert {ca} --oauth2-bearer "$(cat {token})" {url}"#),
+        ),
+        ("Read it without a credential: 401.", format!("{CURL} --cacert {ca} {url}")),
+    ];
+    steps.map(|(why, line)| ExampleRequest { why: why.to_owned(), line }).into()
 }
 
 #[cfg(test)]

@@ -3,23 +3,26 @@
 //! The nodes are the same as those of `serve`, on fixed ports, and the cluster is formed through the REST API
 //! like any other.
 
+mod secure;
+
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use clap::Args;
 use futures_util::future::{join_all, select_all};
+use holdfast_api::client::{Client, TlsOptions};
 use holdfast_api::cluster::{BootstrapRequest, ClusterView, Phase};
 use holdfast_cli::membership::{ClusterClient, JoinGoal};
 use holdfast_cli::output;
 use holdfast_cli::signal::StopSignal;
-use holdfast_node::config::Hosts;
-use holdfast_node::config::{BootstrapArgs, LogFormat, NodeConfig, RaftArgs, ServeArgs};
+use holdfast_node::config::{AccessArgs, BootstrapArgs, Hosts, LogFormat, NodeConfig, RaftArgs, ServeArgs};
 use holdfast_node::{ListenError, Node};
 use holdfast_runtime::exit::{ExitReason, Fatal};
 
 use crate::cli::banner::{self, BannerNode, DataLocation};
 use crate::server::{self, Listeners};
 use crate::telemetry;
+pub(super) use secure::SecureFiles;
 
 /// The distance between the ports of consecutive nodes.
 const PORTS_PER_NODE: u16 = 10;
@@ -47,6 +50,11 @@ pub(super) struct DevArgs {
     /// three; each further node's ports are 10 higher
     #[arg(long, value_name = "PORT", default_value_t = 7700, value_parser = clap::value_parser!(u16).range(1..=65_492))]
     base_port: u16,
+    /// Require TLS and credentials, as `serve --access enforced` does. Creates a CA, a
+    /// certificate, a peer key and an admin token in the data directory, or reuses those from the
+    /// last start
+    #[arg(long)]
+    secure: bool,
     /// Log level: error, warn, info, debug or trace, or a filter such as warn,holdfast=debug
     #[arg(long, value_name = "LEVEL", default_value = "warn", value_parser = holdfast_api::log_level::parse)]
     log_level: String,
@@ -68,15 +76,18 @@ fn node_count(text: &str) -> Result<u16, &'static str> {
 pub(super) async fn run(args: DevArgs) -> Result<(), Fatal> {
     let mut stop = StopSignal::catch()?;
     let data_dir = DevDataDir::choose(args.data_dir.as_deref())?;
-    let configs: Vec<NodeConfig> =
-        (0..args.nodes).map(|index| node_config(&args, data_dir.path(), index)).collect::<Result<_, _>>()?;
+    let files = args.secure.then(|| SecureFiles::under(data_dir.path()));
+    let files = files.as_ref();
+    let configs: Vec<NodeConfig> = (0..args.nodes)
+        .map(|index| node_config(&args, data_dir.path(), files, index))
+        .collect::<Result<_, _>>()?;
     telemetry::start(&args.log_level, LogFormat::Text);
     check_node_count(data_dir.path(), args.nodes)?;
-    let mut nodes = start_all(&configs).await?;
+    let mut nodes = start_all(&configs, files).await?;
     let outcome = tokio::select! {
         () = stop.received() => Ok(()),
         fatal = any_failed(&nodes) => Err(fatal),
-        Err(fatal) = serve(&configs, &data_dir) => Err(fatal),
+        Err(fatal) = serve(&configs, &data_dir, files) => Err(fatal),
     };
     join_all(nodes.iter_mut().map(Node::end)).await;
     drop(nodes);
@@ -136,10 +147,17 @@ fn node_name(index: u16) -> String {
     format!("n{}", index + 1)
 }
 
-fn node_config(args: &DevArgs, data_dir: &Path, index: u16) -> Result<NodeConfig, Fatal> {
+fn node_config(
+    args: &DevArgs,
+    data_dir: &Path,
+    files: Option<&SecureFiles>,
+    index: u16,
+) -> Result<NodeConfig, Fatal> {
     let name = node_name(index);
     let first = args.base_port + PORTS_PER_NODE * index;
     let address = |offset: u16| Some(format!("127.0.0.1:{}", first + offset));
+    // Standard output is for the banner.
+    let audit_file = files.map(|files| files.path(&format!("audit-{name}.log")));
     let flags = ServeArgs {
         data_dir: Some(data_dir.join(&name)),
         name: Some(name),
@@ -151,8 +169,8 @@ fn node_config(args: &DevArgs, data_dir: &Path, index: u16) -> Result<NodeConfig
         ops_addr: address(3),
         advertise_host: None,
         cluster_id: None,
-        peer_key_file: None,
-        admin_token_file: None,
+        peer_key_file: files.map(SecureFiles::peer_key),
+        admin_token_file: files.map(SecureFiles::admin_token),
         config: None,
         log_level: Some(args.log_level.clone()),
         log_format: None,
@@ -160,6 +178,8 @@ fn node_config(args: &DevArgs, data_dir: &Path, index: u16) -> Result<NodeConfig
         streams_max: None,
         snapshot_mb_per_s: None,
         disk_reserve_bytes: Some(DISK_RESERVE_BYTES),
+        tls: files.map(SecureFiles::flags).unwrap_or_default(),
+        access: AccessArgs { audit_file, ..AccessArgs::default() },
         raft: RaftArgs::default(),
         bootstrap: BootstrapArgs::default(),
     };
@@ -184,11 +204,12 @@ fn check_node_count(data_dir: &Path, nodes: u16) -> Result<(), Fatal> {
 }
 
 /// Starts all nodes or none.
-async fn start_all(configs: &[NodeConfig]) -> Result<Vec<Node>, Fatal> {
+async fn start_all(configs: &[NodeConfig], files: Option<&SecureFiles>) -> Result<Vec<Node>, Fatal> {
     let mut listeners = Vec::with_capacity(configs.len());
     for config in configs {
         listeners.push(Listeners::bind(config).map_err(|error| port_taken(config, &error))?);
     }
+    files.map(SecureFiles::prepare).transpose()?;
     let mut nodes = Vec::with_capacity(configs.len());
     for (config, listeners) in configs.iter().zip(listeners) {
         match server::start(listeners, config.clone()).await {
@@ -226,50 +247,67 @@ async fn any_failed(nodes: &[Node]) -> Fatal {
 }
 
 /// Forms the cluster, prints the banner, and never returns unless that fails.
-async fn serve(configs: &[NodeConfig], data_dir: &DevDataDir) -> Result<std::convert::Infallible, Fatal> {
-    form(configs, data_dir.path()).await?;
-    let view = wait_serving(configs).await?;
+async fn serve(
+    configs: &[NodeConfig],
+    data_dir: &DevDataDir,
+    files: Option<&SecureFiles>,
+) -> Result<std::convert::Infallible, Fatal> {
+    form(configs, data_dir.path(), files).await?;
+    let view = wait_serving(configs, files).await?;
+    let scheme = if files.is_some() { "https" } else { "http" };
     let banner_nodes: Vec<BannerNode> = configs
         .iter()
         .map(|config| BannerNode {
             name: config.name.clone(),
-            api: format!("http://{}", config.api_advertised),
+            api: format!("{scheme}://{}", config.api_advertised),
             ops: format!("http://{}", config.ops_advertised),
             is_leader: view.members.iter().any(|m| m.name == config.name && Some(m.id) == view.leader),
         })
         .collect();
-    let banner = banner::banner(view.cluster_id.as_deref().unwrap_or("none"), &banner_nodes, data_dir.data());
+    let cluster_id = view.cluster_id.as_deref().unwrap_or("none");
+    let banner = match files {
+        None => banner::banner(cluster_id, &banner_nodes, data_dir.data()),
+        Some(files) => banner::secure_banner(cluster_id, &banner_nodes, data_dir.data(), files),
+    };
     // The cluster serves whether or not the banner is read. A blocked standard output must not keep this task
     // from handling a signal or a failed node.
     drop(std::thread::Builder::new().spawn(move || output::line(&banner)));
     std::future::pending().await
 }
 
-async fn views(configs: &[NodeConfig]) -> Result<Vec<ClusterView>, Fatal> {
+/// Returns a client for these API addresses, which in a secure cluster has the admin token.
+fn client(addresses: &[String], files: Option<&SecureFiles>) -> Result<ClusterClient, Fatal> {
+    let Some(files) = files else { return ClusterClient::at(addresses) };
+    let tls = TlsOptions::default().ca_file(files.ca());
+    let builder = tls.and_then(|tls| Client::builder(addresses).tls(tls).token_file(files.admin_token()));
+    ClusterClient::with(builder.map_err(|error| Fatal::new(ExitReason::Usage, error.to_string()))?)
+}
+
+async fn views(configs: &[NodeConfig], files: Option<&SecureFiles>) -> Result<Vec<ClusterView>, Fatal> {
     let mut views = Vec::with_capacity(configs.len());
     for config in configs {
-        views.push(ClusterClient::at(std::slice::from_ref(&config.api_advertised))?.view().await?);
+        views.push(client(std::slice::from_ref(&config.api_advertised), files)?.view().await?);
     }
     Ok(views)
 }
 
 /// Makes all nodes voters of one cluster. On existing data, this only completes steps that were interrupted.
-async fn form(configs: &[NodeConfig], data_dir: &Path) -> Result<(), Fatal> {
-    let views = views(configs).await?;
+async fn form(configs: &[NodeConfig], data_dir: &Path, files: Option<&SecureFiles>) -> Result<(), Fatal> {
+    let views = views(configs, files).await?;
     check_data_matches(&views, data_dir)?;
     let mut members: Vec<String> =
         views.iter().filter(|view| !view.members.is_empty()).map(|view| view.this_node.api.clone()).collect();
     if members.is_empty() {
         let first = &views[0];
-        let first_node = ClusterClient::at(std::slice::from_ref(&first.this_node.api))?;
+        let first_node = client(std::slice::from_ref(&first.this_node.api), files)?;
         let request = BootstrapRequest { node_id: first.node_id, cluster_id: first.cluster_id.clone() };
         let bootstrapped = first_node.client().bootstrap(&request).await;
         bootstrapped.map_err(|error| first_node.failed("bootstrap the cluster", &error))?;
         members.push(first.this_node.api.clone());
     }
-    let cluster = ClusterClient::at(&members)?;
+    let cluster = client(&members, files)?;
     for view in &views {
-        let joining = ClusterClient::at(std::slice::from_ref(&view.this_node.api))?;
+        let joining = client(std::slice::from_ref(&view.this_node.api), files)?;
         cluster.join(&joining, &view.this_node, JoinGoal::Voter, |step| tracing::info!("{step}")).await?;
     }
     Ok(())
@@ -312,13 +350,26 @@ fn check_data_matches(views: &[ClusterView], data_dir: &Path) -> Result<(), Fata
     Ok(())
 }
 
-/// Waits until all nodes serve under one leader.
-async fn wait_serving(configs: &[NodeConfig]) -> Result<ClusterView, Fatal> {
+async fn is_policy_ready(configs: &[NodeConfig], files: Option<&SecureFiles>) -> Result<bool, Fatal> {
+    for config in configs {
+        let node = client(std::slice::from_ref(&config.api_advertised), files)?;
+        let status = node.client().cluster_status().await;
+        let status = status.map_err(|error| node.failed("get the cluster status", &error))?.value;
+        if !status.access.is_some_and(|access| access.policy_ready) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+/// Waits until all nodes serve under one leader, and can store a policy if they are secure.
+async fn wait_serving(configs: &[NodeConfig], files: Option<&SecureFiles>) -> Result<ClusterView, Fatal> {
     let deadline = Instant::now() + SERVING_TIMEOUT;
     loop {
-        let mut views = views(configs).await?;
+        let mut views = views(configs, files).await?;
         let leader = views[0].leader;
-        if views.iter().all(|view| view.phase == Phase::Serving && view.leader == leader) {
+        let is_serving = views.iter().all(|view| view.phase == Phase::Serving && view.leader == leader);
+        if is_serving && (files.is_none() || is_policy_ready(configs, files).await?) {
             return Ok(views.swap_remove(0));
         }
         if deadline <= Instant::now() {

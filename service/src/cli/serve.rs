@@ -1,7 +1,7 @@
 //! `holdfast serve`: runs one node until a stop signal arrives.
 
 use holdfast_cli::signal::StopSignal;
-use holdfast_node::config::{NodeConfig, ServeArgs};
+use holdfast_node::config::{AccessMode, NodeConfig, ServeArgs};
 use holdfast_runtime::exit::{ExitReason, Fatal};
 
 use crate::server::{self, Listeners};
@@ -45,7 +45,14 @@ pub(super) async fn run(args: ServeArgs) -> Result<(), Fatal> {
     let mut stop = StopSignal::catch()?;
     let mut node = server::start(Listeners::bind(&config)?, config).await?;
     let service = node.service();
-    tracing::warn!("{}", exposure(service.config()));
+    match service.config().access_mode {
+        AccessMode::Open => tracing::warn!("{}", exposure(service.config())),
+        AccessMode::Permissive => tracing::warn!(
+            "the access mode is permissive: plaintext is accepted, and the policy is only reported, so any \
+             client that can reach the API can read and write all keys and acquire any lock"
+        ),
+        AccessMode::Enforced => {}
+    }
     tracing::info!(
         node = %service.node_id(),
         name,
@@ -72,7 +79,7 @@ pub(super) async fn run(args: ServeArgs) -> Result<(), Fatal> {
     }
 }
 
-/// Describes the access that this node's configuration leaves unprotected.
+/// Describes the access that an open node's configuration leaves unprotected.
 fn exposure(config: &NodeConfig) -> String {
     let api = match config.admin_token_file {
         None => "any client that can reach the API has full access",

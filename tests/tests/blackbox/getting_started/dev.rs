@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::net::{Ipv4Addr, TcpListener};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
@@ -212,6 +213,51 @@ async fn the_banner_commands_work_twice_and_after_a_restart() -> Result<()> {
     let message = String::from_utf8_lossy(&elsewhere.stderr);
     let advice = format!("--base-port {base_port}");
     ensure!(elsewhere.status.code() == Some(12) && message.contains(&advice), "{message}");
+    Ok(())
+}
+
+/// Runs the commands of a secure cluster's banner in one shell, and checks their output.
+fn run_secure_tour(banner: &str) -> Result<()> {
+    let lines: Vec<&str> = banner.lines().collect();
+    let commands = lines.windows(2).filter(|pair| pair[0].starts_with("# ")).map(|pair| pair[1]);
+    let script = commands.collect::<Vec<_>>().join("\n");
+    ensure!(script.starts_with("export HOLDFAST_ENDPOINT=https://127.0.0.1:"), "{banner}");
+    let output = Command::new("sh").args(["-ec", &script]).stdin(Stdio::null()).output()?;
+    let (printed, message) = (String::from_utf8(output.stdout)?, String::from_utf8(output.stderr)?);
+    ensure!(output.status.success(), "{script}\n{printed}{message}");
+    ensure!(
+        printed.contains("token:ci") && printed.contains("\nhello 200\n") && printed.ends_with(" 401\n"),
+        "{printed}"
+    );
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_secure_cluster_prints_working_commands_and_keeps_its_secrets_across_a_restart() -> Result<()> {
+    let scratch = Scratch::new()?;
+    let data = scratch.path().join("Ann's $data");
+    let args = ["--secure", "--data-dir", data.to_str().context("a path in UTF-8")?];
+    let file = |name: &str| data.join("secure").join(name);
+    let secrets = || {
+        ["ca.crt", "ca.key", "peer.key", "admin.token"].map(|name| std::fs::read_to_string(file(name)).ok())
+    };
+    let dev = DevProcess::start(scratch.path(), &args).await?;
+    run_secure_tour(&dev.banner)?;
+    let (before, base_port) = (secrets(), dev.base_port);
+    ensure!(
+        before.iter().all(|secret| secret.as_ref().is_some_and(|secret| !dev.banner.contains(secret.trim())))
+    );
+    ensure!(std::fs::metadata(file("admin.token"))?.mode() & 0o077 == 0, "others can read the admin token");
+    ensure!(dev.stderr_text().is_empty(), "a healthy cluster is quiet: {}", dev.stderr_text());
+    ensure!(dev.stop(Signal::INT).await?.success());
+
+    // An unusable certificate is issued again, by the same CA.
+    std::fs::write(file("tls.crt"), "")?;
+    let resumed =
+        DevProcess::start_at(base_port, scratch.path(), &args).await?.context("the same ports again")?;
+    ensure!(secrets() == before, "the secrets were replaced");
+    run_secure_tour(&resumed.banner)?;
+    ensure!(resumed.stop(Signal::INT).await?.success());
     Ok(())
 }
 
