@@ -7,6 +7,7 @@ use clap::Args;
 use holdfast_cli::output;
 use holdfast_cli::progress::ByteProgress;
 use holdfast_core::Revision;
+use holdfast_core::access::{Binding, Kind, Policy, Spec, SubjectPattern};
 use holdfast_node::backup::{Restoration, RestoreError, RestoreRequest, RestoreStage, restore};
 use holdfast_node::config::check_name;
 use holdfast_node::data_refused;
@@ -134,7 +135,7 @@ fn directory_in_use(data_dir: &Path, occupant: &Occupant) -> Fatal {
 
 /// Describes the restored cluster and the next steps.
 fn describe(restored: &Restoration, data_dir: &Path) -> String {
-    let Restoration { backup, node_id, cluster_id, revision, kept, earlier } = restored;
+    let Restoration { backup, node_id, cluster_id, revision, kept, earlier, policy } = restored;
     let (of, dir) = (&backup.manifest, data_dir.display());
     let mut text = if *earlier {
         format!("{dir} was already restored from this backup and never started; nothing was changed\n")
@@ -149,6 +150,7 @@ fn describe(restored: &Restoration, data_dir: &Path) -> String {
          revision  {revision}: above every revision and fencing token issued before{since}\n\
          ended     all sessions, with their claims and ephemeral keys\n",
     ));
+    text.extend(policy.as_deref().map(describe_policy));
     if let Some(kept) = kept {
         text.push_str(&format!("kept      {} (the previous data)\n", kept.display()));
     }
@@ -156,5 +158,23 @@ fn describe(restored: &Restoration, data_dir: &Path) -> String {
         "next      start the node: holdfast serve --data-dir {dir}\n          \
          add nodes with empty data directories: holdfast cluster add --wait NODE_API_URL\n"
     ));
+    text
+}
+
+/// Lists the restored bindings, because an administrator may have deleted some of them since the backup.
+fn describe_policy(policy: &Policy) -> String {
+    let mut text = format!(
+        "dropped   all static tokens, and the bindings that a controller manages\n\
+         bindings  {} restored; repeat the deletions and revocations made since the backup\n",
+        policy.records(Kind::Binding).count()
+    );
+    for stored in policy.records(Kind::Binding) {
+        let Spec::Binding(Binding { role, subjects, namespace }) = &stored.record.spec else { continue };
+        let scope = namespace
+            .as_ref()
+            .map_or_else(|| "all namespaces".to_owned(), |name| format!("namespace {name}"));
+        let subjects = subjects.iter().map(SubjectPattern::as_str).collect::<Vec<_>>().join(", ");
+        text.push_str(&format!("          {}: {role} in {scope} for {subjects}\n", stored.record.name));
+    }
     text
 }

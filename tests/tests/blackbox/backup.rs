@@ -2,6 +2,7 @@
 //!
 //! [`writers`] keeps a cluster busy and records the acknowledged writes; [`restored`] starts a cluster from a backup.
 
+mod access;
 mod errors;
 mod interruptions;
 mod restore;

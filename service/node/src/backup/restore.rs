@@ -6,7 +6,9 @@
 use std::fs::File;
 use std::io::{self, Seek};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
+use holdfast_core::access::Policy;
 use holdfast_core::domain::Lineage;
 use holdfast_core::{NodeId, Revision};
 use holdfast_raft as raft;
@@ -62,6 +64,8 @@ pub struct Restoration {
     pub kept: Option<PathBuf>,
     /// Whether an earlier restore of the same backup made it, and this one changed nothing.
     pub earlier: bool,
+    /// The restored access policy. `None` if the backup has none, or the restore is an earlier one.
+    pub policy: Option<Arc<Policy>>,
 }
 
 /// Why a backup was not restored.
@@ -126,6 +130,7 @@ pub fn restore(
                 revision: restored.revision,
                 kept: None,
                 earlier: true,
+                policy: None,
             });
         }
         RestoreTarget::Taken(occupant) => return Err(RestoreError::Taken(occupant)),
@@ -154,11 +159,13 @@ pub fn restore(
         member: identity.node_id,
     };
     raft::begin_lineage(&state, &lineage).map_err(RestoreError::Rows)?;
+    let policy = raft::stored_policy(&state).map_err(RestoreError::Rows)?;
+    let policy = (policy.revision() != Revision::ZERO).then_some(policy);
     state.flush()?;
     drop(state);
     let revision = revision.as_u64();
     let kept = new.complete(&identity, &Restored { backup: backup.sha256, revision })?;
-    Ok(Restoration { backup, node_id: identity.node_id, cluster_id, revision, kept, earlier: false })
+    Ok(Restoration { backup, node_id: identity.node_id, cluster_id, revision, kept, earlier: false, policy })
 }
 
 impl RestoreRequest<'_> {

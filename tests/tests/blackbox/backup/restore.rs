@@ -203,7 +203,7 @@ async fn check_sessions_ended(restored: &RestoredCluster, source: &SourceHistory
     let lock = client.get_lock(NAMESPACE, "jobs", &read).await?.value;
     ensure!(lock.holders.is_empty() && lock.queue.is_empty(), "{lock:?}");
 
-    let http = reqwest::Client::builder().no_proxy().build()?;
+    let http = holdfast_tests::harness::http_builder().build()?;
     let url = format!("{}{WATCH}", restored.endpoints(0)[0]);
     let from = format!("{url}?from_revision={}", source.revision);
     for (url, event, code) in

@@ -1,0 +1,47 @@
+//! A restore of a secured cluster does not bring back credentials that may have been revoked since the backup.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use holdfast_api::access::Binding;
+use holdfast_tests::harness::{AccessMode, Binary, Cluster, Node, NodeOptions, Polled, Scratch, Shell, poll};
+
+#[tokio::test]
+async fn a_restore_drops_static_tokens_and_managed_bindings_and_lists_the_others() -> Result<()> {
+    let cluster = Cluster::start_secure(1, AccessMode::Enforced).await?;
+    let token = cluster.create_token("nightly").await?;
+    let kept = cluster.bind("token:nightly", "backup", None).await?;
+    let managed = Binding {
+        name: "tenant".to_owned(),
+        role: "user".to_owned(),
+        subjects: vec!["sa:billing/*".to_owned()],
+        namespace: "default".to_owned(),
+        managed_by: Some("holdfast-operator".to_owned()),
+    };
+    cluster.put_record(&managed).await?;
+
+    let scratch = Scratch::durable()?;
+    let mut node = Node::new(&Binary::locate()?, scratch.path(), "r0", NodeOptions::default())?;
+    let (backup, data_dir) = (scratch.path().join("backup"), node.data_dir().to_owned());
+    let (backup, data_dir) = (backup.to_str().context("a path")?, data_dir.to_str().context("a path")?);
+    cluster.shell()?.with_env("HOLDFAST_TOKEN", &token).text(&["backup", backup])?;
+    let output = Shell::without_endpoint()?.text(&["restore", backup, "--data-dir", data_dir])?;
+    ensure!(output.contains("bindings  1 restored") && !output.contains("sa:billing"), "{output}");
+    ensure!(output.contains(&format!("{kept}: backup in all namespaces for token:nightly\n")), "{output}");
+
+    let security = cluster.security();
+    node.secure(security, AccessMode::Enforced);
+    node.start()?;
+    let (admin, url) = (security.http(Some(security.admin_token()))?, node.api_url());
+    let bindings = poll("the restored node to serve", Duration::from_secs(60), async || {
+        match admin.get(format!("{url}/v1/access/bindings")).send().await {
+            Ok(response) if response.status() == 200 => Polled::Ready(response),
+            other => Polled::NotYet(format!("{other:?}")),
+        }
+    });
+    let bindings = bindings.await.with_context(|| node.describe())?.text().await?;
+    ensure!(bindings.contains("token:nightly") && !bindings.contains("sa:billing"), "{bindings}");
+    let response = security.http(Some(&token))?.get(format!("{url}/v1/access/self")).send().await?;
+    ensure!(response.status() == 401, "{response:?}");
+    Ok(())
+}
