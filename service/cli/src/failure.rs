@@ -139,6 +139,10 @@ pub fn describe(error: &ClientError) -> String {
                 text.push_str("\n  warning: an earlier attempt of this request may have been applied");
             }
         }
+        ClientError::Unreachable { attempts, last } if last.tls_fault().is_some() => {
+            let cause = printable(&root_cause(last).unwrap_or_default());
+            text = format!("{} (after {attempts} attempts: {cause})", describe_attempt(last));
+        }
         ClientError::OutcomeUnknown { last, .. } | ClientError::Unreachable { last, .. } => {
             text.push_str(&root_cause(last).map(|cause| format!(": {cause}")).unwrap_or_default());
         }

@@ -1,9 +1,12 @@
 //! The commands and tables that all kinds of policy record share.
 
 use holdfast_api::ErrorCode;
-use holdfast_api::access::{Binding, Issuer, Quota, Record, RecordList, Revocation, Role, Rule, Token};
+use holdfast_api::access::{
+    Binding, Issuer, Quota, Record, RecordKind, RecordList, Revocation, Role, Rule, Token,
+};
 use holdfast_api::client::ClientError;
 use holdfast_api::terminal::printable;
+use holdfast_core::access::BUILT_IN_ROLES;
 use holdfast_runtime::exit::{ExitReason, Fatal};
 
 use crate::access::{date, failed, or_dash};
@@ -55,6 +58,10 @@ fn record_failed<R: RecordRow>(target: &ClientTarget, verb: &str, name: &str, er
 
 pub(super) fn not_found<R: RecordRow>(target: &ClientTarget, verb: &str, name: &str) -> Fatal {
     let what = format!("{verb} {} {}", R::NOUN, printable(name));
+    if R::KIND == RecordKind::Roles && BUILT_IN_ROLES.contains(&name) {
+        let advice = "`holdfast access grant --help` describes the built-in roles";
+        return target.refused(ExitReason::Usage, &what, "the role is built in", advice);
+    }
     let advice = format!("`holdfast access {0} list` shows the {0}s", R::NOUN);
     target.refused(ExitReason::NotFound, &what, "the policy has no such record", &advice)
 }

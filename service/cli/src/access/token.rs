@@ -118,7 +118,7 @@ async fn create(args: CreateArgs, target: &ClientTarget) -> Result<(), Fatal> {
     output::result(target.output, &created, |_| {
         output::line(&token)?;
         output::notice(&format!(
-            "token {id} expires at {}, and cannot be shown again; use it with --token-file or HOLDFAST_TOKEN\n{rights}",
+            "token {id} expires at {}, and cannot be shown again; save it to a file for --token-file\n{rights}",
             date(expires_at)
         ));
         Ok(())

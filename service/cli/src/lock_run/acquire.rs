@@ -241,6 +241,10 @@ impl Contender<'_> {
                 }
                 // The claim keeps its position while the session is alive.
                 Ok(Err(error)) if is_transient(&error) => {}
+                // The credential may be renewed. If it is not, the keepalives fail too, and the session is lost.
+                Ok(Err(error)) if error.code() == Some(ErrorCode::Unauthenticated) => {
+                    tokio::time::sleep(POSITION_POLL_INTERVAL).await;
+                }
                 Ok(Err(error)) => return Err(request_failed(self.run, &error)),
                 Err(_elapsed) => {}
             }

@@ -68,6 +68,7 @@ impl Cluster {
         }
         node.secure(&security, mode);
         node.start()?;
+        ensure!(self.wait_responding(index).await?, "exited at its start: {}", self.nodes[index].describe());
         self.wait_node_serving(index).await
     }
 

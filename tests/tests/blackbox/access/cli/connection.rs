@@ -7,17 +7,17 @@ use holdfast_tests::harness::{AccessMode, Binary, Cluster, NodeOptions, Security
 
 use super::{DENIED, NEGATIVE, UNAVAILABLE, USAGE, contains, shell_with, text_of, words};
 
-/// Longer than any test runs, so that a call that is retried until its deadline cannot pass.
-const FOREVER: &str = "24h";
+/// The number of attempts after which a TLS fault ends a call, long before its deadline.
+const AT_ONCE: &str = "after 3 attempts";
 
 #[tokio::test]
 async fn tls_mistakes_fail_at_once_and_name_the_fix() -> Result<()> {
     let mut cluster = Cluster::start_secure(1, AccessMode::Open).await?;
     let security = cluster.security().clone();
     let (plain, tls) = (cluster.nodes()[0].plain_url(), cluster.nodes()[0].tls_url());
-    let shell = shell_with(&cluster, security.admin_token())?.with_env("HOLDFAST_TIMEOUT", FOREVER);
+    let shell = shell_with(&cluster, security.admin_token())?;
     let list = |code, flags: &[&str]| shell.refusal(code, &[&["lock", "list"], flags].concat());
-    contains(&list(UNAVAILABLE, &["--endpoint", &tls])?, &["does not speak TLS", "use http://"])?;
+    contains(&list(UNAVAILABLE, &["--endpoint", &tls])?, &[AT_ONCE, "does not speak TLS", "use http://"])?;
     shell.text(&["lock", "list", "--endpoint", &format!("{tls},{plain}")])?;
     contains(&shell.refusal(NEGATIVE, &["whoami"])?, &["mode open", "--access enforced"])?;
 
@@ -25,9 +25,9 @@ async fn tls_mistakes_fail_at_once_and_name_the_fix() -> Result<()> {
     contains(&list(DENIED, &[])?, &["https://", "--ca-file"])?;
     let foreign = Security::generate()?;
     let unknown_ca = list(UNAVAILABLE, &["--endpoint", &tls, "--ca-file", text_of(&foreign.ca_file())?])?;
-    contains(&unknown_ca, &["not signed by a trusted CA", "--ca-file"])?;
+    contains(&unknown_ca, &[AT_ONCE, "not signed by a trusted CA", "--ca-file"])?;
     let wrong_name = list(UNAVAILABLE, &["--endpoint", &tls, "--tls-server-name", "other.test"])?;
-    contains(&wrong_name, &["other.test", Security::TLS_NAME, "--tls-server-name"])?;
+    contains(&wrong_name, &[AT_ONCE, "other.test", Security::TLS_NAME, "--tls-server-name"])?;
     contains(
         &list(USAGE, &["--ca-file", text_of(&security.key_file())?])?,
         &["tls.key", "BEGIN CERTIFICATE"],
@@ -95,17 +95,14 @@ async fn files_are_read_again(cluster: &Cluster) -> Result<()> {
     security.replace_file(&ca, foreign.pem())?;
     install(&foreign)?;
     let tls = TlsOptions::default().ca_file(&ca)?.identity_files(&identity, &identity)?;
-    let client = Client::builder(cluster.endpoints())
-        .tls(tls)
-        .deadline(holdfast_api::duration::parse(FOREVER)?)
-        .build()?;
+    let client = Client::builder(cluster.endpoints()).tls(tls).build()?;
 
     let error = client.back_up(&SnapshotQuery::default()).await.err().context("the CA is unknown")?;
-    let ClientError::Unreachable { last, .. } = &error else { bail!("{error}") };
+    let ClientError::Unreachable { last, attempts: 3 } = &error else { bail!("{error}") };
     ensure!(last.tls_fault() == Some(TlsFault::UnknownCa), "{error}");
     let error =
         client.watch_config("default", &WatchQuery::default()).next().await.err().context("no watch")?;
-    contains(&error.to_string(), &["not signed by a trusted CA"])?;
+    contains(&error.to_string(), &[AT_ONCE, "not signed by a trusted CA"])?;
 
     security.replace_file(&ca, security.ca().pem())?;
     let error = client.whoami().await.err().context("the certificate is foreign")?;

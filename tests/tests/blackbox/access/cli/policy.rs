@@ -76,6 +76,7 @@ fn roles_and_bindings(cluster: &Cluster, admin: &Shell) -> Result<()> {
         json!({"name": "readers", "role": "viewer", "subjects": ["token:app", "sa:a/*"], "namespace": "*"});
     ensure!(admin.yaml(&words("access binding get readers"))? == expected);
     app.text(&words("config get app/a"))?;
+    contains(&admin.refusal(USAGE, &words("access role get user"))?, &["built in"])?;
     contains(&admin.refusal(NOT_FOUND, &words("access role delete nope"))?, &["access role list"])
 }
 
