@@ -31,9 +31,21 @@ fn request(sample: &SampleRequest<'_>) -> RawRequest {
     }
 }
 
-/// The routes that document the error `code`. Panics if there is none, because the calling test would be vacuous.
+/// The routes that a node in mode `open` has.
+fn open_routes() -> impl Iterator<Item = &'static ApiOperation> {
+    document().operations.iter().filter(|route| !route.is_secure_only())
+}
+
+/// The routes that can fail with the error `code` in mode `open`. Panics if there is none, because the calling test would be
+/// vacuous.
 pub(crate) fn routes_with_error(code: &str) -> Vec<&'static ApiOperation> {
-    let operations: Vec<_> = document().operations.iter().filter(|route| route.refuses(code)).collect();
+    let can_fail = |route: &&ApiOperation| match code {
+        "unauthenticated" => route.needs_admin_token(),
+        // These do not depend on whether the node has the route.
+        "overloaded" | "shutting-down" | "route-not-found" => route.refuses(code),
+        _ => route.refuses(code) && !route.is_secure_only(),
+    };
+    let operations: Vec<_> = document().operations.iter().filter(can_fail).collect();
     assert!(!operations.is_empty(), "no route is refused with {code}");
     operations
 }

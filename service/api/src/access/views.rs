@@ -29,7 +29,7 @@ pub struct Right {
 pub struct SelfView {
     /// The subject, `admin` for the admin token, or `anonymous`.
     pub subject: String,
-    /// The caller's groups that have bindings.
+    /// At most 32 of the caller's groups, those with bindings first.
     pub groups: Vec<String>,
     /// The pod for which the ServiceAccount token was issued.
     #[serde(default, skip_serializing_if = "Option::is_none")]

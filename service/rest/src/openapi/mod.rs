@@ -169,7 +169,7 @@ fn headers() -> Value {
             json!("7f3a"),
         ),
         header::SERVED_BY: header(
-            "Id of the node that executed the request. For a forwarded request, this is the leader.",
+            "Id of the node that executed the request. For a forwarded request, and for a read that the leader confirmed, this is the leader.",
             text("^[0-9a-f]{16}$"),
             json!("0011223344556677"),
         ),

@@ -94,6 +94,21 @@ impl ApiOperation {
         format!("{} {}", self.method, self.path)
     }
 
+    /// The right that it needs in mode `enforced`.
+    pub fn right(&self) -> &str {
+        self.text["x-holdfast-right"].as_str().expect("every operation declares a right")
+    }
+
+    /// Whether it needs the admin token in mode `open`, if the nodes have one.
+    pub fn needs_admin_token(&self) -> bool {
+        self.text["security"][0]["adminToken"].is_array()
+    }
+
+    /// Whether only the secure modes have it.
+    pub fn is_secure_only(&self) -> bool {
+        self.path.starts_with("/v1/access/")
+    }
+
     /// Whether it can fail with the error `code`.
     pub fn refuses(&self, code: &str) -> bool {
         self.responses.values().any(|response| response.codes.contains(code))

@@ -97,13 +97,14 @@ fn check(spec: &OpenApiDocument, exchange: &Exchange<'_>) -> Result<Option<Cover
     let is_head = exchange.method == "HEAD";
     let method = if is_head { "GET" } else { exchange.method };
     let path = exchange.target.split('?').next().unwrap_or_default();
-    // Any route rejects what a web page should not send, as the introduction of the document says.
-    if exchange.status == 403 && (is_head || exchange.json()?["code"] == "forbidden") {
-        return Ok(None);
-    }
     let mut others = spec.at(path).peekable();
     let is_path = others.peek().is_some();
-    let Some(operation) = others.find(|operation| operation.method == method) else {
+    let operation = others.find(|operation| operation.method == method);
+    let is_documented = operation.is_some_and(|operation| operation.responses.contains_key(&exchange.status));
+    if !is_documented && is_common(exchange, is_head)? {
+        return Ok(None);
+    }
+    let Some(operation) = operation else {
         return check_missing(exchange, is_path, is_head).map(|()| None);
     };
     let Some(response) = operation.responses.get(&exchange.status) else {
@@ -122,8 +123,22 @@ fn check(spec: &OpenApiDocument, exchange: &Exchange<'_>) -> Result<Option<Cover
     check_body(spec, exchange, operation, response).map(Some)
 }
 
+/// Returns whether any route can return this response, as the introduction of the document says.
+fn is_common(exchange: &Exchange<'_>, is_head: bool) -> Result<bool, String> {
+    let (code, detail) = match exchange.status {
+        403 if is_head => return Ok(true),
+        403 => ("forbidden", ""),
+        // These two occur only in the secure modes.
+        429 if !is_head => ("overloaded", "account"),
+        503 if !is_head => ("no-leader", "cannot verify the credential"),
+        _ => return Ok(false),
+    };
+    let problem = exchange.json()?;
+    Ok(problem["code"] == code && problem["detail"].as_str().is_some_and(|text| text.contains(detail)))
+}
+
 /// Checks the response to a request that matches no route: `route-not-found` or `method-not-allowed`, or an error that
-/// precedes routing (a path that is not UTF-8, shutdown, overload).
+/// precedes routing (a path that is not UTF-8, shutdown, overload, a missing credential).
 fn check_missing(exchange: &Exchange<'_>, is_path: bool, is_head: bool) -> Result<(), String> {
     if is_head {
         return Ok(());
@@ -131,10 +146,11 @@ fn check_missing(exchange: &Exchange<'_>, is_path: bool, is_head: bool) -> Resul
     let problem = exchange.json()?;
     let code = problem["code"].as_str().unwrap_or_default();
     let expected = if is_path { "method-not-allowed" } else { "route-not-found" };
-    if ![expected, "invalid-name", "overloaded", "shutting-down"].contains(&code) {
+    if ![expected, "invalid-name", "overloaded", "shutting-down", "unauthenticated"].contains(&code) {
         return Err(format!("no route is for it, and it is not refused with {expected}"));
     }
-    if (code == "method-not-allowed") != exchange.header("allow").is_some() {
+    // The router adds `Allow` also to a 401 that comes first.
+    if code != "unauthenticated" && (code == "method-not-allowed") != exchange.header("allow").is_some() {
         return Err("`Allow` goes with method-not-allowed".to_owned());
     }
     Ok(())

@@ -1,8 +1,8 @@
 //! Every route rejects the conditions that the OpenAPI document does not list for it.
 
-use holdfast_tests::harness::openapi::{SampleRequest, document};
+use holdfast_tests::harness::openapi::SampleRequest;
 
-use super::request;
+use super::{open_routes, request};
 use crate::rest::fixture::RestFixture;
 use crate::rest::wire::raw_request;
 
@@ -30,7 +30,7 @@ async fn no_route_ignores_a_condition() {
     let fixture = RestFixture::alone().await;
     for node in fixture.both().await {
         let before = node.revision().await;
-        for operation in &document().operations {
+        for operation in open_routes() {
             let sample = SampleRequest::of(operation);
             let shortcuts = READ_SHORTCUTS.iter().filter(|_| operation.method != "GET");
             for (name, value) in CONDITIONS.iter().chain(shortcuts) {

@@ -6,8 +6,9 @@ use std::process::Command;
 use std::time::Duration;
 
 use holdfast_tests::harness::openapi::{ApiOperation, SampleRequest, document};
-use holdfast_tests::harness::{Binary, EventStream};
+use holdfast_tests::harness::{Binary, EventStream, http_client};
 
+use super::open_routes;
 use crate::rest::fixture::RestFixture;
 use crate::rest::wire::{RawResponse, raw_request};
 
@@ -15,7 +16,7 @@ use crate::rest::wire::{RawResponse, raw_request};
 async fn every_path_allows_exactly_the_documented_methods() {
     let fixture = RestFixture::shared().await;
     let mut paths: BTreeMap<&str, (String, BTreeSet<String>)> = BTreeMap::new();
-    for operation in &document().operations {
+    for operation in open_routes() {
         let target = SampleRequest::of(operation).target();
         let path = target.split('?').next().unwrap_or_default().to_owned();
         let (_, methods) = paths.entry(&operation.path).or_insert((path, BTreeSet::new()));
@@ -53,7 +54,7 @@ async fn every_node_serves_the_openapi_document_and_the_cli_prints_it() {
 #[tokio::test]
 async fn every_stream_starts_with_a_documented_event() {
     let fixture = RestFixture::shared().await;
-    let http = reqwest::Client::builder().no_proxy().build().expect("a client");
+    let http = http_client();
     let is_stream =
         |operation: &&ApiOperation| operation.path.ends_with("/events") || operation.path.ends_with("/watch");
     for node in fixture.both().await {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use holdfast_tests::harness::openapi::{Exchange, validate_response};
 use serde_json::Value;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
 /// A request that takes longer than this, waits included, counts as hanging.
@@ -215,11 +215,11 @@ pub(crate) async fn response_to_head(address: SocketAddr, request: &RawRequest) 
 }
 
 /// Reads one final response; interim ones (1xx) are skipped.
-pub(crate) async fn read_response(stream: &mut TcpStream) -> Result<RawResponse, NoResponse> {
+pub(crate) async fn read_response(stream: &mut (impl AsyncRead + Unpin)) -> Result<RawResponse, NoResponse> {
     tokio::time::timeout(HANG_TIMEOUT, read_on(stream)).await.unwrap_or(Err(NoResponse::Hangs))
 }
 
-async fn read_on(stream: &mut TcpStream) -> Result<RawResponse, NoResponse> {
+async fn read_on(stream: &mut (impl AsyncRead + Unpin)) -> Result<RawResponse, NoResponse> {
     let mut bytes = Vec::new();
     loop {
         while let Some((reply, length, used)) = parse_head(&bytes) {

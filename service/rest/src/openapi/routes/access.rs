@@ -34,7 +34,7 @@ macro_rules! records {
 
 fn record_routes<T: ToSchema>([list, get, put, delete]: [Route; 4], example: Value) -> [Route; 4] {
     let change = |route: Route| {
-        route.replays().refuses(&[ErrorCode::NotCaughtUp]).gives::<RecordWrite>(
+        route.asks_the_leader().replays().refuses(&[ErrorCode::NotCaughtUp]).gives::<RecordWrite>(
             200,
             "The change is committed.",
             &[("write", r#"{"revision": 812}"#)],
@@ -50,7 +50,7 @@ fn record_routes<T: ToSchema>([list, get, put, delete]: [Route; 4], example: Val
         change(put.takes::<T>(example)),
         change(delete.refuses(&[ErrorCode::KeyNotFound])),
     ];
-    routes.map(|route| route.needs("admin").asks_the_leader())
+    routes.map(|route| route.needs("admin"))
 }
 
 const SELF: &str = r#"{
@@ -69,7 +69,6 @@ pub(super) fn routes() -> Vec<Route> {
     let mut routes = vec![
         Route::get(path::ACCESS_SELF, "getSelf", "Get the caller's identity, rights and quotas")
             .needs("authenticated")
-            .asks_the_leader()
             .gives::<SelfView>(200, "The caller.", &[("self", SELF)]),
         Route::post(path::ACCESS_CHECK, "checkAccess", "Check whether a subject has a right")
             .about("Checks the caller, or with the role `admin` any `subject`. The groups of another subject are not known.")
@@ -77,7 +76,6 @@ pub(super) fn routes() -> Vec<Route> {
             .takes::<CheckRequest>(
                 json!({ "verb": "acquire", "resource": "locks", "namespace": "default", "name": "nightly" }),
             )
-            .asks_the_leader()
             .gives::<CheckView>(
                 200,
                 "The decision.",
@@ -86,7 +84,6 @@ pub(super) fn routes() -> Vec<Route> {
         Route::get(path::ACCESS_REPORT, "getAccessReport", "List the requests that the policy denies")
             .about("Read it in mode `permissive` to see who would lose access in mode `enforced`.")
             .needs("admin")
-            .asks_the_leader()
             .gives::<AccessReport>(200, "The report.", &[("report", REPORT)]),
     ];
     routes.extend(records!(
@@ -127,6 +124,7 @@ pub(super) fn routes() -> Vec<Route> {
         "Quotas apply in mode `enforced`, to every subject without the role `admin`.",
         json!({ "namespace": "billing", "keys": 500_000 })
     ));
-    // A node in mode `open` has none of them.
-    routes.into_iter().map(|route| route.refuses(&[ErrorCode::RouteNotFound])).collect()
+    // A node in mode `open` has none of them, and any other needs the leader for the current policy.
+    let errors = [ErrorCode::RouteNotFound, ErrorCode::NoLeader, ErrorCode::NotBootstrapped];
+    routes.into_iter().map(|route| route.refuses(&errors)).collect()
 }
