@@ -32,7 +32,7 @@
 # resources refer to are read by name and polled, not watched, so a change is picked up within a minute.
 - apiGroups: [""]
   resources: [secrets]
-  verbs: [get, create, update, patch]
+  verbs: [get, create, update]
 # The operator writes only the ConfigMaps that give pods the CA and the endpoint of a secured cluster.
 - apiGroups: [""]
   resources: [configmaps]

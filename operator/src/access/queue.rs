@@ -157,8 +157,8 @@ fn triggers(context: &ControllerContext) -> Vec<BoxStream<'static, Trigger>> {
 }
 
 fn summary(cluster: &HoldfastCluster) -> String {
-    let security = cluster.status.as_ref().and_then(|status| status.security.as_ref());
-    format!("{:?}", (&cluster.metadata.uid, cluster.metadata.generation, security))
+    let status = cluster.status.as_ref().map(|status| (&status.cluster_id, &status.security));
+    format!("{:?}", (&cluster.metadata.uid, cluster.metadata.generation, status))
 }
 
 /// Maps each changed object, and whether it was deleted, to a trigger. A watch that fails, for example for a missing

@@ -146,8 +146,16 @@ impl AccessReconciler {
         }
         let refreshed: BTreeSet<String> = failed_writes.keys().cloned().collect();
         problems.extend(failed_writes.into_values().flatten());
-        let (Some(security), Some(ca), true) = (&cluster.spec.security, ca, serves_tls(cluster)) else {
-            self.report_unavailable(accesses, "the members are changing their access mode", problems).await;
+        // Before the bootstrap the Service may not exist, and DNS would cache that for 30 seconds.
+        let is_serving =
+            serves_tls(cluster) && cluster.status.as_ref().is_some_and(|status| status.cluster_id.is_some());
+        let (Some(security), Some(ca), true) = (&cluster.spec.security, ca, is_serving) else {
+            self.report_unavailable(
+                accesses,
+                "the members are starting, or changing their access mode",
+                problems,
+            )
+            .await;
             return Ok(Requeue::Periodically);
         };
         let written = match Box::pin(self.write_policy(key, cluster, security, accesses, problems)).await {
