@@ -16,7 +16,7 @@ mod verify;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use holdfast_core::access::{KeySource, Requester};
@@ -141,10 +141,6 @@ impl Authenticator {
     fn is_admin_token(&self, identity: &Identity) -> bool {
         self.has_admin_tokens() && self.check_admin_token(identity).is_ok()
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn millis(duration: Duration) -> u64 {

@@ -69,7 +69,8 @@ impl Service {
             return Ok(caller);
         }
         let reason = error.to_string();
-        let event = Event { caller: &caller, request_id, action: "authenticate", resource: &"" };
+        let revoked = if let CredentialError::Revoked(subject) = &error { subject.as_str() } else { "" };
+        let event = Event { caller: &caller, request_id, action: "authenticate", resource: &revoked };
         self.audit.record(AuditLevel::Admin, &event, Outcome::Denied(&reason));
         Err(if is_certain {
             ServiceError::Unauthenticated(reason)

@@ -1,6 +1,6 @@
 //! The reasons why a credential is rejected. None of the messages repeats any part of it.
 
-use holdfast_core::access::KeySource;
+use holdfast_core::access::{KeySource, Subject};
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(super) enum CredentialError {
@@ -23,7 +23,7 @@ pub(super) enum CredentialError {
     #[error("the credential has expired; reconnect with a current one")]
     ExpiredInUse,
     #[error("the credential was revoked; get a new one, or see `holdfast access revocation list`")]
-    Revoked,
+    Revoked(Subject),
     #[error("the JWT is invalid: {0}")]
     InvalidJwt(&'static str),
     #[error("the JWT is invalid: its `{0}` claim is missing or has the wrong type")]
@@ -59,7 +59,7 @@ impl CredentialError {
         match self {
             Self::UnknownToken
             | Self::StaticTokenExpired
-            | Self::Revoked
+            | Self::Revoked(_)
             | Self::UnknownIssuer
             | Self::WrongAudience(_)
             | Self::NoKeys(_)
@@ -81,7 +81,7 @@ impl CredentialError {
     pub(super) const fn reason(&self) -> &'static str {
         match self {
             Self::Missing => "missing",
-            Self::Revoked => "revoked",
+            Self::Revoked(_) => "revoked",
             Self::StaticTokenExpired
             | Self::ExpiredInUse
             | Self::JwtExpired(_)

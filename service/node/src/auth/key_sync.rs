@@ -14,8 +14,9 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::auth::fetch::{self, Fetched};
 use crate::auth::rounds::Rounds;
-use crate::auth::{Authenticator, jwks, lock, millis, now_ms, system_time};
+use crate::auth::{Authenticator, jwks, millis, now_ms, system_time};
 use crate::config::KubernetesConfig;
+use crate::lock;
 use crate::service::Service;
 
 /// The interval between fetches.

@@ -10,8 +10,9 @@ use jiff::Timestamp;
 use crate::auth::error::CredentialError::{self, InvalidClaim, InvalidJwt};
 use crate::auth::jwks::is_accepted;
 use crate::auth::jwt::Jwt;
-use crate::auth::{TokenDigest, lock, millis};
+use crate::auth::{TokenDigest, millis};
 use crate::config::KubernetesConfig;
+use crate::lock;
 
 /// How far the clocks of an issuer and a node may differ.
 const CLOCK_SKEW_MS: u64 = 60_000;
@@ -147,7 +148,11 @@ impl Verifier<'_> {
     }
 
     fn unless_revoked(&self, verified: Verified) -> Result<Verified, CredentialError> {
-        if self.policy.is_revoked(&verified.principal) { Err(CredentialError::Revoked) } else { Ok(verified) }
+        if self.policy.is_revoked(&verified.principal) {
+            Err(CredentialError::Revoked(verified.principal.subject))
+        } else {
+            Ok(verified)
+        }
     }
 
     fn check_jwt(&self, jwt: &Jwt<'_>) -> Result<SignedJwt, CredentialError> {
