@@ -190,7 +190,8 @@ impl Case {
     }
 }
 
-/// The short form sends each request to one of the nodes in turn, and the long form to all.
+/// The long form sends every request to every node. The short form uses the nodes in turn, leaves out the public pages, and
+/// gives most callers every third operation.
 async fn run(mode: AccessMode, nodes: usize, callers: &[Who]) -> Result<()> {
     let cluster = Cluster::start_secure(nodes, mode).await?;
     let admin = Api::admin(&cluster, 0)?;
@@ -206,6 +207,10 @@ async fn run(mode: AccessMode, nodes: usize, callers: &[Who]) -> Result<()> {
             elected = populate(&apis[0]).await?;
         }
         for (number, operation) in document().operations.iter().enumerate() {
+            let is_sampled = matches!(who, Holder | OtherTenant) || (turn + number) % 3 == 0;
+            if !soak::amount(is_sampled && operation.right() != "none", true) {
+                continue;
+            }
             let asked = apis
                 .iter()
                 .enumerate()

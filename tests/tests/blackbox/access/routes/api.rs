@@ -68,11 +68,11 @@ impl Api {
     }
 
     pub(crate) async fn put(&self, path: &str, body: &Value) -> Result<Reply> {
-        self.send(self.request(Method::PUT, path).body(body.to_string())).await
+        self.send(self.request(Method::PUT, path).json(body)).await
     }
 
     pub(crate) async fn post(&self, path: &str, body: &Value) -> Result<Reply> {
-        self.send(self.request(Method::POST, path).body(body.to_string())).await
+        self.send(self.request(Method::POST, path).json(body)).await
     }
 
     /// Sends a sample. Of a stream, it returns the initial state.
