@@ -3,11 +3,11 @@
 //! | Clients | Changes |
 //! |---|---|
 //! | Plaintext, anonymous | Rolling restart to `permissive`; from the last release if `HOLDFAST_RELEASE_DIR` names it |
-//! | TLS, with a token | To `enforced`; a snapshot transfer; new CA, peer key and certificates; back to `permissive` |
+//! | TLS, with a token | To `enforced`; new CA, peer key and certificates; a snapshot transfer; back to `permissive` |
 //! | Plaintext, anonymous | To `open` |
 //!
-//! Each rolling restart ends with killing the leader. A full-size run stops the followers gracefully, and replaces the
-//! certificate a dozen times more.
+//! Each rolling restart ends with killing the leader. The short form ends after the rotation and has no snapshot transfer.
+//! A full-size run also stops the followers gracefully, and a dozen times more kills the leader and replaces the certificate.
 
 mod load;
 
@@ -55,16 +55,22 @@ async fn migrate(cluster: &mut Cluster, seed: u64) -> Result<()> {
     let token = cluster.token_with_role("app", "user", Some("default")).await?;
     let secure =
         Load::new("secure", seed, cluster.client(&token)?, cluster.security().http_builder(Some(&token))?)?;
+    let is_full_size = soak::amount(false, true);
     let changes = async {
         roll(cluster, AccessMode::Enforced).await.context("permissive to enforced")?;
-        catch_up_by_snapshot(cluster).await.context("snapshot transfer")?;
         Box::pin(rotate(cluster)).await.context("rotation")?;
-        roll(cluster, AccessMode::Permissive).await.context("enforced to permissive")
+        if is_full_size {
+            catch_up_by_snapshot(cluster).await.context("snapshot transfer")?;
+            roll(cluster, AccessMode::Permissive).await.context("enforced to permissive")?;
+        }
+        Ok(())
     };
     Box::pin(secure.during(changes)).await?;
 
-    let after = Load::new("after", seed, plain, http_builder())?;
-    Box::pin(after.during(roll(cluster, AccessMode::Open))).await.context("permissive to open")?;
+    if is_full_size {
+        let after = Load::new("after", seed, plain, http_builder())?;
+        Box::pin(after.during(roll(cluster, AccessMode::Open))).await.context("permissive to open")?;
+    }
     for node in cluster.nodes() {
         ensure!(
             logged(node, "connected without TLS")? == 0,

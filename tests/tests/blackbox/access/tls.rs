@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use holdfast_runtime::pki::CertificateSpec;
 use holdfast_tests::harness::{
-    AccessMode, Cluster, Metrics, Node, Polled, Security, TestCa, http_builder, poll,
+    AccessMode, Cluster, Metrics, Node, Polled, Security, TestCa, http_builder, poll_every,
 };
 use jiff::Timestamp;
 use reqwest::StatusCode;
@@ -22,6 +22,8 @@ use tokio_rustls::client::TlsStream;
 use crate::rest::wire::{connect, raw_request, read_response};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
+/// Attempts scrape metrics or make handshakes, and most wait for a reload, which takes over a second.
+const POLL_PERIOD: Duration = Duration::from_millis(200);
 const FAILURES: &str = "holdfast_tls_handshake_failures_total";
 /// The documented limit of connections without an identity from one address.
 const UNIDENTIFIED_MAX: usize = 256;
@@ -30,7 +32,7 @@ const UNIDENTIFIED_MAX: usize = 256;
 pub(super) async fn eventually<T>(what: &str, mut attempt: impl AsyncFnMut() -> Result<T>) -> Result<T> {
     let attempt =
         async || attempt().await.map_or_else(|error| Polled::NotYet(format!("{error:#}")), Polled::Ready);
-    Box::pin(poll(what, TIMEOUT, attempt)).await
+    Box::pin(poll_every(POLL_PERIOD, what, TIMEOUT, attempt)).await
 }
 
 async fn wait_metric(node: &Node, name: &str, labels: &[(&str, &str)], expected: f64) -> Result<()> {

@@ -105,5 +105,5 @@ impl Load {
 }
 
 fn pace() -> Duration {
-    Duration::from_millis(soak::amount(150, 20))
+    Duration::from_millis(soak::amount(200, 20))
 }
