@@ -31,6 +31,9 @@ use crate::access::reconciler::AccessReconciler;
 pub(crate) use crate::access::trust::pending;
 use crate::controller::ControllerContext;
 
+/// Reason of the warning event on a cluster whose access could not be reconciled in full.
+const INCOMPLETE: &str = "AccessIncomplete";
+
 /// Reconciles the access to all clusters that the installation `operator` owns, until `stop`.
 pub(crate) async fn run(context: ControllerContext, operator: String, stop: CancellationToken) {
     let reconciler = AccessReconciler { recorder: context.recorder(), context, operator };

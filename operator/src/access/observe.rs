@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_crds::HoldfastAccess;
 use holdfast_crds::access::ALL_NAMESPACES;
+use holdfast_crds::{HoldfastAccess, HoldfastCluster};
 use k8s_openapi::api::core::v1::Namespace;
 use kube::api::{ListParams, ObjectMeta};
 use kube::core::DeserializeGuard;
@@ -42,6 +42,12 @@ impl AccessList {
     pub(super) fn is_complete_in(&self, namespace: &str) -> bool {
         self.unlisted.iter().all(|scope| scope.as_ref().is_some_and(|scope| scope != namespace))
     }
+}
+
+/// Whether the cluster controller reports that the cluster serves requests.
+pub(super) fn is_available(cluster: &HoldfastCluster) -> bool {
+    let mut conditions = cluster.status.iter().flat_map(|status| &status.conditions);
+    conditions.any(|condition| condition.type_ == "Available" && condition.status == "True")
 }
 
 /// Lists the resources that refer to a cluster. Failures are added to `problems`, except that of a missing CRD.

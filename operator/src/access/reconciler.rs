@@ -10,12 +10,12 @@ use k8s_openapi::api::apps::v1::StatefulSet;
 use kube::runtime::events::{EventType, Recorder};
 use kube::{Api, Resource, ResourceExt};
 
-use crate::access::ClusterKey;
 use crate::access::apply::{self, WriteError};
-use crate::access::observe::{self, AccessList, TenantNamespace};
+use crate::access::observe::{self, AccessList, TenantNamespace, is_available};
 use crate::access::plan::{DEFAULT_NAMESPACE, Ineligible, PlanInputs, PolicyPlan, access_binding, plan};
 use crate::access::records::Origin;
 use crate::access::trust::TrustMaps;
+use crate::access::{ClusterKey, INCOMPLETE};
 use crate::condition::{ConditionStatus, ConditionValue, reason_of, set_condition, set_stalled};
 use crate::controller::{ControllerContext, publish_event};
 use crate::kubernetes::{CallError, failed, now, post_params};
@@ -88,7 +88,7 @@ impl AccessReconciler {
         let requeue = Box::pin(self.reconcile_secured(key, &cluster, &accesses, &mut problems)).await?;
         if !problems.is_empty() {
             let (about, note) = (cluster.object_ref(&()), problems.join("; "));
-            publish_event(&self.recorder, &about, EventType::Warning, "AccessIncomplete", &note).await;
+            publish_event(&self.recorder, &about, EventType::Warning, INCOMPLETE, &note).await;
         }
         Ok(requeue)
     }
@@ -163,8 +163,7 @@ impl AccessReconciler {
             Err(cause) => {
                 self.report_unavailable(accesses, &cause, problems).await;
                 // While the members start or are down, the cluster's own conditions have the cause.
-                let conditions = cluster.status.iter().flat_map(|status| &status.conditions);
-                if conditions.into_iter().any(|found| found.type_ == "Available" && found.status == "True") {
+                if is_available(cluster) {
                     problems.push(format!("update the access policy: {cause}"));
                 }
                 return Ok(Requeue::Soon);

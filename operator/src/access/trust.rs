@@ -10,8 +10,8 @@ use k8s_openapi::api::core::v1::ConfigMap;
 use kube::api::{DeleteParams, ListParams, Preconditions};
 use kube::{Api, Resource, ResourceExt};
 
-use crate::access::ClusterKey;
 use crate::access::plan::DEFAULT_NAMESPACE;
+use crate::access::{ClusterKey, INCOMPLETE};
 use crate::controller::{ControllerContext, scoped_api};
 use crate::kubernetes::{describe_error, is_not_found, post_params};
 use crate::members::{API_PORT, began_open};
@@ -32,7 +32,7 @@ pub(crate) async fn pending(kube: &kube::Client, cluster: &HoldfastCluster) -> O
         Ok(Some(found)) if found.annotations().get(ANNOTATION_SYNCED) == Some(&generation(cluster)) => None,
         Ok(_) => Some(format!(
             "the access policy and the ConfigMap {name} are not written yet; if that lasts, the cluster's \
-             AccessIncomplete events have the cause"
+             {INCOMPLETE} events have the cause"
         )),
         Err(error) => Some(format!("read the ConfigMap {name}: {}", describe_error(&error))),
     }
