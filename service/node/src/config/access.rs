@@ -3,11 +3,11 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{Args, ValueEnum};
+use clap::ValueEnum;
 use holdfast_runtime::tls::AccessMode;
 
 use crate::auth::check_issuer;
-use crate::config::ConfigError;
+use crate::config::{AccessArgs, ConfigError};
 
 /// Where the kubelet mounts a pod's own token and the API server's CA.
 const SERVICE_ACCOUNT_DIR: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
@@ -24,41 +24,6 @@ pub enum AuditLevel {
     Writes,
     /// Also reads, watches and keepalives.
     All,
-}
-
-/// The flags.
-#[derive(Debug, Clone, Default, Args)]
-pub struct AccessArgs {
-    /// Accept Kubernetes ServiceAccount tokens that have this audience, such as
-    /// prod.data.holdfast. Use a different one for each cluster, and never the API server's own.
-    /// Requires --access permissive or enforced
-    #[arg(long, env = "HOLDFAST_KUBERNETES_AUDIENCE", value_name = "AUDIENCE")]
-    pub kubernetes_audience: Option<String>,
-    /// HTTPS address of the Kubernetes API server, from which the leader fetches the keys that
-    /// sign ServiceAccount tokens [default: from KUBERNETES_SERVICE_HOST and
-    /// KUBERNETES_SERVICE_PORT]
-    #[arg(long, env = "HOLDFAST_KUBERNETES_API_URL", value_name = "URL")]
-    pub kubernetes_api_url: Option<String>,
-    /// File with the token that this node sends to the API server. Read again for each fetch
-    /// [default: /var/run/secrets/kubernetes.io/serviceaccount/token]
-    #[arg(long, env = "HOLDFAST_KUBERNETES_TOKEN_FILE", value_name = "PATH")]
-    pub kubernetes_token_file: Option<PathBuf>,
-    /// PEM file with the CA of the API server. Read again for each fetch
-    /// [default: /var/run/secrets/kubernetes.io/serviceaccount/ca.crt]
-    #[arg(long, env = "HOLDFAST_KUBERNETES_CA_FILE", value_name = "PATH")]
-    pub kubernetes_ca_file: Option<PathBuf>,
-    /// How long after its expiry a ServiceAccount token is still accepted while the API server
-    /// is down and cannot renew it, in hours (0 to 168). 0 turns this off [default: 24]
-    #[arg(long, env = "HOLDFAST_OUTAGE_GRACE_HOURS", value_name = "HOURS")]
-    pub outage_grace_hours: Option<u64>,
-    /// File to which the audit log is appended, one JSON object per line. It is created again
-    /// after it is moved or deleted [default: standard output]
-    #[arg(long, env = "HOLDFAST_AUDIT_FILE", value_name = "PATH")]
-    pub audit_file: Option<PathBuf>,
-    /// Events that the audit log records. With --access open there is no audit log unless this
-    /// flag or --audit-file is set [default: admin]
-    #[arg(long, env = "HOLDFAST_AUDIT_LEVEL", value_name = "LEVEL")]
-    pub audit_level: Option<AuditLevel>,
 }
 
 /// The validated settings.

@@ -11,12 +11,13 @@ mod bootstrap;
 mod file;
 mod node;
 mod raft;
+mod security_args;
 mod tls;
 
-pub use access::{AccessArgs, AccessConfig, AuditLevel, KubernetesConfig};
+pub use access::{AccessConfig, AuditLevel, KubernetesConfig};
 pub use args::{LogFormat, ServeArgs};
 pub use bootstrap::BootstrapArgs;
 pub use holdfast_runtime::tls::AccessMode;
 pub use node::{ConfigError, Hosts, NodeConfig, check_name};
 pub use raft::RaftArgs;
-pub use tls::TlsArgs;
+pub use security_args::{AccessArgs, TlsArgs};

@@ -1,41 +1,10 @@
 //! The access mode and the TLS settings of a node.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use clap::Args;
 use holdfast_runtime::tls::{AccessMode, TlsFiles};
 
-use crate::config::ConfigError;
-
-/// The flags.
-#[derive(Debug, Clone, Default, Args)]
-pub struct TlsArgs {
-    /// Access mode. `permissive` and `enforced` require --tls-cert-file, --tls-key-file,
-    /// --tls-ca-file, --tls-name, --peer-key-file and --admin-token-file. To move a running cluster
-    /// between `open` and `enforced`, restart all nodes as `permissive` first [default: open]
-    #[arg(long = "access", env = "HOLDFAST_ACCESS", value_name = "MODE")]
-    pub mode: Option<AccessMode>,
-    /// PEM file with the node's certificate, followed by any intermediate CAs. It serves the API and
-    /// the peer port, and must allow both server and client authentication. Reloaded when it
-    /// changes, together with --tls-key-file and --tls-ca-file
-    #[arg(long, env = "HOLDFAST_TLS_CERT_FILE", value_name = "PATH")]
-    pub tls_cert_file: Option<PathBuf>,
-    /// PEM file with the certificate's private key, unencrypted
-    #[arg(long, env = "HOLDFAST_TLS_KEY_FILE", value_name = "PATH")]
-    pub tls_key_file: Option<PathBuf>,
-    /// PEM file with the CAs that issue the certificates of nodes, including this node's. During a
-    /// rotation it holds both the old and the new CA
-    #[arg(long, env = "HOLDFAST_TLS_CA_FILE", value_name = "PATH")]
-    pub tls_ca_file: Option<PathBuf>,
-    /// DNS name that the certificate of every node has. Nodes check it on each other, whatever
-    /// address they dial, so it need not resolve
-    #[arg(long, env = "HOLDFAST_TLS_NAME", value_name = "NAME")]
-    pub tls_name: Option<String>,
-    /// PEM file with the CAs whose client certificates identify callers of the API. Reloaded when it
-    /// changes [default: client certificates are not requested]
-    #[arg(long, env = "HOLDFAST_CLIENT_CA_FILE", value_name = "PATH")]
-    pub client_ca_file: Option<PathBuf>,
-}
+use crate::config::{ConfigError, TlsArgs};
 
 impl TlsArgs {
     /// Merges the flags with the file, and checks that they fit the mode.

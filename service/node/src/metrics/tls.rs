@@ -25,8 +25,12 @@ impl Collector for TlsMetrics {
 
         let help = "Unix time at which a certificate expires. `certificate` is `node` (the one that this node \
                     serves) or `ca` (the trusted CA that it leads to). Reported only in the secure modes.";
-        let name = "tls_certificate_expiry_timestamp";
-        let mut expiry = encoder.encode_descriptor(name, help, Some(&Unit::Seconds), MetricType::Gauge)?;
+        let mut expiry = encoder.encode_descriptor(
+            "tls_certificate_expiry_timestamp",
+            help,
+            Some(&Unit::Seconds),
+            MetricType::Gauge,
+        )?;
         if let Some(tls) = tls {
             for (certificate, at) in [("node", tls.certificate().not_after), ("ca", tls.issuer_expiry())] {
                 ConstGauge::new(at.as_second())

@@ -1,11 +1,12 @@
 //! The part of a node's capacity that one account may use, so that one tenant cannot starve the others.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::time::Instant;
 
+use crate::lock;
 use crate::service::admission::{Pools, QUEUE_TIMEOUT};
 
 /// An account may use one in this many units of each of the node's limits.
@@ -53,14 +54,14 @@ pub struct Share(Arc<AccountUsage>, Counted);
 
 impl Drop for Share {
     fn drop(&mut self) {
-        self.0.counts.lock().unwrap_or_else(PoisonError::into_inner)[self.1 as usize] -= 1;
+        lock(&self.0.counts)[self.1 as usize] -= 1;
     }
 }
 
 impl AccountUsage {
     /// Counts one more, unless the account has its share of `node_max`.
     pub(super) fn count(self: &Arc<Self>, counted: Counted, node_max: usize) -> Option<Share> {
-        let count = &mut self.counts.lock().unwrap_or_else(PoisonError::into_inner)[counted as usize];
+        let count = &mut lock(&self.counts)[counted as usize];
         (*count < node_max.div_ceil(SHARES)).then(|| {
             *count += 1;
             Share(Arc::clone(self), counted)
@@ -82,7 +83,7 @@ impl AccountUsage {
             let cost = units.saturating_mul(1_000_000_000).checked_div(per_second)?;
             (delay <= QUEUE_TIMEOUT).then(|| (delay, used_until.max(now) + Duration::from_nanos(cost)))
         };
-        let mut rates = self.rates.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut rates = lock(&self.rates);
         if is_release {
             // An account that may not write can still release what it holds.
             let (delay, until) =
@@ -98,7 +99,7 @@ impl AccountUsage {
 
     /// Returns whether it is the same as that of an account that never sent a request.
     fn is_idle(self: &Arc<Self>, now: Instant) -> bool {
-        let rates = self.rates.lock().unwrap_or_else(PoisonError::into_inner);
+        let rates = lock(&self.rates);
         Arc::strong_count(self) == 1
             && self.pools.is_unused()
             && rates.writes.max(rates.bytes).max(rates.releases) <= now
@@ -111,7 +112,7 @@ pub(super) struct Accounts(Mutex<HashMap<String, Arc<AccountUsage>>>);
 
 impl Accounts {
     pub(super) fn usage(&self, account: &Account) -> Arc<AccountUsage> {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = lock(&self.0);
         if let Some(usage) = all.get(&account.name) {
             return Arc::clone(usage);
         }

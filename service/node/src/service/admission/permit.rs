@@ -1,6 +1,6 @@
 //! The capacity that one request holds, from its admission to its response.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -100,7 +100,7 @@ impl Permit {
     }
 
     fn held(&self) -> MutexGuard<'_, Held> {
-        self.held.lock().unwrap_or_else(PoisonError::into_inner)
+        crate::lock(&self.held)
     }
 
     /// Raises the charge for a body of unknown size to the bytes `received` so far. Returns whether there was capacity.

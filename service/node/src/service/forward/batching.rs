@@ -4,7 +4,7 @@
 //! and a keepalive never waits for a write.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,6 +13,7 @@ use holdfast_raft::{ForwardError, Handle};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use crate::lock;
 use crate::service::forward::{BatchResults, ForwardedCall, ResponseChunk, encode, encode_operation};
 use crate::service::read::{FollowerReadIndex, ReadIndex};
 use crate::service::route::ATTEMPT_TIMEOUT;
@@ -82,10 +83,6 @@ pub(super) struct LeaderLink {
     /// Not bounded here: each operation belongs to an admitted request.
     lanes: [Mutex<LaneQueue>; Lane::COUNT],
     unsupported_until: Mutex<Option<Instant>>,
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl LeaderLink {

@@ -1,0 +1,73 @@
+//! The flags of `holdfast serve` for TLS, identities and the audit log.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use holdfast_runtime::tls::AccessMode;
+
+use crate::config::AuditLevel;
+
+/// The flags.
+#[derive(Debug, Clone, Default, Args)]
+pub struct TlsArgs {
+    /// Access mode. `permissive` and `enforced` require --tls-cert-file, --tls-key-file,
+    /// --tls-ca-file, --tls-name, --peer-key-file and --admin-token-file. To move a running cluster
+    /// between `open` and `enforced`, restart all nodes as `permissive` first [default: open]
+    #[arg(long = "access", env = "HOLDFAST_ACCESS", value_name = "MODE")]
+    pub mode: Option<AccessMode>,
+    /// PEM file with the node's certificate, followed by any intermediate CAs. It serves the API and
+    /// the peer port, and must allow both server and client authentication. Reloaded when it
+    /// changes, together with --tls-key-file and --tls-ca-file
+    #[arg(long, env = "HOLDFAST_TLS_CERT_FILE", value_name = "PATH")]
+    pub tls_cert_file: Option<PathBuf>,
+    /// PEM file with the certificate's private key, unencrypted
+    #[arg(long, env = "HOLDFAST_TLS_KEY_FILE", value_name = "PATH")]
+    pub tls_key_file: Option<PathBuf>,
+    /// PEM file with the CAs that issue the certificates of nodes, including this node's. During a
+    /// rotation it holds both the old and the new CA
+    #[arg(long, env = "HOLDFAST_TLS_CA_FILE", value_name = "PATH")]
+    pub tls_ca_file: Option<PathBuf>,
+    /// DNS name that the certificate of every node has. Nodes check it on each other, whatever
+    /// address they dial, so it need not resolve
+    #[arg(long, env = "HOLDFAST_TLS_NAME", value_name = "NAME")]
+    pub tls_name: Option<String>,
+    /// PEM file with the CAs whose client certificates identify callers of the API. Reloaded when it
+    /// changes [default: client certificates are not requested]
+    #[arg(long, env = "HOLDFAST_CLIENT_CA_FILE", value_name = "PATH")]
+    pub client_ca_file: Option<PathBuf>,
+}
+
+/// The flags.
+#[derive(Debug, Clone, Default, Args)]
+pub struct AccessArgs {
+    /// Accept Kubernetes ServiceAccount tokens that have this audience, such as
+    /// prod.data.holdfast. Use a different one for each cluster, and never the API server's own.
+    /// Requires --access permissive or enforced
+    #[arg(long, env = "HOLDFAST_KUBERNETES_AUDIENCE", value_name = "AUDIENCE")]
+    pub kubernetes_audience: Option<String>,
+    /// HTTPS address of the Kubernetes API server, from which the leader fetches the keys that
+    /// sign ServiceAccount tokens [default: from KUBERNETES_SERVICE_HOST and
+    /// KUBERNETES_SERVICE_PORT]
+    #[arg(long, env = "HOLDFAST_KUBERNETES_API_URL", value_name = "URL")]
+    pub kubernetes_api_url: Option<String>,
+    /// File with the token that this node sends to the API server. Read again for each fetch
+    /// [default: /var/run/secrets/kubernetes.io/serviceaccount/token]
+    #[arg(long, env = "HOLDFAST_KUBERNETES_TOKEN_FILE", value_name = "PATH")]
+    pub kubernetes_token_file: Option<PathBuf>,
+    /// PEM file with the CA of the API server. Read again for each fetch
+    /// [default: /var/run/secrets/kubernetes.io/serviceaccount/ca.crt]
+    #[arg(long, env = "HOLDFAST_KUBERNETES_CA_FILE", value_name = "PATH")]
+    pub kubernetes_ca_file: Option<PathBuf>,
+    /// How long after its expiry a ServiceAccount token is still accepted while the API server
+    /// is down and cannot renew it, in hours (0 to 168). 0 turns this off [default: 24]
+    #[arg(long, env = "HOLDFAST_OUTAGE_GRACE_HOURS", value_name = "HOURS")]
+    pub outage_grace_hours: Option<u64>,
+    /// File to which the audit log is appended, one JSON object per line. It is created again
+    /// after it is moved or deleted [default: standard output]
+    #[arg(long, env = "HOLDFAST_AUDIT_FILE", value_name = "PATH")]
+    pub audit_file: Option<PathBuf>,
+    /// Events that the audit log records. With --access open there is no audit log unless this
+    /// flag or --audit-file is set [default: admin]
+    #[arg(long, env = "HOLDFAST_AUDIT_LEVEL", value_name = "LEVEL")]
+    pub audit_level: Option<AuditLevel>,
+}
