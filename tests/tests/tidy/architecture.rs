@@ -44,6 +44,9 @@ const RULES: &[ImportRule] = &[
     ImportRule {
         folder: "operator/src",
         except: &[
+            "operator/src/access/policy_test",
+            "operator/src/access/queue",
+            "operator/src/access/trust",
             "operator/src/args",
             "operator/src/backup",
             "operator/src/cluster/children",
@@ -52,6 +55,7 @@ const RULES: &[ImportRule] = &[
             "operator/src/cluster/execute",
             "operator/src/cluster/observe",
             "operator/src/cluster/reconcile",
+            "operator/src/cluster/security",
             "operator/src/config",
             "operator/src/kubernetes",
             "operator/src/metrics",
@@ -63,7 +67,8 @@ const RULES: &[ImportRule] = &[
     },
     ImportRule {
         folder: "service",
-        except: &["service/rest", "service/api"],
+        // The node is an HTTP client of token issuers.
+        except: &["service/rest", "service/api", "service/node/src/auth/fetch"],
         names: Forbidden::Words(&["StatusCode"]),
         reason: "only rest and api use HTTP status codes",
     },

@@ -1,5 +1,7 @@
 //! Every setting of a node is read by some code, so that none is accepted and then ignored.
 
+use std::collections::BTreeSet;
+
 use crate::repository::SourceFile;
 use crate::tokens::{Token, tokens};
 
@@ -19,14 +21,15 @@ pub(crate) const READ_IN: [&str; 7] = [
 
 /// The fields of configuration structs that no other file of those crates reads as `.field`.
 pub(crate) fn unread_fields(files: &[SourceFile]) -> Vec<String> {
-    let rust =
-        || files.iter().filter(|file| file.is_rust() && READ_IN.iter().any(|folder| file.is_in(folder)));
+    let rust = files.iter().filter(|file| file.is_rust() && READ_IN.iter().any(|folder| file.is_in(folder)));
+    let rust: Vec<_> = rust.map(|file| (file, tokens(&file.text))).collect();
+    let read: Vec<_> = rust.iter().map(|(file, tokens)| (&file.path, fields_read(tokens))).collect();
     let mut found = Vec::new();
-    for declaring in rust().filter(|file| DECLARED_IN.iter().any(|module| file.is_in(module))) {
-        let elsewhere: Vec<_> =
-            rust().filter(|file| file.path != declaring.path).map(|file| tokens(&file.text)).collect();
-        for field in fields(&tokens(&declaring.text)) {
-            if !elsewhere.iter().any(|tokens| reads(tokens, field.text)) {
+    for (declaring, tokens) in
+        rust.iter().filter(|(file, _)| DECLARED_IN.iter().any(|module| file.is_in(module)))
+    {
+        for field in fields(tokens) {
+            if !read.iter().any(|(path, read)| **path != declaring.path && read.contains(field.text)) {
                 found.push(format!("{}:{}: nothing reads {}", declaring.path, field.line, field.text));
             }
         }
@@ -34,8 +37,8 @@ pub(crate) fn unread_fields(files: &[SourceFile]) -> Vec<String> {
     found
 }
 
-fn reads(tokens: &[Token<'_>], field: &str) -> bool {
-    tokens.windows(2).any(|pair| pair[0].text == "." && pair[1].text == field)
+fn fields_read<'a>(tokens: &[Token<'a>]) -> BTreeSet<&'a str> {
+    tokens.windows(2).filter(|pair| pair[0].text == ".").map(|pair| pair[1].text).collect()
 }
 
 /// The names in `pub field:` and `pub(crate) field:`.

@@ -32,7 +32,7 @@ fn the_repository_has_files_to_check() {
 /// A check whose path has moved would pass without checking anything.
 #[test]
 fn every_path_that_a_check_names_exists() {
-    let files = Repository::open().files;
+    let files = &Repository::open().files;
     let paths = architecture::paths()
         .chain(configuration::DECLARED_IN)
         .chain(configuration::READ_IN)

@@ -118,10 +118,13 @@ pub(crate) struct Repository {
 }
 
 impl Repository {
-    /// Reads the tracked files and the dependency graph.
-    pub(crate) fn open() -> Self {
-        let root = &holdfast_tests::harness::in_checkout(".").components().collect::<PathBuf>();
-        Self { files: tracked_files(root), package_graph: package_graph(root) }
+    /// Reads the tracked files and the dependency graph, once for all tests.
+    pub(crate) fn open() -> &'static Self {
+        static OPENED: std::sync::LazyLock<Repository> = std::sync::LazyLock::new(|| {
+            let root = &holdfast_tests::harness::in_checkout(".").components().collect::<PathBuf>();
+            Repository { files: tracked_files(root), package_graph: package_graph(root) }
+        });
+        &OPENED
     }
 
     /// The tracked Rust files.

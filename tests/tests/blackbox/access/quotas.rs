@@ -67,7 +67,7 @@ async fn a_tenant_that_floods_a_node_is_rejected_and_nobody_loses_a_lease() -> R
         flood.spawn(async move {
             let mut statuses = BTreeSet::new();
             for _ in 0..soak::amount(2, 60) {
-                statuses.insert(send(noisy.request("PUT", "config/key", json!("x"))).await?.status);
+                statuses.insert(send(noisy.request("PUT", "config/key", json!("x"))).await?.status.as_u16());
             }
             anyhow::Ok(statuses)
         });
