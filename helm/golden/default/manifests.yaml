@@ -34,10 +34,10 @@ rules:
     resources: [holdfastclusters, holdfastconfigs]
     verbs: [get, list, watch, patch]
   - apiGroups: [holdfast.dev]
-    resources: [holdfastbackups]
+    resources: [holdfastbackups, holdfastaccesses]
     verbs: [get, list, watch]
   - apiGroups: [holdfast.dev]
-    resources: [holdfastclusters/status, holdfastconfigs/status, holdfastbackups/status]
+    resources: [holdfastclusters/status, holdfastconfigs/status, holdfastbackups/status, holdfastaccesses/status]
     verbs: [patch, update]
   - apiGroups: [apps]
     resources: [statefulsets]
@@ -57,14 +57,22 @@ rules:
   - apiGroups: [""]
     resources: [services]
     verbs: [get, create, patch]
-  # A cluster's keys Secret is created once and never updated. Secrets that HoldfastConfigs refer to are read by name
-  # and polled, not watched, so a change is picked up within a minute.
+  # Secrets are updated only for clusters with `spec.security`: certificates and the admin token. Secrets that other
+  # resources refer to are read by name and polled, not watched, so a change is picked up within a minute.
   - apiGroups: [""]
     resources: [secrets]
-    verbs: [get, create]
+    verbs: [get, create, update]
+  # The operator writes only the ConfigMaps that give pods the CA and the endpoint of a secured cluster.
   - apiGroups: [""]
     resources: [configmaps]
+    verbs: [get, list, watch, create, update, delete]
+  # A tenant is identified by the UID of its namespace.
+  - apiGroups: [""]
+    resources: [namespaces]
     verbs: [get, list, watch]
+  - apiGroups: [cert-manager.io]
+    resources: [certificates]
+    verbs: [get, create, patch, delete]
   - apiGroups: [batch]
     resources: [jobs]
     verbs: [get, list, watch, create, delete]
@@ -126,7 +134,7 @@ metadata:
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
   - apiGroups: [holdfast.dev]
-    resources: [holdfastclusters, holdfastclusters/scale, holdfastconfigs, holdfastbackups]
+    resources: [holdfastclusters, holdfastclusters/scale, holdfastconfigs, holdfastbackups, holdfastaccesses]
     verbs: [get, list, watch]
 
 ---
@@ -146,7 +154,7 @@ metadata:
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
   - apiGroups: [holdfast.dev]
-    resources: [holdfastclusters, holdfastclusters/scale, holdfastconfigs, holdfastbackups]
+    resources: [holdfastclusters, holdfastclusters/scale, holdfastconfigs, holdfastbackups, holdfastaccesses]
     verbs: [create, patch, update, delete, deletecollection]
 
 ---

@@ -161,10 +161,10 @@ rules:
     resources: [holdfastclusters, holdfastconfigs]
     verbs: [get, list, watch, patch]
   - apiGroups: [holdfast.dev]
-    resources: [holdfastbackups]
+    resources: [holdfastbackups, holdfastaccesses]
     verbs: [get, list, watch]
   - apiGroups: [holdfast.dev]
-    resources: [holdfastclusters/status, holdfastconfigs/status, holdfastbackups/status]
+    resources: [holdfastclusters/status, holdfastconfigs/status, holdfastbackups/status, holdfastaccesses/status]
     verbs: [patch, update]
   - apiGroups: [apps]
     resources: [statefulsets]
@@ -184,14 +184,22 @@ rules:
   - apiGroups: [""]
     resources: [services]
     verbs: [get, create, patch]
-  # A cluster's keys Secret is created once and never updated. Secrets that HoldfastConfigs refer to are read by name
-  # and polled, not watched, so a change is picked up within a minute.
+  # Secrets are updated only for clusters with `spec.security`: certificates and the admin token. Secrets that other
+  # resources refer to are read by name and polled, not watched, so a change is picked up within a minute.
   - apiGroups: [""]
     resources: [secrets]
-    verbs: [get, create]
+    verbs: [get, create, update]
+  # The operator writes only the ConfigMaps that give pods the CA and the endpoint of a secured cluster.
   - apiGroups: [""]
     resources: [configmaps]
+    verbs: [get, list, watch, create, update, delete]
+  # A tenant is identified by the UID of its namespace.
+  - apiGroups: [""]
+    resources: [namespaces]
     verbs: [get, list, watch]
+  - apiGroups: [cert-manager.io]
+    resources: [certificates]
+    verbs: [get, create, patch, delete]
   - apiGroups: [batch]
     resources: [jobs]
     verbs: [get, list, watch, create, delete]
@@ -253,7 +261,7 @@ metadata:
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
   - apiGroups: [holdfast.dev]
-    resources: [holdfastclusters, holdfastclusters/scale, holdfastconfigs, holdfastbackups]
+    resources: [holdfastclusters, holdfastclusters/scale, holdfastconfigs, holdfastbackups, holdfastaccesses]
     verbs: [get, list, watch]
 
 ---
@@ -273,7 +281,7 @@ metadata:
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
   - apiGroups: [holdfast.dev]
-    resources: [holdfastclusters, holdfastclusters/scale, holdfastconfigs, holdfastbackups]
+    resources: [holdfastclusters, holdfastclusters/scale, holdfastconfigs, holdfastbackups, holdfastaccesses]
     verbs: [create, patch, update, delete, deletecollection]
 
 ---
@@ -567,8 +575,39 @@ spec:
           annotations:
             summary: "The disk of the leader {{ $labels.namespace }}/{{ $labels.pod }} is full."
             description: "Writes that add data are rejected. Delete keys or increase `spec.storage.size`."
+        - alert: HoldfastCertificateExpiring
+          expr: holdfast_tls_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+          for: 15m
+          labels:
+            severity: warning
+          annotations:
+            summary: "The {{ $labels.certificate }} certificate of {{ $labels.namespace }}/{{ $labels.pod }} expires within 14 days."
+            description: "Clients and members cannot connect after that. Check that the operator runs, and renew the certificate if it is your own."
+        - alert: HoldfastCertificateUnusable
+          expr: holdfast_tls_reload_failed == 1
+          for: 15m
+          labels:
+            severity: warning
+          annotations:
+            summary: "{{ $labels.namespace }}/{{ $labels.pod }} cannot load its new TLS files."
+            description: "The member keeps using the previous ones, but would not start again. Its log names the file and the cause."
+        - alert: HoldfastAuditLinesDropped
+          expr: increase(holdfast_audit_lines_dropped_total[10m]) > 0
+          labels:
+            severity: warning
+          annotations:
+            summary: "{{ $labels.namespace }}/{{ $labels.pod }} has dropped audit lines."
+            description: "The audit log is written faster than it is collected, and is incomplete. Check the log pipeline of the Kubernetes node."
     - name: holdfast-clusters
       rules:
+        - alert: HoldfastClusterOpen
+          expr: holdfast_cluster_secured == 0
+          for: 1h
+          labels:
+            severity: warning
+          annotations:
+            summary: "Cluster {{ $labels.namespace }}/{{ $labels.cluster }} is not secured."
+            description: "Its `Secured` condition has the cause. Unless `spec.security.mode` is `Enforced`, any client can read and write every key and acquire every lock."
         - alert: HoldfastQuorumLost
           expr: holdfast_cluster_quorum_margin < 0
           for: 1m
@@ -590,7 +629,7 @@ spec:
             description: "`kubectl holdfast status` shows which member is unhealthy and why."
         - alert: HoldfastNeedsSomebody
           expr: >-
-            holdfast_operator_holds{guard=~"InvalidSpec|OwnedByOtherOperator|KeysMissing|ForeignData|AllDataLost|QuorumLost|UpdateStalled|ManualRepair|ClaimTerminating|VolumeExpansion|RestoreFailed|PodBlocked|ApplyFailed"}
+            holdfast_operator_holds{guard=~"InvalidSpec|OwnedByOtherOperator|KeysMissing|ForeignData|AllDataLost|QuorumLost|UpdateStalled|ManualRepair|ClaimTerminating|VolumeExpansion|RestoreFailed|PodBlocked|ApplyFailed|ImageTooOld|CertificateUnavailable|SecurityRequired"}
             > 0
           for: 15m
           labels:

@@ -44,6 +44,9 @@ spec:
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
+    - jsonPath: .status.conditions[?(@.type=="Secured")].status
+      name: Secured
+      type: string
     name: v1alpha1
     schema:
       openAPIV3Schema:
@@ -385,6 +388,221 @@ spec:
                     maxItems: 32
                     type: array
                 type: object
+              security:
+                description: |-
+                  TLS, authentication and authorization. If omitted, the cluster is open:
+                  any client that reaches it can read and change everything. Adding or removing it, or
+                  changing its mode, restarts the members one at a time.
+                nullable: true
+                properties:
+                  clientCA:
+                    description: CA bundle for client certificates. If omitted, they are not accepted.
+                    nullable: true
+                    properties:
+                      configMapName:
+                        description: Name of the ConfigMap.
+                        maxLength: 253
+                        nullable: true
+                        pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                        type: string
+                      key:
+                        default: ca.crt
+                        description: Entry that holds the certificates, in PEM.
+                        pattern: ^[-._a-zA-Z0-9]{1,253}$
+                        type: string
+                      secretName:
+                        description: Name of the Secret.
+                        maxLength: 253
+                        nullable: true
+                        pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                        type: string
+                    type: object
+                    x-kubernetes-validations:
+                    - message: exactly one of configMapName and secretName must be set
+                      rule: has(self.configMapName) != has(self.secretName)
+                  issuers:
+                    default: []
+                    description: OIDC issuers whose tokens are accepted, besides ServiceAccount tokens.
+                    items:
+                      description: An OIDC issuer.
+                      properties:
+                        audience:
+                          description: Audience that its tokens must have.
+                          maxLength: 253
+                          minLength: 1
+                          type: string
+                        ca:
+                          description: CA bundle of the issuer's HTTPS server, in PEM.
+                          maxLength: 16384
+                          minLength: 1
+                          nullable: true
+                          type: string
+                        groupsClaim:
+                          description: Claim that lists the groups of the subject.
+                          maxLength: 253
+                          minLength: 1
+                          nullable: true
+                          type: string
+                        name:
+                          description: Local name, as in the subjects `oidc:NAME/SUB` and `group:NAME/GROUP`.
+                          maxLength: 63
+                          pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                          type: string
+                        url:
+                          description: HTTPS URL of the issuer, exactly as in the `iss` claim.
+                          maxLength: 1024
+                          pattern: ^https://[^\s?#@]+$
+                          type: string
+                      required:
+                      - audience
+                      - name
+                      - url
+                      type: object
+                    maxItems: 16
+                    type: array
+                    x-kubernetes-list-map-keys:
+                    - name
+                    x-kubernetes-list-type: map
+                  mode:
+                    description: |-
+                      `Enforced` requires TLS and denies every request that no binding allows.
+                      `Permissive` also accepts plain HTTP and only reports what it would deny; it
+                      is for migrating the clients of an open cluster, and protects no data.
+                    enum:
+                    - Permissive
+                    - Enforced
+                    type: string
+                  outageGraceHours:
+                    default: 24
+                    description: |-
+                      Hours for which ServiceAccount tokens stay valid while the Kubernetes API is
+                      down and cannot renew them. 0 turns that off.
+                    format: int32
+                    maximum: 168.0
+                    minimum: 0.0
+                    type: integer
+                  tenantQuota:
+                    description: Quota of each tenant. Omitted fields have the defaults of the members.
+                    nullable: true
+                    properties:
+                      bytes:
+                        description: Total size of the current keys and values, in bytes.
+                        format: int64
+                        minimum: 0.0
+                        nullable: true
+                        type: integer
+                      claims:
+                        description: Number of claims and lock delays.
+                        format: int64
+                        minimum: 0.0
+                        nullable: true
+                        type: integer
+                      keys:
+                        description: Number of keys.
+                        format: int64
+                        minimum: 0.0
+                        nullable: true
+                        type: integer
+                      sessions:
+                        description: Number of sessions.
+                        format: int64
+                        minimum: 0.0
+                        nullable: true
+                        type: integer
+                      writeBytesPerSecond:
+                        description: Bytes written per second on each member.
+                        format: int64
+                        minimum: 1.0
+                        nullable: true
+                        type: integer
+                      writesPerSecond:
+                        description: Writes per second on each member.
+                        format: int64
+                        minimum: 1.0
+                        nullable: true
+                        type: integer
+                    type: object
+                  tenants:
+                    default: []
+                    description: |-
+                      Kubernetes namespaces whose ServiceAccounts get the role `user` in the
+                      Holdfast namespace of the same name, or `["*"]` for all that the operator
+                      watches.
+                    items:
+                      maxLength: 63
+                      pattern: ^(\*|[a-z0-9]([-a-z0-9]*[a-z0-9])?)$
+                      type: string
+                    maxItems: 1000
+                    type: array
+                  tls:
+                    default:
+                      caOverlapHours: 168
+                      extraNames: []
+                    description: The members' certificate. By default the operator issues it from its own CA.
+                    properties:
+                      caOverlapHours:
+                        default: 168
+                        description: |-
+                          Hours for which a new CA is trusted before the members serve a certificate
+                          from it. An application that reads the CA only once must restart within this
+                          time. The overlap lasts at least two minutes, and at most half of the
+                          remaining life of the old certificate.
+                        format: int32
+                        maximum: 8760.0
+                        minimum: 0.0
+                        type: integer
+                      extraNames:
+                        default: []
+                        description: |-
+                          Additional DNS names or IP addresses of the certificate, such as that of a
+                          load balancer.
+                        items:
+                          maxLength: 253
+                          minLength: 1
+                          type: string
+                        maxItems: 32
+                        type: array
+                      issuerRef:
+                        description: A cert-manager issuer. It must provide `ca.crt`, as CA and Vault issuers do.
+                        nullable: true
+                        properties:
+                          group:
+                            description: API group of the issuer. Defaults to `cert-manager.io`.
+                            maxLength: 253
+                            minLength: 1
+                            nullable: true
+                            type: string
+                          kind:
+                            description: Kind of the issuer, such as `ClusterIssuer`. Defaults to `Issuer`.
+                            maxLength: 63
+                            minLength: 1
+                            nullable: true
+                            type: string
+                          name:
+                            description: Name of the issuer.
+                            maxLength: 253
+                            minLength: 1
+                            type: string
+                        required:
+                        - name
+                        type: object
+                      secretName:
+                        description: |-
+                          A Secret with `tls.crt`, `tls.key` and `ca.crt`. The certificate must have
+                          the name `NAME.NAMESPACE.svc`, and allow server and client authentication.
+                        maxLength: 253
+                        nullable: true
+                        pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                        type: string
+                    type: object
+                    x-kubernetes-validations:
+                    - message: at most one of secretName and issuerRef may be set
+                      rule: '!(has(self.secretName) && has(self.issuerRef))'
+                    - message: extraNames cannot be added to the certificate in secretName
+                      rule: '!has(self.secretName) || !has(self.extraNames) || size(self.extraNames) == 0'
+                required:
+                - mode
+                type: object
               service:
                 default:
                   annotations: {}
@@ -602,11 +820,19 @@ spec:
                   - `MultipleMembersDown` (False): More than one voter is unhealthy, so the
                     operator deletes no data.
 
-                  `Secured`: Always False in this release, because clients are not
-                  authenticated.
+                  `Secured`: All members require TLS and enforce the policy.
+                  - `Enforced` (True): They do.
                   - `ClientsOpen` (False): Members authenticate each other and admin requests
                     need a token, but clients are not authenticated and only gossip is
-                    encrypted. Restrict port 7700 with a NetworkPolicy.
+                    encrypted. Set `spec.security`.
+                  - `Permissive` (False): A member does not enforce the policy.
+                  - `ReplacingAdminToken` (False): The admin token from the time when the
+                    cluster was open is still valid.
+                  - `IssuerUnreadable` (False): The members lack the keys that sign
+                    ServiceAccount tokens.
+                  - `CertificateExpiring` (False): The members' certificate expires within 14
+                    days.
+                  - `NotObserved` (Unknown): No member reports its mode.
                   - `KeysMissing` (False): The Secret `NAME-keys` is missing or lacks a key.
 
                   `Paused`: The operator makes no changes to the cluster.
@@ -1031,6 +1257,12 @@ spec:
                               the cause.
                             - `RestoreFailed`: The backup could not be restored. Check the log of the
                               restore Job, then delete the Job to retry.
+                            - `ImageTooOld`: The members' image does not support `spec.security`. Set a
+                              newer `spec.image`.
+                            - `CertificateUnavailable`: The source in `spec.security.tls` has no usable
+                              certificate. Running members keep the one that they have.
+                            - `SecurityRequired`: The operator creates no open clusters. Set
+                              `spec.security`.
 
                             Guards under which the operator waits:
                             - `Paused`: `spec.paused` is set.
@@ -1047,6 +1279,8 @@ spec:
                               permanently gone, delete its Node object.
                             - `EarlierResource`: A StatefulSet of this name is still being deleted, or
                               was left by an earlier resource.
+                            - `Securing`: A certificate, the issuer keys, the bindings or the trust
+                              ConfigMaps are not in place yet, or the admin token is being replaced.
                           type: string
                         reason:
                           description: Cause of the block and, where there is one, the remedy.
@@ -1101,6 +1335,76 @@ spec:
                 description: Current replica count of the StatefulSet.
                 format: int32
                 type: integer
+              security:
+                description: State of TLS and of the access mode. Absent for an open cluster.
+                nullable: true
+                properties:
+                  adminTokenReplacement:
+                    description: A step in replacing the admin token.
+                    enum:
+                    - Pending
+                    - Adding
+                    - Removing
+                    nullable: true
+                    type: string
+                  beganOpen:
+                    default: false
+                    description: |-
+                      True if the cluster has been open. Its trust ConfigMaps then name no
+                      Holdfast namespace, so that clients keep the one that they use.
+                    type: boolean
+                  caFingerprints:
+                    default: []
+                    description: SHA-256 fingerprints of the CAs that members and clients must trust.
+                    items:
+                      type: string
+                    maxItems: 64
+                    type: array
+                  caRotation:
+                    description: The CA rotation in progress.
+                    nullable: true
+                    properties:
+                      overlapEnds:
+                        description: End of the overlap. Set during `TrustBoth`, once all members have confirmed it.
+                        format: date-time
+                        nullable: true
+                        type: string
+                      step:
+                        description: |-
+                          `TrustBoth`: members and clients learn the new CA. `ServeNew`: the members
+                          switch to a certificate from it. `DropOld`: they stop trusting the old CA.
+                          Every member confirms a step before the next one starts.
+                        enum:
+                        - TrustBoth
+                        - ServeNew
+                        - DropOld
+                        type: string
+                    required:
+                    - step
+                    type: object
+                  certificateExpiry:
+                    description: Time at which the members' certificate expires.
+                    format: date-time
+                    nullable: true
+                    type: string
+                  mode:
+                    description: Access mode of a secured cluster. An open cluster has none.
+                    enum:
+                    - Permissive
+                    - Enforced
+                    nullable: true
+                    type: string
+                  provisioned:
+                    default: false
+                    description: |-
+                      True once the issuer keys, bindings and trust ConfigMaps have first been in
+                      place.
+                    type: boolean
+                  servesTls:
+                    default: false
+                    description: True if every member serves TLS.
+                    type: boolean
+                type: object
               selector:
                 description: Label selector of the pods, for the scale subresource.
                 nullable: true
