@@ -20,11 +20,11 @@ pub(super) struct BenchOptions {
     #[arg(long, value_delimiter = ',', default_values_t = [1, 16, 64, 256])]
     pub(super) clients: Vec<usize>,
     /// Duration of each measurement
-    #[arg(long, default_value_t = 10)]
-    pub(super) seconds: u64,
+    #[arg(long, default_value = "10", value_parser = parse_seconds)]
+    seconds: Duration,
     /// Duration of the load before each measurement
-    #[arg(long, default_value_t = 2)]
-    pub(super) warmup_seconds: u64,
+    #[arg(long, default_value = "2", value_parser = parse_seconds)]
+    warmup_seconds: Duration,
     /// Repetitions of each scenario; the systems alternate in order
     #[arg(long, default_value_t = 3)]
     pub(super) repeats: usize,
@@ -52,6 +52,10 @@ pub(super) struct BenchOptions {
     /// Print every run and the medians as JSON
     #[arg(long)]
     pub(super) json: bool,
+}
+
+fn parse_seconds(text: &str) -> anyhow::Result<Duration> {
+    Ok(Duration::try_from_secs_f64(text.parse()?)?)
 }
 
 /// The nodes that the clients connect to.
@@ -106,11 +110,11 @@ impl BenchOptions {
         clients.iter().flat_map(|number| self.target.iter().map(|target| (*number, *target))).collect()
     }
 
-    pub(super) fn measured(&self) -> Duration {
-        Duration::from_secs(self.seconds)
+    pub(super) const fn measured(&self) -> Duration {
+        self.seconds
     }
 
-    pub(super) fn warmup(&self) -> Duration {
-        Duration::from_secs(self.warmup_seconds)
+    pub(super) const fn warmup(&self) -> Duration {
+        self.warmup_seconds
     }
 }
