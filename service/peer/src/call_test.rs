@@ -279,11 +279,16 @@ async fn every_refusal_reaches_the_dialer_with_its_reason() {
 }
 
 #[tokio::test]
-async fn a_probe_learns_the_version_of_the_peer_and_a_removal() {
+async fn a_probe_learns_the_version_of_the_peer_and_a_removal_without_breaking_calls() {
     let node = TestNode::start(id(2)).await;
     let address = node.address.to_string();
     let (pool, _) = pool(id(1));
+    let peer = pool.peer(id(2), &address);
+    let forwarded = start(&peer, CallChannel::Append, WAIT, "forwarded");
+    start(&peer, CallChannel::Append, ECHO, "").response().await.unwrap();
     pool.probe(id(2), &address).await;
+    node.service.gate.add_permits(1);
+    assert_eq!(forwarded.response().await.unwrap(), "forwarded");
     assert_eq!(pool.software_of(id(2)).as_deref(), Some(SOFTWARE));
     assert!(pool.removed().now_or_never().is_none(), "it was taken for a member");
     *node.service.refuse.lock().unwrap() = Some(HandshakeRejection::Removed);

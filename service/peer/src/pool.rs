@@ -201,11 +201,11 @@ impl PeerPool {
     }
 
     /// Performs a handshake and disconnects, to learn whether the peer still considers this node a
-    /// member; see [`PeerPool::removed`]. A leader must not call this, because it displaces the
-    /// append connection.
+    /// member; see [`PeerPool::removed`]. It displaces the snapshot connection, which only a
+    /// leader uses, so a leader must not call this.
     pub async fn probe(&self, id: NodeId, address: &str) {
         let dialer = Dialer { shared: Arc::clone(&self.shared), peer: id, address: address.into() };
-        let dialed = self.shared.stop.run_until_cancelled(dialer.dial(Channel::Append)).await;
+        let dialed = self.shared.stop.run_until_cancelled(dialer.dial(Channel::Snapshot)).await;
         if let Some(Err(error)) = dialed {
             tracing::debug!(
                 peer = %id,

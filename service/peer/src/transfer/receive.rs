@@ -95,7 +95,11 @@ where
 {
     let stop = stop.child_token();
     let begin = stop.run_until_cancelled(read_begin(&mut link.reader, idle_max)).await;
-    let TransferManifest { header, files } = begin.ok_or(ReceiveError::Stopped)??;
+    let TransferManifest { header, files } = match begin.ok_or(ReceiveError::Stopped)? {
+        // A probe disconnects after the handshake.
+        Err(ReceiveError::Broken(FrameError::Closed)) => return Ok(()),
+        begin => begin?,
+    };
     let begun = with_keepalives(&mut link.writer, service.snapshot_begin(from, &header, &files, &stop)).await;
     let dir = begun.map_err(ReceiveError::Rejected)?;
     if let Err(error) = receive_files(service, link, &files, &dir, idle_max, &stop).await {
