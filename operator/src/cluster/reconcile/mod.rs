@@ -52,7 +52,7 @@ const TEXT_WRITE_INTERVAL: Duration = Duration::from_secs(10);
 const REQUEUE_UNMANAGED: Duration = Duration::from_secs(300);
 /// How long the status omits the fields that an outdated CRD has pruned. With them it would always differ from
 /// the stored status, and every reconcile would write it.
-const PRUNED_RETRY: Duration = Duration::from_secs(300);
+const PRUNED_RETRY: Duration = Duration::from_secs(30);
 
 /// Failure of a reconcile.
 #[derive(Debug, thiserror::Error)]
