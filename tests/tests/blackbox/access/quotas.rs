@@ -60,13 +60,13 @@ async fn a_tenant_that_floods_a_node_is_rejected_and_nobody_loses_a_lease() -> R
         user.call("PUT", "locks/held/claims/held", json!({ "session": name }), 201).await?;
     }
 
-    // More requests at once than the account's share of the node.
+    // More requests at once than the share of the account, but fewer connections than one address may open at once.
     let mut flood = JoinSet::new();
-    for _ in 0..soak::amount(140, 600) {
+    for _ in 0..soak::amount(140, 240) {
         let noisy = noisy.clone();
         flood.spawn(async move {
             let mut statuses = BTreeSet::new();
-            for _ in 0..soak::amount(2, 60) {
+            for _ in 0..soak::amount(2, 100) {
                 statuses.insert(send(noisy.request("PUT", "config/key", json!("x"))).await?.status.as_u16());
             }
             anyhow::Ok(statuses)
