@@ -7,10 +7,12 @@
 //! | `namespaces`, `sessions`, `config`, `cluster` | request and response bodies, one module per resource |
 //! | `claims`, `locks`, `lock_sets`, `elections` | request and response bodies for locks and elections |
 //! | `watch` | the events of watches |
+//! | `access` | roles, bindings and the other policy records, and the rights of a caller |
 //! | `gossip` | node status as reported by gossip |
 //! | `client` (feature `client`) | an async client with failover, retries, lock guards and watches |
 //! | `duration`, `log_level`, `text` | parsing of durations, log levels and text files for command-line tools |
 //!
+//! The feature `tls` adds `https://` endpoints to the client.
 //! The feature `schema` adds JSON schemas for the types, from which the OpenAPI document is generated.
 //!
 //! The server rejects unknown fields in request bodies. Responses may gain new fields, so clients must ignore
@@ -34,6 +36,7 @@ pub mod config;
 
 pub mod watch;
 
+pub mod access;
 pub mod cluster;
 pub mod gossip;
 
@@ -55,6 +58,6 @@ pub mod draft;
 pub use error::{Applied, ErrorCode, Problem};
 
 // Makes rustdoc compile the examples of the client guide.
-#[cfg(all(doctest, feature = "client"))]
+#[cfg(all(doctest, feature = "tls"))]
 #[doc = include_str!("../../../docs/client.md")]
 struct ClientGuide;

@@ -3,9 +3,10 @@
 //! The bookkeeping is `core::deadlines`, which knows no clock. This module gives it one (monotonic), feeds it every event in
 //! order, and turns what is due into entries. Only such an entry ends a session; nothing here does.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use holdfast_core::access::{Denial, Requester};
 use holdfast_core::deadlines::{Deadlines, Renewal};
 use holdfast_core::domain::{Change, ClaimRef, ClaimView, Command, Event, Expire, SessionState, WaitRef};
 use holdfast_core::{LeaderId, Revision, SessionId};
@@ -15,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
+use crate::lock;
 use crate::waits::Waits;
 use crate::watch::Feed;
 
@@ -86,6 +88,8 @@ pub struct Renewed {
 pub(crate) enum KeepaliveError {
     /// The session is over, or was never seen.
     Gone(Option<SessionState>),
+    /// The requester may not renew the session.
+    Denied(Box<Denial>),
     /// This node cannot confirm that it is the leader.
     Read(ReadError),
 }
@@ -110,7 +114,7 @@ impl Leases {
     }
 
     fn current(&self) -> MutexGuard<'_, Current> {
-        self.inner.current.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.inner.current)
     }
 
     /// Returns the time that a session has left, if this node is the leader.
@@ -221,6 +225,7 @@ impl Leases {
     pub(crate) async fn keepalive(
         &self,
         handle: &Handle,
+        requester: &Requester,
         session: &SessionId,
         received_at_ms: u64,
         may_wait_for_disk: bool,
@@ -236,9 +241,15 @@ impl Leases {
             };
             // A follower may have applied more than this node, and shown that to a client.
             let is_current = handle.wait_applied_for(committed, APPLY_TIMEOUT).await;
-            let (state, claims, revision) = handle.read(|view| {
-                Ok((view.session(session)?, view.session_claims(session)?, view.meta()?.revision))
-            })?;
+            let read = handle.read(|view| {
+                if requester.is_enforced
+                    && let Err(denial) = view.check_renewal(&handle.policy(), requester, session)?
+                {
+                    return Ok(Err(KeepaliveError::Denied(Box::new(denial))));
+                }
+                Ok(Ok((view.session(session)?, view.session_claims(session)?, view.meta()?.revision)))
+            });
+            let (state, claims, revision) = read??;
             if !matches!(state, Some(SessionState::Live(_))) {
                 return Err(KeepaliveError::Gone(state));
             }

@@ -2,7 +2,7 @@
 //!
 //! [`Node`] starts and stops it. Front ends call its [`Service`](service::Service), and depend on no crate below this one.
 
-mod audit;
+pub mod audit;
 pub mod auth;
 pub mod backup;
 mod compaction;
@@ -17,4 +17,11 @@ pub mod service;
 mod waits;
 pub mod watch;
 
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
 pub use node::{ListenError, Node, PeerListeners, data_refused, listen};
+
+/// Locks a mutex, even a poisoned one: a panic stops the node, which must still be able to shut down.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

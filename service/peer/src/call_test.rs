@@ -279,11 +279,16 @@ async fn every_refusal_reaches_the_dialer_with_its_reason() {
 }
 
 #[tokio::test]
-async fn a_probe_learns_the_version_of_the_peer_and_a_removal() {
+async fn a_probe_learns_the_version_of_the_peer_and_a_removal_without_breaking_calls() {
     let node = TestNode::start(id(2)).await;
     let address = node.address.to_string();
     let (pool, _) = pool(id(1));
+    let peer = pool.peer(id(2), &address);
+    let forwarded = start(&peer, CallChannel::Append, WAIT, "forwarded");
+    start(&peer, CallChannel::Append, ECHO, "").response().await.unwrap();
     pool.probe(id(2), &address).await;
+    node.service.gate.add_permits(1);
+    assert_eq!(forwarded.response().await.unwrap(), "forwarded");
     assert_eq!(pool.software_of(id(2)).as_deref(), Some(SOFTWARE));
     assert!(pool.removed().now_or_never().is_none(), "it was taken for a member");
     *node.service.refuse.lock().unwrap() = Some(HandshakeRejection::Removed);
@@ -303,7 +308,7 @@ async fn a_dialer_of_the_wrong_node_or_cluster_learns_the_actual_one() {
     assert_eq!(rejection_of(wrong_node), HandshakeRejection::WrongNode { actual: id(2) });
     pool.close().await;
 
-    let identity = PeerIdentity { node: id(1), software: "0.1.0".to_owned(), keys: None };
+    let identity = PeerIdentity { node: id(1), software: "0.1.0".to_owned(), keys: None, tls: None };
     let pool = PeerPool::new(identity, Arc::<PeerMetrics>::default());
     let outsider = pool.peer(id(2), &node.address.to_string());
     let no_cluster = echo(&outsider, CallChannel::Append).await;

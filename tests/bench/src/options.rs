@@ -20,11 +20,11 @@ pub(super) struct BenchOptions {
     #[arg(long, value_delimiter = ',', default_values_t = [1, 16, 64, 256])]
     pub(super) clients: Vec<usize>,
     /// Duration of each measurement
-    #[arg(long, default_value_t = 10)]
-    pub(super) seconds: u64,
+    #[arg(long, default_value = "10", value_parser = parse_seconds)]
+    seconds: Duration,
     /// Duration of the load before each measurement
-    #[arg(long, default_value_t = 2)]
-    pub(super) warmup_seconds: u64,
+    #[arg(long, default_value = "2", value_parser = parse_seconds)]
+    warmup_seconds: Duration,
     /// Repetitions of each scenario; the systems alternate in order
     #[arg(long, default_value_t = 3)]
     pub(super) repeats: usize,
@@ -34,9 +34,12 @@ pub(super) struct BenchOptions {
     /// Keys written by `million`
     #[arg(long, default_value_t = 1_000_000)]
     pub(super) keys: usize,
-    /// The nodes that the clients connect to
-    #[arg(long, value_enum, default_value_t = TargetNodes::Leader)]
-    pub(super) target: TargetNodes,
+    /// The nodes that the clients connect to; several are measured in turn on the same cluster
+    #[arg(long, value_enum, value_delimiter = ',', default_values_t = [TargetNodes::Leader])]
+    pub(super) target: Vec<TargetNodes>,
+    /// The clusters to measure; `enforced` applies to put, get, mixed, lock-cycle and flood
+    #[arg(long, value_enum, value_delimiter = ',', default_values_t = [AccessControl::Open, AccessControl::Enforced])]
+    pub(super) access: Vec<AccessControl>,
     /// The systems to measure
     #[arg(long, value_enum, value_delimiter = ',', default_values_t = [SystemKind::Holdfast, SystemKind::Etcd])]
     pub(super) systems: Vec<SystemKind>,
@@ -51,6 +54,10 @@ pub(super) struct BenchOptions {
     pub(super) json: bool,
 }
 
+fn parse_seconds(text: &str) -> anyhow::Result<Duration> {
+    Ok(Duration::try_from_secs_f64(text.parse()?)?)
+}
+
 /// The nodes that the clients connect to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum TargetNodes {
@@ -58,6 +65,25 @@ pub(super) enum TargetNodes {
     Leader,
     /// All nodes in turn, as behind a load balancer.
     All,
+}
+
+impl TargetNodes {
+    /// Returns the name of a case whose clients connect to these nodes.
+    pub(super) fn name_case(self, case: &str) -> String {
+        match self {
+            Self::Leader => case.to_owned(),
+            Self::All => format!("{case}, all nodes"),
+        }
+    }
+}
+
+/// The security of a cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(super) enum AccessControl {
+    /// No TLS and no authentication.
+    Open,
+    /// TLS for clients, mutual TLS between nodes, and a token and a role for each request.
+    Enforced,
 }
 
 /// A system to measure.
@@ -79,11 +105,16 @@ impl SystemKind {
 }
 
 impl BenchOptions {
-    pub(super) fn measured(&self) -> Duration {
-        Duration::from_secs(self.seconds)
+    /// Returns each number of clients with each target.
+    pub(super) fn loads(&self, clients: &[usize]) -> Vec<(usize, TargetNodes)> {
+        clients.iter().flat_map(|number| self.target.iter().map(|target| (*number, *target))).collect()
     }
 
-    pub(super) fn warmup(&self) -> Duration {
-        Duration::from_secs(self.warmup_seconds)
+    pub(super) const fn measured(&self) -> Duration {
+        self.seconds
+    }
+
+    pub(super) const fn warmup(&self) -> Duration {
+        self.warmup_seconds
     }
 }

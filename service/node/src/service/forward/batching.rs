@@ -4,7 +4,7 @@
 //! and a keepalive never waits for a write.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,7 +13,9 @@ use holdfast_raft::{ForwardError, Handle};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use crate::service::forward::{BatchResults, ForwardedCall, ResponseChunk, encode};
+use crate::lock;
+use crate::service::forward::{BatchResults, ForwardedCall, ResponseChunk, encode, encode_operation};
+use crate::service::read::{FollowerReadIndex, ReadIndex};
 use crate::service::route::ATTEMPT_TIMEOUT;
 
 /// Operations in one batch.
@@ -83,10 +85,6 @@ pub(super) struct LeaderLink {
     unsupported_until: Mutex<Option<Instant>>,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl LeaderLink {
     pub(super) fn new(raft: Handle, leader: NodeId, term: u64) -> Self {
         Self { raft, leader, term, lanes: Default::default(), unsupported_until: Mutex::default() }
@@ -128,8 +126,12 @@ impl LeaderLink {
             let (mut operations, request_ids, results): (Vec<_>, Vec<_>, Vec<_>) =
                 self.take_batch(lane).into_iter().collect();
             let is_shared = lane == Lane::ReadIndex;
-            if is_shared {
-                operations.truncate(1);
+            if is_shared && !operations.is_empty() {
+                // The vote must be read after the batch is closed.
+                operations = vec![match self.raft.last_vote() {
+                    Some((follower, vote)) => encode_operation(&FollowerReadIndex { follower, vote }),
+                    None => encode_operation(&ReadIndex),
+                }];
             }
             if !operations.is_empty() {
                 let response = self

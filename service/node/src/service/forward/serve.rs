@@ -1,14 +1,16 @@
 //! The leader's side of forwarding: executes a batch, and sends its results in chunks that fit a frame.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesOrdered;
+use holdfast_core::access::Requester;
 use holdfast_raft::ForwardHandler;
 use tokio_util::task::AbortOnDropHandle;
 
+use crate::lock;
 use crate::service::forward::{
     BatchResults, ForwardedCall, Lane, Operation, ResponseChunk, dispatch, encode,
 };
@@ -35,14 +37,14 @@ impl Remainders {
                 tokio::time::sleep(ATTEMPT_TIMEOUT).await;
                 remainders.take(id);
             }));
-            self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(id, (response, expiry));
+            lock(&self.0).insert(id, (response, expiry));
             id
         });
         ResponseChunk { bytes, remainder }
     }
 
     pub(super) fn take(&self, id: u64) -> Option<Bytes> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).remove(&id).map(|(bytes, _)| bytes)
+        lock(&self.0).remove(&id).map(|(bytes, _)| bytes)
     }
 }
 
@@ -78,9 +80,12 @@ impl Service {
 }
 
 /// Decodes and executes one operation, and encodes its result. A forwarded operation is never forwarded again.
-pub(super) async fn execute<O: Operation>(leader: &Service, body: &[u8]) -> Bytes {
+pub(super) async fn execute<O: Operation>(leader: &Service, requester: Requester, body: &[u8]) -> Bytes {
     let result: Result<O::Output> = async {
         let operation: O = postcard::from_bytes(body).map_err(|_| ServiceError::Unsupported)?;
+        if !O::NEEDS_LEADER {
+            return operation.execute(leader, &requester).await;
+        }
         if operation.lane() != Lane::Admin {
             leader.check_open()?;
         }
@@ -90,7 +95,7 @@ pub(super) async fn execute<O: Operation>(leader: &Service, body: &[u8]) -> Byte
         if leader.raft.status().leading.is_none() {
             return Err(ServiceError::not_leading());
         }
-        leader.until_isolated(operation.effect(), operation.execute(leader)).await
+        leader.until_isolated(operation.effect(), operation.execute(leader, &requester)).await
     }
     .await;
     encode(&result)
