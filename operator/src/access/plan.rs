@@ -22,7 +22,7 @@ const TENANT_ROLES: [&str; 3] = ["viewer", "user", "owner"];
 /// The roles that apply to the whole cluster.
 const CLUSTER_ROLES: [&str; 3] = ["monitor", "backup", "admin"];
 
-/// What the plan is computed from.
+/// The inputs of the plan.
 pub(super) struct PlanInputs<'a> {
     /// The cluster's Kubernetes namespace.
     pub(super) home: &'a str,

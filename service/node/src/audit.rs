@@ -42,7 +42,7 @@ pub struct Event<'a> {
     pub resource: &'a (dyn fmt::Display + Sync),
 }
 
-/// How a request ended.
+/// The outcome of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome<'a> {
     /// It succeeded, at this revision if it has one.

@@ -1,4 +1,4 @@
-//! What `spec.security` adds: to a member's pod, and as Secrets and a cert-manager Certificate.
+//! Builds the pod settings, Secrets and cert-manager Certificate for `spec.security`.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

@@ -1,4 +1,4 @@
-//! What the members' pods and responses show about security.
+//! The security state of the members, from their pods and responses.
 
 use futures_util::future::join_all;
 use holdfast_api::ErrorCode;

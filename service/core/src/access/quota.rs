@@ -93,7 +93,7 @@ pub struct NamespaceLimits {
     pub claims: u64,
 }
 
-/// What a namespace holds of the amounts that [`NamespaceLimits`] bounds.
+/// A namespace's usage of the amounts that [`NamespaceLimits`] bounds.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NamespaceUsage {
     /// Bytes of current keys and values. A lower bound until the keys from before cluster level 2 are counted.

@@ -78,7 +78,7 @@ fn secured_history(seed: u64) -> History {
     log
 }
 
-/// What the checker derives from earlier entries.
+/// The state that the checker derives from earlier entries.
 #[derive(Default)]
 struct Tenancy {
     /// The binding of each subject: the index of its role, and its namespace.

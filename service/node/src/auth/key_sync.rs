@@ -27,7 +27,7 @@ const REFETCH_PERIOD: Duration = Duration::from_secs(10);
 const RETRY_PAUSE_MIN: Duration = Duration::from_millis(500);
 /// How long a request waits for a fetch.
 const REFETCH_TIMEOUT: Duration = Duration::from_secs(3);
-/// How often the fetchers are compared with the leadership and the policy.
+/// The interval at which the fetchers are reconciled with the leadership and the policy.
 const SUPERVISE_PERIOD: Duration = Duration::from_millis(250);
 
 /// The state of the keys that verify ServiceAccount tokens.
@@ -63,7 +63,7 @@ struct FetchProgress {
     error: Option<String>,
 }
 
-/// Where keys are fetched from. A fetcher is replaced when this changes.
+/// The source of the keys. A fetcher is replaced when this changes.
 #[derive(Clone, PartialEq)]
 enum KeyServer {
     Kubernetes(KubernetesConfig),

@@ -9,7 +9,7 @@ use holdfast_runtime::tls::AccessMode;
 use crate::auth::check_issuer;
 use crate::config::{AccessArgs, ConfigError};
 
-/// Where the kubelet mounts a pod's own token and the API server's CA.
+/// The directory in which the kubelet mounts a pod's own token and the API server's CA.
 const SERVICE_ACCOUNT_DIR: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 const OUTAGE_GRACE_HOURS_DEFAULT: u64 = 24;
 /// One week.

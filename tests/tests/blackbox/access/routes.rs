@@ -1,4 +1,4 @@
-//! What the REST layer does in the secure modes: authentication before everything else, its headers, and its errors.
+//! The REST layer in the secure modes: authentication before everything else, its headers, and its errors.
 
 mod api;
 mod records;

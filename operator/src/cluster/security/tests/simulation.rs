@@ -30,7 +30,7 @@ use crate::members::secret_text;
 /// The TLS record type with which a handshake starts.
 const HANDSHAKE: u8 = 22;
 
-/// What the member has loaded.
+/// The files that the member has loaded.
 #[derive(Clone, Default)]
 pub(super) struct Member {
     mode: Option<SecurityMode>,
