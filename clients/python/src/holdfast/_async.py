@@ -1,0 +1,232 @@
+"""The asyncio client. The blocking client runs this one on a thread of its own."""
+
+import asyncio
+from collections.abc import Iterable, Sequence
+from types import TracebackType
+from typing import Any, Self, Unpack
+
+from ._claim import set_fields
+from ._errors import InvalidRequestError, ProblemError, decoding
+from ._handles import Handle, LockHandle, LockOptions, SessionHandle, claim
+from ._holder import TTL_DEFAULT, Holder, SessionHolder
+from ._settings import ClientOptions, Settings
+from ._stream import Stream
+from ._transport import Transport
+from ._txn import Compare, Delete, Get, Put, TxnResult
+from ._values import Guard, Item, Leader, WatchEvent
+from ._watch import AsyncWatch, config_events, leaders
+from ._wire import Call, decode_value, integer, media_type, query, to_bytes
+from ._write import write
+
+
+class _AsyncHandle(Handle):
+    def __init__(self, holder: Holder) -> None:
+        self._holder = holder
+        self.lost = asyncio.Event()
+        """Set when this stops being held, also by a release."""
+        self._scope: asyncio.Timeout | None = None
+        holder.hold.on_end(self._ended)
+
+    async def acquire(self) -> Self:
+        """Acquires this and starts renewing it. Cancelling the call leaves the queue."""
+        await self._holder.acquire()
+        return self
+
+    async def release(self) -> None:
+        """Releases this. It counts as released from the start of the call, whatever the result."""
+        await self._holder.release()
+
+    def _ended(self) -> None:
+        self.lost.set()
+        if self._scope and not self._scope.expired() and self.reason != "released":
+            self._scope.reschedule(0)
+
+    async def __aenter__(self) -> Self:
+        """Acquires this. A loss cancels the block, which then raises LockLostError."""
+        await self.acquire()
+        self._scope = await asyncio.timeout(None).__aenter__()
+        return self
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        scope, self._scope = self._scope, None
+        try:
+            if scope:
+                await scope.__aexit__(kind, error, trace)
+        except TimeoutError:
+            error = None
+        await self._holder.leave(has_failed=error is not None)
+
+
+class AsyncSession(SessionHandle, _AsyncHandle):
+    """A session, which owns locks and ephemeral keys and renews them together."""
+
+
+class AsyncLock(LockHandle, _AsyncHandle):
+    """One acquisition of a lock, of permits of a semaphore, or of a lock set."""
+
+
+class AsyncLeadership(AsyncLock):
+    """One term as the leader of an election."""
+
+    async def publish(self, value: str | bytes) -> None:
+        """Publishes a value, such as an address, until the leadership ends."""
+        await self._holder.publish(value)
+
+
+class AsyncClient:
+    """A client for one namespace of a cluster. Use it on one event loop.
+
+    Without `endpoints`, settings come from the HOLDFAST_* variables and the pod directory.
+    """
+
+    def __init__(self, endpoints: str | Sequence[str] | None = None, **options: Unpack[ClientOptions]) -> None:
+        self._transport = Transport(Settings(endpoints, options))
+
+    async def close(self) -> None:
+        """Stops all renewals and closes the connections. Locks that were not released expire after their TTL."""
+        await self._transport.pool.close()
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()
+
+    def session(self, ttl: float = TTL_DEFAULT, *, name: str | None = None, lock_delay: float = 0) -> AsyncSession:
+        """Returns a session to acquire. A lock that it loses cannot be granted again for `lock_delay` seconds."""
+        return AsyncSession(SessionHolder(self._transport, ttl, name, lock_delay))
+
+    def lock(self, name: str, *, shared: bool = False, **options: Unpack[LockOptions]) -> AsyncLock:
+        """Returns an exclusive or shared lock to acquire."""
+        return AsyncLock(claim(self._transport, "lock", name, options, mode="shared" if shared else "exclusive"))
+
+    def semaphore(self, name: str, size: int, *, permits: int = 1, **options: Unpack[LockOptions]) -> AsyncLock:
+        """Returns `permits` of a semaphore with `size` permits, to acquire."""
+        return AsyncLock(claim(self._transport, "lock", name, options, mode="permits", permits=permits, of=size))
+
+    def lock_set(
+        self, names: Iterable[str], *, shared: Iterable[str] = (), **options: Unpack[LockOptions]
+    ) -> AsyncLock:
+        """Returns exclusive and shared locks to acquire atomically."""
+        return AsyncLock(claim(self._transport, "lock", None, options, **set_fields(names, shared)))
+
+    def campaign(self, name: str, value: str | bytes | None = None, **options: Unpack[LockOptions]) -> AsyncLeadership:
+        """Returns the leadership of an election to acquire. `value` is published after the grant."""
+        holder = claim(self._transport, "election", name, options)
+        holder.initial_value = value
+        return AsyncLeadership(holder)
+
+    async def leader(self, name: str) -> Leader | None:
+        """Returns the leader of an election, if there is one."""
+        reply = await self._transport.send(Call("GET", self._transport.path("elections", name)))
+        with decoding():
+            view = reply.json()
+            value = decode_value(view["published"]) if view.get("published") else None
+            return Leader(integer(view["leader"]["fencing_token"]), value) if view["leader"] else None
+
+    def observe(self, name: str) -> AsyncWatch[Leader | None]:
+        """Yields the leader of an election now and whenever it or its value changes. Brief states may be skipped."""
+        path = self._transport.path("elections", name, "events")
+        source = leaders(lambda: Stream(self._transport, path, [], {"initial": "state"}), lambda: self.leader(name))
+        return AsyncWatch(self._transport.pool, source)
+
+    async def get(self, key: str, *, at_revision: int | None = None, stale: bool = False) -> Item | None:
+        """Reads a key, or returns None if it does not exist. The read is linearizable unless `stale` is true."""
+        target = self._key(key) + query(at_revision=at_revision, consistency="stale" if stale else None)
+        try:
+            reply = await self._transport.send(Call("GET", target))
+        except ProblemError as error:
+            if error.code == "key-not-found":
+                return None
+            raise
+        with decoding():
+            return Item(key, reply.body, reply.mod_revision, reply.response.headers.get("Content-Type", ""))
+
+    async def items(self, prefix: str = "") -> list[Item]:
+        """Reads all keys with this prefix at one revision, sorted by key."""
+        items: list[Item] = []
+        cursor = None
+        while True:
+            target = self._transport.path("config") + query(prefix=prefix or None, values="true", cursor=cursor)
+            reply = await self._transport.send(Call("GET", target))
+            with decoding():
+                page = reply.json()
+                items += map(Item.from_json, page["items"])
+                if not (cursor := page.get("next_cursor")):
+                    return items
+
+    async def put(
+        self,
+        key: str,
+        value: str | bytes,
+        *,
+        content_type: str | None = None,
+        if_revision: int | None = None,
+        guard: Guard | None = None,
+        session: SessionHandle | None = None,
+        idempotency_key: str | None = None,
+    ) -> int:
+        """Writes a key and returns its new `mod_revision`.
+
+        With `if_revision`, the key must have that `mod_revision`, or not exist if it is 0. With `session`, the key is
+        deleted when the session ends. Pass your own `idempotency_key` to repeat the call after an unknown outcome.
+        """
+        target = self._key(key) + query(session=session.id if session else None)
+        conditions: dict[str, Any] = {"if_revision": if_revision, "guard": guard, "idempotency_key": idempotency_key}
+        call = write("PUT", target, to_bytes(value), content_type or media_type(value), **conditions)
+        reply = await self._transport.send(call)
+        with decoding():
+            return reply.mod_revision
+
+    async def delete(
+        self,
+        key: str,
+        *,
+        if_revision: int | None = None,
+        guard: Guard | None = None,
+        idempotency_key: str | None = None,
+    ) -> None:
+        """Deletes a key, which need not exist. The conditions are those of `put`."""
+        call = write("DELETE", self._key(key), if_revision=if_revision, guard=guard, idempotency_key=idempotency_key)
+        await self._transport.send(call)
+
+    async def txn(
+        self,
+        *,
+        compare: Iterable[Compare] = (),
+        success: Iterable[Put | Delete | Get] = (),
+        failure: Iterable[Put | Delete | Get] = (),
+        guard: Guard | None = None,
+        idempotency_key: str | None = None,
+    ) -> TxnResult:
+        """Atomically runs `success` if all conditions are true, and otherwise `failure`."""
+        body = {
+            "compare": [condition.to_json() for condition in compare],
+            "success": [operation.to_json() for operation in success],
+            "failure": [operation.to_json() for operation in failure],
+        }
+        call = write("POST", self._transport.path("txn"), body, guard=guard, idempotency_key=idempotency_key)
+        reply = await self._transport.send(call)
+        with decoding():
+            return TxnResult.from_json(reply.json())
+
+    def watch(
+        self, *prefixes: str, initial: bool = True, from_revision: int | None = None, after: str | None = None
+    ) -> AsyncWatch[WatchEvent]:
+        """Watches the keys with any of these prefixes, or all keys.
+
+        The watch starts with the current state, or at `from_revision`, or `after` the position of an earlier watch.
+        With none of these and `initial=False`, it starts at the revision at which it connects.
+        """
+        if from_revision is not None and after is not None:
+            raise InvalidRequestError("pass either from_revision or after")
+        start: dict[str, Any] = {"initial": "state"} if initial else {}
+        if from_revision is not None:
+            start = {"from_revision": from_revision}
+        stream = Stream(self._transport, self._transport.path("watch"), list(prefixes), start, after)
+        return AsyncWatch(self._transport.pool, config_events(stream), after)
+
+    def _key(self, key: str) -> str:
+        return self._transport.path("config", *key.split("/"))

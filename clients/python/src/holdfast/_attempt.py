@@ -1,0 +1,112 @@
+"""One HTTP attempt, and the meaning of its failure."""
+
+import asyncio
+import json
+import ssl
+from dataclasses import dataclass
+from typing import Any
+
+import httpx
+
+from . import _clock
+from ._errors import HoldfastError, InvalidRequestError, ProtocolError, UnreachableError, from_problem
+from ._pool import Pool
+from ._settings import Settings
+from ._wire import BODY_BYTES_MAX, Call, Reply, millis, to_bytes
+
+NETWORK_ERRORS = (httpx.HTTPError, OSError)
+_CONNECT_TIMEOUT = 2.0
+
+
+@dataclass
+class Failure:
+    error: HoldfastError
+    is_final: bool = False
+    is_uncertain: bool = False
+    """Whether the attempt may have been applied."""
+    is_tls_fault: bool = False
+    is_throttled: bool = False
+    """Whether the node is healthy, and wants the client to slow down."""
+    retry_after: float = 0
+
+
+async def attempt(settings: Settings, pool: Pool, call: Call, endpoint: int, wait: float) -> Reply | Failure:
+    """Sends the request once. `wait` is what remains of the call's wait."""
+    try:
+        request = _request(settings, call, settings.endpoints[endpoint], wait)
+    except (httpx.InvalidURL, TypeError, ValueError) as error:
+        return Failure(InvalidRequestError(str(error)), is_final=True)
+    context = settings.tls.context()
+    connection = pool.take(endpoint, context)
+    is_usable = False
+    try:
+        async with asyncio.timeout((call.attempt_timeout or settings.attempt_timeout) + wait):
+            sent_at = _clock.now()
+            response = await connection.handle_async_request(request)
+            is_open = call.is_stream and response.status_code == 200
+            body = b"" if is_open else await _read(response)
+        is_usable = True
+    except NETWORK_ERRORS as error:
+        is_unsent = isinstance(error, httpx.ConnectError | httpx.ConnectTimeout)
+        message = f"{settings.endpoints[endpoint]}: {str(error) or type(error).__name__}"
+        is_tls_fault = is_unsent and _is_tls_fault(error)
+        return Failure(UnreachableError(message), is_uncertain=not is_unsent, is_tls_fault=is_tls_fault)
+    finally:
+        if not is_usable:
+            pool.drop(connection)
+    if is_open:
+        return Reply(response, body, endpoint, sent_at, connection)
+    pool.put_back(endpoint, context, connection)
+    return Reply(response, body, endpoint, sent_at) if response.is_success else classify(response.status_code, body)
+
+
+def _request(settings: Settings, call: Call, endpoint: str, wait: float) -> httpx.Request:
+    headers, body = dict(call.headers), call.body
+    if isinstance(body, dict):
+        # A wait of zero would make it a try, which is rejected instead of timing out.
+        fields = body | {"wait_ms": max(millis(wait), 1)} if call.wait else body
+        body, headers["Content-Type"] = to_bytes(json.dumps(fields, ensure_ascii=False)), b"application/json"
+    if "%2F" in (path := call.target.partition("?")[0]):
+        headers["Holdfast-Path"] = path.encode()  # A proxy may decode the path.
+    if settings.token and (token := settings.token.for_endpoint(endpoint)):
+        headers["Authorization"] = f"Bearer {token}".encode()
+    extensions: dict[str, Any] = {"timeout": {"connect": _CONNECT_TIMEOUT}, "sni_hostname": settings.server_name}
+    pairs = [(name.encode(), value) for name, value in headers.items()]
+    return httpx.Request(call.method, endpoint + call.target, headers=pairs, content=body, extensions=extensions)
+
+
+async def _read(response: httpx.Response) -> bytes:
+    body = bytearray()
+    async for chunk in response.aiter_raw():
+        body += chunk
+        if len(body) > BODY_BYTES_MAX:
+            raise httpx.ReadError(f"the response is larger than {BODY_BYTES_MAX} bytes")
+    return bytes(body)
+
+
+def _is_tls_fault(error: BaseException | None) -> bool:
+    while error and not isinstance(error, ssl.SSLError):
+        error = error.__cause__ or error.__context__
+    # The subclasses other than that for verification report an interrupted handshake.
+    return type(error) in (ssl.SSLError, ssl.SSLCertVerificationError)
+
+
+def classify(status: int, body: bytes) -> Failure:
+    """Classifies an error response by its status and its fields, so that unknown codes need no special case."""
+    try:
+        error = from_problem(json.loads(body))
+        retry_after = float(error.problem.get("retry_after_ms") or 0) / 1000
+    except (LookupError, TypeError, ValueError, RecursionError):
+        error = None
+    if error is None or error.status != status:
+        message = f"status {status} without a Holdfast problem document"
+        # A proxy may return any 5xx for a request that it has already forwarded.
+        if status >= 500:
+            return Failure(UnreachableError(message), is_uncertain=True)
+        return Failure(ProtocolError(message), is_final=True)
+    if error.applied == "unknown" or error.code == "idempotency-in-flight":
+        may_retry = error.code == "outcome-unknown" or error.problem.get("retryable") is True
+        is_final = not may_retry or error.problem.get("replayable") is False
+        return Failure(error, is_final=is_final, is_uncertain=True, retry_after=retry_after)
+    is_transient = error.retryable and (status == 429 or (status >= 500 and status != 507))
+    return Failure(error, is_final=not is_transient, is_throttled=status == 429, retry_after=retry_after)

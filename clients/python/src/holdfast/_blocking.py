@@ -1,0 +1,169 @@
+"""The blocking client, which delegates to the asyncio client. Any thread may use it."""
+
+import asyncio
+import functools
+import threading
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Concatenate, Generic, ParamSpec, Self, TypeVar, Unpack
+
+from ._async import AsyncClient
+from ._errors import HoldfastError
+from ._handles import Handle, LockHandle, SessionHandle
+from ._holder import Holder
+from ._runner import Runner
+from ._settings import ClientOptions
+from ._watch import AsyncWatch
+
+P = ParamSpec("P")
+T = TypeVar("T")
+
+
+class _BlockingHandle(Handle):
+    def __init__(self, runner: Runner, holder: Holder) -> None:
+        self._runner, self._holder = runner, holder
+        self.lost = threading.Event()
+        """Set when this stops being held, also by a release."""
+        holder.hold.on_end(self.lost.set)
+
+    def acquire(self) -> Self:
+        """Acquires this and starts renewing it. An interrupt leaves the queue."""
+        try:
+            self._runner.run(self._holder.acquire)
+        except HoldfastError:
+            raise
+        except BaseException:
+            self._runner.run(self._holder.abandon)  # The grant may have coincided with the interrupt.
+            raise
+        return self
+
+    def release(self) -> None:
+        """Releases this. It counts as released from the start of the call, whatever the result."""
+        self._runner.run(self._holder.release)
+
+    def __enter__(self) -> Self:
+        """Acquires this. If it is lost meanwhile, the block raises LockLostError when it ends."""
+        return self.acquire()
+
+    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        if self._runner.is_running or (kind is None and self.reason != "released"):
+            self._runner.run(lambda: self._holder.leave(has_failed=kind is not None))
+
+
+class Session(SessionHandle, _BlockingHandle):
+    """A session, which owns locks and ephemeral keys and renews them together."""
+
+
+class Lock(LockHandle, _BlockingHandle):
+    """One acquisition of a lock, of permits of a semaphore, or of a lock set."""
+
+
+class Leadership(Lock):
+    """One term as the leader of an election."""
+
+    def publish(self, value: str | bytes) -> None:
+        """Publishes a value, such as an address, until the leadership ends."""
+        self._runner.run(lambda: self._holder.publish(value))
+
+
+class Watch(Generic[T]):
+    """An iterator that connects when it is first read."""
+
+    def __init__(self, runner: Runner, watch: AsyncWatch[T]) -> None:
+        self._runner, self._watch = runner, watch
+
+    @property
+    def position(self) -> str | None:
+        """Everything up to this event id has been delivered. Pass it as `after` to resume in a new watch."""
+        return self._watch.position
+
+    def __iter__(self) -> Self:
+        return self
+
+    def __next__(self) -> T:
+        return self.next()
+
+    def next(self, timeout: float | None = None) -> T:
+        """Returns the next event. After a TimeoutError, the watch continues without a gap."""
+
+        async def read() -> T:
+            async with asyncio.timeout(timeout):
+                return await anext(self._watch)
+
+        try:
+            return self._runner.run(read)
+        except StopAsyncIteration:
+            raise StopIteration from None
+
+    def close(self) -> None:
+        """Closes the connection and ends the iteration, also in another thread."""
+        if self._runner.is_running:
+            self._runner.run(self._watch.close)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+
+H = TypeVar("H", bound=_BlockingHandle)
+
+
+def _call(method: Callable[Concatenate[AsyncClient, P], Awaitable[T]]) -> Callable[Concatenate["Client", P], T]:
+    def blocking(self: "Client", /, *args: P.args, **kwargs: P.kwargs) -> T:
+        return self._runner.run(lambda: method(self._client, *args, **kwargs))
+
+    return functools.update_wrapper(blocking, method)
+
+
+def _handle(
+    method: Callable[Concatenate[AsyncClient, P], Handle], kind: type[H]
+) -> Callable[Concatenate["Client", P], H]:
+    def blocking(self: "Client", /, *args: P.args, **kwargs: P.kwargs) -> H:
+        return kind(self._runner, method(self._client, *args, **kwargs)._holder)
+
+    return functools.update_wrapper(blocking, method)
+
+
+def _watch(
+    method: Callable[Concatenate[AsyncClient, P], AsyncWatch[T]],
+) -> Callable[Concatenate["Client", P], Watch[T]]:
+    def blocking(self: "Client", /, *args: P.args, **kwargs: P.kwargs) -> Watch[T]:
+        return Watch(self._runner, method(self._client, *args, **kwargs))
+
+    return functools.update_wrapper(blocking, method)
+
+
+class Client:
+    """A client for one namespace of a cluster, with the methods of AsyncClient. A daemon thread renews its locks.
+
+    Without `endpoints`, settings come from the HOLDFAST_* variables and the pod directory.
+    """
+
+    def __init__(self, endpoints: str | Sequence[str] | None = None, **options: Unpack[ClientOptions]) -> None:
+        self._client = AsyncClient(endpoints, **options)
+        self._runner = Runner(self._client)
+
+    def close(self) -> None:
+        """Stops all renewals and closes the connections. Locks that were not released expire after their TTL."""
+        self._runner.close()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    session = _handle(AsyncClient.session, Session)
+    lock = _handle(AsyncClient.lock, Lock)
+    semaphore = _handle(AsyncClient.semaphore, Lock)
+    lock_set = _handle(AsyncClient.lock_set, Lock)
+    campaign = _handle(AsyncClient.campaign, Leadership)
+    leader = _call(AsyncClient.leader)
+    observe = _watch(AsyncClient.observe)
+    get = _call(AsyncClient.get)
+    items = _call(AsyncClient.items)
+    put = _call(AsyncClient.put)
+    delete = _call(AsyncClient.delete)
+    txn = _call(AsyncClient.txn)
+    watch = _watch(AsyncClient.watch)

@@ -1,0 +1,96 @@
+"""The life cycle that sessions and claims share, and its implementation for sessions."""
+
+import asyncio
+import secrets
+from abc import ABC, abstractmethod
+
+from ._errors import HoldfastError, InvalidRequestError, LockLostError, decoding
+from ._keepalive import Keepalive
+from ._lease import Hold
+from ._transport import OVERDUE, Transport, log
+from ._wire import Call, integer, millis, path
+
+TTL_DEFAULT = 15.0
+_CLEAN_UP_TIMEOUT = 5.0
+
+
+class Holder(ABC):
+    """Creates one resource on the server, keeps it alive and deletes it. It can be acquired only once."""
+
+    def __init__(self, transport: Transport, description: str) -> None:
+        self.transport, self.description = transport, description
+        self.id = secrets.token_hex(16)
+        self.hold = Hold()
+        self.is_acquired = False
+        self._is_started = False
+        self._may_exist = False
+
+    @abstractmethod
+    async def _create(self) -> None: ...
+
+    @abstractmethod
+    async def _delete(self, deadline: float | None) -> None: ...
+
+    async def acquire(self) -> None:
+        if self._is_started or self.hold.state()[1]:
+            raise InvalidRequestError(f"this object for {self.description} has been used; request a new one")
+        self._is_started = True
+        try:
+            await self._create()
+            self.check()
+        except BaseException:
+            await self.abandon()
+            raise
+        self.is_acquired = True
+
+    def check(self) -> None:
+        left, reason = self.hold.state()
+        if not left:
+            raise LockLostError(f"{self.description} is not held: {reason or 'not acquired'}")
+
+    async def release(self, deadline: float | None = None) -> None:
+        self.hold.end("released")
+        await self._delete(deadline)
+
+    async def abandon(self) -> None:
+        """Releases within a short time, even if the caller is cancelled, and only logs a failure."""
+
+        async def release() -> None:
+            try:
+                await self.release(min(_CLEAN_UP_TIMEOUT, self.transport.settings.deadline))
+            except HoldfastError as error:
+                log.warning("cannot release %s now: %s", self.description, error)
+
+        self.hold.end("released")
+        await asyncio.wait([self.transport.pool.spawn(release())])
+
+    async def leave(self, *, has_failed: bool) -> None:
+        """Ends a `with` block. A loss is reported unless the block has its own exception."""
+        await self.abandon()
+        if not has_failed and self.hold.state()[1] != "released":
+            self.check()
+
+
+class SessionHolder(Holder):
+    keepalive: Keepalive
+
+    def __init__(self, transport: Transport, ttl: float, name: str | None = None, lock_delay: float = 0) -> None:
+        super().__init__(transport, "the session")
+        self._path = path("sessions", self.id)
+        self._body = {"ttl_ms": millis(ttl), "name": name, "lock_delay_ms": millis(lock_delay)}
+
+    async def _create(self) -> None:
+        self._may_exist = True
+        try:
+            reply = await self.transport.send(Call("PUT", self._path, "id", body=self._body, hedge=OVERDUE))
+        except HoldfastError as error:
+            self._may_exist = error.applied != "no"
+            raise
+        with decoding():
+            ttl = integer(reply.json()["ttl_ms"]) / 1000
+        self.keepalive = await Keepalive.start(self.transport, self.id, ttl, reply, self.hold)
+
+    async def _delete(self, deadline: float | None) -> None:
+        if self._may_exist:
+            await self.transport.send(Call("DELETE", self._path, "id", hedge=OVERDUE, deadline=deadline))
+            self._may_exist = False

@@ -1,0 +1,80 @@
+"""Connections, and the background tasks of a client.
+
+Each httpx transport here has one connection. A shared httpx pool could neither put a hedge on a new connection, nor
+drop the connections to a frozen node without breaking the requests in flight, nor follow a changed CA file.
+"""
+
+import asyncio
+import ssl
+from collections import defaultdict
+from collections.abc import Coroutine
+from typing import Any, TypeVar
+
+import httpx
+
+T = TypeVar("T")
+
+_IDLE_MAX = 16
+_LIMITS = httpx.Limits(max_connections=1, keepalive_expiry=30)
+
+
+class Pool:
+    def __init__(self) -> None:
+        self.is_closed = False
+        self._idle: defaultdict[int, list[httpx.AsyncHTTPTransport]] = defaultdict(list)
+        self._open: set[httpx.AsyncHTTPTransport] = set()
+        self._context: ssl.SSLContext | None = None
+        self._tasks: set[asyncio.Task[Any]] = set()
+        self._closing: set[asyncio.Task[None]] = set()
+
+    def spawn(self, coroutine: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+        """Starts a task that `close` cancels."""
+        task = asyncio.create_task(coroutine)
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+        return task
+
+    def take(self, endpoint: int, context: ssl.SSLContext) -> httpx.AsyncHTTPTransport:
+        if context is not self._context:
+            self.clear()
+            self._context = context
+        idle = self._idle[endpoint]
+        connection = idle.pop() if idle else httpx.AsyncHTTPTransport(verify=context, limits=_LIMITS)
+        self._open.add(connection)
+        return connection
+
+    def put_back(self, endpoint: int, context: ssl.SSLContext, connection: httpx.AsyncHTTPTransport) -> None:
+        if self.is_closed or context is not self._context or len(self._idle[endpoint]) >= _IDLE_MAX:
+            self.drop(connection)
+        else:
+            self._idle[endpoint].append(connection)
+
+    def drop(self, connection: httpx.AsyncHTTPTransport) -> None:
+        if connection in self._open:
+            self._open.remove(connection)
+            task = asyncio.create_task(connection.aclose())
+            self._closing.add(task)
+            task.add_done_callback(self._closing.discard)
+
+    def clear(self) -> None:
+        """Drops the idle connections, so that even the address of a load balancer leads to another node."""
+        for idle in self._idle.values():
+            while idle:
+                self.drop(idle.pop())
+
+    async def close(self) -> None:
+        self.is_closed = True
+        while self._tasks:
+            await cancel(*self._tasks)
+        for connection in list(self._open):
+            self.drop(connection)
+        await asyncio.gather(*self._closing, return_exceptions=True)
+
+
+async def cancel(*tasks: asyncio.Task[Any]) -> None:
+    """Cancels until the tasks end, because httpx can absorb a cancellation that coincides with one of its own."""
+    while True:
+        for task in tasks:
+            task.cancel()
+        if not (await asyncio.wait(tasks, timeout=0.1))[1]:
+            return

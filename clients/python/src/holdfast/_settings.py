@@ -1,0 +1,116 @@
+"""Settings from arguments, environment variables and the volume that a Kubernetes pod mounts."""
+
+import os
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Any, TypedDict
+
+import httpx
+
+from ._credentials import Tls, Token, read_entry
+from ._errors import SetupError
+
+POD_DIR = Path("/var/run/secrets/holdfast.dev")
+
+_VARIABLES = {
+    "namespace": "HOLDFAST_NAMESPACE",
+    "token": "HOLDFAST_TOKEN",
+    "token_file": "HOLDFAST_TOKEN_FILE",
+    "ca_file": "HOLDFAST_CA_FILE",
+    "cert_file": "HOLDFAST_CERT_FILE",
+    "key_file": "HOLDFAST_KEY_FILE",
+    "server_name": "HOLDFAST_TLS_SERVER_NAME",
+}
+
+
+class ClientOptions(TypedDict, total=False):
+    """The keyword arguments of a client. Times are in seconds."""
+
+    namespace: str
+    token: str
+    token_file: str | os.PathLike[str]
+    ca_file: str | os.PathLike[str]
+    cert_file: str | os.PathLike[str]
+    key_file: str | os.PathLike[str]
+    server_name: str
+    attempt_timeout: float
+    deadline: float
+
+
+class Settings:
+    """Checked settings. The environment and the pod directory count only if `endpoints` is None."""
+
+    def __init__(self, endpoints: str | Sequence[str] | None, options: ClientOptions) -> None:
+        if unknown := options.keys() - ClientOptions.__optional_keys__:
+            raise TypeError(f"unknown options: {', '.join(sorted(unknown))}")
+        given: dict[str, Any] = {name: value for name, value in options.items() if value is not None}
+        pod, pod_endpoint = None, None
+        if endpoints is None:
+            given, (pod, pod_endpoint) = _with_environment(given), _find_pod()
+            endpoints = os.environ.get("HOLDFAST_ENDPOINT") or pod_endpoint or []
+        if pod and "namespace" not in given and (pod / "namespace").exists():
+            given["namespace"] = read_entry(pod / "namespace")
+        if pod and (pod / "ca.crt").exists():
+            given.setdefault("ca_file", pod / "ca.crt")
+        # Absolute, because the process may change its working directory.
+        ca, cert, key, token_file = (
+            Path(given[name]).absolute() if name in given else None
+            for name in ("ca_file", "cert_file", "key_file", "token_file")
+        )
+
+        self.namespace: str = given.get("namespace", "default")
+        self.server_name: str | None = given.get("server_name")
+        self.attempt_timeout: float = given.get("attempt_timeout", 5.0)
+        self.deadline: float = given.get("deadline", 30.0)
+        if not (self.attempt_timeout > 0 and self.deadline > 0):
+            raise SetupError("attempt_timeout and deadline must be positive")
+        scheme = "https" if ca or cert or self.server_name else "http"
+        texts = endpoints.split(",") if isinstance(endpoints, str) else endpoints
+        self.endpoints = [_parse_endpoint(text.strip(), scheme) for text in texts]
+        if not self.endpoints:
+            raise SetupError(f"no endpoint: pass one, set HOLDFAST_ENDPOINT, or mount the volume at {POD_DIR}")
+        secure = [endpoint for endpoint in self.endpoints if endpoint.startswith("https:")]
+        self.tls = Tls(ca, cert, key, is_used=bool(secure))
+
+        self.token: Token | None = None
+        if token_file:
+            is_pods = token_file.resolve() == ((pod or POD_DIR) / "token").resolve()
+            self.token = Token(token_file, secure if is_pods else self.endpoints)
+        elif "token" in given:
+            self.token = Token(given["token"], self.endpoints)
+        elif pod and pod_endpoint and not cert and (pod / "token").exists():
+            self.token = Token(pod / "token", [pod_endpoint])
+
+    @property
+    def credential_can_change(self) -> bool:
+        return bool(self.token.file if self.token else self.tls.cert)
+
+
+def _with_environment(given: dict[str, Any]) -> dict[str, Any]:
+    found = {name: value for name, variable in _VARIABLES.items() if (value := os.environ.get(variable))}
+    if "token" in given:
+        found.pop("token_file", None)
+    return found | given
+
+
+def _find_pod() -> tuple[Path | None, str | None]:
+    named = os.environ.get("HOLDFAST_POD_DIR")
+    if not named and not (POD_DIR / "endpoint").exists():
+        return None, None
+    pod = Path(named or POD_DIR).absolute()
+    endpoint = _parse_endpoint(read_entry(pod / "endpoint"), "https")
+    if not endpoint.startswith("https:"):
+        raise SetupError(f"{pod / 'endpoint'}: expected https://host:port")
+    return pod, endpoint
+
+
+def _parse_endpoint(text: str, scheme: str) -> str:
+    if "@" in text:
+        raise SetupError("an endpoint cannot contain a user name or password")
+    try:
+        url = httpx.URL(text if "://" in text else f"{scheme}://{text}")
+        if url.scheme in ("http", "https") and url.host and 0 <= (url.port or 0) < 65536 and not set("?# ") & set(text):
+            return str(url).rstrip("/")
+    except (httpx.InvalidURL, ValueError):
+        pass
+    raise SetupError(f"invalid endpoint {text!r}: expected [http:// or https://]host:port, with an optional path")

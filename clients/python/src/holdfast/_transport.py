@@ -1,0 +1,163 @@
+"""Failover, hedging and retries, until the outcome of a call is definite or its deadline has passed."""
+
+import asyncio
+import logging
+import random
+
+from . import _clock
+from ._attempt import Failure, attempt
+from ._errors import ClosedError, HoldfastError, OutcomeUnknownError, ProblemError, UnreachableError, has_code
+from ._pool import Pool
+from ._settings import Settings
+from ._wire import Call, Reply, path
+
+HEDGE_DELAY = 0.25
+"""The delay before a keepalive, the check of a claim or the start of a watch is hedged."""
+OVERDUE = 1.0
+"""The delay before a write to a session or claim is hedged."""
+_IN_FLIGHT_MAX = 12
+# The server returns these only after it has looked up the idempotency key, so they cover earlier attempts too.
+_RECORDED_CODES = ("revision-mismatch", "stale-token", "session-not-found", "session-expired")
+
+log = logging.getLogger("holdfast")
+
+
+def backoff(rounds: int) -> float:
+    return min(0.05 * 2.0 ** min(rounds, 5), 1.0) * random.uniform(0.5, 1)
+
+
+class Transport:
+    def __init__(self, settings: Settings) -> None:
+        self.settings = settings
+        self.pool = Pool()
+        self.current = 0
+        """The endpoint at which calls start."""
+
+    def path(self, *segments: str) -> str:
+        return path("namespaces", self.settings.namespace, *segments)
+
+    async def send(self, call: Call) -> Reply:
+        return await _Attempts(self, call).run()
+
+    def avoid(self, endpoint: int) -> None:
+        """Makes the next call start on a new connection, and at another endpoint if there is one."""
+        self.pool.clear()
+        if self.current == endpoint:
+            self.current = (endpoint + 1) % len(self.settings.endpoints)
+
+
+class _Attempts:
+    """The attempts of one call. Once any may have been applied, only a definite response settles the call."""
+
+    def __init__(self, transport: Transport, call: Call) -> None:
+        self.transport, self.call, self.pool = transport, call, transport.pool
+        self.endpoints = len(transport.settings.endpoints)
+        self.started_at = _clock.now()
+        self.in_flight: dict[asyncio.Task[Reply | Failure], int] = {}
+        self.hedge_due: asyncio.Task[None] | None = None
+        self.next = transport.current
+        self.last = Failure(UnreachableError("no response before the deadline"))
+        self.failures = self.tls_faults = 0
+        self.is_uncertain = False
+
+    async def run(self) -> Reply:
+        call = self.call
+        call.expires_at = (
+            self.started_at + (call.deadline or self.transport.settings.deadline) + min(call.wait, OVERDUE)
+        )
+        try:
+            while (left := call.expires_at - _clock.now()) > 0 and not self.pool.is_closed:
+                if not self.in_flight or (self.hedge_due and self.hedge_due.done()):
+                    self._start()
+                if call.hedge and not self.hedge_due and len(self.in_flight) < _IN_FLIGHT_MAX:
+                    self.hedge_due = self.pool.spawn(self._hedge_trigger())
+                awaited: list[asyncio.Task[object]] = [*self.in_flight, *filter(None, [self.hedge_due])]
+                await asyncio.wait(awaited, timeout=min(left, _clock.SLICE), return_when=asyncio.FIRST_COMPLETED)
+                for task in [task for task in self.in_flight if task.done() and not task.cancelled()]:
+                    if reply := self._finish(task):
+                        return reply
+                if not self.in_flight:
+                    self._cancel_hedge()
+                    if (resume_at := _clock.now() + self._pause()) >= call.expires_at:
+                        break
+                    await _clock.sleep_until(resume_at)
+            if self.pool.is_closed:
+                raise ClosedError("the client is closed")
+            for endpoint in self.in_flight.values():
+                self.is_uncertain = True
+                self.transport.avoid(endpoint)
+            raise self._give_up()
+        finally:
+            self._cancel_hedge()
+            for task in self.in_flight:
+                task.cancel()
+                task.add_done_callback(self._discard)
+
+    def _start(self) -> None:
+        if self.in_flight and callable(self.call.hedge):
+            self.next = self.transport.current  # The check has just succeeded there.
+        elif self.in_flight:
+            self.pool.clear()
+        self._cancel_hedge()
+        wait = max(self.call.wait - int(_clock.now() - self.started_at), 0)
+        task = self.pool.spawn(attempt(self.transport.settings, self.pool, self.call, self.next, wait))
+        self.in_flight[task] = self.next
+        self.next = (self.next + 1) % self.endpoints
+
+    async def _hedge_trigger(self) -> None:
+        hedge = self.call.hedge
+        await (hedge(self.call) if callable(hedge) else asyncio.sleep(hedge or 0))
+
+    def _cancel_hedge(self) -> None:
+        if self.hedge_due:
+            self.hedge_due.cancel()
+            self.hedge_due = None
+
+    def _discard(self, task: asyncio.Task[Reply | Failure]) -> None:
+        if not task.cancelled() and isinstance(reply := task.result(), Reply) and reply.connection:
+            self.pool.drop(reply.connection)
+
+    def _finish(self, task: asyncio.Task[Reply | Failure]) -> Reply | None:
+        endpoint, result = self.in_flight.pop(task), task.result()
+        if isinstance(result, Reply):
+            self.transport.current = endpoint
+            result.is_repeated = self.is_uncertain or bool(self.in_flight)
+            return result
+        self.last = result
+        self.is_uncertain |= result.is_uncertain
+        if result.is_final and not (self.call.is_persistent and has_code(result.error, "unauthenticated")):
+            self.transport.current = endpoint
+            self.is_uncertain |= bool(self.in_flight)
+            raise self._give_up() if result.is_uncertain else self._rejected(result.error)
+        log.debug("%s %s failed: %s", self.call.method, self.call.target, result.error)
+        self.failures += 1
+        self.tls_faults = self.tls_faults + 1 if result.is_tls_fault else 0
+        if self.tls_faults >= max(self.endpoints, 3) and not (self.call.is_persistent or self.in_flight):
+            raise self._give_up()
+        if result.is_throttled:
+            self.next = endpoint
+        else:
+            self.transport.avoid(endpoint)
+        return None
+
+    def _pause(self) -> float:
+        # One endpoint may be a load balancer, so a round has at least three connections.
+        rounds, within_round = divmod(self.failures, max(self.endpoints, 3))
+        if within_round and not self.last.is_throttled:
+            return 0
+        pause = self.last.retry_after * random.uniform(1, 1.25) or backoff(rounds)
+        # A lease has no time for a long pause.
+        return min(pause, self.call.hedge) if self.call.is_persistent and isinstance(self.call.hedge, float) else pause
+
+    def _give_up(self) -> HoldfastError:
+        if not self.is_uncertain or self.call.replay == "read":
+            return self.last.error
+        error = OutcomeUnknownError(f"the request may have been applied: {self.last.error}")
+        error.__cause__ = self.last.error
+        return error
+
+    def _rejected(self, error: HoldfastError) -> HoldfastError:
+        covers_all = self.call.replay == "read" or (self.call.replay == "key" and has_code(error, *_RECORDED_CODES))
+        if self.is_uncertain and not covers_all and isinstance(error, ProblemError) and error.applied == "no":
+            error.applied, error.retryable = "unknown", False
+        return error
