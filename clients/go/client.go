@@ -1,0 +1,156 @@
+// Package holdfast is a client for Holdfast, a distributed lock and config service.
+//
+// The client fails over between endpoints, retries a request only if that cannot apply it twice, renews
+// sessions in the background and resumes watches. A held lock has a context that is cancelled when the lock
+// is lost. All methods are safe for concurrent use.
+package holdfast
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"net"
+	"net/http"
+	"net/url"
+	"strings"
+	"sync/atomic"
+	"time"
+)
+
+// Config configures a [Client]. Only Endpoints is required.
+type Config struct {
+	// Endpoints are nodes or load balancers, each a URL or host:port. The latter means https if any TLS
+	// field is set. Behind a reverse proxy, a URL can have a path.
+	Endpoints []string
+	// Namespace scopes locks, elections and keys. The default is "default".
+	Namespace string
+
+	// Token is a bearer token. It is sent to every endpoint, in cleartext to those without TLS.
+	Token string
+	// TokenFile overrides Token, and is read again for every request.
+	TokenFile string
+	// CAFile has the CAs to trust instead of the system's. It is read again for every connection.
+	CAFile string
+	// CertFile and KeyFile have a client certificate, and are read again for every connection. KeyFile
+	// defaults to CertFile.
+	CertFile, KeyFile string
+	// ServerName is the name in the nodes' certificate. The default is the endpoint's host.
+	ServerName string
+
+	// AttemptTimeout limits one attempt, excluding any wait for a lock. The default is 5 s.
+	AttemptTimeout time.Duration
+	// Timeout limits a call with all its retries, excluding any wait for a lock. The default is 30 s.
+	Timeout time.Duration
+	// Logger, if set, receives failed attempts and skipped watch events.
+	Logger *slog.Logger
+
+	pod podVolume
+}
+
+// Client is a connection pool to one cluster, and the namespace that its calls use.
+type Client struct {
+	*transport
+	namespace string
+}
+
+// New returns a client. It reads the files that config names, and sends no request.
+func New(config Config) (*Client, error) {
+	if len(config.Endpoints) == 0 {
+		return nil, invalid("no endpoint")
+	}
+	if config.AttemptTimeout < 0 || config.Timeout < 0 {
+		return nil, invalid("a timeout is negative")
+	}
+	t := &transport{
+		attemptTimeout: cmp.Or(config.AttemptTimeout, 5*time.Second),
+		timeout:        cmp.Or(config.Timeout, 30*time.Second),
+		logger:         config.Logger,
+		now:            leaseClock,
+	}
+	for _, text := range config.Endpoints {
+		endpoint, err := parseEndpoint(text, config.CAFile+config.CertFile+config.ServerName != "")
+		if err != nil {
+			return nil, err
+		}
+		t.endpoints = append(t.endpoints, endpoint)
+	}
+	var err error
+	if t.token, err = newTokenSource(config); err != nil {
+		return nil, err
+	}
+	dialer := &net.Dialer{Timeout: min(t.attemptTimeout, 2*time.Second)}
+	dialTLS, err := newTLSDialer(config, dialer)
+	if err != nil {
+		return nil, err
+	}
+	t.rotates = config.TokenFile+config.CertFile+config.pod.tokenFile != ""
+	t.pool = &http.Transport{
+		DialContext:         dialer.DialContext,
+		DialTLSContext:      dialTLS,
+		DisableCompression:  true,
+		MaxIdleConnsPerHost: 64,
+		IdleConnTimeout:     30 * time.Second,
+	}
+	t.open, t.close = context.WithCancel(context.Background())
+	return &Client{t, cmp.Or(config.Namespace, "default")}, nil
+}
+
+// InNamespace returns a client for another namespace. It shares connections with c, and closing either
+// closes both.
+func (c *Client) InNamespace(namespace string) *Client { return &Client{c.transport, namespace} }
+
+// Close stops all calls, watches and keepalives, and cancels the contexts of all sessions and locks. It
+// releases nothing: a lock that is still held becomes free when its TTL expires.
+func (c *Client) Close() {
+	c.close()
+	c.pool.CloseIdleConnections()
+}
+
+// transport is the state that the clients of all namespaces share.
+type transport struct {
+	endpoints []string
+	current   atomic.Int64 // the index of the endpoint that calls try first
+	pool      *http.Transport
+	token     func(endpoint string) string
+	rotates   bool // whether a credential comes from a file, so that a later attempt may have a new one
+
+	attemptTimeout, timeout time.Duration
+	logger                  *slog.Logger
+	now                     func() time.Duration
+
+	open  context.Context
+	close context.CancelFunc
+}
+
+func (t *transport) warn(message string, args ...any) {
+	if t.logger != nil {
+		t.logger.Warn("holdfast: "+message, args...)
+	}
+}
+
+// path returns the path of a resource in the client's namespace.
+func (c *Client) path(segments ...string) string {
+	path := "/v1/namespaces/" + url.PathEscape(c.namespace)
+	for _, segment := range segments {
+		path += "/" + url.PathEscape(segment)
+	}
+	return path
+}
+
+func parseEndpoint(text string, useTLS bool) (string, error) {
+	if !strings.Contains(text, "://") {
+		if useTLS {
+			text = "https://" + text
+		} else {
+			text = "http://" + text
+		}
+	}
+	u, err := url.Parse(text)
+	if strings.Contains(text, "@") {
+		return "", invalid("an endpoint must not contain credentials")
+	}
+	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Hostname() == "" || strings.ContainsAny(text, "?#") {
+		return "", invalid("endpoint %q: expected http://host:port, https://host:port or host:port", text)
+	}
+	return u.Scheme + "://" + strings.ToLower(u.Host) + strings.TrimRight(u.EscapedPath(), "/"), nil
+}

@@ -1,0 +1,164 @@
+package holdfast
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+)
+
+const fileBytesMax = 4 << 20
+
+// newTokenSource returns a function that gives the bearer token for an endpoint, or "" if it gets none.
+func newTokenSource(config Config) (func(endpoint string) string, error) {
+	file, onlyTo := config.TokenFile, ""
+	if file+config.Token+config.CertFile == "" {
+		file, onlyTo = config.pod.tokenFile, config.pod.endpoint
+	}
+	if file == "" {
+		if !isHeaderText(config.Token) {
+			return nil, invalid("the token contains a control character")
+		}
+		return func(string) string { return config.Token }, nil
+	}
+	token, err := follow(func(paths []string) (string, error) { return readEntry(paths[0]) }, file)
+	if err != nil {
+		return nil, invalid("token file: %w", err)
+	}
+	needsTLS := isSameFile(file, config.pod.tokenFile) || isSameFile(file, filepath.Join(defaultPodDir, "token"))
+	return func(endpoint string) string {
+		if onlyTo != "" && endpoint != onlyTo || needsTLS && !strings.HasPrefix(endpoint, "https://") {
+			return ""
+		}
+		return token()
+	}, nil
+}
+
+func newTLSDialer(config Config, dialer *net.Dialer) (func(context.Context, string, string) (net.Conn, error), error) {
+	var err error
+	roots := func() *x509.CertPool { return nil }
+	if config.CAFile != "" {
+		if roots, err = follow(readRoots, config.CAFile); err != nil {
+			return nil, invalid("CA file: %w", err)
+		}
+	}
+	identity := func() *tls.Certificate { return &tls.Certificate{} }
+	if config.CertFile != "" {
+		if identity, err = follow(readIdentity, config.CertFile, cmp.Or(config.KeyFile, config.CertFile)); err != nil {
+			return nil, invalid("client certificate %s: %w", config.CertFile, err)
+		}
+	} else if config.KeyFile != "" {
+		return nil, invalid("a key file is set without a certificate file")
+	}
+	return func(ctx context.Context, network, address string) (net.Conn, error) {
+		tlsDialer := tls.Dialer{NetDialer: dialer, Config: &tls.Config{
+			MinVersion:           tls.VersionTLS12,
+			ServerName:           config.ServerName,
+			RootCAs:              roots(),
+			GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return identity(), nil },
+		}}
+		return tlsDialer.DialContext(ctx, network, address)
+	}, nil
+}
+
+// follow returns a function that loads a value from its files on every call. While they are unusable, the
+// last usable value stays in effect. A pipe is read only once, because a second read could block.
+func follow[T any](load func(paths []string) (T, error), paths ...string) (func() T, error) {
+	first, err := load(paths)
+	if err != nil {
+		return nil, err
+	}
+	for i, path := range paths {
+		if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() {
+			return func() T { return first }, nil
+		}
+		if paths[i], err = filepath.Abs(path); err != nil {
+			return nil, err
+		}
+	}
+	var last atomic.Pointer[T]
+	last.Store(&first)
+	return func() T {
+		if value, err := load(paths); err == nil {
+			last.Store(&value)
+			return value
+		}
+		return *last.Load()
+	}, nil
+}
+
+func readRoots(paths []string) (*x509.CertPool, error) {
+	pem, err := readFile(paths[0])
+	roots := x509.NewCertPool()
+	if err == nil && !roots.AppendCertsFromPEM(pem) {
+		err = fmt.Errorf("%s has no PEM certificate", paths[0])
+	}
+	return roots, err
+}
+
+func readIdentity(paths []string) (*tls.Certificate, error) {
+	cert, err := readFile(paths[0])
+	key := cert
+	if err == nil && paths[1] != paths[0] {
+		key, err = readFile(paths[1])
+	}
+	if err != nil {
+		return nil, err
+	}
+	pair, err := tls.X509KeyPair(cert, key)
+	return &pair, err
+}
+
+func readEntry(path string) (string, error) {
+	text, err := readFile(path)
+	entry := firstEntry(string(text))
+	if err == nil && (entry == "" || !isHeaderText(entry)) {
+		err = fmt.Errorf("%s is empty, or is not UTF-8 text", path)
+	}
+	return entry, err
+}
+
+// firstEntry returns the first line that is neither blank nor a comment.
+func firstEntry(text string) string {
+	for _, line := range strings.FieldsFunc(text, func(r rune) bool { return r == '\n' || r == '\r' }) {
+		if line = strings.TrimSpace(line); line != "" && line[0] != '#' {
+			return line
+		}
+	}
+	return ""
+}
+
+// readFile returns the contents of a small file, without a byte order mark.
+func readFile(path string) ([]byte, error) {
+	file, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer file.Close()
+	data, err := readAtMost(file, fileBytesMax)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", path, err)
+	}
+	return []byte(strings.TrimPrefix(string(data), "\ufeff")), nil
+}
+
+func readAtMost(reader io.Reader, limit int) ([]byte, error) {
+	data, err := io.ReadAll(io.LimitReader(reader, int64(limit)+1))
+	if len(data) > limit {
+		return nil, fmt.Errorf("more than %d bytes", limit)
+	}
+	return data, err
+}
+
+func isSameFile(a, b string) bool {
+	infoA, errA := os.Stat(a)
+	infoB, errB := os.Stat(b)
+	return a == b || errA == nil && errB == nil && os.SameFile(infoA, infoB)
+}

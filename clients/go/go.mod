@@ -1,0 +1,3 @@
+module holdfast.dev/client
+
+go 1.23

@@ -1,0 +1,164 @@
+package holdfast
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"net/http"
+	"time"
+)
+
+// SessionOptions configures a [Session].
+type SessionOptions struct {
+	// TTL is how long the session outlives its last keepalive, from 1 s to 1 h. The default is 15 s.
+	TTL time.Duration
+	// Name is shown with the locks that the session holds.
+	Name string
+	// LockDelay is how long a lock stays unavailable after the session loses it other than by a release.
+	LockDelay time.Duration
+}
+
+// Session owns locks and ephemeral keys. It is renewed in the background every third of its TTL, until it
+// is closed or lost.
+type Session struct {
+	transport     *transport
+	id, clusterID string
+	ttl           time.Duration
+	lease         *lease
+}
+
+// NewSession creates a session. ctx limits only this call.
+func (c *Client) NewSession(ctx context.Context, options SessionOptions) (*Session, error) {
+	s := &Session{transport: c.transport, id: randomID(), ttl: cmp.Or(options.TTL, 15*time.Second).Truncate(time.Millisecond)}
+	fields := map[string]any{"ttl_ms": s.ttl.Milliseconds(), "lock_delay_ms": milliseconds(options.LockDelay)}
+	if options.Name != "" {
+		fields["name"] = options.Name
+	}
+	// The id is new, so the session is younger than the first attempt, whichever attempt created it.
+	renewedAt := c.now()
+	r := request{method: http.MethodPut, path: s.path(), header: jsonHeader(), body: encode(fields), hedge: c.hedgeAfter(overdueAfter)}
+	reply, err := c.call(ctx, r)
+	if err != nil {
+		return nil, err
+	}
+	if _, err := s.decodeView(reply); err != nil {
+		return nil, err
+	}
+	s.clusterID = reply.header.Get("Cluster-Id")
+	if c.now()-renewedAt > s.ttl/3 {
+		if renewedAt, _, err = s.keepalive(ctx, false); err != nil {
+			return nil, err
+		}
+	}
+	s.lease = newLease(ctx, c.transport, s.ttl, renewedAt)
+	go s.keepAlive(renewedAt)
+	return s, nil
+}
+
+// ID returns the session id.
+func (s *Session) ID() string { return s.id }
+
+// Context returns a context that is cancelled when the session is closed or lost. [context.Cause] tells why.
+func (s *Session) Context() context.Context { return s.lease.ctx }
+
+// Close ends the session, which releases its locks and deletes its ephemeral keys. Their contexts are
+// cancelled first. If Close fails, the session expires after its TTL.
+func (s *Session) Close() error { return s.close(s.transport.timeout) }
+
+func (s *Session) close(timeout time.Duration) error {
+	s.lease.end(ErrReleased)
+	return s.transport.delete(context.Background(), s.path(), timeout)
+}
+
+// release ends a claim of the session. After a failure it keeps trying in the background, because the
+// session's keepalives would keep the claim alive.
+func (s *Session) release(path string, timeout time.Duration) error {
+	err := s.transport.delete(context.Background(), path, timeout)
+	go func(err error) {
+		for (isTransient(err) || errors.Is(err, ErrUnauthenticated)) && sleep(s.lease.ctx, jitter(hedgeDelay)) {
+			err = s.transport.delete(s.lease.ctx, path, s.transport.timeout)
+		}
+	}(err)
+	return err
+}
+
+// delete ends a session or claim. The server remembers the id, so a delayed request cannot create it later.
+func (t *transport) delete(ctx context.Context, path string, timeout time.Duration) error {
+	_, err := t.call(ctx, request{method: http.MethodDelete, path: path, timeout: timeout, hedge: t.hedgeAfter(overdueAfter)})
+	return err
+}
+
+func (s *Session) path() string { return "/v1/sessions/" + s.id }
+
+func (s *Session) keepAlive(sentAt time.Duration) {
+	for s.lease.remaining() > 0 {
+		if due := sentAt + s.ttl/3 - s.transport.now(); due > 0 {
+			sleep(s.lease.ctx, min(due, clockCheckInterval))
+			continue
+		}
+		sentAt = s.transport.now()
+		if err := s.renew(s.lease.ctx, true); err != nil && s.lease.remaining() > 0 {
+			s.transport.warn("keepalive failed", "session", s.id, "error", err)
+		}
+	}
+}
+
+// renew sends a keepalive, and updates the lease with the result.
+func (s *Session) renew(ctx context.Context, background bool) error {
+	sentAt, claims, err := s.keepalive(ctx, background)
+	var e *Error
+	if err == nil {
+		s.lease.renew(sentAt, claims)
+	} else if errors.As(err, &e) && (e.Code == "session-not-found" || e.Code == "session-expired") {
+		if e.clusterID != "" && s.clusterID != "" && e.clusterID != s.clusterID {
+			s.lease.end(ErrClusterChanged)
+		}
+		s.lease.end(ErrSessionEnded)
+	}
+	return err
+}
+
+func (s *Session) keepalive(ctx context.Context, background bool) (sentAt time.Duration, claims []listedClaim, err error) {
+	delay := max(hedgeDelay, s.ttl/40)
+	r := request{
+		method: http.MethodPost, path: s.path() + "/keepalive",
+		attemptTimeout: min(s.transport.attemptTimeout, s.ttl/3),
+		hedge:          s.transport.hedgeAfter(delay),
+		pauseMax:       delay,
+	}
+	if background {
+		r.persistent, r.timeout = true, s.ttl
+	}
+	reply, err := s.transport.call(ctx, r)
+	if err != nil {
+		return 0, nil, err
+	}
+	claims, err = s.decodeView(reply)
+	return reply.sentAt, claims, err
+}
+
+// decodeView checks that a response confirms the session's TTL, and returns the claims that it lists.
+func (s *Session) decodeView(reply *response) ([]listedClaim, error) {
+	var view struct {
+		TTL    int64         `json:"ttl_ms"`
+		Claims []listedClaim `json:"claims"`
+	}
+	if err := reply.decode(&view); err != nil {
+		return nil, err
+	}
+	if view.TTL < s.ttl.Milliseconds() {
+		return nil, reply.malformed("the session's TTL is missing or too short")
+	}
+	return view.Claims, nil
+}
+
+func jsonHeader() map[string]string { return map[string]string{"Content-Type": "application/json"} }
+
+func encode(fields map[string]any) []byte {
+	body, _ := json.Marshal(fields) // plain data, which cannot fail
+	return body
+}
+
+// milliseconds rounds up, because zero often has another meaning.
+func milliseconds(d time.Duration) int64 { return (d + time.Millisecond - 1).Milliseconds() }
