@@ -14,7 +14,7 @@ import httpx
 
 T = TypeVar("T")
 
-_IDLE_MAX = 16
+_IDLE_MAX = 128
 _LIMITS = httpx.Limits(max_connections=1, keepalive_expiry=30)
 
 

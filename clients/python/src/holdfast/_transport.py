@@ -15,6 +15,8 @@ HEDGE_DELAY = 0.25
 """The delay before a keepalive, the check of a claim or the start of a watch is hedged."""
 OVERDUE = 1.0
 """The delay before a write to a session or claim is hedged."""
+_HEDGE_SPACING = 0.02
+"""The time between any two hedges of a client. Responses may be late because its own event loop is overloaded."""
 _IN_FLIGHT_MAX = 12
 # The server returns these only after it has looked up the idempotency key, so they cover earlier attempts too.
 _RECORDED_CODES = ("revision-mismatch", "stale-token", "session-not-found", "session-expired")
@@ -30,6 +32,7 @@ class Transport:
     def __init__(self, settings: Settings) -> None:
         self.settings = settings
         self.pool = Pool()
+        self.hedge_turn = asyncio.Lock()
         self.current = 0
         """The endpoint at which calls start."""
 
@@ -107,6 +110,8 @@ class _Attempts:
     async def _hedge_trigger(self) -> None:
         hedge = self.call.hedge
         await (hedge(self.call) if callable(hedge) else asyncio.sleep(hedge or 0))
+        async with self.transport.hedge_turn:
+            await asyncio.sleep(_HEDGE_SPACING)
 
     def _cancel_hedge(self) -> None:
         if self.hedge_due:
