@@ -3,6 +3,8 @@
 import asyncio
 import gc
 import signal
+import subprocess
+import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
@@ -161,3 +163,17 @@ def test_a_forgotten_client_stops_its_thread(node):
     assert holdfast.Client(node).get("none") is None
     gc.collect()
     eventually(lambda: set(threading.enumerate()) <= before)
+
+
+def test_a_thread_can_connect_by_name_after_the_main_thread_has_ended(node):
+    program = """
+import sys, threading, holdfast
+client = holdfast.Client(sys.argv[1])
+def work():
+    threading.main_thread().join()
+    with client.lock("late") as lock:
+        print(lock.held)
+threading.Thread(target=work).start()
+"""
+    command = [sys.executable, "-c", program, node.replace("127.0.0.1", "localhost")]
+    assert subprocess.check_output(command, text=True, timeout=TIMEOUT) == "True\n"

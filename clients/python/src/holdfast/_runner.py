@@ -5,13 +5,25 @@ import os
 import threading
 import weakref
 from collections.abc import Awaitable, Callable
-from concurrent.futures import CancelledError
-from typing import TypeVar
+from concurrent.futures import CancelledError, Future, ThreadPoolExecutor
+from typing import Any, TypeVar
 
 from ._async import AsyncClient
 from ._errors import ClosedError
 
 T = TypeVar("T")
+
+
+class _Resolver(ThreadPoolExecutor):
+    """Runs DNS lookups. Thread pools reject work once the main thread has ended, but other threads may hold locks."""
+
+    def submit(self, fn: Callable[..., T], /, *args: Any, **kwargs: Any) -> Future[T]:
+        try:
+            return super().submit(fn, *args, **kwargs)
+        except RuntimeError:
+            future: Future[T] = Future()
+            future.set_result(fn(*args, **kwargs))
+            return future
 
 
 class Runner:
@@ -21,6 +33,7 @@ class Runner:
         self._pid = os.getpid()
         self._mutex = threading.Lock()
         self._loop, stop = asyncio.new_event_loop(), asyncio.Event()
+        self._loop.set_default_executor(_Resolver())
         self._stop = weakref.finalize(self, self._loop.call_soon_threadsafe, stop.set)
         self._stop.atexit = False
         self._thread = threading.Thread(target=_serve, args=(self._loop, stop, client), name="holdfast", daemon=True)
