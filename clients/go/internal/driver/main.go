@@ -2,12 +2,12 @@
 package main
 
 import (
-	"bufio"
+	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
+	"iter"
+	"log"
 	"os"
-	"sync"
 	"time"
 
 	holdfast "holdfast.dev/client"
@@ -15,70 +15,98 @@ import (
 
 type object = map[string]any
 
-var outputMutex sync.Mutex
-
-func emit(message object) {
-	message["at_ns"] = time.Now().UnixNano()
-	outputMutex.Lock()
-	defer outputMutex.Unlock()
-	if err := json.NewEncoder(os.Stdout).Encode(message); err != nil {
-		fatal(err)
-	}
+type command struct {
+	Op, Lock, Key, Value string
+	Token                uint64
+	IfRevision           *uint64       `json:"if_revision"`
+	TTL                  time.Duration `json:"ttl_ms"`
+	Wait                 time.Duration `json:"wait_ms"`
 }
 
-func fatal(err error) {
-	fmt.Fprintln(os.Stderr, "driver:", err)
-	os.Exit(1)
+type driver struct {
+	client *holdfast.Client
+	locks  map[string]*holdfast.Lock
+	next   func() (holdfast.Event, error, bool)
+	stop   func()
+}
+
+var reasons = map[error]string{
+	holdfast.ErrLeaseExpired: "deadline", holdfast.ErrSessionEnded: "revoked", holdfast.ErrRevoked: "revoked",
 }
 
 func main() {
-	var d driver
-	input := bufio.NewScanner(os.Stdin)
-	input.Buffer(nil, 64<<20)
-	for input.Scan() {
+	client, err := holdfast.FromEnvironment()
+	if err != nil {
+		log.Fatal(err)
+	}
+	d := driver{client: client, locks: map[string]*holdfast.Lock{}, stop: func() {}}
+	for input := json.NewDecoder(os.Stdin); input.More(); {
 		var c command
-		if err := json.Unmarshal(input.Bytes(), &c); err != nil {
-			emit(object{"id": c.ID, "error": describe(fmt.Errorf("%w: %v", holdfast.ErrInvalid, err))})
-		} else if c.Op == "connect" {
-			d.serve(c)
-		} else {
-			go d.serve(c)
+		if err := input.Decode(&c); err != nil {
+			log.Fatal(err)
+		}
+		result, err := d.execute(context.Background(), c)
+		if err != nil {
+			failure := &holdfast.Error{}
+			errors.As(err, &failure)
+			result = object{"error": object{"code": failure.Code, "message": err.Error()}}
+		}
+		if err := json.NewEncoder(os.Stdout).Encode(result); err != nil {
+			log.Fatal(err)
 		}
 	}
-	if err := input.Err(); err != nil {
-		fatal(err)
-	}
 }
 
-func (d *driver) serve(c command) {
-	result, events, err := d.run(c)
-	if err != nil {
-		emit(object{"id": c.ID, "error": describe(err)})
-		return
+func (d *driver) execute(ctx context.Context, c command) (object, error) {
+	lock := d.locks[c.Lock]
+	options := []holdfast.WriteOption{holdfast.Fenced(holdfast.Guard{Name: c.Lock, Token: c.Token})}
+	switch c.Op {
+	case "lock":
+		lock, err := d.client.Lock(ctx, c.Lock, holdfast.TTL(c.TTL*time.Millisecond), holdfast.Wait(c.Wait*time.Millisecond))
+		if err != nil {
+			return nil, err
+		}
+		d.locks[c.Lock] = lock
+		return object{"token": lock.Token()}, nil
+	case "held":
+		return object{"held": lock.Context().Err() == nil}, nil
+	case "lost":
+		<-lock.Context().Done()
+		return object{"reason": reasons[context.Cause(lock.Context())]}, nil
+	case "release":
+		return object{}, lock.Release()
+	case "get":
+		item, err := d.client.Get(ctx, c.Key)
+		return object{"value": string(item.Value), "revision": item.ModRevision}, err
+	case "put":
+		if c.IfRevision != nil {
+			options = append(options, holdfast.IfRevision(*c.IfRevision))
+		}
+		revision, err := d.client.Put(ctx, c.Key, []byte(c.Value), options...)
+		return object{"revision": revision}, err
+	case "txn":
+		result, err := d.client.Txn(ctx, holdfast.Txn{
+			If:   []holdfast.Condition{holdfast.CompareRevision(c.Key, holdfast.Equal, *c.IfRevision)},
+			Then: []holdfast.Op{holdfast.OpPut(c.Key, []byte(c.Value))},
+		}, options...)
+		if !result.Succeeded {
+			result.Revision = 0
+		}
+		return object{"revision": result.Revision}, err
+	case "watch":
+		d.stop()
+		d.next, d.stop = iter.Pull2(d.client.Watch(ctx, c.Key, holdfast.WatchOptions{InitialState: true}))
+		return object{}, nil
+	case "next":
+		event, err, _ := d.next()
+		values := []string{}
+		for _, item := range event.Items {
+			values = append(values, string(item.Value))
+		}
+		for _, change := range event.Changes {
+			values = append(values, string(change.Value))
+		}
+		return object{"values": values}, err
 	}
-	emit(object{"id": c.ID, "ok": result})
-	if events != nil {
-		events()
-	}
-}
-
-func describe(err error) object {
-	description := object{"kind": "other", "applied": holdfast.AppliedNo, "message": err.Error()}
-	failure := &holdfast.Error{}
-	if errors.As(err, &failure) {
-		description["applied"] = failure.Applied
-	}
-	switch {
-	case failure.Code != "":
-		description["kind"], description["code"] = "problem", failure.Code
-	case errors.Is(err, holdfast.ErrInvalid):
-		description["kind"] = "invalid"
-	case errors.Is(err, holdfast.ErrProtocol):
-		description["kind"] = "protocol"
-	case errors.Is(err, holdfast.ErrOutcomeUnknown):
-		description["kind"] = "unknown"
-	case errors.Is(err, holdfast.ErrUnreachable):
-		description["kind"] = "unreachable"
-	}
-	return description
+	return nil, errors.New("unknown op " + c.Op)
 }

@@ -1,0 +1,35 @@
+//! The Rust, Python and Go clients against real nodes.
+//!
+//! [`scenarios`] runs all three at once through each fault. [`packages`] installs the Python and Go clients as a user does,
+//! and runs the examples of the manual and the clients' own tests.
+
+mod contenders;
+mod driver;
+mod lossy_proxy;
+mod packages;
+mod rust_driver;
+mod scenarios;
+
+use std::ffi::OsStr;
+
+use anyhow::{Context, Result, ensure};
+use holdfast_tests::harness::in_checkout;
+use tokio::process::Command;
+
+/// Builds a command that has Python and Go on its `PATH`, and none of this process's Holdfast variables.
+fn tool(program: impl AsRef<OsStr>) -> Command {
+    let mut command = Command::new(in_checkout(".ci/get-client-tools"));
+    for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("HOLDFAST_")) {
+        command.env_remove(name);
+    }
+    command.arg(program).env_remove("PYTHONPATH").kill_on_drop(true);
+    command
+}
+
+/// Runs a command that must succeed, and returns its standard output.
+async fn run(command: &mut Command) -> Result<String> {
+    let output = command.output().await.with_context(|| format!("run {command:?}"))?;
+    let (printed, errors) = (String::from_utf8(output.stdout)?, String::from_utf8_lossy(&output.stderr));
+    ensure!(output.status.success(), "{command:?}: {}\n{printed}{errors}", output.status);
+    Ok(printed)
+}

@@ -1,0 +1,154 @@
+//! The Python and Go clients as packages: their installation, the examples of the manual, and their own tests.
+
+use std::path::Path;
+
+use anyhow::{Context, Result, ensure};
+use holdfast_tests::harness::{AccessMode, Binary, Cluster, Scratch, in_checkout};
+use tokio::process::Command;
+
+use super::{run, tool};
+
+/// Each Go example is the body of one function.
+const GO_PROGRAM: &str = r#"package main
+
+import ("context"; "errors"; "fmt"; "log"; "os"; "time"; holdfast "holdfast.dev/client")
+
+var ctx, endpoints = context.Background(), os.Args[1:]
+var client, _ = holdfast.FromEnvironment()
+
+func writeReport(ctx context.Context, lock *holdfast.Lock) error {
+	fmt.Println("held:", lock.Token() > 0)
+	return ctx.Err()
+}
+
+func main() {
+	for i, example := range []func() error{EXAMPLES} {
+		if err := example(); err != nil {
+			log.Fatal("example ", i, ": ", err)
+		}
+	}
+}
+"#;
+
+/// Returns the code blocks of the manual in this language.
+fn examples(language: &str) -> Result<Vec<String>> {
+    let page = std::fs::read_to_string(in_checkout("docs/clients.md"))?;
+    let blocks = page.split("```").filter_map(|block| block.strip_prefix(language)?.strip_prefix('\n'));
+    Ok(blocks.map(str::to_owned).collect())
+}
+
+/// A directory outside the checkout, with the credentials that the examples use and a pod's volume.
+struct Project {
+    scratch: Scratch,
+    endpoint: String,
+    _cluster: Cluster,
+}
+
+impl Project {
+    async fn new() -> Result<Self> {
+        let (cluster, scratch) = (Cluster::start_secure(1, AccessMode::Enforced).await?, Scratch::new()?);
+        let (endpoint, token) =
+            (cluster.nodes()[0].api_url(), cluster.token_with_role("ci", "user", None).await?);
+        for (name, text) in [("endpoint", &endpoint), ("token", &token), ("ci.token", &token)] {
+            std::fs::write(scratch.path().join(name), text)?;
+        }
+        std::fs::copy(cluster.security().ca_file(), scratch.path().join("ca.crt"))?;
+        Ok(Self { scratch, endpoint, _cluster: cluster })
+    }
+
+    fn write(&self, name: &str, text: &str) -> Result<()> {
+        Ok(std::fs::write(self.scratch.path().join(name), text)?)
+    }
+
+    /// Runs a shell script, which must succeed. It can call `holdfast`.
+    async fn sh(&self, script: &str) -> Result<String> {
+        let dir = self.scratch.path();
+        let script = format!("holdfast() {{ \"$BINARY\" \"$@\"; }}\n{script}");
+        let mut command = tool("sh");
+        command.args(["-euc", &script]).current_dir(dir).env("HOLDFAST_POD_DIR", dir);
+        run(command.env("CHECKOUT", in_checkout("")).env("BINARY", Binary::locate()?.path().canonicalize()?))
+            .await
+    }
+}
+
+#[tokio::test]
+async fn the_python_client_installs_from_a_wheel_and_from_git_and_runs_the_examples() -> Result<()> {
+    let (project, examples) = (Project::new().await?, examples("python")?);
+    let first = examples.first().context("there is an example")?;
+    ensure!(first.lines().count() <= 5 && first.contains(".lock("), "{first}");
+    project.write("first.py", first)?;
+    project
+        .write("examples.py", &examples.join("\n").replace("https://127.0.0.1:7700", &project.endpoint))?;
+    // The repository is a copy, so that uncommitted changes count.
+    let install = r#"
+        mkdir -p repository/clients
+        cp -r "$CHECKOUT/clients/python" repository/clients
+        export GIT_CONFIG_GLOBAL=/dev/null
+        (cd repository && git init -q && git add . && git -c user.name=test -c user.email=test@example.org commit -qm test)
+        pip wheel -q --no-deps --no-build-isolation repository/clients/python
+        python -m venv --without-pip from-wheel from-git
+        pip --python from-wheel install -q --no-compile holdfast_client-*.whl
+        pip --python from-git install -q --no-compile "git+file://$PWD/repository#subdirectory=clients/python"
+        rm -rf repository
+        test -f from-wheel/lib/*/site-packages/holdfast/py.typed"#;
+    project.sh(install).await?;
+    assert_eq!(project.sh("from-git/bin/python first.py; holdfast config get report/status").await?, "ready");
+    let printed = project.sh("from-wheel/bin/python examples.py").await?;
+    assert_eq!(printed, "leader: 10.0.0.7:8080\nput app/theme\ndelete app/theme\nsent\n");
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_go_module_outside_the_checkout_and_a_shell_run_the_examples() -> Result<()> {
+    let (project, go) = (Project::new().await?, examples("go")?);
+    ensure!(
+        go.first().is_some_and(|first| first.lines().count() <= 5 && first.contains(".WithLock(")),
+        "{go:?}"
+    );
+    let functions: Vec<String> =
+        go.iter().map(|example| format!("func() error {{\n{example}}},\n")).collect();
+    project.write("main.go", &GO_PROGRAM.replace("EXAMPLES", &functions.concat()))?;
+    let script = r#"
+        go mod init example
+        go mod edit -replace "holdfast.dev/client=$CHECKOUT/clients/go"
+        go get holdfast.dev/client
+        go run . "$(cat endpoint)""#;
+    assert_eq!(
+        project.sh(script).await?,
+        "held: true\nleader: 10.0.0.7:8080\ntheme set: true\napp/theme forest\nready\n"
+    );
+
+    let steps = examples("sh")?.into_iter().find(|example| example.contains("lock acquire"));
+    let steps = steps.context("there is an example of `lock acquire`")?.replace("./deploy", "echo deploy");
+    let printed = project.sh(&steps).await?;
+    ensure!(printed.starts_with("renewed lock deploy for 15m\ndeploy --fencing-token "), "{printed}");
+    ensure!(printed.ends_with(" is released\n"), "{printed}");
+    Ok(())
+}
+
+/// Builds the command of a client's own tests, which start their own nodes.
+fn suite(program: &str, client: &str, temporary: &Path) -> Result<Command> {
+    let mut command = tool(program);
+    command.current_dir(in_checkout("clients").join(client)).env("TMPDIR", temporary);
+    command.env("HOLDFAST_BIN", Binary::locate()?.path().canonicalize()?);
+    Ok(command)
+}
+
+#[tokio::test]
+async fn the_tests_of_the_python_client_pass() -> Result<()> {
+    let scratch = Scratch::new()?;
+    let mut pytest = suite("pytest", "python", scratch.path())?;
+    pytest.args(["-q", "-p", "no:cacheprovider"]).env("PYTHONPATH", in_checkout("clients/python/src"));
+    let printed = run(&mut pytest).await?;
+    ensure!(printed.contains(" passed") && !printed.contains("skipped"), "{printed}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_tests_of_the_go_client_pass() -> Result<()> {
+    let scratch = Scratch::new()?;
+    let printed =
+        run(suite("go", "go", scratch.path())?.args(["test", "-count=1", "-vet=off", "-v", "."])).await?;
+    ensure!(printed.contains("--- PASS") && !printed.contains("--- SKIP"), "{printed}");
+    Ok(())
+}
