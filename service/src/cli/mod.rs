@@ -62,7 +62,8 @@ use crate::cli::restore::RestoreArgs;
 /// output, everything else to standard error.
 ///
 /// To try them, start a local cluster with `holdfast dev`. Every command shows examples
-/// with --help.
+/// with --help. The usual synonyms work too: ls for list, set for put, show for get, log for
+/// history, and rm, del, delete or remove for each other and for end.
 #[derive(Debug, Parser)]
 #[command(
     name = "holdfast",
@@ -203,6 +204,15 @@ const LOCAL_COMMANDS: [&str; 9] =
 /// but their help omits it.
 const CLUSTER_WIDE_COMMANDS: [&str; 5] = ["session", "namespace", "whoami", "cluster", "backup"];
 
+/// Words that mean the same. A subcommand with one of these names also answers to the others.
+const SYNONYMS: [&[&str]; 5] = [
+    &["list", "ls"],
+    &["put", "set"],
+    &["get", "show"],
+    &["history", "log"],
+    &["rm", "del", "delete", "remove", "end"],
+];
+
 /// The time that blocking tasks get to finish at shutdown.
 const BLOCKING_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -268,7 +278,7 @@ fn serve_until_end(
 
 /// The whole command line as clap parses it.
 fn command() -> clap::Command {
-    let command = Cli::command();
+    let command = with_synonyms(Cli::command());
     let globals: Vec<Arg> = command.get_arguments().filter(|arg| arg.is_global_set()).cloned().collect();
     // A subcommand's own flag overrides the inherited one, so a hidden copy removes it from the help and
     // still parses it.
@@ -281,6 +291,15 @@ fn command() -> clap::Command {
     CLUSTER_WIDE_COMMANDS
         .iter()
         .fold(command, |command, name| hide(command, name, &|arg| arg.get_id() == "namespace"))
+}
+
+fn with_synonyms(command: clap::Command) -> clap::Command {
+    command.mut_subcommands(|subcommand| {
+        let name = subcommand.get_name().to_owned();
+        let words = SYNONYMS.into_iter().filter(|words| words.contains(&name.as_str())).flatten();
+        // Only a session is ended.
+        with_synonyms(subcommand.aliases(words.copied().filter(|word| *word != name && *word != "end")))
+    })
 }
 
 /// Changes the subcommand with this name, which may be nested, as in `backup verify`.
