@@ -17,6 +17,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
 use crate::lock;
+use crate::metrics::ActivityMetrics;
 use crate::waits::Waits;
 use crate::watch::Feed;
 
@@ -130,18 +131,21 @@ impl Leases {
         handle: Handle,
         waits: Waits,
         feed: Feed,
+        activity: Arc<ActivityMetrics>,
         mut notices: mpsc::Receiver<Notice>,
     ) {
         let mut status = handle.watch_status();
+        activity.reload();
         loop {
             tokio::select! {
                 // Events first: a new leadership's deadlines are rebuilt from a state that is at least as new.
                 biased;
                 notice = notices.recv() => match notice {
-                    Some(Notice::Applied { events, revision }) => {
+                    Some(Notice::Applied { events, entries, revision }) => {
                         log_grants(&events);
                         self.on_events(&events, revision);
                         waits.on_events(&events);
+                        activity.on_applied(&entries, &events);
                         feed.push(events, revision);
                     }
                     Some(Notice::Replaced) => {
@@ -149,6 +153,7 @@ impl Leases {
                         self.lead(&handle, None);
                         waits.on_replaced();
                         feed.replace(handle.applied().revision);
+                        activity.reload();
                     }
                     None => return,
                 },

@@ -2,15 +2,18 @@
 //! sets, never names or keys.
 
 mod access;
+mod activity;
 mod admission;
 mod agreement;
 mod arrival;
 mod audit;
+mod claims;
 mod disk;
 mod gossip;
 mod identity;
 mod level;
 mod log;
+mod process;
 mod streams;
 mod tls;
 
@@ -18,6 +21,8 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
+use holdfast_core::domain::{Fault, Tables, View};
+use holdfast_core::limits::PAGE_ROWS_MAX;
 use holdfast_peer::{Channel, PeerMetrics, RejectionReason};
 use holdfast_raft::{RaftCounters, Role};
 use holdfast_runtime::tls::Tls;
@@ -42,6 +47,9 @@ use crate::metrics::gossip::GossipMetrics;
 use crate::metrics::level::LevelGauges;
 use crate::metrics::streams::StreamGauges;
 use crate::service::Service;
+
+pub use activity::Activity;
+pub(crate) use activity::ActivityMetrics;
 
 /// A counter that is kept elsewhere and copied when somebody asks.
 type CopiedCounter = Gauge<u64, AtomicU64>;
@@ -69,6 +77,7 @@ pub struct Metrics {
     registry: Registry,
     requests: Family<RequestLabels, Histogram, fn() -> Histogram>,
     requests_in_flight: Gauge,
+    activity: Arc<ActivityMetrics>,
     raft: RaftGauges,
     store: StoreGauges,
     streams: StreamGauges,
@@ -144,6 +153,7 @@ struct StoreGauges {
     idempotency_records: CopiedCounter,
     idempotency_bytes: CopiedCounter,
     namespaces: CopiedCounter,
+    keys: CopiedCounter,
     waiting_requests: Gauge,
     compacted_revision: CopiedCounter,
     events_compacted_revision: CopiedCounter,
@@ -173,14 +183,17 @@ impl Metrics {
     /// The metrics of a node.
     pub(crate) fn new(
         node: &str,
-        counters: Arc<RaftCounters>,
+        (activity, counters): (Arc<ActivityMetrics>, Arc<RaftCounters>),
         peers: Arc<PeerMetrics>,
         gossip: Arc<GossipCounters>,
         tls: Option<&Tls>,
         auth: &Authenticator,
         audit: &Audit,
     ) -> Self {
-        let mut registry = Registry::with_prefix("holdfast");
+        let mut root = Registry::default();
+        root.register_collector(Box::new(process::ProcessMetrics));
+        let registry = root.sub_registry_with_prefix("holdfast");
+        activity.register(registry);
         let requests =
             Family::<RequestLabels, Histogram, fn() -> Histogram>::new_with_constructor(request_buckets);
         let requests_in_flight = Gauge::default();
@@ -208,31 +221,32 @@ impl Metrics {
         );
         registry.register_collector(Box::new(FsyncDurations(Arc::clone(&counters))));
         let raft = RaftGauges::default();
-        raft.register(&mut registry);
+        raft.register(registry);
         let store = StoreGauges::default();
-        store.register(&mut registry);
+        store.register(registry);
         let streams = StreamGauges::default();
-        streams.register(&mut registry);
+        streams.register(registry);
         let admission = AdmissionGauges::default();
-        admission.register(&mut registry);
+        admission.register(registry);
         let access = AccessCounters::default();
-        access.register(&mut registry);
-        tls::register(&mut registry, tls);
+        access.register(registry);
+        tls::register(registry, tls);
         registry.register_collector(Box::new(identity::IdentityMetrics(auth.counters())));
         registry.register_collector(Box::new(audit::AuditMetrics(audit.counters())));
         let arrival = ArrivalGauges::default();
-        arrival.register(&mut registry);
+        arrival.register(registry);
         let disk = DiskGauges::default();
-        disk.register(&mut registry);
+        disk.register(registry);
         registry.register_collector(Box::new(log::DroppedLogLines));
         let agreement = AgreementGauges::default();
-        agreement.register(&mut registry);
+        agreement.register(registry);
         let level = LevelGauges::default();
-        level.register(&mut registry);
+        level.register(registry);
         let gossip = GossipMetrics::new(gossip);
-        gossip.register(&mut registry);
+        gossip.register(registry);
         Self {
-            registry,
+            registry: root,
+            activity,
             requests,
             requests_in_flight,
             raft,
@@ -272,6 +286,11 @@ impl Metrics {
         self.store.compaction_rows.inc_by(rows);
     }
 
+    /// Returns the activity of the cluster. It does no I/O, and works on any node.
+    pub fn activity(&self) -> Activity {
+        self.activity.activity()
+    }
+
     /// Copies what is counted elsewhere.
     pub(crate) fn observe(&self, service: &Service, connections: usize) {
         let status = service.raft.status();
@@ -293,6 +312,7 @@ impl Metrics {
         raft.snapshots_installed.set(self.counters.snapshots_installed());
         raft.leader_changes.set(self.counters.leader_changes());
         raft.peers.observe(&self.peers);
+        self.activity.observe();
         self.streams.observe(&service.feed);
         self.admission.observe(&service.admission, connections);
         self.arrival.observe(&self.counters);
@@ -301,7 +321,8 @@ impl Metrics {
         self.level.observe(service);
         self.gossip.observe(service);
         self.store.waiting_requests.set(i64::try_from(service.waits.count()).unwrap_or(i64::MAX));
-        if let Ok(meta) = service.raft.read(|view| view.meta()) {
+        if let Ok((meta, keys)) = service.raft.read(|view| Ok((view.meta()?, count_keys(view)?))) {
+            self.store.keys.set(keys);
             let counters = &meta.counters;
             self.store.revision.set(meta.revision.as_u64());
             self.store.sessions.set(counters.sessions);
@@ -324,6 +345,19 @@ impl Metrics {
         prometheus_client::encoding::text::encode(&mut text, &self.registry)
             .expect("writing to a string cannot fail");
         text
+    }
+}
+
+/// Sums the key counts that the namespaces store. It reads no key.
+fn count_keys(view: &View<'_, impl Tables>) -> Result<u64, Fault> {
+    let (mut keys, mut after) = (0, None);
+    loop {
+        let page = view.namespaces(after.as_ref(), PAGE_ROWS_MAX)?;
+        keys += page.items.iter().map(|namespace| namespace.keys).sum::<u64>();
+        after = page.next;
+        if after.is_none() {
+            return Ok(keys);
+        }
     }
 }
 
@@ -533,6 +567,7 @@ impl StoreGauges {
             "Bytes of responses stored in idempotency records",
             self.idempotency_bytes.clone(),
         );
+        registry.register("config_keys", "Number of config keys in all namespaces", self.keys.clone());
         registry.register("namespaces", "Number of namespaces", self.namespaces.clone());
         registry.register(
             "lock_waiting_requests",

@@ -1,7 +1,7 @@
 //! One node: opens its data directory, connects its parts, and stops them in order.
 //!
 //! ```text
-//!   data directory ─► Raft ─► Notice ─► leases, waits, watch feed
+//!   data directory ─► Raft ─► Notice ─► leases, waits, metrics, watch feed
 //!        peers ◄───────┘ └──► Handle ─► Service, gossip
 //! ```
 
@@ -31,7 +31,7 @@ use crate::config::NodeConfig;
 use crate::disk::{self, SpaceMonitor};
 use crate::gossip::{self, Gossiper};
 use crate::leases::Leases;
-use crate::metrics::Metrics;
+use crate::metrics::{ActivityMetrics, Metrics};
 use crate::ready::silence_max;
 use crate::service::{DenialLog, Forwarder, Service};
 use crate::waits::Waits;
@@ -114,9 +114,10 @@ impl Node {
         let stop_peers = CancellationToken::new();
         let kept = Arc::clone(&snapshots);
         let gossip_counters = Arc::<gossip::GossipCounters>::default();
+        let activity = Arc::new(ActivityMetrics::new(handle.clone()));
         let metrics = Arc::new(Metrics::new(
             &identity.node_id.to_string(),
-            counters,
+            (Arc::clone(&activity), counters),
             Arc::clone(&peer_metrics),
             Arc::clone(&gossip_counters),
             tls.as_ref(),
@@ -145,11 +146,13 @@ impl Node {
             feed: feed.clone(),
             drain,
             tls: tls.clone(),
+            peer_keys: peer_keys.clone(),
             auth,
             audit,
             denials: DenialLog::default(),
             admission: Arc::default(),
             forwarder: Forwarder::default(),
+            validators: Default::default(),
             leader_changed: Notify::new(),
             metrics,
             gossip: gossip_snapshot,
@@ -157,7 +160,7 @@ impl Node {
         let calls = RaftPeers::new(handle.clone(), pool, Arc::clone(&data), snapshots);
         let calls = Arc::new(calls.with_forwarding(service.forward_handler()));
         let peer_server = peer::serve(peers, calls, peer_metrics, peer_keys, tls, stop_peers.clone());
-        loops.spawn(leases.follow(handle.clone(), waits, feed, notices));
+        loops.spawn(leases.follow(handle.clone(), waits, feed, activity, notices));
         loops.spawn(space.run(handle.clone()));
         loops.spawn(disk::reclaim_space(handle, data, kept));
         loops.spawn(async { drop(watcher.await) });

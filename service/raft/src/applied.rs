@@ -24,6 +24,17 @@ pub struct AppliedPosition {
 /// consumer does not increase memory use.
 pub(super) const NOTICES_MAX: usize = 4_096;
 
+/// An applied entry that carried a command.
+#[derive(Debug, Clone, Copy)]
+pub struct AppliedEntry {
+    /// The number of its events.
+    pub events: usize,
+    /// The replicated clock at the entry.
+    pub time: LogTime,
+    /// Whether this process proposed it. That is true on at most one node, and never in a replay.
+    pub is_own: bool,
+}
+
 /// A change of the state. Notices are delivered in the order of the changes.
 #[derive(Debug)]
 pub enum Notice {
@@ -31,6 +42,8 @@ pub enum Notice {
     Applied {
         /// The events that they produced.
         events: Vec<Event>,
+        /// The entries, in order, with the number of those events that each produced.
+        entries: Vec<AppliedEntry>,
         /// The store's revision after them.
         revision: Revision,
     },

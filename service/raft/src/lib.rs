@@ -56,7 +56,7 @@ mod tables_test;
 mod transfer;
 mod types;
 
-pub use applied::Notice;
+pub use applied::{AppliedEntry, Notice};
 pub use config::RaftConfig;
 pub use counters::RaftCounters;
 pub use disk::DiskReport;

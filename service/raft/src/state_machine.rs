@@ -25,7 +25,7 @@ use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
-use crate::applied::{AppliedPosition, Notice};
+use crate::applied::{AppliedEntry, AppliedPosition, Notice};
 use crate::catch_up_tracker::CatchUpTracker;
 use crate::codec;
 use crate::counters::RaftCounters;
@@ -226,7 +226,9 @@ impl StateMachine {
         let begun = Instant::now();
         let state = self.state.current();
         let reader = LiveReader::new(&state, &self.row_cache);
+        let mut time = self.machine.meta().time;
         let mut batch = self.machine.batch(&reader);
+        let mut commands = Vec::with_capacity(entries.len());
         let mut responses = Vec::with_capacity(entries.len());
         let mut events: Vec<Event> = Vec::new();
         for (entry, responder) in entries {
@@ -248,6 +250,12 @@ impl StateMachine {
                         Proposal::decode_up_to(&bytes.0, supported_level()).map_err(io::Error::other)?;
                     let mut applied =
                         batch.apply(leader_of(&entry.log_id), &proposal).map_err(io::Error::other)?;
+                    time = time.max(proposal.time);
+                    commands.push(AppliedEntry {
+                        events: applied.events.len(),
+                        time,
+                        is_own: responder.is_some(),
+                    });
                     events.append(&mut applied.events);
                     ApplyResponse::Applied(Box::new(applied))
                 }
@@ -276,7 +284,11 @@ impl StateMachine {
         self.row_cache.record_writes(rows);
         self.publish();
         if let Some(permit) = permit.filter(|_| !events.is_empty()) {
-            permit.send(Notice::Applied { events, revision: self.machine.meta().revision });
+            permit.send(Notice::Applied {
+                events,
+                entries: commands,
+                revision: self.machine.meta().revision,
+            });
         }
         for (responder, response) in responses {
             responder.send(response);

@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use rocksdb::checkpoint::Checkpoint;
 use rocksdb::{
     BlockBasedOptions, Cache, DB, DBCompressionType, DBRawIterator, LogLevel, Options, ReadOptions, Snapshot,
-    WriteBatch,
+    WriteBatch, properties,
 };
 
 use crate::durable;
@@ -191,6 +191,12 @@ impl StateDb {
 
     fn ended(&self, iterator: &DBRawIterator<'_>) -> Result<(), StorageError> {
         iterator.status().map_err(|error| self.fail("read the state", &error))
+    }
+
+    /// Returns the size in bytes of the table files and the memtables. It does no I/O.
+    pub fn size(&self) -> u64 {
+        let parts = [properties::LIVE_SST_FILES_SIZE, properties::CUR_SIZE_ALL_MEM_TABLES];
+        parts.into_iter().filter_map(|part| self.db.property_int_value(part).ok().flatten()).sum()
     }
 
     /// Returns the flush and compaction controls.

@@ -11,6 +11,7 @@ pub(super) struct DiskGauges {
     free_bytes: CopiedCounter,
     reserve_bytes: CopiedCounter,
     log_bytes: CopiedCounter,
+    state_bytes: CopiedCounter,
     is_full: Gauge,
 }
 
@@ -21,6 +22,11 @@ impl DiskGauges {
             "log_bytes",
             "Size in bytes of the entries in this node's Raft log",
             self.log_bytes.clone(),
+        );
+        registry.register(
+            "state_bytes",
+            "Size in bytes of this node's state database: its table files, and the memtables that are not flushed yet",
+            self.state_bytes.clone(),
         );
         registry.register(
             "free_bytes",
@@ -46,6 +52,7 @@ impl DiskGauges {
         self.free_bytes.set(space.free_bytes);
         self.reserve_bytes.set(space.reserve_bytes);
         self.log_bytes.set(service.raft.log_bytes());
+        self.state_bytes.set(service.raft.databases().1.size());
         self.is_full.set(i64::from(service.raft.is_full()));
     }
 }
