@@ -175,6 +175,16 @@ impl Process {
     }
 }
 
+/// Returns the other processes that have this name and whose parent does not, such as the master of nginx.
+pub(crate) fn named(name: &str) -> io::Result<Vec<Pid>> {
+    // The kernel truncates names.
+    let wanted = [&name.as_bytes()[..name.len().min(15)], b"\n"].concat();
+    let has_name =
+        |id: Pid| std::fs::read(format!("/proc/{}/comm", id.as_raw_pid())).is_ok_and(|it| it == wanted);
+    let others = processes()?.into_iter().filter(|process| !process.has_exited && process.id != getpid());
+    Ok(others.filter(|it| has_name(it.id) && !it.parent.is_some_and(has_name)).map(|it| it.id).collect())
+}
+
 /// All visible processes.
 fn processes() -> io::Result<Vec<Process>> {
     let entries = std::fs::read_dir("/proc")?.flatten();

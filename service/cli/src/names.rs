@@ -10,6 +10,15 @@ pub(crate) fn key(text: &str) -> Result<String, String> {
     checked(text, "a key", |text| ConfigKey::new(text).map(drop))
 }
 
+/// Parses a prefix that stands for a folder of keys, and ends it with `/`. An empty one stands for all keys.
+pub(crate) fn folder(text: &str) -> Result<String, String> {
+    if text.is_empty() {
+        return Ok(String::new());
+    }
+    let name = text.strip_suffix('/').filter(|name| !name.is_empty()).unwrap_or(text);
+    checked(name, "a prefix", |name| ConfigKey::new(name).map(drop)).map(|name| name + "/")
+}
+
 /// Parses a lock name.
 pub(crate) fn lock(text: &str) -> Result<String, String> {
     checked(text, "a lock name", |text| LockName::new(text).map(drop))

@@ -7,16 +7,20 @@
 //! ```
 //!
 //! The header counts the items, so that a truncated file is detected. Users may add blank lines, `#`
-//! comments, and items with only a key and a value, in any order.
+//! comments, and items with only a key and a value, in any order. A file of only such items needs no header.
 
 use std::collections::BTreeMap;
 use std::io::Read;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use holdfast_api::config::ConfigItem;
 use holdfast_api::text::{self, TextError};
 use holdfast_core::{ConfigKey, limits};
 use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
 
+use crate::config::formats::{Fidelity, Input};
 use crate::config::value;
 
 /// The value of `format` in the header.
@@ -62,8 +66,8 @@ pub(super) fn line(document: &impl Serialize) -> String {
 /// A fully validated export.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Archive {
-    pub(super) header: ExportHeader,
-    pub(super) items: Vec<ConfigItem>,
+    header: Option<ExportHeader>,
+    items: Vec<ConfigItem>,
 }
 
 /// The reason why a file is not a valid export.
@@ -88,6 +92,10 @@ pub(super) enum LineError {
     Json(#[from] serde_json::Error),
     #[error("the item has no value")]
     NoValue,
+    #[error("set either `value` or `value_base64`, not both")]
+    TwoValues,
+    #[error("invalid base64")]
+    Base64(#[from] base64::DecodeError),
     #[error("{0}")]
     Key(#[from] holdfast_core::InvalidName),
     #[error("the key does not start with the header's prefix {0:?}")]
@@ -114,60 +122,83 @@ struct FormatMarker {
     version: u64,
 }
 
-/// An item that a user has added to the file.
+/// An item that a user has written.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct AddedItem {
+struct AddedItem<'a> {
     key: String,
-    value: String,
+    #[serde(borrow)]
+    value: Option<&'a RawValue>,
+    value_base64: Option<String>,
     content_type: Option<String>,
     managed_by: Option<String>,
 }
 
-impl From<AddedItem> for ConfigItem {
-    fn from(AddedItem { key, value, content_type, managed_by }: AddedItem) -> Self {
-        let value = value.into_bytes();
-        let content_type =
-            content_type.unwrap_or_else(|| value::media_type([key.as_str()], &value).to_owned());
-        let (create_revision, mod_revision, version, session) = (0, 0, 0, None);
-        Self {
-            key,
-            value: Some(value),
-            content_type,
-            create_revision,
-            mod_revision,
-            version,
-            session,
-            managed_by,
-        }
+impl AddedItem<'_> {
+    fn into_item(self) -> Result<ConfigItem, LineError> {
+        let (value, media) = match (self.value.map(RawValue::get), self.value_base64) {
+            (Some(json), None) if json.starts_with('"') => {
+                (serde_json::from_str::<String>(json)?.into(), None)
+            }
+            (Some(json), None) => (json.into(), Some("application/json")),
+            (None, Some(base64)) => (STANDARD.decode(base64)?, None),
+            (None, None) => return Err(LineError::NoValue),
+            (Some(_), Some(_)) => return Err(LineError::TwoValues),
+        };
+        let item = value::new_item(self.key, value, self.content_type.as_deref().or(media));
+        Ok(ConfigItem { managed_by: self.managed_by, ..item })
     }
 }
 
 impl Archive {
-    /// Reads and checks a whole export of at most `bytes_max` bytes. The items are sorted by key.
+    /// Reads and checks a whole export of at most `bytes_max` bytes, and puts `prefix` before its keys. The
+    /// items are sorted by key.
     ///
     /// # Errors
     /// [`ArchiveError`] names the first line that is wrong.
-    pub(super) fn read(source: impl Read, bytes_max: u64) -> Result<Self, ArchiveError> {
+    pub(super) fn read(source: impl Read, bytes_max: u64, prefix: &str) -> Result<Self, ArchiveError> {
         let mut lines = text::Lines::new(source, bytes_max)?
             .filter(|line| !line.as_ref().is_ok_and(|(_, line)| text::is_ignored(line)));
         let (mut end, first) = lines.next().ok_or(ArchiveError::Line(1, LineError::NoHeader))??;
-        let header = read_header(&first).map_err(|fault| ArchiveError::Line(end, fault))?;
+        let (mut header, first) = if first.contains("\"key\"") && !is_header(&first) {
+            (None, Some(Ok((end, first))))
+        } else {
+            (Some(read_header(&first).map_err(|fault| ArchiveError::Line(end, fault))?), None)
+        };
+        let exported = header.as_ref().map_or("", |header| &header.prefix);
         let mut items = BTreeMap::new();
-        for line in lines {
+        for line in first.into_iter().chain(lines) {
             let (number, text) = line?;
-            let item = read_item(&text, &header).map_err(|fault| ArchiveError::Line(number, fault))?;
+            let item =
+                read_item(&text, exported, prefix).map_err(|fault| ArchiveError::Line(number, fault))?;
             if let Some(earlier) = items.insert(item.key.clone(), item) {
                 return Err(ArchiveError::Line(number, LineError::Duplicate(earlier.key)));
             }
             end = number;
         }
-        let found = items.len() as u64;
-        if found < header.items {
-            return Err(ArchiveError::Line(end, LineError::Count { expected: header.items, found }));
+        if let Some(header) = &mut header {
+            header.prefix.insert_str(0, prefix);
+            let found = items.len() as u64;
+            if found < header.items {
+                return Err(ArchiveError::Line(end, LineError::Count { expected: header.items, found }));
+            }
         }
         Ok(Self { header, items: items.into_values().collect() })
     }
+}
+
+impl From<Archive> for Input {
+    fn from(Archive { header, items }: Archive) -> Self {
+        let scope = header.map(|header| header.prefix);
+        Self { items, scope, fidelity: Fidelity::Metadata, notices: Vec::new() }
+    }
+}
+
+/// Returns whether a line is meant as a header, even if it is damaged.
+pub(super) fn is_header(line: &str) -> bool {
+    line.contains(FORMAT)
+        && (line.starts_with(&format!("{{\"format\":\"{FORMAT}\""))
+            || serde_json::from_str::<serde_json::Value>(line).is_ok_and(|json| json["format"] == FORMAT))
 }
 
 fn read_header(text: &str) -> Result<ExportHeader, LineError> {
@@ -183,15 +214,18 @@ fn read_header(text: &str) -> Result<ExportHeader, LineError> {
     Ok(serde_json::from_str(text)?)
 }
 
-fn read_item(text: &str, header: &ExportHeader) -> Result<ConfigItem, LineError> {
-    let item: ConfigItem = match serde_json::from_str(text) {
-        Err(_) if !text.contains("\"mod_revision\"") => serde_json::from_str::<AddedItem>(text)?.into(),
-        exported => exported?,
+fn read_item(text: &str, exported: &str, prefix: &str) -> Result<ConfigItem, LineError> {
+    let mut item: ConfigItem = match serde_json::from_str(text) {
+        Err(_) if !text.contains("\"mod_revision\"") => {
+            serde_json::from_str::<AddedItem<'_>>(text)?.into_item()?
+        }
+        parsed => parsed?,
     };
-    let key = ConfigKey::new(item.key.clone())?;
-    if !key.as_str().starts_with(&header.prefix) {
-        return Err(LineError::OutsidePrefix(header.prefix.clone()));
+    if !item.key.starts_with(exported) {
+        return Err(LineError::OutsidePrefix(exported.to_owned()));
     }
+    item.key.insert_str(0, prefix);
+    ConfigKey::new(item.key.clone())?;
     let value_bytes = item.value.as_ref().ok_or(LineError::NoValue)?.len();
     if limits::VALUE_BYTES_MAX < value_bytes {
         return Err(LineError::ValueTooLarge);
@@ -227,7 +261,7 @@ mod tests {
     }
 
     fn message(text: &str) -> String {
-        Archive::read(text.as_bytes(), u64::MAX).unwrap_err().to_string()
+        Archive::read(text.as_bytes(), u64::MAX, "").unwrap_err().to_string()
     }
 
     fn header(items: u64) -> ExportHeader {
@@ -244,7 +278,10 @@ mod tests {
         let items = vec![item("app/a", b"two\nlines"), owned];
         let text = text(&header(2), &items);
         assert_eq!(text.lines().count(), 3);
-        assert_eq!(Archive::read(text.as_bytes(), u64::MAX).unwrap(), Archive { header: header(2), items });
+        assert_eq!(
+            Archive::read(text.as_bytes(), u64::MAX, "").unwrap(),
+            Archive { header: Some(header(2)), items }
+        );
     }
 
     #[test]
@@ -252,7 +289,7 @@ mod tests {
         let exported = text(&header(1), &[item("app/b", "größe".as_bytes())]);
         let edited = format!("\u{feff}# staging\n{exported}\n{{\"key\":\"app/a.json\",\"value\":\"1\"}}\n\n");
         let saved: Vec<u8> = edited.replace('\n', "\r\n").encode_utf16().flat_map(u16::to_le_bytes).collect();
-        let items = Archive::read(saved.as_slice(), u64::MAX).unwrap().items;
+        let items = Archive::read(saved.as_slice(), u64::MAX, "").unwrap().items;
         let [added, kept] = items.as_slice() else { panic!("{items:?}") };
         assert_eq!((added.key.as_str(), added.content_type.as_str()), ("app/a.json", "application/json"));
         assert_eq!(added.value.as_deref(), Some(b"1".as_slice()));
@@ -295,7 +332,7 @@ mod tests {
     fn a_truncated_file_is_rejected() {
         let whole = text(&header(2), &[item("app/a", b"1"), item("app/b", b"2")]);
         for cut in 0..whole.len() - 1 {
-            assert!(Archive::read(&whole.as_bytes()[..cut], u64::MAX).is_err(), "cut at {cut}");
+            assert!(Archive::read(&whole.as_bytes()[..cut], u64::MAX, "").is_err(), "cut at {cut}");
         }
     }
 }

@@ -1,14 +1,18 @@
 //! `holdfast config export`: all items under a prefix, read at one revision.
 
-use clap::Args;
+use std::path::PathBuf;
+
+use clap::{Args, ValueEnum};
+use holdfast_api::config::ConfigItem;
 use holdfast_api::query::ListQuery;
-use holdfast_runtime::exit::Fatal;
+use holdfast_runtime::exit::{ExitReason, Fatal};
 
 use crate::config::archive::{self, ExportHeader};
+use crate::config::formats::{directory, write};
 use crate::config::item::list_all;
-use crate::output;
 use crate::progress::ProgressLine;
 use crate::target::ClientTarget;
+use crate::{names, output};
 
 /// The flags of `holdfast config export`.
 #[derive(Debug, Args)]
@@ -19,11 +23,96 @@ pub(super) struct ExportArgs {
     /// Export the keys as of this revision
     #[arg(long, value_name = "REV")]
     at: Option<u64>,
+    /// Format of the output. All but ndjson have only keys and values, and omit PREFIX from the keys
+    #[arg(long, value_enum, default_value_t = ExportFormat::Ndjson)]
+    format: ExportFormat,
+    /// Directory to write with --format directory. It must be missing or empty
+    #[arg(long, value_name = "DIR", required_if_eq("format", "directory"))]
+    to: Option<PathBuf>,
+    /// Name of the ConfigMap [default: derived from PREFIX]
+    #[arg(long, value_name = "NAME")]
+    name: Option<String>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum ExportFormat {
+    /// A header line, then one line for each key with all its metadata
+    Ndjson,
+    /// One file for each key
+    #[value(alias = "dir")]
+    Directory,
+    /// Nested JSON objects
+    Json,
+    /// Nested YAML maps
+    #[value(alias = "yml")]
+    Yaml,
+    /// NAME=VALUE lines of a .env file
+    #[value(alias = "dotenv")]
+    Env,
+    /// A Kubernetes ConfigMap manifest
+    Configmap,
 }
 
 /// `holdfast config export`.
 pub(super) async fn export(args: ExportArgs, target: &ClientTarget) -> Result<(), Fatal> {
-    let ExportArgs { prefix, at } = args;
+    let ExportArgs { prefix, at, format, to, name } = args;
+    let usage = |cause: &str| Fatal::new(ExitReason::Usage, cause);
+    if to.is_some() != (format == ExportFormat::Directory) {
+        return Err(usage("--to and --format directory go together; other formats go to standard output"));
+    }
+    if name.is_some() && format != ExportFormat::Configmap {
+        return Err(usage("--name needs --format configmap"));
+    }
+    let folder = || names::folder(prefix.as_deref().unwrap_or_default()).map_err(|cause| usage(&cause));
+    let items = async || read_folder(target, &folder()?, at).await;
+    let written = match format {
+        ExportFormat::Ndjson => return archive(prefix, at, target).await,
+        ExportFormat::Directory => {
+            let files = items().await?.into_iter().map(|item| (item.key, item.value.unwrap_or_default()));
+            directory::export(&to.unwrap_or_default(), &files.collect()).map(|()| String::new())
+        }
+        ExportFormat::Json => write::json(&items().await?),
+        ExportFormat::Yaml => Ok(write::yaml(&items().await?)),
+        ExportFormat::Env => write::env(&items().await?),
+        ExportFormat::Configmap => {
+            write::config_map(&items().await?, &name.unwrap_or(object_name(&folder()?)))
+        }
+    };
+    let text = written.map_err(|cause| {
+        Fatal::new(
+            ExitReason::Refused,
+            format!("cannot export: {cause}\n  next:  --format ndjson holds any keys"),
+        )
+    })?;
+    output::bytes(text.as_bytes())
+}
+
+/// Derives the name of a Kubernetes object from a prefix.
+fn object_name(prefix: &str) -> String {
+    let words: Vec<&str> =
+        prefix.split(|c: char| !c.is_ascii_alphanumeric()).filter(|it| !it.is_empty()).collect();
+    if words.is_empty() { "config".to_owned() } else { words.join("-").to_ascii_lowercase() }
+}
+
+/// Reads the items under a prefix at one revision, and removes the prefix from their keys.
+pub(super) async fn read_folder(
+    target: &ClientTarget,
+    folder: &str,
+    at: Option<u64>,
+) -> Result<Vec<ConfigItem>, Fatal> {
+    let prefix = (!folder.is_empty()).then(|| folder.to_owned());
+    let query = ListQuery { prefix, values: true, at_revision: at, ..ListQuery::default() };
+    let mut items = list_all(target, &query).await?.items;
+    if items.is_empty() {
+        output::warning(&format!("no key starts with {folder:?}"));
+    }
+    for item in &mut items {
+        item.key = item.key.strip_prefix(folder).unwrap_or(&item.key).to_owned();
+    }
+    Ok(items)
+}
+
+async fn archive(prefix: Option<String>, at: Option<u64>, target: &ClientTarget) -> Result<(), Fatal> {
     let namespace = &target.namespace;
     // Count first: the header contains the number of items, and the progress bar needs it.
     let mut query = ListQuery { prefix, at_revision: at, ..ListQuery::default() };

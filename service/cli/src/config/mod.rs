@@ -2,16 +2,23 @@
 //!
 //! ```text
 //!   item     get, put, rm, list          history  history, diff, rollback        edit     in the user's editor
-//!   watch    changes as they happen      archive  the file format of export and import
+//!   watch    changes as they happen      archive, formats  the files of export and import
+//!   prefix   rm, history, diff and rollback with --prefix                        schema   JSON Schemas
+//!   sync     a directory that follows a prefix        exec     keys as environment variables
 //!   value    media types and previews of values
 //! ```
 
 mod archive;
 mod edit;
+mod exec;
 mod export;
+mod formats;
 mod history;
 mod import;
 mod item;
+mod prefix;
+mod schema;
+mod sync;
 mod value;
 mod watch;
 
@@ -19,6 +26,8 @@ use std::process::ExitCode;
 
 pub use archive::VERSION as EXPORT_VERSION;
 use clap::{Args, Subcommand};
+use holdfast_api::client::Client;
+use holdfast_core::limits;
 use holdfast_runtime::exit::Fatal;
 
 use crate::target::ClientTarget;
@@ -28,6 +37,28 @@ use crate::target::ClientTarget;
 pub struct ConfigArgs {
     #[command(subcommand)]
     command: Command,
+}
+
+/// A flag of every write.
+#[derive(Debug, Args)]
+struct MessageArg {
+    /// Message that `config history` shows with the change
+    #[arg(short, long, value_name = "TEXT", value_parser = message)]
+    message: Option<String>,
+}
+
+impl MessageArg {
+    /// Returns a client whose writes record the message.
+    fn client(&self, client: &Client) -> Client {
+        client.with_message(self.message.as_deref().unwrap_or_default())
+    }
+}
+
+fn message(text: &str) -> Result<String, String> {
+    if limits::MESSAGE_BYTES_MAX < text.len() {
+        return Err(format!("a message can have at most {} bytes", limits::MESSAGE_BYTES_MAX));
+    }
+    Ok(text.to_owned())
 }
 
 #[derive(Debug, Subcommand)]
@@ -47,7 +78,7 @@ enum Command {
     /// Write the value of a key
     ///
     /// A put also replaces the key's metadata: without --managed-by the key has no manager, and
-    /// without --session it is permanent.
+    /// without --session or --ttl it is permanent.
     #[command(
         verbatim_doc_comment,
         override_usage = "holdfast config put [OPTIONS] <KEY> <VALUE|--file <FILE>>",
@@ -55,7 +86,8 @@ enum Command {
   holdfast config put app/color blue
   holdfast config put app/settings.json -f settings.json
   generate | holdfast config put app/settings.json -
-  holdfast config put app/color red --if-match 812
+  holdfast config put app/color red --if-match 812 -m 'Match the new logo'
+  holdfast config put app/maintenance on --ttl 10m
   holdfast config put jobs/result done --guard lock=jobs/nightly,token=42"
     )]
     Put(item::PutArgs),
@@ -71,15 +103,18 @@ enum Command {
   EDITOR='code --wait' holdfast config edit app/settings.json"
     )]
     Edit(edit::EditArgs),
-    /// Delete a key
+    /// Delete a key, or all keys with a prefix
     ///
     /// Its history is kept until it is compacted. If the key does not exist, prints a warning
     /// and exits with 0, unless --if-match is given. Keys below KEY/ are not deleted.
+    ///
+    /// With --prefix, all keys that start with KEY are deleted atomically, in one revision.
     #[command(
         verbatim_doc_comment,
         after_help = "Examples:
   holdfast config rm app/color
-  holdfast config rm app/color --if-match 812"
+  holdfast config rm app/color --if-match 812
+  holdfast config rm --prefix app/ --dry-run"
     )]
     Rm(item::RemoveArgs),
     /// List keys
@@ -93,32 +128,40 @@ enum Command {
   holdfast config list app/ --at 812 -o json | jq -r '.items[].key'"
     )]
     List(item::ListArgs),
-    /// Show the versions of a key, newest first
+    /// Show the changes of a key or a prefix, newest first, with caller and message
     #[command(after_help = "Examples:
   holdfast config history app/settings.json
-  holdfast config history app/settings.json --limit 1 -o json")]
+  holdfast config history app/settings.json --limit 1 -o json
+  holdfast config history --prefix app/")]
     History(history::HistoryArgs),
-    /// Compare two versions of a key
+    /// Compare a key or a prefix at two revisions
     ///
     /// Exits with 0 if the values are equal and with 1 if they differ.
     #[command(
         verbatim_doc_comment,
         after_help = "Examples:
   holdfast config diff app/settings.json 812
-  holdfast config diff app/settings.json 812 840"
+  holdfast config diff app/settings.json 812 840
+  holdfast config diff --prefix app/ 812"
     )]
     Diff(history::DiffArgs),
-    /// Restore the value that a key had at an earlier revision
+    /// Restore a key or a prefix to an earlier revision
     ///
     /// The old value is written as a new version, so no history is lost. A deleted key is
     /// recreated.
+    ///
+    /// With --prefix, all keys that start with KEY are restored atomically, in one revision, and
+    /// those that did not exist yet are deleted. Ephemeral and managed keys are skipped.
     #[command(
         verbatim_doc_comment,
         after_help = "Examples:
   holdfast config history app/settings.json
-  holdfast config rollback app/settings.json --to 812"
+  holdfast config rollback app/settings.json --to 812
+  holdfast config rollback --prefix app/ --to 812 -m 'Undo release 1.4'"
     )]
     Rollback(history::RollbackArgs),
+    /// Manage the JSON Schemas that the values below a prefix must fit
+    Schema(schema::SchemaArgs),
     /// Print changes as they happen, or run a command for each
     ///
     /// The watch resumes across node restarts and leader changes, and delivers every change
@@ -139,43 +182,82 @@ enum Command {
         after_help = "Examples:
   holdfast config watch
   holdfast config watch app/ jobs/ -o json
+  holdfast config watch --key app/color
   holdfast config watch app/ --initial --exec -- ./reload.sh --quiet"
     )]
     Watch(watch::WatchArgs),
-    /// Export keys and values to standard output as JSON lines
+    /// Export keys and values as JSON lines, JSON, YAML, .env, a ConfigMap or a directory
     ///
-    /// All keys are read at the same revision. The first line is a header, and each further
-    /// line is one key. -o has no effect.
+    /// All keys are read at the same revision. In the default format, the first line is a header,
+    /// and each further line is one key with its metadata. -o has no effect.
+    ///
+    /// The other formats hold the keys below PREFIX/, without that prefix. If the format cannot
+    /// hold one of the keys or values, nothing is written.
     #[command(
         verbatim_doc_comment,
         after_help = "Examples:
   holdfast config export > config.ndjson
   holdfast config export app/ --at 812 | gzip > app.ndjson.gz
+  holdfast config export app/ --format yaml
+  holdfast config export app/ --format directory --to conf
   holdfast config export -n staging | holdfast config import -n production --dry-run"
     )]
     Export(export::ExportArgs),
-    /// Import keys from a file
+    /// Import keys from a file or a directory
     ///
-    /// The whole file is validated before anything is written. Keys go into the namespace given
-    /// by -n, regardless of where they were exported from. A key is written only if it is
-    /// missing or its value, media type, manager or session differs. If another client modifies
-    /// such a key during the import, the import stops without overwriting it; run it again to
-    /// apply the rest.
+    /// Nested maps become keys joined by /, a scalar is stored as it is written, and a list becomes
+    /// one JSON value. The whole input is validated first, and only the keys that differ are
+    /// written: up to 10,000 changes and 3 MiB as one revision, and more in batches. If another
+    /// client modifies one of the keys meanwhile, the import stops without overwriting it; run it
+    /// again to apply the rest.
     ///
-    /// You may edit the file and add lines such as `{"key":"app/zone","value":"eu"}`. If you
-    /// remove lines, lower `items` in the header, which guards against a truncated file.
+    /// The output of `holdfast config export` also restores media types and managers, in the
+    /// namespace given by -n. You may add lines such as `{"key":"app/zone","value":"eu"}` to it. If
+    /// you remove lines, lower `items` in the header, which guards against a truncated file.
     ///
     /// Ephemeral keys are skipped, because their sessions are not exported; use
-    /// `--ephemeral permanent` to import them as permanent keys. --prune deletes keys under the
-    /// exported prefix that are not in the file, except those of active sessions.
+    /// `--ephemeral permanent` to import them as permanent keys. --prune never deletes the keys of
+    /// active sessions.
     #[command(
         verbatim_doc_comment,
         after_help = "Examples:
-  holdfast config import config.ndjson --dry-run
-  holdfast config import config.ndjson
+  holdfast config import app.yaml --prefix app/ --dry-run
+  holdfast config import conf/ --prefix app/ --prune -m 'Release 1.4'
+  kubectl get configmap app -o yaml | holdfast config import --prefix app/
   gunzip -c app.ndjson.gz | holdfast config import - -n staging --prune"
     )]
     Import(import::ImportArgs),
+    /// Keep a directory equal to a prefix
+    ///
+    /// Each key becomes a file. All files are replaced at once, by switching the link DIR/..data as
+    /// the kubelet does, so they are always those of one revision. While the cluster is unavailable,
+    /// the files stay and the command retries. It runs until interrupted (Ctrl-C), and never changes
+    /// a file in DIR that it did not create.
+    ///
+    /// CMD runs without a shell, with HOLDFAST_REVISION and HOLDFAST_NAMESPACE set. If it fails, the
+    /// error is printed and the sync continues; with --once, the exit code is 1.
+    #[command(
+        verbatim_doc_comment,
+        after_help = "Examples:
+  holdfast config sync app/ /etc/app --once
+  holdfast config sync app/ /etc/app --exec -- systemctl reload app
+  holdfast config sync web/ /etc/web --process nginx"
+    )]
+    Sync(sync::SyncArgs),
+    /// Run a command with the keys of a prefix as environment variables
+    ///
+    /// A variable's name is the key without PREFIX, in upper case, with _ for every character that
+    /// is not a letter or a digit: app/db/host becomes DB_HOST. The keys are read once, at one
+    /// revision, and override inherited variables.
+    ///
+    /// CMD replaces this process, so it receives signals and sets the exit code. The exit code is
+    /// 126 if CMD cannot be executed, and 127 if it is not found.
+    #[command(
+        verbatim_doc_comment,
+        after_help = "Example:
+  holdfast config exec app/ -- ./server --port 8080"
+    )]
+    Exec(exec::ExecArgs),
 }
 
 /// Runs the command.
@@ -192,9 +274,12 @@ pub async fn run(args: ConfigArgs, target: &ClientTarget) -> Result<ExitCode, Fa
         Command::History(args) => history::history(args, target).await?,
         Command::Diff(args) => return history::diff(args, target).await,
         Command::Rollback(args) => history::rollback(args, target).await?,
+        Command::Schema(args) => schema::run(args, target).await?,
         Command::Watch(args) => watch::watch(args, target).await?,
         Command::Export(args) => export::export(args, target).await?,
-        Command::Import(args) => import::import(args, target).await?,
+        Command::Import(args) => Box::pin(import::import(args, target)).await?,
+        Command::Sync(args) => Box::pin(sync::sync(args, target)).await?,
+        Command::Exec(args) => return exec::exec(args, target).await,
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use holdfast_api::config::ConfigItem;
 use holdfast_api::terminal::printable;
 
 /// The maximum length of a preview.
@@ -34,6 +35,22 @@ pub(super) fn media_type<'a>(names: impl IntoIterator<Item = &'a str>, value: &[
         Some((_, media_type)) => media_type,
         None if std::str::from_utf8(value).is_ok() => "text/plain; charset=utf-8",
         None => "application/octet-stream",
+    }
+}
+
+/// Creates an item that is not stored yet. The media type is inferred unless it is given.
+pub(super) fn new_item(key: String, value: Vec<u8>, media: Option<&str>) -> ConfigItem {
+    let content_type = media.unwrap_or_else(|| media_type([key.as_str()], &value)).to_owned();
+    let (create_revision, mod_revision, version, session, managed_by) = (0, 0, 0, None, None);
+    ConfigItem {
+        key,
+        value: Some(value),
+        content_type,
+        create_revision,
+        mod_revision,
+        version,
+        session,
+        managed_by,
     }
 }
 

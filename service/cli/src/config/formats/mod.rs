@@ -1,0 +1,289 @@
+//! The file formats of `config import` and `config export`.
+//!
+//! ```text
+//!   json, yaml, toml ──▶ tree ──▶ flattened, or read by `dumps` ──┐
+//!   env, properties, directory ───────────────────────────────────┴─▶ Entries      write: keys ──▶ text
+//! ```
+
+mod detect;
+pub(super) mod directory;
+mod dumps;
+mod env;
+pub(super) mod json;
+mod properties;
+#[cfg(test)]
+mod tests;
+mod toml;
+mod tree;
+pub(super) mod write;
+mod yaml;
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{Cursor, Read};
+use std::path::Path;
+
+use clap::ValueEnum;
+use holdfast_api::config::ConfigItem;
+use holdfast_api::terminal::printable;
+use holdfast_api::text::{self, TextError};
+use holdfast_core::limits;
+
+use crate::config::archive::{Archive, ArchiveError};
+use crate::config::value;
+use crate::{names, output};
+
+/// The largest export archive by default. It is held in memory, to be checked before anything is written.
+const ARCHIVE_BYTES_MAX_DEFAULT: u64 = 1 << 30;
+/// The largest input in another format by default. A parsed document takes many times its size in memory.
+const INPUT_BYTES_MAX_DEFAULT: u64 = 64 << 20;
+/// The keys of one input, unless it is NDJSON.
+const KEYS_MAX: usize = 1_000_000;
+
+/// The format of an input.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(super) enum InputFormat {
+    /// The output of `holdfast config export`, or lines with only a key and a value
+    #[value(alias = "jsonl")]
+    Ndjson,
+    /// One key for each file
+    #[value(alias = "dir")]
+    Directory,
+    /// JSON, with or without comments
+    Json,
+    /// YAML
+    #[value(alias = "yml")]
+    Yaml,
+    /// TOML
+    Toml,
+    /// NAME=VALUE lines of a .env file
+    #[value(alias = "dotenv")]
+    Env,
+    /// Java properties
+    Properties,
+    /// Kubernetes ConfigMap manifests, in YAML or JSON
+    Configmap,
+    /// The output of `consul kv export`
+    Consul,
+    /// The output of `etcdctl get -w json`
+    Etcd,
+}
+
+/// The reason why an input cannot be imported.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum InputError {
+    #[error("line {0}: {1}")]
+    At(usize, String),
+    #[error("{0}")]
+    Other(String),
+    #[error(transparent)]
+    Text(#[from] TextError),
+}
+
+impl InputError {
+    fn at(line: usize, cause: impl AsRef<str>) -> Self {
+        Self::At(line, printable(cause.as_ref()))
+    }
+}
+
+impl From<ArchiveError> for InputError {
+    fn from(error: ArchiveError) -> Self {
+        match error {
+            ArchiveError::Text(error) => Self::Text(error),
+            ArchiveError::Line(line, cause) => Self::at(line, cause.to_string()),
+        }
+    }
+}
+
+/// The attributes of an item that a format can express. An import compares only those.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Fidelity {
+    Values,
+    /// Values, and whether each is a string.
+    Types,
+    /// Values, media types and managers.
+    Metadata,
+}
+
+impl Fidelity {
+    /// Returns whether an existing item already is what the input says.
+    pub(super) fn is_same(self, item: &ConfigItem, existing: &ConfigItem) -> bool {
+        let has_same_type = item.content_type == existing.content_type;
+        item.value == existing.value
+            && item.session == existing.session
+            && match self {
+                Self::Values => true,
+                Self::Types => has_same_type || write::is_literal(item) == write::is_literal(existing),
+                Self::Metadata => has_same_type && item.managed_by == existing.managed_by,
+            }
+    }
+}
+
+/// A fully validated input.
+#[derive(Debug)]
+pub(super) struct Input {
+    /// The items, sorted by key.
+    pub(super) items: Vec<ConfigItem>,
+    /// The prefix that the input covers completely, if it states one.
+    pub(super) scope: Option<String>,
+    pub(super) fidelity: Fidelity,
+    /// Remarks for the user, such as on parts that are skipped.
+    pub(super) notices: Vec<String>,
+}
+
+/// The settings of [`read`].
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct ReadOptions<'a> {
+    pub(super) format: Option<InputFormat>,
+    /// The text to put before every key.
+    pub(super) prefix: &'a str,
+    pub(super) bytes_max: Option<u64>,
+}
+
+/// Reads a file, a directory, or standard input for `-`.
+pub(super) fn read(path: &Path, options: ReadOptions<'_>) -> Result<Input, InputError> {
+    if path == Path::new("-") {
+        return read_file(output::stdin().lock(), "", options);
+    }
+    if path.is_dir() && options.format.is_none_or(|format| format == InputFormat::Directory) {
+        let mut entries = Entries::new(options.prefix);
+        directory::read(path, options.bytes_max.unwrap_or(INPUT_BYTES_MAX_DEFAULT), &mut entries)?;
+        return Ok(entries.finish(Fidelity::Values));
+    }
+    let file = File::open(path).map_err(TextError::Io)?;
+    let bytes_max = options.bytes_max.unwrap_or(ARCHIVE_BYTES_MAX_DEFAULT);
+    let is_too_large = file.metadata().is_ok_and(|file| bytes_max < file.len());
+    if is_too_large {
+        return Err(TextError::TooLarge(bytes_max).into());
+    }
+    read_file(file, &path.file_name().unwrap_or_default().to_string_lossy(), options)
+}
+
+fn read_file(mut source: impl Read, name: &str, options: ReadOptions<'_>) -> Result<Input, InputError> {
+    let ReadOptions { format, prefix, bytes_max } = options;
+    let limit = bytes_max.unwrap_or(INPUT_BYTES_MAX_DEFAULT);
+    let mut bytes = Vec::new();
+    source.by_ref().take(limit.saturating_add(1)).read_to_end(&mut bytes).map_err(TextError::Io)?;
+    if limit < bytes.len() as u64 {
+        let is_archive = format.map_or_else(|| detect::has_header(&bytes), |it| it == InputFormat::Ndjson);
+        if bytes_max.is_some() || !is_archive {
+            return Err(TextError::TooLarge(limit).into());
+        }
+        let source = Cursor::new(bytes).chain(source);
+        return Ok(Archive::read(source, ARCHIVE_BYTES_MAX_DEFAULT, prefix)?.into());
+    }
+    let named = format.or_else(|| detect::by_name(name));
+    let text = decode(&bytes, named == Some(InputFormat::Properties))?;
+    drop(bytes);
+    let chosen = format.map_or_else(|| detect::by_content(&text, named), Ok)?;
+    let mut entries = Entries::new(prefix);
+    let documents = match chosen {
+        InputFormat::Ndjson => return Ok(Archive::read(text.as_bytes(), u64::MAX, prefix)?.into()),
+        InputFormat::Directory => return Err(InputError::Other("it is not a directory".to_owned())),
+        InputFormat::Env | InputFormat::Properties => {
+            let (kind, pairs) = if chosen == InputFormat::Env {
+                ("a .env file", env::parse(&text)?)
+            } else {
+                ("Java properties", properties::parse(&text)?)
+            };
+            if named.is_none() {
+                entries.notices.push(format!("reading the input as {kind}; --format selects another format"));
+            }
+            entries.assign(pairs)?;
+            return Ok(entries.finish(Fidelity::Values));
+        }
+        InputFormat::Json | InputFormat::Consul | InputFormat::Etcd => vec![json::parse(&text)?],
+        InputFormat::Configmap if detect::first_line(&text).1.starts_with('{') => vec![json::parse(&text)?],
+        InputFormat::Yaml | InputFormat::Configmap => yaml::parse(&text)?,
+        InputFormat::Toml => vec![toml::parse(&text)?],
+    };
+    let shape = format.or_else(|| dumps::recognize(&documents));
+    if shape == Some(InputFormat::Configmap) {
+        dumps::config_maps(&documents, &mut entries)?;
+    } else if shape == Some(InputFormat::Consul) {
+        documents.iter().try_for_each(|document| dumps::consul(document, &mut entries))?;
+    } else if shape == Some(InputFormat::Etcd) {
+        documents.iter().try_for_each(|document| dumps::etcd(document, &mut entries))?;
+    } else {
+        documents.iter().try_for_each(|document| document.flatten(&mut entries))?;
+        return Ok(entries.finish(Fidelity::Types));
+    }
+    Ok(entries.finish(Fidelity::Values))
+}
+
+/// Decodes a text file to lines that end with LF. As in Java, properties that are not UTF-8 are ISO-8859-1.
+fn decode(bytes: &[u8], allows_latin1: bool) -> Result<String, TextError> {
+    let is_wide = bytes.contains(&0);
+    // The line reader limits the length of a line, and tools write a whole JSON dump on one.
+    let text: String = match std::str::from_utf8(bytes) {
+        Ok(text) if !is_wide => text.trim_start_matches('\u{feff}').to_owned(),
+        Err(_) if !is_wide && allows_latin1 => bytes.iter().copied().map(char::from).collect(),
+        Ok(_) | Err(_) => return text::read(bytes, u64::MAX),
+    };
+    let text = text.replace("\r\n", "\n").replace('\r', "\n").replace("\n\u{feff}", "\n");
+    Ok(if text.ends_with('\n') { text } else { text + "\n" })
+}
+
+/// One `name=value` of a flat format.
+#[derive(Debug)]
+struct Assignment {
+    line: usize,
+    name: String,
+    value: String,
+}
+
+/// The items of an input so far, each with its line.
+#[derive(Debug)]
+struct Entries<'a> {
+    prefix: &'a str,
+    items: BTreeMap<String, (usize, ConfigItem)>,
+    notices: Vec<String>,
+}
+
+impl<'a> Entries<'a> {
+    const fn new(prefix: &'a str) -> Self {
+        Self { prefix, items: BTreeMap::new(), notices: Vec::new() }
+    }
+
+    /// Validates and adds an item. Without a media type, it gets the one that `config put` would infer.
+    fn add(
+        &mut self,
+        line: usize,
+        name: &str,
+        value: Vec<u8>,
+        media: Option<&str>,
+    ) -> Result<(), InputError> {
+        let key = format!("{}{name}", self.prefix);
+        let invalid = |cause: String| {
+            let shown: String = key.chars().take(80).collect();
+            InputError::at(line, format!("key {shown:?}: {cause}"))
+        };
+        names::key(&key).map_err(invalid)?;
+        if limits::VALUE_BYTES_MAX < value.len() {
+            return Err(invalid(format!("the value is larger than {} bytes", limits::VALUE_BYTES_MAX)));
+        }
+        if let Some((first, _)) = self.items.get(&key) {
+            return Err(invalid(format!("it is already set on line {first}")));
+        }
+        if self.items.len() == KEYS_MAX {
+            return Err(InputError::at(line, format!("the input has more than {KEYS_MAX} keys")));
+        }
+        self.items.insert(key.clone(), (line, value::new_item(key, value, media)));
+        Ok(())
+    }
+
+    /// Adds assignments. The last one of a name counts, as for the programs that read such files.
+    fn assign(&mut self, pairs: Vec<Assignment>) -> Result<(), InputError> {
+        pairs.into_iter().try_for_each(|Assignment { line, name, value }| {
+            if let Some((first, _)) = self.items.remove(&format!("{}{name}", self.prefix)) {
+                self.notices.push(format!("line {line}: {name:?} replaces the value on line {first}"));
+            }
+            self.add(line, &name, value.into_bytes(), None)
+        })
+    }
+
+    fn finish(self, fidelity: Fidelity) -> Input {
+        let items = self.items.into_values().map(|(_, item)| item).collect();
+        Input { items, scope: None, fidelity, notices: self.notices }
+    }
+}

@@ -1,0 +1,55 @@
+//! Reads Java properties.
+
+use java_properties::{LineContent, PropertiesIter};
+
+use crate::config::formats::{Assignment, InputError};
+
+pub(super) fn parse(text: &str) -> Result<Vec<Assignment>, InputError> {
+    let (prepared, mut pairs) = (prepare(text), Vec::new());
+    for line in PropertiesIter::new(prepared.as_bytes()) {
+        let line = line.map_err(|error| {
+            InputError::at(
+                error.line_number().unwrap_or(1),
+                r"invalid \uXXXX escape; write a backslash as \\",
+            )
+        })?;
+        let number = line.line_number();
+        if let LineContent::KVPair(name, value) = line.consume_content() {
+            pairs.push(Assignment { line: number, name, value });
+        }
+    }
+    Ok(pairs)
+}
+
+/// Works around the parser, which rejects two things that Java accepts: `\u` in comments, and surrogate pairs.
+/// The byte order mark makes it read UTF-8.
+fn prepare(text: &str) -> String {
+    let (mut prepared, mut is_continued) = ("\u{feff}".to_owned(), false);
+    for line in text.lines() {
+        let is_comment = !is_continued && line.trim_ascii_start().starts_with(['#', '!']);
+        let mut rest = if is_comment { "" } else { line };
+        is_continued = false;
+        while let Some((before, escape)) = rest.split_once('\\') {
+            prepared.push_str(before);
+            is_continued = escape.is_empty();
+            let length = if let Some(c) = surrogate_pair(escape) {
+                prepared.push(c);
+                r"uXXXX\uXXXX".len()
+            } else {
+                let length = usize::from(escape.starts_with('\\'));
+                prepared.push_str(&r"\\"[..=length]);
+                length
+            };
+            rest = &escape[length..];
+        }
+        prepared.push_str(rest);
+        prepared.push('\n');
+    }
+    prepared
+}
+
+fn surrogate_pair(escape: &str) -> Option<char> {
+    let (high, low) = escape.get(..11)?.strip_prefix('u')?.split_once(r"\u")?;
+    let units = [u16::from_str_radix(high, 16).ok()?, u16::from_str_radix(low, 16).ok()?];
+    char::decode_utf16(units).next()?.ok().filter(|c| c.len_utf16() == 2)
+}

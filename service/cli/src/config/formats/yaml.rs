@@ -1,0 +1,134 @@
+//! Reads YAML from the parser's events, so that each scalar keeps the text that was written.
+
+use std::collections::{HashMap, HashSet};
+use std::rc::Rc;
+
+use granit_parser::{Event, Parser, ScalarStyle, ScanError, Span, Tag};
+
+use crate::config::formats::tree::{Member, Node, NodeKind, check_depth};
+use crate::config::formats::{InputError, dumps};
+
+/// The size of everything that the aliases of a file expand to.
+const ALIAS_BYTES_MAX: usize = 16 << 20;
+/// The size that each node counts in addition to its text.
+const NODE_BYTES: usize = 32;
+
+type Events<'a> = dyn Iterator<Item = Result<(Event<'a>, Span), ScanError>> + 'a;
+
+/// Returns the documents that are not empty.
+pub(super) fn parse(text: &str) -> Result<Vec<Node>, InputError> {
+    let options = granit_parser::options! { emit_comments: false };
+    let events = Box::new(Parser::new_from_str_with_options(text, options));
+    let mut builder = TreeBuilder { text, events, anchors: HashMap::new(), expanded: 0 };
+    let mut documents = Vec::new();
+    while let Some(document) = builder.node(0)? {
+        documents.extend((!document.is_null()).then_some(document));
+    }
+    Ok(documents)
+}
+
+struct TreeBuilder<'a> {
+    text: &'a str,
+    events: Box<Events<'a>>,
+    anchors: HashMap<usize, Node>,
+    /// The size that aliases have expanded to so far.
+    expanded: usize,
+}
+
+impl TreeBuilder<'_> {
+    /// Returns the next node, or `None` at the end of the enclosing collection or of the file.
+    fn node(&mut self, depth: usize) -> Result<Option<Node>, InputError> {
+        let (event, span) = loop {
+            let next = self.events.next().transpose().map_err(|error| {
+                InputError::at(error.marker().line(), format!("invalid YAML: {}", error.info()))
+            })?;
+            match next {
+                None | Some((Event::SequenceEnd | Event::MappingEnd | Event::StreamEnd, _)) => {
+                    return Ok(None);
+                }
+                Some((event, span)) if event.is_node() => break (event, span),
+                Some(_) => {}
+            }
+        };
+        let line = span.start.line();
+        check_depth(depth, line)?;
+        if let Some(tag) = event.tag().filter(|tag| !is_supported(tag)) {
+            return Err(InputError::at(line, format!("the tag {} is not supported", tag.original())));
+        }
+        let kind = if let Some(id) = event.alias_id() {
+            let node = self.anchors.get(&id).cloned();
+            let node =
+                node.ok_or_else(|| InputError::at(line, "an alias refers to a node that contains it"))?;
+            self.expand(&node, depth, line)?;
+            node.kind
+        } else if let Some((text, style)) = event.scalar() {
+            match event.tag().map(Tag::suffix) {
+                Some("binary") => NodeKind::Binary(dumps::base64(text, line)?.into()),
+                Some("str") => NodeKind::Text(text.into()),
+                None if style != ScalarStyle::Plain => NodeKind::Text(text.into()),
+                // The parser reports a missing value as `~`.
+                _ if text == "~" && span.slice(self.text) != Some("~") => NodeKind::unquoted(""),
+                _ => NodeKind::unquoted(text.trim()),
+            }
+        } else if matches!(event, Event::SequenceStart(..)) {
+            let items = std::iter::from_fn(|| self.node(depth + 1).transpose());
+            NodeKind::List(items.collect::<Result<_, _>>()?)
+        } else {
+            self.map(depth + 1)?
+        };
+        let node = Node { line, kind };
+        if let Some(id) = event.anchor_id() {
+            self.anchors.insert(id, node.clone());
+        }
+        Ok(Some(node))
+    }
+
+    /// Reads a map. Its own members override those of merge keys, and earlier merged maps override later ones.
+    fn map(&mut self, depth: usize) -> Result<NodeKind, InputError> {
+        let (mut members, mut merged) = (Vec::new(), Vec::new());
+        while let Some(key) = self.node(depth)? {
+            let line = key.line;
+            let (NodeKind::Text(name) | NodeKind::Literal(name) | NodeKind::Null(name)) = key.kind else {
+                return Err(InputError::at(line, "a map key must be a scalar"));
+            };
+            let value = self.node(depth)?.ok_or_else(|| InputError::at(line, "a map key has no value"))?;
+            let sources = value.list().unwrap_or(std::slice::from_ref(&value));
+            if &*name == "<<" && !sources.is_empty() && sources.iter().all(|it| it.members().is_some()) {
+                merged.extend(sources.iter().filter_map(Node::members).flatten().cloned());
+            } else {
+                members.push(Member { line, name, value });
+            }
+        }
+        if !merged.is_empty() {
+            let mut names: HashSet<Rc<str>> = members.iter().map(|member| Rc::clone(&member.name)).collect();
+            members.extend(merged.into_iter().filter(|member| names.insert(Rc::clone(&member.name))));
+        }
+        NodeKind::map(members)
+    }
+
+    /// Charges the size and depth of an alias on `line` against the limits.
+    fn expand(&mut self, node: &Node, depth: usize, line: usize) -> Result<(), InputError> {
+        check_depth(depth, line)?;
+        self.expanded += NODE_BYTES;
+        match &node.kind {
+            NodeKind::Text(text) | NodeKind::Literal(text) | NodeKind::Null(text) => {
+                self.expanded += text.len()
+            }
+            NodeKind::Binary(bytes) => self.expanded += bytes.len(),
+            NodeKind::List(items) => items.iter().try_for_each(|item| self.expand(item, depth + 1, line))?,
+            NodeKind::Map(members) => members.iter().try_for_each(|member| {
+                self.expanded += member.name.len();
+                self.expand(&member.value, depth + 1, line)
+            })?,
+        }
+        if ALIAS_BYTES_MAX < self.expanded {
+            return Err(InputError::at(line, format!("aliases expand to more than {ALIAS_BYTES_MAX} bytes")));
+        }
+        Ok(())
+    }
+}
+
+/// Returns whether a tag is YAML's own. An application's tag, such as `!include`, changes a value's meaning.
+fn is_supported(tag: &Tag) -> bool {
+    tag.suffix_in_namespace("tag:yaml.org,2002:").is_some()
+}

@@ -1,0 +1,215 @@
+//! Writes the steps of an import in as few revisions as the cluster allows.
+//!
+//! A small import is one transaction, which needs no cluster level and conflicts only with writes to its own
+//! keys. A larger one uses batches, and falls back to transactions on a cluster that has none.
+
+use holdfast_api::client::{Client, ClientError, TxnOptions, WriteCondition, WriteOptions};
+use holdfast_api::config::{
+    BatchPut, BatchRequest, CompareOp, ConfigItem, ETag, RevisionTarget, TxnCompare, TxnKey, TxnOp, TxnPut,
+    TxnRequest,
+};
+use holdfast_api::{ErrorCode, Problem};
+use holdfast_core::limits;
+use holdfast_runtime::exit::Fatal;
+use http::HeaderValue;
+
+use crate::config::import::plan::{ImportPlan, ImportStep};
+use crate::output;
+use crate::progress::ProgressLine;
+use crate::target::ClientTarget;
+
+/// The size of a transaction. Its JSON fits a request even if every byte takes a six-byte escape.
+const TXN_BYTES_MAX: usize = limits::ENTRY_BYTES_MAX / 6;
+/// The times that one batch is repeated because other keys under the prefix have changed.
+const BATCH_RETRIES_MAX: u32 = 5;
+
+/// The progress of an import.
+pub(super) struct ImportWriter<'a> {
+    pub(super) target: &'a ClientTarget,
+    pub(super) message: &'a str,
+    /// The prefix of all keys.
+    pub(super) scope: &'a str,
+    /// The revision at which the remaining steps are known to be right.
+    pub(super) revision: u64,
+}
+
+impl ImportWriter<'_> {
+    /// Applies the steps and returns the revisions. Stops at the first failure, and undoes nothing.
+    ///
+    /// `replan` reads the store again, and returns its revision and the steps that are needed then.
+    pub(super) async fn apply(
+        mut self,
+        plan: &ImportPlan,
+        replan: impl AsyncFn() -> Result<(u64, ImportPlan), Fatal>,
+    ) -> Result<Vec<u64>, Fatal> {
+        let (total, mut rest) = (plan.steps.len(), plan.steps.as_slice());
+        let is_small = total + plan.unchanged.len() <= limits::TXN_OPS_MAX && txn_size(rest) == total;
+        let mut uses_batches = !is_small;
+        let (mut revisions, mut retries) = (Vec::new(), 0);
+        let mut progress = ProgressLine::on_terminal();
+        let stopped = |mut fatal: Fatal, done: usize| {
+            fatal.reason.push_str(&format!(
+                "\n  {done} of {total} changes were applied; run the import again to apply the rest"
+            ));
+            fatal
+        };
+        let mut reason = format!(
+            "it exceeds the {} changes or {} MiB of one revision",
+            limits::BATCH_KEYS_MAX,
+            limits::BATCH_BYTES_MAX >> 20
+        );
+        while !rest.is_empty() {
+            let (client, done) = (self.target.client().with_message(self.message), total - rest.len());
+            let size = if uses_batches { batch_size(rest) } else { txn_size(rest) };
+            let steps = &rest[..size.max(1)];
+            let outcome = if uses_batches {
+                self.batch(&client, steps).await
+            } else if size == 0 {
+                self.put(&client, steps).await
+            } else {
+                self.txn(&client, steps, if is_small { &plan.unchanged } else { &[] }).await
+            };
+            let mut error = match outcome {
+                Ok(revision) => {
+                    rest = &rest[steps.len()..];
+                    if revisions.is_empty() && !rest.is_empty() {
+                        output::warning(&format!(
+                            "the import goes in batches, each with its own revision, because {reason}"
+                        ));
+                    }
+                    revisions.push(revision);
+                    (self.revision, retries) = (revision, 0);
+                    if let Some(progress) = &mut progress {
+                        let left = rest.len();
+                        progress.update(&format!("{} of {total} keys", total - left), Some(left as u64));
+                    }
+                    continue;
+                }
+                Err(error) => error,
+            };
+            let is_old = error.is_unsupported() || error.code() == Some(ErrorCode::NotCaughtUp);
+            if is_old && (uses_batches || !self.message.is_empty()) {
+                "the cluster has members of an older version".clone_into(&mut reason);
+                if !std::mem::take(&mut self.message).is_empty() {
+                    output::warning(&format!("the message is not recorded, because {reason}"));
+                }
+                uses_batches = false;
+                continue;
+            }
+            if uses_batches
+                && matches!(error.code(), Some(ErrorCode::RevisionMismatch | ErrorCode::RevisionCompacted))
+            {
+                let (revision, current) = replan().await.map_err(|fatal| stopped(fatal, done))?;
+                if current.steps == rest {
+                    (self.revision, retries) = (revision, retries + 1);
+                    if BATCH_RETRIES_MAX < retries {
+                        "other clients keep changing keys under its prefix".clone_into(&mut reason);
+                        uses_batches = false;
+                    }
+                    continue;
+                }
+                error = conflict();
+            }
+            let what = format!("import keys into namespace {}", self.target.namespace);
+            return Err(stopped(self.target.failed(&what, &error), done));
+        }
+        Ok(revisions)
+    }
+
+    async fn batch(&self, client: &Client, steps: &[ImportStep]) -> Result<u64, ClientError> {
+        let (prefix, unchanged_since) = (Some(self.scope.to_owned()), Some(self.revision));
+        let mut request = BatchRequest { prefix, unchanged_since, ..BatchRequest::default() };
+        for step in steps {
+            match step.item().map(txn_put) {
+                Some(TxnPut { key, value, content_type, managed_by, .. }) => {
+                    request.put.push(BatchPut { key, value, content_type, managed_by });
+                }
+                None => request.delete.push(step.key().to_owned()),
+            }
+        }
+        Ok(client.write_batch(&self.target.namespace, &request, &TxnOptions::default()).await?.value.revision)
+    }
+
+    /// Applies steps if their keys, and the `unchanged` ones, still have the revisions of the plan.
+    async fn txn(
+        &self,
+        client: &Client,
+        steps: &[ImportStep],
+        unchanged: &[(String, u64)],
+    ) -> Result<u64, ClientError> {
+        let unchanged = unchanged.iter().map(|(key, revision)| (key.as_str(), *revision));
+        let compare =
+            steps.iter().map(|step| (step.key(), step.revision())).chain(unchanged).map(|(key, value)| {
+                let (target, op) = (RevisionTarget::ModRevision, CompareOp::Equal);
+                TxnCompare::Revision { key: key.to_owned(), target, op, value }
+            });
+        let success = steps.iter().map(|step| match step.item() {
+            Some(item) => TxnOp::Put(txn_put(item)),
+            None => TxnOp::Delete(TxnKey { key: step.key().to_owned() }),
+        });
+        let request =
+            TxnRequest { compare: compare.collect(), success: success.collect(), failure: Vec::new() };
+        let response = client.txn(&self.target.namespace, &request, &TxnOptions::default()).await?.value;
+        if response.succeeded { Ok(response.revision) } else { Err(conflict()) }
+    }
+
+    /// Writes one value that may be too large for a transaction, unless its metadata is not valid in a header.
+    async fn put(&self, client: &Client, steps: &[ImportStep]) -> Result<u64, ClientError> {
+        let is_header = |text: &String| HeaderValue::from_str(text).is_ok();
+        let item =
+            steps[0].item().filter(|it| is_header(&it.content_type) && it.managed_by.iter().all(is_header));
+        let Some(ConfigItem { key, value, content_type, managed_by, .. }) = item.cloned() else {
+            return self.txn(client, steps, &[]).await;
+        };
+        let condition = match steps[0].revision() {
+            0 => WriteCondition::Absent,
+            revision => WriteCondition::Revision(ETag(revision)),
+        };
+        let options = WriteOptions { condition, managed_by, ..WriteOptions::default() };
+        let value = value.unwrap_or_default();
+        Ok(client
+            .put_config(&self.target.namespace, &key, value, &content_type, &options)
+            .await?
+            .value
+            .mod_revision)
+    }
+}
+
+fn conflict() -> ClientError {
+    Problem::new(ErrorCode::RevisionMismatch, "another client modified one of the keys during the import")
+        .into()
+}
+
+fn txn_put(item: &ConfigItem) -> TxnPut {
+    let ConfigItem { key, value, content_type, managed_by, .. } = item.clone();
+    TxnPut {
+        key,
+        value: value.unwrap_or_default(),
+        content_type: Some(content_type),
+        session: None,
+        managed_by,
+    }
+}
+
+/// Returns how many of the steps fit one batch.
+pub(super) fn batch_size(steps: &[ImportStep]) -> usize {
+    fitting(steps, limits::BATCH_KEYS_MAX, limits::BATCH_BYTES_MAX)
+}
+
+fn txn_size(steps: &[ImportStep]) -> usize {
+    fitting(steps, limits::TXN_OPS_MAX, TXN_BYTES_MAX)
+}
+
+fn fitting(steps: &[ImportStep], count_max: usize, bytes_max: usize) -> usize {
+    let mut bytes = 0;
+    let fits = |step: &&ImportStep| {
+        bytes += step.key().len();
+        if let Some(ConfigItem { value, content_type, managed_by, .. }) = step.item() {
+            bytes += value.as_ref().map_or(0, Vec::len)
+                + content_type.len()
+                + managed_by.as_ref().map_or(0, String::len);
+        }
+        bytes <= bytes_max
+    };
+    steps.iter().take(count_max).take_while(fits).count()
+}

@@ -1,0 +1,216 @@
+//! `holdfast config import`: writes the keys of a file that are missing or different in the namespace.
+//!
+//! ```text
+//!   read and validate ──▶ compare with the existing keys ──▶ plan ──▶ write, unless the keys have changed since
+//! ```
+
+mod apply;
+mod plan;
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use clap::Args;
+use holdfast_api::config::ConfigItem;
+use holdfast_api::query::ListQuery;
+use holdfast_api::terminal::printable;
+use holdfast_api::text::TextError;
+use holdfast_runtime::exit::{ExitReason, Fatal};
+use serde::Serialize;
+use similar::TextDiff;
+
+use crate::config::MessageArg;
+use crate::config::formats::{self, Input, InputError, InputFormat, ReadOptions};
+use crate::config::import::apply::ImportWriter;
+use crate::config::import::plan::{EphemeralPolicy, ImportPlan, ImportStep};
+use crate::config::item::{cannot_read, list_all};
+use crate::target::ClientTarget;
+use crate::{names, output};
+
+/// The time after which the diff of one value may be longer than necessary.
+const DIFF_TIMEOUT: Duration = Duration::from_millis(200);
+
+/// The flags of `holdfast config import`.
+#[derive(Debug, Args)]
+pub(super) struct ImportArgs {
+    /// File or directory, or - for standard input
+    #[arg(value_name = "PATH", default_value = "-")]
+    path: PathBuf,
+    /// Put this prefix before every key. A missing / is added to its end
+    #[arg(long, value_name = "PREFIX", value_parser = names::folder)]
+    prefix: Option<String>,
+    /// Format of the input [default: detected from its name and content]
+    #[arg(long, value_enum)]
+    format: Option<InputFormat>,
+    /// Print the changes as a diff, without applying them
+    #[arg(long)]
+    dry_run: bool,
+    /// Delete the keys under --prefix, or under the exported prefix, that are not in the input
+    #[arg(long)]
+    prune: bool,
+    #[command(flatten)]
+    message: MessageArg,
+    /// How to handle ephemeral keys, which belonged to a session when exported
+    #[arg(long, value_enum, value_name = "HOW", default_value_t = EphemeralPolicy::Skip)]
+    ephemeral: EphemeralPolicy,
+    /// Refuse a larger input, because all of it is held in memory [default: 1 GiB for the output of
+    /// `holdfast config export`, otherwise 64 MiB]
+    #[arg(long, value_name = "BYTES")]
+    max_bytes: Option<u64>,
+}
+
+/// The output of an import or a dry run.
+#[derive(Debug, Serialize)]
+struct ImportReport {
+    dry_run: bool,
+    created: Vec<String>,
+    updated: Vec<String>,
+    deleted: Vec<String>,
+    unchanged: u64,
+    skipped: Vec<String>,
+    /// The revisions that the import created.
+    revisions: Vec<u64>,
+}
+
+/// `holdfast config import`.
+pub(super) async fn import(args: ImportArgs, target: &ClientTarget) -> Result<(), Fatal> {
+    let input = read(&args)?;
+    input.notices.iter().for_each(|notice| output::notice(notice));
+    let scope =
+        input.scope.as_deref().or(args.prefix.as_deref()).unwrap_or_else(|| common_prefix(&input.items));
+    let prefix = (!scope.is_empty()).then(|| scope.to_owned());
+    let query = ListQuery { prefix, values: true, ..ListQuery::default() };
+    let compare = async || {
+        let present = list_all(target, &query).await?;
+        Ok((present.revision, plan::plan(&input, present.items, args.prune, args.ephemeral)))
+    };
+    let (revision, plan) = compare().await?;
+    for key in &plan.skipped {
+        output::notice(&format!("skipped: {} belonged to a session", printable(key)));
+    }
+    for key in &plan.spared {
+        output::notice(&format!("not deleted: {} belongs to an active session", printable(key)));
+    }
+    let mut report = report(&plan, args.dry_run);
+    if args.dry_run {
+        if apply::batch_size(&plan.steps) < plan.steps.len() {
+            output::warning("the import would go in batches, because it is too large for one revision");
+        }
+        return output::result(target.output, &report, |report| {
+            output::line(&(describe(&plan) + &summary(report)))
+        });
+    }
+    let writer = ImportWriter {
+        target,
+        message: args.message.message.as_deref().unwrap_or_default(),
+        scope,
+        revision,
+    };
+    report.revisions = Box::pin(writer.apply(&plan, compare)).await?;
+    output::result(target.output, &report, |report| {
+        match report.revisions[..] {
+            [] => {}
+            [revision] => output::notice(&format!("imported as revision {revision}")),
+            [first, .., last] => output::notice(&format!("imported in revisions {first} to {last}")),
+        }
+        output::line(&summary(report))
+    })
+}
+
+fn read(args: &ImportArgs) -> Result<Input, Fatal> {
+    let path = printable(&args.path.to_string_lossy());
+    let refused = |cause: &str| {
+        let name = if args.path == Path::new("-") { "standard input" } else { &path };
+        Fatal::new(ExitReason::Usage, format!("cannot import {name}: {cause}\n  nothing was written"))
+    };
+    let prefix = args.prefix.as_deref().unwrap_or_default();
+    let options = ReadOptions { format: args.format, prefix, bytes_max: args.max_bytes };
+    let input = match formats::read(&args.path, options) {
+        Ok(input) => input,
+        Err(InputError::Text(TextError::Io(error))) => return Err(cannot_read(&path, &error)),
+        Err(InputError::Text(error @ TextError::TooLarge(_))) => {
+            return Err(refused(&format!("{error}; raise --max-bytes, or import one prefix at a time")));
+        }
+        Err(error) => return Err(refused(&error.to_string())),
+    };
+    if args.prune && input.scope.is_none() {
+        if args.prefix.is_none() {
+            return Err(refused("--prune needs --prefix; use --prefix '' to prune the whole namespace"));
+        }
+        // A generator that fails in a pipeline leaves an empty input.
+        if input.items.is_empty() {
+            return Err(refused("it has no keys, so --prune would delete all keys under the prefix"));
+        }
+    }
+    Ok(input)
+}
+
+/// Returns the longest prefix of all keys, which are sorted.
+fn common_prefix(items: &[ConfigItem]) -> &str {
+    let (Some(first), Some(last)) = (items.first(), items.last()) else { return "" };
+    let shared = first.key.chars().zip(last.key.chars()).take_while(|(one, other)| one == other);
+    &first.key[..shared.map(|(c, _)| c.len_utf8()).sum()]
+}
+
+fn report(plan: &ImportPlan, dry_run: bool) -> ImportReport {
+    let keys = |wanted: fn(&ImportStep) -> bool| {
+        plan.steps.iter().filter(|step| wanted(step)).map(|step| step.key().to_owned()).collect()
+    };
+    ImportReport {
+        dry_run,
+        created: keys(|step| matches!(step, ImportStep::Create(_))),
+        updated: keys(|step| matches!(step, ImportStep::Update(..))),
+        deleted: keys(|step| matches!(step, ImportStep::Delete { .. })),
+        unchanged: plan.unchanged.len() as u64,
+        skipped: plan.skipped.clone(),
+        revisions: Vec::new(),
+    }
+}
+
+/// Lists the steps, each with an indented diff of its value.
+fn describe(plan: &ImportPlan) -> String {
+    let (mut text, mut previous) = (String::new(), plan.previous.iter());
+    for step in &plan.steps {
+        let (verb, old) = match step {
+            ImportStep::Create(_) => ("create", None),
+            ImportStep::Update(..) => ("update", previous.next()),
+            ImportStep::Delete { .. } => ("delete", None),
+        };
+        text.push_str(&format!("{verb}  {}\n", printable(step.key())));
+        if let Some(new) = step.item().and_then(|item| item.value.as_ref()) {
+            let diff = if old == Some(new) {
+                "(only its metadata changes)".to_owned()
+            } else {
+                diff(old.map_or(&[], Vec::as_slice), new)
+            };
+            text.extend(diff.split_terminator('\n').map(|line| format!("    {}\n", printable(line))));
+        }
+    }
+    text
+}
+
+fn diff(old: &[u8], new: &[u8]) -> String {
+    let (Ok(old), Ok(new)) = (std::str::from_utf8(old), std::str::from_utf8(new)) else {
+        return format!("(binary: {} bytes, before {})", new.len(), old.len());
+    };
+    let diff = TextDiff::configure().timeout(DIFF_TIMEOUT).diff_lines(old, new);
+    let is_one_line = diff.old_len() <= 1 && diff.new_len() <= 1;
+    let is_hinted = !old.is_empty() && old.ends_with('\n') != new.ends_with('\n');
+    let unified = diff.unified_diff().missing_newline_hint(is_hinted).to_string();
+    unified.split_inclusive('\n').skip(usize::from(is_one_line || old.is_empty())).collect()
+}
+
+fn summary(report: &ImportReport) -> String {
+    let ImportReport { dry_run, created, updated, deleted, unchanged, skipped, revisions: _ } = report;
+    let mut text = if *dry_run { "dry run: " } else { "" }.to_owned();
+    text.push_str(&format!(
+        "{} created, {} updated, {} deleted, {unchanged} unchanged",
+        created.len(),
+        updated.len(),
+        deleted.len()
+    ));
+    if !skipped.is_empty() {
+        text.push_str(&format!(", {} skipped", skipped.len()));
+    }
+    text
+}
