@@ -1,11 +1,13 @@
-//! `HoldfastBackup`: a verified backup in a PVC.
+//! `HoldfastBackup`: a verified backup in a PVC or a bucket.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use kube::CustomResource;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// A one-time backup of a Holdfast cluster, written to a PVC and then verified.
+pub use crate::backup_store::{Retention, S3Location, SecretRef};
+
+/// A one-time backup of a Holdfast cluster, written to a PVC or a bucket and then verified.
 #[derive(CustomResource, JsonSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[kube(
     group = "holdfast.dev",
@@ -17,7 +19,7 @@ use serde::{Deserialize, Serialize};
     category = "holdfast",
     namespaced,
     cel,
-    doc = "A one-time backup of a Holdfast cluster, written to a PVC and then verified.",
+    doc = "A one-time backup of a Holdfast cluster, written to a PVC or a bucket and then verified.",
     status = "HoldfastBackupStatus",
     derive = "PartialEq",
     printcolumn(name = "Cluster", type_ = "string", json_path = ".spec.clusterRef"),
@@ -27,22 +29,52 @@ use serde::{Deserialize, Serialize};
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp")
 )]
 #[serde(rename_all = "camelCase")]
-#[schemars(extend("x-kubernetes-validations" = [{"rule": "self == oldSelf", "message": "spec is immutable; create a new HoldfastBackup"}]))]
+#[schemars(extend("x-kubernetes-validations" = [
+    {"rule": "self == oldSelf", "message": "spec is immutable; create a new HoldfastBackup"},
+    {"rule": "has(self.claimName) != has(self.s3)", "message": "set either claimName or s3"},
+    {"rule": "!has(self.retention) || has(self.s3)", "message": "retention requires s3"}
+]))]
 pub struct HoldfastBackupSpec {
     /// Name of the HoldfastCluster to back up, in the same namespace. Immutable.
     #[schemars(length(min = 1, max = 40))]
     pub cluster_ref: String,
     /// Name of the PVC to write the backup file to, in the same namespace. Immutable.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
     #[schemars(length(min = 1, max = 253))]
     pub claim_name: String,
+    /// Bucket to write to, instead of `claimName`. The backup gets a new name below
+    /// the path in `url`. Immutable.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub s3: Option<S3Location>,
+    /// age public keys to encrypt the backup to. If empty, it is not encrypted. Immutable.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 16), inner(length(max = 2048), regex(pattern = "^age1[a-z0-9]+$")))]
+    pub recipients: Vec<String>,
+    /// Retention policy for the cluster's backups at the same `s3.url`. If unset,
+    /// none is deleted. Immutable.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub retention: Option<Retention>,
     /// Time limit of the backup Job, in seconds. Immutable.
     #[serde(default = "default_deadline")]
     #[schemars(range(min = 10, max = 86400))]
     pub deadline_seconds: i32,
 }
 
-const fn default_deadline() -> i32 {
+pub(crate) const fn default_deadline() -> i32 {
     3600
+}
+
+impl Default for HoldfastBackupSpec {
+    fn default() -> Self {
+        Self {
+            cluster_ref: String::new(),
+            claim_name: String::new(),
+            s3: None,
+            recipients: Vec::new(),
+            retention: None,
+            deadline_seconds: default_deadline(),
+        }
+    }
 }
 
 /// Phase of a backup.
@@ -72,9 +104,14 @@ pub struct HoldfastBackupStatus {
     /// or a pod that is blocked), `Running`, `Completed` (written and verified) or
     /// `Failed` (see `conditions`).
     pub phase: BackupPhase,
-    /// Name of the backup file in the volume, `<cluster id>-<revision>`.
+    /// URL of the object, or name of the file in the volume: `<cluster id>-<revision>`,
+    /// with a suffix if it is encrypted.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub file: Option<String>,
+    /// SHA-256 of the object or the encrypted file. Unset for an unencrypted file,
+    /// which a later backup of the same revision replaces.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sha256: Option<String>,
     /// ID of the cluster that was backed up.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cluster_id: Option<String>,
@@ -109,7 +146,13 @@ pub struct HoldfastBackupStatus {
     ///   The reason and message are Kubernetes' own, such as `FailedCreate` or
     ///   `Unschedulable`.
     /// - `Running` (Running): A Job is writing the backup.
+    /// - `StoreUnreachable` (Running, then Failed): The object store does not
+    ///   respond, or is failing. The Job retries four times.
+    /// - `StoreRejected` (Running, then Failed): The credentials are missing or
+    ///   wrong, they lack a permission, or the bucket does not exist.
     /// - `Completed` (Completed): The backup was written and verified.
+    /// - `RetentionFailed` (Completed): The backup was written and verified, but old
+    ///   ones were not deleted.
     /// - `JobFailed` (Failed): The Job failed. The message gives the cause.
     /// - `JobGone` (Failed): The Job disappeared without a result, and the deadline
     ///   has passed.

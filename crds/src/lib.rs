@@ -3,7 +3,8 @@
 //! ```text
 //!   cluster   HoldfastCluster: the desired and observed state of one cluster
 //!   config    HoldfastConfig: a configuration key that the operator keeps in sync
-//!   backup    HoldfastBackup: a verified backup in a PVC
+//!   backup    HoldfastBackup: a verified backup in a PVC or a bucket
+//!   backup_schedule   HoldfastBackupSchedule: recurring backups to a bucket
 //!   access    HoldfastAccess: a grant of rights in a secured cluster
 //!   names     labels, annotations and object names shared by the operator, the chart and the tests
 //!   yaml      the CRDs as YAML, printed by `crdgen` and checked in under `crds/yaml`
@@ -23,6 +24,8 @@ pub mod cluster;
 
 pub mod access;
 pub mod backup;
+pub mod backup_schedule;
+mod backup_store;
 pub mod config;
 
 pub mod names;
@@ -30,5 +33,6 @@ pub mod yaml;
 
 pub use access::{HoldfastAccess, HoldfastAccessSpec, HoldfastAccessStatus};
 pub use backup::{HoldfastBackup, HoldfastBackupSpec, HoldfastBackupStatus};
+pub use backup_schedule::{HoldfastBackupSchedule, HoldfastBackupScheduleSpec, HoldfastBackupScheduleStatus};
 pub use cluster::{HoldfastCluster, HoldfastClusterSpec, HoldfastClusterStatus};
 pub use config::{HoldfastConfig, HoldfastConfigSpec, HoldfastConfigStatus};

@@ -3,12 +3,18 @@
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use kube::CustomResourceExt;
 
-use crate::{HoldfastAccess, HoldfastBackup, HoldfastCluster, HoldfastConfig};
+use crate::{HoldfastAccess, HoldfastBackup, HoldfastBackupSchedule, HoldfastCluster, HoldfastConfig};
 
 /// Returns all CRDs.
 #[must_use]
 pub fn all() -> Vec<CustomResourceDefinition> {
-    vec![HoldfastCluster::crd(), HoldfastConfig::crd(), HoldfastBackup::crd(), HoldfastAccess::crd()]
+    vec![
+        HoldfastCluster::crd(),
+        HoldfastConfig::crd(),
+        HoldfastBackup::crd(),
+        HoldfastAccess::crd(),
+        HoldfastBackupSchedule::crd(),
+    ]
 }
 
 /// Returns the CRDs of `HoldfastCluster`, `HoldfastConfig` and `HoldfastBackup`.

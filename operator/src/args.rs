@@ -41,7 +41,7 @@ enum OperatorCommand {
     /// Run the kubectl plugin (same as invoking this binary as `kubectl-holdfast`)
     #[command(disable_help_flag = true)]
     Kubectl(PassedArgs),
-    /// Write a backup of a cluster to a volume (run by the Job of a HoldfastBackup)
+    /// Write a backup of a cluster to a volume or a bucket (run by the Job of a HoldfastBackup)
     #[command(disable_help_flag = true)]
     TakeBackup(PassedArgs),
 }

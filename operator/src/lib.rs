@@ -5,7 +5,7 @@
 //! | `cluster` | The `HoldfastCluster` controller. Its public modules are exported from the crate root. |
 //! | [`config`] | The `HoldfastConfig` controller. |
 //! | `access` | The controller of a secured cluster's policy, `HoldfastAccess` and trust ConfigMaps. |
-//! | [`backup`] | The `HoldfastBackup` controller, and the command of its Jobs. |
+//! | [`backup`] | The controllers of backups and their schedules, and the command of their Jobs. |
 //! | [`plugin`] | `kubectl holdfast`. |
 //! | [`args`], [`run`], `exit`, `metrics`, `telemetry` | The process: flags, leader election, probes, logs. |
 //! | `controller`, `condition`, [`amount`] | Code that the controllers share. |

@@ -1,4 +1,4 @@
-//! The operator's Prometheus metrics. Label values are closed sets or the names of clusters.
+//! The operator's Prometheus metrics. Label values are closed sets or the names of resources.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -15,6 +15,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::{Registry, Unit};
 
+use crate::backup::metrics::ScheduleMetrics;
 use crate::cluster::conditions::SECURED;
 use crate::cluster::plan::Guard;
 
@@ -89,10 +90,12 @@ pub(crate) struct OperatorMetrics {
     steps: Family<StepLabels, Counter>,
     holds: Family<GuardLabel, Gauge>,
     margin: Family<ClusterLabels, Gauge>,
+    voters: Family<ClusterLabels, Gauge>,
     members: Family<MemberLabels, Gauge>,
     step_age: Family<ClusterLabels, Gauge>,
     secured: Family<ClusterLabels, Gauge>,
     clusters: Mutex<BTreeMap<ClusterLabels, CachedStatus>>,
+    pub(crate) schedules: ScheduleMetrics,
 }
 
 impl OperatorMetrics {
@@ -106,10 +109,12 @@ impl OperatorMetrics {
             steps: Family::default(),
             holds: Family::default(),
             margin: Family::default(),
+            voters: Family::default(),
             members: Family::default(),
             step_age: Family::default(),
             secured: Family::default(),
             clusters: Mutex::default(),
+            schedules: ScheduleMetrics::default(),
         };
         metrics.registered()
     }
@@ -148,6 +153,7 @@ impl OperatorMetrics {
             "Number of additional voters that can fail without losing quorum; negative if quorum is lost",
             self.margin.clone(),
         );
+        registry.register("cluster_voters", "Number of voters of the cluster", self.voters.clone());
         registry.register(
             "cluster_members",
             "Number of members of the cluster, by state",
@@ -164,6 +170,7 @@ impl OperatorMetrics {
             "1 if the cluster's Secured condition is True, 0 if it is False",
             self.secured.clone(),
         );
+        self.schedules.register(registry);
         self
     }
 
@@ -172,6 +179,7 @@ impl OperatorMetrics {
     pub(crate) fn set_leading(&self, is_leading: bool) {
         self.leading.set(i64::from(is_leading));
         self.clusters.lock().unwrap_or_else(PoisonError::into_inner).clear();
+        self.schedules.clear();
     }
 
     /// Counts a reconcile.
@@ -211,21 +219,24 @@ impl OperatorMetrics {
         let mut clusters = self.clusters.lock().unwrap_or_else(PoisonError::into_inner);
         clusters.retain(|_, cached| cached.at.elapsed() < STATUS_TTL);
         self.update_gauges(&clusters, now);
+        self.schedules.update(now);
         let mut text = String::new();
         text::encode(&mut text, &self.registry).expect("a string takes any text");
         text
     }
 
     fn update_gauges(&self, clusters: &BTreeMap<ClusterLabels, CachedStatus>, now: Timestamp) {
-        let Self { holds, margin, members, step_age, secured, .. } = self;
+        let Self { holds, margin, voters, members, step_age, secured, .. } = self;
         holds.clear();
         margin.clear();
+        voters.clear();
         members.clear();
         step_age.clear();
         secured.clear();
         for (labels, CachedStatus { status, .. }) in clusters {
             if let Some(quorum) = &status.quorum {
                 margin.get_or_create(labels).set(i64::from(quorum.margin));
+                voters.get_or_create(labels).set(i64::from(quorum.voters));
             }
             if let Some(intent) = &status.intent {
                 step_age.get_or_create(labels).set(now.duration_since(intent.since.0).as_secs());
@@ -314,6 +325,7 @@ mod tests {
             "holdfast_operator_steps_total{step=\"AddMember\",result=\"held\"} 1\n",
             "holdfast_operator_holds{guard=\"CatchingUp\"} 1\n",
             "holdfast_operator_holds{guard=\"InvalidSpec\"} 1\n",
+            "holdfast_cluster_voters{namespace=\"apps\",cluster=\"prod\"} 3\n",
             "holdfast_cluster_quorum_margin{namespace=\"apps\",cluster=\"prod\"} 0\n",
         ] {
             assert!(text.contains(line), "{line}{text}");

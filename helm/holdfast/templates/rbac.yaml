@@ -5,10 +5,14 @@
   resources: [holdfastclusters, holdfastconfigs]
   verbs: [get, list, watch, patch]
 - apiGroups: [holdfast.dev]
-  resources: [holdfastbackups, holdfastaccesses]
+  resources: [holdfastbackupschedules, holdfastaccesses]
   verbs: [get, list, watch]
+# A schedule creates backups and deletes the old ones.
 - apiGroups: [holdfast.dev]
-  resources: [holdfastclusters/status, holdfastconfigs/status, holdfastbackups/status, holdfastaccesses/status]
+  resources: [holdfastbackups]
+  verbs: [get, list, watch, create, delete]
+- apiGroups: [holdfast.dev]
+  resources: [holdfastclusters/status, holdfastconfigs/status, holdfastbackups/status, holdfastbackupschedules/status, holdfastaccesses/status]
   verbs: [patch, update]
 - apiGroups: [apps]
   resources: [statefulsets]
@@ -28,11 +32,12 @@
 - apiGroups: [""]
   resources: [services]
   verbs: [get, create, patch]
-# Secrets are updated only for clusters with `spec.security`: certificates and the admin token. Secrets that other
-# resources refer to are read by name and polled, not watched, so a change is picked up within a minute.
+# Secrets are updated only for clusters with `spec.security`: certificates and the admin token. `patch` sets
+# `spec.labels`. Secrets that other resources refer to are read by name and polled, not watched, so a change is picked
+# up within a minute.
 - apiGroups: [""]
   resources: [secrets]
-  verbs: [get, create, update]
+  verbs: [get, create, update, patch]
 # The operator writes only the ConfigMaps that give pods the CA and the endpoint of a secured cluster.
 - apiGroups: [""]
   resources: [configmaps]

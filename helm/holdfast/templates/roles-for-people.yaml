@@ -11,7 +11,7 @@ metadata:
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
   - apiGroups: [holdfast.dev]
-    resources: [holdfastclusters, holdfastclusters/scale, holdfastconfigs, holdfastbackups, holdfastaccesses]
+    resources: [holdfastclusters, holdfastclusters/scale, holdfastconfigs, holdfastbackups, holdfastbackupschedules, holdfastaccesses]
     verbs: [get, list, watch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -24,6 +24,6 @@ metadata:
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
   - apiGroups: [holdfast.dev]
-    resources: [holdfastclusters, holdfastclusters/scale, holdfastconfigs, holdfastbackups, holdfastaccesses]
+    resources: [holdfastclusters, holdfastclusters/scale, holdfastconfigs, holdfastbackups, holdfastbackupschedules, holdfastaccesses]
     verbs: [create, patch, update, delete, deletecollection]
 {{- end }}

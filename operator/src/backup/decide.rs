@@ -9,14 +9,21 @@
 //! The status is written before the Job is created and before it is deleted, so a restarted operator knows
 //! what the Job was for. A recreated Job finds the backup of the first one and reports it.
 
+use holdfast_backup::{STORE_REJECTED, STORE_UNREACHABLE};
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::observed::{JobState, Obstacle};
 
+/// The reasons for failures of the object store, each with the text that identifies it in an error.
+pub(super) const STORE_REASONS: [(&str, &str); 2] =
+    [("StoreUnreachable", STORE_UNREACHABLE), ("StoreRejected", STORE_REJECTED)];
+/// The reason of a completed backup that could not delete old ones.
+pub(super) const RETENTION_FAILED: &str = "RetentionFailed";
+
 /// The result of a backup Job, passed in its termination message and copied to the status.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct BackupReport {
-    /// Name of the backup file in the volume.
+    /// Name of the backup file in the volume, or URL of the object.
     pub(super) file: String,
     /// Store revision that the backup contains.
     pub(super) revision: u64,
@@ -24,6 +31,10 @@ pub(super) struct BackupReport {
     pub(super) bytes: u64,
     /// ID of the cluster that was backed up.
     pub(super) cluster_id: String,
+    /// SHA-256 of the stored backup, unless a later one may replace it.
+    pub(super) sha256: Option<String>,
+    /// Why old backups were not deleted.
+    pub(super) retention_error: Option<String>,
 }
 
 /// The termination message of a failed backup Job.
@@ -61,7 +72,7 @@ pub(super) struct BackupPrerequisites {
     pub(super) cluster: ClusterAvailability,
     /// Whether the operator knows its own image.
     pub(super) has_image: bool,
-    /// Whether the target PVC exists.
+    /// Whether the target PVC exists, or none is needed.
     pub(super) has_pvc: bool,
     /// The name of another backup that is being written to the same PVC.
     pub(super) busy: Option<String>,
@@ -97,6 +108,8 @@ pub(super) enum BackupAction {
     WaitForJob,
     /// Report whether the Job's pod runs, or why it does not.
     Follow(Option<Obstacle>),
+    /// Report a failure of the object store while the Job retries.
+    Retry(BackupReason),
     /// Record the Job's result.
     Complete(BackupReport),
     /// Record the failure.
@@ -162,8 +175,17 @@ fn begin(prerequisites: &BackupPrerequisites) -> BackupAction {
 
 fn follow(job: &BackupJob) -> BackupAction {
     let termination_message = job.termination_message.as_deref().unwrap_or_default();
+    let error = serde_json::from_str(termination_message).map(|BackupFailure { error }| error);
+    let error = error.unwrap_or_else(|_| termination_message.trim().to_owned());
+    let store = STORE_REASONS.into_iter().find(|(_, text)| error.contains(text)).map(|(reason, _)| reason);
     match &job.state {
-        JobState::Running => BackupAction::Follow(job.obstacle.clone()),
+        // The report of a pod that has just succeeded can quote the store too.
+        JobState::Running => {
+            match store.filter(|_| serde_json::from_str::<BackupReport>(termination_message).is_err()) {
+                Some(reason) => BackupAction::Retry(BackupReason::new(reason, format!("{error} (retrying)"))),
+                None => BackupAction::Follow(job.obstacle.clone()),
+            }
+        }
         JobState::Succeeded => match serde_json::from_str(termination_message) {
             Ok(report) => BackupAction::Complete(report),
             // The pod vanished with its Kubernetes node before its result was read. A new Job reports it
@@ -171,10 +193,8 @@ fn follow(job: &BackupJob) -> BackupAction {
             Err(_) => BackupAction::DeleteJob { uid: job.uid.clone() },
         },
         JobState::Failed(why) => {
-            let error = serde_json::from_str(termination_message).map(|BackupFailure { error }| error);
-            let error = error.unwrap_or_else(|_| termination_message.trim().to_owned());
             let message = if error.is_empty() { why.clone() } else { format!("{error} ({why})") };
-            BackupAction::Fail(BackupReason { reason: "JobFailed", message })
+            BackupAction::Fail(BackupReason { reason: store.unwrap_or("JobFailed"), message })
         }
     }
 }
@@ -231,7 +251,13 @@ mod tests {
     #[test]
     fn the_result_is_recorded_before_the_job_is_deleted() {
         let file = "c1-812".to_owned();
-        let report = BackupReport { file, revision: 812, bytes: 4096, cluster_id: "c1".to_owned() };
+        let report = BackupReport {
+            file,
+            revision: 812,
+            bytes: 4096,
+            cluster_id: "c1".to_owned(),
+            ..BackupReport::default()
+        };
         let done = job(JobState::Succeeded, &serde_json::to_string(&report).unwrap());
         assert_eq!(decide(&RUNNING, Some(&done)), BackupAction::Complete(report));
         let delete = BackupAction::DeleteJob { uid: "j1".to_owned() };
@@ -241,6 +267,15 @@ mod tests {
         assert_eq!(decide(&RUNNING, Some(&mute)), delete, "another one says it again");
         let going = BackupJob { is_deleting: true, ..mute };
         assert_eq!(decide(&RUNNING, Some(&going)), BackupAction::WaitForJob);
+    }
+
+    #[test]
+    fn an_unreachable_store_is_reported_from_the_first_attempt() {
+        let error = r#"{"error":"cannot write s3://b/: the object store is unreachable: timed out"}"#;
+        let retried = decide(&RUNNING, Some(&job(JobState::Running, error)));
+        assert!(matches!(retried, BackupAction::Retry(why) if why.reason == "StoreUnreachable"));
+        let failed = decide(&RUNNING, Some(&job(JobState::Failed(String::new()), error)));
+        assert!(matches!(failed, BackupAction::Fail(why) if why.reason == "StoreUnreachable"));
     }
 
     #[test]

@@ -12,6 +12,7 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use kube::api::ObjectMeta;
 use kube::{Resource, ResourceExt};
 
+use crate::backup::store::{connect, folder, literal};
 use crate::cluster::build::{
     KEYS_PATH, TLS_PATH, container_security, image_reference, pod_security, pull_policy,
 };
@@ -63,7 +64,7 @@ pub(super) fn job(backup: &HoldfastBackup, image: &ImageSpec, urls: &[String]) -
 fn pod(backup: &HoldfastBackup, uid: &str, image: &ImageSpec, urls: &[String]) -> PodSpec {
     let mut pod = PodSpec {
         automount_service_account_token: Some(false),
-        containers: vec![container(uid, image, urls)],
+        containers: vec![container(command(backup, uid), image, urls)],
         enable_service_links: Some(false),
         // Each failed pod keeps its termination message.
         restart_policy: Some("Never".to_owned()),
@@ -71,9 +72,17 @@ fn pod(backup: &HoldfastBackup, uid: &str, image: &ImageSpec, urls: &[String]) -
         security_context: Some(pod_security()),
         // No graceful shutdown is needed: the next run overwrites a partial file.
         termination_grace_period_seconds: Some(1),
-        volumes: Some(volumes(backup)),
+        volumes: Some(vec![secret_entry(
+            "keys",
+            names::keys_secret(&backup.spec.cluster_ref),
+            names::SECRET_ADMIN_TOKEN,
+        )]),
         ..PodSpec::default()
     };
+    match &backup.spec.s3 {
+        Some(s3) => connect(&mut pod, s3),
+        None => mount_pvc(&mut pod, &backup.spec.claim_name),
+    }
     if urls.iter().any(|url| is_tls(url)) {
         let (cluster, container) = (&backup.spec.cluster_ref, &mut pod.containers[0]);
         container.env.get_or_insert_default().extend([
@@ -93,11 +102,11 @@ fn pod(backup: &HoldfastBackup, uid: &str, image: &ImageSpec, urls: &[String]) -
     pod
 }
 
-fn variable(name: &str, value: String) -> EnvVar {
+pub(super) fn variable(name: &str, value: String) -> EnvVar {
     EnvVar { name: name.to_owned(), value: Some(value), ..EnvVar::default() }
 }
 
-fn mount(name: &str, path: &str, is_read_only: bool) -> VolumeMount {
+pub(super) fn mount(name: &str, path: &str, is_read_only: bool) -> VolumeMount {
     VolumeMount {
         name: name.to_owned(),
         mount_path: path.to_owned(),
@@ -106,14 +115,24 @@ fn mount(name: &str, path: &str, is_read_only: bool) -> VolumeMount {
     }
 }
 
-fn container(uid: &str, image: &ImageSpec, urls: &[String]) -> Container {
+fn command(backup: &HoldfastBackup, uid: &str) -> Vec<String> {
+    let mut command = ["holdfast-operator", "take-backup", "--id", uid].map(str::to_owned).to_vec();
+    command.extend(match &backup.spec.s3 {
+        Some(s3) => ["--url".to_owned(), literal(&folder(&s3.url))],
+        None => ["--folder", FOLDER].map(str::to_owned),
+    });
+    command.extend(backup.spec.recipients.iter().map(|key| format!("--recipient={key}")));
+    command.extend(backup.spec.retention.map(|retention| format!("--keep={}", retention.keep)));
+    command
+}
+
+fn container(command: Vec<String>, image: &ImageSpec, urls: &[String]) -> Container {
     let quantities = |of: &[(&str, &str)]| {
         of.iter().map(|&(name, amount)| (name.to_owned(), Quantity(amount.to_owned()))).collect()
     };
-    let command = ["holdfast-operator", "take-backup", "--id", uid, "--folder", FOLDER];
     Container {
         name: "backup".to_owned(),
-        command: Some(command.map(ToOwned::to_owned).to_vec()),
+        command: Some(command),
         env: Some(vec![
             variable("HOLDFAST_ENDPOINT", urls.join(",")),
             variable("HOLDFAST_TOKEN_FILE", format!("{KEYS_PATH}/{}", names::SECRET_ADMIN_TOKEN)),
@@ -128,24 +147,24 @@ fn container(uid: &str, image: &ImageSpec, urls: &[String]) -> Container {
         security_context: Some(container_security()),
         // A killed container writes no message, but its log may give the cause.
         termination_message_policy: Some("FallbackToLogsOnError".to_owned()),
-        volume_mounts: Some(vec![mount("backup", FOLDER, false), mount("keys", KEYS_PATH, true)]),
+        volume_mounts: Some(vec![mount("keys", KEYS_PATH, true)]),
         ..Container::default()
     }
 }
 
-fn volumes(backup: &HoldfastBackup) -> Vec<Volume> {
+fn mount_pvc(pod: &mut PodSpec, name: &str) {
     let claim = PersistentVolumeClaimVolumeSource {
-        claim_name: backup.spec.claim_name.clone(),
+        claim_name: name.to_owned(),
         ..PersistentVolumeClaimVolumeSource::default()
     };
-    vec![
-        Volume { name: "backup".to_owned(), persistent_volume_claim: Some(claim), ..Volume::default() },
-        secret_entry("keys", names::keys_secret(&backup.spec.cluster_ref), names::SECRET_ADMIN_TOKEN),
-    ]
+    let volume =
+        Volume { name: "backup".to_owned(), persistent_volume_claim: Some(claim), ..Volume::default() };
+    pod.volumes.get_or_insert_default().insert(0, volume);
+    pod.containers[0].volume_mounts.get_or_insert_default().insert(0, mount("backup", FOLDER, false));
 }
 
 /// Builds a volume with one entry of a Secret.
-fn secret_entry(volume: &str, secret: String, key: &str) -> Volume {
+pub(super) fn secret_entry(volume: &str, secret: String, key: &str) -> Volume {
     let source = SecretVolumeSource {
         secret_name: Some(secret),
         // Readable only by the owner and the container's group.
@@ -179,6 +198,7 @@ mod tests {
             cluster_ref: "prod".to_owned(),
             claim_name: "nightly".to_owned(),
             deadline_seconds: 600,
+            ..HoldfastBackupSpec::default()
         };
         let mut backup = HoldfastBackup::new("monday", spec);
         backup.metadata.namespace = Some("apps".to_owned());
@@ -232,6 +252,33 @@ mod tests {
         assert_eq!(pod["volumes"][0]["persistentVolumeClaim"]["claimName"], "nightly");
         let expected = json!([{ "key": "admin-token", "path": "admin-token" }]);
         assert_eq!(pod["volumes"][1]["secret"]["items"], expected, "no other key leaves the Secret");
+    }
+
+    #[test]
+    fn the_pod_of_a_backup_to_a_bucket_gets_its_secrets_by_reference() {
+        let s3 = json!({
+            "url": "s3://b/$(AWS_SECRET_ACCESS_KEY)", "endpoint": "https://s3.example", "region": "eu-west-1",
+            "credentialsSecretRef": {"name": "s3"}, "caSecretRef": {"name": "ca", "key": "ca.crt"},
+        });
+        let spec = json!({"clusterRef": "prod", "s3": s3, "recipients": ["age1a"], "retention": {"keep": 3}});
+        let backup = HoldfastBackup::new("monday", serde_json::from_value(spec).unwrap());
+        let pod = &serde_json::to_value(job(&backup, &image(), &[])).unwrap()["spec"]["template"]["spec"];
+        let container = &pod["containers"][0];
+        let expected = ["--url", "s3://b/$$(AWS_SECRET_ACCESS_KEY)/", "--recipient=age1a", "--keep=3"];
+        assert_eq!(container["command"].as_array().unwrap()[4..], expected);
+        let secret = |key: &str, optional: bool| json!({"name": key, "valueFrom": {"secretKeyRef": {"name": "s3", "key": key, "optional": optional}}});
+        let expected = [
+            json!({"name": "AWS_ENDPOINT_URL_S3", "value": "https://s3.example"}),
+            json!({"name": "AWS_REGION", "value": "eu-west-1"}),
+            json!({"name": "AWS_CA_BUNDLE", "value": "/etc/holdfast/s3-ca/ca.crt"}),
+            secret("AWS_ACCESS_KEY_ID", false),
+            secret("AWS_SECRET_ACCESS_KEY", false),
+            secret("AWS_SESSION_TOKEN", true),
+            json!({"name": "AWS_EC2_METADATA_DISABLED", "value": "true"}),
+        ];
+        assert_eq!(container["env"].as_array().unwrap()[2..], expected);
+        assert_eq!(pod["volumes"][1]["secret"]["secretName"], "ca");
+        assert_eq!(container["volumeMounts"][1]["mountPath"], "/etc/holdfast/s3-ca");
     }
 
     #[test]

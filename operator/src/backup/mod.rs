@@ -1,4 +1,4 @@
-//! The controller for `HoldfastBackup`: a one-time, verified backup to a PVC.
+//! The controller for `HoldfastBackup`: a one-time, verified backup to a PVC or a bucket.
 //!
 //! | Module | Job |
 //! |---|---|
@@ -6,15 +6,20 @@
 //! | `decide` | Chooses the next action. Pure. |
 //! | `job` | Builds the Job. Pure. |
 //! | `status` | Builds the status. Pure. |
+//! | `store` | Adds a bucket's variables and Secrets to a Job. Pure. |
+//! | `schedule`, `metrics` | The controller for `HoldfastBackupSchedule`, and its metrics. |
 //! | [`take`] | Runs inside the Job, and reports the result in the termination message. |
 //!
-//! The `HoldfastBackup` owns its Job. The backup file and its PVC have no owner, so they outlive the cluster.
+//! The `HoldfastBackup` owns its Job. The backup itself has no owner, so it outlives the resource and the cluster.
 
 mod decide;
 mod job;
 mod status;
+pub(crate) mod store;
 
+pub(crate) mod metrics;
 mod reconciler;
+pub(crate) mod schedule;
 
 pub mod take;
 

@@ -20,7 +20,7 @@ use crate::backup::decide::{
 };
 use crate::backup::job::{self, LABEL_BACKUP};
 use crate::backup::{GuardedBackup, status};
-use crate::cluster::build::image_reference;
+use crate::cluster::build::{Overrides, customize_job, image_reference};
 use crate::cluster::last_valid;
 use crate::cluster::observe::{job_obstacle, job_state};
 use crate::cluster::observed::Obstacle;
@@ -93,6 +93,10 @@ impl BackupReconciler {
                 self.write(backup, status).await?;
                 return Ok(Action::requeue(JOB_POLL_INTERVAL));
             }
+            BackupAction::Retry(why) => {
+                self.write(backup, status::retrying(backup, why, now)).await?;
+                return Ok(Action::requeue(JOB_POLL_INTERVAL));
+            }
             BackupAction::Wait(why) => {
                 self.write(backup, status::waiting(backup, why, now)).await?;
                 return Ok(Action::requeue(PENDING_POLL_INTERVAL));
@@ -136,7 +140,7 @@ impl BackupReconciler {
 
     /// Observes the prerequisites of a backup.
     async fn prerequisites(&self, backup: &HoldfastBackup) -> Result<BackupPrerequisites, CallError> {
-        let HoldfastBackupSpec { cluster_ref, claim_name, deadline_seconds: _ } = &backup.spec;
+        let HoldfastBackupSpec { cluster_ref, claim_name, s3, .. } = &backup.spec;
         let clusters: Api<HoldfastCluster> = self.api_for(backup);
         let cluster = match clusters.get_opt(cluster_ref).await.map_err(failed("read the HoldfastCluster"))? {
             Some(cluster) if cluster.metadata.deletion_timestamp.is_some() => ClusterAvailability::Missing,
@@ -148,6 +152,10 @@ impl BackupReconciler {
             Some(_) => ClusterAvailability::Available,
             None => ClusterAvailability::Missing,
         };
+        let has_image = image_reference(&self.image).is_some();
+        if s3.is_some() {
+            return Ok(BackupPrerequisites { cluster, has_image, has_pvc: true, busy: None });
+        }
         let pvcs: Api<PersistentVolumeClaim> = self.api_for(backup);
         let claim = pvcs.get_opt(claim_name).await.map_err(failed("read the backup PVC"))?;
         let backups: Api<GuardedBackup> = self.api_for(backup);
@@ -159,7 +167,7 @@ impl BackupReconciler {
         let busy = others.items.iter().filter_map(|other| other.0.as_ref().ok()).find(is_written);
         Ok(BackupPrerequisites {
             cluster,
-            has_image: image_reference(&self.image).is_some(),
+            has_image,
             has_pvc: claim.is_some(),
             busy: busy.map(ResourceExt::name_any),
         })
@@ -185,13 +193,16 @@ impl BackupReconciler {
 
     async fn create_job(&self, backup: &HoldfastBackup) -> Result<(), CallError> {
         let (name, clusters) = (&backup.spec.cluster_ref, self.api_for::<HoldfastCluster>(backup));
-        let urls = match clusters.get_opt(name).await.map_err(failed("read the HoldfastCluster"))? {
-            Some(cluster) => Box::pin(cluster_urls(&self.kube, &cluster)).await?,
+        let cluster = clusters.get_opt(name).await.map_err(failed("read the HoldfastCluster"))?;
+        let urls = match &cluster {
+            Some(cluster) => Box::pin(cluster_urls(&self.kube, cluster)).await?,
             // The Job fails, and the backup with it.
             None => vec![service_url(name, &backup.namespace().unwrap_or_default(), false)],
         };
+        let mut job = job::job(backup, &self.image, &urls);
+        customize_job(&mut job, &cluster.as_ref().map(Overrides::of).unwrap_or_default());
         let jobs: Api<Job> = self.api_for(backup);
-        match jobs.create(&post_params(), &job::job(backup, &self.image, &urls)).await {
+        match jobs.create(&post_params(), &job).await {
             Ok(_) => Ok(()),
             // A concurrent reconcile created it.
             Err(kube::Error::Api(status)) if status.is_already_exists() => Ok(()),

@@ -5,12 +5,12 @@ use holdfast_crds::{HoldfastBackup, HoldfastBackupStatus};
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
-use crate::backup::decide::{BackupReason, BackupReport};
+use crate::backup::decide::{BackupReason, BackupReport, RETENTION_FAILED};
 use crate::cluster::observed::Obstacle;
 use crate::condition::{ConditionStatus, ConditionValue, set_condition, set_stalled};
 
 /// The condition that is True once the backup has completed.
-const READY: &str = "Ready";
+pub(super) const READY: &str = "Ready";
 
 /// The status of a backup that waits for a prerequisite.
 pub(super) fn waiting(backup: &HoldfastBackup, why: BackupReason, now: Timestamp) -> HoldfastBackupStatus {
@@ -31,6 +31,13 @@ pub(super) fn running(backup: &HoldfastBackup, now: Timestamp) -> HoldfastBackup
     let mut status = at(backup, BackupPhase::Running, ready, false, now);
     status.started.get_or_insert(Time(now));
     status
+}
+
+/// The status of a backup whose Job retries after a failure.
+pub(super) fn retrying(backup: &HoldfastBackup, why: BackupReason, now: Timestamp) -> HoldfastBackupStatus {
+    let ready =
+        ConditionValue { status: ConditionStatus::False, reason: why.reason.into(), message: why.message };
+    at(backup, BackupPhase::Running, ready, false, now)
 }
 
 /// The status of a started backup whose Job or pod cannot be created or started.
@@ -57,11 +64,16 @@ pub(super) fn completed(
     report: BackupReport,
     now: Timestamp,
 ) -> HoldfastBackupStatus {
-    let BackupReport { file, revision, bytes, cluster_id } = report;
+    let BackupReport { file, revision, bytes, cluster_id, sha256, retention_error } = report;
     let message = "the backup was written and verified".to_owned();
-    let ready = ConditionValue { status: ConditionStatus::True, reason: "Completed".into(), message };
+    let (reason, message) = match retention_error {
+        Some(error) => (RETENTION_FAILED, format!("{message}, but: {error}")),
+        None => ("Completed", message),
+    };
+    let ready = ConditionValue { status: ConditionStatus::True, reason: reason.into(), message };
     HoldfastBackupStatus {
         file: Some(file),
+        sha256,
         revision: i64::try_from(revision).ok(),
         bytes: i64::try_from(bytes).ok(),
         cluster_id: Some(cluster_id),
@@ -110,7 +122,15 @@ mod tests {
 
     fn backup() -> HoldfastBackup {
         let (cluster_ref, claim_name) = ("prod".to_owned(), "nightly".to_owned());
-        HoldfastBackup::new("monday", HoldfastBackupSpec { cluster_ref, claim_name, deadline_seconds: 600 })
+        HoldfastBackup::new(
+            "monday",
+            HoldfastBackupSpec {
+                cluster_ref,
+                claim_name,
+                deadline_seconds: 600,
+                ..HoldfastBackupSpec::default()
+            },
+        )
     }
 
     fn conditions(status: &HoldfastBackupStatus) -> Vec<(&str, &str, &str)> {
@@ -128,6 +148,7 @@ mod tests {
             revision: 812,
             bytes: 4096,
             cluster_id: "c1".to_owned(),
+            ..BackupReport::default()
         };
         let status = completed(&backup, report, at(3));
         assert_eq!(conditions(&status), [("Ready", "True", "Completed")]);

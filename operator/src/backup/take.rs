@@ -10,6 +10,8 @@
 //!
 //! A repeated run for the same backup reports the existing file. The next run overwrites anything else that an
 //! interrupted run left behind.
+//!
+//! In a bucket, `holdfast backup` names the object and deletes old ones itself, and a repeated run takes a new backup.
 
 use std::ffi::OsString;
 use std::fs::{self, File};
@@ -33,24 +35,38 @@ const DRAFT: &str = "next-backup";
 /// The file that records the result of the volume's latest backup.
 const RECORD: &str = ".last-backup.json";
 
-/// Back up the cluster at HOLDFAST_ENDPOINT to a directory and report the result in the termination message
-#[derive(Debug, Parser)]
+/// Back up the cluster at HOLDFAST_ENDPOINT to a directory or a bucket, and report the result in the termination message
+#[derive(Debug, Default, Parser)]
 #[command(name = "take-backup", bin_name = "holdfast-operator take-backup", no_binary_name = true)]
 struct TakeArgs {
     /// Backup id; if the directory's latest backup has this id, it is reported instead of taken again
     #[arg(long)]
     id: String,
     /// Directory to write the backup to
-    #[arg(long, value_name = "PATH")]
+    #[arg(long, value_name = "PATH", default_value = "/backup")]
     folder: PathBuf,
+    /// Folder of a bucket to write the backup to, instead of a directory
+    #[arg(long, conflicts_with = "folder")]
+    url: Option<String>,
+    /// age public key to encrypt the backup to; may be repeated
+    #[arg(long, value_name = "KEY")]
+    recipient: Vec<String>,
+    /// Number of the cluster's backups to keep in the bucket's folder
+    #[arg(long, value_name = "N", requires = "url")]
+    keep: Option<u32>,
 }
 
 /// The JSON output of `holdfast backup`.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Default, Deserialize)]
 struct BackupOutput {
     cluster_id: String,
     revision: u64,
     size: u64,
+    sha256: String,
+    url: Option<String>,
+    /// The error that followed a successful backup.
+    #[serde(skip)]
+    retention_error: Option<String>,
 }
 
 /// The content of the record file.
@@ -71,7 +87,7 @@ pub fn main(arguments: Vec<OsString>) -> ExitCode {
             return ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(2));
         }
     };
-    match take(&args, back_up) {
+    match take(&args, |destination| back_up(&args, destination)) {
         Ok(report) => {
             write_termination_message(&report);
             ExitCode::SUCCESS
@@ -89,13 +105,23 @@ fn take(
     args: &TakeArgs,
     back_up: impl FnOnce(&Path) -> anyhow::Result<BackupOutput>,
 ) -> anyhow::Result<BackupReport> {
-    let TakeArgs { id, folder } = args;
+    let TakeArgs { id, folder, url, recipient, .. } = args;
+    if let Some(url) = url {
+        let BackupOutput { cluster_id, revision, size: bytes, sha256, url, retention_error } =
+            back_up(Path::new(url))?;
+        let file = url.context("holdfast backup did not print the URL of the backup")?;
+        return Ok(BackupReport { file, revision, bytes, cluster_id, sha256: Some(sha256), retention_error });
+    }
     if let Some(report) = earlier(folder, id) {
         return Ok(report);
     }
     let draft = folder.join(DRAFT);
-    let BackupOutput { cluster_id, revision, size: bytes } = back_up(&draft)?;
-    let report = BackupReport { file: format!("{cluster_id}-{revision}"), revision, bytes, cluster_id };
+    let BackupOutput { cluster_id, revision, size: bytes, sha256, .. } = back_up(&draft)?;
+    // An encrypted backup must not replace one of the same revision, which may have other recipients.
+    let sha256 = (!recipient.is_empty()).then_some(sha256);
+    let suffix = sha256.as_ref().map(|sha256| format!("-{sha256:.8}.age")).unwrap_or_default();
+    let file = format!("{cluster_id}-{revision}{suffix}");
+    let report = BackupReport { file, revision, bytes, cluster_id, sha256, retention_error: None };
     let file = folder.join(&report.file);
     let record = BackupRecord { id: id.clone(), report };
     // Persist the record before the rename. Otherwise a crash could leave a backup file that cannot be
@@ -120,19 +146,25 @@ fn write_record(path: &Path, record: &BackupRecord) -> anyhow::Result<()> {
     Ok(draft.keep()?)
 }
 
-/// Runs `holdfast backup`, which reads the endpoint, the CA and the token from the environment.
-fn back_up(draft: &Path) -> anyhow::Result<BackupOutput> {
+/// Runs `holdfast backup`, which reads the endpoint, the CA and the credentials from the environment.
+fn back_up(args: &TakeArgs, destination: &Path) -> anyhow::Result<BackupOutput> {
     let mut command = Command::new("holdfast");
-    command.args(["backup", "--force", "--output", "json"]).arg(draft).stdin(Stdio::null());
+    command.args(["backup", "--force", "--output", "json"]).arg(destination).stdin(Stdio::null());
+    command.args(args.recipient.iter().map(|key| format!("--recipient={key}")));
+    command.args(args.keep.map(|keep| format!("--keep={keep}")));
     let output = command.output().context("run holdfast backup")?;
-    if !output.status.success() {
-        let why = String::from_utf8_lossy(&output.stderr);
-        match why.trim() {
-            "" => bail!("holdfast backup failed with {}", output.status),
-            why => bail!("{}", why.strip_prefix("error: ").unwrap_or(why)),
-        }
+    let printed = serde_json::from_slice(&output.stdout).context("parse the output of holdfast backup");
+    if output.status.success() {
+        return printed;
     }
-    serde_json::from_slice(&output.stdout).context("parse the output of holdfast backup")
+    let log = String::from_utf8_lossy(&output.stderr);
+    let why = match log.trim() {
+        "" => format!("holdfast backup failed with {}", output.status),
+        log => log.split_once("error: ").map_or(log, |(_, why)| why).to_owned(),
+    };
+    // The result is printed once the backup is verified, and old ones are deleted after that.
+    let Ok(printed) = printed else { bail!(why) };
+    Ok(BackupOutput { retention_error: Some(truncate(&why, ERROR_BYTES_MAX).to_owned()), ..printed })
 }
 
 #[cfg(test)]
@@ -146,12 +178,18 @@ mod tests {
     fn output(revision: u64) -> impl FnOnce(&Path) -> anyhow::Result<BackupOutput> {
         move |draft| {
             fs::write(draft, format!("all up to {revision}"))?;
-            Ok(BackupOutput { cluster_id: "c1".to_owned(), revision, size: fs::metadata(draft)?.len() })
+            Ok(BackupOutput {
+                cluster_id: "c1".to_owned(),
+                revision,
+                size: fs::metadata(draft)?.len(),
+                sha256: "0123456789".to_owned(),
+                ..BackupOutput::default()
+            })
         }
     }
 
     fn args(id: &str, folder: &Path) -> TakeArgs {
-        TakeArgs { id: id.to_owned(), folder: folder.to_owned() }
+        TakeArgs { id: id.to_owned(), folder: folder.to_owned(), ..TakeArgs::default() }
     }
 
     /// The names of the files in a directory that are not hidden.
@@ -178,6 +216,15 @@ mod tests {
         fs::remove_file(folder.join("c1-8")).unwrap();
         let again = take(&args("tuesday", folder), output(9)).unwrap();
         assert_eq!(again.file, "c1-9", "what is gone is taken anew");
+    }
+
+    #[test]
+    fn an_encrypted_backup_does_not_replace_one_of_the_same_revision() {
+        let folder = tempfile::tempdir().unwrap();
+        take(&args("plain", folder.path()), output(7)).unwrap();
+        let encrypted = TakeArgs { recipient: vec!["age1a".to_owned()], ..args("encrypted", folder.path()) };
+        assert_eq!(take(&encrypted, output(7)).unwrap().sha256.as_deref(), Some("0123456789"));
+        assert_eq!(visible(folder.path()), ["c1-7", "c1-7-01234567.age"]);
     }
 
     #[test]

@@ -10,7 +10,6 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use kube::{Api, Client, Config};
-use tokio::net::TcpListener;
 use tokio::runtime::Builder;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
@@ -55,7 +54,8 @@ async fn run(args: &RunArgs) -> Result<(), FatalError> {
     let config = Config::infer().await.map_err(|error| FatalError::Usage(error.to_string()))?;
     let kube = client(config).map_err(|error| FatalError::Usage(describe_error(&error)))?;
     let addr = args.addr;
-    let listener = TcpListener::bind(addr).await.map_err(|source| FatalError::Address { addr, source })?;
+    let listener =
+        holdfast_runtime::socket::listen(addr).map_err(|source| FatalError::Address { addr, source })?;
     let (namespace, identity) = (args.namespace(kube.default_namespace()), args.name());
     let (metrics, is_ready) = (Arc::new(OperatorMetrics::new()), Arc::new(AtomicBool::new(false)));
     let candidate = Candidate {
@@ -133,7 +133,7 @@ impl Controllers {
             image: args.image(),
             requires_security: args.require_security,
             events: EventPublisher::new(kube.clone(), &identity),
-            metrics,
+            metrics: Arc::clone(&metrics),
             capabilities: CapabilityCache::default(),
             memories: ReconcileMemories::default(),
             monitor: Monitor::default(),
@@ -153,6 +153,7 @@ impl Controllers {
             () = Box::pin(controller::run(Arc::new(context), &namespaces, term.clone())) => {}
             () = Box::pin(config::run(shared.clone(), term.clone())) => {}
             () = Box::pin(access::run(shared.clone(), args.id(&namespace), term.clone())) => {}
+            () = Box::pin(backup::schedule::run(shared.clone(), metrics, term.clone())) => {}
             () = Box::pin(backup::run(shared, term.clone())) => {}
             () = Box::pin(first_cluster) => {}
         }

@@ -44,7 +44,7 @@ use holdfast_cli::{cluster, config, elect, failure, gossip_sim, lock, lock_run, 
 use holdfast_node::config::ServeArgs;
 use holdfast_runtime::exit::Fatal;
 
-use crate::cli::backup::{BackupArgs, BackupCommand};
+use crate::cli::backup::BackupArgs;
 use crate::cli::dev::DevArgs;
 use crate::cli::manual::{CompletionsArgs, ManArgs};
 use crate::cli::repair::RepairArgs;
@@ -120,11 +120,14 @@ enum Command {
     /// subcommand except `status`, `health` and `gossip` requires one. If they enforce an access
     /// policy, those three require the role monitor, and the others the role admin.
     Cluster(ClusterArgs),
-    /// Back up a running cluster to a file
+    /// Back up a running cluster to a file or a bucket
     ///
     /// The backup contains every write that was acknowledged before it started, and writes
     /// continue while it runs. FILE appears only once the backup is complete and verified. It
-    /// is not encrypted, and only its owner can read it.
+    /// is encrypted only with --recipient. Only its owner can read a file.
+    ///
+    /// An s3:// URL uses AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_REGION. For a store
+    /// other than Amazon S3, set AWS_ENDPOINT_URL, and AWS_CA_BUNDLE if it has a private CA.
     ///
     /// Requires an admin token if the nodes are configured with one. In a secure cluster, the
     /// role backup is enough.
@@ -132,6 +135,7 @@ enum Command {
         verbatim_doc_comment,
         after_help = "Examples:
   holdfast backup nightly.backup
+  holdfast backup s3://backups/prod/ --keep 14 --recipient \"$(age-keygen -y key.txt)\"
   holdfast backup - | ssh archive 'cat > nightly.backup'
   holdfast backup verify nightly.backup"
     )]
@@ -198,8 +202,18 @@ enum Command {
 }
 
 /// The commands that contact no cluster. Giving one of them a global flag is an error.
-const LOCAL_COMMANDS: [&str; 9] =
-    ["dev", "serve", "backup verify", "restore", "repair", "completions", "man", "gossip-sim", "openapi"];
+const LOCAL_COMMANDS: [&str; 10] = [
+    "dev",
+    "serve",
+    "backup verify",
+    "backup list",
+    "restore",
+    "repair",
+    "completions",
+    "man",
+    "gossip-sim",
+    "openapi",
+];
 /// The commands that work on the whole cluster. They accept a namespace, so that a shell alias can set one,
 /// but their help omits it.
 const CLUSTER_WIDE_COMMANDS: [&str; 5] = ["session", "namespace", "whoami", "cluster", "backup"];
@@ -246,9 +260,7 @@ pub fn run() -> ExitCode {
         Command::Cluster(args) => {
             run_client_command(globals, async |target| cluster::run(args, target).await)
         }
-        Command::Backup(BackupArgs { command: Some(BackupCommand::Verify(args)), .. }) => {
-            finish(backup::verify(&args))
-        }
+        Command::Backup(BackupArgs { command: Some(command), .. }) => finish(command.run()),
         Command::Backup(args) => run_client_command(globals, async |target| backup::run(args, &target).await),
         Command::Restore(args) => finish(restore::run(args)),
         Command::Repair(args) => finish(repair::run(&args)),

@@ -1,9 +1,11 @@
 //! `holdfast restore`: makes the data directory of a new cluster from a backup.
 
-use std::io::ErrorKind;
+use std::cell::Cell;
+use std::io::{self, ErrorKind, Read};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use holdfast_backup::ChecksumReader;
 use holdfast_cli::output;
 use holdfast_cli::progress::ByteProgress;
 use holdfast_core::Revision;
@@ -14,6 +16,8 @@ use holdfast_node::data_refused;
 use holdfast_runtime::exit::{ExitReason, Fatal};
 use holdfast_storage::data_dir::Occupant;
 
+use crate::cli::backup::source::{self, Source, SourceArgs};
+
 /// The highest `--min-revision`: low enough that the new cluster can in turn be backed up and restored.
 const MIN_REVISION_MAX: u64 = 8_000_000_000_000_000;
 
@@ -21,9 +25,10 @@ const MIN_REVISION_MAX: u64 = 8_000_000_000_000_000;
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   holdfast restore nightly.backup --data-dir /var/lib/holdfast
-  holdfast restore nightly.backup --data-dir /var/lib/holdfast --force --name n1")]
+  holdfast restore nightly.backup --data-dir /var/lib/holdfast --force --name n1
+  holdfast restore s3://backups/nightly.backup --identity-file key.txt --data-dir data")]
 pub(super) struct RestoreArgs {
-    /// Backup file
+    /// Backup file or s3:// URL
     #[arg(value_name = "FILE")]
     file: PathBuf,
     /// Data directory to create for the first node of the new cluster
@@ -40,6 +45,8 @@ pub(super) struct RestoreArgs {
     /// Name that the node will be started with [default: the name given at its first start]
     #[arg(long)]
     name: Option<String>,
+    #[command(flatten)]
+    source: SourceArgs,
 }
 
 fn min_revision(text: &str) -> Result<u64, String> {
@@ -57,20 +64,27 @@ fn min_revision(text: &str) -> Result<u64, String> {
 /// # Errors
 /// [`Fatal`] with the cause. Nothing has then been changed.
 pub(super) fn run(args: RestoreArgs) -> Result<(), Fatal> {
-    let RestoreArgs { file, data_dir, force, min_revision, name } = args;
+    let RestoreArgs { file, data_dir, force, min_revision, name, source } = args;
     if let Some(name) = &name {
         check_name(name).map_err(|error| Fatal::new(ExitReason::Usage, error.to_string()))?;
     }
     let revision_min = Revision::new(min_revision.unwrap_or(0));
-    let request = RestoreRequest { file: &file, data_dir: &data_dir, replace: force, revision_min, name };
-    let size = std::fs::metadata(&file).map(|file| file.len()).ok();
+    let (identities, location) = (source.identities()?, source::location(&file)?);
+    let origin = Source::open(&file, location).map_err(|error| unusable("restore", &file, &error.into()))?;
+    let size = Cell::new(None);
+    let open = || -> io::Result<Box<dyn Read>> {
+        let (stored, bytes) = origin.read()?;
+        size.set(bytes);
+        identities.decode(ChecksumReader::new(stored, source.sha256.clone()))
+    };
+    let request = RestoreRequest { open: &open, data_dir: &data_dir, replace: force, revision_min, name };
     let mut progress = ByteProgress::start();
     let restored = restore(&request, |stage, bytes| {
         let doing = match stage {
             RestoreStage::Checking => "checked",
             RestoreStage::Copying => "restored",
         };
-        progress.update(doing, bytes, size.map(|size| size.saturating_sub(bytes)));
+        progress.update(doing, bytes, size.get().map(|size| size.saturating_sub(bytes)));
     });
     drop(progress);
     let restored = restored.map_err(|error| match error {
@@ -93,8 +107,12 @@ pub(super) fn unusable(verb: &str, file: &Path, error: &RestoreError) -> Fatal {
     let exit_reason = match error {
         _ if error.is_newer() => ExitReason::DataNewer,
         RestoreError::Read(error) if error.kind() == ErrorKind::NotFound => ExitReason::NotFound,
-        RestoreError::Read(_)
-        | RestoreError::Backup(_)
+        // An error of the object store has its own exit reason.
+        RestoreError::Read(error) => error
+            .get_ref()
+            .and_then(|cause| cause.downcast_ref())
+            .map_or(ExitReason::Refused, |fatal: &Fatal| fatal.exit),
+        RestoreError::Backup(_)
         | RestoreError::Changed
         | RestoreError::Exhausted(_)
         | RestoreError::Taken(_)

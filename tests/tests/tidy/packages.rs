@@ -37,6 +37,7 @@ const DIRECTION: &[(&str, &[&str])] = &[
     ("holdfast-core", &[]),
     ("holdfast-api", &[]),
     ("holdfast-runtime", &["holdfast-api"]),
+    ("holdfast-backup", &["holdfast-api", "holdfast-runtime"]),
     ("holdfast-storage", &["holdfast-core", "holdfast-runtime"]),
     ("holdfast-peer", &["holdfast-core", "holdfast-runtime"]),
     ("holdfast-raft", &["holdfast-storage", "holdfast-peer", "holdfast-core", "holdfast-runtime"]),
@@ -59,6 +60,7 @@ const DIRECTION: &[(&str, &[&str])] = &[
         &[
             "holdfast-rest",
             "holdfast-cli",
+            "holdfast-backup",
             "holdfast-node",
             "holdfast-raft",
             "holdfast-storage",
@@ -68,7 +70,7 @@ const DIRECTION: &[(&str, &[&str])] = &[
             "holdfast-runtime",
         ],
     ),
-    ("holdfast-operator", &["holdfast-crds", "holdfast-api", "holdfast-runtime"]),
+    ("holdfast-operator", &["holdfast-backup", "holdfast-crds", "holdfast-api", "holdfast-runtime"]),
     ("holdfast-tests", &["holdfast-api", "holdfast-crds", "holdfast-core", "holdfast-runtime"]),
     ("holdfast-bench", &["holdfast-tests", "holdfast-api"]),
 ];

@@ -8,8 +8,9 @@ use k8s_openapi::api::core::v1::{
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
+use crate::backup::store;
 use crate::cluster::build::pod::{DATA_DIR, container, data_mount, pod};
-use crate::cluster::build::{LABEL_NAME, labels, owned};
+use crate::cluster::build::{LABEL_NAME, customize_job, labels, owned};
 use crate::cluster::desired::Desired;
 
 /// Mount path and name of the backup volume.
@@ -18,7 +19,7 @@ const BACKUP_VOLUME: &str = "backup";
 /// Retries of the Job. They help after a Kubernetes node fails, but never with a bad backup.
 const RETRIES: i32 = 3;
 
-/// Builds the Job that mounts the first PVC and the backup's PVC, and restores the backup. It is idempotent:
+/// Builds the Job that mounts the first PVC, and restores the backup into it. It is idempotent:
 /// it keeps a data directory that has this backup and whose member never started, and replaces a partial one.
 #[must_use]
 pub fn restore_job(desired: &Desired, backup: &FromBackup) -> Job {
@@ -26,42 +27,51 @@ pub fn restore_job(desired: &Desired, backup: &FromBackup) -> Job {
     let mut own_labels = labels(identity);
     // No Service or disruption budget may select it as a member.
     own_labels.insert(LABEL_NAME.to_owned(), "holdfast-restore".to_owned());
-    let (file, node) = (format!("{BACKUP_PATH}/{}", backup.file), names::pod(&identity.name, 0));
-    let command = ["holdfast", "restore", &file, "--data-dir", DATA_DIR, "--name", &node];
-    let container = Container {
-        command: Some(Vec::from(command.map(str::to_owned))),
-        volume_mounts: Some(vec![
-            data_mount(),
-            VolumeMount {
-                name: BACKUP_VOLUME.to_owned(),
-                mount_path: BACKUP_PATH.to_owned(),
-                read_only: Some(true),
-                ..VolumeMount::default()
-            },
-        ]),
-        ..container(&desired.pods)
+    let mut pod = PodSpec {
+        containers: vec![Container { volume_mounts: Some(vec![data_mount()]), ..container(&desired.pods) }],
+        // Keep a failed pod for its log.
+        restart_policy: Some("Never".to_owned()),
+        volumes: Some(vec![pvc_volume(DATA_VOLUME, names::claim(&identity.name, 0))]),
+        ..pod(&desired.pods)
     };
+    let (source, node) = (add_source(&mut pod, backup), names::pod(&identity.name, 0));
+    let mut command =
+        ["holdfast", "restore", &source, "--data-dir", DATA_DIR, "--name", &node].map(str::to_owned).to_vec();
+    if let Some(secret) = &backup.identity_secret_ref {
+        command.push(format!("--identity-file={}", store::mount_secret(&mut pod, "identity", secret)));
+    }
+    command.extend(backup.sha256.iter().map(|sha256| format!("--sha256={sha256}")));
+    pod.containers[0].command = Some(command);
     let template = PodTemplateSpec {
         metadata: Some(ObjectMeta { labels: Some(own_labels.clone()), ..ObjectMeta::default() }),
-        spec: Some(PodSpec {
-            containers: vec![container],
-            // Keep a failed pod for its log.
-            restart_policy: Some("Never".to_owned()),
-            volumes: Some(vec![
-                pvc_volume(DATA_VOLUME, names::claim(&identity.name, 0)),
-                pvc_volume(BACKUP_VOLUME, backup.claim_name.clone()),
-            ]),
-            ..pod(&desired.pods)
-        }),
+        spec: Some(pod),
     };
-    Job {
+    let mut job = Job {
         metadata: ObjectMeta {
             labels: Some(own_labels),
             ..owned(identity, names::restore_job(&identity.name))
         },
         spec: Some(JobSpec { backoff_limit: Some(RETRIES), template, ..JobSpec::default() }),
         ..Job::default()
+    };
+    customize_job(&mut job, &desired.pods.overrides);
+    job
+}
+
+/// Gives the pod access to the backup, and returns its path or URL.
+fn add_source(pod: &mut PodSpec, backup: &FromBackup) -> String {
+    if let Some(s3) = &backup.s3 {
+        store::connect(pod, s3);
+        return store::literal(&s3.url);
     }
+    pod.volumes.get_or_insert_default().push(pvc_volume(BACKUP_VOLUME, backup.claim_name.clone()));
+    pod.containers[0].volume_mounts.get_or_insert_default().push(VolumeMount {
+        name: BACKUP_VOLUME.to_owned(),
+        mount_path: BACKUP_PATH.to_owned(),
+        read_only: Some(true),
+        ..VolumeMount::default()
+    });
+    format!("{BACKUP_PATH}/{}", backup.file)
 }
 
 fn pvc_volume(volume: &str, pvc: String) -> Volume {

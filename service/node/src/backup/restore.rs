@@ -3,8 +3,7 @@
 //! The whole backup is verified before anything changes, and then read again to be copied. The new directory is
 //! installed only when it is complete and durable. Until then the target is empty or has its previous data.
 
-use std::fs::File;
-use std::io::{self, Seek};
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -28,8 +27,8 @@ const FIRST_REVISION_MAX: u64 = (1 << 53) - (1 << 48);
 
 /// The parameters of a restore.
 pub struct RestoreRequest<'a> {
-    /// The backup.
-    pub file: &'a Path,
+    /// Returns a reader at the start of the backup. It is called twice.
+    pub open: &'a dyn Fn() -> io::Result<Box<dyn Read>>,
     /// The data directory to create.
     pub data_dir: &'a Path,
     /// Whether to replace existing data.
@@ -115,8 +114,8 @@ pub fn restore(
     request: &RestoreRequest<'_>,
     mut progress: impl FnMut(RestoreStage, u64),
 ) -> Result<Restoration, RestoreError> {
-    let mut file = File::open(request.file)?;
-    let backup = read::<RestoreError>(&file, |bytes| progress(RestoreStage::Checking, bytes), |_| Ok(()))?;
+    let backup =
+        read::<RestoreError>((request.open)()?, |bytes| progress(RestoreStage::Checking, bytes), |_| Ok(()))?;
     backup.manifest.check_readable()?;
     let new = match NewDirectory::begin(request.data_dir, request.replace)? {
         RestoreTarget::Free(new) => new,
@@ -136,9 +135,8 @@ pub fn restore(
         RestoreTarget::Taken(occupant) => return Err(RestoreError::Taken(occupant)),
     };
     let state = StateDb::open(&new.state_dir())?;
-    file.rewind()?;
     let copied = read::<RestoreError>(
-        &file,
+        (request.open)()?,
         |bytes| progress(RestoreStage::Copying, bytes),
         |piece| match piece {
             BackupItem::Manifest(_) => Ok(()),

@@ -1,6 +1,7 @@
 //! A restored directory matches an in-memory restore of the same rows, and a failed restore changes nothing.
 
-use std::fs;
+use std::fs::{self, File};
+use std::io::{self, Read};
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 
@@ -58,6 +59,7 @@ fn back_up(tables: &MemoryTables, file: &Path) {
 struct RestorePaths {
     _dir: TempDir,
     file: PathBuf,
+    open: Box<dyn Fn() -> io::Result<Box<dyn Read>>>,
     data_dir: PathBuf,
 }
 
@@ -66,12 +68,13 @@ impl RestorePaths {
         let dir = TempDir::new().unwrap();
         let (file, data_dir) = (dir.path().join("backup"), dir.path().join("data"));
         back_up(tables, &file);
-        Self { _dir: dir, file, data_dir }
+        let path = file.clone();
+        Self { _dir: dir, file, open: Box::new(move || Ok(Box::new(File::open(&path)?))), data_dir }
     }
 
     fn request(&self) -> RestoreRequest<'_> {
-        let (file, data_dir) = (self.file.as_path(), self.data_dir.as_path());
-        RestoreRequest { file, data_dir, replace: false, revision_min: Revision::ZERO, name: None }
+        let (open, data_dir) = (&*self.open, self.data_dir.as_path());
+        RestoreRequest { open, data_dir, replace: false, revision_min: Revision::ZERO, name: None }
     }
 
     fn restore(&self) -> Result<Restoration, RestoreError> {

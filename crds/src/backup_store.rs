@@ -1,0 +1,89 @@
+//! Backup locations: a bucket to write to, and the backup that a new cluster starts from.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::config::KeyRef;
+
+/// A location in Amazon S3 or a compatible object store.
+#[derive(JsonSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct S3Location {
+    /// Bucket and path, as `s3://BUCKET/PATH`. The bucket must exist.
+    #[schemars(length(max = 1024), regex(pattern = "^s3://[A-Za-z0-9][A-Za-z0-9._-]*(/.*)?$"))]
+    pub url: String,
+    /// URL of the object store, such as `https://s3.example.com`. Defaults to Amazon S3.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 512), regex(pattern = "^https?://[^@?# ]+$"))]
+    pub endpoint: Option<String>,
+    /// Region of the bucket. Defaults to `us-east-1`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(regex(pattern = "^[A-Za-z0-9_-]{1,63}$"))]
+    pub region: Option<String>,
+    /// Secret in the same namespace with the keys `AWS_ACCESS_KEY_ID`,
+    /// `AWS_SECRET_ACCESS_KEY` and optionally `AWS_SESSION_TOKEN`. If unset, the Job
+    /// uses the identity of its ServiceAccount or of its Kubernetes node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub credentials_secret_ref: Option<SecretRef>,
+    /// Key of a Secret in the same namespace with the CA certificates of the
+    /// endpoint, in PEM format. Public CAs are trusted without it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ca_secret_ref: Option<KeyRef>,
+}
+
+/// Reference to a Secret in the same namespace.
+#[derive(JsonSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SecretRef {
+    /// Name of the Secret.
+    #[schemars(length(min = 1, max = 253))]
+    pub name: String,
+}
+
+/// Retention policy for backups in a bucket.
+#[derive(JsonSchema, Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Retention {
+    /// Number of backups to keep. Older ones are deleted from the bucket, but only
+    /// after a new one has been verified. Backups of other clusters are never deleted.
+    #[schemars(range(min = 1, max = 100_000))]
+    pub keep: i32,
+}
+
+/// A backup in a PVC or in a bucket, as written by a `HoldfastBackup`.
+#[derive(JsonSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[schemars(extend("x-kubernetes-validations" = [
+    {"rule": "has(self.claimName) == has(self.file) && has(self.claimName) != has(self.s3)", "message": "set either claimName and file, or s3"},
+    {"rule": "!has(self.s3) || self.s3.url.matches('^s3://[^/]+/.*[^/]$')", "message": "s3.url must name one backup; `holdfast backup list` shows them"}
+]))]
+pub struct FromBackup {
+    /// Name of the PVC that holds the backup, in the same namespace.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    #[schemars(length(min = 1, max = 253))]
+    pub claim_name: String,
+    /// Name of the backup file in the PVC, from `status.file` of the HoldfastBackup.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    #[schemars(regex(pattern = "^[A-Za-z0-9][A-Za-z0-9._-]{0,252}$"))]
+    pub file: String,
+    /// Backup in a bucket, instead of `claimName` and `file`. Its `url` is that of
+    /// the object, from `status.file` of the HoldfastBackup or `holdfast backup list`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub s3: Option<S3Location>,
+    /// Key of a Secret in the same namespace with an age identity file. Required
+    /// for an encrypted backup.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub identity_secret_ref: Option<KeyRef>,
+    /// Expected SHA-256 of the stored backup, from `status.sha256` of the
+    /// HoldfastBackup. The restore fails if it differs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(regex(pattern = "^[0-9a-fA-F]{64}$"))]
+    pub sha256: Option<String>,
+}
+
+impl std::fmt::Display for FromBackup {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match &self.s3 {
+            Some(s3) => f.write_str(&s3.url),
+            None => write!(f, "{} from PVC {}", self.file, self.claim_name),
+        }
+    }
+}

@@ -1,0 +1,26 @@
+//! Encrypts backups, and stores them in S3. This crate does not interpret their contents.
+//!
+//! | Module | Job |
+//! |---|---|
+//! | `encryption` | age keys, and streaming encryption and decryption. |
+//! | `checksum` | The size and SHA-256 of a backup as it is stored. |
+//! | `location` | `s3://` URLs, the names of backups, and the retention rule. Pure. |
+//! | `client` | Builds the S3 client from the `AWS_*` variables. |
+//! | `store` | Reads, lists and prunes backups. |
+//! | `upload` | Writes a backup, and reads it back. |
+//! | `error` | Turns the client's errors into messages without credentials. |
+
+mod checksum;
+mod client;
+mod encryption;
+mod error;
+mod location;
+mod store;
+mod upload;
+
+pub use checksum::{Checksum, ChecksumReader};
+pub use encryption::{Encoder, Identities, Recipients};
+pub use error::{STORE_REJECTED, STORE_UNREACHABLE};
+pub use location::{BackupName, Location};
+pub use store::{Store, StoredBackup};
+pub use upload::Upload;

@@ -1,0 +1,159 @@
+//! Writes a backup to a bucket, and reads it back.
+//!
+//! The object appears, or replaces another, only when its multipart upload is completed. Each part is signed with
+//! its SHA-256, so the store rejects one that was damaged on the way.
+
+use std::time::Duration;
+
+use bytes::BytesMut;
+use futures_util::StreamExt;
+use holdfast_runtime::exit::{ExitReason, Fatal};
+use object_store::{MultipartUpload, ObjectStoreExt};
+use tokio::task::JoinHandle;
+use tokio::time::timeout;
+
+use crate::checksum::Checksum;
+use crate::error::store_error;
+use crate::location::{BackupName, Location};
+use crate::store::Store;
+
+/// The size of each part but the last. S3 allows 10,000 parts.
+const PART_BYTES: usize = 8 << 20;
+/// The most bytes that wait while a part is being sent.
+const BUFFER_BYTES_MAX: usize = 64 << 20;
+/// The rate per second at which bytes are accepted while the store is slow. A node drops a client that stops reading.
+const TRICKLE_BYTES: f64 = 512.0 * 1024.0;
+/// The time limit for discarding the parts of a failed upload.
+const ABORT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// An upload in progress. It must end with [`finish`](Self::finish) or [`abort`](Self::abort).
+pub struct Upload {
+    store: Store,
+    replace: bool,
+    buffer: BytesMut,
+    parts: Option<Box<dyn MultipartUpload>>,
+    sending: Option<JoinHandle<object_store::Result<()>>>,
+}
+
+impl Upload {
+    /// Prepares an upload to the store's object, or into its folder.
+    ///
+    /// # Errors
+    /// [`Fatal`] if the object exists and `replace` is false, or the store fails.
+    pub async fn begin(store: Store, replace: bool) -> Result<Self, Fatal> {
+        if !store.location.is_folder() {
+            Self::check_free(&store, replace).await?;
+        }
+        Ok(Self { store, replace, buffer: BytesMut::new(), parts: None, sending: None })
+    }
+
+    /// Names the object, if the destination is a folder. Must precede the first part.
+    pub fn name(&mut self, name: &BackupName) {
+        if self.store.location.is_folder() {
+            self.store.location = self.store.location.object(self.store.path_of(name));
+        }
+    }
+
+    /// Returns the destination.
+    pub const fn location(&self) -> &Location {
+        &self.store.location
+    }
+
+    /// Appends bytes. One part is sent in the background while the next is filled.
+    ///
+    /// # Errors
+    /// [`Fatal`] if an earlier part has failed.
+    pub async fn write(&mut self, bytes: &[u8]) -> Result<(), Fatal> {
+        self.buffer.extend_from_slice(bytes);
+        while PART_BYTES <= self.buffer.len() {
+            let pause = Duration::from_secs_f64(bytes.len() as f64 / TRICKLE_BYTES);
+            let pause = if self.buffer.len() < BUFFER_BYTES_MAX { pause } else { Duration::MAX };
+            let Ok(sent) = timeout(pause, self.wait_for_part()).await else { break };
+            sent?;
+            self.send_part().await?;
+        }
+        Ok(())
+    }
+
+    /// Sends the remaining bytes, and completes the upload.
+    ///
+    /// # Errors
+    /// [`Fatal`] if the store fails. Unless only its last response was lost, the destination is unchanged.
+    pub async fn finish(&mut self) -> Result<(), Fatal> {
+        self.wait_for_part().await?;
+        while !self.buffer.is_empty() {
+            self.send_part().await?;
+            self.wait_for_part().await?;
+        }
+        Self::check_free(&self.store, self.replace).await?;
+        let parts = self.parts.as_mut().expect("a backup is never empty");
+        parts.complete().await.map_err(|error| store_error(&error))?;
+        self.parts = None;
+        Ok(())
+    }
+
+    /// Reads the finished object back. If it differs from `written` and has a generated name, it is deleted, so that
+    /// it is not listed as a backup. Under another name it may be the backup of a concurrent writer.
+    ///
+    /// # Errors
+    /// [`Fatal`] if it differs or cannot be read.
+    pub async fn verify(&self, written: &Checksum) -> Result<(), Fatal> {
+        let Store { client, location } = &self.store;
+        let object = client.get(&location.path).await.map_err(|error| store_error(&error))?;
+        let (mut chunks, mut stored) = (object.into_stream(), Checksum::default());
+        while let Some(chunk) = chunks.next().await {
+            stored.update(&chunk.map_err(|error| store_error(&error))?);
+        }
+        if stored.sha256() == written.sha256() {
+            return Ok(());
+        }
+        let is_generated = location.path.filename().and_then(BackupName::parse).is_some();
+        let is_deleted = is_generated && client.delete(&location.path).await.is_ok();
+        let outcome = if is_deleted { "it was deleted" } else { "do not rely on it" };
+        Err(Fatal::new(ExitReason::Refused, format!("the object differs from the data written; {outcome}")))
+    }
+
+    /// Discards the parts of an unfinished upload, if the store responds.
+    pub async fn abort(&mut self) {
+        if let Some(sending) = self.sending.take() {
+            sending.abort();
+        }
+        if let Some(mut parts) = self.parts.take() {
+            // Parts that remain are invisible, and the error that caused the abort is the one to report.
+            let _ = timeout(ABORT_TIMEOUT, parts.abort()).await;
+        }
+    }
+
+    async fn check_free(store: &Store, replace: bool) -> Result<(), Fatal> {
+        // Unlike HEAD, GET has a body that names the cause of an error.
+        match store.client.get(&store.location.path).await {
+            Ok(_) if replace => Ok(()),
+            Ok(_) => {
+                Err(Fatal::new(ExitReason::Conflict, "the object already exists; use --force to replace it"))
+            }
+            Err(object_store::Error::NotFound { .. }) => Ok(()),
+            Err(error) => Err(store_error(&error)),
+        }
+    }
+
+    async fn send_part(&mut self) -> Result<(), Fatal> {
+        let parts = match &mut self.parts {
+            Some(parts) => parts,
+            none => {
+                let created = self.store.client.put_multipart(&self.store.location.path).await;
+                none.insert(created.map_err(|error| store_error(&error))?)
+            }
+        };
+        let part = self.buffer.split_to(PART_BYTES.min(self.buffer.len())).freeze();
+        self.sending = Some(tokio::spawn(parts.put_part(part.into())));
+        Ok(())
+    }
+
+    /// Waits for the part that is being sent. It can be cancelled and called again.
+    async fn wait_for_part(&mut self) -> Result<(), Fatal> {
+        let Some(sending) = &mut self.sending else { return Ok(()) };
+        let sent = sending.await.unwrap_or_else(|panic| Err(panic.into()));
+        self.sending = None;
+        sent.map_err(|error| store_error(&error))
+    }
+}

@@ -1,0 +1,78 @@
+//! Opens a stored backup: a file, standard input or an object, encrypted or not.
+
+use std::fs::File;
+use std::io::{self, Read, Seek};
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use holdfast_backup::{Identities, Location, Store};
+use holdfast_cli::output;
+use holdfast_cli::run::runtime;
+use holdfast_runtime::exit::Fatal;
+use tokio::runtime::Runtime;
+
+/// The flags of the commands that read a backup.
+#[derive(Debug, Args)]
+pub(in crate::cli) struct SourceArgs {
+    /// age identity file that decrypts the backup; may be repeated
+    #[arg(long, value_name = "PATH")]
+    identity_file: Vec<PathBuf>,
+    /// Fail unless the stored backup has this SHA-256
+    #[arg(long, value_name = "HEX", value_parser = sha256)]
+    pub(in crate::cli) sha256: Option<String>,
+}
+
+fn sha256(text: &str) -> Result<String, &'static str> {
+    let is_valid = text.len() == 64 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
+    is_valid.then(|| text.to_owned()).ok_or("expected 64 hexadecimal digits")
+}
+
+impl SourceArgs {
+    /// Reads the identity files.
+    pub(in crate::cli) fn identities(&self) -> Result<Identities, Fatal> {
+        Identities::read(&self.identity_file)
+    }
+}
+
+/// Returns the location that an argument names, if it is an `s3://` URL.
+pub(in crate::cli) fn location(file: &Path) -> Result<Option<Location>, Fatal> {
+    file.to_str().filter(|text| text.starts_with("s3://")).map(Location::parse).transpose()
+}
+
+/// The origin of a stored backup.
+pub(in crate::cli) enum Source {
+    Input,
+    File(File),
+    Object(Box<(Runtime, Store)>),
+}
+
+impl Source {
+    /// Opens the object at `location`, or else `file`.
+    pub(in crate::cli) fn open(file: &Path, location: Option<Location>) -> io::Result<Self> {
+        let Some(location) = location else { return File::open(file).map(Self::File) };
+        let runtime = runtime().map_err(io::Error::other)?;
+        let store = runtime.block_on(Box::pin(Store::open(location))).map_err(io::Error::other)?;
+        Ok(Self::Object(Box::new((runtime, store))))
+    }
+
+    /// Returns the stored bytes from their start, and their number if it is known.
+    pub(in crate::cli) fn read(&self) -> io::Result<(Box<dyn Read>, Option<u64>)> {
+        match self {
+            Self::Input => Ok((Box::new(output::stdin()), None)),
+            Self::File(file) => {
+                let mut file = file.try_clone()?;
+                // A pipe has no position, and can be read once.
+                if file.stream_position().is_ok() {
+                    file.rewind()?;
+                }
+                let size = file.metadata().map(|file| file.len()).ok();
+                Ok((Box::new(file), size))
+            }
+            Self::Object(object) => {
+                let (runtime, store) = &**object;
+                let (reader, size) = runtime.block_on(Box::pin(store.read())).map_err(io::Error::other)?;
+                Ok((Box::new(reader), Some(size)))
+            }
+        }
+    }
+}
