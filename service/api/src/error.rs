@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     access::{QuotaView, Right},
     claims::{ContestName, EndReason},
+    config::SchemaViolation,
     locks::HolderView,
     watch::EventId,
 };
@@ -476,8 +477,8 @@ pub struct Problem {
     /// token of a current holder, if there is one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fencing_token: Option<u64>,
-    /// For `revision-mismatch`: the key's `mod_revision`, or 0 if the key does not exist. For
-    /// `revision-compacted`: the oldest revision that can be read or watched from. For `future-revision` and
+    /// For `revision-mismatch`: the key's `mod_revision`, or 0 if the key does not exist, or the revision of
+    /// a change to the prefix. For `revision-compacted`: the oldest revision that can be read or watched from. For `future-revision` and
     /// `revision-not-reached`: the current revision.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revision: Option<u64>,
@@ -498,6 +499,9 @@ pub struct Problem {
     /// For `forbidden`: the quota that the request would exceed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quota: Option<Box<QuotaView>>,
+    /// For `invalid-field`: the mistake in a config value that does not fit the schema of its prefix.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub violation: Option<Box<SchemaViolation>>,
     /// The request id, for finding the request in the node logs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub request_id: Option<String>,
@@ -551,6 +555,7 @@ impl Problem {
             hint: None,
             missing: None,
             quota: None,
+            violation: None,
             request_id: None,
         }
     }

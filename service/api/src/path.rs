@@ -197,6 +197,42 @@ pub fn txn(namespace: &str) -> String {
     format!("{}/txn", self::namespace(namespace))
 }
 
+/// `/v1/namespaces/{ns}/batch`
+#[must_use]
+pub fn batch(namespace: &str) -> String {
+    format!("{}/batch", self::namespace(namespace))
+}
+
+/// `/v1/namespaces/{ns}/history`
+#[must_use]
+pub fn prefix_history(namespace: &str) -> String {
+    format!("{}/history", self::namespace(namespace))
+}
+
+/// `/v1/namespaces/{ns}/diff`
+#[must_use]
+pub fn prefix_diff(namespace: &str) -> String {
+    format!("{}/diff", self::namespace(namespace))
+}
+
+/// `/v1/namespaces/{ns}/rollback`
+#[must_use]
+pub fn prefix_rollback(namespace: &str) -> String {
+    format!("{}/rollback", self::namespace(namespace))
+}
+
+/// `/v1/namespaces/{ns}/schema`
+#[must_use]
+pub fn schema(namespace: &str) -> String {
+    format!("{}/schema", self::namespace(namespace))
+}
+
+/// `/v1/namespaces/{ns}/schemas`
+#[must_use]
+pub fn schemas(namespace: &str) -> String {
+    format!("{}/schemas", self::namespace(namespace))
+}
+
 /// `/v1/namespaces/{ns}/watch`
 #[must_use]
 pub fn watch(namespace: &str) -> String {

@@ -1,5 +1,7 @@
 //! Query parameters for reads, lists and event streams, shared by all resources.
 
+mod prefix;
+
 use std::{fmt, str::FromStr};
 
 use serde::{
@@ -9,6 +11,8 @@ use serde::{
 };
 
 use crate::path;
+
+pub use prefix::{PrefixDiffQuery, PrefixHistoryQuery, PrefixWriteQuery};
 
 /// The consistency level of a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -426,6 +430,14 @@ impl WatchQuery {
     }
 }
 
+/// Appends a parameter to an encoded path, which may already have a query.
+#[cfg(feature = "client")]
+pub(crate) fn with_parameter(target: String, name: &str, value: Option<impl fmt::Display>) -> String {
+    let mut query = QueryString { text: target };
+    query.push(name, value);
+    query.text
+}
+
 #[derive(Default)]
 struct QueryString {
     text: String,
@@ -434,7 +446,7 @@ struct QueryString {
 impl QueryString {
     fn push(&mut self, name: &str, value: Option<impl fmt::Display>) {
         let Some(value) = value else { return };
-        self.text.push(if self.text.is_empty() { '?' } else { '&' });
+        self.text.push(if self.text.contains('?') { '&' } else { '?' });
         self.text.push_str(name);
         self.text.push('=');
         self.text.push_str(&path::segment(&value.to_string()));

@@ -14,9 +14,11 @@ use holdfast_api::{
         RebuildView, SnapshotProgress, TransferRequest, TransferView,
     },
     config::{
-        CompareOp, ConfigDiff, ConfigHistory, ConfigItem, ConfigList, ConfigVersion, ConfigWrite,
-        DeletedVersion, RevisionTarget, RollbackRequest, TxnAnswer, TxnCompare, TxnDeleted, TxnKey, TxnOp,
-        TxnPut, TxnRead, TxnRequest, TxnResult, WrittenVersion,
+        AnnotatedHistory, AnnotatedVersion, BatchPut, BatchRequest, BatchResult, ChangeNote, CompareOp,
+        ConfigDiff, ConfigHistory, ConfigItem, ConfigList, ConfigSchema, ConfigVersion, ConfigWrite,
+        DeletedVersion, KeyChange, PrefixDiff, PrefixHistory, PrefixRevision, RevisionTarget,
+        RollbackRequest, SchemaList, SchemaReport, SchemaViolation, TxnAnswer, TxnCompare, TxnDeleted,
+        TxnKey, TxnOp, TxnPut, TxnRead, TxnRequest, TxnResult, WrittenVersion,
     },
     elections::ElectionView,
     elections::Published,
@@ -330,6 +332,71 @@ fn config_items_match_the_golden_files() {
         "config_list",
         &ConfigList { items: vec![item(None)], revision: 12, next_cursor: Some(text("YXBw")) },
     );
+}
+
+fn batch() -> BatchRequest {
+    let put = |key, value: &[u8]| BatchPut {
+        key: text(key),
+        value: value.to_vec(),
+        content_type: None,
+        managed_by: None,
+    };
+    BatchRequest {
+        put: vec![
+            BatchPut { content_type: Some(text("text/plain")), ..put("app/color", b"blue") },
+            BatchPut { managed_by: Some(text("git")), ..put("app/logo", &[0xff, 0]) },
+        ],
+        delete: vec![text("old/color")],
+        prefix: Some(text("app/")),
+        prune: true,
+        unchanged_since: Some(9),
+    }
+}
+
+#[test]
+fn prefixes_and_notes_match_the_golden_files() {
+    check("batch_request", &batch());
+    let (revision, created, updated, deleted) = (12, 1, 1, 2);
+    check("batch_result", &BatchResult { revision, created, updated, deleted, unchanged: 40, skipped: 0 });
+    let changes = vec![KeyChange { key: text("app/settings"), from: None, to: Some(text_item()) }];
+    let next_cursor = Some(text("12.app/settings"));
+    check("prefix_diff", &PrefixDiff { prefix: text("app/"), from: 3, to: 12, changes, next_cursor });
+    let note = ChangeNote { caller: Some(text("token:ci")), message: Some(text("Release 1.4")) };
+    let first_key = text("app/color");
+    let revisions = vec![PrefixRevision {
+        revision,
+        age_ms: 40,
+        created,
+        updated,
+        deleted,
+        first_key,
+        note: note.clone(),
+    }];
+    check("prefix_history", &PrefixHistory { prefix: text("app/"), revisions, revision, next_cursor: None });
+    let deletion = ConfigVersion::Deleted(DeletedVersion { mod_revision: 11, age_ms: 40, expired: false });
+    let write = ConfigVersion::Written(Box::new(WrittenVersion { item: text_item(), age_ms: 9_000 }));
+    let versions = vec![
+        AnnotatedVersion { version: deletion, note },
+        AnnotatedVersion { version: write, note: ChangeNote::default() },
+    ];
+    check(
+        "config_history_annotated",
+        &AnnotatedHistory { key: text("app/settings"), versions, revision, next_cursor: None },
+    );
+    let plain: ConfigHistory =
+        serde_json::from_str(include_str!("golden/config_history_annotated.json")).unwrap();
+    assert_eq!(plain.versions.len(), 2);
+}
+
+#[test]
+fn schemas_match_the_golden_files() {
+    let schema =
+        ConfigSchema { prefix: text("app/"), revision: 12, schema: serde_json::json!({ "type": "object" }) };
+    check("config_schema", &schema);
+    check("schema_list", &SchemaList { items: vec![schema], revision: 12 });
+    let (key, pointer, message) = (text("app/db"), text("/port"), text("the value is not an integer"));
+    let violations = vec![SchemaViolation { key, prefix: text("app/"), pointer, message }];
+    check("schema_report", &SchemaReport { prefix: text("app/"), revision: 12, violations, complete: true });
 }
 
 #[test]
@@ -741,6 +808,8 @@ fn requests_reject_unknown_fields() {
     refuses::<EventsQuery>(&EventsQuery::default());
     refuses::<WatchQuery>(&WatchQuery::default());
     refuses::<RollbackRequest>(&RollbackRequest { to_revision: 1 });
+    refuses::<BatchRequest>(&batch());
+    batch().put.iter().for_each(refuses::<BatchPut>);
     refuses::<TxnRequest>(&TxnRequest::default());
     let TxnRequest { compare, success, failure: _ } = txn();
     compare.iter().for_each(refuses::<TxnCompare>);

@@ -17,7 +17,7 @@ use crate::authentication::{Identified, closing, is_public};
 use crate::connection::{ClientConnection, OVERFLOW_TIMEOUT};
 use crate::connections::OverflowConnection;
 use crate::error::ApiError;
-use crate::request::{Admitted, TXN_BODY_BYTES_MAX};
+use crate::request::{Admitted, BATCH_BODY_BYTES_MAX, TXN_BODY_BYTES_MAX};
 use crate::respond::node_header;
 
 fn priority(method: &Method, route: &str) -> Priority {
@@ -44,10 +44,12 @@ pub(super) fn is_exempt(method: &str, route: &str) -> bool {
 
 /// Returns the bytes that a request will buffer, or `None` for a chunked body, which is charged as it arrives.
 fn body_bytes(request: &Request, priority: Priority) -> Option<usize> {
+    let is_batch = request.method() == Method::POST && request.uri().path().ends_with("/batch");
+    let bytes_max = if is_batch { BATCH_BODY_BYTES_MAX } else { TXN_BODY_BYTES_MAX };
     match request.body().size_hint().exact().map(usize::try_from) {
         // These routes read no body.
         _ if priority == Priority::Exempt => Some(0),
-        Some(Ok(bytes)) if bytes <= TXN_BODY_BYTES_MAX => Some(bytes),
+        Some(Ok(bytes)) if bytes <= bytes_max => Some(bytes),
         // It is rejected for its size, and never buffered.
         Some(_) => Some(0),
         None => None,

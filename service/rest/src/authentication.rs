@@ -52,7 +52,7 @@ pub(super) async fn handle(app: &App, mut request: Request, route: &str, next: N
     if is_enforced && response.status() == StatusCode::UNAUTHORIZED { closing(response) } else { response }
 }
 
-async fn identify(
+pub(crate) async fn identify(
     service: &Service,
     headers: &mut HeaderMap,
     connection: &ClientConnection,

@@ -6,15 +6,16 @@ use axum::body::Body;
 use axum::extract::{Path, Request, State};
 use axum::response::Response;
 use holdfast_api::config::{ConfigList, ETag};
-use holdfast_api::query::{PutQuery, ReadQuery};
+use holdfast_api::query::ReadQuery;
 use holdfast_core::domain::{self, DeleteConfig, PutConfig};
 use holdfast_core::{ConfigKey, NamespaceName, Revision, SessionId};
 use holdfast_node::service::{GetConfig, ListConfig, Revised};
 use http::{HeaderValue, StatusCode};
+use serde::Deserialize;
 
 use crate::error::ApiError;
 use crate::read::{self, PageParams};
-use crate::request::conditions::{self, ReadCondition};
+use crate::request::conditions::{self, MessageQuery, ReadCondition};
 use crate::request::{self, Context, OCTETS, content_type};
 use crate::{App, item, respond};
 
@@ -30,6 +31,13 @@ pub(crate) fn etag(revision: Revision) -> HeaderValue {
     HeaderValue::from_str(&ETag(revision.as_u64()).to_string()).expect("an entity tag is ASCII")
 }
 
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct PutParameters {
+    session: Option<String>,
+    message: Option<String>,
+}
+
 /// `PUT …/config/{key…}`.
 pub(crate) async fn put(
     State(app): State<Arc<App>>,
@@ -38,11 +46,11 @@ pub(crate) async fn put(
 ) -> Result<Response, ApiError> {
     let (context, body) = Context::split(request);
     let (namespace, key) = parse_path(path)?;
-    let PutQuery { session } = read::query(&context)?;
+    let PutParameters { session, message } = read::query(&context)?;
     let session = session.map(SessionId::new).transpose()?;
     let value = request::value_body(&context, body).await?;
     let (content_type, managed_by) = (content_type(&context)?, context.managed_by()?);
-    let (precondition, guard, options) = conditions::of_write(&context, &namespace, &value)?;
+    let (precondition, guard, options) = conditions::of_write(&context, &namespace, &value, message)?;
     let put = PutConfig { namespace, key, value, content_type, session, managed_by, precondition, guard };
     let Revised { value: written, revision } = app.service.put_config(&context.caller, put, options).await?;
     let mut response =
@@ -57,9 +65,10 @@ pub(crate) async fn delete(
     path: Path<(String, String)>,
     request: Request,
 ) -> Result<Response, ApiError> {
-    let (context, _) = Context::without_query(request)?;
+    let (context, _) = Context::split(request);
+    let MessageQuery { message } = read::query(&context)?;
     let (namespace, key) = parse_path(path)?;
-    let (precondition, guard, options) = conditions::of_write(&context, &namespace, b"")?;
+    let (precondition, guard, options) = conditions::of_write(&context, &namespace, b"", message)?;
     let delete = DeleteConfig { namespace, key, precondition, guard };
     Ok(respond::no_content(app.service.delete_config(&context.caller, delete, options).await?))
 }

@@ -98,6 +98,13 @@ impl From<ServiceError> for ApiError {
                     .map(|problem| problem.with_revision(revision))
             }
             ServiceError::KeyNotFound(detail) => Self::new(ErrorCode::KeyNotFound, detail),
+            ServiceError::SchemaNotFound(detail) => Self::new(ErrorCode::KeyNotFound, detail),
+            ServiceError::InvalidSchema(detail) => unchanged(ErrorCode::InvalidField, &detail),
+            ServiceError::SchemaViolation(violation) => {
+                let mut error = unchanged(ErrorCode::InvalidField, &violation.to_string());
+                error.0.violation = Some(Box::new(crate::schemas::violation(*violation)));
+                error
+            }
             ServiceError::WaitTimeout => Self::new(
                 ErrorCode::WaitTimeout,
                 "the lock was not acquired within wait_ms; the claim has ended and its id cannot be reused",
@@ -371,6 +378,16 @@ pub(crate) fn from_rejection(rejection: Rejection) -> ApiError {
                 "the values read by the transaction exceed {bytes_max} bytes in total; nothing was changed"
             ),
         ),
+        Rejection::BatchTooLarge(limit) => unchanged(Code::TooLarge, &limit.to_string()),
+        Rejection::PrefixChanged { key, revision } => unchanged(
+            Code::RevisionMismatch,
+            &format!("the prefix has changed: key {key} at revision {revision}"),
+        )
+        .map(|p| p.with_revision(revision.as_u64())),
+        Rejection::TooManySchemas { max } => bound("schemas per namespace", max),
+        Rejection::NotValidated => {
+            overloaded("the schemas changed while the write was validated; nothing was changed")
+        }
         Rejection::ReplayKeyReused => ApiError::new(
             Code::IdempotencyKeyReused,
             "this Idempotency-Key was already used for a different request; use a new key for each \

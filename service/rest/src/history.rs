@@ -4,16 +4,19 @@ use std::sync::Arc;
 
 use axum::extract::{Path, Request, State};
 use axum::response::Response;
-use holdfast_api::config::{ConfigHistory, ConfigVersion, DeletedVersion, RollbackRequest, WrittenVersion};
+use holdfast_api::config::{
+    AnnotatedHistory, AnnotatedVersion, ConfigVersion, DeletedVersion, RollbackRequest, WrittenVersion,
+};
 use holdfast_api::query::{DiffQuery, HistoryQuery};
 use holdfast_core::Revision;
 use holdfast_core::domain::{ConfigVersionView, RollbackConfig};
-use holdfast_node::service::{ConfigVersions, GetHistory, KeyWrite, Revised};
+use holdfast_node::service::{ConfigVersions, GetHistory, KeyHistory, KeyWrite, Revised};
 use http::StatusCode;
 
 use crate::config::{etag, parse_path};
 use crate::error::{self, ApiError};
-use crate::request::{self, Context, conditions};
+use crate::request::conditions::{self, MessageQuery};
+use crate::request::{self, Context};
 use crate::text_diff::{self, DiffSide};
 use crate::{App, item, read, respond};
 
@@ -30,10 +33,15 @@ pub(crate) async fn list(
     let limit = read::row_limit(limit)?;
     let before = cursor.map(|text| read::revision_cursor(&text)).transpose()?;
     let query = GetHistory { namespace, key: key.clone(), before, limit };
-    let Revised { value, revision } = app.service.read(&context.caller, mode, query).await?;
-    let history = ConfigHistory {
+    let Revised { value: KeyHistory { history: value, mut notes }, revision } =
+        app.service.read(&context.caller, mode, query).await?;
+    let annotated = |version: ConfigVersion| {
+        let note = notes.remove(&Revision::new(version.mod_revision())).unwrap_or_default();
+        AnnotatedVersion { version, note: item::of_note(note) }
+    };
+    let history = AnnotatedHistory {
         key: key.into(),
-        versions: value.versions.into_iter().map(version).collect(),
+        versions: value.versions.into_iter().map(version).map(annotated).collect(),
         revision: revision.as_u64(),
         next_cursor: value.next.map(|before| before.to_string()),
     };
@@ -83,11 +91,12 @@ pub(crate) async fn rollback(
     path: Path<(String, String)>,
     request: Request,
 ) -> Result<Response, ApiError> {
-    let (context, body) = Context::without_query(request)?;
+    let (context, body) = Context::split(request);
+    let MessageQuery { message } = read::query(&context)?;
     let (namespace, key) = parse_path(path)?;
     let (RollbackRequest { to_revision }, sent) = request::json(&context, body).await?;
     let managed_by = context.managed_by()?;
-    let (precondition, guard, options) = conditions::of_write(&context, &namespace, &sent)?;
+    let (precondition, guard, options) = conditions::of_write(&context, &namespace, &sent, message)?;
     let to = Revision::new(to_revision);
     let rollback = RollbackConfig { namespace, key: key.clone(), to, managed_by, precondition, guard };
     let Revised { value, revision } = app.service.rollback_config(&context.caller, rollback, options).await?;

@@ -1,6 +1,6 @@
 //! Converts config items to their API form.
 
-use holdfast_api::config::{ConfigItem, ConfigWrite};
+use holdfast_api::config::{ChangeNote, ConfigItem, ConfigWrite};
 use holdfast_core::domain;
 use holdfast_core::{ConfigKey, Revision};
 
@@ -51,6 +51,11 @@ pub(crate) fn of_entry(entry: domain::ConfigEntry) -> ConfigItem {
         session: session.map(String::from),
         managed_by: Some(managed_by).filter(|manager| !manager.is_empty()),
     }
+}
+
+/// Converts the caller and the message of a change.
+pub(crate) fn of_note(domain::ChangeNote { caller, message }: domain::ChangeNote) -> ChangeNote {
+    ChangeNote { caller, message: crate::respond::non_empty(message) }
 }
 
 /// Returns the result of a write.

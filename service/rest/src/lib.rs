@@ -15,6 +15,7 @@ mod cluster;
 mod config;
 mod connection;
 mod connections;
+mod console;
 mod elections;
 mod error;
 mod explain;
@@ -28,11 +29,13 @@ mod namespaces;
 mod openapi;
 mod ops;
 mod pages;
+mod prefix;
 mod read;
 mod relay;
 mod request;
 mod respond;
 mod router;
+mod schemas;
 mod server;
 mod sessions;
 mod text_diff;
@@ -47,6 +50,7 @@ use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
 use crate::connections::{ConnectionLimit, raise_open_files};
+pub use crate::console::Console;
 pub use crate::openapi::text as openapi_document;
 pub use crate::ops::OpsPort;
 use crate::router::NodeHeaders;
@@ -56,13 +60,19 @@ pub struct App {
     service: Arc<Service>,
     connections: Arc<ConnectionLimit>,
     headers: NodeHeaders,
+    console: Option<Console>,
 }
 
 impl App {
-    /// Returns the REST API of a node, and raises the process's limit of open files for it.
-    pub fn new(service: Arc<Service>) -> Arc<Self> {
+    /// Returns the REST API of a node, with a console beside it, and raises the process's limit of open files for them.
+    pub fn new(service: Arc<Service>, console: Option<Console>) -> Arc<Self> {
         let headers = NodeHeaders::of(service.node_id());
-        Arc::new(Self { service, connections: ConnectionLimit::for_api(raise_open_files()), headers })
+        Arc::new(Self {
+            service,
+            connections: ConnectionLimit::for_api(raise_open_files()),
+            headers,
+            console,
+        })
     }
 
     /// Serves requests until `stop` is cancelled, and then for a limited time those in flight.

@@ -110,21 +110,23 @@ impl PageParams {
         Self::from_parameters(query(context)?)
     }
 
-    fn from_parameters(query: ListQuery) -> Result<Self, ApiError> {
+    pub(crate) fn from_parameters(query: ListQuery) -> Result<Self, ApiError> {
         let ListQuery { prefix, limit, cursor, values, at_revision, consistency, min_revision } = query;
         let limit = row_limit(limit)?;
-        let prefix = prefix.unwrap_or_default();
-        if holdfast_core::limits::KEY_BYTES_MAX < prefix.len() {
-            return Err(ApiError::new(
-                ErrorCode::InvalidField,
-                "prefix is longer than the maximum key length",
-            ));
-        }
+        let prefix = self::prefix(prefix.unwrap_or_default())?;
         let after = cursor.map(|text| Cursor::parse(&text).ok_or_else(foreign_cursor)).transpose()?;
         let at = after.as_ref().map(|cursor| cursor.revision).or_else(|| at_revision.map(Revision::new));
         let mode = mode_of(consistency, min_revision)?;
         Ok(Self { prefix, limit, after, values, at, mode })
     }
+}
+
+/// Validates a prefix of names.
+pub(crate) fn prefix(text: String) -> Result<String, ApiError> {
+    if holdfast_core::limits::KEY_BYTES_MAX < text.len() {
+        return Err(ApiError::new(ErrorCode::InvalidField, "prefix is longer than the maximum key length"));
+    }
+    Ok(text)
 }
 
 /// Returns the cursor of the page after `last`, if there is one.

@@ -18,7 +18,7 @@ use holdfast_node::auth::Authenticated;
 use holdfast_node::service::{Caller, Permit};
 use http::header::CONTENT_ENCODING;
 use http::{HeaderMap, HeaderValue, Method, Uri};
-pub(crate) use json::{json, json_up_to};
+pub(crate) use json::{json, json_text, json_up_to, parse_json};
 use serde_json::{Map, Value};
 use sha2::{Digest, Sha256};
 use tokio::time::Instant;
@@ -32,11 +32,13 @@ use crate::relay::HttpRelay;
 pub(crate) const OCTETS: &str = "application/octet-stream";
 const FORM: &str = "application/x-www-form-urlencoded";
 
-/// The largest JSON body, except for a transaction. No valid request comes near it.
+/// The largest JSON body, except for a transaction or a batch. No valid request comes near it.
 const JSON_BYTES_MAX: usize = 64 << 10;
 /// The largest body of a transaction: an entry of the largest size in base64, with the names around it.
 pub(crate) const TXN_BODY_BYTES_MAX: usize = limits::ENTRY_BYTES_MAX / 3 * 4 + (256 << 10);
 const _: () = assert!(limits::VALUE_BYTES_MAX.div_ceil(3) * 4 < TXN_BODY_BYTES_MAX);
+/// The largest body of a batch: JSON escapes a byte as up to six, and the rest is for the fields around keys and values.
+pub(crate) const BATCH_BODY_BYTES_MAX: usize = limits::BATCH_BYTES_MAX * 6 + limits::BATCH_ENTRY_BYTES_MAX;
 /// The largest body of a request that takes none: some clients always send one.
 const PLACEHOLDER_BYTES_MAX: usize = 256;
 /// The timeout for receiving a body.

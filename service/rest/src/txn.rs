@@ -10,7 +10,7 @@ use holdfast_api::config::{
     TxnResult,
 };
 use holdfast_api::{ErrorCode, Problem};
-use holdfast_core::domain::{self, Compare, Comparison, KeyTest, Txn};
+use holdfast_core::domain::{self, BatchValue, Compare, Comparison, KeyTest, Txn};
 use holdfast_core::{
     ClaimId, ConfigKey, FencingToken, InvalidName, LockName, NamespaceName, Revision, SessionId, limits,
 };
@@ -20,8 +20,9 @@ use http::{HeaderValue, StatusCode};
 use crate::App;
 use crate::error::ApiError;
 use crate::request::OCTETS;
+use crate::request::conditions::{self, MessageQuery};
 use crate::request::{self, Context, invalid_field, short_text};
-use crate::{item, respond};
+use crate::{item, read, respond};
 
 /// `POST …/txn`.
 pub(crate) async fn post(
@@ -29,13 +30,14 @@ pub(crate) async fn post(
     Path(namespace): Path<String>,
     request: Request,
 ) -> Result<Response, ApiError> {
-    let (context, body) = Context::without_query(request)?;
+    let (context, body) = Context::split(request);
+    let MessageQuery { message } = read::query(&context)?;
     let namespace = request::namespace(namespace)?;
     let (sent, bytes) =
         request::json_up_to::<TxnRequest>(&context, body, request::TXN_BODY_BYTES_MAX).await?;
     let txn = validate(namespace, sent, &context)?;
-    let replay = context.replay_key(txn.namespace.as_str(), &bytes)?;
-    let Revised { value, revision } = app.service.txn(&context.caller, txn, replay).await?;
+    let options = conditions::options(&context, &txn.namespace, &bytes, message)?;
+    let Revised { value, revision } = app.service.txn(&context.caller, txn, options).await?;
     let view = TxnAnswer {
         succeeded: value.succeeded,
         revision: value.written_at.unwrap_or(revision).as_u64(),
@@ -67,7 +69,7 @@ fn check_length(pointer: &str, length: usize) -> Result<(), ApiError> {
 }
 
 /// Adds the JSON pointer to the error of an invalid name.
-fn named<N>(pointer: &str, name: Result<N, InvalidName>) -> Result<N, ApiError> {
+pub(crate) fn named<N>(pointer: &str, name: Result<N, InvalidName>) -> Result<N, ApiError> {
     name.map_err(|invalid| {
         Problem::new(ErrorCode::InvalidName, invalid.to_string()).with_pointer(pointer).into()
     })
@@ -135,18 +137,30 @@ fn ops(pointer: &str, sent: Vec<TxnOp>) -> Result<Vec<domain::TxnOp>, ApiError> 
 }
 
 fn put(pointer: &str, sent: TxnPut) -> Result<domain::TxnOp, ApiError> {
-    let TxnPut { key, value, content_type, session, managed_by } = sent;
+    let TxnPut { key, value: bytes, content_type, session, managed_by } = sent;
+    let BatchValue { value, content_type, managed_by } = value(pointer, bytes, content_type, managed_by)?;
+    let of = |member: &str| format!("{pointer}/{member}");
+    let key = named(&of("key"), ConfigKey::new(key))?;
+    let session = session.map(|session| named(&of("session"), SessionId::new(session))).transpose()?;
+    Ok(domain::TxnOp::Put { key, value, content_type, session, managed_by })
+}
+
+/// Validates the value of a put and its metadata, whose fields are below `pointer`.
+pub(crate) fn value(
+    pointer: &str,
+    value: Vec<u8>,
+    content_type: Option<String>,
+    managed_by: Option<String>,
+) -> Result<BatchValue, ApiError> {
     let of = |member: &str| format!("{pointer}/{member}");
     if limits::VALUE_BYTES_MAX < value.len() {
         let why = format!("the value exceeds the limit of {} bytes", limits::VALUE_BYTES_MAX);
         return Err(Problem::new(ErrorCode::TooLarge, why).with_pointer(of("value")).into());
     }
-    Ok(domain::TxnOp::Put {
-        key: named(&of("key"), ConfigKey::new(key))?,
+    Ok(BatchValue {
         value: value.into(),
         content_type: content_type
             .map_or_else(|| Ok(OCTETS.to_owned()), |text| media_type(&of("content_type"), text))?,
-        session: session.map(|session| named(&of("session"), SessionId::new(session))).transpose()?,
         managed_by: short_text(
             &of("managed_by"),
             managed_by.unwrap_or_default(),

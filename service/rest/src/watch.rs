@@ -17,11 +17,12 @@ use holdfast_api::ErrorCode;
 use holdfast_api::claims::ContestKind;
 use holdfast_api::query::{Consistency, EventsQuery, Initial, WatchQuery};
 use holdfast_api::watch::EventId;
-use holdfast_core::{Revision, SessionId, limits};
+use holdfast_core::{ConfigKey, Revision, SessionId};
 use holdfast_node::service::{InitialState, OpenWatch, WatchFrom};
 use holdfast_node::watch::{Prefixes, Subject};
 use holdfast_runtime::seeded_bugs::{self, SeededBug};
 use http::{HeaderValue, StatusCode, header};
+use serde::Deserialize;
 
 use crate::error::ApiError;
 use crate::lock_names::lock_ref;
@@ -32,6 +33,20 @@ use crate::{App, locks, read, respond, sessions};
 /// change.
 pub(super) const PREFIXES_MAX: usize = 128;
 
+/// The query of a watch of one key.
+#[derive(Deserialize, utoipa::IntoParams)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct KeyWatchQuery {
+    /// Watch exactly this key. Cannot be combined with `prefix`.
+    #[param(required = false)]
+    key: String,
+    from_revision: Option<u64>,
+    #[param(inline)]
+    initial: Option<Initial>,
+    #[param(inline)]
+    consistency: Option<Consistency>,
+}
+
 /// `GET …/watch`: changes of config keys.
 pub(crate) async fn config(
     State(app): State<Arc<App>>,
@@ -40,15 +55,23 @@ pub(crate) async fn config(
 ) -> Result<Response, ApiError> {
     let (context, _) = Context::split(request);
     let namespace = request::namespace(namespace)?;
+    let has = |name| {
+        context.uri.query().unwrap_or_default().split('&').any(|pair| pair.split('=').next() == Some(name))
+    };
+    if has("key") {
+        if has("prefix") {
+            return Err(ApiError::new(ErrorCode::InvalidField, "key and prefix cannot be used together"));
+        }
+        let KeyWatchQuery { key, from_revision, initial, consistency } = read::query(&context)?;
+        let subject = Subject::Config { namespace, prefixes: Prefixes::exact(ConfigKey::new(key)?) };
+        return open(&app, &context, subject, &EventsQuery { from_revision, initial, consistency }).await;
+    }
     let WatchQuery { prefix, from_revision, initial, consistency } = read::query(&context)?;
     if PREFIXES_MAX < prefix.len() {
         let why = format!("a watch can have at most {PREFIXES_MAX} prefixes");
         return Err(ApiError::new(ErrorCode::InvalidField, why));
     }
-    if prefix.iter().any(|prefix| limits::KEY_BYTES_MAX < prefix.len()) {
-        return Err(ApiError::new(ErrorCode::InvalidField, "prefix is longer than the maximum key length"));
-    }
-    let prefixes = Prefixes::new(prefix);
+    let prefixes = Prefixes::new(prefix.into_iter().map(read::prefix).collect::<Result<Vec<_>, _>>()?);
     let subject = Subject::Config { namespace, prefixes };
     let query = EventsQuery { from_revision, initial, consistency };
     open(&app, &context, subject, &query).await

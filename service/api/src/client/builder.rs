@@ -129,7 +129,13 @@ impl ClientBuilder {
             tls: self.tls,
         })?;
         let transport = Arc::new(Transport::new(pool, endpoints, token, self.on_retry, self.decoder));
-        Ok(Client { transport, clock: self.clock, timeouts: self.timeouts, namespace: self.namespace.into() })
+        Ok(Client {
+            transport,
+            clock: self.clock,
+            timeouts: self.timeouts,
+            namespace: self.namespace.into(),
+            message: None,
+        })
     }
 }
 

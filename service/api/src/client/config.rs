@@ -13,11 +13,11 @@ use crate::{
         transport::CallResponse,
     },
     config::{
-        ConfigDiff, ConfigHistory, ConfigList, ConfigWrite, ETag, RollbackRequest, TxnAnswer, TxnRequest,
-        WriteGuard,
+        AnnotatedHistory, ConfigDiff, ConfigHistory, ConfigList, ConfigWrite, ETag, RollbackRequest,
+        TxnAnswer, TxnRequest, WriteGuard,
     },
     header, path,
-    query::{DiffQuery, HistoryQuery, ListQuery, PutQuery, ReadQuery},
+    query::{DiffQuery, HistoryQuery, ListQuery, PutQuery, ReadQuery, with_parameter},
 };
 
 /// The value of a config item, with its metadata.
@@ -82,7 +82,7 @@ pub struct WriteOptions {
     pub idempotency_key: IdempotencyKey,
 }
 
-/// Options for a transaction.
+/// Options for a transaction or a batch.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct TxnOptions {
     /// Run the transaction only while this lock or election is held with this fencing token. Otherwise
@@ -164,7 +164,8 @@ impl Client {
     ) -> Result<Answer<ConfigWritten>, ClientError> {
         let query = PutQuery { session: options.session.clone() };
         let path = path::config_key(namespace, key) + &query.to_query_string();
-        let mut call = write_call(Method::PUT, path, options)?.with_header("Content-Type", content_type)?;
+        let mut call =
+            self.config_write(Method::PUT, path, options)?.with_header("Content-Type", content_type)?;
         call.wire.body = Some(value.into());
         let reply = self.send(call).await?;
         let mod_revision = etag(&reply)?.0;
@@ -184,7 +185,7 @@ impl Client {
         options: &WriteOptions,
     ) -> Result<Answer<()>, ClientError> {
         refuse_session(options)?;
-        self.empty(write_call(Method::DELETE, path::config_key(namespace, key), options)?).await
+        self.empty(self.config_write(Method::DELETE, path::config_key(namespace, key), options)?).await
     }
 
     /// Returns one page of a key's versions, newest first.
@@ -197,6 +198,19 @@ impl Client {
         key: &str,
         query: &HistoryQuery,
     ) -> Result<Answer<ConfigHistory>, ClientError> {
+        self.json(Call::get(path::history(namespace, key) + &query.to_query_string())).await
+    }
+
+    /// Returns one page of a key's versions, newest first, each with its caller and message.
+    ///
+    /// # Errors
+    /// See [`config_history`](Self::config_history).
+    pub async fn annotated_history(
+        &self,
+        namespace: &str,
+        key: &str,
+        query: &HistoryQuery,
+    ) -> Result<Answer<AnnotatedHistory>, ClientError> {
         self.json(Call::get(path::history(namespace, key) + &query.to_query_string())).await
     }
 
@@ -227,7 +241,7 @@ impl Client {
         options: &WriteOptions,
     ) -> Result<Answer<ConfigWrite>, ClientError> {
         refuse_session(options)?;
-        let call = write_call(Method::POST, path::rollback(namespace, key), options)?;
+        let call = self.config_write(Method::POST, path::rollback(namespace, key), options)?;
         self.json(call.with_json(request)).await
     }
 
@@ -246,7 +260,7 @@ impl Client {
     ) -> Result<Answer<TxnAnswer>, ClientError> {
         let TxnOptions { guard, idempotency_key } = options.clone();
         let options = WriteOptions { guard, idempotency_key, ..WriteOptions::default() };
-        let call = write_call(Method::POST, path::txn(namespace), &options)?;
+        let call = self.config_write(Method::POST, path::txn(namespace), &options)?;
         self.json(call.with_json(request)).await
     }
 
@@ -260,6 +274,17 @@ impl Client {
         query: &ListQuery,
     ) -> Result<Answer<ConfigList>, ClientError> {
         self.json(Call::get(path::config(namespace) + &query.to_query_string())).await
+    }
+
+    /// Returns a write with this client's message. It is a query parameter, which an older node rejects; a
+    /// header could be dropped silently.
+    pub(super) fn config_write(
+        &self,
+        method: Method,
+        path: String,
+        options: &WriteOptions,
+    ) -> Result<Call, ClientError> {
+        write_call(method, with_parameter(path, "message", self.message.as_deref()), options)
     }
 }
 

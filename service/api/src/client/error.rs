@@ -4,7 +4,7 @@ use std::{fmt, path::Path, time::Duration};
 
 use crate::{
     client::sse::StreamFault,
-    error::{Applied, Problem},
+    error::{Applied, ErrorCode, Problem},
 };
 
 /// The error of a client call. [`applied`](Self::applied) reports whether the call took effect.
@@ -171,6 +171,18 @@ impl ClientError {
         }
     }
 
+    /// Returns whether the node rejected the call because its version lacks the route or a query parameter.
+    #[must_use]
+    pub fn is_unsupported(&self) -> bool {
+        let Self::Problem(problem) = self else { return false };
+        let (code, detail) = (problem.code(), &problem.detail);
+        // No code identifies an unknown parameter, so these are the texts that released nodes send.
+        let is_unknown_parameter = (detail.starts_with("query: ") && detail.contains("unknown field"))
+            || detail.starts_with("this request takes no query parameters");
+        matches!(code, ErrorCode::RouteNotFound | ErrorCode::MethodNotAllowed)
+            || (code == ErrorCode::InvalidField && is_unknown_parameter)
+    }
+
     /// Returns whether the call was not applied and may succeed later unchanged.
     ///
     /// This is `false` for [`OutcomeUnknown`](Self::OutcomeUnknown): a new call could be applied a second
@@ -187,7 +199,7 @@ impl ClientError {
     /// Returns the server's error code, if this is a [`Problem`](Self::Problem) with a code that this version
     /// knows. [`Problem::code_text`] returns any code.
     #[must_use]
-    pub fn code(&self) -> Option<crate::ErrorCode> {
+    pub fn code(&self) -> Option<ErrorCode> {
         match self {
             Self::Problem(problem) => problem.known_code(),
             Self::OutcomeUnknown { .. }

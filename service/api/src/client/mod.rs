@@ -55,6 +55,7 @@ mod lease;
 mod level;
 mod locks;
 mod pool;
+mod prefix;
 mod session;
 #[cfg(feature = "tls")]
 mod settings;
@@ -92,6 +93,7 @@ pub use config::{ConfigValue, ConfigWritten, IdempotencyKey, TxnOptions, WriteCo
 pub use error::{AttemptError, BuildError, ClientError, InvalidRequest, ProtocolError, SetupError, TlsFault};
 pub use guard::{LockGuard, LockRequest};
 pub use lease::Lost;
+pub use prefix::PrefixOptions;
 pub use session::{Session, SessionBuilder};
 #[cfg(feature = "tls")]
 pub use settings::{ClientSettings, POD_DIR};
@@ -149,6 +151,7 @@ pub struct Client {
     clock: Arc<dyn LeaseClock>,
     timeouts: ClientTimeouts,
     namespace: Arc<str>,
+    message: Option<Arc<str>>,
 }
 
 impl Client {
@@ -172,6 +175,13 @@ impl Client {
     #[must_use]
     pub fn with_attempt_timeout(&self, timeout: Duration) -> Self {
         Self { timeouts: ClientTimeouts { attempt: timeout, ..self.timeouts }, ..self.clone() }
+    }
+
+    /// Returns a client that records this message in the history with each of its config writes, and shares this
+    /// client's connections. An empty message is no message.
+    #[must_use]
+    pub fn with_message(&self, message: &str) -> Self {
+        Self { message: (!message.is_empty()).then(|| message.into()), ..self.clone() }
     }
 
     /// Returns the [deadline](ClientBuilder::deadline) of a call.

@@ -331,14 +331,17 @@ impl CallState {
     }
 
     /// Ends the call with a rejection. The rejection covers earlier attempts only if the server looked up the
-    /// idempotency record. It does not when it denies access or its disk is full, and may not have for an
-    /// unknown code.
+    /// idempotency record. It does not when it denies access, its disk is full, a value does not fit a schema or
+    /// its version lacks the call, and may not have for an unknown code.
     fn rejected(self, mut error: ClientError) -> ClientError {
+        let is_unsupported = error.is_unsupported();
         if let ClientError::Problem(problem) = &mut error
             && self.uncertain
             && self.replay != Replay::Read
             && problem.applied == Applied::No
             && (self.replay == Replay::ById
+                || is_unsupported
+                || problem.violation.is_some()
                 || matches!(
                     problem.known_code(),
                     Some(ErrorCode::DiskReserve | ErrorCode::Unauthenticated | ErrorCode::Forbidden) | None

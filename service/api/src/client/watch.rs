@@ -31,7 +31,7 @@ use crate::{
         transport::not_applied_error,
     },
     header, path,
-    query::{EventsQuery, WatchQuery},
+    query::{EventsQuery, WatchQuery, with_parameter},
     watch::{
         Change, ChangeEvent, EventId, EventKind, LockChange, LockStateEvent, Progress, SessionChange,
         SessionStateEvent, StateEvent,
@@ -199,6 +199,8 @@ pub struct Watch<C: Watched> {
     client: Client,
     path: String,
     query: WatchQuery,
+    /// The one config key to watch, instead of prefixes.
+    key: Option<String>,
     /// The id of the last delivered item.
     position: Option<EventId>,
     /// The batches of the initial state received so far.
@@ -242,6 +244,12 @@ impl Client {
         Watch::new(self, path::watch(namespace), query.clone())
     }
 
+    /// Watches exactly one config key. No request is sent until [`Watch::next`] is called.
+    #[must_use]
+    pub fn watch_key(&self, namespace: &str, key: &str, query: &EventsQuery) -> Watch<Change> {
+        Watch { key: Some(key.to_owned()), ..Watch::new(self, path::watch(namespace), without_prefix(query)) }
+    }
+
     /// Watches a lock. No request is sent until [`Watch::next`] is called.
     #[must_use]
     pub fn watch_lock(&self, namespace: &str, lock: &str, query: &EventsQuery) -> Watch<LockChange> {
@@ -273,6 +281,7 @@ impl<C: Watched> Watch<C> {
             client: client.clone(),
             path,
             query,
+            key: None,
             position: None,
             state: None,
             frames: VecDeque::new(),
@@ -413,7 +422,8 @@ impl<C: Watched> Watch<C> {
             let id = HeaderValue::from_str(&position.to_string()).expect("an event id is ASCII");
             headers.insert(header_name(header::LAST_EVENT_ID), id);
         }
-        let path_and_query = self.path.clone() + &query.to_query_string();
+        let path_and_query =
+            with_parameter(self.path.clone() + &query.to_query_string(), "key", self.key.as_ref());
         WireRequest { method: Method::GET, path_and_query, headers, body: None }
     }
 

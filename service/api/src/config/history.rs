@@ -21,6 +21,44 @@ pub struct ConfigHistory {
     pub next_cursor: Option<String>,
 }
 
+/// A [`ConfigHistory`] with the caller and the message of each version.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AnnotatedHistory {
+    /// Config key.
+    pub key: String,
+    /// Versions on this page.
+    pub versions: Vec<AnnotatedVersion>,
+    /// Store revision at which this page was read.
+    pub revision: u64,
+    /// Pass as `cursor` to get the next page. Absent on the last page.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next_cursor: Option<String>,
+}
+
+/// A [`ConfigVersion`] with its caller and message.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AnnotatedVersion {
+    /// The write or deletion.
+    #[serde(flatten)]
+    pub version: ConfigVersion,
+    /// The caller and the message.
+    #[serde(flatten)]
+    pub note: ChangeNote,
+}
+
+/// The caller and the message of a change.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+pub struct ChangeNote {
+    /// Subject that made the change, or `admin` for the admin token. Absent if the caller was anonymous or was
+    /// not recorded.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub caller: Option<String>,
+    /// Message that the caller gave.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub message: Option<String>,
+}
+
 /// One entry in the history of a key: a write or a deletion. In JSON, a deletion has `"deleted": true`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]

@@ -1,21 +1,31 @@
-//! Configuration: `/v1/namespaces/{ns}/config`, `…/history`, `…/diff`, `…/rollback` and `…/txn`.
+//! Configuration: `/v1/namespaces/{ns}/config`, `…/history`, `…/diff`, `…/rollback`, `…/txn`, `…/batch`
+//! and `…/schema`.
 //!
 //! - Items: [`ConfigItem`], [`ConfigList`] and [`ETag`].
 //! - History, diffs and rollbacks: [`ConfigHistory`], [`ConfigDiff`] and [`RollbackRequest`].
 //! - Writes that are fenced by a lock or an election: [`WriteGuard`].
 //! - Atomic conditional writes to several keys: [`TxnRequest`] and [`TxnAnswer`].
+//! - Many keys at once: [`BatchRequest`], [`PrefixDiff`] and [`PrefixHistory`].
+//! - Schemas: [`ConfigSchema`] and [`SchemaViolation`].
 
+mod batch;
 mod guard;
 mod history;
 mod item;
+mod prefix;
+mod schema;
 mod txn;
 pub(crate) mod value;
 
+pub use batch::{BatchPut, BatchRequest, BatchResult};
 pub use guard::{InvalidWriteGuard, WriteGuard};
 pub use history::{
-    ConfigDiff, ConfigHistory, ConfigVersion, ConfigWrite, DeletedVersion, RollbackRequest, WrittenVersion,
+    AnnotatedHistory, AnnotatedVersion, ChangeNote, ConfigDiff, ConfigHistory, ConfigVersion, ConfigWrite,
+    DeletedVersion, RollbackRequest, WrittenVersion,
 };
 pub use item::{ConfigItem, ConfigList, ETag, InvalidETag};
+pub use prefix::{KeyChange, PrefixDiff, PrefixHistory, PrefixRevision};
+pub use schema::{ConfigSchema, SchemaList, SchemaReport, SchemaViolation};
 pub use txn::{
     CompareOp, RevisionTarget, TxnAnswer, TxnCompare, TxnDeleted, TxnKey, TxnOp, TxnPut, TxnRead, TxnRequest,
     TxnResult,

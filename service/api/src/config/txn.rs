@@ -357,7 +357,7 @@ struct PutJson {
 crate::schema::same_schema_as!(TxnPut, PutJson);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-enum PutError {
+pub(crate) enum PutError {
     #[error("missing field `value` or `value_base64`")]
     NoValue,
     #[error(transparent)]

@@ -39,7 +39,7 @@ fn role(right: &Right) -> &str {
         "read" => "viewer",
         "write" | "acquire" => "user",
         "break" => "owner",
-        of_cluster => of_cluster,
+        role => role,
     }
 }
 

@@ -59,6 +59,8 @@ fn a_body_is_charged_in_advance_if_its_length_is_known_and_it_will_be_read() {
     let (txn, keepalive) = ("/v1/namespaces/{namespace}/txn", "/v1/sessions/{session}/keepalive");
     assert_eq!(bytes(txn, vec![0; 70_000].into()), Some(70_000));
     assert_eq!(bytes(txn, vec![0; TXN_BODY_BYTES_MAX + 1].into()), Some(0), "too large, and never buffered");
+    let batch = Request::post("/v1/namespaces/a/batch").body(vec![0; TXN_BODY_BYTES_MAX + 1].into()).unwrap();
+    assert_eq!(body_bytes(&batch, Priority::Normal), Some(TXN_BODY_BYTES_MAX + 1));
     assert_eq!(bytes(txn, chunked(&[1])), None);
     assert_eq!(bytes(txn, Body::empty()), Some(0));
     assert_eq!(bytes(keepalive, chunked(&[])), Some(0));

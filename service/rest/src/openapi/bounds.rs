@@ -16,7 +16,24 @@ fn field_limits() -> Vec<(&'static str, &'static str, Value)> {
     let permits = || number(1, limits::PERMITS_MAX);
     let address = || json!({ "pattern": format!("^[!-~]{{1,253}}:{PORT}$") });
     let list = |length_max: usize| json!({ "maxItems": length_max });
-    vec![
+    let put = |schema| {
+        [
+            (schema, "key", config_key()),
+            (schema, "value", json!({ "maxLength": limits::VALUE_BYTES_MAX })),
+            (
+                schema,
+                "value_base64",
+                json!({ "maxLength": limits::VALUE_BYTES_MAX.div_ceil(3) * 4, "pattern": BASE64 }),
+            ),
+            (
+                schema,
+                "content_type",
+                json!({ "maxLength": limits::CONTENT_TYPE_BYTES_MAX, "pattern": r"^[\t -~]*[!-~][\t -~]*$" }),
+            ),
+            (schema, "managed_by", text(limits::MANAGED_BY_BYTES_MAX)),
+        ]
+    };
+    let mut fields = vec![
         ("SessionRequest", "ttl_ms", narrowed(ttl(), &json!({ "default": limits::TTL_MS_DEFAULT }))),
         (
             "SessionRequest",
@@ -52,20 +69,18 @@ fn field_limits() -> Vec<(&'static str, &'static str, Value)> {
         ("TxnRequest", "compare", list(limits::TXN_OPS_MAX)),
         ("TxnRequest", "success", list(limits::TXN_OPS_MAX)),
         ("TxnRequest", "failure", list(limits::TXN_OPS_MAX)),
-        ("TxnPut", "key", config_key()),
-        ("TxnPut", "value", json!({ "maxLength": limits::VALUE_BYTES_MAX })),
-        (
-            "TxnPut",
-            "value_base64",
-            json!({ "maxLength": limits::VALUE_BYTES_MAX.div_ceil(3) * 4, "pattern": BASE64 }),
-        ),
-        (
-            "TxnPut",
-            "content_type",
-            json!({ "maxLength": limits::CONTENT_TYPE_BYTES_MAX, "pattern": r"^[\t -~]*[!-~][\t -~]*$" }),
-        ),
         ("TxnPut", "session", id()),
-        ("TxnPut", "managed_by", text(limits::MANAGED_BY_BYTES_MAX)),
+        ("BatchRequest", "put", list(limits::BATCH_KEYS_MAX)),
+        (
+            "BatchRequest",
+            "delete",
+            narrowed(
+                list(limits::BATCH_KEYS_MAX),
+                &json!({ "items": narrowed(config_key(), &json!({ "type": "string" })) }),
+            ),
+        ),
+        ("BatchRequest", "prefix", json!({ "maxLength": limits::KEY_BYTES_MAX })),
+        ("BatchRequest", "unchanged_since", revision()),
         ("TxnKey", "key", config_key()),
         ("BootstrapRequest", "cluster_id", json!({ "pattern": "^[A-Za-z0-9_.-]{1,64}$" })),
         ("AddMemberRequest", "name", text(253)),
@@ -75,7 +90,9 @@ fn field_limits() -> Vec<(&'static str, &'static str, Value)> {
         ("SetAddressRequest", "api", address()),
         ("SetAddressRequest", "peer", address()),
         ("SetAddressRequest", "gossip", address()),
-    ]
+    ];
+    fields.extend(["TxnPut", "BatchPut"].into_iter().flat_map(put));
+    fields
 }
 
 /// From 1 to 65535, without a leading zero.
@@ -89,7 +106,7 @@ fn lock_name() -> Value {
     json!({ "maxLength": limits::LOCK_NAME_BYTES_MAX, "pattern": format!("^{segment}(/{segment})*$") })
 }
 
-fn config_key() -> Value {
+pub(super) fn config_key() -> Value {
     let segment = r"(?!\.{1,2}(/|$))[^/\x00-\x1f\x7f-\x9f]+";
     json!({ "maxLength": limits::KEY_BYTES_MAX, "pattern": format!("^{segment}(/{segment})*$") })
 }

@@ -120,6 +120,10 @@ fn described(mut schemas: Schemas) -> Map<String, Value> {
         schemas.into_iter().map(|(name, schema)| (name, value(schema))).collect();
     // The response is a `ClusterStatus`, but generated clients know it by this name.
     schemas["ClusterView"]["properties"]["access"] = access;
+    // The same holds for the versions in a history, which come with a `ChangeNote`.
+    let note = schemas["ChangeNote"]["properties"].clone();
+    bounds::narrow(&mut schemas["DeletedVersion"]["properties"], &note);
+    bounds::narrow(&mut schemas["WrittenVersion"]["allOf"][1]["properties"], &note);
     bounds::add_limits(&mut schemas);
     unions::reshape(&mut schemas);
     schemas

@@ -69,15 +69,23 @@ fn path_parameter(name: &str, about: &str, schema: &Value, example: &str) -> Val
 pub(super) fn in_query(parameter: Parameter) -> Value {
     let mut parameter = serde_json::to_value(parameter).expect("a parameter is plain data");
     let name = parameter["name"].as_str().expect("a parameter has a name").to_owned();
+    let is_required = parameter["required"] == true;
+    if name == "message" {
+        let about = parameter["description"].as_str().unwrap_or_default();
+        parameter["description"] =
+            format!("{about} At most {} bytes of UTF-8.", limits::MESSAGE_BYTES_MAX).into();
+    }
     let schema = &mut parameter["schema"];
     super::bounds::remove_null(schema);
     let revisions = json!({ "minimum": 0, "maximum": Revision::MAX.as_u64() });
     let (bounds, example) = match name.as_str() {
         "limit" => (json!({ "minimum": 1, "maximum": limits::PAGE_ROWS_MAX }), None),
-        "prefix" => (json!({ "maxLength": limits::KEY_BYTES_MAX }), None),
+        "prefix" => (json!({ "maxLength": limits::KEY_BYTES_MAX }), is_required.then(|| json!("app/"))),
+        "key" => (super::bounds::config_key(), None),
+        "message" => (json!({ "maxLength": limits::MESSAGE_BYTES_MAX }), None),
         "session" => (json!({ "pattern": format!("^{SEGMENT}$") }), None),
         "from" => (revisions, Some(json!(1))),
-        "to" | "at_revision" | "min_revision" | "from_revision" => (revisions, None),
+        "to" | "at_revision" | "min_revision" | "from_revision" | "unchanged_since" => (revisions, None),
         "expected_membership_log_id" => (json!({}), Some(json!(super::MEMBERSHIP_EXAMPLE))),
         _ => (json!({}), None),
     };

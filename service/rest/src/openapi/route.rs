@@ -15,6 +15,7 @@ use utoipa::{IntoParams, ToSchema};
 use crate::openapi::bounds::narrow;
 use crate::openapi::parameters::{self, RequestHeader};
 use crate::request::OCTETS;
+use crate::request::conditions::MessageQuery;
 use crate::{admission, authentication};
 
 /// The security scheme of the routes that need a token in mode `open` too.
@@ -188,6 +189,16 @@ impl Route {
         self.request_headers(&[RequestHeader::IdempotencyKey]).refuses(&[ErrorCode::IdempotencyKeyReused])
     }
 
+    /// Adds the errors of a write that needs a cluster level which a member may lack.
+    pub(super) fn raises_the_level(self) -> Self {
+        self.asks_the_leader().refuses(&[ErrorCode::NotCaughtUp])
+    }
+
+    /// Adds the parameter `message` of a config write.
+    pub(super) fn takes_message(self) -> Self {
+        self.queries::<MessageQuery>(&[]).raises_the_level()
+    }
+
     /// A JSON body that may be left out.
     pub(super) fn may_take<T: ToSchema>(self, example: Value) -> Self {
         self.json_body::<T>(example, false)
@@ -200,6 +211,15 @@ impl Route {
 
     fn json_body<T: ToSchema>(mut self, example: Value, required: bool) -> Self {
         let schema = reference::<T>(&mut self.schemas);
+        self.body_of(schema, example, required)
+    }
+
+    /// A body that is any JSON object.
+    pub(super) fn takes_object(self, example: Value) -> Self {
+        self.body_of(json!({ "type": "object", "additionalProperties": true }), example, true)
+    }
+
+    fn body_of(mut self, schema: Value, example: Value, required: bool) -> Self {
         let content = json!({ "application/json": { "schema": schema, "example": example } });
         self.body = Some(json!({ "required": required, "content": content }));
         self.refuses(&[

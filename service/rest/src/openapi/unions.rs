@@ -9,7 +9,11 @@ use crate::openapi::bounds::{narrow, remove_null};
 
 /// Rewrites the unions among the schemas.
 pub(super) fn reshape(schemas: &mut Map<String, Value>) {
-    for (name, one, other) in [("ClaimRequest", "session", "ttl_ms"), ("TxnPut", "value", "value_base64")] {
+    for (name, one, other) in [
+        ("ClaimRequest", "session", "ttl_ms"),
+        ("TxnPut", "value", "value_base64"),
+        ("BatchPut", "value", "value_base64"),
+    ] {
         let schema = schemas.get_mut(name).expect("the body has a schema");
         *schema = json!({
             "description": schema["description"],

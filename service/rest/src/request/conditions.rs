@@ -8,10 +8,11 @@ use headers::{HeaderMapExt as _, IfNoneMatch};
 use holdfast_api::ErrorCode;
 use holdfast_api::config::ETag;
 use holdfast_core::domain::{Guard, Precondition, Rejection};
-use holdfast_core::{NamespaceName, Revision};
+use holdfast_core::{NamespaceName, Revision, limits};
 use holdfast_node::service::WriteOptions;
 use http::{HeaderName, HeaderValue, Method};
 use percent_encoding::percent_decode_str;
+use serde::Deserialize;
 
 use crate::error::{self, ApiError};
 use crate::request::{Context, has_parameters, invalid_header};
@@ -49,16 +50,17 @@ pub(crate) async fn reject_unsupported(request: Request, next: Next) -> Result<R
 /// Returns why a route cannot honour a header, if it cannot.
 fn unsupported(method: &Method, route: &str, name: &HeaderName, value: &HeaderValue) -> Option<&'static str> {
     const ETAG_ONLY: &str = "only reads, writes, deletes and rollbacks of one config key support it; in a \
-                             transaction, use `compare`";
+                             transaction, use `compare`, and for a prefix, `unchanged_since`";
     let is_read = method.is_safe();
     let has_etag = route.ends_with("/config/{*key}") || route.ends_with("/rollback/{*key}");
-    let is_fenced = !is_read && (has_etag || route.ends_with("/txn") || route.ends_with("/value"));
+    let fenced = ["/txn", "/value", "/batch", "/config", "/rollback"];
+    let is_fenced = !is_read && (has_etag || fenced.iter().any(|end| route.ends_with(end)));
     match name.as_str() {
         "if-match" => (!has_etag).then_some(ETAG_ONLY),
         // A resource without an entity tag matches no tag, so a complete response is correct.
         "if-none-match" => (!has_etag && (!is_read || value == "*")).then_some(ETAG_ONLY),
         "holdfast-guard" => (!is_fenced).then_some(
-            "only writes of config keys, rollbacks, transactions and election values support a guard",
+            "only writes of config keys, rollbacks, transactions, batches and election values support a guard",
         ),
         // These only offer to shorten a response, so a complete one is correct.
         "if-modified-since" | "if-range" | "range" if is_read => None,
@@ -107,11 +109,38 @@ impl IfMatch {
     }
 }
 
-/// Parses the precondition, the guard and the idempotency key of a write of one key.
+/// The query of a config write that has no other parameter.
+///
+/// A message is not a header, which a follower of the first release would drop without an error.
+#[derive(Deserialize, utoipa::IntoParams)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct MessageQuery {
+    /// Text that the history shows with this change.
+    pub(crate) message: Option<String>,
+}
+
+/// Parses the idempotency key of a config write, and validates its message.
+pub(crate) fn options(
+    context: &Context,
+    namespace: &NamespaceName,
+    body: &[u8],
+    message: Option<String>,
+) -> Result<WriteOptions, ApiError> {
+    let message = message.unwrap_or_default();
+    if limits::MESSAGE_BYTES_MAX < message.len() {
+        let why =
+            format!("the message has {} bytes; the limit is {}", message.len(), limits::MESSAGE_BYTES_MAX);
+        return Err(ApiError::new(ErrorCode::InvalidField, why));
+    }
+    Ok(WriteOptions { replay: context.replay_key(namespace.as_str(), body)?, one_of: Vec::new(), message })
+}
+
+/// Parses the precondition, the guard and the options of a write of one key.
 pub(crate) fn of_write(
     context: &Context,
     namespace: &NamespaceName,
     body: &[u8],
+    message: Option<String>,
 ) -> Result<(Precondition, Option<Guard>, WriteOptions), ApiError> {
     let mut one_of = Vec::new();
     let precondition = match (IfMatch::of(context)?, context.header("if-none-match")?) {
@@ -135,7 +164,7 @@ pub(crate) fn of_write(
         }
     };
     let guard = context.guard()?;
-    Ok((precondition, guard, WriteOptions { replay: context.replay_key(namespace.as_str(), body)?, one_of }))
+    Ok((precondition, guard, WriteOptions { one_of, ..options(context, namespace, body, message)? }))
 }
 
 /// `If-Match` and `If-None-Match` of a read.

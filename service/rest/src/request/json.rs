@@ -26,11 +26,21 @@ pub(crate) async fn json_up_to<T: DeserializeOwned>(
     raw: Body,
     bytes_max: usize,
 ) -> Result<(T, Bytes), ApiError> {
+    parse_json(json_text(context, raw, bytes_max).await?)
+}
+
+/// Receives a body that is declared as JSON.
+pub(crate) async fn json_text(context: &Context, raw: Body, bytes_max: usize) -> Result<Bytes, ApiError> {
     let bytes = body(context, raw, bytes_max).await?;
     let bytes = if bytes.starts_with(BOM) { bytes.slice(BOM.len()..) } else { bytes };
     if !bytes.is_empty() {
         require_json(context, &bytes)?;
     }
+    Ok(bytes)
+}
+
+/// Parses the text of a body. Also returns its normalized text.
+pub(crate) fn parse_json<T: DeserializeOwned>(bytes: Bytes) -> Result<(T, Bytes), ApiError> {
     if let Err(invalid) = std::str::from_utf8(&bytes) {
         let detail = format!("the body must be encoded as UTF-8: {invalid}");
         return Err(ApiError::new(ErrorCode::InvalidJson, detail));
@@ -120,6 +130,8 @@ fn require_json(context: &Context, body: &[u8]) -> Result<(), ApiError> {
     let essence = media_type.split(';').next().unwrap_or("").trim();
     let is_default = ["", "text/plain", FORM].iter().any(|default| essence.eq_ignore_ascii_case(default));
     if essence.eq_ignore_ascii_case("application/json")
+        || (essence.eq_ignore_ascii_case("application/schema+json")
+            && context.uri.path().ends_with("/schema"))
         || (is_default && !context.headers.contains_key(ORIGIN))
     {
         return Ok(());

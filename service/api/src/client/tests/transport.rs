@@ -246,6 +246,24 @@ async fn a_full_disk_after_a_lost_response_leaves_the_outcome_unknown() {
 }
 
 #[tokio::test]
+async fn an_older_node_or_a_new_schema_after_a_lost_response_leaves_the_outcome_unknown() {
+    let invalid = |detail| Problem::new(ErrorCode::InvalidField, detail);
+    let mut unfit = invalid("the value does not fit");
+    let (key, prefix, pointer, message) = Default::default();
+    unfit.violation = Some(Box::new(crate::config::SchemaViolation { key, prefix, pointer, message }));
+    for (rejection, is_unsupported) in [
+        (Problem::new(ErrorCode::RouteNotFound, "no route matches"), true),
+        (invalid("query: Failed to deserialize query string: message: unknown field `message`"), true),
+        (invalid("this request takes no query parameters, it has \"message=a\""), true),
+        (unfit, false),
+    ] {
+        let server = MockServer::start([MockAction::Close, MockAction::Respond(problem(rejection))]).await;
+        let error = put(&client(&[&server]).with_message("a"), IdempotencyKey::Random).await.unwrap_err();
+        assert_eq!((error.is_unsupported(), error.applied()), (is_unsupported, Applied::Unknown), "{error}");
+    }
+}
+
+#[tokio::test]
 async fn a_rejected_claim_after_a_lost_response_leaves_the_outcome_unknown() {
     let lock_held = Problem::new(ErrorCode::LockHeld, "held");
     let server =

@@ -13,6 +13,7 @@ use serde_json::json;
 use super::{golden, sent, stream};
 use crate::openapi::parameters::RequestHeader;
 use crate::openapi::route::Route;
+use crate::watch::KeyWatchQuery;
 
 const ONE: &str = "/v1/namespaces/{namespace}/config/{key}";
 
@@ -23,9 +24,10 @@ pub(super) fn routes() -> Vec<Route> {
         .needs("read keys")
         .about(
             "Delivers every change exactly once and in order, with one event per revision. `prefix` can be \
-             repeated. With `initial=state`, the stream starts with the current items.",
+             repeated, and `key` selects one key instead. With `initial=state`, the stream starts with the current items.",
         )
-        .queries::<WatchQuery>(&[]);
+        .queries::<WatchQuery>(&[])
+.queries::<KeyWatchQuery>(&["from_revision", "initial", "consistency"]);
     routes.push(stream::<StateEvent, Change>(
         watch,
         "id: 1f03a9-812\nevent: change\ndata: {\"revision\":812,\"changes\":[{\"op\":\"delete\",\"key\":\"app/old\",\
@@ -46,6 +48,7 @@ fn item_routes() -> Vec<Route> {
                  is held. With `session`, the item is deleted when that session ends.",
             )
             .queries::<PutQuery>(&[])
+            .takes_message()
             .request_headers(&conditions)
             .request_headers(&[RequestHeader::ManagedBy])
             .takes_bytes("The value.", limits::VALUE_BYTES_MAX, &json!({ "color": "blue" }))
@@ -75,7 +78,7 @@ fn item_routes() -> Vec<Route> {
         Route::delete(ONE, "deleteConfig", "Delete a config item")
             .needs("write keys")
             .request_headers(&conditions)
-            .asks_the_leader()
+            .takes_message()
             .replays()
             .refuses(&unmet)
             .gives_nothing(204, "The item was deleted, or did not exist."),
@@ -96,6 +99,7 @@ fn item_routes() -> Vec<Route> {
                  fencing token to write only while that lock is held.",
             )
             .request_headers(&[RequestHeader::Guard])
+            .takes_message()
             .takes::<TxnRequest>(sent(&txn()))
             .adds_data()
             .replays()
@@ -150,7 +154,7 @@ fn history_routes() -> Vec<Route> {
         .gives::<ConfigHistory>(
             200,
             "The retained versions, newest first.",
-            &[golden!("config_history")],
+            &[golden!("config_history"), golden!("config_history_annotated")],
         ),
         Route::get(
             "/v1/namespaces/{namespace}/diff/{key}",
@@ -179,6 +183,7 @@ fn history_routes() -> Vec<Route> {
             RequestHeader::Guard,
             RequestHeader::ManagedBy,
         ])
+        .takes_message()
         .takes::<RollbackRequest>(sent(&RollbackRequest { to_revision: 1 }))
         .adds_data()
         .replays()

@@ -7,6 +7,7 @@ mod elections;
 mod locks;
 mod namespaces;
 mod pages;
+mod prefixes;
 mod sessions;
 
 use holdfast_api::watch::Progress;
@@ -39,6 +40,12 @@ pub(super) fn all() -> Vec<RouteGroup> {
             elections::routes(),
         ),
         group("Configuration", "Versioned key-value store with transactions and watches.", config::routes()),
+        group(
+            "Prefixes",
+            "Write, delete, compare and roll back many config items at once.",
+            prefixes::routes(),
+        ),
+        group("Schemas", "JSON Schemas that the values below a prefix must fit.", prefixes::schema_routes()),
         group(
             "Namespaces",
             "Namespaces separate the locks and keys of different teams.",

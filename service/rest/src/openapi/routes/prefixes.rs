@@ -1,0 +1,111 @@
+//! The config routes for many keys at once, and for schemas.
+
+use holdfast_api::ErrorCode;
+use holdfast_api::config::{
+    BatchRequest, BatchResult, ConfigSchema, PrefixDiff, PrefixHistory, RollbackRequest, SchemaList,
+    SchemaReport,
+};
+use holdfast_api::query::{PrefixDiffQuery, PrefixHistoryQuery, PrefixWriteQuery};
+use serde_json::json;
+
+use super::{golden, sent};
+use crate::openapi::parameters::RequestHeader;
+use crate::openapi::route::Route;
+use crate::schemas::SchemaQuery;
+
+const UNREADABLE: [ErrorCode; 2] = [ErrorCode::FutureRevision, ErrorCode::RevisionCompacted];
+
+/// Adds what all writes of many keys share.
+fn atomic(route: Route) -> Route {
+    route
+        .needs("write keys")
+        .request_headers(&[RequestHeader::Guard])
+        .replays()
+        .raises_the_level()
+        .refuses(&UNREADABLE)
+        .refuses(&[ErrorCode::RevisionMismatch, ErrorCode::StaleToken, ErrorCode::TooLarge])
+        .gives::<BatchResult>(200, "The revision, and the numbers of keys.", &[golden!("batch_result")])
+}
+
+pub(super) fn routes() -> Vec<Route> {
+    let batch = json!({
+        "put": [{ "key": "app/color", "value": "blue", "content_type": "text/plain" }],
+        "delete": ["app/old"],
+    });
+    vec![
+        atomic(Route::post("/v1/namespaces/{namespace}/batch", "writeBatch", "Write and delete many config items"))
+            .about(
+                "All changes are applied atomically, in one revision, and a watch delivers them in one event. With \
+                 `prune`, the keys in `put` become the only keys with the prefix.",
+            )
+            .takes_message()
+            .takes::<BatchRequest>(batch)
+            .adds_data(),
+        atomic(Route::delete("/v1/namespaces/{namespace}/config", "deletePrefix", "Delete all config items with a prefix"))
+            .about("The items are deleted atomically, in one revision. This includes ephemeral and managed items.")
+            .queries::<PrefixWriteQuery>(&[]),
+        atomic(Route::post(
+            "/v1/namespaces/{namespace}/rollback",
+            "rollBackPrefix",
+            "Roll back all config items with a prefix",
+        ))
+        .about(
+            "Restores the items that were changed or deleted after `to_revision`, and deletes those that were \
+             created, in one new revision. Items that are ephemeral or managed, now or at that revision, are skipped.",
+        )
+        .queries::<PrefixWriteQuery>(&[])
+        .takes::<RollbackRequest>(sent(&RollbackRequest { to_revision: 1 }))
+        .adds_data(),
+        Route::get("/v1/namespaces/{namespace}/diff", "diffPrefix", "Compare a prefix at two revisions")
+            .needs("read keys")
+            .queries::<PrefixDiffQuery>(&[])
+            .consistency_errors()
+            .refuses(&UNREADABLE)
+            .refuses(&[ErrorCode::OutOfRange])
+            .gives::<PrefixDiff>(200, "A page of the keys that differ.", &[golden!("prefix_diff")]),
+        Route::get("/v1/namespaces/{namespace}/history", "getPrefixHistory", "Get the history of a prefix")
+            .needs("read keys")
+            .queries::<PrefixHistoryQuery>(&[])
+            .consistency_errors()
+            .refuses(&[ErrorCode::OutOfRange])
+            .gives::<PrefixHistory>(200, "The retained revisions, newest first.", &[golden!("prefix_history")]),
+    ]
+}
+
+pub(super) fn schema_routes() -> Vec<Route> {
+    const ONE: &str = "/v1/namespaces/{namespace}/schema";
+    let example = json!({ "properties": { "port": { "type": "integer" } } });
+    vec![
+        Route::put(ONE, "putSchema", "Bind a JSON Schema to a prefix")
+            .needs("own namespace")
+            .about(
+                "From the revision of the binding on, a write whose value does not fit fails with `invalid-field`, and \
+                 the problem's `violation` has the path of the mistake. Every schema whose prefix matches a key \
+                 applies. Existing values that do not fit are kept, and reported.",
+            )
+            .queries::<SchemaQuery>(&[])
+            .takes_object(example)
+            .adds_data()
+            .replays()
+            .raises_the_level()
+            .gives::<SchemaReport>(201, "The schema was bound.", &[golden!("schema_report")])
+            .gives::<SchemaReport>(200, "The prefix already had a schema, which was replaced.", &[golden!("schema_report")]),
+        Route::get(ONE, "getSchema", "Read the schema of a prefix")
+            .needs("read keys")
+            .queries::<SchemaQuery>(&[])
+            .reads()
+            .refuses(&[ErrorCode::KeyNotFound])
+            .gives::<ConfigSchema>(200, "The schema that is bound to exactly this prefix.", &[golden!("config_schema")]),
+        Route::delete(ONE, "deleteSchema", "Remove the schema of a prefix")
+            .needs("own namespace")
+            .queries::<SchemaQuery>(&[])
+            .replays()
+            .raises_the_level()
+            .refuses(&[ErrorCode::KeyNotFound])
+            .gives_nothing(204, "The schema was removed."),
+        Route::get("/v1/namespaces/{namespace}/schemas", "listSchemas", "List schemas")
+            .needs("namespace")
+            .reads()
+            .gives::<SchemaList>(200, "The schemas, sorted by prefix.", &[golden!("schema_list")]),
+    ]
+}
