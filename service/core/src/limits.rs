@@ -13,7 +13,7 @@ pub const KEY_BYTES_MAX: usize = 1_024;
 pub const VALUE_BYTES_MAX: usize = 1 << 20;
 /// A content type of a value.
 pub const CONTENT_TYPE_BYTES_MAX: usize = 256;
-/// An encoded log entry. The log reader sends at most this much at a time.
+/// An encoded log entry, except that of a batch.
 pub const ENTRY_BYTES_MAX: usize = 2 << 20;
 /// A session name or a claim label, both meant for display.
 pub const LABEL_BYTES_MAX: usize = 256;
@@ -137,6 +137,22 @@ pub const COUNTED_KEYS_PER_ENTRY_MAX: usize = 1_000;
 pub const ACCOUNT_REPLAY_RECORDS_MAX: u64 = 100_000;
 /// Total size of their stored responses.
 pub const ACCOUNT_REPLAY_BYTES_MAX: u64 = 16 << 20;
+/// Puts of one batch or prefix rollback, and separately its deletes. One entry applies them all.
+pub const BATCH_KEYS_MAX: usize = 10_000;
+/// Keys and values of one batch.
+pub const BATCH_BYTES_MAX: usize = 3 << 20;
+/// The encoded log entry of a batch. It fits one peer frame together with a full read of other entries.
+pub const BATCH_ENTRY_BYTES_MAX: usize = 4 << 20;
+/// Keys and values that one prefix rollback restores: enough to undo several batches.
+pub const ROLLBACK_BYTES_MAX: usize = 16 << 20;
+/// Changes, or keys, that one search for the changes under a prefix scans. It exceeds the changes of one batch.
+pub const PREFIX_SCAN_MAX: usize = 25_000;
+/// The message of a config change.
+pub const MESSAGE_BYTES_MAX: usize = 1_024;
+/// One JSON Schema.
+pub const SCHEMA_BYTES_MAX: usize = 64 << 10;
+/// Schemas of one namespace. Every write there reads their prefixes.
+pub const SCHEMAS_MAX: usize = 64;
 /// Default quota of a namespace's current keys and values.
 pub const QUOTA_BYTES_DEFAULT: u64 = 256 << 20;
 /// Default quota of a namespace's keys.

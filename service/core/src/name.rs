@@ -134,7 +134,7 @@ name_type!(@text LockName);
 
 /// The prefix of election names inside the state machine. It sorts before every valid first
 /// character.
-const ELECTION_MARK: char = '!';
+pub(crate) const ELECTION_MARK: char = '!';
 /// The placeholder lock name of the claims of lock sets. It sorts after the election marker and
 /// before all lock names.
 const LOCK_SETS: &str = "#";

@@ -127,7 +127,7 @@ impl Handle {
 
     fn adds_data(&self, command: &Command) -> bool {
         match command {
-            Command::As { command, .. } => self.adds_data(command),
+            Command::As { command, .. } | Command::Annotated { command, .. } => self.adds_data(command),
             // The policy is small and bounded, and a full disk must not prevent a revocation or a key rotation.
             Command::Access(_) => false,
             Command::Found { .. }
@@ -143,7 +143,10 @@ impl Handle {
             Command::CreateNamespace { .. }
             | Command::PutConfig(_)
             | Command::RollbackConfig(_)
+            | Command::RollbackPrefix(_)
             | Command::Proclaim(_) => true,
+            Command::WriteBatch(batch) => batch.puts().next().is_some(),
+            Command::SetSchema(set) => set.document.is_some(),
             Command::Txn(txn) => {
                 txn.success.iter().chain(&txn.failure).any(|op| matches!(op, TxnOp::Put { .. }))
             }

@@ -110,7 +110,7 @@ impl From<Fault> for ReadError {
 /// Returns a command's priority. Commands that free resources go before new work, and are admitted under overload.
 fn priority_of(command: &Command) -> ProposalPriority {
     match command {
-        Command::As { command, .. } => priority_of(command),
+        Command::As { command, .. } | Command::Annotated { command, .. } => priority_of(command),
         // An overload must neither delay the revocation of its cause nor let issuer keys go stale.
         Command::Access(_) => ProposalPriority::High,
         Command::EndSession { .. }
@@ -130,6 +130,9 @@ fn priority_of(command: &Command) -> ProposalPriority {
         | Command::RollbackConfig(_)
         | Command::Txn(_)
         | Command::AcquireSet(_)
+        | Command::WriteBatch(_)
+        | Command::RollbackPrefix(_)
+        | Command::SetSchema(_)
         | Command::Proclaim(_) => ProposalPriority::Normal,
     }
 }
@@ -390,8 +393,10 @@ impl Handle {
         let Ok(permit) = permit else { return Err(ProposeError::Overloaded) };
         let proposal = Proposal { level, time: self.time_of(leader), replay, command };
         let bytes = proposal.encode();
-        if limits::ENTRY_BYTES_MAX < bytes.len() {
-            return Err(ProposeError::TooLarge { bytes: bytes.len(), bytes_max: limits::ENTRY_BYTES_MAX });
+        let is_batch = matches!(proposal.command.inner(), Command::WriteBatch(_));
+        let bytes_max = if is_batch { limits::BATCH_ENTRY_BYTES_MAX } else { limits::ENTRY_BYTES_MAX };
+        if bytes_max < bytes.len() {
+            return Err(ProposeError::TooLarge { bytes: bytes.len(), bytes_max });
         }
         if priority == ProposalPriority::Normal && !self.log_admits(bytes.len()) {
             return Err(ProposeError::Overloaded);

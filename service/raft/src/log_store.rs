@@ -28,7 +28,7 @@ use crate::codec::{self, Encoded};
 use crate::level::supported_level;
 use crate::types::{Entry, LeaderId, LogId, TypeConfig, Vote};
 
-/// A read for replication or apply returns at most this many bytes plus one entry, which is itself at most 2 MiB.
+/// A read for replication or apply returns at most this many bytes plus one entry, which is itself at most 4 MiB.
 const READ_BYTES_MAX: usize = 2 << 20;
 
 /// The log of this node. Clones share it; each is also a reader.

@@ -33,7 +33,7 @@ struct CacheGenerations {
 
 /// Whether the row belongs to a table that entries read repeatedly. `key` begins with the table's number.
 fn is_cached(key: &[u8]) -> bool {
-    const TABLES: [u8; 10] = [
+    const TABLES: [u8; 11] = [
         Table::Meta.number(),
         Table::Namespace.number(),
         Table::Session.number(),
@@ -44,6 +44,7 @@ fn is_cached(key: &[u8]) -> bool {
         Table::SessionOwner.number(),
         Table::AccountUsage.number(),
         Table::NamespaceBytes.number(),
+        Table::Schemas.number(),
     ];
     key.first().is_some_and(|number| TABLES.contains(number))
 }

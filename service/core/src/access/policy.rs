@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::access::denial::ensure;
 use crate::access::record::{check_size, size_of};
-use crate::access::right::{ADMIN, BACKUP, MONITOR};
+use crate::access::right::{ADMIN, BACKUP, MONITOR, OWNER};
 use crate::access::{
     Actor, Checked, Denial, InvalidAccess, Issuer, KeySet, KeySource, Kind, NamePattern, Need, Principal,
     Quota, Record, Requester, Resource, Rule, Spec, StoredRecord, Subject, SubjectPattern, Token,
@@ -74,6 +74,7 @@ impl<'a> Grant<'a> {
                 Need::Monitor => self.role == MONITOR,
                 Need::Backup => self.role == BACKUP,
                 Need::Admin => false,
+                Need::Owner(namespace) => self.role == OWNER && !self.rules_in(namespace).is_empty(),
             }
     }
 }
@@ -160,6 +161,16 @@ impl Policy {
     #[must_use]
     pub fn granted_by(&self, principal: &Principal, need: &Need) -> Option<&str> {
         self.grants(principal).find(|grant| grant.satisfies(need)).map(|grant| grant.binding)
+    }
+
+    /// Returns whether a rule lets the requester read at least one key under a prefix.
+    #[must_use]
+    pub fn may_read_under(&self, requester: &Requester, namespace: &NamespaceName, prefix: &str) -> bool {
+        let under = NamePattern::Prefix(prefix.to_owned());
+        let grants = requester.principal().into_iter().flat_map(|principal| self.grants(principal));
+        grants.flat_map(|grant| grant.rules_in(namespace)).any(|rule| {
+            rule.allows(Verb::Read, Resource::Keys) && (rule.name.covers(&under) || under.covers(&rule.name))
+        })
     }
 
     /// Checks the requester's credential. Returns its principal, or `None` for the admin token.

@@ -168,13 +168,14 @@ impl fmt::Display for Rule {
     }
 }
 
+pub(super) const OWNER: &str = "owner";
 pub(super) const MONITOR: &str = "monitor";
 pub(super) const BACKUP: &str = "backup";
 pub(super) const ADMIN: &str = "admin";
 /// The roles that apply to the whole cluster.
 pub(super) const CLUSTER_ROLES: [&str; 3] = [MONITOR, BACKUP, ADMIN];
 /// The roles that exist without a record.
-pub const BUILT_IN_ROLES: [&str; 6] = ["viewer", "user", "owner", MONITOR, BACKUP, ADMIN];
+pub const BUILT_IN_ROLES: [&str; 6] = ["viewer", "user", OWNER, MONITOR, BACKUP, ADMIN];
 
 const fn everything(keys: Verb, locks: Verb) -> [Rule; 3] {
     [
@@ -189,11 +190,11 @@ const fn everything(keys: Verb, locks: Verb) -> [Rule; 3] {
 pub fn built_in_rules(role: &str) -> Option<&'static [Rule]> {
     static VIEWER: [Rule; 3] = everything(Verb::Read, Verb::Read);
     static USER: [Rule; 3] = everything(Verb::Write, Verb::Acquire);
-    static OWNER: [Rule; 3] = everything(Verb::Write, Verb::Break);
+    static OWNER_RULES: [Rule; 3] = everything(Verb::Write, Verb::Break);
     match role {
         "viewer" => Some(&VIEWER),
         "user" => Some(&USER),
-        "owner" => Some(&OWNER),
+        OWNER => Some(&OWNER_RULES),
         MONITOR | BACKUP | ADMIN => Some(&[]),
         _ => None,
     }
@@ -226,6 +227,8 @@ pub enum Need {
     Backup,
     /// The role `admin`.
     Admin,
+    /// The role `owner` in a namespace.
+    Owner(NamespaceName),
 }
 
 impl Need {
@@ -272,6 +275,7 @@ impl fmt::Display for Need {
             Self::Monitor => write!(f, "the role {MONITOR}"),
             Self::Backup => write!(f, "the role {BACKUP}"),
             Self::Admin => write!(f, "the role {ADMIN}"),
+            Self::Owner(namespace) => write!(f, "the role {OWNER} in namespace {namespace}"),
         }
     }
 }

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 use crate::access::{AccessChange, Requester};
-use crate::domain::{Level, Settings};
+use crate::domain::{Level, RollbackPrefix, SetSchema, Settings, WriteBatch};
 use crate::{
     ClaimId, ConfigKey, FencingToken, LeaderId, LockName, LogTime, NamespaceName, Revision, SessionId,
 };
@@ -113,6 +113,49 @@ pub enum Command {
     },
     /// Changes the policy.
     Access(AccessChange),
+    /// Puts and deletes many keys in one revision.
+    WriteBatch(WriteBatch),
+    /// Restores the keys under a prefix in one revision.
+    RollbackPrefix(RollbackPrefix),
+    /// Binds a schema to a prefix, or removes it.
+    SetSchema(SetSchema),
+    /// Runs a write of config keys with an annotation. [`Command::As`] goes around it, not inside.
+    Annotated {
+        /// The annotation.
+        annotation: Annotation,
+        /// The write.
+        command: Box<Self>,
+    },
+}
+
+/// The parts of a config write that need cluster level 2.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Annotation {
+    /// The message for the history; may be empty.
+    pub message: String,
+    /// The revision whose schemas the leader validated the values against. If a key has a newer schema, the write is
+    /// rejected.
+    pub validated_at: Option<Revision>,
+}
+
+impl Command {
+    /// Returns the command with an annotation, or as it is if the annotation is empty.
+    #[must_use]
+    pub fn annotated(self, annotation: Annotation) -> Self {
+        if annotation == Annotation::default() {
+            return self;
+        }
+        Self::Annotated { annotation, command: Box::new(self) }
+    }
+
+    /// Returns the annotation, if there is one.
+    #[must_use]
+    pub fn annotation(&self) -> Option<&Annotation> {
+        if let Self::As { command, .. } = self {
+            return command.annotation();
+        }
+        if let Self::Annotated { annotation, .. } = self { Some(annotation) } else { None }
+    }
 }
 
 /// A lock in its namespace.

@@ -189,7 +189,7 @@ impl<T: Tables> Entry<'_, '_, T> {
                 if limit <= progress.rows {
                     return Ok(true);
                 }
-                self.drop_superseded(&row_key, &superseded, progress);
+                self.drop_superseded(&row_key, &superseded, progress)?;
                 if superseded.by_delete {
                     self.drop_versions_before_delete(&row_key, &superseded, progress)?;
                 }
@@ -206,7 +206,7 @@ impl<T: Tables> Entry<'_, '_, T> {
     ) -> Result<(), Fault> {
         let mut row_key = delete.at(last.version);
         while let Some(superseded) = self.superseded(&row_key)? {
-            self.drop_superseded(&row_key, &superseded, progress);
+            self.drop_superseded(&row_key, &superseded, progress)?;
             row_key = row_key.at(superseded.version);
         }
         Ok(())
@@ -234,7 +234,7 @@ impl<T: Tables> Entry<'_, '_, T> {
                     return Ok(true);
                 }
                 let row_key = RevisionKey::of_key(Table::Superseded, &row)?;
-                self.drop_superseded(&row_key, &record::open(Table::Superseded, &row, &value)?, progress);
+                self.drop_superseded(&row_key, &record::open(Table::Superseded, &row, &value)?, progress)?;
             }
         }
         Ok(false)
@@ -277,12 +277,14 @@ impl<T: Tables> Entry<'_, '_, T> {
         row_key: &RevisionKey,
         superseded: &Superseded,
         progress: &mut CompactionProgress,
-    ) {
+    ) -> Result<(), Fault> {
         let RevisionKey { revision, namespace, key } = row_key;
         let version = |revision| key::config_version(namespace, key, revision);
         self.rows.delete(Table::ConfigVersion, version(superseded.version));
+        self.release_note(superseded.version)?;
         if superseded.by_delete {
             self.rows.delete(Table::ConfigVersion, version(*revision));
+            self.release_note(*revision)?;
             progress.rows += 1;
         }
         self.rows.delete(Table::Superseded, row_key.row());
@@ -293,5 +295,6 @@ impl<T: Tables> Entry<'_, '_, T> {
         let compacted = if self.bugs().compacted_too_low { superseded.version } else { compacted };
         self.meta.compacted_revision = self.meta.compacted_revision.max(compacted);
         progress.rows += 1;
+        Ok(())
     }
 }

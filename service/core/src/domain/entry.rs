@@ -84,7 +84,12 @@ impl<T: Tables> Entry<'_, '_, T> {
             Command::Compact(compact) => self.compact(compact),
             Command::AcquireSet(acquire) => self.acquire_set(acquire),
             Command::Proclaim(proclaim) => self.proclaim(proclaim),
-            Command::As { requester: _, command } => self.execute(leader, command),
+            Command::As { requester: _, command } | Command::Annotated { annotation: _, command } => {
+                self.execute(leader, command)
+            }
+            Command::WriteBatch(batch) => self.write_batch(batch),
+            Command::RollbackPrefix(rollback) => self.rollback_prefix(rollback),
+            Command::SetSchema(set) => self.set_schema(set),
             Command::Access(change) => Ok(self.change_access(change)),
         }
     }

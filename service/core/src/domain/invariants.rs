@@ -112,13 +112,17 @@ pub enum Invariant {
     UsageCounted = 42,
     /// An idempotency record of an account is in both of its indexes.
     ReplayCharged = 43,
-    /// The tables of access control are empty below cluster level 2.
+    /// The tables of cluster level 2 are empty below that level.
     TablesWithinLevel = 44,
+    /// A note counts the retained versions of its revision, and there is at least one.
+    NoteCounted = 45,
+    /// A namespace lists exactly its schemas, with their revisions, and it exists.
+    SchemaIndexed = 46,
 }
 
 impl Invariant {
     /// All of them, in the order of their numbers.
-    pub const ALL: [Self; 44] = [
+    pub const ALL: [Self; 46] = [
         Self::RowsReadable,
         Self::WithinUnits,
         Self::OwnerLive,
@@ -163,6 +167,8 @@ impl Invariant {
         Self::UsageCounted,
         Self::ReplayCharged,
         Self::TablesWithinLevel,
+        Self::NoteCounted,
+        Self::SchemaIndexed,
     ];
 
     /// Its number.

@@ -17,7 +17,8 @@ pub const LEVEL: Level = Level::ACCESS;
 impl Level {
     /// The level of the first release, and of every new cluster.
     pub const FIRST: Self = Self(1);
-    /// The level of access control: the policy, the owners of sessions, and quotas.
+    /// The level of access control (the policy, the owners of sessions, and quotas), and of batches, change notes and
+    /// schemas.
     pub const ACCESS: Self = Self(2);
 
     /// Checks that a build that supports levels up to `supported` can use data of this level.
@@ -63,7 +64,12 @@ impl Command {
             | Self::Compact(_)
             | Self::AcquireSet(_)
             | Self::Proclaim(_) => Level::FIRST,
-            Self::As { .. } | Self::Access(_) => Level::ACCESS,
+            Self::As { .. }
+            | Self::Access(_)
+            | Self::WriteBatch(_)
+            | Self::RollbackPrefix(_)
+            | Self::SetSchema(_)
+            | Self::Annotated { .. } => Level::ACCESS,
         }
     }
 }

@@ -4,7 +4,7 @@
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-use crate::domain::{Level, Settings};
+use crate::domain::{Level, Rejection, Settings};
 use crate::{LogTime, NodeId, Revision};
 
 /// The store's metadata. The `Machine` caches it decoded and writes it once per batch.
@@ -70,5 +70,21 @@ impl Meta {
     #[must_use]
     pub const fn is_founded(&self) -> bool {
         self.cluster_id.is_some()
+    }
+}
+
+impl Meta {
+    /// Checks that the config history is complete from a revision on, and that the store has reached that revision.
+    ///
+    /// # Errors
+    /// [`Rejection::FutureRevision`] or [`Rejection::RevisionCompacted`].
+    pub fn check_complete(&self, from: Revision) -> Result<(), Rejection> {
+        if self.revision < from {
+            return Err(Rejection::FutureRevision { revision: self.revision });
+        }
+        if from < self.compacted_revision {
+            return Err(Rejection::RevisionCompacted { oldest: self.compacted_revision });
+        }
+        Ok(())
     }
 }

@@ -41,8 +41,11 @@ mod holders;
 mod lock;
 mod lock_set;
 mod namespace;
+mod note;
+mod prefix;
 mod replay;
 mod restore;
+mod schema;
 mod session;
 mod session_claims;
 mod tombstone;
@@ -53,26 +56,29 @@ mod record;
 
 pub use batch::Batch;
 pub use command::{
-    Acquire, AcquireSet, ClaimOwner, ClaimRef, Command, Compact, Compare, Comparison, DeleteConfig, Expire,
-    Guard, IfHeld, KeyTest, LockKind, LockMode, LockRef, Precondition, Proclaim, Proposal, PutConfig,
-    ReplayKey, RollbackConfig, SessionRef, SessionSpec, Txn, TxnOp, WaitRef,
+    Acquire, AcquireSet, Annotation, ClaimOwner, ClaimRef, Command, Compact, Compare, Comparison,
+    DeleteConfig, Expire, Guard, IfHeld, KeyTest, LockKind, LockMode, LockRef, Precondition, Proclaim,
+    Proposal, PutConfig, ReplayKey, RollbackConfig, SessionRef, SessionSpec, Txn, TxnOp, WaitRef,
 };
 pub use event::{Change, Event};
 pub use level::{LEVEL, Level};
 pub use machine::Machine;
 pub use machine::SeededBugs;
 pub use meta::{Counters, Meta};
+pub use note::ChangeNote;
 pub use outcome::{Applied, EndReason, Holder, Outcome, Rejection, StuckWait, Success, TxnResult};
+pub use prefix::{BatchLimit, BatchOutcome, BatchValue, RollbackPrefix, WriteBatch};
 pub use proposal::{FORMAT as PROPOSAL_FORMAT, ProposalError};
 pub use record::{FORMAT as ROW_FORMAT, carried_checksum};
 pub use restore::Lineage;
+pub use schema::{Schema, SchemaRevisions, SetSchema, WrittenValue};
 pub use settings::Settings;
 pub use state_hash::{Recount, StateHash};
 pub use table::{Changes, Fault, MemoryTables, Row, Table, Tables};
 pub use view::{
     ClaimState, ClaimView, ConfigAt, ConfigEntry, ConfigHistory, ConfigItem, ConfigQuery, ConfigVersionView,
-    ElectionValueView, EventPage, LiveSession, LockSetState, LockSummary, LockView, NamespaceView, Page,
-    QueuedWait, SessionState, SessionView, View, Waiter,
+    ElectionValueView, EventPage, KeyDiff, LiveSession, LockSetState, LockSummary, LockView, NamespaceView,
+    Page, PrefixRevision, QueuedWait, SessionState, SessionView, View, Waiter,
 };
 
 #[cfg(test)]

@@ -77,6 +77,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         let revision = self.take_revision();
         self.rows.delete(Table::Namespace, key::namespace(name));
         self.forget_namespace_bytes(name);
+        self.forget_schemas(name)?;
         self.meta.counters.namespaces -= 1;
         self.emit(revision, Change::NamespaceDeleted { name: name.clone() });
         Ok(Ok(Success::NamespaceDeleted))

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 use crate::access::{Denial, InvalidAccess, QuotaExceeded};
-use crate::domain::{ClaimRef, ConfigItem, Event, LockKind, LockMode, SessionSpec};
+use crate::domain::{BatchLimit, BatchOutcome, ClaimRef, ConfigItem, Event, LockKind, LockMode, SessionSpec};
 use crate::{ConfigKey, FencingToken, LockName, NamespaceName, Revision, SessionId};
 
 /// The result of applying one entry.
@@ -157,6 +157,15 @@ pub enum Success {
         /// The revision of the change; none when it had no effect.
         revision: Option<Revision>,
         /// Whether the record or key set existed before.
+        existed: bool,
+    },
+    /// The batch or the prefix rollback is done.
+    Batch(BatchOutcome),
+    /// The schema is bound or removed.
+    SchemaSet {
+        /// The revision that did so, which is an earlier one for an identical schema. None if there was nothing to remove.
+        revision: Option<Revision>,
+        /// Whether the prefix had a schema before.
         existed: bool,
     },
 }
@@ -388,4 +397,20 @@ pub enum Rejection {
         /// The number of the other waits.
         hidden: u64,
     },
+    /// The batch or the prefix rollback exceeds a limit.
+    BatchTooLarge(BatchLimit),
+    /// A key under the prefix changed after the revision of the condition.
+    PrefixChanged {
+        /// The first such key.
+        key: ConfigKey,
+        /// Its newest change.
+        revision: Revision,
+    },
+    /// The namespace has the maximum number of schemas.
+    TooManySchemas {
+        /// The bound.
+        max: u64,
+    },
+    /// A value was not validated against the current schemas. Never stored in an idempotency record.
+    NotValidated,
 }

@@ -36,7 +36,7 @@ impl<'a, T: Tables> Overlay<'a, T> {
     pub(crate) fn new(base: &'a T, low_water_marks: LowWaterMarks) -> Self {
         Self {
             base,
-            changes: Default::default(),
+            changes: Table::ALL.map(|_| TableChanges::new()),
             encoder: RecordEncoder::default(),
             hash: StateHash::default(),
             low_water_marks,

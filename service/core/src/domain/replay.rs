@@ -8,7 +8,7 @@ use crate::domain::entry::Entry;
 use crate::domain::key::KeyReader;
 use crate::domain::low_water_marks::Index;
 use crate::domain::machine::OldestTimes;
-use crate::domain::{Fault, Outcome, Rejection, ReplayKey, Table, Tables, key, record};
+use crate::domain::{Fault, Outcome, Rejection, ReplayKey, Table, Tables, View, key, record};
 use crate::limits::{DROPPED_PER_ENTRY_MAX, REPLAY_ANSWER_BYTES_MAX};
 
 /// The idempotency record of a request, keyed by its scope.
@@ -36,6 +36,16 @@ pub(crate) struct ReplayAge {
 impl Replay {
     pub(crate) fn answer_bytes(&self) -> u64 {
         self.answer.as_ref().map_or(0, |answer| answer.len() as u64)
+    }
+}
+
+impl<T: Tables> View<'_, T> {
+    /// Returns whether an idempotency key has a record, which may have expired.
+    ///
+    /// # Errors
+    /// As [`View::meta`].
+    pub fn has_replay(&self, replay: &ReplayKey) -> Result<bool, Fault> {
+        Ok(self.tables().get(Table::Replay, &key::replay(&replay.scope))?.is_some())
     }
 }
 

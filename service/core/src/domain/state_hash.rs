@@ -51,7 +51,10 @@ const fn lifecycle(table: Table) -> RowLifecycle {
         | Table::ElectionValue
         | Table::Policy
         | Table::AccountUsage
-        | Table::NamespaceBytes => RowLifecycle::Changes,
+        | Table::NamespaceBytes
+        | Table::Note
+        | Table::Schemas
+        | Table::SchemaDocument => RowLifecycle::Changes,
         Table::Holder
         | Table::Queue
         | Table::SessionClaimTombstone

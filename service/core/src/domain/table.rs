@@ -69,11 +69,17 @@ pub enum Table {
     AccountReplay = 0x1d,
     /// Sequence number → the account of an idempotency record.
     ReplayAccount = 0x1e,
+    /// Revision → the caller and message of a config change.
+    Note = 0x1f,
+    /// Namespace name → its prefixes that have a schema, if there are any.
+    Schemas = 0x20,
+    /// (namespace, prefix) → a schema.
+    SchemaDocument = 0x21,
 }
 
 impl Table {
     /// All tables, in the order of their numbers.
-    pub const ALL: [Self; 30] = [
+    pub const ALL: [Self; 33] = [
         Self::Meta,
         Self::Namespace,
         Self::Session,
@@ -104,6 +110,9 @@ impl Table {
         Self::NamespaceBytes,
         Self::AccountReplay,
         Self::ReplayAccount,
+        Self::Note,
+        Self::Schemas,
+        Self::SchemaDocument,
     ];
 
     /// The table's number on disk.
@@ -217,9 +226,15 @@ pub enum Fault {
 pub type Changes = Vec<((Table, Vec<u8>), Option<Vec<u8>>)>;
 
 /// The tables in memory: for the model, simulation and tests.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MemoryTables {
     rows: [BTreeMap<Vec<u8>, Vec<u8>>; Table::ALL.len()],
+}
+
+impl Default for MemoryTables {
+    fn default() -> Self {
+        Self { rows: Table::ALL.map(|_| BTreeMap::new()) }
+    }
 }
 
 impl MemoryTables {

@@ -3,14 +3,17 @@
 //! A reader uses one handle of the tables for a whole response, so that all its parts are from the
 //! same revision.
 
+mod browse;
 mod config;
 mod history;
 mod lock;
+mod prefix;
 mod watch;
 
 pub use config::{ConfigAt, ConfigEntry, ConfigItem, ConfigQuery};
 pub use history::{ConfigHistory, ConfigVersionView};
 pub use lock::{ClaimState, ElectionValueView, LockSetState, LockSummary, LockView, Waiter};
+pub use prefix::{KeyDiff, PrefixRevision};
 use serde::{Deserialize, Serialize};
 pub use watch::EventPage;
 

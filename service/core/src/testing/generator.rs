@@ -4,6 +4,8 @@
 //! The generator runs the model alongside, so it knows which tokens, revisions and claims exist and
 //! can use valid ones as often as stale and invented ones. Its output depends only on the seed.
 
+mod prefix;
+
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,6 +19,7 @@ use crate::{
     SessionId, Term, limits,
 };
 
+pub use self::prefix::history_with_batches;
 use super::{Model, Random};
 
 /// The namespaces of a random history; all but the first come and go.
@@ -104,6 +107,7 @@ struct Generator {
     former: Vec<LeaderId>,
     keyed: Vec<Proposal>,
     fingerprints: u8,
+    has_batches: bool,
 }
 
 impl Generator {
@@ -116,6 +120,7 @@ impl Generator {
             former: Vec::new(),
             keyed: Vec::new(),
             fingerprints: 0,
+            has_batches: false,
         }
     }
 
@@ -125,7 +130,13 @@ impl Generator {
         }
         // Some histories start with entries before the bootstrap.
         let found = self.model.identity.is_none() && (at == 2 || self.random.percent(80));
-        let command = if found || self.random.percent(1) { self.found() } else { self.command() };
+        let command = if found || self.random.percent(1) {
+            self.found()
+        } else if self.has_batches {
+            self.command_with_batches()
+        } else {
+            self.command()
+        };
         let time = self.time();
         let mut proposal = Proposal { level: command.level(), time, replay: None, command };
         let large = LARGE_TEXT_BYTES <= proposal.encode().len();

@@ -10,7 +10,9 @@ mod generator;
 mod model;
 
 pub use crate::random::Random;
-pub use generator::{CLAIMS, KEYS, LOCKS, NAMESPACES, Profile, SESSIONS, history, history_of, members};
+pub use generator::{
+    CLAIMS, KEYS, LOCKS, NAMESPACES, Profile, SESSIONS, history, history_of, history_with_batches, members,
+};
 pub use model::{
     ConfigSnapshot, LockSight, Model, ModelClaim, ModelClaimState, ModelClaimTombstone, ModelItem, ModelLock,
     ModelReplay, ModelSession, ModelSessionTombstone, ModelSet, ModelValue, ModelVersion,

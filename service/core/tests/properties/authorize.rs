@@ -157,6 +157,7 @@ fn model_allows(roles: &[String], permissions: &[Permission], need: &Need) -> bo
             Need::Monitor => has_role("monitor"),
             Need::Backup => has_role("backup"),
             Need::Admin => false,
+            Need::Owner(_) => unreachable!("the requests here do not need it"),
         }
 }
 

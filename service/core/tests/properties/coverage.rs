@@ -59,7 +59,7 @@ fn name_of_success(success: &Success) -> &'static str {
         Success::Compacted { rows: 0, .. } => "nothing compacted",
         Success::Compacted { more: true, .. } => "a slice compacted",
         Success::Compacted { more: false, .. } => "all compacted",
-        Success::AccessChanged { .. } => "access control",
+        Success::AccessChanged { .. } | Success::Batch(_) | Success::SchemaSet { .. } => "level 2",
     }
 }
 
@@ -102,7 +102,11 @@ fn name_of_rejection(rejection: &Rejection) -> &'static str {
         Rejection::Denied(_)
         | Rejection::QuotaExceeded(_)
         | Rejection::InvalidAccess(_)
-        | Rejection::WouldDeadlockWithHidden { .. } => "access control",
+        | Rejection::WouldDeadlockWithHidden { .. }
+        | Rejection::BatchTooLarge(_)
+        | Rejection::PrefixChanged { .. }
+        | Rejection::TooManySchemas { .. }
+        | Rejection::NotValidated => "level 2",
     }
 }
 

@@ -17,6 +17,7 @@ mod encoding;
 mod exhaustive;
 mod hashes;
 mod isolation;
+mod prefixes;
 mod released;
 mod replica;
 mod restore;

@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use holdfast_core::access::Policy;
 use holdfast_core::domain::{
     Acquire, AcquireSet, ClaimOwner, ClaimRef, ClaimState, Command, EndReason, Holder, IfHeld, LockSetState,
@@ -184,7 +185,8 @@ impl Service {
         caller.permit.reserve_wait()?;
         let (until, acquisition) = (Instant::now() + wait, &acquisition);
         let attempt = |executor| self.acquire_and_wait(caller, executor, acquisition, until);
-        Box::pin(self.route(caller, Effect::WaitsUntil(until), attempt)).await
+        let waited: BoxFuture<'_, _> = Box::pin(self.route(caller, Effect::WaitsUntil(until), attempt));
+        waited.await
     }
 
     async fn acquire_and_wait(

@@ -10,7 +10,7 @@ use crate::service::read::StateAt;
 
 impl StateAt<'_> {
     /// Returns the milliseconds since the last entry.
-    fn idle_ms(&self) -> Result<u64> {
+    pub(super) fn idle_ms(&self) -> Result<u64> {
         Ok(self.now.ms_since(self.view.meta()?.time))
     }
 

@@ -196,18 +196,22 @@ fn event<'a>(caller: &'a Caller, request: &'a AccessRequest<'_>) -> Event<'a> {
     }
 }
 
-/// Returns the bytes of keys and values that a command sends.
+/// Returns the bytes of keys, values and message that a command sends.
 #[expect(clippy::wildcard_enum_match_arm, reason = "no other command carries a value")]
 fn written_bytes(command: &Command) -> usize {
     let of_op = |op: &TxnOp| {
         if let TxnOp::Put { key, value, .. } = op { key.as_str().len() + value.len() } else { 0 }
     };
-    match command {
-        Command::PutConfig(put) => put.key.as_str().len() + put.value.len(),
-        Command::Txn(txn) => txn.success.iter().chain(&txn.failure).map(of_op).sum(),
-        Command::Proclaim(proclaim) => proclaim.value.len(),
-        _ => 0,
-    }
+    let message = command.annotation().map_or(0, |annotation| annotation.message.len());
+    message
+        + match command.inner() {
+            Command::WriteBatch(batch) => batch.bytes(),
+            Command::SetSchema(set) => set.document.as_ref().map_or(0, |document| document.len()),
+            Command::PutConfig(put) => put.key.as_str().len() + put.value.len(),
+            Command::Txn(txn) => txn.success.iter().chain(&txn.failure).map(of_op).sum(),
+            Command::Proclaim(proclaim) => proclaim.value.len(),
+            _ => 0,
+        }
 }
 
 impl AuditedRequest<'_> {

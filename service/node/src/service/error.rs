@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::auth::Denial;
 use crate::leases::KeepaliveError;
+use crate::service::Violation;
 
 pub(super) const REMOVED: &str = "this node was removed from its cluster and no longer serves requests; \
                                   nothing was changed; use another node";
@@ -68,6 +69,12 @@ pub enum ServiceError {
     Relayed,
     /// The request has no valid credential.
     Unauthenticated(String),
+    /// A value does not fit a schema.
+    SchemaViolation(Box<Violation>),
+    /// The schema cannot be used.
+    InvalidSchema(String),
+    /// The prefix has no schema.
+    SchemaNotFound(String),
 }
 
 /// The reason why an administrative operation is not possible. Add variants only at the end.
@@ -160,6 +167,11 @@ impl ServiceError {
                 Self::unknown(format!("{reason}; the write may or may not be applied: {next}"), replayable)
             }
         }
+    }
+
+    /// Returns whether apply rejected a write because it was not validated against the current schemas.
+    pub(super) fn is_not_validated(&self) -> bool {
+        matches!(self, Self::Rejected(rejection) if **rejection == Rejection::NotValidated)
     }
 
     /// Returns whether the error is a lack of capacity, which says nothing about an earlier attempt.

@@ -1,10 +1,13 @@
 //! Config keys: writes, transactions, and reads of the present and of the history.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use holdfast_core::access::Resource;
 use holdfast_core::domain::{
-    Command, ConfigAt, ConfigEntry, ConfigHistory, ConfigItem, ConfigQuery, DeleteConfig, Meta, Page,
-    PutConfig, Rejection, ReplayKey, RollbackConfig, Success, Txn, TxnResult,
+    Annotation, ChangeNote, Command, ConfigAt, ConfigEntry, ConfigHistory, ConfigItem, ConfigQuery,
+    ConfigVersionView, DeleteConfig, Meta, Page, PutConfig, Rejection, ReplayKey, RollbackConfig, Success,
+    Txn, TxnResult,
 };
 use holdfast_core::{ConfigKey, NamespaceName, Revision};
 use serde::{Deserialize, Serialize};
@@ -14,17 +17,20 @@ use crate::service::request::AccessRequest;
 use crate::service::write::Propose;
 use crate::service::{Caller, PageRequest, Query, Result, Revised, Service, ServiceError};
 
-/// The parts of a write of one key that are not in its command.
+/// The parts of a config write that are not in its command.
 #[derive(Debug, Default)]
 pub struct WriteOptions {
     /// The idempotency key.
     pub replay: Option<ReplayKey>,
     /// If not empty, the key must be at one of these revisions. This replaces the command's precondition.
     pub one_of: Vec<Revision>,
+    /// The message for the history. Unless it is empty, it needs cluster level 2.
+    pub message: String,
 }
 
 impl WriteOptions {
-    fn propose(self, command: Command) -> Propose {
+    pub(super) fn propose(self, command: Command) -> Propose {
+        let command = command.annotated(Annotation { message: self.message, validated_at: None });
         Propose { command, replay: self.replay, one_of: self.one_of }
     }
 }
@@ -102,13 +108,8 @@ impl Service {
     ///
     /// # Errors
     /// See [`ServiceError`].
-    pub async fn txn(
-        &self,
-        caller: &Caller,
-        txn: Txn,
-        replay: Option<ReplayKey>,
-    ) -> Result<Revised<TxnOutcome>> {
-        let Revised { value, revision } = self.write(caller, Propose::new(Command::Txn(txn), replay)).await?;
+    pub async fn txn(&self, caller: &Caller, txn: Txn, options: WriteOptions) -> Result<Revised<TxnOutcome>> {
+        let Revised { value, revision } = self.write(caller, options.propose(Command::Txn(txn))).await?;
         let Success::Txn { succeeded, revision: written_at, results } = value else {
             return Err(ServiceError::unexpected(&value));
         };
@@ -222,15 +223,24 @@ pub struct GetHistory {
     pub limit: usize,
 }
 
+/// A page of the versions of a key.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct KeyHistory {
+    /// The versions.
+    pub history: ConfigHistory,
+    /// The callers and messages of those that have one, by revision.
+    pub notes: BTreeMap<Revision, ChangeNote>,
+}
+
 impl Query for GetHistory {
-    type Output = ConfigHistory;
+    type Output = KeyHistory;
     const IS_SCAN: bool = true;
 
     fn request(&self) -> AccessRequest<'_> {
         AccessRequest::Key(&self.namespace, &self.key)
     }
 
-    fn run(&self, state: &StateAt<'_>) -> Result<ConfigHistory> {
+    fn run(&self, state: &StateAt<'_>) -> Result<KeyHistory> {
         let Self { namespace, key, before, limit } = self;
         state.check_namespace(namespace)?;
         let history = state.aged(state.view.config_history(namespace, key, *before, *limit)?)?;
@@ -239,7 +249,13 @@ impl Query for GetHistory {
                 "the key {key} has no versions in the retained history"
             )));
         }
-        Ok(history)
+        let mut notes = BTreeMap::new();
+        for version in &history.versions {
+            let (ConfigVersionView::Put { item: ConfigItem { mod_revision: revision, .. }, .. }
+            | ConfigVersionView::Deleted { revision, .. }) = version;
+            notes.extend(state.view.change_note(*revision)?.map(|note| (*revision, note)));
+        }
+        Ok(KeyHistory { history, notes })
     }
 }
 

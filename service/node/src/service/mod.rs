@@ -9,6 +9,7 @@ mod admission;
 mod ages;
 mod authorization;
 mod backup;
+mod browse;
 mod caller;
 mod cluster;
 mod error;
@@ -18,10 +19,12 @@ mod leadership;
 mod locks;
 mod namespaces;
 mod policy;
+mod prefix;
 mod read;
 mod report;
 mod request;
 mod route;
+mod schema;
 #[cfg(test)]
 mod service_test;
 mod sessions;
@@ -35,6 +38,7 @@ use holdfast_core::{NodeId, Revision};
 use holdfast_peer::PeerPool;
 use holdfast_raft::{Handle, Status};
 use holdfast_runtime::drain::Drain;
+use holdfast_runtime::keys::{KeyRing, Secret};
 use holdfast_runtime::tls::Tls;
 use holdfast_storage::data_dir::DataDir;
 use serde::{Deserialize, Serialize};
@@ -44,17 +48,26 @@ use tokio::sync::watch::Receiver;
 pub use self::acquire::{Acquired, Acquisition, Positions, Tokens};
 pub use self::admission::{Account, Admission, Charge, Limit, Permit, Priority, SMALL_BYTES_MAX, Share};
 pub use self::backup::{Backup, BackupReader};
+pub use self::browse::{
+    BrowseConfig, BrowseLocks, BrowseSessions, ClaimEvent, ContendedLocks, InspectLock, InspectSession,
+    LockDetails, LockFilter, RecentEvents, SessionSummary,
+};
 pub use self::caller::{Caller, Relay, RelayTarget};
 pub use self::cluster::{ClusterAdmin, MemberChange};
 pub use self::error::{ClusterRefusal, ServiceError};
 pub(crate) use self::forward::Forwarder;
-pub use self::kv::{ConfigVersions, GetConfig, GetHistory, KeyWrite, ListConfig, TxnOutcome, WriteOptions};
+pub use self::kv::{
+    ConfigVersions, GetConfig, GetHistory, KeyHistory, KeyWrite, ListConfig, TxnOutcome, WriteOptions,
+};
 pub use self::locks::{ForceReleased, GetClaim, GetLock, GetLockSet, ListLocks, LockAdmin, LockInfo};
 pub use self::namespaces::{GetNamespace, ListNamespaces};
 pub use self::policy::{AccessAdmin, RecordChange, SelfInfo};
+pub use self::prefix::{DiffPrefix, GetPrefixHistory};
 pub use self::read::{PageRequest, Query, ReadMode};
 pub(crate) use self::report::DenialLog;
 pub use self::report::{Report, ReportRow};
+use self::schema::ValidatorCache;
+pub use self::schema::{GetSchema, ListSchemas, SchemaBound, Violation};
 pub use self::sessions::{GetSession, ListSessions, SessionInfo};
 pub use self::watch::{InitialState, OpenWatch, WatchFrom};
 use crate::audit::Audit;
@@ -91,11 +104,13 @@ pub struct Service {
     pub(crate) feed: Feed,
     pub(crate) drain: Drain,
     pub(crate) tls: Option<Tls>,
+    pub(crate) peer_keys: Option<Secret<KeyRing>>,
     pub(crate) auth: Authenticator,
     pub(crate) audit: Audit,
     pub(crate) denials: DenialLog,
     pub(crate) admission: Arc<Admission>,
     pub(crate) forwarder: Forwarder,
+    pub(crate) validators: ValidatorCache,
     pub(crate) leader_changed: Notify,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) gossip: Receiver<Arc<GossipSnapshot>>,
@@ -120,6 +135,11 @@ impl Service {
     /// Returns this node's certificates, in a secure mode.
     pub const fn tls(&self) -> Option<&Tls> {
         self.tls.as_ref()
+    }
+
+    /// Returns the current peer keys, from which a front end may derive keys that all nodes share.
+    pub fn peer_keys(&self) -> Option<Arc<KeyRing>> {
+        self.peer_keys.as_ref().map(Secret::current)
     }
 
     /// Returns the revision that this node has applied.

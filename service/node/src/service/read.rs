@@ -8,6 +8,7 @@
 
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use holdfast_core::access::{KeySource, Policy, Requester};
 use holdfast_core::domain::{Rejection, View};
 use holdfast_core::{LeaderId, LogTime, NamespaceName, NodeId, Revision, SessionId};
@@ -195,22 +196,24 @@ impl Service {
     ///
     /// # Errors
     /// The query's own error, or the reason why the read cannot have this consistency.
-    pub async fn read<Q: Query>(
-        &self,
-        caller: &Caller,
+    pub fn read<'a, Q: Query + 'a>(
+        &'a self,
+        caller: &'a Caller,
         mode: ReadMode,
         query: Q,
-    ) -> Result<Revised<Q::Output>> {
-        let audited = self.begin(caller, query.request());
-        audited.finish(match mode {
-            ReadMode::Linearizable => {
-                self.route(caller, Effect::ReadOnly, |executor| {
-                    self.read_linearizable(caller, executor, &query)
-                })
-                .await
-            }
-            ReadMode::AtLeast(revision) => self.read_at_least(caller, revision, &query).await,
-            ReadMode::Stale => self.read_local(caller, None, &query).await,
+    ) -> BoxFuture<'a, Result<Revised<Q::Output>>> {
+        Box::pin(async move {
+            let audited = self.begin(caller, query.request());
+            audited.finish(match mode {
+                ReadMode::Linearizable => {
+                    self.route(caller, Effect::ReadOnly, |executor| {
+                        self.read_linearizable(caller, executor, &query)
+                    })
+                    .await
+                }
+                ReadMode::AtLeast(revision) => self.read_at_least(caller, revision, &query).await,
+                ReadMode::Stale => self.read_local(caller, None, &query).await,
+            })
         })
     }
 
@@ -309,8 +312,8 @@ impl Service {
     }
 
     /// Returns a revision that includes every write that was acknowledged before this call.
-    pub(super) async fn confirmed_revision(&self, caller: &Caller) -> Result<Revision> {
-        let confirmed = self.route(caller, Effect::ReadOnly, |executor| async move {
+    pub(super) fn confirmed_revision<'a>(&'a self, caller: &'a Caller) -> BoxFuture<'a, Result<Revision>> {
+        let confirmed = self.route(caller, Effect::ReadOnly, move |executor| async move {
             match (self.call(caller, executor, &ReadIndex).await, executor, &caller.relay) {
                 (Err(ServiceError::Unsupported), Executor::Remote { node, .. }, Some(relay)) => {
                     relay.revision(&self.relay_target(node)).await
@@ -318,10 +321,12 @@ impl Service {
                 (position, ..) => Ok(position?.revision),
             }
         });
-        let confirmed = confirmed.await;
-        // This node serves the request that needs the revision.
-        *caller.server() = None;
-        confirmed
+        Box::pin(async move {
+            let confirmed = confirmed.await;
+            // This node serves the request that needs the revision.
+            *caller.server() = None;
+            confirmed
+        })
     }
 
     /// Waits until this node has every policy change that was acknowledged before this call.
@@ -332,12 +337,14 @@ impl Service {
 
     /// Like [`Self::catch_up`], for a request that is not authenticated yet: it asks the leader only once. The leader first
     /// refreshes the keys of an issuer, if one is given.
-    pub(crate) async fn sync_with_leader(&self, refresh: Option<KeySource>) -> Result<()> {
-        let position = match refresh {
-            Some(source) => self.position_from_leader(&RefreshKeys(source)).await,
-            None => self.position_from_leader(&ReadIndex).await,
-        };
-        self.reach(position.map_err(access_undecided)?.revision).await.map_err(access_undecided)
+    pub(crate) fn sync_with_leader(&self, refresh: Option<KeySource>) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            let position = match refresh {
+                Some(source) => self.position_from_leader(&RefreshKeys(source)).await,
+                None => self.position_from_leader(&ReadIndex).await,
+            };
+            self.reach(position.map_err(access_undecided)?.revision).await.map_err(access_undecided)
+        })
     }
 
     async fn position_from_leader(

@@ -10,7 +10,7 @@ use holdfast_core::{ConfigKey, NamespaceName, SessionId};
 use crate::config::AuditLevel;
 use crate::watch::Subject;
 
-/// The keys of a transaction that the audit log names.
+/// The keys of a transaction or a batch that the audit log names.
 const TXN_KEYS_LOGGED_MAX: usize = 16;
 
 /// The subject of an access check.
@@ -73,6 +73,9 @@ impl AccessRequest<'_> {
                 needs(&[Need::prefix(namespace, Verb::Read, *resource, prefix)])
             }
             Self::Watch(Subject::Config { namespace, prefixes }) => {
+                if let Some(key) = prefixes.exact_key() {
+                    return needs(&[Need::key(namespace, Verb::Read, key)]);
+                }
                 let need = |prefix: &String| Need::prefix(namespace, Verb::Read, Resource::Keys, prefix);
                 needs(&prefixes.as_slice().iter().map(need).collect::<Vec<_>>())
             }
@@ -107,7 +110,7 @@ impl AccessRequest<'_> {
 fn command_action(command: &Command) -> (&'static str, AuditLevel) {
     let (admin, write) = (AuditLevel::Admin, AuditLevel::Writes);
     match command {
-        Command::As { command, .. } => command_action(command),
+        Command::As { command, .. } | Command::Annotated { command, .. } => command_action(command),
         Command::CreateNamespace { .. } => ("create-namespace", admin),
         Command::DeleteNamespace { .. } => ("delete-namespace", admin),
         Command::ForceRelease { .. } => ("force-release", admin),
@@ -122,6 +125,11 @@ fn command_action(command: &Command) -> (&'static str, AuditLevel) {
         Command::DeleteConfig(_) => ("delete-key", write),
         Command::RollbackConfig(_) => ("rollback-key", write),
         Command::Txn(_) => ("txn", write),
+        Command::WriteBatch(batch) if batch.prune && batch.changes.is_empty() => ("delete-prefix", write),
+        Command::WriteBatch(_) => ("write-batch", write),
+        Command::RollbackPrefix(_) => ("rollback-prefix", write),
+        Command::SetSchema(set) if set.document.is_some() => ("put-schema", admin),
+        Command::SetSchema(_) => ("delete-schema", admin),
         Command::Found { .. } | Command::Tick | Command::Expire(_) | Command::Compact(_) => {
             ("maintain", admin)
         }
@@ -136,9 +144,10 @@ impl fmt::Display for AccessRequest<'_> {
             Self::Renew(id) | Self::Session(id) => write!(f, "sessions/{id}"),
             Self::Watch(Subject::Session(id)) => Self::Session(id).fmt(f),
             Self::Watch(Subject::Lock(lock)) => Self::Lock(lock).fmt(f),
-            Self::Watch(Subject::Config { namespace, prefixes }) => {
-                write!(f, "{namespace}/keys/{}*", prefixes.as_slice().join("*,"))
-            }
+            Self::Watch(Subject::Config { namespace, prefixes }) => match prefixes.exact_key() {
+                Some(key) => Self::Key(namespace, key).fmt(f),
+                None => write!(f, "{namespace}/keys/{}*", prefixes.as_slice().join("*,")),
+            },
             Self::Key(namespace, key) => write!(f, "{namespace}/keys/{key}"),
             Self::Prefix(namespace, resource, prefix) => write!(f, "{namespace}/{resource}/{prefix}*"),
             Self::Lock(LockRef { namespace, lock }) => match lock.as_election() {
@@ -161,7 +170,7 @@ impl fmt::Display for AccessRequest<'_> {
 
 fn write_command(f: &mut fmt::Formatter<'_>, command: &Command) -> fmt::Result {
     let resource = match command {
-        Command::As { command, .. } => AccessRequest::Write(command),
+        Command::As { command, .. } | Command::Annotated { command, .. } => AccessRequest::Write(command),
         Command::CreateNamespace { name } | Command::DeleteNamespace { name } => {
             AccessRequest::Namespace(name)
         }
@@ -179,12 +188,18 @@ fn write_command(f: &mut fmt::Formatter<'_>, command: &Command) -> fmt::Result {
         Command::DeleteConfig(delete) => AccessRequest::Key(&delete.namespace, &delete.key),
         Command::RollbackConfig(rollback) => AccessRequest::Key(&rollback.namespace, &rollback.key),
         Command::Txn(txn) => {
-            let mut keys: Vec<_> =
-                txn.success.iter().chain(&txn.failure).map(TxnOp::key).map(ConfigKey::as_str).collect();
-            let omitted = keys.split_off(keys.len().min(TXN_KEYS_LOGGED_MAX)).len();
-            write!(f, "{}/keys/{}", txn.namespace, keys.join(","))?;
-            return if omitted == 0 { Ok(()) } else { write!(f, " and {omitted} more") };
+            let keys = txn.success.iter().chain(&txn.failure).map(TxnOp::key);
+            return write_keys(f, &txn.namespace, keys.map(ConfigKey::as_str));
         }
+        Command::WriteBatch(batch) => {
+            let pruned = batch.prune.then(|| format!("{}*", batch.prefix));
+            let keys = batch.changes.keys().map(ConfigKey::as_str);
+            return write_keys(f, &batch.namespace, pruned.as_deref().into_iter().chain(keys));
+        }
+        Command::RollbackPrefix(rollback) => {
+            AccessRequest::Prefix(&rollback.namespace, Resource::Keys, &rollback.prefix)
+        }
+        Command::SetSchema(set) => return write!(f, "{}/schemas/{}*", set.namespace, set.prefix),
         Command::Access(AccessChange::Put(record)) => return write!(f, "{}s/{}", record.kind(), record.name),
         Command::Access(AccessChange::Delete { kind, name }) => return write!(f, "{kind}s/{name}"),
         Command::Access(AccessChange::SetKeys { .. })
@@ -194,4 +209,17 @@ fn write_command(f: &mut fmt::Formatter<'_>, command: &Command) -> fmt::Result {
         | Command::Compact(_) => AccessRequest::Monitor,
     };
     write!(f, "{resource}")
+}
+
+fn write_keys<'k>(
+    f: &mut fmt::Formatter<'_>,
+    namespace: &NamespaceName,
+    mut keys: impl Iterator<Item = &'k str>,
+) -> fmt::Result {
+    let named: Vec<_> = keys.by_ref().take(TXN_KEYS_LOGGED_MAX).collect();
+    write!(f, "{namespace}/keys/{}", named.join(","))?;
+    match keys.count() {
+        0 => Ok(()),
+        omitted => write!(f, " and {omitted} more"),
+    }
 }

@@ -9,6 +9,7 @@
 
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use holdfast_core::access::Requester;
 use holdfast_core::{LeaderId, NodeId};
 use holdfast_raft::{ProposeError, ReadError, Status};
@@ -66,8 +67,16 @@ pub(super) enum Executor {
 
 impl Service {
     /// Executes an operation on the leader.
-    pub(super) async fn on_leader<O: Operation>(&self, caller: &Caller, operation: &O) -> Result<O::Output> {
-        self.route(caller, operation.effect(), |executor| self.call(caller, executor, operation)).await
+    ///
+    /// The future's type is erased, because rustc otherwise proves it `Send` again for every handler of a front end.
+    pub(super) fn on_leader<'a, O: Operation>(
+        &'a self,
+        caller: &'a Caller,
+        operation: &'a O,
+    ) -> BoxFuture<'a, Result<O::Output>> {
+        Box::pin(
+            self.route(caller, operation.effect(), move |executor| self.call(caller, executor, operation)),
+        )
     }
 
     /// Runs `attempt` with the current leader until it has a result, or must not be retried.

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use clap::{Args as _, FromArgMatches as _};
 use holdfast_core::domain::{
     Acquire, ClaimOwner, ClaimRef, Guard, IfHeld, LockMode, LockRef, Precondition, PutConfig, Rejection,
+    ReplayKey,
 };
 use holdfast_core::{ClaimId, ConfigKey, FencingToken, LockName, NamespaceName};
 use tokio_util::sync::CancellationToken;
@@ -54,16 +55,20 @@ async fn put(service: &Service, value: &'static str, token: FencingToken) -> Res
     Ok(service.put_config(&caller(service).await, put, WriteOptions::default()).await?.value.version)
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lock_is_acquired_and_guards_a_write_without_a_front_end() {
-    let dir = tempfile::tempdir().unwrap();
+async fn start(dir: &tempfile::TempDir) -> Node {
     let flags = ["serve", "--name", "only", "--data-dir", dir.path().to_str().unwrap()];
     let matches = ServeArgs::augment_args(clap::Command::new("serve")).get_matches_from(flags);
     let mut config = NodeConfig::resolve(ServeArgs::from_arg_matches(&matches).unwrap()).unwrap();
     config.peer_addr.set_port(0);
     config.gossip_addr.set_port(0);
     let listeners = PeerListeners::bind(&config).unwrap();
-    let node = Node::start(config, listeners, CancellationToken::new()).await.unwrap();
+    Node::start(config, listeners, CancellationToken::new()).await.unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lock_is_acquired_and_guards_a_write_without_a_front_end() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = start(&dir).await;
     let (service, admin) = (node.service(), caller(node.service()).await);
     assert_eq!(acquire(service, "early", IfHeld::Refuse).await, Err(ServiceError::NotBootstrapped));
     service.cluster_admin(&admin).await.unwrap().bootstrap(service.node_id(), None).await.unwrap();
@@ -88,5 +93,52 @@ async fn a_lock_is_acquired_and_guards_a_write_without_a_front_end() {
         service.read(&admin, ReadMode::Linearizable, GetConfig { namespace, key, at: None }).await.unwrap();
     assert_eq!(read.value.value, "by the second");
     assert_eq!(service.waits.count(), 0);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_write_that_races_with_a_schema_is_stored_unvalidated() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = start(&dir).await;
+    let (service, admin) = (node.service(), caller(node.service()).await);
+    service.cluster_admin(&admin).await.unwrap().bootstrap(service.node_id(), None).await.unwrap();
+    let namespace = NamespaceName::default_namespace;
+    let put = async |key: String, value: &'static str, replay| {
+        let put = PutConfig {
+            namespace: namespace(),
+            key: ConfigKey::new(key).unwrap(),
+            value: value.into(),
+            content_type: "text/plain".to_owned(),
+            session: None,
+            managed_by: String::new(),
+            precondition: Precondition::None,
+            guard: None,
+        };
+        let options = WriteOptions { replay, ..WriteOptions::default() };
+        Ok(service.put_config(&caller(service).await, put, options).await?.value.mod_revision)
+    };
+    let keyed = |scope| Some(ReplayKey { scope: [scope; 32], fingerprint: [0; 32] });
+    for round in 0..5 {
+        let first = put(format!("{round}/retried"), "text", keyed(round)).await.unwrap();
+        let writers = futures_util::future::join_all((0..8).map(async |writer| {
+            let mut last = first;
+            loop {
+                match put(format!("{round}/{writer}"), "text", None).await {
+                    Ok(revision) => last = revision,
+                    Err(ServiceError::SchemaViolation(_)) => return last,
+                    Err(error) => panic!("{error:?}"),
+                }
+            }
+        }));
+        let schema = Bytes::from(r#"{"type": "integer"}"#);
+        let (last, bound) =
+            tokio::join!(writers, service.put_schema(&admin, namespace(), format!("{round}/"), schema, None));
+        let bound = bound.unwrap().value;
+        assert!(last.iter().all(|revision| *revision < bound.revision));
+        let stored = 1 + last.iter().filter(|revision| first < **revision).count();
+        assert_eq!((bound.violations.len(), bound.is_complete), (stored, true));
+        assert_eq!(put(format!("{round}/retried"), "text", keyed(round)).await, Ok(first));
+        assert!(put(format!("{round}/port"), "8080", None).await.is_ok());
+    }
     node.stop().await;
 }

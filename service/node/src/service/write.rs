@@ -2,19 +2,20 @@
 
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use holdfast_core::Revision;
-use holdfast_core::access::Requester;
+use holdfast_core::access::{Actor, Requester};
 use holdfast_core::domain::{
-    Command, DeleteConfig, Guard, LockRef, Precondition, PutConfig, Rejection, ReplayKey, RollbackConfig,
-    Success, TxnOp,
+    Command, DeleteConfig, Guard, Level, LockRef, Precondition, PutConfig, Rejection, ReplayKey,
+    RollbackConfig, Success, TxnOp,
 };
 use holdfast_runtime::seeded_bugs::{self, SeededBug};
 use serde::{Deserialize, Serialize};
 
 use crate::service::forward::{Lane, Operation};
 use crate::service::request::AccessRequest;
-use crate::service::route::Effect;
-use crate::service::{Caller, Result, Revised, Service, ServiceError};
+use crate::service::route::{Effect, Executor};
+use crate::service::{Caller, ClusterRefusal, Result, Revised, Service, ServiceError};
 
 /// Proposes a command.
 #[derive(Serialize, Deserialize)]
@@ -28,6 +29,20 @@ pub(super) struct Propose {
 impl Propose {
     pub(super) const fn new(command: Command, replay: Option<ReplayKey>) -> Self {
         Self { command, replay, one_of: Vec::new() }
+    }
+
+    /// Returns the command for the log, before its validation.
+    async fn prepare(&self, leader: &Service) -> Result<Command> {
+        let mut command = self.command.clone();
+        if !self.one_of.is_empty() {
+            Box::pin(leader.select_precondition(command.inner_mut(), &self.one_of)).await?;
+        }
+        if seeded_bugs::active(SeededBug::GuardBeforePropose)
+            && let Command::PutConfig(put) = command.inner_mut()
+        {
+            Box::pin(leader.check_guard_early(put)).await?;
+        }
+        Ok(command)
     }
 
     /// Returns whether the command ends something by its id.
@@ -44,7 +59,7 @@ impl Operation for Propose {
     }
 
     fn lane(&self) -> Lane {
-        if let Command::Txn(txn) = &self.command
+        if let Command::Txn(txn) = self.command.inner()
             && txn.success.iter().chain(&txn.failure).any(|op| matches!(op, TxnOp::Get { .. }))
         {
             // A small request can have a result of several megabytes.
@@ -54,16 +69,15 @@ impl Operation for Propose {
     }
 
     async fn execute(&self, leader: &Service, requester: &Requester) -> Result<Revised<Success>> {
-        let mut command = self.command.clone();
-        if !self.one_of.is_empty() {
-            Box::pin(leader.select_precondition(&mut command, &self.one_of)).await?;
+        if !leader.may_have_schema(&self.command)? {
+            match leader.propose(requester, self.prepare(leader).await?, self.replay, self.effect()).await {
+                // A schema was bound meanwhile.
+                Err(error) if error.is_not_validated() => {}
+                result => return result,
+            }
         }
-        if seeded_bugs::active(SeededBug::GuardBeforePropose)
-            && let Command::PutConfig(put) = &mut command
-        {
-            Box::pin(leader.check_guard_early(put)).await?;
-        }
-        leader.propose(requester, command, self.replay, self.effect()).await
+        let command = self.prepare(leader).await?;
+        Box::pin(leader.propose_validated(requester, command, self.replay, self.effect())).await
     }
 }
 
@@ -71,7 +85,33 @@ impl Service {
     /// Authorizes a write, and executes it on the leader.
     pub(super) async fn write(&self, caller: &Caller, write: Propose) -> Result<Revised<Success>> {
         let audited = self.authorize(caller, AccessRequest::Write(&write.command)).await?;
-        audited.finish(self.on_leader(caller, &write).await)
+        audited.finish(self.write_on_leader(caller, &write).await)
+    }
+
+    /// Executes an authorized write on the leader. One that needs a higher cluster level is never relayed to a leader of
+    /// the first release, which could execute it without its message.
+    pub(super) fn write_on_leader<'a>(
+        &'a self,
+        caller: &'a Caller,
+        write: &'a Propose,
+    ) -> BoxFuture<'a, Result<Revised<Success>>> {
+        let Level(level) = write.command.level();
+        if level == Level::FIRST.0 {
+            return self.on_leader(caller, write);
+        }
+        Box::pin(self.route(caller, write.effect(), move |executor| async move {
+            match (self.call(caller, executor, write).await, executor) {
+                (Err(ServiceError::Unsupported), Executor::Remote { node, .. }) => {
+                    let status = self.raft.status();
+                    let name = status.membership.members.get(&node).map_or("the leader", |member| &member.name);
+                    let detail = format!(
+                        "every member must support cluster level {level}, but {name} ({node}) does not; nothing was changed"
+                    );
+                    Err(ServiceError::Cluster(ClusterRefusal::MembersLackLevel, detail))
+                }
+                (result, _) => result,
+            }
+        }))
     }
 
     /// Proposes a command on this node, and waits until it is applied. The state machine checks the requester's rights.
@@ -83,7 +123,11 @@ impl Service {
         effect: Effect,
     ) -> Result<Revised<Success>> {
         // In mode `permissive`, writes must work beside members that do not support the policy yet.
-        if requester.is_enforced || self.is_policy_ready() || matches!(command, Command::Access(_)) {
+        let has_level = self.is_policy_ready() || Level::FIRST < command.level();
+        if has_level && requester.actor == Actor::AdminToken && command.written_namespace().is_some() {
+            // The admin token needs no check, but the history names it.
+            command = Command::As { requester: requester.clone(), command: Box::new(command) };
+        } else if has_level || requester.is_enforced {
             command = command.on_behalf_of(requester);
         }
         let applied = self.raft.propose(command, replay).await;
@@ -91,7 +135,9 @@ impl Service {
         match applied.outcome {
             Ok(value) => Ok(Revised { value, revision: applied.revision }),
             // These are not stored under the idempotency key.
-            Err(rejection @ (Rejection::Denied(_) | Rejection::QuotaExceeded(_))) => Err(rejection.into()),
+            Err(
+                rejection @ (Rejection::Denied(_) | Rejection::QuotaExceeded(_) | Rejection::NotValidated),
+            ) => Err(rejection.into()),
             Err(rejection) if replay.is_some() => Err(ServiceError::RejectedUnderKey(Box::new(rejection))),
             Err(rejection) => Err(rejection.into()),
         }

@@ -205,15 +205,18 @@ pub(super) fn list(
     if *at < compacted {
         return Ok(Err(HistoryError::Compacted { oldest: bounds.oldest }));
     }
-    let found = view.config_list(&ConfigQuery {
+    let is_exact = prefixes.exact_key().is_some();
+    let mut found = view.config_list(&ConfigQuery {
         namespace,
         prefix: &prefixes.as_slice()[*prefix],
         after: after.as_ref(),
-        limit: LISTED_MAX,
+        // An exact key sorts before all others that start with it.
+        limit: if is_exact { 1 } else { LISTED_MAX },
         at: Some(*at),
         with_values: true,
     })?;
-    let next = match found.next {
+    found.items.retain(|item| prefixes.cover(&item.key));
+    let next = match found.next.filter(|_| !is_exact) {
         Some(last) => Some(Listing { at: *at, prefix: *prefix, after: Some(last) }),
         None => next_prefix(prefixes, *prefix).map(|prefix| Listing { at: *at, prefix, after: None }),
     };

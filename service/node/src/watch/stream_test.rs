@@ -7,7 +7,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use holdfast_core::domain::{
-    Change, Command, ConfigItem, ConfigQuery, DeleteConfig, Event, LockRef, Precondition, PutConfig, Settings,
+    BatchValue, Change, Command, ConfigItem, ConfigQuery, DeleteConfig, Event, LockRef, Precondition,
+    PutConfig, Settings, WriteBatch,
 };
 use holdfast_core::testing::{KEYS, LOCKS, NAMESPACES, Profile, Random, SESSIONS, history_of};
 use holdfast_core::{ConfigKey, LockName, NamespaceName, Revision, SessionId};
@@ -461,11 +462,19 @@ impl WatchFixture {
     }
 
     fn watch(&self, prefix: &str, limits: StreamLimits) -> WatchStream<MemoryStore> {
-        let prefixes = Prefixes::new(vec![prefix.to_owned()]);
+        self.open(Prefixes::new(vec![prefix.to_owned()]), InitialFrame::Changes, limits)
+    }
+
+    fn open(
+        &self,
+        prefixes: Prefixes,
+        first: InitialFrame,
+        limits: StreamLimits,
+    ) -> WatchStream<MemoryStore> {
         let subject = Subject::Config { namespace: NamespaceName::default_namespace(), prefixes };
         let bounds = self.store.bounds(&subject);
         let target = WatchTarget { subject, history: 7, created: bounds.created.unwrap() };
-        let start = StreamStart { target, after: bounds.revision, first: InitialFrame::Changes };
+        let start = StreamStart { target, after: bounds.revision, first };
         let permit = self.feed.admit(usize::MAX).unwrap();
         WatchStream::with_limits(&self.feed, permit, self.store.clone(), self.drain.clone(), start, limits)
     }
@@ -675,5 +684,53 @@ fn key_of(change: &Change) -> String {
             key.as_str().to_owned()
         }
         other => panic!("{other:?}"),
+    }
+}
+
+#[tokio::test]
+async fn a_revision_with_thousands_of_changes_is_one_frame_from_the_ring_and_from_the_state() {
+    let node = WatchFixture::new();
+    let new =
+        BatchValue { value: vec![b'x'; 600].into(), content_type: String::new(), managed_by: String::new() };
+    let batch = WriteBatch {
+        namespace: NamespaceName::default_namespace(),
+        changes: (0..3_000).map(|at| (WatchFixture::key(&format!("a/{at}")), Some(new.clone()))).collect(),
+        prefix: String::new(),
+        prune: false,
+        unchanged_since: None,
+        guard: None,
+    };
+    let [mut live, mut behind] = [(); 2].map(|()| node.watch("a/", StreamLimits::default()));
+    wait_at_head(&mut live);
+    node.feed.push(node.store.run(Command::WriteBatch(batch)), node.store.revision());
+    let next = node.write("a/next", 1);
+    let mut deliveries = Vec::new();
+    for stream in [&mut live, &mut behind] {
+        let Some(WatchFrame::Change(delivery)) = stream.next().await else { panic!("no change") };
+        deliveries.push(received(&delivery));
+        assert_eq!(next_change(stream).await, next);
+        // This empties the ring.
+        node.feed.replace(node.store.revision());
+    }
+    assert!(deliveries[0].1.len() == 3_000 && deliveries[0] == deliveries[1]);
+}
+
+#[tokio::test]
+async fn a_watch_of_one_key_gets_no_longer_key_that_starts_with_it() {
+    let node = WatchFixture::new();
+    for key in ["a", "a/b", "ab/c"] {
+        node.write(key, 1);
+    }
+    for (key, listed) in [("a", 1), ("ab", 0)] {
+        let first = InitialFrame::Listing(Listing::at(node.store.revision()));
+        let mut stream = node.open(Prefixes::exact(WatchFixture::key(key)), first, StreamLimits::default());
+        let state = stream.next().await;
+        assert!(
+            matches!(&state, Some(WatchFrame::State { items, more: false, .. }) if items.len() == listed),
+            "{state:?}"
+        );
+        node.write(&format!("{key}/d"), 1);
+        let own = node.write(key, 1);
+        assert_eq!(next_change(&mut stream).await, own);
     }
 }

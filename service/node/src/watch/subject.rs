@@ -21,9 +21,12 @@ pub enum Subject {
     Session(SessionId),
 }
 
-/// Sorted config key prefixes, none of which is a prefix of another.
+/// Sorted config key prefixes, none of which is a prefix of another, or else one exact key.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Prefixes(Vec<String>);
+pub struct Prefixes {
+    texts: Vec<String>,
+    exact: Option<ConfigKey>,
+}
 
 impl Prefixes {
     /// Sorts the prefixes and drops redundant ones. An empty list matches every key.
@@ -33,20 +36,33 @@ impl Prefixes {
         }
         texts.sort_unstable();
         texts.dedup_by(|text, shorter| text.starts_with(shorter.as_str()));
-        Self(texts)
+        Self { texts, exact: None }
     }
 
-    /// The prefixes in order.
+    /// Matches one key, and no longer key that starts with it.
+    pub fn exact(key: ConfigKey) -> Self {
+        Self { texts: vec![key.to_string()], exact: Some(key) }
+    }
+
+    /// Returns the key of [`Self::exact`].
+    pub(crate) const fn exact_key(&self) -> Option<&ConfigKey> {
+        self.exact.as_ref()
+    }
+
+    /// The prefixes in order. Every matching key starts with one of them.
     pub fn as_slice(&self) -> &[String] {
-        &self.0
+        &self.texts
     }
 
-    /// Returns whether `key` starts with one of the prefixes.
+    /// Returns whether `key` matches.
     pub(crate) fn cover(&self, key: &ConfigKey) -> bool {
+        if let Some(exact) = &self.exact {
+            return key == exact;
+        }
         // No prefix extends another, so only the last one that sorts at or before the key can
         // match.
-        let above = self.0.partition_point(|prefix| prefix.as_str() <= key.as_str());
-        above.checked_sub(1).is_some_and(|at| key.as_str().starts_with(&self.0[at]))
+        let above = self.texts.partition_point(|prefix| prefix.as_str() <= key.as_str());
+        above.checked_sub(1).is_some_and(|at| key.as_str().starts_with(&self.texts[at]))
     }
 }
 

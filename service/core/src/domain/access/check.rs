@@ -2,13 +2,14 @@
 //!
 //! Rights are checked before owners, so a denial does not reveal the claims of a lock that the requester may not use.
 
-use crate::access::{Checked, Denial, Need, Policy, Principal, Requester, Verb};
+use crate::access::{Checked, Denial, Need, Policy, Principal, Requester, Resource, Verb};
 use crate::domain::claim::{self, ClaimTarget, KnownClaim};
 use crate::domain::lock::holder_with_token;
 use crate::domain::session::{Session, keys_of};
 use crate::domain::{
     Acquire, AcquireSet, ClaimOwner, ClaimRef, Command, Compare, DeleteConfig, Fault, Guard, Proclaim,
-    PutConfig, RollbackConfig, Table, Tables, Txn, TxnOp, View, WaitRef, key, record,
+    PutConfig, RollbackConfig, RollbackPrefix, SetSchema, Table, Tables, Txn, TxnOp, View, WaitRef,
+    WriteBatch, key, record,
 };
 use crate::{ConfigKey, NamespaceName, SessionId};
 
@@ -114,7 +115,9 @@ impl<T: Tables> Check<'_, T> {
     /// The patterns name every field, so that a new one cannot be added without a decision here.
     pub(super) fn command(&self, command: &Command) -> Step {
         match command {
-            Command::As { requester: _, command } => self.command(command),
+            Command::As { requester: _, command } | Command::Annotated { annotation: _, command } => {
+                self.command(command)
+            }
             Command::Found { .. }
             | Command::Tick
             | Command::Expire(_)
@@ -174,6 +177,29 @@ impl<T: Tables> Check<'_, T> {
                 self.write(namespace, key, None)
             }
             Command::Txn(txn) => self.txn(txn),
+            Command::WriteBatch(WriteBatch { namespace, changes, prefix, prune, unchanged_since, guard }) => {
+                self.guard(namespace, guard.as_ref())?;
+                if *prune || unchanged_since.is_some() {
+                    let verb = if *prune { Verb::Write } else { Verb::Read };
+                    self.need(&Need::prefix(namespace, verb, Resource::Keys, prefix))?;
+                }
+                changes.keys().try_for_each(|key| self.write(namespace, key, None))?;
+                // An empty batch still reveals whether the namespace exists.
+                self.need(&Need::Namespace(namespace.clone()))
+            }
+            Command::RollbackPrefix(RollbackPrefix {
+                namespace,
+                prefix,
+                guard,
+                to: _,
+                unchanged_since: _,
+            }) => {
+                self.guard(namespace, guard.as_ref())?;
+                self.need(&Need::prefix(namespace, Verb::Write, Resource::Keys, prefix))
+            }
+            Command::SetSchema(SetSchema { namespace, prefix: _, document: _ }) => {
+                self.need(&Need::Owner(namespace.clone()))
+            }
         }
     }
 

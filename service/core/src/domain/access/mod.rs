@@ -24,15 +24,23 @@ impl Command {
         }
     }
 
-    /// Returns the command without [`Command::As`] around it.
+    /// Returns the command without [`Command::As`] and [`Command::Annotated`] around it.
     #[must_use]
     pub fn inner(&self) -> &Self {
-        if let Self::As { command, .. } = self { command.inner() } else { self }
+        if let Self::As { command, .. } | Self::Annotated { command, .. } = self {
+            command.inner()
+        } else {
+            self
+        }
     }
 
     /// Like [`Command::inner`].
     pub fn inner_mut(&mut self) -> &mut Self {
-        if let Self::As { command, .. } = self { command.inner_mut() } else { self }
+        if let Self::As { command, .. } | Self::Annotated { command, .. } = self {
+            command.inner_mut()
+        } else {
+            self
+        }
     }
 
     /// Returns the requester of a [`Command::As`].
@@ -61,15 +69,18 @@ impl<T: Tables> Entry<'_, '_, T> {
         Ok(checked?.err().map(Rejection::from))
     }
 
-    /// Runs an authorized command that is not a replay: checks the quotas, executes it, and does the accounting. A rejection
-    /// by a quota is not stored for replay, so a retry succeeds once there is capacity.
+    /// Runs an authorized command that is not a replay: checks its validation and the quotas, executes it, and does the
+    /// accounting. The rejection by either check is not stored for replay, so a retry can succeed.
     pub(crate) fn execute_accounted(
         &mut self,
         leader: LeaderId,
         command: &Command,
         replay: Option<&ReplayKey>,
     ) -> Result<Outcome, Fault> {
-        let (requester, command) = (command.requester(), command.inner());
+        if !self.is_validated(command)? {
+            return Ok(Err(Rejection::NotValidated));
+        }
+        let requester = command.requester();
         let limits = requester.and_then(|requester| self.policy.account_limits(requester));
         if let Some(limits) = &limits
             && let Some(exceeded) = View::new(&*self.rows).exceeded_quota(self.policy, limits, command)?
@@ -82,7 +93,8 @@ impl<T: Tables> Entry<'_, '_, T> {
             outcome = outcome.map_err(|rejection| self.hide_unreadable_waits(requester, rejection));
         }
         if outcome.is_ok() {
-            self.count_older_keys(command)?;
+            self.record_note(command);
+            self.count_older_keys(command.inner())?;
         }
         self.settle_locks()?;
         if let Some(replay) = replay {

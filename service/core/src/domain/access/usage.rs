@@ -13,11 +13,12 @@ use crate::access::{
 use crate::domain::config::ConfigHead;
 use crate::domain::entry::Entry;
 use crate::domain::key::{KeyRange, KeyReader};
+use crate::domain::prefix::{PlanError, WritePlan, split_fault};
 use crate::domain::replay::Replay;
 use crate::domain::txn::conditions_hold;
 use crate::domain::{
-    ClaimOwner, ClaimRef, Command, ConfigAt, Fault, PutConfig, RollbackConfig, Table, Tables, Txn, TxnOp,
-    View, claim, key, record,
+    ClaimOwner, ClaimRef, Command, ConfigAt, Fault, PutConfig, RollbackConfig, RollbackPrefix, Table, Tables,
+    Txn, TxnOp, View, WriteBatch, claim, key, record,
 };
 use crate::limits::{
     ACCOUNT_REPLAY_BYTES_MAX, ACCOUNT_REPLAY_RECORDS_MAX, COUNTED_KEYS_PER_ENTRY_MAX, DROPPED_PER_ENTRY_MAX,
@@ -119,7 +120,9 @@ impl<T: Tables> View<'_, T> {
         command: &Command,
     ) -> Result<Option<QuotaExceeded>, Fault> {
         match command {
-            Command::As { requester: _, command } => self.exceeded_quota(policy, limits, command),
+            Command::As { command, .. } | Command::Annotated { command, .. } => {
+                self.exceeded_quota(policy, limits, command)
+            }
             Command::CreateSession { id, spec: _ } if self.session(id)?.is_some() => Ok(None),
             Command::CreateSession { .. } => self.exceeded_by_session(limits),
             Command::Acquire(acquire) if claim::known(self.tables(), &acquire.claim)?.is_some() => Ok(None),
@@ -154,6 +157,12 @@ impl<T: Tables> View<'_, T> {
                 self.exceeded_by_writes(policy, namespace, [(key, Some(item.value.len()))])
             }
             Command::Txn(txn) => self.exceeded_by_txn(policy, txn),
+            Command::WriteBatch(batch) => {
+                self.exceeded_by_plan(policy, &batch.namespace, || self.plan_batch(batch))
+            }
+            Command::RollbackPrefix(rollback) if self.meta()?.check_complete(rollback.to).is_ok() => {
+                self.exceeded_by_plan(policy, &rollback.namespace, || self.plan_rollback(rollback))
+            }
             Command::Found { .. }
             | Command::Tick
             | Command::CreateNamespace { .. }
@@ -166,6 +175,8 @@ impl<T: Tables> View<'_, T> {
             | Command::Expire(_)
             | Command::Compact(_)
             | Command::Proclaim(_)
+            | Command::RollbackPrefix(_)
+            | Command::SetSchema(_)
             | Command::Access(_) => Ok(None),
         }
     }
@@ -202,6 +213,22 @@ impl<T: Tables> View<'_, T> {
             (None, None) => Ok(None),
             (success, failure) => Ok(if conditions_hold(self.tables(), txn)? { success } else { failure }),
         }
+    }
+
+    /// A command that is rejected for another reason exceeds no quota.
+    fn exceeded_by_plan(
+        &self,
+        policy: &Policy,
+        name: &NamespaceName,
+        plan: impl FnOnce() -> Result<WritePlan, PlanError>,
+    ) -> Result<Option<QuotaExceeded>, Fault> {
+        if policy.namespace_limits(name).is_none() {
+            return Ok(None);
+        }
+        let Ok(plan) = split_fault(plan())? else { return Ok(None) };
+        let writes =
+            plan.changes.iter().map(|(key, (_, new))| (key, new.as_ref().map(|new| new.value.len())));
+        self.exceeded_by_writes(policy, name, writes)
     }
 
     /// Each write is a key with the size of its new value, or `None` for a delete.
@@ -271,6 +298,8 @@ impl<T: Tables> Entry<'_, '_, T> {
         if self.has_access_tables()
             && let Command::PutConfig(PutConfig { namespace, .. })
             | Command::RollbackConfig(RollbackConfig { namespace, .. })
+            | Command::WriteBatch(WriteBatch { namespace, .. })
+            | Command::RollbackPrefix(RollbackPrefix { namespace, .. })
             | Command::Txn(Txn { namespace, .. }) = command
         {
             let view = View::new(&*self.rows);

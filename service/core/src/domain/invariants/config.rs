@@ -7,6 +7,7 @@ use super::{Invariant, Violations};
 use crate::Revision;
 use crate::domain::compaction::Superseded;
 use crate::domain::config::{ConfigHead, ConfigVersion};
+use crate::domain::key;
 
 type Versions = BTreeMap<Revision, ConfigVersion>;
 
@@ -16,6 +17,8 @@ pub(super) fn check(state: &DecodedState, violations: &mut Violations) {
     check_prunable(state, violations);
     check_changes(state, violations);
     check_owners(state, violations);
+    check_notes(state, violations);
+    check_schemas(state, violations);
     for (revision, _) in state.events.keys() {
         let kept = state.meta.events_compacted_revision <= *revision;
         violations.expect(kept, Invariant::EventsKept, || {
@@ -187,4 +190,35 @@ fn check_owners(state: &DecodedState, violations: &mut Violations) {
         let owns = state.heads.get(config).is_some_and(|head| head.session.as_ref() == Some(id));
         violations.expect(owns, Invariant::KeyIsOwned, || format!("{id} does not own {config:?}"));
     }
+}
+
+fn check_notes(state: &DecodedState, violations: &mut Violations) {
+    let mut retained: BTreeMap<Revision, u64> = BTreeMap::new();
+    for revision in state.versions.values().flat_map(BTreeMap::keys) {
+        *retained.entry(*revision).or_default() += 1;
+    }
+    for (revision, row) in &state.notes {
+        violations.expect(retained.get(revision) == Some(&row.versions), Invariant::NoteCounted, || {
+            format!(
+                "the note of {revision} counts {} versions, not {:?}",
+                row.versions,
+                retained.get(revision)
+            )
+        });
+    }
+}
+
+fn check_schemas(state: &DecodedState, violations: &mut Violations) {
+    let mut listed = BTreeMap::new();
+    for (namespace, bound) in &state.schemas {
+        let is_valid = state.namespaces.contains_key(namespace)
+            && bound.values().max().is_some_and(|newest| *newest <= state.meta.revision);
+        violations.expect(is_valid, Invariant::SchemaIndexed, || format!("{namespace} lists {bound:?}"));
+        listed.extend(bound.iter().map(|(prefix, at)| (key::text_prefix(namespace, prefix), (prefix, *at))));
+    }
+    let stored =
+        state.schema_documents.iter().map(|(row, schema)| (row.clone(), (&schema.prefix, schema.revision)));
+    violations.expect(stored.eq(listed), Invariant::SchemaIndexed, || {
+        format!("the stored schemas differ from the listed ones, {:?}", state.schemas)
+    });
 }

@@ -17,10 +17,11 @@ use crate::domain::holders::Grant;
 use crate::domain::key::{KeyRange, KeyReader};
 use crate::domain::lock::{Lock, PositionRow};
 use crate::domain::namespace::Namespace;
+use crate::domain::note::NoteRow;
 use crate::domain::replay::{Replay, ReplayAge};
 use crate::domain::session::Session;
 use crate::domain::tombstone::{Age, ClaimTombstone, SessionTombstone};
-use crate::domain::{ClaimRef, Fault, LockRef, Meta, Table, Tables, record};
+use crate::domain::{ClaimRef, Fault, LockRef, Meta, Schema, SchemaRevisions, Table, Tables, record};
 use crate::limits::PAGE_ROWS_MAX;
 use crate::{ClaimId, ConfigKey, FencingToken, LogTime, NamespaceName, NodeId, Revision, SessionId};
 
@@ -68,6 +69,10 @@ pub(super) struct DecodedState {
     pub(super) account_replays: BTreeMap<Vec<u8>, AccountReplay>,
     pub(super) replay_accounts: BTreeMap<u64, SubjectPattern>,
     pub(super) namespace_bytes: BTreeMap<NamespaceName, NamespaceBytes>,
+    pub(super) notes: BTreeMap<Revision, NoteRow>,
+    pub(super) schemas: BTreeMap<NamespaceName, SchemaRevisions>,
+    /// By row key.
+    pub(super) schema_documents: BTreeMap<Vec<u8>, Schema>,
 }
 
 /// A row of claims that a session owns.
@@ -202,6 +207,13 @@ impl DecodedState {
             Table::AccountUsage => drop(self.accounts.insert(key.to_vec(), row.open()?)),
             Table::NamespaceBytes => drop(self.namespace_bytes.insert(k.last_namespace()?, row.open()?)),
             Table::AccountReplay => drop(self.account_replays.insert(key.to_vec(), row.open()?)),
+            Table::Note => {
+                let revision = k.revision()?;
+                k.end()?;
+                self.notes.insert(revision, row.open()?);
+            }
+            Table::Schemas => drop(self.schemas.insert(k.last_namespace()?, row.open()?)),
+            Table::SchemaDocument => drop(self.schema_documents.insert(key.to_vec(), row.open()?)),
             Table::ReplayAccount => {
                 let sequence = k.number()?;
                 k.end()?;

@@ -104,7 +104,7 @@ impl CheckedStore {
     }
 
     /// Replaces the rights of `name` with rules such as `read keys/a/*`.
-    fn grant(&mut self, name: &str, rules: &[&str]) {
+    pub(super) fn grant(&mut self, name: &str, rules: &[&str]) {
         let rules = rules.iter().map(|rule| {
             let (verb, rest) = rule.split_once(' ').unwrap();
             let (resource, name) = rest.split_once('/').unwrap();

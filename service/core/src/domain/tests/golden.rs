@@ -186,7 +186,12 @@ const fn command_name(command: &Command) -> &'static str {
         Command::Compact(_) => "compact",
         Command::AcquireSet(_) => "acquire-set",
         Command::Proclaim(_) => "proclaim",
-        Command::As { .. } | Command::Access(_) => LEVEL_2,
+        Command::As { .. }
+        | Command::Access(_)
+        | Command::WriteBatch(_)
+        | Command::RollbackPrefix(_)
+        | Command::SetSchema(_)
+        | Command::Annotated { .. } => LEVEL_2,
     }
 }
 
@@ -329,7 +334,7 @@ const fn outcome_name(outcome: &Outcome) -> &'static str {
             Success::SetQueued { .. } => "set-queued",
             Success::Proclaimed { .. } => "proclaimed",
             Success::Compacted { .. } => "compacted",
-            Success::AccessChanged { .. } => LEVEL_2,
+            Success::AccessChanged { .. } | Success::Batch(_) | Success::SchemaSet { .. } => LEVEL_2,
         },
         Err(rejection) => match rejection {
             Rejection::NotFounded => "not-founded",
@@ -364,7 +369,11 @@ const fn outcome_name(outcome: &Outcome) -> &'static str {
             Rejection::Denied(_)
             | Rejection::QuotaExceeded(_)
             | Rejection::InvalidAccess(_)
-            | Rejection::WouldDeadlockWithHidden { .. } => LEVEL_2,
+            | Rejection::WouldDeadlockWithHidden { .. }
+            | Rejection::BatchTooLarge(_)
+            | Rejection::PrefixChanged { .. }
+            | Rejection::TooManySchemas { .. }
+            | Rejection::NotValidated => LEVEL_2,
         },
     }
 }

@@ -2,6 +2,8 @@
 
 use super::access::{by, delete_record, put_record, subject};
 use super::golden::{hex, unhex};
+use super::prefixes::{batch, rollback};
+use super::schemas::set_schema;
 use super::{CheckedStore, create, default_ns, id, lock_ref, put, rev, scope};
 use crate::access::{
     AccessChange, Actor, Binding, Denial, InvalidAccess, Issuer, KeySet, KeySource, Kind, NamePattern, Need,
@@ -9,7 +11,10 @@ use crate::access::{
     Revocation, Role, Rule, SigningKey, Spec, Subject, SubjectPattern, Token, TokenDigest, Verb,
 };
 use crate::domain::access::usage::NamespaceBytes;
-use crate::domain::{Command, Outcome, Proposal, Rejection, StuckWait, Success, Table, record};
+use crate::domain::{
+    Annotation, BatchLimit, BatchOutcome, Command, Outcome, Proposal, Rejection, StuckWait, Success, Table,
+    WriteBatch, record,
+};
 
 const PINNED: &str = include_str!("level_2.txt");
 
@@ -69,6 +74,19 @@ fn commands() -> Vec<Command> {
     commands
 }
 
+fn config_commands() -> Vec<Command> {
+    let mut write = WriteBatch {
+        prefix: "p/".to_owned(),
+        prune: true,
+        unchanged_since: Some(rev(1)),
+        ..batch(["p/a"], "v")
+    };
+    write.changes.insert(super::config_key("p/b"), None);
+    let annotation = Annotation { message: "why".to_owned(), validated_at: Some(rev(300)) };
+    let write = Command::WriteBatch(write).annotated(annotation);
+    vec![write, rollback("p/", rev(1)), set_schema("p/", Some("{}")), set_schema("q/", None)]
+}
+
 fn outcomes() -> Vec<Outcome> {
     let subject = || subject("a");
     let needs = [
@@ -104,6 +122,30 @@ fn outcomes() -> Vec<Outcome> {
     ];
     outcomes.extend(denials.map(|denial| Err(Rejection::Denied(Box::new(denial)))));
     outcomes.extend(exceeded.map(|exceeded| Err(Rejection::QuotaExceeded(Box::new(exceeded)))));
+    let counts = BatchOutcome {
+        revision: Some(rev(300)),
+        created: 1,
+        updated: 2,
+        deleted: 3,
+        unchanged: 4,
+        skipped: 5,
+    };
+    let limits = [
+        BatchLimit::Puts,
+        BatchLimit::Deletes,
+        BatchLimit::Bytes,
+        BatchLimit::RestoredBytes,
+        BatchLimit::Scan,
+    ];
+    outcomes.extend(limits.map(|limit| Err(Rejection::BatchTooLarge(limit))));
+    outcomes.extend([
+        Ok(Success::Batch(counts)),
+        Ok(Success::SchemaSet { revision: Some(rev(300)), existed: true }),
+        Err(Rejection::PrefixChanged { key: super::config_key("k"), revision: rev(300) }),
+        Err(Rejection::TooManySchemas { max: 300 }),
+        Err(Rejection::NotValidated),
+        Err(missing(Need::Owner(default_ns())).into()),
+    ]);
     outcomes
 }
 
@@ -112,6 +154,7 @@ fn every_format_of_level_2_is_as_it_is_pinned() {
     let (mut store, mut lines) = (CheckedStore::founded(), Vec::new());
     let mut proposals: Vec<_> = commands().into_iter().map(|command| store.proposal(command, None)).collect();
     proposals.last_mut().unwrap().replay = Some(scope(9));
+    proposals.extend(config_commands().into_iter().map(|command| store.proposal(command, None)));
     store.apply_batch(&proposals);
     lines.extend(proposals.iter().map(|proposal| format!("proposal = {}", hex(&proposal.encode()))));
     lines.extend(

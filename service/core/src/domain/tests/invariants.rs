@@ -19,12 +19,13 @@ use crate::domain::holders::{Grant, Holders};
 use crate::domain::invariants::{Invariant, Violation, check};
 use crate::domain::lock::{Lock, PositionRow};
 use crate::domain::namespace::Namespace;
+use crate::domain::note::NoteRow;
 use crate::domain::session::Session;
 use crate::domain::session_claims::group_of;
 use crate::domain::tombstone::{Age, AgedItem, ClaimTombstone, SessionTombstone};
 use crate::domain::{
-    Acquire, AcquireSet, ClaimRef, Command, DeleteConfig, EndReason, IfHeld, Level, LockMode, LockRef,
-    MemoryTables, Meta, Precondition, Proclaim, PutConfig, Success, Table, key, record,
+    Acquire, AcquireSet, ChangeNote, ClaimRef, Command, DeleteConfig, EndReason, IfHeld, Level, LockMode,
+    LockRef, MemoryTables, Meta, Precondition, Proclaim, PutConfig, Success, Table, key, record,
 };
 use crate::{LockName, LogTime, NodeId};
 
@@ -313,6 +314,14 @@ fn break_one(invariant: Invariant, rows: &mut RawTables) {
             rows.delete(Table::AccountReplay, key::account_replay(&subject("u").account(), 1))
         }
         Invariant::TablesWithinLevel => rows.meta(|meta| meta.level = Level::FIRST),
+        Invariant::NoteCounted => rows.put(
+            Table::Note,
+            key::revision_prefix(rev(17)),
+            &NoteRow { note: ChangeNote::default(), versions: 2 },
+        ),
+        Invariant::SchemaIndexed => {
+            rows.put(Table::Schemas, key::namespace(&default_ns()), &BTreeMap::from([("a", rev(1))]))
+        }
     }
 }
 
@@ -340,7 +349,7 @@ fn each_broken_invariant_is_reported_and_no_other() {
 #[test]
 fn invariants_are_numbered_without_gaps() {
     let numbers: Vec<u8> = Invariant::ALL.iter().map(|invariant| invariant.number()).collect();
-    assert_eq!(numbers, (1..=44).collect::<Vec<u8>>());
+    assert_eq!(numbers, (1..=46).collect::<Vec<u8>>());
 }
 
 #[test]

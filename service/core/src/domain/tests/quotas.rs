@@ -15,12 +15,12 @@ fn quota(limits: QuotaLimits) -> Quota {
 }
 
 impl CheckedStore {
-    fn limit(&mut self, limits: QuotaLimits) {
+    pub(super) fn limit(&mut self, limits: QuotaLimits) {
         self.run(put_record("quota", Spec::Quota(quota(limits))));
     }
 
     /// Asserts that a command of `a` exceeds a quota, both in apply and in the check of a view.
-    fn exceeds(&mut self, command: Command, usage: &str) {
+    pub(super) fn exceeds(&mut self, command: Command, usage: &str) {
         let exceeded = self.view().check_quota(self.machine.policy(), &requester("a"), &command);
         let exceeded = exceeded.unwrap().expect(usage);
         assert_eq!(exceeded.to_string(), format!("the request would exceed the quota of {usage} are in use"));

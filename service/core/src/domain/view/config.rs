@@ -131,8 +131,37 @@ impl<T: Tables> View<'_, T> {
         }
     }
 
+    /// Reads a key at a revision that is not compacted. `created` is the create revision of the namespace.
+    pub(crate) fn item_at(
+        &self,
+        namespace: &NamespaceName,
+        key: &ConfigKey,
+        at: Revision,
+        created: Revision,
+    ) -> Result<Option<ConfigItem>, Fault> {
+        match self.newest_version(namespace, key, at)? {
+            Some(revision) if created <= revision => self.config_version(namespace, key, revision),
+            Some(_) | None => Ok(None),
+        }
+    }
+
+    /// Returns the next key under a prefix that has a retained version, even if the key is deleted.
+    pub(crate) fn next_versioned_key(
+        &self,
+        namespace: &NamespaceName,
+        prefix: &str,
+        after: Option<&ConfigKey>,
+    ) -> Result<Option<ConfigKey>, Fault> {
+        let mut range = KeyRange::prefix(key::text_prefix(namespace, prefix));
+        if let Some(after) = after {
+            range = range.after(key::config_version(namespace, after, Revision::new(u64::MAX)));
+        }
+        let row = record::rows(self.0, Table::ConfigVersion, &range, 1)?.pop();
+        row.map(|(row, _)| Ok(KeyReader::new(Table::ConfigVersion, &row).config()?.1)).transpose()
+    }
+
     /// The revision of the newest version of a key up to `at`, a delete included.
-    fn newest_version(
+    pub(crate) fn newest_version(
         &self,
         namespace: &NamespaceName,
         key: &ConfigKey,
@@ -150,7 +179,7 @@ impl<T: Tables> View<'_, T> {
     }
 
     /// The version of a key that was written at exactly this revision; none when that was a delete.
-    pub(super) fn config_version(
+    pub(crate) fn config_version(
         &self,
         namespace: &NamespaceName,
         key: &ConfigKey,
@@ -235,23 +264,13 @@ impl<T: Tables> View<'_, T> {
         namespace_created: Revision,
     ) -> Result<Page<ConfigEntry, ConfigKey>, Fault> {
         let limit = query.limit.clamp(1, PAGE_ROWS_MAX);
-        let mut range = KeyRange::prefix(key::text_prefix(query.namespace, query.prefix));
-        if let Some(after) = query.after {
-            range = range.after(key::config_version(query.namespace, after, Revision::new(u64::MAX)));
-        }
         let mut page = EntryPage::default();
         for _ in 0..PAGE_ROWS_MAX {
-            let Some((row_key, _)) = record::rows(self.0, Table::ConfigVersion, &range, 1)?.pop() else {
+            let after = page.passed.as_ref().or(query.after);
+            let Some(key) = self.next_versioned_key(query.namespace, query.prefix, after)? else {
                 return Ok(Page { items: page.entries, next: None });
             };
-            let (_, key) = KeyReader::new(Table::ConfigVersion, &row_key).config()?;
-            let item = match self.newest_version(query.namespace, &key, at)? {
-                Some(revision) if namespace_created <= revision => {
-                    self.config_version(query.namespace, &key, revision)?
-                }
-                Some(_) | None => None,
-            };
-            if let Some(item) = item {
+            if let Some(item) = self.item_at(query.namespace, &key, at, namespace_created)? {
                 let value_bytes = item.value.len() as u64;
                 if page.entries.len() == limit || !page.has_room(query, value_bytes) {
                     return Ok(page.continued());
@@ -278,7 +297,6 @@ impl<T: Tables> View<'_, T> {
                     managed_by,
                 });
             }
-            range = range.after(key::config_version(query.namespace, &key, Revision::new(u64::MAX)));
             page.passed = Some(key);
         }
         Ok(page.continued())

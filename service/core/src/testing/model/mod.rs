@@ -8,6 +8,7 @@ mod claims;
 mod config;
 mod deadlock;
 mod history;
+mod prefix;
 mod restore;
 mod sessions;
 mod sets;
@@ -332,7 +333,12 @@ impl Model {
             Command::Compact(compact) => Ok(self.compact(compact)),
             Command::AcquireSet(acquire) => self.acquire_set(acquire, events),
             Command::Proclaim(proclaim) => self.proclaim(proclaim, events),
-            Command::As { .. } | Command::Access(_) => panic!("the model has no access control"),
+            Command::WriteBatch(batch) => self.write_batch(batch, events),
+            Command::RollbackPrefix(rollback) => self.rollback_prefix(rollback, events),
+            Command::Annotated { annotation: _, command } => self.run(leader, command, events),
+            Command::As { .. } | Command::Access(_) | Command::SetSchema(_) => {
+                panic!("the model has no access control and no schemas")
+            }
         }
     }
 

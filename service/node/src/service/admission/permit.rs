@@ -162,13 +162,21 @@ impl Permit {
     }
 
     /// Takes the scan permit for the rest of the request, which includes rendering the result.
-    pub(in crate::service) async fn begin_scan(&self) -> Result<()> {
+    ///
+    /// # Errors
+    /// [`ServiceError::Overloaded`](crate::service::ServiceError::Overloaded) if it does not become free in time.
+    pub async fn begin_scan(&self) -> Result<()> {
         let has_permit = self.held().scan.is_some();
         if !has_permit {
             let scan = self.take_scan().await?;
             self.held().scan = Some(scan);
         }
         Ok(())
+    }
+
+    /// Returns the scan permit, so that a request with several reads does not hold it between them.
+    pub fn end_scan(&self) {
+        self.held().scan = None;
     }
 
     /// Waits for the scan permit. An account has at most one request in the node's queue, so accounts take turns.

@@ -33,7 +33,9 @@ use self::serve::Remainders;
 use crate::lock;
 use crate::service::route::{Effect, Executor};
 use crate::service::{Caller, Result, Service, ServiceError};
-use crate::service::{acquire, cluster, kv, locks, namespaces, read, report, sessions, write};
+use crate::service::{
+    acquire, browse, cluster, kv, locks, namespaces, prefix, read, report, schema, sessions, write,
+};
 
 pub(super) const NO_RESPONSE: &str = "the request was forwarded to the leader, but no response arrived";
 
@@ -110,6 +112,18 @@ operations! {
     41 => kv::ListConfig,
     42 => kv::GetHistory,
     43 => kv::ConfigVersions,
+    44 => prefix::GetPrefixHistory,
+    45 => prefix::DiffPrefix,
+    46 => schema::GetSchema,
+    47 => schema::ListSchemas,
+    60 => browse::InspectLock,
+    61 => browse::BrowseLocks,
+    62 => browse::ContendedLocks,
+    63 => browse::RecentEvents,
+    64 => browse::BrowseConfig,
+    65 => browse::BrowseSessions,
+    66 => browse::InspectSession,
+    67 => browse::ListMembers,
 }
 
 /// Succeeds if the node is a leader that serves requests.

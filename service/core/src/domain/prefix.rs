@@ -1,0 +1,386 @@
+//! Writes of many keys in one revision: a batch of puts and deletes, and the rollback of a prefix.
+//!
+//! Both are first planned without changing anything, so a rejection leaves no partial write.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::domain::config::{ConfigHead, NewValue};
+use crate::domain::entry::Entry;
+use crate::domain::key::{KeyRange, KeyReader};
+use crate::domain::{
+    ConfigItem, Fault, Guard, Outcome, Rejection, Success, Table, Tables, View, key, record,
+};
+use crate::limits::{BATCH_BYTES_MAX, BATCH_KEYS_MAX, PREFIX_SCAN_MAX, ROLLBACK_BYTES_MAX};
+use crate::{ConfigKey, NamespaceName, Revision};
+
+/// Puts and deletes keys of one namespace in one revision. A put that would change nothing is skipped.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WriteBatch {
+    /// The namespace.
+    pub namespace: NamespaceName,
+    /// The new value of each key; `None` deletes it.
+    pub changes: BTreeMap<ConfigKey, Option<BatchValue>>,
+    /// The scope of `prune` and `unchanged_since`.
+    pub prefix: String,
+    /// Whether to delete all other keys under the prefix.
+    pub prune: bool,
+    /// A condition: no key under the prefix was written or deleted after this revision.
+    pub unchanged_since: Option<Revision>,
+    /// The fence on a lock, if any.
+    pub guard: Option<Guard>,
+}
+
+/// A value in a [`WriteBatch`]. No session owns it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BatchValue {
+    /// The bytes.
+    pub value: Bytes,
+    /// Their media type.
+    pub content_type: String,
+    /// The manager of the key; empty if it has none.
+    pub managed_by: String,
+}
+
+/// Returns the keys under a prefix to their state at an earlier revision, in one new revision. Keys that have a session or
+/// a manager, now or at that revision, are left to their owners.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RollbackPrefix {
+    /// The namespace.
+    pub namespace: NamespaceName,
+    /// The key prefix; may be empty.
+    pub prefix: String,
+    /// The revision whose state is restored.
+    pub to: Revision,
+    /// A condition: no key under the prefix was written or deleted after this revision.
+    pub unchanged_since: Option<Revision>,
+    /// The fence on a lock, if any.
+    pub guard: Option<Guard>,
+}
+
+/// The result of a [`WriteBatch`] or a [`RollbackPrefix`].
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BatchOutcome {
+    /// The revision of the changes; none when nothing changed.
+    pub revision: Option<Revision>,
+    /// Keys that were created.
+    pub created: u64,
+    /// Keys that got a new version.
+    pub updated: u64,
+    /// Keys that were deleted.
+    pub deleted: u64,
+    /// Puts that were skipped because the key already had that value.
+    pub unchanged: u64,
+    /// Keys that a rollback left to their session or manager.
+    pub skipped: u64,
+}
+
+/// A limit on the work of one [`WriteBatch`] or [`RollbackPrefix`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+pub enum BatchLimit {
+    /// The number of puts.
+    #[error("one revision can write at most {BATCH_KEYS_MAX} keys; split the change, or use a longer prefix")]
+    Puts,
+    /// The number of deletes.
+    #[error(
+        "one revision can delete at most {BATCH_KEYS_MAX} keys; split the change, or use a longer prefix"
+    )]
+    Deletes,
+    /// The size of a batch.
+    #[error("the keys and values of one batch can have at most {BATCH_BYTES_MAX} bytes; split the change")]
+    Bytes,
+    /// The size of the values that a rollback reads.
+    #[error("one rollback can restore at most {ROLLBACK_BYTES_MAX} bytes; use a longer prefix")]
+    RestoredBytes,
+    /// The search for the keys that changed.
+    #[error(
+        "the prefix has more than {PREFIX_SCAN_MAX} keys, and the store has more than {PREFIX_SCAN_MAX} changes \
+         since that revision; use a longer prefix or a later revision"
+    )]
+    Scan,
+}
+
+impl WriteBatch {
+    /// Returns the puts.
+    pub fn puts(&self) -> impl Iterator<Item = (&ConfigKey, &BatchValue)> {
+        self.changes.iter().filter_map(|(key, new)| Some((key, new.as_ref()?)))
+    }
+
+    /// Returns the total size of its keys and values.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        let keys: usize = self.changes.keys().map(|key| key.as_str().len()).sum();
+        keys + self.puts().map(|(_, new)| new.value.len()).sum::<usize>()
+    }
+
+    /// Checks the limits that do not depend on the state.
+    ///
+    /// # Errors
+    /// [`Rejection::BatchTooLarge`].
+    pub fn check_size(&self) -> Result<(), Rejection> {
+        let puts = self.puts().count();
+        within(puts, BATCH_KEYS_MAX, BatchLimit::Puts)?;
+        within(self.changes.len() - puts, BATCH_KEYS_MAX, BatchLimit::Deletes)?;
+        within(self.bytes(), BATCH_BYTES_MAX, BatchLimit::Bytes)
+    }
+}
+
+const fn within(amount: usize, max: usize, limit: BatchLimit) -> Result<(), Rejection> {
+    if amount <= max { Ok(()) } else { Err(Rejection::BatchTooLarge(limit)) }
+}
+
+/// The reason why planning ends early.
+#[derive(Debug)]
+pub(crate) enum PlanError {
+    Rejected(Rejection),
+    Fault(Fault),
+}
+
+impl From<Rejection> for PlanError {
+    fn from(rejection: Rejection) -> Self {
+        Self::Rejected(rejection)
+    }
+}
+
+impl From<Fault> for PlanError {
+    fn from(fault: Fault) -> Self {
+        Self::Fault(fault)
+    }
+}
+
+/// Separates a rejection, which is an outcome, from a fault.
+pub(crate) fn split_fault<P>(planned: Result<P, PlanError>) -> Result<Result<P, Rejection>, Fault> {
+    match planned {
+        Ok(plan) => Ok(Ok(plan)),
+        Err(PlanError::Rejected(rejection)) => Ok(Err(rejection)),
+        Err(PlanError::Fault(fault)) => Err(fault),
+    }
+}
+
+/// The changes that a command makes in the current state.
+#[derive(Debug, Default)]
+pub(crate) struct WritePlan {
+    /// Each key with its head and its new value. At least one of the two exists.
+    pub(crate) changes: BTreeMap<ConfigKey, (Option<ConfigHead>, Option<BatchValue>)>,
+    counts: BatchOutcome,
+}
+
+impl WritePlan {
+    fn add(&mut self, key: ConfigKey, head: Option<ConfigHead>, new: Option<BatchValue>) {
+        match (&head, &new) {
+            (None, None) => return,
+            (None, Some(_)) => self.counts.created += 1,
+            (Some(_), Some(_)) => self.counts.updated += 1,
+            (Some(_), None) => self.counts.deleted += 1,
+        }
+        self.changes.insert(key, (head, new));
+    }
+
+    fn checked(self) -> Result<Self, PlanError> {
+        let puts = self.changes.values().filter(|(_, new)| new.is_some()).count();
+        within(puts, BATCH_KEYS_MAX, BatchLimit::Puts)?;
+        within(self.changes.len() - puts, BATCH_KEYS_MAX, BatchLimit::Deletes)?;
+        Ok(self)
+    }
+}
+
+impl ConfigItem {
+    pub(crate) const fn has_owner(&self) -> bool {
+        self.session.is_some() || !self.managed_by.is_empty()
+    }
+}
+
+impl<T: Tables> View<'_, T> {
+    pub(crate) fn plan_batch(&self, batch: &WriteBatch) -> Result<WritePlan, PlanError> {
+        let WriteBatch { namespace, changes, prefix, prune, unchanged_since, guard: _ } = batch;
+        batch.check_size()?;
+        self.check_unchanged(namespace, prefix, *unchanged_since)?;
+        let mut plan = WritePlan::default();
+        if *prune {
+            let range = KeyRange::prefix(key::text_prefix(namespace, prefix));
+            // With this many rows, the deletes exceed their limit even if the batch names all of its keys among them.
+            let rows_max = changes.len() + BATCH_KEYS_MAX + 1;
+            for (row, value) in record::rows(self.tables(), Table::ConfigHead, &range, rows_max)? {
+                let (_, key) = KeyReader::new(Table::ConfigHead, &row).last_config()?;
+                if !changes.contains_key(&key) {
+                    plan.add(key, Some(record::open(Table::ConfigHead, &row, &value)?), None);
+                }
+            }
+        }
+        for (key, new) in changes {
+            let head = self.head(namespace, key)?;
+            self.plan_change(&mut plan, namespace, key.clone(), head, new.clone())?;
+        }
+        plan.checked()
+    }
+
+    pub(crate) fn plan_rollback(&self, rollback: &RollbackPrefix) -> Result<WritePlan, PlanError> {
+        let RollbackPrefix { namespace, prefix, to: _, unchanged_since, guard: _ } = rollback;
+        self.check_unchanged(namespace, prefix, *unchanged_since)?;
+        let mut plan = WritePlan::default();
+        for (key, old) in self.rollback_items(rollback)? {
+            let head = self.head(namespace, &key)?;
+            let has_owner = |head: &ConfigHead| head.session.is_some() || !head.managed_by.is_empty();
+            if head.as_ref().is_some_and(has_owner) || old.as_ref().is_some_and(ConfigItem::has_owner) {
+                plan.counts.skipped += 1;
+                continue;
+            }
+            let new = old.map(|ConfigItem { value, content_type, managed_by, .. }| BatchValue {
+                value,
+                content_type,
+                managed_by,
+            });
+            self.plan_change(&mut plan, namespace, key, head, new)?;
+        }
+        plan.checked()
+    }
+
+    /// Returns the keys under the prefix that changed after the rollback's revision, with their items at that revision.
+    pub(crate) fn rollback_items(
+        &self,
+        rollback: &RollbackPrefix,
+    ) -> Result<Vec<(ConfigKey, Option<ConfigItem>)>, PlanError> {
+        let RollbackPrefix { namespace, prefix, to, .. } = rollback;
+        let created = self.namespace(namespace)?.ok_or(Rejection::NamespaceNotFound)?.create_revision;
+        let (mut items, mut bytes) = (Vec::new(), 0);
+        for key in self.changed_keys(namespace, prefix, *to)? {
+            let old = self.item_at(namespace, &key, *to, created)?;
+            bytes += old.as_ref().map_or(0, |old| key.as_str().len() + old.value.len());
+            within(bytes, ROLLBACK_BYTES_MAX, BatchLimit::RestoredBytes)?;
+            items.push((key, old));
+        }
+        Ok(items)
+    }
+
+    fn head(&self, namespace: &NamespaceName, key: &ConfigKey) -> Result<Option<ConfigHead>, Fault> {
+        record::read(self.tables(), Table::ConfigHead, &key::config(namespace, key))
+    }
+
+    /// Adds a put or delete to the plan, unless it would change nothing.
+    fn plan_change(
+        &self,
+        plan: &mut WritePlan,
+        namespace: &NamespaceName,
+        key: ConfigKey,
+        head: Option<ConfigHead>,
+        new: Option<BatchValue>,
+    ) -> Result<(), Fault> {
+        if let (Some(head), Some(new)) = (&head, &new)
+            && (head.value_bytes, &head.content_type) == (new.value.len() as u64, &new.content_type)
+            && (&head.session, &head.managed_by) == (&None, &new.managed_by)
+            && self
+                .config_version(namespace, &key, head.mod_revision)?
+                .is_some_and(|old| old.value == new.value)
+        {
+            plan.counts.unchanged += 1;
+        } else {
+            plan.add(key, head, new);
+        }
+        Ok(())
+    }
+
+    fn check_unchanged(
+        &self,
+        namespace: &NamespaceName,
+        prefix: &str,
+        since: Option<Revision>,
+    ) -> Result<(), PlanError> {
+        let Some(since) = since else { return Ok(()) };
+        let Some(key) = self.changed_keys(namespace, prefix, since)?.pop_first() else { return Ok(()) };
+        let revision = self.newest_version(namespace, &key, Revision::MAX)?.unwrap_or_default();
+        Err(Rejection::PrefixChanged { key, revision }.into())
+    }
+
+    /// Returns the keys under a prefix that were written or deleted after a revision that is not compacted. It scans the
+    /// store's changes since then, or else the keys of the prefix, and gives up if there are too many of both.
+    fn changed_keys(
+        &self,
+        namespace: &NamespaceName,
+        prefix: &str,
+        since: Revision,
+    ) -> Result<BTreeSet<ConfigKey>, PlanError> {
+        let mut changed = BTreeSet::new();
+        let range =
+            KeyRange::at_or_after(key::revision_prefix(Revision::new(since.as_u64().saturating_add(1))));
+        let rows = record::rows(self.tables(), Table::ConfigChange, &range, PREFIX_SCAN_MAX + 1)?;
+        if rows.len() <= PREFIX_SCAN_MAX {
+            for (row, _) in rows {
+                let mut reader = KeyReader::new(Table::ConfigChange, &row);
+                reader.revision()?;
+                let (of, key) = reader.last_config()?;
+                if of == *namespace && key.as_str().starts_with(prefix) {
+                    changed.insert(key);
+                }
+            }
+            return Ok(changed);
+        }
+        let mut last = None;
+        for _ in 0..=PREFIX_SCAN_MAX {
+            let Some(key) = self.next_versioned_key(namespace, prefix, last.as_ref())? else {
+                return Ok(changed);
+            };
+            if Some(since) < self.newest_version(namespace, &key, Revision::MAX)? {
+                changed.insert(key.clone());
+            }
+            last = Some(key);
+        }
+        Err(Rejection::BatchTooLarge(BatchLimit::Scan).into())
+    }
+}
+
+impl<T: Tables> Entry<'_, '_, T> {
+    pub(crate) fn write_batch(&mut self, batch: &WriteBatch) -> Result<Outcome, Fault> {
+        let WriteBatch { namespace, guard, unchanged_since, .. } = batch;
+        if let Some(rejection) = self.refuse_prefix_write(namespace, guard.as_ref(), &[*unchanged_since])? {
+            return Ok(Err(rejection));
+        }
+        let plan = split_fault(View::new(&*self.rows).plan_batch(batch))?;
+        plan.map_or_else(|rejection| Ok(Err(rejection)), |plan| self.execute_plan(namespace, plan))
+    }
+
+    pub(crate) fn rollback_prefix(&mut self, rollback: &RollbackPrefix) -> Result<Outcome, Fault> {
+        let RollbackPrefix { namespace, guard, unchanged_since, to, prefix: _ } = rollback;
+        let revisions = [Some(*to), *unchanged_since];
+        if let Some(rejection) = self.refuse_prefix_write(namespace, guard.as_ref(), &revisions)? {
+            return Ok(Err(rejection));
+        }
+        let plan = split_fault(View::new(&*self.rows).plan_rollback(rollback))?;
+        plan.map_or_else(|rejection| Ok(Err(rejection)), |plan| self.execute_plan(namespace, plan))
+    }
+
+    /// Checks the namespace, then the guard, and then that the history is complete from each of the revisions on.
+    fn refuse_prefix_write(
+        &self,
+        namespace: &NamespaceName,
+        guard: Option<&Guard>,
+        revisions: &[Option<Revision>],
+    ) -> Result<Option<Rejection>, Fault> {
+        if self.namespace(namespace)?.is_none() {
+            return Ok(Some(Rejection::NamespaceNotFound));
+        }
+        let incomplete = || revisions.iter().flatten().find_map(|at| self.meta.check_complete(*at).err());
+        Ok(self.refuse_guard(namespace, guard)?.or_else(incomplete))
+    }
+
+    fn execute_plan(&mut self, namespace: &NamespaceName, plan: WritePlan) -> Result<Outcome, Fault> {
+        let WritePlan { changes, mut counts } = plan;
+        for (key, change) in changes {
+            let revision = *counts.revision.get_or_insert_with(|| self.take_revision());
+            match change {
+                (head, Some(BatchValue { value, content_type, managed_by })) => {
+                    let (value, content_type, managed_by) = (&value, &*content_type, &*managed_by);
+                    let new = NewValue { value, content_type, session: None, managed_by };
+                    self.write_value(namespace, &key, head, &new, revision)?;
+                }
+                (Some(head), None) => {
+                    self.change_owner(namespace, &key, head.session.as_ref(), None)?;
+                    self.remove_value(namespace, &key, &head, revision, false)?;
+                }
+                (None, None) => {}
+            }
+        }
+        Ok(Ok(Success::Batch(counts)))
+    }
+}

@@ -1,0 +1,153 @@
+//! Reads of the history of a key prefix: its revisions, and the difference between two of them.
+
+use std::ops::Bound;
+
+use serde::{Deserialize, Serialize};
+
+use super::{ConfigItem, Page, View};
+use crate::domain::compaction::Superseded;
+use crate::domain::config::ConfigVersion;
+use crate::domain::key::KeyReader;
+use crate::domain::{ChangeNote, Fault, Table, Tables, key, record};
+use crate::limits::{PAGE_ROWS_MAX, PAGE_VALUE_BYTES_MAX, PREFIX_SCAN_MAX};
+use crate::{ConfigKey, LogTime, NamespaceName, Revision};
+
+/// A revision that changed keys under a prefix. The counts cover only those keys.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PrefixRevision {
+    /// The revision.
+    pub revision: Revision,
+    /// How long ago, in replicated milliseconds.
+    pub age_ms: u64,
+    /// Keys that it created.
+    pub created: u64,
+    /// Keys that it gave a new version.
+    pub updated: u64,
+    /// Keys that it deleted.
+    pub deleted: u64,
+    /// The first of these keys.
+    pub first_key: ConfigKey,
+    /// Its caller and message.
+    pub note: ChangeNote,
+}
+
+/// A key whose value or media type differs between two revisions.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyDiff {
+    /// The key.
+    pub key: ConfigKey,
+    /// Its item at the first revision, if it existed.
+    pub from: Option<ConfigItem>,
+    /// Its item at the second revision, if it existed.
+    pub to: Option<ConfigItem>,
+}
+
+impl<T: Tables> View<'_, T> {
+    /// Lists the keys under a prefix that differ between two revisions, neither of which may be below the store's
+    /// `compacted_revision`. A page ends early if it has read too many keys or bytes.
+    ///
+    /// # Errors
+    /// As [`View::meta`].
+    pub fn config_diff(
+        &self,
+        namespace: &NamespaceName,
+        prefix: &str,
+        [from, to]: [Revision; 2],
+        after: Option<&ConfigKey>,
+        limit: usize,
+    ) -> Result<Page<KeyDiff, ConfigKey>, Fault> {
+        let Some(created) = self.namespace(namespace)?.map(|namespace| namespace.create_revision) else {
+            return Ok(Page { items: Vec::new(), next: None });
+        };
+        let (mut items, mut last, mut bytes) = (Vec::new(), after.cloned(), 0);
+        for scanned in 0.. {
+            let Some(key) = self.next_versioned_key(namespace, prefix, last.as_ref())? else { break };
+            if scanned == PAGE_ROWS_MAX || items.len() == limit.max(1) || PAGE_VALUE_BYTES_MAX / 2 < bytes {
+                return Ok(Page { items, next: last });
+            }
+            if self.newest_version(namespace, &key, from.max(to))? > Some(from.min(to)) {
+                let [from, to] = [
+                    self.item_at(namespace, &key, from, created)?,
+                    self.item_at(namespace, &key, to, created)?,
+                ];
+                bytes += from.iter().chain(&to).map(|item| item.value.len()).sum::<usize>();
+                if from.as_ref().map(content) != to.as_ref().map(content) {
+                    items.push(KeyDiff { key: key.clone(), from, to });
+                }
+            }
+            last = Some(key);
+        }
+        Ok(Page { items, next: None })
+    }
+
+    /// Lists the revisions that changed keys under a prefix, the newest first, down to the store's `compacted_revision`.
+    /// A page ends early if it has scanned too many changes, including those of other keys.
+    ///
+    /// # Errors
+    /// As [`View::meta`].
+    pub fn prefix_history(
+        &self,
+        namespace: &NamespaceName,
+        prefix: &str,
+        before: Option<Revision>,
+        limit: usize,
+    ) -> Result<Page<PrefixRevision, Revision>, Fault> {
+        let mut items: Vec<PrefixRevision> = Vec::new();
+        let Some(created) = self.namespace(namespace)?.map(|namespace| namespace.create_revision) else {
+            return Ok(Page { items, next: None });
+        };
+        let meta = self.meta()?;
+        let start = key::revision_prefix(meta.compacted_revision.max(created).next());
+        let mut end = key::revision_prefix(before.unwrap_or(meta.revision.next()));
+        let (mut scanned, mut last) = (0, None);
+        loop {
+            let (from, to) = (Bound::Included(&*start), Bound::Excluded(&*end));
+            let rows = self.0.range_back(Table::ConfigChange, from, to, PAGE_ROWS_MAX)?;
+            if rows.is_empty() {
+                return Ok(Page { items, next: None });
+            }
+            for (row, _) in rows {
+                let mut reader = KeyReader::new(Table::ConfigChange, &row);
+                let (revision, (of, key)) = (reader.revision()?, reader.last_config()?);
+                let is_full = items.len() == limit.clamp(1, PAGE_ROWS_MAX) || PREFIX_SCAN_MAX <= scanned;
+                if is_full && last != Some(revision) {
+                    return Ok(Page { items, next: last });
+                }
+                (scanned, last) = (scanned + 1, Some(revision));
+                if of == *namespace && key.as_str().starts_with(prefix) {
+                    let mut item = match items.pop_if(|item| item.revision == revision) {
+                        Some(item) => PrefixRevision { first_key: key, ..item },
+                        None => self.prefix_revision(namespace, key, revision, meta.time)?,
+                    };
+                    match record::read::<Superseded>(self.0, Table::Superseded, &row)? {
+                        None => item.created += 1,
+                        Some(Superseded { by_delete: false, .. }) => item.updated += 1,
+                        Some(Superseded { by_delete: true, .. }) => item.deleted += 1,
+                    }
+                    items.push(item);
+                }
+                end = row;
+            }
+        }
+    }
+
+    /// Returns a revision that changed a key, without counts.
+    fn prefix_revision(
+        &self,
+        namespace: &NamespaceName,
+        key: ConfigKey,
+        revision: Revision,
+        now: LogTime,
+    ) -> Result<PrefixRevision, Fault> {
+        let row = key::config_version(namespace, &key, revision);
+        let missing = || Fault::damaged(Table::ConfigVersion, &row, "the config version is missing");
+        let (ConfigVersion::Put { time, .. } | ConfigVersion::Deleted { time, .. }) =
+            record::read(self.0, Table::ConfigVersion, &row)?.ok_or_else(missing)?;
+        let (age_ms, note) = (now.ms_since(time), self.change_note(revision)?.unwrap_or_default());
+        Ok(PrefixRevision { revision, age_ms, created: 0, updated: 0, deleted: 0, first_key: key, note })
+    }
+}
+
+fn content(item: &ConfigItem) -> (&[u8], &str) {
+    (&item.value, &item.content_type)
+}
