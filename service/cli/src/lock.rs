@@ -1,4 +1,4 @@
-//! `holdfast lock`: runs a command under a lock, shows holders and waiters, and force-releases a lock.
+//! `holdfast lock`: holds a lock for a command or across commands, shows holders and waiters, and force-releases a lock.
 
 use std::process::ExitCode;
 
@@ -11,6 +11,7 @@ use holdfast_api::locks::{
 use holdfast_api::query::ReadQuery;
 use holdfast_runtime::exit::Fatal;
 
+use crate::lock_run::steps::{self, AcquireArgs, HandleArgs};
 use crate::lock_run::{self, RunArgs, ShareArgs};
 use crate::target::ClientTarget;
 use crate::{names, output, pages};
@@ -98,6 +99,49 @@ enum Command {
         #[arg(value_name = "NAME", value_parser = names::lock)]
         name: String,
     },
+    /// Acquire a lock and leave it held, for the later steps of a script or CI job
+    ///
+    /// Prints two lines that a shell can source and that CI systems accept as an env file:
+    ///   HOLDFAST_LOCK_HANDLE=…    the argument of `lock renew` and `lock release`
+    ///   HOLDFAST_FENCING_TOKEN=…  the fencing token of this grant
+    /// With -o json or yaml, the fields are handle and fencing_token.
+    ///
+    /// Nothing renews the lock between steps, and nothing stops a step when the lock is lost.
+    /// Choose a --ttl longer than the longest step, and run `lock renew` between steps. For a
+    /// single command, `lock run` is safer.
+    ///
+    /// If the command fails or is interrupted, it withdraws its claim. After SIGKILL, or if the
+    /// cluster is unreachable, the claim ends within --ttl.
+    #[command(
+        verbatim_doc_comment,
+        after_long_help = steps::notes(
+            "  holdfast lock acquire deploy --ttl 15m --wait 1h > lock.env
+  holdfast lock acquire deploy --label \"$GITHUB_RUN_ID\" >> \"$GITHUB_ENV\"
+  holdfast lock acquire test-rigs --of 4 -o json > lock.json"
+        )
+    )]
+    Acquire(AcquireArgs),
+    /// Restart the TTL of a lock from `lock acquire`, or fail if it was lost
+    ///
+    /// On success, the lock is held for one TTL from the start of this command, unless it is
+    /// force-released. A lost lock is never acquired again.
+    #[command(
+        verbatim_doc_comment,
+        after_long_help = steps::notes(
+            "  . ./lock.env && holdfast lock renew \"$HOLDFAST_LOCK_HANDLE\" && ./deploy
+  holdfast lock renew \"$(jq -r .handle lock.json)\""
+        )
+    )]
+    Renew(HandleArgs),
+    /// Release a lock from `lock acquire`
+    ///
+    /// Also succeeds if the lock was already released or lost, and never affects a later
+    /// holder. To check that the lock was held to the end, run `lock renew` first.
+    #[command(
+        verbatim_doc_comment,
+        after_long_help = steps::notes("  . ./lock.env && holdfast lock release \"$HOLDFAST_LOCK_HANDLE\"")
+    )]
+    Release(HandleArgs),
     /// Release a lock without its holder's consent
     ///
     /// The holder may believe that it still holds the lock until its next request. Only
@@ -132,6 +176,9 @@ enum Command {
 pub async fn run(args: LockArgs, target: &ClientTarget) -> Result<ExitCode, Fatal> {
     match args.command {
         Command::Run { args, share } => return lock_run::run(args, share, ContestKind::Lock, target).await,
+        Command::Acquire(args) => return steps::acquire(args, target).await,
+        Command::Renew(args) => return Ok(steps::renew(args, target).await),
+        Command::Release(args) => return Ok(steps::end(args, target).await),
         Command::List { prefix } => list(target, prefix).await?,
         Command::Get { name } => get(target, &name).await?,
         Command::ForceRelease { name, token, reason } => force_release(target, &name, token, reason).await?,

@@ -25,7 +25,7 @@ async fn a_lock_is_held_between_steps_until_it_is_released_or_lost() -> Result<(
     let (first, token) = acquire(&shell, &["--label", "first"])?;
     assert_eq!(lock()?["holders"][0]["fencing_token"].to_string(), token);
     let from_variable = shell.clone().with_env("HOLDFAST_LOCK_HANDLE", &format!("{first}\r"));
-    assert_eq!(from_variable.text(&["lock", "renew"])?, "renewed lock job for 10m\n");
+    assert_eq!(from_variable.text(&["lock", "renew"])?, "renewed lock job for 10m0s\n");
     for wait in ["0", "50ms"] {
         let message = shell.refusal(120, &["lock", "acquire", "job", "--wait", wait])?;
         ensure!(message.contains("held by first") && !message.contains("did not run"), "{message}");

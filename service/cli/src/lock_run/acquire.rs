@@ -17,7 +17,7 @@ use crate::lock_run::waiting::{WaitProgress, held_by};
 use crate::lock_run::{LockRun, RunError, RunExit, WaitLimit, brief, notify, terminal};
 
 /// The default timeout of a call, after which the cluster counts as unreachable. It allows for two elections.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The longest wait of one request. The next request keeps the position in the queue.
 const REQUEST_WAIT_MAX: Duration = Duration::from_secs(60);
 /// The time by which the response to a waiting request may exceed its wait.
@@ -84,8 +84,7 @@ async fn termination_signal(signals: &mut Signals) -> ForwardedSignal {
 }
 
 fn signalled(run: &LockRun<'_>, signal: ForwardedSignal) -> RunError {
-    let reason =
-        format!("interrupted by a signal before {} was granted; the command did not run", run.what());
+    let reason = format!("interrupted by a signal before {} was granted{}", run.what(), run.not_run());
     RunError::new(RunExit::Signalled(signal), reason)
 }
 
@@ -95,7 +94,7 @@ fn request_failed(run: &LockRun<'_>, error: &ClientError) -> RunError {
     RunError::new(exit_of(error), reason)
 }
 
-fn exit_of(error: &ClientError) -> RunExit {
+pub(super) fn exit_of(error: &ClientError) -> RunExit {
     match error {
         ClientError::Problem(problem) => exit_of_code(problem.code()),
         ClientError::OutcomeUnknown { .. }
@@ -211,7 +210,7 @@ impl Contender<'_> {
         let what = self.run.what();
         RunError::new(
             RunExit::NotAcquired,
-            format!("{what} is {}; the command did not run", held_by(holders, problem.delay_remaining_ms)),
+            format!("{what} is {}{}", held_by(holders, problem.delay_remaining_ms), self.run.not_run()),
         )
     }
 
@@ -303,14 +302,15 @@ impl Contender<'_> {
         match lost {
             Lost::SessionEnded | Lost::ClaimEnded => RunError::new(
                 RunExit::NotAcquired,
-                format!("the session was ended while waiting for {what}; the command did not run"),
+                format!("the session was ended while waiting for {what}{}", self.run.not_run()),
             ),
             Lost::LeaseRanOut | Lost::GivenUp => RunError::new(
                 RunExit::Unreachable,
                 format!(
-                    "no response from the cluster for {} while waiting for {what}; the command did not \
-                     run\n  next:  `holdfast cluster status` shows whether the cluster has a quorum",
-                    brief(self.run.timing.ttl())
+                    "no response from the cluster for {} while waiting for {what}{}\n  next:  `holdfast \
+                     cluster status` shows whether the cluster has a quorum",
+                    brief(self.run.timing.ttl()),
+                    self.run.not_run()
                 ),
             ),
         }
@@ -323,8 +323,9 @@ impl Contender<'_> {
         };
         let what = self.run.what();
         let reason = format!(
-            "{what} was not granted within {wait}: {}; the command did not run\n  next:  increase --wait; {}",
+            "{what} was not granted within {wait}: {}{}\n  next:  increase --wait; {}",
             progress.last_status(),
+            self.run.not_run(),
             self.run.holder_advice()
         );
         RunError::new(RunExit::NotAcquired, reason)

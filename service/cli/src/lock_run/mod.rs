@@ -18,6 +18,7 @@ mod guard;
 mod hold;
 mod reexec;
 mod signals;
+pub(crate) mod steps;
 mod terminal;
 mod timing;
 mod waiting;
@@ -93,7 +94,7 @@ pub struct RunArgs {
     command: Vec<OsString>,
 }
 
-/// How `lock run` shares its lock.
+/// The mode of a lock.
 #[derive(Debug, Default, Args)]
 pub struct ShareArgs {
     /// Acquire in shared mode: alongside other shared holders, never alongside an exclusive one
@@ -214,6 +215,7 @@ struct LockRun<'a> {
     keep_daemons: bool,
     label: Option<String>,
     share: ShareArgs,
+    /// Empty for `lock acquire`.
     command: Vec<OsString>,
 }
 
@@ -221,6 +223,11 @@ impl LockRun<'_> {
     /// Returns advice on how to find the current holder.
     fn holder_advice(&self) -> String {
         format!("`{} {}` shows the current holder", status_command(self.kind), self.name)
+    }
+
+    /// Returns the end of the message of a failed acquire.
+    fn not_run(&self) -> &'static str {
+        if self.command.is_empty() { "" } else { "; the command did not run" }
     }
 
     /// Names the lock or election, for messages.
@@ -243,14 +250,20 @@ pub async fn run(
     let timing =
         Timing::new(ttl, kill_after).map_err(|error| Fatal::new(ExitReason::Usage, error.to_string()))?;
     let run = LockRun { target, kind, name, timing, wait, keep_daemons, label, share, command };
-    let code = match Box::pin(execute(&run)).await {
-        Ok(code) => code,
-        Err(failure) => {
-            notify(&failure.reason);
-            failure.exit.code()
-        }
-    };
-    Ok(ExitCode::from(code))
+    Ok(exit_code(Box::pin(execute(&run)).await))
+}
+
+/// Returns the exit code, after printing any error.
+fn exit_code(outcome: Result<u8, RunError>) -> ExitCode {
+    ExitCode::from(outcome.unwrap_or_else(|failure| {
+        notify(&failure.reason);
+        failure.exit.code()
+    }))
+}
+
+fn catch_signals() -> Result<Signals, RunError> {
+    Signals::catch()
+        .map_err(|error| RunError::new(RunExit::Failed, format!("cannot install signal handlers: {error}")))
 }
 
 /// Prints a message to standard error, with a prefix that sets it apart from the command's output.
@@ -259,9 +272,7 @@ fn notify(text: &str) {
 }
 
 async fn execute(run: &LockRun<'_>) -> Result<u8, RunError> {
-    let mut signals = Signals::catch().map_err(|error| {
-        RunError::new(RunExit::Failed, format!("cannot install signal handlers: {error}"))
-    })?;
+    let mut signals = catch_signals()?;
     let (session, guard) = Box::pin(acquire::acquire(run, &mut signals)).await?;
     let held = LockHolder { run, guard: &guard, session: session.id() };
     let end = Box::pin(held.run_command(&mut signals)).await;
