@@ -140,7 +140,7 @@ func classify(r *response) outcome {
 		p.Retryable = p.Retryable && (p.Replayable == nil || *p.Replayable)
 		o.retry = p.Retryable
 	default:
-		o.retry = p.Retryable && (r.status == http.StatusTooManyRequests || r.status >= 500)
+		o.retry = p.Retryable && (r.status == http.StatusTooManyRequests || r.status >= 500 && r.status != http.StatusInsufficientStorage)
 	}
 	return o
 }

@@ -89,8 +89,11 @@ func ContentType(mediaType string) WriteOption { return header("Content-Type", m
 
 // Ephemeral makes a put create a key that is deleted when the session ends.
 func Ephemeral(session *Session) WriteOption {
-	return func(r *request) { r.query = url.Values{"session": {session.id}} }
+	return func(r *request) { r.query.Set("session", session.id) }
 }
+
+// Message records a text with the change, which the key's history shows.
+func Message(text string) WriteOption { return func(r *request) { r.query.Set("message", text) } }
 
 // IdempotencyKey replaces the random key of a write. A call with the same key returns the first result and
 // has no second effect, so it is the safe way to retry after [ErrOutcomeUnknown].
@@ -107,7 +110,7 @@ func header(name, value string) WriteOption {
 
 func write(method, path string, body []byte, options []WriteOption) request {
 	// An attempt that timed out may still be reading the body after the call has returned.
-	r := request{method: method, path: path, body: bytes.Clone(body), header: map[string]string{}}
+	r := request{method: method, path: path, body: bytes.Clone(body), query: url.Values{}, header: map[string]string{}}
 	for _, option := range options {
 		option(&r)
 	}
@@ -175,7 +178,7 @@ func (c *Client) Put(ctx context.Context, key string, value []byte, options ...W
 // Delete deletes a key. A key that does not exist is not an error.
 func (c *Client) Delete(ctx context.Context, key string, options ...WriteOption) error {
 	r := write(http.MethodDelete, c.keyPath(key), nil, options)
-	if r.query != nil {
+	if r.query.Has("session") {
 		return invalid("Ephemeral applies only to a put")
 	}
 	_, err := c.call(ctx, r)

@@ -93,3 +93,18 @@ func TestAWatchDeliversChangesAndResumesFromAPosition(t *testing.T) {
 	_, err, _ := next()
 	wantError(t, err, context.Canceled)
 }
+
+func TestAWatchOfOneKeyAndTheMessageOfAWrite(t *testing.T) {
+	ctx, client := onNode(t)
+	first := must(client.Put(ctx, "exact/longer", nil))
+	must(client.Put(ctx, "exact", nil, Message("größe & more")))
+	for event, err := range client.WatchKey(ctx, "exact", WatchOptions{FromRevision: first}) {
+		check(err)
+		wantText(t, event.Changes[0].Key, "exact")
+		break
+	}
+	var history struct{ Versions []struct{ Message string } }
+	check(must(client.call(ctx, read(client.path("history", "exact"), nil))).decode(&history))
+	wantText(t, history.Versions, "[{größe & more}]")
+	wantError(t, errorOf(client.Txn(ctx, Txn{Then: []Op{OpPut("k", nil, Message("m"))}})), ErrInvalid)
+}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
+	"encoding/binary"
 	"fmt"
 	"io"
 	"net"
@@ -12,6 +13,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync/atomic"
+	"unicode/utf16"
 )
 
 const fileBytesMax = 4 << 20
@@ -120,7 +122,7 @@ func readEntry(path string) (string, error) {
 	text, err := readFile(path)
 	entry := firstEntry(string(text))
 	if err == nil && (entry == "" || !isHeaderText(entry)) {
-		err = fmt.Errorf("%s is empty, or is not UTF-8 text", path)
+		err = fmt.Errorf("%s is empty, or is not text", path)
 	}
 	return entry, err
 }
@@ -135,7 +137,7 @@ func firstEntry(text string) string {
 	return ""
 }
 
-// readFile returns the contents of a small file, without a byte order mark.
+// readFile returns the contents of a small text file as UTF-8 with LF line ends, without a byte order mark.
 func readFile(path string) ([]byte, error) {
 	file, err := os.Open(path)
 	if err != nil {
@@ -146,7 +148,16 @@ func readFile(path string) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", path, err)
 	}
-	return []byte(strings.TrimPrefix(string(data), "\ufeff")), nil
+	for _, order := range []binary.ByteOrder{binary.LittleEndian, binary.BigEndian} {
+		if len(data) >= 2 && order.Uint16(data) == 0xfeff {
+			units := make([]uint16, len(data)/2)
+			for i := range units {
+				units[i] = order.Uint16(data[2*i:])
+			}
+			data = []byte(string(utf16.Decode(units)))
+		}
+	}
+	return []byte(strings.NewReplacer("\ufeff", "", "\r\n", "\n", "\r", "\n").Replace(string(data))), nil
 }
 
 func readAtMost(reader io.Reader, limit int) ([]byte, error) {

@@ -66,7 +66,7 @@ func TestRotatedFilesTakeEffect(t *testing.T) {
 	}
 	writeFile(dir, "ca", identity)
 	wantCredentials(t, client, "Bearer one")
-	writeFile(dir, "token", "two")
+	writeFile(dir, "token", "\xff\xfet\x00w\x00o\x00")
 	wantCredentials(t, client, "Bearer two")
 	writeFile(dir, "token", "")
 	writeFile(dir, "ca", "damaged")

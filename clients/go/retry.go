@@ -150,10 +150,7 @@ func (t *transport) next(endpoint int) int { return (endpoint + 1) % len(t.endpo
 
 // settledCodes are the rejections that hold for every attempt with the same idempotency key. Any other may
 // have been made without a look at the idempotency record.
-var settledCodes = []Code{
-	ErrRevisionMismatch, ErrStaleToken, "session-not-found", "session-expired", "namespace-not-found",
-	"invalid-name", "invalid-field", "invalid-header", "too-large", "out-of-range",
-}
+var settledCodes = []Code{ErrRevisionMismatch, ErrStaleToken, "session-not-found", "session-expired"}
 
 // rejected makes a final error describe all attempts of the call.
 func (r *request) rejected(err *Error, uncertain bool) *Error {

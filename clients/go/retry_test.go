@@ -36,6 +36,8 @@ func TestAWriteReportsTheOutcomeOfAllItsAttempts(t *testing.T) {
 		"denied":              {steps{noLeader, forbidden}, ErrForbidden, AppliedNo},
 		"denied after a loss": {steps{dropConnection, noLeader, forbidden}, ErrForbidden, AppliedUnknown},
 		"replayed rejection":  {steps{dropConnection, reject(412, "revision-mismatch", "no", false)}, ErrRevisionMismatch, AppliedNo},
+		"invalid on a retry":  {steps{dropConnection, reject(400, "invalid-field", "no", false)}, Code("invalid-field"), AppliedUnknown},
+		"full disk":           {steps{reject(507, "disk-reserve", "no", true)}, Code("disk-reserve"), AppliedNo},
 		"redirect":            {steps{foreign(307)}, ErrProtocol, AppliedUnknown},
 		"no revision":         {steps{foreign(200)}, ErrProtocol, AppliedYes},
 	} {

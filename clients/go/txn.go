@@ -3,6 +3,7 @@ package holdfast
 import (
 	"context"
 	"net/http"
+	"net/url"
 	"unicode/utf8"
 )
 
@@ -51,18 +52,19 @@ type Op struct {
 
 // OpPut writes a key. It takes the options [ContentType] and [Ephemeral].
 func OpPut(key string, value []byte, options ...WriteOption) Op {
-	r := request{header: map[string]string{}}
+	r := request{query: url.Values{}, header: map[string]string{}}
 	for _, option := range options {
 		option(&r)
 	}
 	op := Op{"put", withValue(map[string]any{"key": key}, value), r.err}
-	if r.query != nil {
+	if r.query.Has("session") {
 		op.fields["session"] = r.query.Get("session")
 	}
-	for name, value := range r.header {
-		if op.fields["content_type"] = value; name != "Content-Type" {
-			op.err = invalid("OpPut takes only the options ContentType and Ephemeral")
-		}
+	if value, ok := r.header["Content-Type"]; ok {
+		op.fields["content_type"] = value
+	}
+	if delete(r.header, "Content-Type"); len(r.header) > 0 || r.query.Has("message") {
+		op.err = invalid("OpPut takes only the options ContentType and Ephemeral")
 	}
 	return op
 }
@@ -83,14 +85,15 @@ type TxnResult struct {
 	Items map[string]Item
 }
 
-// Txn runs a transaction. A false condition is not an error. It takes the options [Fenced] and [IdempotencyKey].
+// Txn runs a transaction. A false condition is not an error. It takes the options [Fenced], [Message] and
+// [IdempotencyKey].
 func (c *Client) Txn(ctx context.Context, txn Txn, options ...WriteOption) (TxnResult, error) {
 	body, err := txn.encode()
 	if err != nil {
 		return TxnResult{}, err
 	}
 	r := write(http.MethodPost, c.path("txn"), body, append([]WriteOption{ContentType("application/json")}, options...))
-	if r.query != nil {
+	if r.query.Has("session") {
 		return TxnResult{}, invalid("Ephemeral applies only to a put")
 	}
 	reply, err := c.call(ctx, r)

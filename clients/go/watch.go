@@ -50,8 +50,17 @@ type Change struct {
 // The sequence ends only with an error, which is that of ctx when ctx is done. After [ErrCompacted] or
 // [ErrHistoryChanged], discard what you derived from it and watch again with InitialState.
 func (c *Client) Watch(ctx context.Context, prefix string, options WatchOptions) iter.Seq2[Event, error] {
+	return c.watchConfig(ctx, "prefix", prefix, options)
+}
+
+// WatchKey works like [Client.Watch], for exactly one key.
+func (c *Client) WatchKey(ctx context.Context, key string, options WatchOptions) iter.Seq2[Event, error] {
+	return c.watchConfig(ctx, "key", key, options)
+}
+
+func (c *Client) watchConfig(ctx context.Context, parameter, subject string, options WatchOptions) iter.Seq2[Event, error] {
 	return func(yield func(Event, error) bool) {
-		w := watch{Client: c, WatchOptions: options, path: c.path("watch"), prefix: prefix}
+		w := watch{Client: c, WatchOptions: options, path: c.path("watch"), parameter: parameter, subject: subject}
 		if err := w.run(ctx, func(event Event) bool { return yield(event, nil) }); err != nil {
 			yield(Event{}, err)
 		}
@@ -62,8 +71,9 @@ func (c *Client) Watch(ctx context.Context, prefix string, options WatchOptions)
 type watch struct {
 	*Client
 	WatchOptions
-	path, prefix string
-	anyOp        bool // whether the changes are other than config changes
+	path               string
+	parameter, subject string // the query parameter that selects keys, and its value
+	anyOp              bool   // whether the changes are other than config changes
 
 	established bool
 	failures    int       // since the last event
@@ -123,8 +133,8 @@ func (w *watch) request() request {
 		attemptTimeout: w.attemptTimeout + 5*time.Second,
 		hedge:          w.hedgeAfter(hedgeDelay),
 	}
-	if w.prefix != "" {
-		r.query.Set("prefix", w.prefix)
+	if w.subject != "" || w.parameter == "key" {
+		r.query.Set(w.parameter, w.subject)
 	}
 	if w.After != "" {
 		r.header["Last-Event-ID"] = w.After

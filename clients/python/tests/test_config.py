@@ -71,6 +71,17 @@ def test_a_watch_survives_a_timeout_and_resumes_from_its_position(client):
     assert client.watch("w/", from_revision=first).next(TIMEOUT).revision == first
 
 
+def test_a_watch_of_one_key_and_the_messages_of_writes(secure, connect):
+    client, http = connect(secure.url, ca_file=secure.ca, token_file=secure.token), secure.admin
+    first = client.put("exact/longer", "v")
+    client.put("exact", "v", message="größe & more")
+    client.txn(success=[Put("exact", "w")], message="second")
+    client.delete("exact", message="third")
+    assert [change.key for change in client.watch(key="exact", from_revision=first).next(TIMEOUT).changes] == ["exact"]
+    versions = http.get("/namespaces/default/history/exact").json()["versions"]
+    assert [version["message"] for version in versions] == ["third", "second", "größe & more"]
+
+
 def test_another_thread_can_close_a_watch(client):
     watch = client.watch("quiet/", initial=False)
     threading.Thread(target=lambda: eventually(lambda: watch.position) and watch.close()).start()

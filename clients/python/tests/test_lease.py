@@ -1,5 +1,7 @@
 """Leases and keepalives, against a scripted server."""
 
+import asyncio
+import gc
 import itertools
 
 import pytest
@@ -95,6 +97,28 @@ def test_a_suspend_longer_than_the_ttl_loses_the_lock_at_once(fake, connect, clo
     clock.skipped = 60
     assert (lock.held, lock.reason) == (False, "deadline")
     assert lock.lost.wait(TIMEOUT)
+
+
+def test_the_loss_event_reads_the_lease_while_the_event_loop_is_blocked(fake, clock):
+    async def hold():
+        async with holdfast.AsyncClient(fake(Granting(listing)).url) as client:
+            lock = await client.lock("a", ttl=60).acquire()
+            assert not lock.lost.is_set()
+            clock.skipped = 60
+            assert lock.lost.is_set()
+
+    asyncio.run(hold())
+
+
+def test_a_lock_without_references_is_still_renewed(fake, clock):
+    server = fake(Granting(listing))
+    lost = holdfast.Client(server.url).lock("a", ttl=60).acquire().lost
+    gc.collect()
+    clock.skipped = 21
+    eventually(lambda: len(server.requests) > 1 or lost.is_set())
+    assert not lost.is_set()
+    clock.skipped = 100
+    assert lost.wait(0)
 
 
 @pytest.mark.parametrize("response", [FREEZE, (200, {"status": "ok"}), problem(403, "forbidden")])

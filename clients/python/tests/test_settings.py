@@ -92,7 +92,7 @@ def test_a_changed_ca_file_takes_effect_and_a_broken_one_does_not(secure, connec
     client = connect(secure.url, ca_file=file, token_file=secure.token)
     with pytest.raises(holdfast.UnreachableError):
         client.get("none")
-    shutil.copy(secure.ca, file)
+    file.write_text(f"# für tests\n{secure.ca.read_text()}", encoding="utf-16", newline="\r\n")
     assert client.get("none") is None
     file.write_text("half written")
     assert client.get("none") is None

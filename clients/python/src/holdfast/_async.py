@@ -9,6 +9,7 @@ from ._claim import set_fields
 from ._errors import InvalidRequestError, ProblemError, decoding
 from ._handles import Handle, LockHandle, LockOptions, SessionHandle, claim
 from ._holder import TTL_DEFAULT, Holder, SessionHolder
+from ._lease import Hold
 from ._settings import ClientOptions, Settings
 from ._stream import Stream
 from ._transport import Transport
@@ -19,10 +20,21 @@ from ._wire import Call, decode_value, integer, media_type, query, to_bytes
 from ._write import write
 
 
+class _Lost(asyncio.Event):
+    """Also reads the lease, because a blocked event loop cannot set the event."""
+
+    def __init__(self, hold: Hold) -> None:
+        super().__init__()
+        self._hold = hold
+
+    def is_set(self) -> bool:
+        return super().is_set() or self._hold.state()[1] is not None
+
+
 class _AsyncHandle(Handle):
     def __init__(self, holder: Holder) -> None:
         self._holder = holder
-        self.lost = asyncio.Event()
+        self.lost: asyncio.Event = _Lost(holder.hold)
         """Set when this stops being held, also by a release."""
         self._scope: asyncio.Timeout | None = None
         holder.hold.on_end(self._ended)
@@ -129,7 +141,7 @@ class AsyncClient:
     def observe(self, name: str) -> AsyncWatch[Leader | None]:
         """Yields the leader of an election now and whenever it or its value changes. Brief states may be skipped."""
         path = self._transport.path("elections", name, "events")
-        source = leaders(lambda: Stream(self._transport, path, [], {"initial": "state"}), lambda: self.leader(name))
+        source = leaders(lambda: Stream(self._transport, path, {}, {"initial": "state"}), lambda: self.leader(name))
         return AsyncWatch(self._transport.pool, source)
 
     async def get(self, key: str, *, at_revision: int | None = None, stale: bool = False) -> Item | None:
@@ -166,14 +178,16 @@ class AsyncClient:
         if_revision: int | None = None,
         guard: Guard | None = None,
         session: SessionHandle | None = None,
+        message: str | None = None,
         idempotency_key: str | None = None,
     ) -> int:
         """Writes a key and returns its new `mod_revision`.
 
         With `if_revision`, the key must have that `mod_revision`, or not exist if it is 0. With `session`, the key is
-        deleted when the session ends. Pass your own `idempotency_key` to repeat the call after an unknown outcome.
+        deleted when the session ends. `message` is shown in the key's history. Pass your own `idempotency_key` to
+        repeat the call after an unknown outcome.
         """
-        target = self._key(key) + query(session=session.id if session else None)
+        target = self._key(key) + query(session=session.id if session else None, message=message)
         conditions: dict[str, Any] = {"if_revision": if_revision, "guard": guard, "idempotency_key": idempotency_key}
         call = write("PUT", target, to_bytes(value), content_type or media_type(value), **conditions)
         reply = await self._transport.send(call)
@@ -186,10 +200,12 @@ class AsyncClient:
         *,
         if_revision: int | None = None,
         guard: Guard | None = None,
+        message: str | None = None,
         idempotency_key: str | None = None,
     ) -> None:
         """Deletes a key, which need not exist. The conditions are those of `put`."""
-        call = write("DELETE", self._key(key), if_revision=if_revision, guard=guard, idempotency_key=idempotency_key)
+        target = self._key(key) + query(message=message)
+        call = write("DELETE", target, if_revision=if_revision, guard=guard, idempotency_key=idempotency_key)
         await self._transport.send(call)
 
     async def txn(
@@ -199,6 +215,7 @@ class AsyncClient:
         success: Iterable[Put | Delete | Get] = (),
         failure: Iterable[Put | Delete | Get] = (),
         guard: Guard | None = None,
+        message: str | None = None,
         idempotency_key: str | None = None,
     ) -> TxnResult:
         """Atomically runs `success` if all conditions are true, and otherwise `failure`."""
@@ -207,15 +224,21 @@ class AsyncClient:
             "success": [operation.to_json() for operation in success],
             "failure": [operation.to_json() for operation in failure],
         }
-        call = write("POST", self._transport.path("txn"), body, guard=guard, idempotency_key=idempotency_key)
+        target = self._transport.path("txn") + query(message=message)
+        call = write("POST", target, body, guard=guard, idempotency_key=idempotency_key)
         reply = await self._transport.send(call)
         with decoding():
             return TxnResult.from_json(reply.json())
 
     def watch(
-        self, *prefixes: str, initial: bool = True, from_revision: int | None = None, after: str | None = None
+        self,
+        *prefixes: str,
+        key: str | None = None,
+        initial: bool = True,
+        from_revision: int | None = None,
+        after: str | None = None,
     ) -> AsyncWatch[WatchEvent]:
-        """Watches the keys with any of these prefixes, or all keys.
+        """Watches the keys with any of these prefixes, or exactly one `key`, or else all keys.
 
         The watch starts with the current state, or at `from_revision`, or `after` the position of an earlier watch.
         With none of these and `initial=False`, it starts at the revision at which it connects.
@@ -225,7 +248,8 @@ class AsyncClient:
         start: dict[str, Any] = {"initial": "state"} if initial else {}
         if from_revision is not None:
             start = {"from_revision": from_revision}
-        stream = Stream(self._transport, self._transport.path("watch"), list(prefixes), start, after)
+        subject = {"prefix": list(prefixes), "key": key}
+        stream = Stream(self._transport, self._transport.path("watch"), subject, start, after)
         return AsyncWatch(self._transport.pool, config_events(stream), after)
 
     def _key(self, key: str) -> str:

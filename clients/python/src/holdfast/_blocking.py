@@ -10,6 +10,7 @@ from ._async import AsyncClient
 from ._errors import HoldfastError
 from ._handles import Handle, LockHandle, SessionHandle
 from ._holder import Holder
+from ._lease import Hold
 from ._runner import Runner
 from ._settings import ClientOptions
 from ._watch import AsyncWatch
@@ -18,12 +19,30 @@ P = ParamSpec("P")
 T = TypeVar("T")
 
 
+class _Lost(threading.Event):
+    """Also reads the lease, because the client's thread may not have run since a pause or a fork."""
+
+    def __init__(self, hold: Hold) -> None:
+        super().__init__()
+        self._hold = hold
+
+    def is_set(self) -> bool:
+        return super().is_set() or self._hold.state()[1] is not None
+
+    def wait(self, timeout: float | None = None) -> bool:
+        return self.is_set() or super().wait(timeout) or self.is_set()
+
+
 class _BlockingHandle(Handle):
     def __init__(self, runner: Runner, holder: Holder) -> None:
         self._runner, self._holder = runner, holder
-        self.lost = threading.Event()
+        self.lost: threading.Event = _Lost(holder.hold)
         """Set when this stops being held, also by a release."""
-        holder.hold.on_end(self.lost.set)
+        # The callback refers to this handle, so garbage collection cannot stop the runner while the lock is held.
+        holder.hold.on_end(self._ended)
+
+    def _ended(self) -> None:
+        self.lost.set()
 
     def acquire(self) -> Self:
         """Acquires this and starts renewing it. An interrupt leaves the queue."""

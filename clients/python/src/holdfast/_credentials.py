@@ -26,8 +26,11 @@ def read_entry(path: Path) -> str:
         raise SetupError(f"{path}: {error.strerror}") from error
     if len(data) > _TEXT_BYTES_MAX:
         raise SetupError(f"{path}: the file is larger than {_TEXT_BYTES_MAX} bytes")
-    encoding = "utf-16" if data.startswith((b"\xff\xfe", b"\xfe\xff")) else "utf-8-sig"
-    return first_entry(data.decode(encoding, "replace"), path)
+    return first_entry(_decode(data), path)
+
+
+def _decode(data: bytes) -> str:
+    return data.decode("utf-16" if data.startswith((b"\xff\xfe", b"\xfe\xff")) else "utf-8-sig", "replace")
 
 
 class Token:
@@ -75,7 +78,9 @@ class Tls:
     def _load(self) -> ssl.SSLContext:
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         if self._ca:
-            context.load_verify_locations(self._ca)
+            # PEM must be ASCII here, also in comments. An empty text would raise another type of error.
+            pem = _decode(self._ca.read_bytes()).encode("ascii", "ignore").decode()
+            context.load_verify_locations(cadata="\n".join(pem.splitlines()) + "\n")
         elif self._is_used:
             context.load_default_certs()
         if self.cert:

@@ -27,7 +27,7 @@ class _Resolver(ThreadPoolExecutor):
 
 
 class Runner:
-    """Runs until it is closed, or until the client and all its locks and watches have been garbage collected."""
+    """Runs until it is closed, or until it holds no lock and the client and its watches have been garbage collected."""
 
     def __init__(self, client: AsyncClient) -> None:
         self._pid = os.getpid()

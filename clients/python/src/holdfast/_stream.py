@@ -49,12 +49,12 @@ def _split(position: str | None) -> tuple[str, int]:
 
 class Stream:
     def __init__(
-        self, transport: Transport, path: str, prefixes: list[str], start: dict[str, Any], after: str | None = None
+        self, transport: Transport, path: str, subject: dict[str, Any], start: dict[str, Any], after: str | None = None
     ) -> None:
-        """`start` has the query parameters that apply until the stream has a position."""
+        """`subject` and `start` are query parameters. The latter apply until the stream has a position."""
         if after is not None:
             _split(after)
-        self._transport, self._path, self._prefixes, self._start = transport, path, prefixes, start
+        self._transport, self._path, self._subject, self._start = transport, path, subject, start
         self._position = after
         self._state: list[Any] = []
 
@@ -91,7 +91,7 @@ class Stream:
         headers = {"Accept": b"text/event-stream"}
         if self._position:
             headers["Last-Event-ID"] = self._position.encode()
-        target = self._path + query(prefix=self._prefixes, **({} if self._position else self._start))
+        target = self._path + query(**self._subject, **({} if self._position else self._start))
         timeout = self._transport.settings.attempt_timeout + _CATCH_UP_TIMEOUT
         call = Call("GET", target, headers=headers, hedge=HEDGE_DELAY, attempt_timeout=timeout, is_stream=True)
         return await self._transport.send(call)

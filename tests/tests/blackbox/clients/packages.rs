@@ -121,7 +121,7 @@ async fn a_go_module_outside_the_checkout_and_a_shell_run_the_examples() -> Resu
     let steps = examples("sh")?.into_iter().find(|example| example.contains("lock acquire"));
     let steps = steps.context("there is an example of `lock acquire`")?.replace("./deploy", "echo deploy");
     let printed = project.sh(&steps).await?;
-    ensure!(printed.starts_with("renewed lock deploy for 15m\ndeploy --fencing-token "), "{printed}");
+    ensure!(printed.starts_with("renewed lock deploy for 15m0s\ndeploy --fencing-token "), "{printed}");
     ensure!(printed.ends_with(" is released\n"), "{printed}");
     Ok(())
 }
