@@ -54,11 +54,13 @@ const DIRECTION: &[(&str, &[&str])] = &[
     ),
     // Front ends depend neither on each other nor on raft, storage or peer.
     ("holdfast-rest", &["holdfast-node", "holdfast-api", "holdfast-core", "holdfast-runtime"]),
+    ("holdfast-console", &["holdfast-node", "holdfast-api", "holdfast-core", "holdfast-runtime"]),
     ("holdfast-cli", &["holdfast-api", "holdfast-core", "holdfast-runtime"]),
     (
         "holdfast",
         &[
             "holdfast-rest",
+            "holdfast-console",
             "holdfast-cli",
             "holdfast-backup",
             "holdfast-node",
@@ -80,7 +82,7 @@ const CONFINED: &[(&str, &[&str])] = &[
     ("rocksdb", &["holdfast-storage"]),
     ("openraft", &["holdfast-raft"]),
     // The operator has its own server for probes and metrics.
-    ("axum", &["holdfast-rest", "holdfast-operator"]),
+    ("axum", &["holdfast-rest", "holdfast-console", "holdfast-operator"]),
 ];
 
 /// Packages of the workspace, and what they must not depend on even indirectly.
