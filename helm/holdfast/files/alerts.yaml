@@ -1,5 +1,6 @@
 # The rules of the PrometheusRule, kept out of the template because Helm and Prometheus both use double braces. Member
 # metrics need `spec.monitoring.serviceMonitor` in the cluster; operator metrics need the chart's `serviceMonitor`.
+# Each alert has a section in docs/runbooks.md. The label `job` identifies the cluster of a member.
 groups:
   - name: holdfast-nodes
     rules:
@@ -49,6 +50,109 @@ groups:
         annotations:
           summary: "{{ $labels.namespace }}/{{ $labels.pod }} has dropped audit lines."
           description: "The audit log is written faster than it is collected, and is incomplete. Check the log pipeline of the Kubernetes node."
+      - alert: HoldfastMemberDown
+        # Applies to the jobs that have scraped a Holdfast node.
+        expr: up == 0 and on (namespace, job) last_over_time(holdfast_build_info[1d])
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.namespace }}/{{ $labels.pod }} has not responded to scrapes for ten minutes."
+          description: "The member is down or unreachable. `kubectl holdfast status` shows its health as the cluster sees it."
+      - alert: HoldfastMemberLagging
+        expr: >-
+          holdfast_raft_applied_index
+          < on (namespace, job) group_left () max by (namespace, job) (holdfast_raft_applied_index offset 5m)
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.namespace }}/{{ $labels.pod }} is more than five minutes behind the other members."
+          description: "Its stale reads and watches are out of date. Check its disk and its network."
+      - alert: HoldfastFrequentLeaderChanges
+        # A rolling restart changes the leader at most once for each voter.
+        expr: max by (namespace, job) (increase(holdfast_raft_leader_changes[15m])) > 8
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The leader of {{ $labels.namespace }}/{{ $labels.job }} has changed more than eight times in 15 minutes."
+          description: "Every change pauses writes. The usual causes are a slow disk, CPU throttling and packet loss."
+      - alert: HoldfastSlowDisk
+        expr: histogram_quantile(0.99, rate(holdfast_raft_log_fsync_duration_seconds_bucket[5m])) > 0.5
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The Raft log of {{ $labels.namespace }}/{{ $labels.pod }} takes more than 500 ms to sync (99th percentile)."
+          description: "Writes and grants wait for a quorum of disks. Use a faster storage class."
+      - alert: HoldfastDiskFilling
+        expr: predict_linear(holdfast_disk_free_bytes[6h], 86400) < 0
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: "The disk of {{ $labels.namespace }}/{{ $labels.pod }} will be full within a day at the current rate."
+          description: "Delete keys or increase `spec.storage.size`."
+      - alert: HoldfastStateDisputed
+        expr: holdfast_state_disputed == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.namespace }}/{{ $labels.pod }} has a damaged or differing state, and no quorum agrees on the correct one."
+          description: "All members keep serving, and may return different data. Find a correct member and rebuild the others."
+      - alert: HoldfastRequestsFailing
+        expr: >-
+          sum by (namespace, job) (rate(holdfast_http_request_duration_seconds_count{code=~"5.."}[5m]))
+          / sum by (namespace, job) (rate(holdfast_http_request_duration_seconds_count[5m])) > 0.05
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "More than 5% of the requests to {{ $labels.namespace }}/{{ $labels.job }} fail with a server error."
+          description: "Look for a member without a leader, and for a full disk."
+      - alert: HoldfastOverloaded
+        expr: rate(holdfast_http_requests_refused[5m]) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.namespace }}/{{ $labels.pod }} has been rejecting requests at the admission limit {{ $labels.scarce }} for 15 minutes."
+          description: "Spread the clients over more members, or find the client that sends too many requests."
+  # Only the leader counts lock events, so the counters are summed over the members.
+  - name: holdfast-locks
+    rules:
+      - alert: HoldfastLocksExpiring
+        expr: sum by (namespace, job) (increase(holdfast_lock_releases_total{reason="expired"}[10m])) > 10
+        labels:
+          severity: warning
+        annotations:
+          summary: "More than ten locks of {{ $labels.namespace }}/{{ $labels.job }} expired in ten minutes."
+          description: "Their holders crashed or could not renew their sessions, and may have left work unfinished."
+      - alert: HoldfastLockWaitsFailing
+        # The margin of one wait per minute keeps an idle cluster quiet.
+        expr: >-
+          sum by (namespace, job) (rate(holdfast_lock_waits_abandoned_total[10m]))
+          > sum by (namespace, job) (rate(holdfast_lock_grants_total[10m])) + 1 / 60
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "More waits for locks of {{ $labels.namespace }}/{{ $labels.job }} are abandoned than locks are granted."
+          description: "A holder is stuck, or the clients wait too briefly. `kubectl holdfast locks` shows holders and waiters."
+      - alert: HoldfastLockQueuesGrowing
+        # A long wait alone is normal for the standby of an election, and so is one step in the number of waiters.
+        expr: >-
+          max by (namespace, job) (holdfast_lock_longest_wait_seconds and holdfast_raft_is_leader == 1) > 900
+          and max by (namespace, job) (holdfast_lock_waiters and holdfast_raft_is_leader == 1)
+          >= max by (namespace, job) (holdfast_lock_waiters offset 15m) + 10
+        for: 20m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The lock queues of {{ $labels.namespace }}/{{ $labels.job }} keep growing, and a claim has waited for more than 15 minutes."
+          description: "A holder is stuck, or work arrives faster than it is done. `kubectl holdfast locks` shows holders and waiters."
   - name: holdfast-clusters
     rules:
       - alert: HoldfastClusterOpen
@@ -68,10 +172,8 @@ groups:
           summary: "Cluster {{ $labels.namespace }}/{{ $labels.cluster }} has lost its quorum."
           description: "The cluster grants no locks and accepts no writes. Its `Available` condition names the missing members and the recovery steps."
       - alert: HoldfastNoSpareVoter
-        # Single-member clusters are excluded: they never have a spare voter.
-        expr: >-
-          holdfast_cluster_quorum_margin == 0
-          and on (namespace, cluster) sum by (namespace, cluster) (holdfast_cluster_members) > 1
+        # Clusters with one voter are excluded: they never have a spare one.
+        expr: holdfast_cluster_quorum_margin == 0 and holdfast_cluster_voters > 1
         for: 15m
         labels:
           severity: warning
@@ -95,6 +197,23 @@ groups:
         annotations:
           summary: "An operator step for cluster {{ $labels.namespace }}/{{ $labels.cluster }} has been in progress for over 30 minutes."
           description: "`kubectl holdfast why` shows the step and what it is waiting for."
+  - name: holdfast-backups
+    rules:
+      - alert: HoldfastBackupFailing
+        expr: holdfast_backup_schedule_failing == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The backup schedule {{ $labels.namespace }}/{{ $labels.schedule }} is failing: {{ $labels.reason }}."
+          description: "`kubectl describe holdfastbackupschedule {{ $labels.schedule }} -n {{ $labels.namespace }}` shows the error."
+      - alert: HoldfastBackupOverdue
+        expr: holdfast_backup_schedule_overdue_seconds > 7200
+        labels:
+          severity: warning
+        annotations:
+          summary: "The backup schedule {{ $labels.namespace }}/{{ $labels.schedule }} is more than two hours overdue."
+          description: "A restore would lose every change since the last successful backup. `kubectl get holdfastbackups -n {{ $labels.namespace }}` lists the recent runs."
   - name: holdfast-operator
     rules:
       - alert: HoldfastOperatorAway

@@ -5,10 +5,17 @@ metadata:
   name: {{ include "holdfast.operator" . }}
   namespace: {{ .Release.Namespace }}
   labels:
-    {{- with .Values.prometheusRule.labels }}
-    {{- toYaml . | nindent 4 }}
-    {{- end }}
-    {{- include "holdfast.labels" . | nindent 4 }}
+    {{- include "holdfast.labelsWith" (list . .Values.prometheusRule.labels) | nindent 4 }}
 spec:
-  {{- .Files.Get "files/alerts.yaml" | trim | nindent 2 }}
+  {{- $rules := .Files.Get "files/alerts.yaml" }}
+  {{- with $url := .Values.prometheusRule.runbookUrl }}
+  {{- $parsed := fromYaml $rules }}
+  {{- range $group := $parsed.groups }}
+  {{- range $group.rules }}
+  {{- $_ := set .annotations "runbook_url" (printf "%s#%s" $url (lower .alert)) }}
+  {{- end }}
+  {{- end }}
+  {{- $rules = toYaml $parsed }}
+  {{- end }}
+  {{- $rules | trim | nindent 2 }}
 {{- end }}

@@ -22,10 +22,7 @@ metadata:
   name: {{ include "holdfast.operator" . }}
   namespace: {{ .Release.Namespace }}
   labels:
-    {{- with .Values.serviceMonitor.labels }}
-    {{- toYaml . | nindent 4 }}
-    {{- end }}
-    {{- include "holdfast.labels" . | nindent 4 }}
+    {{- include "holdfast.labelsWith" (list . .Values.serviceMonitor.labels) | nindent 4 }}
 spec:
   selector:
     matchLabels:

@@ -25,7 +25,7 @@ impl DiskGauges {
         );
         registry.register(
             "state_bytes",
-            "Size in bytes of this node's state database: its table files, and the memtables that are not flushed yet",
+            "Size in bytes of this node's state database: its table files, and the memory allocated for writes that are not flushed yet",
             self.state_bytes.clone(),
         );
         registry.register(
