@@ -16,7 +16,8 @@ RUN cargo build --release --locked --package holdfast --package holdfast-operato
 FROM debian:bookworm-slim
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 COPY --from=build /source/target/release/holdfast /source/target/release/holdfast-operator /usr/local/bin/
-RUN ln -s holdfast-operator /usr/local/bin/kubectl-holdfast && install -d -o 65532 -g 65532 /var/lib/holdfast
+# Group 0 lets the image run under an arbitrary user ID, as on OpenShift.
+RUN ln -s holdfast-operator /usr/local/bin/kubectl-holdfast && install -d -o 65532 -g 0 -m 775 /var/lib/holdfast
 WORKDIR /var/lib/holdfast
 USER 65532:65532
 ENTRYPOINT ["holdfast"]

@@ -2,7 +2,7 @@
 
 /// Label on every object of a cluster: the cluster's name.
 pub const LABEL_CLUSTER: &str = "holdfast.dev/cluster";
-/// Label on pods: the member's role in the Raft membership, such as `voter`, `learner` or `none`. It is
+/// Label on pods: the member's role in the Raft membership, such as `voter`, `learner`, `observer` or `none`. It is
 /// informational: a restarted pod lacks it until the operator sets it, so no selector uses it.
 pub const LABEL_ROLE: &str = "holdfast.dev/role";
 /// Annotation on data PVCs and the StatefulSet: the ID of the Holdfast cluster whose data they hold.
@@ -15,6 +15,8 @@ pub const ANNOTATION_SPEC_HASH: &str = "holdfast.dev/spec-hash";
 pub const ANNOTATION_OPERATOR: &str = "holdfast.dev/operator";
 /// Annotation on the `HoldfastCluster`: the last valid spec, which stays in effect while the spec is invalid.
 pub const ANNOTATION_LAST_VALID_SPEC: &str = "holdfast.dev/last-valid-spec";
+/// Annotation on objects that have labels from `spec.labels`: their keys, so that the operator can remove them again.
+pub const ANNOTATION_LABELS: &str = "holdfast.dev/labels";
 /// Annotation on the CA Secret: its presence makes the operator replace the CA.
 pub const ANNOTATION_ROTATE_CA: &str = "holdfast.dev/rotate-ca";
 

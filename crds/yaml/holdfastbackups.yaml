@@ -33,10 +33,10 @@ spec:
     name: v1alpha1
     schema:
       openAPIV3Schema:
-        description: A one-time backup of a Holdfast cluster, written to a PVC and then verified.
+        description: A one-time backup of a Holdfast cluster, written to a PVC or a bucket and then verified.
         properties:
           spec:
-            description: A one-time backup of a Holdfast cluster, written to a PVC and then verified.
+            description: A one-time backup of a Holdfast cluster, written to a PVC or a bucket and then verified.
             properties:
               claimName:
                 description: Name of the PVC to write the backup file to, in the same namespace. Immutable.
@@ -55,13 +55,101 @@ spec:
                 maximum: 86400.0
                 minimum: 10.0
                 type: integer
+              recipients:
+                description: age public keys to encrypt the backup to. If empty, it is not encrypted. Immutable.
+                items:
+                  maxLength: 2048
+                  pattern: ^age1[a-z0-9]+$
+                  type: string
+                maxItems: 16
+                type: array
+              retention:
+                description: |-
+                  Retention policy for the cluster's backups at the same `s3.url`. If unset,
+                  none is deleted. Immutable.
+                nullable: true
+                properties:
+                  keep:
+                    description: |-
+                      Number of backups to keep. Older ones are deleted from the bucket, but only
+                      after a new one has been verified. Backups of other clusters are never deleted.
+                    format: int32
+                    maximum: 100000.0
+                    minimum: 1.0
+                    type: integer
+                required:
+                - keep
+                type: object
+              s3:
+                description: |-
+                  Bucket to write to, instead of `claimName`. The backup gets a new name below
+                  the path in `url`. Immutable.
+                nullable: true
+                properties:
+                  caSecretRef:
+                    description: |-
+                      Key of a Secret in the same namespace with the CA certificates of the
+                      endpoint, in PEM format. Public CAs are trusted without it.
+                    nullable: true
+                    properties:
+                      key:
+                        description: Key in the object's data.
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                      name:
+                        description: Name of the object.
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                    required:
+                    - key
+                    - name
+                    type: object
+                  credentialsSecretRef:
+                    description: |-
+                      Secret in the same namespace with the keys `AWS_ACCESS_KEY_ID`,
+                      `AWS_SECRET_ACCESS_KEY` and optionally `AWS_SESSION_TOKEN`. If unset, the Job
+                      uses the identity of its ServiceAccount or of its Kubernetes node.
+                    nullable: true
+                    properties:
+                      name:
+                        description: Name of the Secret.
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                    required:
+                    - name
+                    type: object
+                  endpoint:
+                    description: URL of the object store, such as `https://s3.example.com`. Defaults to Amazon S3.
+                    maxLength: 512
+                    nullable: true
+                    pattern: ^https?://[^@?# ]+$
+                    type: string
+                  region:
+                    description: Region of the bucket. Defaults to `us-east-1`.
+                    nullable: true
+                    pattern: ^[A-Za-z0-9_-]{1,63}$
+                    type: string
+                  url:
+                    description: Bucket and path, as `s3://BUCKET/PATH`. The bucket must exist.
+                    maxLength: 1024
+                    pattern: ^s3://[A-Za-z0-9][A-Za-z0-9._-]*(/.*)?$
+                    type: string
+                required:
+                - url
+                type: object
             required:
-            - claimName
             - clusterRef
             type: object
             x-kubernetes-validations:
             - message: spec is immutable; create a new HoldfastBackup
               rule: self == oldSelf
+            - message: set either claimName or s3
+              rule: has(self.claimName) != has(self.s3)
+            - message: retention requires s3
+              rule: '!has(self.retention) || has(self.s3)'
           status:
             default:
               observedGeneration: 0
@@ -98,7 +186,13 @@ spec:
                     The reason and message are Kubernetes' own, such as `FailedCreate` or
                     `Unschedulable`.
                   - `Running` (Running): A Job is writing the backup.
+                  - `StoreUnreachable` (Running, then Failed): The object store does not
+                    respond, or is failing. The Job retries four times.
+                  - `StoreRejected` (Running, then Failed): The credentials are missing or
+                    wrong, they lack a permission, or the bucket does not exist.
                   - `Completed` (Completed): The backup was written and verified.
+                  - `RetentionFailed` (Completed): The backup was written and verified, but old
+                    ones were not deleted.
                   - `JobFailed` (Failed): The Job failed. The message gives the cause.
                   - `JobGone` (Failed): The Job disappeared without a result, and the deadline
                     has passed.
@@ -143,7 +237,9 @@ spec:
                 nullable: true
                 type: string
               file:
-                description: Name of the backup file in the volume, `<cluster id>-<revision>`.
+                description: |-
+                  URL of the object, or name of the file in the volume: `<cluster id>-<revision>`,
+                  with a suffix if it is encrypted.
                 nullable: true
                 type: string
               observedGeneration:
@@ -170,6 +266,12 @@ spec:
                 format: int64
                 nullable: true
                 type: integer
+              sha256:
+                description: |-
+                  SHA-256 of the object or the encrypted file. Unset for an unencrypted file,
+                  which a later backup of the same revision replaces.
+                nullable: true
+                type: string
               started:
                 description: Time at which the backup started.
                 format: date-time

@@ -70,13 +70,102 @@ spec:
                         minLength: 1
                         type: string
                       file:
-                        description: Name of the backup file, from `status.file` of the HoldfastBackup.
+                        description: Name of the backup file in the PVC, from `status.file` of the HoldfastBackup.
                         pattern: ^[A-Za-z0-9][A-Za-z0-9._-]{0,252}$
                         type: string
-                    required:
-                    - claimName
-                    - file
+                      identitySecretRef:
+                        description: |-
+                          Key of a Secret in the same namespace with an age identity file. Required
+                          for an encrypted backup.
+                        nullable: true
+                        properties:
+                          key:
+                            description: Key in the object's data.
+                            maxLength: 253
+                            minLength: 1
+                            type: string
+                          name:
+                            description: Name of the object.
+                            maxLength: 253
+                            minLength: 1
+                            type: string
+                        required:
+                        - key
+                        - name
+                        type: object
+                      s3:
+                        description: |-
+                          Backup in a bucket, instead of `claimName` and `file`. Its `url` is that of
+                          the object, from `status.file` of the HoldfastBackup or `holdfast backup list`.
+                        nullable: true
+                        properties:
+                          caSecretRef:
+                            description: |-
+                              Key of a Secret in the same namespace with the CA certificates of the
+                              endpoint, in PEM format. Public CAs are trusted without it.
+                            nullable: true
+                            properties:
+                              key:
+                                description: Key in the object's data.
+                                maxLength: 253
+                                minLength: 1
+                                type: string
+                              name:
+                                description: Name of the object.
+                                maxLength: 253
+                                minLength: 1
+                                type: string
+                            required:
+                            - key
+                            - name
+                            type: object
+                          credentialsSecretRef:
+                            description: |-
+                              Secret in the same namespace with the keys `AWS_ACCESS_KEY_ID`,
+                              `AWS_SECRET_ACCESS_KEY` and optionally `AWS_SESSION_TOKEN`. If unset, the Job
+                              uses the identity of its ServiceAccount or of its Kubernetes node.
+                            nullable: true
+                            properties:
+                              name:
+                                description: Name of the Secret.
+                                maxLength: 253
+                                minLength: 1
+                                type: string
+                            required:
+                            - name
+                            type: object
+                          endpoint:
+                            description: URL of the object store, such as `https://s3.example.com`. Defaults to Amazon S3.
+                            maxLength: 512
+                            nullable: true
+                            pattern: ^https?://[^@?# ]+$
+                            type: string
+                          region:
+                            description: Region of the bucket. Defaults to `us-east-1`.
+                            nullable: true
+                            pattern: ^[A-Za-z0-9_-]{1,63}$
+                            type: string
+                          url:
+                            description: Bucket and path, as `s3://BUCKET/PATH`. The bucket must exist.
+                            maxLength: 1024
+                            pattern: ^s3://[A-Za-z0-9][A-Za-z0-9._-]*(/.*)?$
+                            type: string
+                        required:
+                        - url
+                        type: object
+                      sha256:
+                        description: |-
+                          Expected SHA-256 of the stored backup, from `status.sha256` of the
+                          HoldfastBackup. The restore fails if it differs.
+                        nullable: true
+                        pattern: ^[0-9a-fA-F]{64}$
+                        type: string
                     type: object
+                    x-kubernetes-validations:
+                    - message: set either claimName and file, or s3
+                      rule: has(self.claimName) == has(self.file) && has(self.claimName) != has(self.s3)
+                    - message: s3.url must name one backup; `holdfast backup list` shows them
+                      rule: '!has(self.s3) || self.s3.url.matches(''^s3://[^/]+/.*[^/]$'')'
                 required:
                 - fromBackup
                 type: object
@@ -136,6 +225,15 @@ spec:
                     pattern: ^[A-Za-z0-9_][A-Za-z0-9_.-]{0,127}$
                     type: string
                 type: object
+              labels:
+                additionalProperties:
+                  type: string
+                description: |-
+                  Additional labels of the objects that the operator creates for this cluster.
+                  Changing them restarts the members one at a time. The prefix `holdfast.dev/` and
+                  the `app.kubernetes.io/` labels `name`, `instance` and `managed-by` are reserved.
+                maxProperties: 64
+                type: object
               log:
                 default:
                   format: Json
@@ -165,11 +263,26 @@ spec:
                   serviceMonitor: false
                 description: Prometheus integration.
                 properties:
+                  labels:
+                    additionalProperties:
+                      type: string
+                    description: Additional labels of the ServiceMonitor, such as the one that your Prometheus selects ServiceMonitors by.
+                    maxProperties: 64
+                    type: object
                   serviceMonitor:
                     default: false
                     description: Creates a ServiceMonitor for the members, if the ServiceMonitor CRD is installed.
                     type: boolean
                 type: object
+              observers:
+                default: 0
+                description: |-
+                  Number of additional members that serve reads and watches but never vote.
+                  They run in the pods that follow those of the voters.
+                format: int32
+                maximum: 9.0
+                minimum: 0.0
+                type: integer
               paused:
                 default: false
                 description: Stops the operator from changing the cluster. It still updates the status.
@@ -178,7 +291,7 @@ spec:
                 default:
                   annotations: {}
                   labels: {}
-                description: Additional labels and annotations of the pods.
+                description: Overrides for the pods.
                 properties:
                   annotations:
                     additionalProperties:
@@ -190,6 +303,12 @@ spec:
                     x-kubernetes-validations:
                     - message: annotation prefix holdfast.dev/ is reserved for the operator
                       rule: self.all(key, !key.startsWith('holdfast.dev/'))
+                  assignedUser:
+                    description: |-
+                      Omits the fixed user and group IDs from the pods of members and Jobs, so that
+                      the platform assigns them. Defaults to `status.platform.assignsUser`.
+                    nullable: true
+                    type: boolean
                   labels:
                     additionalProperties:
                       type: string
@@ -200,6 +319,12 @@ spec:
                     x-kubernetes-validations:
                     - message: label prefixes holdfast.dev/ and app.kubernetes.io/ are reserved for the operator
                       rule: self.all(key, !key.startsWith('holdfast.dev/') && !key.startsWith('app.kubernetes.io/'))
+                  spec:
+                    description: |-
+                      A partial pod spec that is merged into the pods of members and Jobs, like a
+                      strategic merge patch. The member's container is named `holdfast`. Unknown
+                      fields, and fields that the operator depends on, are reported as `InvalidSpec`.
+                    x-kubernetes-preserve-unknown-fields: true
                 type: object
               raft:
                 default:
@@ -616,6 +741,26 @@ spec:
                     description: Annotations of the Service.
                     maxProperties: 64
                     type: object
+                  ipFamilies:
+                    description: |-
+                      IP families of the Service, `IPv4` or `IPv6`. Kubernetes does not allow
+                      changing the first one. With `IPv6`, the members also listen on IPv6.
+                    items:
+                      description: IP family.
+                      enum:
+                      - IPv4
+                      - IPv6
+                      type: string
+                    maxItems: 2
+                    type: array
+                  ipFamilyPolicy:
+                    description: IP family policy of a Service.
+                    enum:
+                    - SingleStack
+                    - PreferDualStack
+                    - RequireDualStack
+                    nullable: true
+                    type: string
                   type:
                     default: ClusterIP
                     description: 'Service type: `ClusterIP`, `NodePort` or `LoadBalancer`.'
@@ -694,8 +839,8 @@ spec:
               observedGeneration: 0
             description: |-
               Observed state of the cluster. The operator also keeps its own state between
-              reconciles in `clusterId`, `grant`, `intent`, `image`, `members` and
-              `pastSteps`.
+              reconciles in `clusterId`, `grant`, `intent`, `image`, `platform`, `members`
+              and `pastSteps`.
             nullable: true
             properties:
               clusterId:
@@ -712,7 +857,7 @@ spec:
                   `status.plan.blockedBy.guard`.
 
                   `Ready`: The cluster is available and matches the spec.
-                  - `AsDesired` (True): All desired voters are healthy and up to date.
+                  - `AsDesired` (True): All desired members are healthy and up to date.
                   - `Scaling` (False): The number of voters differs from `spec.replicas`.
                   - `Updating` (False): Some pods have an outdated pod template.
                   - `StepUnderWay` (False): The operator is executing a step.
@@ -1009,6 +1154,7 @@ spec:
                         it with a new PVC template.
                       - `GrowClaim`: Expand a PVC.
                       - `AddMember`: Add a new member as a learner.
+                      - `AddObserver`: Add a new member as an observer.
                       - `Promote`: Promote a learner that has caught up to voter.
                       - `RemoveMember`: Remove a member permanently.
                       - `TransferLeader`: Transfer leadership to another voter.
@@ -1199,8 +1345,8 @@ spec:
                   Activities:
                   - `Founding`: The cluster is being bootstrapped.
                   - `Restoring`: The cluster is being bootstrapped from a backup.
-                  - `ScalingOut`: Voters are being added.
-                  - `ScalingIn`: Voters are being removed.
+                  - `ScalingOut`: Members are being added.
+                  - `ScalingIn`: Members are being removed.
                   - `RollingUpdate`: Pods are being restarted with a new pod template.
                   - `Replacing`: A member that lost its data is being replaced.
                   - `Restarting`: A member is starting or being restarted.
@@ -1299,6 +1445,21 @@ spec:
                   nextStep:
                     description: Description of the next step. Absent when there is nothing to do.
                     type: string
+                type: object
+              platform:
+                description: |-
+                  Properties of the Kubernetes cluster that affect the pods, recorded when the
+                  cluster was created. Absent if none applies.
+                nullable: true
+                properties:
+                  assignsUser:
+                    default: false
+                    description: True on OpenShift, which assigns the user and group IDs of pods.
+                    type: boolean
+                  ipv6:
+                    default: false
+                    description: True if IPv6 is the primary IP family. The members then listen on IPv6.
+                    type: boolean
                 type: object
               quorum:
                 description: Quorum size and remaining fault tolerance.

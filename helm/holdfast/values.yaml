@@ -1,5 +1,17 @@
 # Default values of the chart. `helm show values helm/holdfast` prints this file.
 
+# Replaces the chart's name in the names of the operator's objects, which are RELEASE-NAME-operator.
+nameOverride: ""
+# Replaces those names entirely.
+fullnameOverride: ""
+# Labels of all objects of the release except the CRDs. For the objects of a cluster, set `spec.labels` in the
+# HoldfastCluster.
+commonLabels: {}
+
+# Omit the fixed user and group IDs from the operator's pod and the test pod, so that the platform assigns them. If null,
+# they are omitted on OpenShift.
+assignedUser: null
+
 # One image contains both the operator and the Holdfast server. No image is published yet; the defaults match the
 # image that `make image` builds.
 image:
@@ -10,7 +22,7 @@ image:
   digest: ""
   pullPolicy: IfNotPresent
   # Names of image pull Secrets in the release namespace. Clusters set their own in `spec.image.pullSecrets`. Backup
-  # Jobs use those of the `default` ServiceAccount in their namespace.
+  # Jobs use those of their ServiceAccount, and those in the cluster's `spec.podTemplate.spec.imagePullSecrets`.
   pullSecrets: []
 
 operator:
@@ -31,7 +43,12 @@ operator:
   podAnnotations: {}
   nodeSelector: {}
   tolerations: []
+  affinity: {}
+  # If empty, several replicas are spread across Kubernetes nodes where possible.
+  topologySpreadConstraints: []
   priorityClassName: ""
+  # Merged into the security context of the operator's pod and the test pod, for example to set another `runAsUser`.
+  podSecurityContext: {}
 
 # Namespaces that the operator watches; all namespaces if empty. It gets permissions on workloads only in these. They
 # include reading Secrets, because a HoldfastConfig can take its value from one.
@@ -60,7 +77,8 @@ crds:
 
 # An initial HoldfastCluster in the release namespace. The operator creates it and applies it again whenever these
 # values change. Uninstalling the release keeps it. If you delete it, it is not recreated until these values change.
-# Helm rejects an invalid spec, but `--wait` waits only for the operator; the release notes show how to wait for the cluster.
+# Helm rejects an invalid spec, except for `podTemplate.spec`, which the operator checks. `--wait` waits only for the
+# operator; the release notes show how to wait for the cluster.
 cluster:
   enabled: false
   name: holdfast
@@ -94,6 +112,17 @@ prometheusRule:
   enabled: false
   # Additional labels, such as the one that your Prometheus selects rules by.
   labels: {}
+  # URL of your copy of docs/runbooks.md. If set, each alert gets a `runbook_url` annotation that links to its section.
+  runbookUrl: ""
+
+# A ConfigMap with the Grafana dashboard, for Grafana's dashboard sidecar.
+grafanaDashboard:
+  enabled: false
+  # The label that the sidecar selects ConfigMaps by, and any others.
+  labels:
+    grafana_dashboard: "1"
+  # Annotations, such as the one that names the dashboard's folder.
+  annotations: {}
 
 # `helm test` acquires and releases a lock.
 test:

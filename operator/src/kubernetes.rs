@@ -4,6 +4,7 @@
 use std::error::Error;
 use std::time::{Duration, Instant};
 
+use holdfast_crds::cluster::PlatformStatus;
 use jiff::Timestamp;
 use kube::Config;
 use kube::api::{ApiResource, PatchParams, PostParams};
@@ -134,6 +135,8 @@ pub(crate) struct ApiCapabilities {
     pub(crate) budgets: Option<ApiResource>,
     /// ServiceMonitor, from the Prometheus operator.
     pub(crate) service_monitors: Option<ApiResource>,
+    /// The properties that affect pods, unless none applies.
+    pub(crate) platform: Option<PlatformStatus>,
 }
 
 impl ApiCapabilities {
@@ -144,7 +147,13 @@ impl ApiCapabilities {
             let is_served = versions.iter().any(|offered| offered == version);
             is_served.then(|| ApiResource::from_gvk(&GroupVersionKind::gvk(group, number, kind)))
         };
+        let platform = PlatformStatus {
+            assigns_user: versions.iter().any(|version| version == "security.openshift.io/v1"),
+            // The API server's Service has an address of the primary IP family.
+            ipv6: std::env::var("KUBERNETES_SERVICE_HOST").is_ok_and(|host| host.contains(':')),
+        };
         Self {
+            platform: (platform != PlatformStatus::default()).then_some(platform),
             budgets: kind("policy/v1", "PodDisruptionBudget")
                 .or_else(|| kind("policy/v1beta1", "PodDisruptionBudget")),
             service_monitors: kind("monitoring.coreos.com/v1", "ServiceMonitor"),

@@ -4,16 +4,18 @@ mod security;
 mod spec;
 mod status;
 
+pub use crate::backup_store::FromBackup;
 pub use security::{
     CaRotationStatus, CaRotationStep, ClientCaSpec, IssuerRef, IssuerSpec, SecurityMode, SecuritySpec,
     SecurityStatus, TenantQuota, TlsSpec, TokenReplacement,
 };
 pub use spec::{
-    BootstrapSpec, Deletion, FromBackup, HoldfastCluster, HoldfastClusterSpec, ImageSpec, LogFormat,
-    LogLevel, LogSpec, MonitoringSpec, PodTemplateSpec, PullPolicy, PullSecret, RaftSpec, RepairMode,
-    RepairSpec, ResourcesSpec, ScaleIn, SchedulingSpec, ServiceSpec, ServiceType, Spread, StorageSpec,
+    BootstrapSpec, Deletion, HoldfastCluster, HoldfastClusterSpec, ImageSpec, IpFamily, IpFamilyPolicy,
+    LogFormat, LogLevel, LogSpec, MonitoringSpec, PodTemplateSpec, PullPolicy, PullSecret, RaftSpec,
+    RepairMode, RepairSpec, ResourcesSpec, ScaleIn, SchedulingSpec, ServiceSpec, ServiceType, Spread,
+    StorageSpec,
 };
 pub use status::{
     BlockedBy, Grant, HoldfastClusterStatus, Intent, LeaderStatus, MemberState, MemberStatus,
-    MembershipStatus, Outcome, PastStep, PlanStatus, QuorumStatus, VersionRange,
+    MembershipStatus, Outcome, PastStep, PlanStatus, PlatformStatus, QuorumStatus, VersionRange,
 };

@@ -9,6 +9,7 @@ use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 
+use crate::backup_store::FromBackup;
 use crate::cluster::{HoldfastClusterStatus, SecuritySpec};
 
 /// A Holdfast cluster, which serves locks, leader elections and configuration over REST.
@@ -51,6 +52,16 @@ pub struct HoldfastClusterSpec {
     /// five tolerate two and seven tolerate three.
     #[schemars(extend("enum" = [1, 3, 5, 7]))]
     pub replicas: i32,
+    /// Number of additional members that serve reads and watches but never vote.
+    /// They run in the pods that follow those of the voters.
+    #[schemars(range(min = 0, max = 9))]
+    pub observers: i32,
+    /// Additional labels of the objects that the operator creates for this cluster.
+    /// Changing them restarts the members one at a time. The prefix `holdfast.dev/` and
+    /// the `app.kubernetes.io/` labels `name`, `instance` and `managed-by` are reserved.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    #[schemars(extend("maxProperties" = 64))]
+    pub labels: BTreeMap<String, String>,
     /// Container image of the members. Omitted fields default to the operator's
     /// image at the time the cluster was created (see `status.image`), so an
     /// operator upgrade restarts no pod.
@@ -76,7 +87,7 @@ pub struct HoldfastClusterSpec {
     pub scheduling: SchedulingSpec,
     /// The Service that clients connect to.
     pub service: ServiceSpec,
-    /// Additional labels and annotations of the pods.
+    /// Overrides for the pods.
     pub pod_template: PodTemplateSpec,
     /// Prometheus integration.
     pub monitoring: MonitoringSpec,
@@ -94,6 +105,8 @@ impl Default for HoldfastClusterSpec {
     fn default() -> Self {
         Self {
             replicas: 3,
+            observers: 0,
+            labels: BTreeMap::new(),
             image: ImageSpec::default(),
             paused: false,
             hibernate: false,
@@ -427,12 +440,46 @@ pub struct ServiceSpec {
     /// Annotations of the Service.
     #[schemars(extend("maxProperties" = 64))]
     pub annotations: BTreeMap<String, String>,
+    /// IP family policy of the Service: `SingleStack`, `PreferDualStack` or
+    /// `RequireDualStack`. With dual stack, the members also listen on IPv6.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ip_family_policy: Option<IpFamilyPolicy>,
+    /// IP families of the Service, `IPv4` or `IPv6`. Kubernetes does not allow
+    /// changing the first one. With `IPv6`, the members also listen on IPv6.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 2))]
+    pub ip_families: Vec<IpFamily>,
 }
 
 impl Default for ServiceSpec {
     fn default() -> Self {
-        Self { kind: ServiceType::ClusterIP, annotations: BTreeMap::new() }
+        Self {
+            kind: ServiceType::ClusterIP,
+            annotations: BTreeMap::new(),
+            ip_family_policy: None,
+            ip_families: Vec::new(),
+        }
     }
+}
+
+/// IP family policy of a Service.
+#[derive(JsonSchema, Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum IpFamilyPolicy {
+    /// One IP family.
+    SingleStack,
+    /// Both IP families, if the Kubernetes cluster has them.
+    PreferDualStack,
+    /// Both IP families.
+    RequireDualStack,
+}
+
+/// IP family.
+#[derive(JsonSchema, Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum IpFamily {
+    /// IP version 4.
+    IPv4,
+    /// IP version 6.
+    IPv6,
 }
 
 /// Service type.
@@ -446,7 +493,7 @@ pub enum ServiceType {
     LoadBalancer,
 }
 
-/// Additional labels and annotations of the pods.
+/// Overrides for the pods.
 #[derive(JsonSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct PodTemplateSpec {
@@ -458,6 +505,21 @@ pub struct PodTemplateSpec {
     #[schemars(extend("maxProperties" = 64))]
     #[schemars(extend("x-kubernetes-validations" = [{"rule": "self.all(key, !key.startsWith('holdfast.dev/'))", "message": "annotation prefix holdfast.dev/ is reserved for the operator"}]))]
     pub annotations: BTreeMap<String, String>,
+    /// Omits the fixed user and group IDs from the pods of members and Jobs, so that
+    /// the platform assigns them. Defaults to `status.platform.assignsUser`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub assigned_user: Option<bool>,
+    /// A partial pod spec that is merged into the pods of members and Jobs, like a
+    /// strategic merge patch. The member's container is named `holdfast`. Unknown
+    /// fields, and fields that the operator depends on, are reported as `InvalidSpec`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "partial_pod")]
+    pub spec: Option<Value>,
+}
+
+/// Schema of a partial pod spec. The operator validates it: the full schema would be several times as large as the CRD.
+fn partial_pod(_: &mut SchemaGenerator) -> Schema {
+    json_schema!({"x-kubernetes-preserve-unknown-fields": true})
 }
 
 /// Prometheus integration.
@@ -466,6 +528,10 @@ pub struct PodTemplateSpec {
 pub struct MonitoringSpec {
     /// Creates a ServiceMonitor for the members, if the ServiceMonitor CRD is installed.
     pub service_monitor: bool,
+    /// Additional labels of the ServiceMonitor, such as the one that your Prometheus selects ServiceMonitors by.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    #[schemars(extend("maxProperties" = 64))]
+    pub labels: BTreeMap<String, String>,
 }
 
 /// Initial data of a cluster.
@@ -475,16 +541,4 @@ pub struct BootstrapSpec {
     /// Backup to restore. Keys are restored with their history; sessions and locks
     /// are not. No fencing token is issued a second time.
     pub from_backup: FromBackup,
-}
-
-/// A backup file in a PVC, as written by a `HoldfastBackup`.
-#[derive(JsonSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct FromBackup {
-    /// Name of the PVC that holds the backup, in the same namespace.
-    #[schemars(length(min = 1, max = 253))]
-    pub claim_name: String,
-    /// Name of the backup file, from `status.file` of the HoldfastBackup.
-    #[schemars(regex(pattern = "^[A-Za-z0-9][A-Za-z0-9._-]{0,252}$"))]
-    pub file: String,
 }

@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 use crate::cluster::{ImageSpec, SecurityStatus};
 
 /// Observed state of the cluster. The operator also keeps its own state between
-/// reconciles in `clusterId`, `grant`, `intent`, `image`, `members` and
-/// `pastSteps`.
+/// reconciles in `clusterId`, `grant`, `intent`, `image`, `platform`, `members`
+/// and `pastSteps`.
 #[derive(JsonSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 #[schemars(extend("default" = {"observedGeneration": 0}))]
@@ -26,8 +26,8 @@ pub struct HoldfastClusterStatus {
     /// Activities:
     /// - `Founding`: The cluster is being bootstrapped.
     /// - `Restoring`: The cluster is being bootstrapped from a backup.
-    /// - `ScalingOut`: Voters are being added.
-    /// - `ScalingIn`: Voters are being removed.
+    /// - `ScalingOut`: Members are being added.
+    /// - `ScalingIn`: Members are being removed.
     /// - `RollingUpdate`: Pods are being restarted with a new pod template.
     /// - `Replacing`: A member that lost its data is being replaced.
     /// - `Restarting`: A member is starting or being restarted.
@@ -51,6 +51,10 @@ pub struct HoldfastClusterStatus {
     /// operator's image when the cluster was created.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub image: Option<ImageSpec>,
+    /// Properties of the Kubernetes cluster that affect the pods, recorded when the
+    /// cluster was created. Absent if none applies.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub platform: Option<PlatformStatus>,
     /// Range of Holdfast versions that the members run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub version: Option<VersionRange>,
@@ -95,7 +99,7 @@ pub struct HoldfastClusterStatus {
     /// `status.plan.blockedBy.guard`.
     ///
     /// `Ready`: The cluster is available and matches the spec.
-    /// - `AsDesired` (True): All desired voters are healthy and up to date.
+    /// - `AsDesired` (True): All desired members are healthy and up to date.
     /// - `Scaling` (False): The number of voters differs from `spec.replicas`.
     /// - `Updating` (False): Some pods have an outdated pod template.
     /// - `StepUnderWay` (False): The operator is executing a step.
@@ -225,6 +229,16 @@ pub struct HoldfastClusterStatus {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"]))]
     pub conditions: Vec<Condition>,
+}
+
+/// Properties of the Kubernetes cluster that affect the pods.
+#[derive(JsonSchema, Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct PlatformStatus {
+    /// True on OpenShift, which assigns the user and group IDs of pods.
+    pub assigns_user: bool,
+    /// True if IPv6 is the primary IP family. The members then listen on IPv6.
+    pub ipv6: bool,
 }
 
 /// Range of Holdfast versions that the members run.
@@ -374,6 +388,7 @@ pub struct Intent {
     ///   it with a new PVC template.
     /// - `GrowClaim`: Expand a PVC.
     /// - `AddMember`: Add a new member as a learner.
+    /// - `AddObserver`: Add a new member as an observer.
     /// - `Promote`: Promote a learner that has caught up to voter.
     /// - `RemoveMember`: Remove a member permanently.
     /// - `TransferLeader`: Transfer leadership to another voter.

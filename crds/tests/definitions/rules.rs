@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use holdfast_crds::{HoldfastAccess, HoldfastBackup, HoldfastCluster, HoldfastConfig, yaml};
+use holdfast_crds::{
+    HoldfastAccess, HoldfastBackup, HoldfastBackupSchedule, HoldfastCluster, HoldfastConfig, yaml,
+};
 use kube::CustomResourceExt;
 use kube::core::cel::{compile_schema, validate_cel, validate_cel_update, validate_compiled};
 use serde::Serialize;
@@ -244,6 +246,66 @@ fn of_others() -> Vec<RuleCase> {
     ]
 }
 
+fn of_buckets() -> Vec<RuleCase> {
+    let case = |message, field, validate: Validator, valid, invalid| RuleCase {
+        message,
+        field,
+        validate,
+        before: None,
+        valid,
+        invalid,
+    };
+    let (s3, keep) = (json!({"url": "s3://b/one"}), json!({"keep": 1}));
+    let named = |name: &str, mut spec: Value| {
+        spec["clusterRef"] = json!("prod");
+        json!({"metadata": {"name": name}, "spec": spec})
+    };
+    let backup = |spec| named("nightly", spec);
+    let schedule = |length| named(&"a".repeat(length), json!({"schedule": "@daily", "s3": s3}));
+    let from = |source: Value| with("bootstrap", json!({"fromBackup": source}));
+    vec![
+        case(
+            "set either claimName or s3",
+            "spec",
+            validate::<HoldfastBackup>,
+            vec![backup(json!({"s3": s3}))],
+            vec![backup(json!({})), backup(json!({"s3": s3, "claimName": "a"}))],
+        ),
+        case(
+            "retention requires s3",
+            "spec",
+            validate::<HoldfastBackup>,
+            vec![backup(json!({"s3": s3, "retention": keep}))],
+            vec![backup(json!({"claimName": "a", "retention": keep}))],
+        ),
+        case(
+            "name must be at most 63 characters, so that it fits in a label",
+            "",
+            validate::<HoldfastBackupSchedule>,
+            vec![schedule(63)],
+            vec![schedule(64)],
+        ),
+        case(
+            "set either claimName and file, or s3",
+            "spec.bootstrap.fromBackup",
+            validate::<HoldfastCluster>,
+            vec![from(json!({"s3": s3}))],
+            vec![
+                from(json!({})),
+                from(json!({"claimName": "a"})),
+                from(json!({"s3": s3, "claimName": "a", "file": "b"})),
+            ],
+        ),
+        case(
+            "s3.url must name one backup; `holdfast backup list` shows them",
+            "spec.bootstrap.fromBackup",
+            validate::<HoldfastCluster>,
+            vec![from(json!({"s3": s3}))],
+            vec![from(json!({"s3": {"url": "s3://b"}})), from(json!({"s3": {"url": "s3://b/prod/"}}))],
+        ),
+    ]
+}
+
 fn of_access() -> Vec<RuleCase> {
     let access = |cluster: &str, mut spec: Value| {
         (spec["clusterRef"], spec["subjects"]) = (json!(cluster), json!(["sa:shop/reports"]));
@@ -293,7 +355,7 @@ fn of_access() -> Vec<RuleCase> {
 
 #[test]
 fn each_rule_accepts_its_valid_examples_and_rejects_its_invalid_ones() {
-    for case in of_clusters().into_iter().chain(of_others()).chain(of_access()) {
+    for case in of_clusters().into_iter().chain(of_others()).chain(of_access()).chain(of_buckets()) {
         for valid in &case.valid {
             let invalid = (case.validate)(valid, case.before.as_ref());
             assert!(invalid.is_empty(), "{valid} is refused: {invalid:?}");
@@ -331,6 +393,6 @@ fn every_rule_has_examples() {
             assert!(messages.insert(message.to_owned()), "two rules say {message:?}");
         }
     }
-    let cases = of_clusters().into_iter().chain(of_others()).chain(of_access());
+    let cases = of_clusters().into_iter().chain(of_others()).chain(of_access()).chain(of_buckets());
     assert_eq!(messages, cases.map(|case| case.message.to_owned()).collect());
 }

@@ -34,10 +34,14 @@ rules:
     resources: [holdfastclusters, holdfastconfigs]
     verbs: [get, list, watch, patch]
   - apiGroups: [holdfast.dev]
-    resources: [holdfastbackups, holdfastaccesses]
+    resources: [holdfastbackupschedules, holdfastaccesses]
     verbs: [get, list, watch]
+  # A schedule creates backups and deletes the old ones.
   - apiGroups: [holdfast.dev]
-    resources: [holdfastclusters/status, holdfastconfigs/status, holdfastbackups/status, holdfastaccesses/status]
+    resources: [holdfastbackups]
+    verbs: [get, list, watch, create, delete]
+  - apiGroups: [holdfast.dev]
+    resources: [holdfastclusters/status, holdfastconfigs/status, holdfastbackups/status, holdfastbackupschedules/status, holdfastaccesses/status]
     verbs: [patch, update]
   - apiGroups: [apps]
     resources: [statefulsets]
@@ -57,11 +61,12 @@ rules:
   - apiGroups: [""]
     resources: [services]
     verbs: [get, create, patch]
-  # Secrets are updated only for clusters with `spec.security`: certificates and the admin token. Secrets that other
-  # resources refer to are read by name and polled, not watched, so a change is picked up within a minute.
+  # Secrets are updated only for clusters with `spec.security`: certificates and the admin token. `patch` sets
+  # `spec.labels`. Secrets that other resources refer to are read by name and polled, not watched, so a change is picked
+  # up within a minute.
   - apiGroups: [""]
     resources: [secrets]
-    verbs: [get, create, update]
+    verbs: [get, create, update, patch]
   # The operator writes only the ConfigMaps that give pods the CA and the endpoint of a secured cluster.
   - apiGroups: [""]
     resources: [configmaps]
@@ -134,7 +139,7 @@ metadata:
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
   - apiGroups: [holdfast.dev]
-    resources: [holdfastclusters, holdfastclusters/scale, holdfastconfigs, holdfastbackups, holdfastaccesses]
+    resources: [holdfastclusters, holdfastclusters/scale, holdfastconfigs, holdfastbackups, holdfastbackupschedules, holdfastaccesses]
     verbs: [get, list, watch]
 
 ---
@@ -154,7 +159,7 @@ metadata:
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
   - apiGroups: [holdfast.dev]
-    resources: [holdfastclusters, holdfastclusters/scale, holdfastconfigs, holdfastbackups, holdfastaccesses]
+    resources: [holdfastclusters, holdfastclusters/scale, holdfastconfigs, holdfastbackups, holdfastbackupschedules, holdfastaccesses]
     verbs: [create, patch, update, delete, deletecollection]
 
 ---
@@ -283,9 +288,9 @@ spec:
       automountServiceAccountToken: true
       enableServiceLinks: false
       securityContext:
+        runAsGroup: 65532
         runAsNonRoot: true
         runAsUser: 65532
-        runAsGroup: 65532
         seccompProfile:
           type: RuntimeDefault
       containers:
@@ -305,6 +310,9 @@ spec:
             # Identifies this installation. Each cluster is annotated with the installation that owns it.
             - name: HOLDFAST_OPERATOR_ID
               value: "holdfast-system/holdfast"
+            # Both IPv6 and IPv4.
+            - name: HOLDFAST_OPERATOR_ADDR
+              value: "[::]:8080"
             - name: HOLDFAST_OPERATOR_LEASE
               value: holdfast-operator
             # Default image for clusters that do not set `spec.image`.

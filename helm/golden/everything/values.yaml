@@ -1,4 +1,5 @@
 # Everything that can be switched on, and every field that is empty otherwise.
+commonLabels: {team: platform, cost-center: "42", app.kubernetes.io/name: ignored}
 image:
   repository: registry.example:5000/holdfast
   tag: ""
@@ -13,13 +14,20 @@ operator:
   podAnnotations: {example.com/why: "because"}
   nodeSelector: {kubernetes.io/os: linux}
   tolerations: [{key: dedicated, operator: Exists}]
+  affinity:
+    nodeAffinity:
+      requiredDuringSchedulingIgnoredDuringExecution:
+        nodeSelectorTerms: [{matchExpressions: [{key: pool, operator: In, values: [system]}]}]
+  podSecurityContext: {runAsUser: 1000680000, runAsGroup: 0}
   priorityClassName: system-cluster-critical
 cluster:
   enabled: true
   name: prod
   spec:
     replicas: 5
+    observers: 2
     storage: {size: 20Gi}
+    podTemplate: {spec: {serviceAccountName: holdfast}}
 networkPolicy:
   enabled: true
   clients:
@@ -30,3 +38,6 @@ serviceMonitor:
 prometheusRule:
   enabled: true
   labels: {release: prometheus}
+  runbookUrl: https://docs.example.com/holdfast/runbooks.md
+grafanaDashboard:
+  enabled: true

@@ -1,9 +1,9 @@
 {{/* Name of the operator's objects: `holdfast-operator` for a release named `holdfast`. */}}
 {{- define "holdfast.operator" -}}
 {{- /* In a subchart, the chart's name is its alias, which may have capitals and underscores. */ -}}
-{{- $chart := .Chart.Name | lower | replace "_" "-" -}}
+{{- $chart := .Values.nameOverride | default .Chart.Name | lower | replace "_" "-" -}}
 {{- $release := ternary .Release.Name (printf "%s-%s" .Release.Name $chart) (contains $chart .Release.Name) -}}
-{{- printf "%s-operator" ($release | trunc 50 | trimSuffix "-") -}}
+{{- .Values.fullnameOverride | default (printf "%s-operator" ($release | trunc 50 | trimSuffix "-")) -}}
 {{- end -}}
 
 {{/* Name of cluster-scoped objects. Includes the namespace, because release names are unique only within one. */}}
@@ -18,6 +18,21 @@ app.kubernetes.io/instance: {{ .Release.Name }}
 {{- end -}}
 
 {{- define "holdfast.labels" -}}
+{{ include "holdfast.labelsWith" (list . dict) }}
+{{- end -}}
+
+{{/* Takes the context and a map. Returns the chart's labels, and below them those of the map and `commonLabels`. */}}
+{{- define "holdfast.labelsWith" -}}
+{{- $own := include "holdfast.ownLabels" (first .) -}}
+{{- $more := merge dict (last . | default dict) ((first .).Values.commonLabels | default dict) -}}
+{{- range keys (fromYaml $own) }}{{ $_ := unset $more . }}{{ end -}}
+{{ $own }}
+{{- with $more }}
+{{ toYaml . }}
+{{- end }}
+{{- end -}}
+
+{{- define "holdfast.ownLabels" -}}
 {{ include "holdfast.selector" . }}
 app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
 app.kubernetes.io/part-of: holdfast
@@ -56,11 +71,12 @@ http://{{ .Values.cluster.name }}.{{ .Release.Namespace }}.svc:7700
 
 {{/* Pod and container settings required by the `restricted` Pod Security Standard. */}}
 {{- define "holdfast.podSecurity" -}}
-runAsNonRoot: true
-runAsUser: 65532
-runAsGroup: 65532
-seccompProfile:
-  type: RuntimeDefault
+{{- $context := dict "runAsNonRoot" true "seccompProfile" (dict "type" "RuntimeDefault") -}}
+{{- $onOpenShift := .Capabilities.APIVersions.Has "security.openshift.io/v1" -}}
+{{- if not (kindIs "bool" .Values.assignedUser | ternary .Values.assignedUser $onOpenShift) -}}
+{{- $context = merge $context (dict "runAsUser" 65532 "runAsGroup" 65532) -}}
+{{- end -}}
+{{- toYaml (mergeOverwrite $context (.Values.operator.podSecurityContext | default dict)) -}}
 {{- end -}}
 
 {{- define "holdfast.containerSecurity" -}}

@@ -22,6 +22,14 @@ are the rules that JSON Schema cannot express.
 {{- $errors = append $errors "storage.size must be a quantity of at least 1Gi" -}}
 {{- end -}}
 
+{{- $from := (.bootstrap).fromBackup -}}
+{{- if and (kindIs "map" $from) (or (eq (not $from.s3) (not $from.claimName)) (ne (not $from.claimName) (not $from.file))) -}}
+{{- $errors = append $errors "bootstrap.fromBackup: set either claimName and file, or s3" -}}
+{{- end -}}
+{{- if and (($from).s3).url (not (regexMatch "^s3://[^/]+/.*[^/]$" $from.s3.url)) -}}
+{{- $errors = append $errors "bootstrap.fromBackup: s3.url must name one backup; `holdfast backup list` shows them" -}}
+{{- end -}}
+
 {{- $tls := (.security).tls | default dict -}}
 {{- if and $tls.secretName $tls.issuerRef -}}
 {{- $errors = append $errors "security.tls: at most one of secretName and issuerRef may be set" -}}
@@ -55,7 +63,8 @@ are the rules that JSON Schema cannot express.
 
 {{- $name := "[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?" -}}
 {{- $maps := dict "podTemplate.labels" (.podTemplate).labels "podTemplate.annotations" (.podTemplate).annotations
-  "scheduling.nodeSelector" (.scheduling).nodeSelector "service.annotations" (.service).annotations -}}
+  "scheduling.nodeSelector" (.scheduling).nodeSelector "service.annotations" (.service).annotations
+  "labels" .labels "monitoring.labels" (.monitoring).labels -}}
 {{- range $field, $map := $maps -}}
 {{- range $key, $value := $map -}}
 {{- if not (regexMatch (printf "^([a-z0-9]([-a-z0-9.]{0,251}[a-z0-9])?/)?%s$" $name) $key) -}}
@@ -64,6 +73,8 @@ are the rules that JSON Schema cannot express.
 {{- $errors = append $errors (printf "%s: %q is not a valid label value" $field $value) -}}
 {{- else if and (eq $field "podTemplate.labels") (regexMatch "^(holdfast[.]dev|app[.]kubernetes[.]io)/" $key) -}}
 {{- $errors = append $errors "podTemplate: label prefixes holdfast.dev/ and app.kubernetes.io/ are reserved for the operator" -}}
+{{- else if and (hasSuffix "labels" $field) (regexMatch "^holdfast[.]dev/|^app[.]kubernetes[.]io/(name|instance|managed-by)$" $key) -}}
+{{- $errors = append $errors (printf "%s: the label %s is reserved for the operator" $field $key) -}}
 {{- else if and (eq $field "podTemplate.annotations") (hasPrefix "holdfast.dev/" $key) -}}
 {{- $errors = append $errors "podTemplate: annotation prefix holdfast.dev/ is reserved for the operator" -}}
 {{- end -}}

@@ -14,10 +14,7 @@ spec:
   template:
     metadata:
       labels:
-        {{- with .Values.operator.podLabels }}
-        {{- toYaml . | nindent 8 }}
-        {{- end }}
-        {{- include "holdfast.labels" . | nindent 8 }}
+        {{- include "holdfast.labelsWith" (list . .Values.operator.podLabels) | nindent 8 }}
       {{- with .Values.operator.podAnnotations }}
       annotations:
         {{- toYaml . | nindent 8 }}
@@ -51,6 +48,9 @@ spec:
             # Identifies this installation. Each cluster is annotated with the installation that owns it.
             - name: HOLDFAST_OPERATOR_ID
               value: {{ printf "%s/%s" .Release.Namespace .Release.Name | quote }}
+            # Both IPv6 and IPv4.
+            - name: HOLDFAST_OPERATOR_ADDR
+              value: "[::]:8080"
             - name: HOLDFAST_OPERATOR_LEASE
               value: {{ include "holdfast.operator" . }}
             {{- with .Values.watchNamespaces }}
@@ -103,7 +103,14 @@ spec:
           resources:
             {{- toYaml . | nindent 12 }}
           {{- end }}
-      {{- if gt (int .Values.operator.replicas) 1 }}
+      {{- with .Values.operator.affinity }}
+      affinity:
+        {{- toYaml . | nindent 8 }}
+      {{- end }}
+      {{- if .Values.operator.topologySpreadConstraints }}
+      topologySpreadConstraints:
+        {{- toYaml .Values.operator.topologySpreadConstraints | nindent 8 }}
+      {{- else if gt (int .Values.operator.replicas) 1 }}
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname

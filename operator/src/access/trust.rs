@@ -12,6 +12,7 @@ use kube::{Api, Resource, ResourceExt};
 
 use crate::access::plan::DEFAULT_NAMESPACE;
 use crate::access::{ClusterKey, INCOMPLETE};
+use crate::cluster::build::{Overrides, set_labels};
 use crate::controller::{ControllerContext, scoped_api};
 use crate::kubernetes::{describe_error, is_not_found, post_params};
 use crate::members::{API_PORT, began_open};
@@ -113,6 +114,7 @@ impl<'a> TrustMaps<'a> {
         wanted.metadata.name = Some(self.name.clone());
         wanted.metadata.namespace = Some(namespace.to_owned());
         wanted.labels_mut().insert(LABEL_TRUST.to_owned(), namespace.to_owned());
+        set_labels(&mut wanted.metadata, &Overrides::of(cluster).labels);
         wanted.data = Some(data(cluster, ca, namespace));
         // An owner must be in the same namespace.
         if cluster.metadata.namespace == wanted.metadata.namespace {

@@ -177,7 +177,7 @@ impl<'a> ConditionInputs<'a> {
         if self.quorum.is_some_and(|quorum| quorum.healthy_voters < quorum.voters) {
             return value(ConditionStatus::False, Guard::VoterNotHealthy.name(), available.message.clone());
         }
-        value(ConditionStatus::True, "AsDesired", "all members are voters and match the spec")
+        value(ConditionStatus::True, "AsDesired", "all members are healthy and match the spec")
     }
 
     fn reconciling(self) -> ConditionValue {

@@ -1,12 +1,15 @@
 //! The desired state: a validated `HoldfastCluster` with the operator's defaults filled in.
 
+use std::collections::BTreeMap;
+use std::ops::Range;
+
 use holdfast_crds::cluster::{
     ClientCaSpec, Deletion, FromBackup, LogSpec, PodTemplateSpec, PullPolicy, RaftSpec, RepairSpec,
     ResourcesSpec, ScaleIn, SchedulingSpec, SecurityMode, SecuritySpec, ServiceSpec,
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
-use crate::cluster::build::{pod_template, spec_hash};
+use crate::cluster::build::{Overrides, pod_template, spec_hash};
 
 /// Identifies a `HoldfastCluster`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -72,6 +75,10 @@ pub struct PodShape {
     pub scheduling: SchedulingSpec,
     /// The user's additional labels and annotations.
     pub own: PodTemplateSpec,
+    /// The user's settings that Jobs share.
+    pub overrides: Overrides,
+    /// Whether the members listen on IPv6 as well as IPv4.
+    pub listens_on_ipv6: bool,
     /// `None` if the members are open.
     pub security: Option<MemberSecurity>,
 }
@@ -125,6 +132,8 @@ pub struct Desired {
     pub is_deleting: bool,
     /// Number of voters.
     pub size: ClusterSize,
+    /// Number of observers. Their slots follow those of the voters.
+    pub observers: u32,
     /// Whether the operator must make no changes.
     pub is_paused: bool,
     /// Whether all members are to be stopped.
@@ -141,6 +150,8 @@ pub struct Desired {
     pub service: ServiceSpec,
     /// Whether a ServiceMonitor is wanted.
     pub has_service_monitor: bool,
+    /// Additional labels of the ServiceMonitor.
+    pub monitor_labels: BTreeMap<String, String>,
     /// The backup from which the cluster is bootstrapped.
     pub from_backup: Option<FromBackup>,
     /// `None` if the cluster is to be open.
@@ -148,6 +159,11 @@ pub struct Desired {
 }
 
 impl Desired {
+    /// Returns the slots that are meant for observers.
+    pub(crate) const fn observer_slots(&self) -> Range<u32> {
+        self.size.voters()..self.size.voters() + self.observers
+    }
+
     /// Sets the access mode of the pod template, where `None` is open.
     pub(crate) fn set_mode(&mut self, mode: Option<SecurityMode>) {
         self.pods.security = mode.map(|mode| {

@@ -2,9 +2,10 @@
 //! dead hosts are detected.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
+use rustix::io::Errno;
 use rustix::net::sockopt;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
@@ -19,12 +20,20 @@ const KEEPALIVE_PROBES: u32 = 3;
 /// retransmitted after a second. The kernel may cap this value.
 const BACKLOG: u32 = 4_096;
 
-/// Listens on an address. Needs a tokio runtime.
+/// Listens on an address. `[::]` stands for `0.0.0.0` on a kernel without IPv6. Needs a tokio runtime.
 ///
 /// # Errors
 /// The address is in use, or is not local.
 pub fn listen(address: SocketAddr) -> io::Result<TcpListener> {
-    let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
+    let socket = match if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() } {
+        Err(error)
+            if address.ip() == Ipv6Addr::UNSPECIFIED
+                && Errno::from_io_error(&error) == Some(Errno::AFNOSUPPORT) =>
+        {
+            return listen((Ipv4Addr::UNSPECIFIED, address.port()).into());
+        }
+        socket => socket?,
+    };
     // A restarted node must bind its port while connections of its predecessor are in TIME_WAIT.
     socket.set_reuseaddr(true)?;
     socket.bind(address)?;

@@ -171,6 +171,7 @@ fn node_config(
         cluster_id: None,
         peer_key_file: files.map(SecureFiles::peer_key),
         admin_token_file: files.map(SecureFiles::admin_token),
+        console: None,
         config: None,
         log_level: Some(args.log_level.clone()),
         log_format: None,

@@ -3,6 +3,7 @@
 
 mod authentication;
 mod health;
+mod ipv6;
 mod routing;
 mod seeds;
 

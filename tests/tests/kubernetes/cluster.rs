@@ -220,11 +220,33 @@ impl KubeCluster {
         self.holdfast_in(pod, args).await
     }
 
-    async fn holdfast_in(&self, pod: &Pod, args: &[&str]) -> Result<CommandOutput> {
+    /// Runs `holdfast` in this pod.
+    pub(crate) async fn holdfast_in(&self, pod: &Pod, args: &[&str]) -> Result<CommandOutput> {
         let mut all = vec!["exec", pods::name(pod), "--container", names::CONTAINER, "--", HOLDFAST];
         all.extend(pods::is_secured(pod).then_some(ADMIN_TOKEN));
         all.extend(args);
         self.kube.try_kubectl(&all).await
+    }
+
+    /// Takes a backup into a new PVC of the same name, and returns the pod of its Job.
+    pub(crate) async fn backup_pod(&self, name: &str) -> Result<Pod> {
+        let spec = json!({ "clusterRef": self.name, "claimName": name });
+        let pvc =
+            json!({ "accessModes": ["ReadWriteOnce"], "resources": { "requests": { "storage": "1Gi" } } });
+        self.kube.make("PersistentVolumeClaim", name, &pvc).await?;
+        self.kube.make("HoldfastBackup", name, &spec).await?;
+        let object = format!("holdfastbackups/{name}");
+        let uid = self.kube.kubectl(&["get", &object, "-o", "jsonpath={.metadata.uid}"]).await?;
+        let pod = eventually("the pod of the backup", TIMEOUT, async || {
+            self.kube
+                .list("pods", &format!("holdfast.dev/backup={uid}"))
+                .await?
+                .pop()
+                .context("there is none")
+        });
+        let pod = pod.await?;
+        self.kube.wait(&object, "condition=Ready", TIMEOUT).await?;
+        Ok(pod)
     }
 
     /// Writes a value.
@@ -305,7 +327,9 @@ fn is_settled(resource: &HoldfastCluster) -> bool {
     let Some(status) = &resource.status else { return false };
     let wanted = resource.spec.replicas;
     let is_whole = status.quorum.as_ref().is_some_and(|quorum| {
-        quorum.voters == wanted && quorum.healthy_voters == wanted && status.ready_replicas == wanted
+        quorum.voters == wanted
+            && quorum.healthy_voters == wanted
+            && status.ready_replicas == wanted + resource.spec.observers
     });
     is_whole && status.observed_generation == resource.metadata.generation && is(resource, "Ready")
 }

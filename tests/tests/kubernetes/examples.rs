@@ -21,12 +21,17 @@ pub(crate) const CREATE: Section = Section(GUIDE, "Create a cluster");
 pub(crate) const TENANTS: Section = Section(GUIDE, "Tenants");
 pub(crate) const GRANT: Section = Section(GUIDE, "Grant access");
 pub(crate) const CHANGE: Section = Section(GUIDE, "Change a cluster");
+pub(crate) const OBSERVERS: Section = Section(GUIDE, "Observers");
+pub(crate) const OVERRIDES: Section = Section("docs/pods.md", "Override the pod spec");
 pub(crate) const PLUGIN: Section = Section(GUIDE, "The kubectl plugin");
 pub(crate) const CONFIG: Section = Section(GUIDE, "Configuration from Git");
 pub(crate) const DELETE: Section = Section(GUIDE, "Delete a cluster");
 pub(crate) const UNINSTALL: Section = Section(GUIDE, "Uninstall");
 pub(crate) const FINALIZERS: Section = Section(GUIDE, "Finalizers without the operator");
 pub(crate) const BACKUP: Section = Section("docs/backup.md", "On Kubernetes");
+pub(crate) const SIDECAR: Section = Section("docs/config.md", "Init container and sidecar");
+pub(crate) const SCHEDULE: Section = Section("docs/backup.md", "Scheduled backups");
+pub(crate) const RECOVER: Section = Section("docs/backup.md", "Restore from a bucket");
 pub(crate) const TOKEN: Section = Section("docs/security.md", "On Kubernetes");
 
 /// Commands that provide Kubernetes, the image, the plugin and namespaces. `.ci/run-e2e` and the suites do that instead.
@@ -138,7 +143,7 @@ mod tests {
     fn every_section_with_a_kubernetes_example_is_known_to_the_suites() {
         let run = [
             README, INSTALL, CREATE, TENANTS, GRANT, CHANGE, PLUGIN, CONFIG, DELETE, UNINSTALL, FINALIZERS,
-            BACKUP, TOKEN,
+            BACKUP, TOKEN, OBSERVERS, OVERRIDES, SIDECAR, SCHEDULE, RECOVER,
         ];
         assert!(run.iter().all(|section| section.scripts().is_ok()));
         // Its commands need a registry.

@@ -6,7 +6,9 @@
 //!   security   tenants and grants; an open cluster becomes enforced and changes its CA under load; a short outage
 //!   tour       a cluster-wide operator and an open cluster: rejections, changes and node failures under load, Helm
 //!   lifecycle  a namespaced operator: config and backup resources, and a crash after each kind of step
-//!   faults     another one: missing images, deleted PVCs and status, quotas, two operators at once
+//!   faults     another one: missing images, deleted PVCs and status, quotas, two operators at once, overrides, observers
+//!   platform   the smoke scenario on IPv6 alone, with user IDs that are assigned as on OpenShift
+//!   backups    a schedule writes encrypted backups to S3 and prunes them; an outage of the store; a restore from the bucket
 //!   outage     a lock outlasts an outage of the API server that is longer than its holder's token lives
 //! ```
 //!
@@ -15,6 +17,7 @@
 //! Without `make e2e` the test passes and touches no cluster, even if `KUBECONFIG` is set.
 
 mod applications;
+mod buckets;
 mod changes;
 mod clients;
 mod cluster;
@@ -30,12 +33,15 @@ mod nodes;
 mod operator_crashes;
 mod operator_killer;
 mod outage;
+mod overrides;
+mod platform;
 mod pods;
 mod program;
 mod pvcs;
 mod resources;
 mod retry;
 mod security;
+mod sidecar;
 mod split_brain;
 mod stalls;
 mod steps;
@@ -59,15 +65,17 @@ use crate::nodes::NodeControl;
 use crate::retry::TIMEOUT;
 use crate::suite::{STEPS_ENV, Suite};
 
-/// The suites to run, or `all`: every suite but smoke and outage, which run alone.
+/// The suites to run, or `all`: every suite but smoke, outage and platform, which run alone.
 const SUITES_ENV: &str = "HOLDFAST_E2E";
 const SEED_DEFAULT: u64 = 20_260_601;
-const SUITES: [&str; 7] = ["smoke", "outage", "upgrade", "security", "tour", "lifecycle", "faults"];
+const SUITES: [&str; 9] =
+    ["smoke", "outage", "platform", "upgrade", "security", "tour", "lifecycle", "faults", "backups"];
 /// The namespaces of the suites.
-const NAMESPACES: [&str; 7] =
-    [tour::HOME, tenants::BILLING, tenants::SHOP, "upgrade", "tour", "lifecycle", "faults"];
+const NAMESPACES: [&str; 8] =
+    [tour::HOME, tenants::BILLING, tenants::SHOP, "upgrade", "tour", "lifecycle", "faults", "backups"];
 /// The plural names of Holdfast's CRDs.
-const CRDS: [&str; 4] = ["holdfastclusters", "holdfastconfigs", "holdfastbackups", "holdfastaccesses"];
+const CRDS: [&str; 5] =
+    ["holdfastclusters", "holdfastconfigs", "holdfastbackups", "holdfastaccesses", "holdfastbackupschedules"];
 
 /// Returns the seed of all random choices.
 fn seed() -> Result<u64> {
@@ -81,7 +89,7 @@ async fn the_selected_suites_pass_on_kubernetes() -> Result<()> {
         writeln!(std::io::stdout(), "kubernetes: not run: use `make e2e`")?;
         return Ok(());
     };
-    let wanted: Vec<&str> = if wanted == "all" { SUITES[2..].to_vec() } else { wanted.split(',').collect() };
+    let wanted: Vec<&str> = if wanted == "all" { SUITES[3..].to_vec() } else { wanted.split(',').collect() };
     let unknown: Vec<_> = wanted.iter().filter(|suite| !SUITES.contains(suite)).collect();
     ensure!(unknown.is_empty(), "{SUITES_ENV} names {unknown:?}, and there are {SUITES:?}");
     let kube = Kube::connect().await?;
@@ -89,11 +97,13 @@ async fn the_selected_suites_pass_on_kubernetes() -> Result<()> {
     let nodes = NodeControl::find();
     let mut failed = Vec::new();
     let is_alone = |suite: &&str| wanted == [*suite] || !wanted.contains(suite);
-    ensure!(SUITES[..2].iter().all(is_alone), "the suites {:?} run alone", &SUITES[..2]);
+    ensure!(SUITES[..3].iter().all(is_alone), "the suites {:?} run alone", &SUITES[..3]);
     let smoke = Suite::within("smoke", tour::HOME, &kube);
     failed.extend(smoke.run_if(wanted == ["smoke"], tour::smoke(&smoke)).await);
     let outage = Suite::within("outage", tour::HOME, &kube);
     failed.extend(outage.run_if(wanted == ["outage"], outage::run_steps(&outage, nodes.as_ref())).await);
+    let platform = Suite::within("platform", tour::HOME, &kube);
+    failed.extend(platform.run_if(wanted == ["platform"], platform::run_steps(&platform)).await);
     let upgrade = Suite::new("upgrade", &kube);
     failed.extend(upgrade.run_if(wanted.contains(&"upgrade"), upgrade::run_steps(&upgrade)).await);
     upgrade::clean_up(&upgrade).await?;
@@ -112,9 +122,11 @@ async fn the_selected_suites_pass_on_kubernetes() -> Result<()> {
         other.run_if(wanted.contains(&"faults"), faults(other, nodes.as_ref())),
     );
     failed.extend(one.into_iter().chain(other));
+    let backups = Suite::new("backups", &kube);
+    failed.extend(backups.run_if(wanted.contains(&"backups"), buckets::run_steps(&backups)).await);
     ensure!(failed.is_empty(), "seed {}: failed: {failed:?}", seed()?);
     clean_up(&kube).await?;
-    let has_steps = [&smoke, &outage, &upgrade, &security, &tour]
+    let has_steps = [&smoke, &outage, &platform, &upgrade, &security, &tour, &backups]
         .into_iter()
         .chain(&suites)
         .any(|suite| suite.has_steps.get());
@@ -184,6 +196,9 @@ async fn lifecycle(suite: &Suite, nodes: Option<&NodeControl>) -> Result<()> {
     };
     let release =
         suite.stage("helm installs an operator and a first cluster, and its notes run", installed).await?;
+    suite
+        .step("a sidecar reloads a program after a HoldfastConfig changes", sidecar::reloads(&suite.kube))
+        .await?;
     let backup = resources::run_steps(suite, &first).await?;
     let left_alone = async {
         release.upgrade(&chart, &alone).await?;
@@ -216,6 +231,7 @@ async fn faults(suite: &Suite, nodes: Option<&NodeControl>) -> Result<()> {
     split_brain::run_steps(suite, &release).await?;
     suite.stage("the chart's notes create a cluster and acquire a lock", release.follow_notes()).await?;
     stalls::run_steps(suite, &KubeCluster::named(&suite.kube, tour::CLUSTER), nodes).await?;
+    overrides::run_steps(suite, &KubeCluster::named(&suite.kube, tour::CLUSTER)).await?;
     let Some(broken) = broken else { return Ok(()) };
     suite.stage(HEALED, broken.end()).await
 }

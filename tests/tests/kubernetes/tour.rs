@@ -72,9 +72,13 @@ async fn has_three_voters(cluster: &KubeCluster) -> Result<()> {
 }
 
 pub(crate) async fn smoke(suite: &Suite) -> Result<()> {
-    let cluster = follow_readme(suite).await?;
-    suite.step(PLUGIN, plugin(&cluster)).await?;
-    changes::smoke(suite, &cluster).await?;
+    smoke_steps(suite, &follow_readme(suite).await?).await
+}
+
+/// Uses, changes and deletes the README's cluster.
+pub(crate) async fn smoke_steps(suite: &Suite, cluster: &KubeCluster) -> Result<()> {
+    suite.step(PLUGIN, plugin(cluster)).await?;
+    changes::smoke(suite, cluster).await?;
     follow(&suite.kube, examples::DELETE).await?;
     cluster.gone().await
 }

@@ -10,6 +10,9 @@ metadata:
     app.kubernetes.io/name: holdfast-test
     app.kubernetes.io/instance: {{ .Release.Name }}
     app.kubernetes.io/part-of: holdfast
+    {{- with omit (.Values.commonLabels | default dict) "app.kubernetes.io/name" "app.kubernetes.io/instance" "app.kubernetes.io/part-of" }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
   annotations:
     helm.sh/hook: test
     # Keep the pod after success, so that `--logs` can read its log.

@@ -1,34 +1,49 @@
 //! The PodDisruptionBudget.
 //!
 //! It selects pods by the labels of their template, so it covers a pod that restarts while the operator is down. It
-//! therefore cannot distinguish voters from other pods, and counts every pod that is Ready or can become so.
+//! therefore cannot distinguish voters from learners, and counts every pod that is Ready or can become so. The pods of
+//! observers are excluded by name.
 
 use std::collections::BTreeSet;
 
 use holdfast_api::cluster::MemberRole;
 use holdfast_crds::names;
 use k8s_openapi::api::policy::v1::{PodDisruptionBudget, PodDisruptionBudgetSpec};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelectorRequirement;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 use crate::cluster::build::{matching, owned, selector_labels};
 use crate::cluster::desired::Desired;
 use crate::cluster::observed::Observed;
 
+/// The label with its own name that a StatefulSet gives each pod when it creates it.
+const LABEL_POD_NAME: &str = "statefulset.kubernetes.io/pod-name";
+
 /// The counts from which a PodDisruptionBudget is computed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Headcount {
     /// The voters.
     pub voters: usize,
     /// The voters, and all other pods that can be Ready before the next reconcile.
     pub pods: usize,
+    /// The pods of observers, which are neither counted nor selected.
+    pub observers: BTreeSet<String>,
 }
 
 impl Headcount {
     /// Counts them, if the cluster has a leader. A pod that waits to join counts already: it is Ready as soon as it is
     /// a learner, and the operator may stop right after adding it. A pod that does not run cannot be added.
     #[must_use]
-    pub fn of(cluster: &str, observed: &Observed) -> Option<Self> {
-        let members = &observed.led()?.members;
+    pub fn of(desired: &Desired, observed: &Observed) -> Option<Self> {
+        let (cluster, members) = (&desired.identity.name, &observed.led()?.members);
+        let observing = members.iter().filter(|member| member.role == MemberRole::Observer);
+        let observing = observing.filter_map(|member| names::slot_of_pod(cluster, &member.name));
+        let mut observers: BTreeSet<String> =
+            observing.chain(desired.observer_slots()).map(|slot| names::pod(cluster, slot)).collect();
+        // After a scale-in, a voter keeps its slot until it is removed.
+        for member in members.iter().filter(|member| member.role != MemberRole::Observer) {
+            observers.remove(&member.name);
+        }
         let voters = members.iter().filter(|member| member.role == MemberRole::Voter).count();
         let counted = members.iter().filter(|member| {
             member.role == MemberRole::Voter || names::slot_of_pod(cluster, &member.name).is_some()
@@ -38,7 +53,7 @@ impl Headcount {
         });
         let running = running.map(|(slot, _)| names::pod(cluster, slot.0));
         let pods: BTreeSet<String> = counted.map(|member| member.name.clone()).chain(running).collect();
-        Some(Self { voters, pods: pods.len().max(voters) })
+        Some(Self { voters, pods: pods.difference(&observers).count().max(voters), observers })
     }
 }
 
@@ -46,23 +61,32 @@ impl Headcount {
 #[must_use]
 pub fn budget(desired: &Desired, voters: u32) -> Option<PodDisruptionBudget> {
     let voters = usize::try_from(voters).ok()?;
-    budget_for(desired, Headcount { voters, pods: voters })
+    budget_for(desired, &Headcount { voters, pods: voters, observers: BTreeSet::new() })
 }
 
 /// Builds a budget that allows one pod to be unavailable, or none while the cluster has or is about to have fewer than
 /// three voters. A single pod has no budget, because its Kubernetes node could never be drained.
 #[must_use]
-pub fn budget_for(desired: &Desired, Headcount { voters, pods }: Headcount) -> Option<PodDisruptionBudget> {
+pub fn budget_for(desired: &Desired, headcount: &Headcount) -> Option<PodDisruptionBudget> {
+    let Headcount { voters, pods, ref observers } = *headcount;
     if pods < 2 {
         return None;
     }
     let tolerates_failure = 3 <= voters && 3 <= desired.size.voters();
     let needed = i32::try_from(pods - usize::from(tolerates_failure)).ok()?;
+    let mut selector = matching(selector_labels(&desired.identity));
+    if !observers.is_empty() {
+        selector.match_expressions = Some(vec![LabelSelectorRequirement {
+            key: LABEL_POD_NAME.to_owned(),
+            operator: "NotIn".to_owned(),
+            values: Some(observers.iter().cloned().collect()),
+        }]);
+    }
     Some(PodDisruptionBudget {
         metadata: owned(&desired.identity, names::stateful_set(&desired.identity.name)),
         spec: Some(PodDisruptionBudgetSpec {
             min_available: Some(IntOrString::Int(needed)),
-            selector: Some(matching(selector_labels(&desired.identity))),
+            selector: Some(selector),
             ..PodDisruptionBudgetSpec::default()
         }),
         ..PodDisruptionBudget::default()
@@ -76,10 +100,10 @@ mod tests {
     use super::{Headcount, budget_for};
     use crate::cluster::observed::Slot;
     use crate::cluster::plan::model::{ClusterModel, ReconcileEnd};
-    use crate::fixtures::{NAME, desired, observed};
+    use crate::fixtures::{desired, observed};
 
     fn min_available(model: &ClusterModel) -> Option<usize> {
-        let budget = budget_for(&model.desired, Headcount::of(NAME, &model.observe())?)?;
+        let budget = budget_for(&model.desired, &Headcount::of(&model.desired, &model.observe())?)?;
         let Some(IntOrString::Int(needed)) = budget.spec?.min_available else { panic!("not a count") };
         usize::try_from(needed).ok()
     }
@@ -91,29 +115,49 @@ mod tests {
     }
 
     #[test]
+    fn observers_are_neither_counted_nor_selected() {
+        let mut model = ClusterModel::with_observers(3, 2);
+        model.pods.remove(&4);
+        assert_eq!(min_available(&model), Some(2));
+        let budget = budget_for(&model.desired, &Headcount::of(&model.desired, &model.observe()).unwrap());
+        let expected = serde_json::json!([{"key": super::LABEL_POD_NAME, "operator": "NotIn", "values": ["prod-3", "prod-4"]}]);
+        assert_eq!(serde_json::json!(budget)["spec"]["selector"]["matchExpressions"], expected);
+        assert_eq!(min_available(&ClusterModel::with_observers(1, 2)), None);
+    }
+
+    #[test]
     fn a_new_pod_that_cannot_start_does_not_block_drains() {
         let mut observed = observed(&desired(|_| {}), 3);
         let mut pending = observed.slots[&Slot(2)].clone();
         pending.answer = None;
         pending.pod.as_mut().unwrap().is_ready = false;
         observed.slots.insert(Slot(3), pending);
-        assert_eq!(Headcount::of(NAME, &observed), Some(Headcount { voters: 3, pods: 3 }));
+        assert_eq!(
+            Headcount::of(&desired(|_| {}), &observed),
+            Some(Headcount { voters: 3, pods: 3, observers: [].into() })
+        );
     }
 
     /// The operator applies the budget, executes one step and stops. Drains then evict as many voters as they may.
     #[test]
     fn the_budget_keeps_the_quorum_if_the_operator_stops_after_any_step() {
-        for (from, to) in [(1, 3), (3, 5), (5, 3), (3, 1)] {
-            let mut model = ClusterModel::bootstrapped(from);
+        let resizes = [(1, 3), (3, 5), (5, 3), (3, 1)];
+        for ((from, to), observers) in resizes.into_iter().flat_map(|resize| [(resize, 0), (resize, 2)]) {
+            let mut model = ClusterModel::with_observers(from, observers);
             model.resize(to);
             for _ in 0..40 {
                 let needed = min_available(&model);
+                let excluded = Headcount::of(&model.desired, &model.observe()).unwrap().observers;
                 model.reconcile(ReconcileEnd::ExecutesStep);
                 model.tick();
                 let observed = model.observe();
-                let pods = observed.slots.values().filter_map(|seen| seen.pod.as_ref());
-                let ready = pods.filter(|pod| pod.is_ready).count();
-                let voters = model.membership().unwrap().voters.len();
+                let selected =
+                    observed.slots.iter().filter(|(slot, _)| !excluded.contains(&format!("prod-{}", slot.0)));
+                let ready =
+                    selected.filter_map(|(_, seen)| seen.pod.as_ref()).filter(|pod| pod.is_ready).count();
+                let now = model.membership().unwrap();
+                assert!(now.voters.iter().all(|voter| !excluded.contains(&now.names[voter])), "{excluded:?}");
+                let voters = now.voters.len();
                 let evicted = ready.saturating_sub(needed.unwrap_or(0));
                 assert!(voters == 1 || evicted <= (voters - 1) / 2, "{from} to {to}: {}", model.summary());
             }

@@ -93,6 +93,17 @@ fn a_secured_resource_matches_its_golden_file() {
 }
 
 #[test]
+fn a_customized_resource_matches_its_golden_file() {
+    check("customized");
+}
+
+#[test]
+fn observers_restart_no_pod() {
+    let hash = |observers| crate::fixtures::desired(|spec| spec.observers = observers).spec_hash;
+    assert_eq!(hash(0), hash(2));
+}
+
+#[test]
 fn tenants_and_certificates_restart_no_pod_and_an_opened_cluster_gets_its_old_template() {
     let mut desired = desired("secured");
     let (hash, security) = (desired.spec_hash.clone(), desired.security.as_mut().unwrap());

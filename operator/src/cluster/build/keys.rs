@@ -7,7 +7,7 @@ use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use holdfast_crds::names::{self, SECRET_ADMIN_TOKEN, SECRET_GOSSIP_KEY, SECRET_PEER_KEY};
 use k8s_openapi::api::core::v1::Secret;
 
-use crate::cluster::build::owned;
+use crate::cluster::build::{owned, set_labels};
 use crate::cluster::desired::Desired;
 
 /// Formats an admin token. It is URL-safe, because users paste it into shells and headers.
@@ -25,10 +25,7 @@ pub fn keys(desired: &Desired, random: [[u8; 32]; 3]) -> Secret {
         (SECRET_GOSSIP_KEY.to_owned(), STANDARD.encode(gossip)),
         (SECRET_ADMIN_TOKEN.to_owned(), admin_token(admin)),
     ]);
-    Secret {
-        metadata: owned(&desired.identity, names::keys_secret(&desired.identity.name)),
-        string_data: Some(texts),
-        type_: Some("Opaque".to_owned()),
-        ..Secret::default()
-    }
+    let mut metadata = owned(&desired.identity, names::keys_secret(&desired.identity.name));
+    set_labels(&mut metadata, &desired.pods.overrides.labels);
+    Secret { metadata, string_data: Some(texts), type_: Some("Opaque".to_owned()), ..Secret::default() }
 }

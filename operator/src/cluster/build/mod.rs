@@ -7,6 +7,7 @@
 //! | `stateful_set` | The StatefulSet and its PVCs. |
 //! | `pod` | The pod template, and the hash that identifies an outdated pod. |
 //! | `security` | The additions to a secured pod, the certificate Secrets and the cert-manager Certificate. |
+//! | `overrides` | The user's changes to pods and Jobs, and the labels of all objects. |
 //! | `budget` | The PodDisruptionBudget. |
 //! | `restore` | The Job that restores a backup as the first member's data. |
 //!
@@ -15,6 +16,7 @@
 
 mod budget;
 mod keys;
+mod overrides;
 mod pod;
 mod port;
 mod restore;
@@ -37,8 +39,11 @@ use crate::cluster::desired::Identity;
 pub use budget::{Headcount, budget, budget_for};
 pub(crate) use keys::admin_token;
 pub use keys::keys;
+pub use overrides::{Overrides, customize_job};
+pub(crate) use overrides::{items, set_labels};
 pub(crate) use pod::{KEYS_PATH, container_security, image_reference, pod_security, pull_policy};
 pub use pod::{pod_template, spec_hash};
+pub(crate) use port::is_member_port;
 pub use restore::restore_job;
 pub(crate) use security::{TLS_PATH, certificate_names, issued_certificate, mode_of, tls_secret};
 pub use service::{client_service, nodes_service, service_monitor};

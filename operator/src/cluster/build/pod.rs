@@ -40,7 +40,8 @@ const HASH_DIGITS: usize = 16;
 /// Builds the pod template, with its own hash as an annotation.
 #[must_use]
 pub fn pod_template(identity: &Identity, shape: &PodShape) -> PodTemplateSpec {
-    let mut pod_labels = shape.own.labels.clone();
+    let mut pod_labels = shape.overrides.labels.clone();
+    pod_labels.extend(shape.own.labels.clone());
     pod_labels.extend(labels(identity));
     let metadata = ObjectMeta {
         labels: Some(pod_labels),
@@ -51,6 +52,7 @@ pub fn pod_template(identity: &Identity, shape: &PodShape) -> PodTemplateSpec {
     if let Some(settings) = &shape.security {
         security::secure(&mut pod, identity, settings);
     }
+    shape.overrides.customize_member(&mut pod);
     let mut template = PodTemplateSpec { metadata: Some(metadata), spec: Some(pod) };
     let SpecHash(hash) = spec_hash(&template);
     if let Some(annotations) = annotations_of(&mut template) {
@@ -220,7 +222,9 @@ pub(super) fn data_mount() -> VolumeMount {
 /// others through the headless Service.
 fn environment(identity: &Identity, shape: &PodShape) -> Vec<EnvVar> {
     let nodes = format!("{}.{}.svc", names::nodes_service(&identity.name), identity.namespace);
-    let everywhere = |port: Port| format!("0.0.0.0:{}", port.number);
+    // The IPv6 wildcard address accepts IPv4 too.
+    let wildcard = if shape.listens_on_ipv6 { "[::]" } else { "0.0.0.0" };
+    let everywhere = |port: Port| format!("{wildcard}:{}", port.number);
     let key_file = |key: &str| format!("{KEYS_PATH}/{key}");
     let log_level = match shape.log.level {
         LogLevel::Error => "error",

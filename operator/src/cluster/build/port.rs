@@ -47,3 +47,8 @@ impl Port {
         }
     }
 }
+
+/// Whether a member has a port of this name or number.
+pub(crate) fn is_member_port(port: &ContainerPort) -> bool {
+    ALL.iter().any(|own| own.number == port.container_port || Some(own.name) == port.name.as_deref())
+}

@@ -19,12 +19,19 @@ pub fn client_service(desired: &Desired) -> Service {
         ServiceType::LoadBalancer => "LoadBalancer",
     };
     let annotations = &desired.service.annotations;
+    let families: Vec<String> =
+        desired.service.ip_families.iter().map(|family| format!("{family:?}")).collect();
     Service {
         metadata: ObjectMeta {
             annotations: (!annotations.is_empty()).then(|| annotations.clone()),
             ..owned(&desired.identity, names::client_service(&desired.identity.name))
         },
-        spec: Some(ServiceSpec { type_: Some(kind.to_owned()), ..service_spec(desired, &[port::API]) }),
+        spec: Some(ServiceSpec {
+            type_: Some(kind.to_owned()),
+            ip_family_policy: desired.service.ip_family_policy.map(|policy| format!("{policy:?}")),
+            ip_families: (!families.is_empty()).then_some(families),
+            ..service_spec(desired, &[port::API])
+        }),
         ..Service::default()
     }
 }
@@ -48,10 +55,12 @@ pub fn nodes_service(desired: &Desired) -> Service {
 /// `ops` port.
 #[must_use]
 pub fn service_monitor(desired: &Desired) -> serde_json::Value {
+    let mut metadata = owned(&desired.identity, names::stateful_set(&desired.identity.name));
+    metadata.labels.get_or_insert_default().extend(desired.monitor_labels.clone());
     json!({
         "apiVersion": "monitoring.coreos.com/v1",
         "kind": "ServiceMonitor",
-        "metadata": owned(&desired.identity, names::stateful_set(&desired.identity.name)),
+        "metadata": metadata,
         "spec": {
             "selector": matching(selector_labels(&desired.identity)),
             "endpoints": [{"port": port::OPS.name, "path": "/metrics"}],

@@ -11,7 +11,7 @@ use k8s_openapi::api::core::v1::{
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
-use crate::cluster::build::{labels, matching, owned, pod_template, selector_labels};
+use crate::cluster::build::{labels, matching, owned, pod_template, selector_labels, set_labels};
 use crate::cluster::desired::{Desired, Identity};
 
 /// Builds the StatefulSet. It only creates missing pods: the operator decides which pod is deleted, and when.
@@ -28,11 +28,11 @@ pub fn stateful_set(
     let mut annotations = owner_annotation(identity);
     annotations.insert(ANNOTATION_OPERATOR.to_owned(), operator.to_owned());
     annotations.extend(cluster_id.map(|id| (ANNOTATION_CLUSTER_ID.to_owned(), id.to_owned())));
+    let mut metadata =
+        ObjectMeta { annotations: Some(annotations), ..owned(identity, names::stateful_set(&identity.name)) };
+    set_labels(&mut metadata, &desired.pods.overrides.labels);
     StatefulSet {
-        metadata: ObjectMeta {
-            annotations: Some(annotations),
-            ..owned(identity, names::stateful_set(&identity.name))
-        },
+        metadata,
         spec: StatefulSetSpec {
             // Always set: Kubernetes would default it to 1 and delete the other pods.
             replicas: Some(i32::try_from(replicas).unwrap_or(i32::MAX)),
@@ -63,13 +63,15 @@ pub fn first_claim(desired: &Desired) -> PersistentVolumeClaim {
 /// otherwise.
 fn pvc(desired: &Desired, name: String) -> PersistentVolumeClaim {
     let size = BTreeMap::from([("storage".to_owned(), desired.storage.size.clone())]);
+    let mut metadata = ObjectMeta {
+        name: Some(name),
+        labels: Some(labels(&desired.identity)),
+        annotations: Some(owner_annotation(&desired.identity)),
+        ..ObjectMeta::default()
+    };
+    set_labels(&mut metadata, &desired.pods.overrides.labels);
     PersistentVolumeClaim {
-        metadata: ObjectMeta {
-            name: Some(name),
-            labels: Some(labels(&desired.identity)),
-            annotations: Some(owner_annotation(&desired.identity)),
-            ..ObjectMeta::default()
-        },
+        metadata,
         spec: Some(PersistentVolumeClaimSpec {
             access_modes: Some(vec!["ReadWriteOnce".to_owned()]),
             resources: Some(VolumeResourceRequirements {

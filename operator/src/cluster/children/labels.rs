@@ -16,6 +16,7 @@ use kube::{Api, ResourceExt};
 use serde_json::{Value, json};
 use tracing::debug;
 
+use crate::cluster::evidence::role_to_text;
 use crate::cluster::observe::Observation;
 use crate::cluster::observed::{Observed, Slot};
 use crate::kubernetes::{CallError, failed, patch_params};
@@ -95,7 +96,7 @@ fn desired_labels(observed: &Observed, cluster: &str) -> BTreeMap<Slot, PodLabel
         };
         let gossiped = gossip.and_then(|gossip| gossip.nodes.iter().find(|node| node.id == member.id));
         PodLabels {
-            role: role(member.role),
+            role: role_to_text(Some(member.role)),
             is_caught_up: member.health == Some(Health::Ok),
             is_gossip_alive: gossiped.is_some_and(|node| node.status == NodeStatus::Alive),
         }
@@ -115,15 +116,6 @@ fn desired_labels(observed: &Observed, cluster: &str) -> BTreeMap<Slot, PodLabel
 fn member_by_name<'a>(leader_view: &'a ClusterView, pod: &str) -> Option<&'a MemberView> {
     let of_pod = || leader_view.members.iter().filter(|member| member.name == pod);
     of_pod().find(|member| member.role == MemberRole::Voter).or_else(|| of_pod().next())
-}
-
-/// Returns the value of the role label.
-const fn role(role: MemberRole) -> &'static str {
-    match role {
-        MemberRole::Voter => "voter",
-        // An observer does not vote either.
-        MemberRole::Learner | MemberRole::Observer => "learner",
-    }
 }
 
 #[cfg(test)]

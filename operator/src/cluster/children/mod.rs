@@ -8,6 +8,7 @@
 mod labels;
 mod monitor;
 mod readiness;
+mod relabel;
 
 use std::fmt::Debug;
 
@@ -27,6 +28,7 @@ use crate::kubernetes::{ApiCapabilities, CallError, failed, is_forbidden, patch_
 
 pub(crate) use labels::label_pods;
 pub(crate) use monitor::Monitor;
+pub(crate) use relabel::relabel;
 
 /// Failure to apply a supporting object.
 #[derive(Debug, thiserror::Error)]
@@ -95,7 +97,7 @@ fn name_of(object: &Value) -> &str {
     object["metadata"]["name"].as_str().unwrap_or_default()
 }
 
-/// Applies an object unless a foreign one has its name. Taking that one over would break its purpose, and it
+/// Applies an object with `spec.labels`, unless a foreign one has its name. Taking that one over would break its purpose, and it
 /// would be deleted with the cluster.
 pub(super) async fn apply_owned<K>(
     api: &Api<K>,
@@ -112,6 +114,13 @@ where
     if labels.is_some_and(|labels| labels.get(names::LABEL_CLUSTER) != Some(&desired.identity.name)) {
         return Err(ChildError::Foreign { operation, name: name.to_owned() });
     }
+    let mut object = object.clone();
+    for (key, value) in &desired.pods.overrides.labels {
+        let label = &mut object["metadata"]["labels"][key];
+        if label.is_null() {
+            *label = Value::String(value.clone());
+        }
+    }
     api.patch(name, &patch_params().force(), &Patch::Apply(object)).await.map_err(failed(operation))?;
     Ok(())
 }
@@ -124,7 +133,7 @@ async fn budget(
 ) -> Result<(), ChildError> {
     // While the number of voters is unknown, the budget stays unchanged.
     let (Some(kind), Some(headcount)) = (&capabilities.budgets, headcount) else { return Ok(()) };
-    let Some(budget) = build::budget_for(desired, headcount) else {
+    let Some(budget) = build::budget_for(desired, &headcount) else {
         return remove(kube, kind, desired, &names::stateful_set(&desired.identity.name)).await;
     };
     let mut budget = to_json(&budget);
@@ -217,7 +226,7 @@ mod tests {
         let theirs = json!({"metadata": {"name": "prod"}, "spec": {"selector": {"app": "shop"}}});
         let server = ApiServer::with([("services/prod", theirs.clone())]);
         let desired = desired(|spec| spec.monitoring.service_monitor = true);
-        let capabilities = ApiCapabilities { budgets: None, service_monitors: None };
+        let capabilities = ApiCapabilities { budgets: None, service_monitors: None, platform: None };
         let kube = server.client();
         let errors = Box::pin(apply(&kube, &capabilities, &desired, None)).await;
         let errors: Vec<String> = errors.iter().map(ToString::to_string).collect();

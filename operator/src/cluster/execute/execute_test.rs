@@ -29,6 +29,8 @@ impl StepFixture {
         let desired = desired(|_| {});
         let observed = observed(&desired, 3);
         let observation = Observation {
+            set_metadata: None,
+            pvc_metadata: Vec::new(),
             observed,
             members: Members::new(None),
             pods: BTreeMap::new(),

@@ -29,6 +29,7 @@ pub(super) async fn add(
     context: StepContext<'_>,
     slot: Slot,
     node: NodeId,
+    role: JoinRole,
     log_id: &str,
 ) -> Result<StepOutcome, StepError> {
     let response = context.observation.observed.slots.get(&slot).and_then(|seen| seen.answer.as_ref());
@@ -43,10 +44,13 @@ pub(super) async fn add(
         api: itself.api.clone(),
         peer: itself.peer.clone(),
         gossip: itself.gossip.clone(),
-        role: JoinRole::Voter,
+        role,
         expected_membership_log_id: log_id.to_owned(),
     };
-    outcome("add a learner", leader(context)?.add_member(&request).await)
+    outcome(
+        if role == JoinRole::Observer { "add an observer" } else { "add a learner" },
+        leader(context)?.add_member(&request).await,
+    )
 }
 
 pub(super) async fn promote(

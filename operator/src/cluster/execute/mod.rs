@@ -17,6 +17,7 @@ mod execute_test;
 use std::fmt::Debug;
 
 use holdfast_api::client::{BuildError, ClientError};
+use holdfast_api::cluster::JoinRole;
 use holdfast_crds::{HoldfastCluster, HoldfastClusterStatus};
 use k8s_openapi::NamespaceResourceScope;
 use kube::api::{DeleteParams, Patch, Preconditions};
@@ -113,7 +114,10 @@ pub(crate) async fn run(context: StepContext<'_>, step: &Step) -> Result<StepOut
         Step::OrphanStatefulSet { stateful_set_uid } => stateful_set::orphan(context, stateful_set_uid).await,
         Step::GrowClaim { slot, claim_uid, size } => pvcs::grow(context, *slot, claim_uid, size).await,
         Step::AddMember { slot, node, membership_log_id } => {
-            membership::add(context, *slot, *node, membership_log_id).await
+            membership::add(context, *slot, *node, JoinRole::Voter, membership_log_id).await
+        }
+        Step::AddObserver { slot, node, membership_log_id } => {
+            membership::add(context, *slot, *node, JoinRole::Observer, membership_log_id).await
         }
         Step::Promote { node, membership_log_id } => {
             membership::promote(context, *node, membership_log_id).await

@@ -22,7 +22,7 @@ use holdfast_crds::{HoldfastCluster, names};
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, Secret};
-use kube::api::ListParams;
+use kube::api::{ListParams, ObjectMeta};
 use kube::{Api, ResourceExt};
 
 use crate::cluster::build::mode_of;
@@ -43,6 +43,10 @@ pub struct Observation {
     pub members: Members,
     /// The pod objects.
     pub(crate) pods: BTreeMap<Slot, Pod>,
+    /// The metadata of the StatefulSet, if there is one.
+    pub(crate) set_metadata: Option<ObjectMeta>,
+    /// The metadata of the PVCs.
+    pub(crate) pvc_metadata: Vec<ObjectMeta>,
     /// The access mode of the StatefulSet's pod template, if there is a StatefulSet. The inner `None` is open.
     pub(crate) template_mode: Option<Option<SecurityMode>>,
     pub(crate) keys: Option<Secret>,
@@ -139,7 +143,9 @@ pub async fn objects(kube: &kube::Client, cluster: &HoldfastCluster) -> Result<O
     let bundle = tls.as_ref().and_then(|tls| members::bundle_of(tls, &name));
     let members = Members::new(keys.as_ref().and_then(admin_token));
     let members = members.with_ca(bundle.as_deref(), &name, &namespace).with_pods(pods.values());
-    Ok(Observation { observed, members, pods, template_mode, keys, tls })
+    let set_metadata = set.map(|set| set.metadata);
+    let pvc_metadata = pvcs.into_values().map(|pvc| pvc.metadata).collect();
+    Ok(Observation { observed, members, pods, set_metadata, pvc_metadata, template_mode, keys, tls })
 }
 
 /// Reads the restore Job of a cluster that is bootstrapped from a backup. Ignores a foreign Job of that name,

@@ -10,7 +10,7 @@
 //! bootstrap request, so two operators send the same request to the same member. PVCs without a grant mean that
 //! the status was lost. The operator then asks the members about their data, and never bootstraps.
 
-use holdfast_crds::cluster::{FromBackup, Grant};
+use holdfast_crds::cluster::Grant;
 use holdfast_crds::names;
 
 use crate::cluster::observed::{JobState, Slot};
@@ -131,17 +131,14 @@ fn restore(situation: &Situation<'_>) -> Option<ProposedAction> {
         return Some(ProposedAction::step(Activity::Restoring, Step::Restore));
     };
     let (cluster, job) = (situation.cluster(), names::restore_job(situation.cluster()));
-    let FromBackup { claim_name, file } = backup;
     let (guard, reason) = match &restore.state {
         JobState::Running => {
-            let reason = format!(
-                "Job {job} is restoring {file} from PVC {claim_name}; if it does not finish, check its pod"
-            );
+            let reason = format!("Job {job} is restoring {backup}; if it does not finish, check its pod");
             (Guard::InFlight, reason)
         }
         JobState::Failed(why) => {
             let reason = format!(
-                "Job {job} failed to restore {file} from PVC {claim_name}: {why}. Check its pod's log, fix \
+                "Job {job} failed to restore {backup}: {why}. Check its pod's log, fix \
                  the cause and delete the Job to retry. To use a different backup, delete HoldfastCluster \
                  {cluster} and PVC {}, then create the cluster again",
                 names::claim(cluster, situation.granted_slot().0)

@@ -61,7 +61,7 @@ pub fn intent_state(intent: &Intent, desired: &Desired, observed: &Observed) -> 
         },
         "OrphanStatefulSet" => done_if(same_set.is_none()),
         "GrowClaim" | "DeleteClaim" => of_pvc(intent, observed),
-        "AddMember" | "Promote" | "RemoveMember" => of_membership(intent, observed),
+        "AddMember" | "AddObserver" | "Promote" | "RemoveMember" => of_membership(intent, observed),
         "TransferLeader" => match observed.led() {
             Some(leader_view) => done_if(Some(leader_view.node_id.to_string()) != intent.node_id),
             None => IntentState::Pending,
@@ -115,7 +115,7 @@ fn of_membership(intent: &Intent, observed: &Observed) -> IntentState {
     };
     let member = leader_view.members.iter().find(|member| member.id == node);
     let is_done = match intent.step.as_str() {
-        "AddMember" => member.is_some(),
+        "AddMember" | "AddObserver" => member.is_some(),
         "Promote" => member.is_some_and(|member| member.role == MemberRole::Voter),
         _ => member.is_none(),
     };

@@ -2,7 +2,9 @@
 //! replacement joins: removing a dead voter costs nothing, while a new voter beside it would be needed for
 //! every write.
 
-use holdfast_api::cluster::MemberRole;
+use std::ops::Range;
+
+use holdfast_api::cluster::{MemberRole, NodeId};
 use holdfast_crds::cluster::MemberState;
 
 use crate::cluster::evidence::{MemberEvidence, PodEvidence, RaftEvidence, SelfReport};
@@ -127,14 +129,21 @@ pub(super) fn add_or_promote(situation: &Situation<'_>) -> Option<ProposedAction
     if max <= learners.len() {
         return None;
     }
-    let mut waiting = (0..situation.wanted()).map(Slot).filter_map(|slot| {
+    let (slot, node) = next_to_join(situation, 0..situation.wanted())?;
+    Some(ProposedAction::step(joining(situation), Step::AddMember { slot, node, membership_log_id }))
+}
+
+/// Returns the first member in these slots that waits to join.
+pub(super) fn next_to_join(situation: &Situation<'_>, slots: Range<u32>) -> Option<(Slot, NodeId)> {
+    slots.map(Slot).find_map(|slot| {
         let stays = situation.pod(slot).is_some_and(|pod| !pod.is_deleting)
             && situation.pvc(slot).is_some_and(|pvc| !pvc.is_deleting);
-        let node = situation.waiting(slot).filter(|_| stays && !situation.is_removed(slot))?;
+        // An observer that was just added may not know it yet.
+        let is_observer = situation.in_slot(slot).is_some_and(|node| node.role == Some(MemberRole::Observer));
+        let node =
+            situation.waiting(slot).filter(|_| stays && !situation.is_removed(slot) && !is_observer)?;
         Some((slot, node))
-    });
-    let (slot, node) = waiting.next()?;
-    Some(ProposedAction::step(joining(situation), Step::AddMember { slot, node, membership_log_id }))
+    })
 }
 
 /// Returns the activity of a joining member: a replacement if a removal is more recent than any scaling,

@@ -13,6 +13,7 @@
 //! | `membership` | Waiting for a leader, and adding and removing members. |
 //! | `repair` | Restarting and replacing members. |
 //! | `scaling` | Scaling out and in. |
+//! | `observers` | Adding, removing and replacing observers. |
 //!
 //! A plan depends only on the spec, the status and the observed state, so the next reconcile continues from
 //! wherever a crash left off.
@@ -23,6 +24,7 @@ pub(crate) mod history;
 mod intent;
 pub mod invariants;
 mod membership;
+mod observers;
 mod ownership;
 mod repair;
 mod rollout;
@@ -119,9 +121,9 @@ pub enum Activity {
     Founding,
     /// The cluster is being bootstrapped from a backup.
     Restoring,
-    /// Voters are being added.
+    /// Members are being added.
     ScalingOut,
-    /// Voters are being removed.
+    /// Members are being removed.
     ScalingIn,
     /// Pods are being restarted with a new template.
     RollingUpdate,
@@ -261,7 +263,7 @@ type PlanRule = fn(&Situation<'_>) -> Option<ProposedAction>;
 
 /// The rules, most urgent first. Those that need no leader precede those that do, and those that restore a
 /// member precede those that stop one.
-const RULES: [PlanRule; 31] = [
+const RULES: [PlanRule; 35] = [
     // The cluster is being deleted, or no member may start.
     deletion::delete_cluster,
     stateful_set::await_earlier,
@@ -286,6 +288,7 @@ const RULES: [PlanRule; 31] = [
     volumes::update_pvc_template,
     // Repair the membership, then scale it.
     membership::remove_lost,
+    observers::remove_unwanted,
     repair::restart_unresponsive,
     membership::add_or_promote,
     repair::delete_pod_of_deleted_pvc,
@@ -295,8 +298,11 @@ const RULES: [PlanRule; 31] = [
     repair::remove_voter_losing_pvc,
     scaling::remove_surplus,
     scaling::shrink,
+    observers::delete_lost_pvc,
+    observers::add,
     // Only then restart a healthy member for a new template.
     rollout::replace_outdated,
+    observers::grow,
     volumes::try_to_grow,
     repair::report,
 ];

@@ -73,7 +73,7 @@ fn holders(situation: &Situation<'_>) -> Vec<String> {
 /// not delete that data.
 pub(super) fn reject_foreign_data(situation: &Situation<'_>) -> Option<ProposedAction> {
     let own = situation.observed.status.cluster_id.as_deref()?;
-    let used = situation.replicas().max(situation.wanted());
+    let used = situation.replicas().max(situation.wanted_pods());
     let foreign = situation.slots().filter(|(slot, _)| slot.0 < used).find_map(|(slot, seen)| {
         let annotated = seen.claim.as_ref().and_then(|pvc| pvc.cluster_id.as_deref());
         let reported = situation.response(slot).and_then(|view| view.cluster_id.as_deref());

@@ -18,7 +18,7 @@ use crate::cluster::plan::membership::{remove, transfer_leadership};
 use crate::cluster::plan::scaling::delete_pvc;
 use crate::cluster::plan::{
     Activity, Blocked, Decision, Guard, Hold, PodReason, ProposedAction, Situation, Step, kube_node_remedy,
-    volumes,
+    observers, volumes,
 };
 use crate::cluster::stalls;
 
@@ -56,7 +56,7 @@ pub(super) fn delete_pod_of_deleted_pvc(situation: &Situation<'_>) -> Option<Pro
         });
         is_terminating
             && is_unused
-            && situation.is_wanted(*slot)
+            && slot.0 < situation.wanted_pods()
             && !pod.is_deleting
             && !Situation::is_unreachable(pod)
     })?;
@@ -65,7 +65,12 @@ pub(super) fn delete_pod_of_deleted_pvc(situation: &Situation<'_>) -> Option<Pro
 
 /// Deletes the PVC of a removed member or of one that lost its data, so that a new member can use the slot.
 pub(super) fn delete_lost_pvc(situation: &Situation<'_>) -> Option<ProposedAction> {
-    let end = situation.wanted().min(situation.replicas());
+    delete_lost_pvc_below(situation, situation.wanted())
+}
+
+/// Like [`delete_lost_pvc`], for the slots below `end`.
+pub(super) fn delete_lost_pvc_below(situation: &Situation<'_>, end: u32) -> Option<ProposedAction> {
+    let end = end.min(situation.replicas());
     let pvcs = || {
         let pvcs = situation.pvcs();
         pvcs.filter(move |(slot, pvc)| slot.0 < end && !pvc.is_deleting)
@@ -74,7 +79,12 @@ pub(super) fn delete_lost_pvc(situation: &Situation<'_>) -> Option<ProposedActio
         |slot: Slot| situation.in_slot(slot).is_some_and(|node| node.state == MemberState::DataLost);
     let removed = pvcs().find(|(slot, _)| situation.is_removed(*slot));
     let (slot, pvc) = removed.or_else(|| pvcs().find(|(slot, _)| is_lost(*slot)))?;
-    Some(ProposedAction::step(Activity::Replacing, delete_pvc(situation, slot, pvc.uid.clone())))
+    // A slot that changes its role must not use up the hourly limit of replacements.
+    let removal = situation.observed.status.past_steps.iter().find(|past| past.step == "RemoveMember");
+    let is_scaled =
+        removed.is_some() && removal.is_some_and(|past| past.reason == Activity::ScalingIn.name());
+    let activity = if is_scaled { Activity::ScalingIn } else { Activity::Replacing };
+    Some(ProposedAction::step(activity, delete_pvc(situation, slot, pvc.uid.clone())))
 }
 
 /// Removes a running voter whose PVC a user has deleted. It would lose its data at its next restart, so it
@@ -151,7 +161,13 @@ pub(super) fn report(situation: &Situation<'_>) -> Option<ProposedAction> {
         blocked(Guard::VolumeExpansion, reason)
     });
     let resize = stalls::resize(situation.desired, situation.observed, situation.now);
-    let reasons: Vec<Blocked> = problems.chain(left).chain(pvcs).chain(small).chain(resize).collect();
+    let reasons: Vec<Blocked> = problems
+        .chain(observers::problems(situation))
+        .chain(left)
+        .chain(pvcs)
+        .chain(small)
+        .chain(resize)
+        .collect();
     let is_starting = reasons.iter().any(|blocked| blocked.guard == Guard::VoterNotHealthy);
     let activity = if is_starting { Activity::Restarting } else { Activity::Idle };
     let hold = Hold { next: "finish reconciling".to_owned(), reasons };

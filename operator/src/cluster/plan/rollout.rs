@@ -15,7 +15,7 @@ use holdfast_crds::cluster::MemberState;
 
 use crate::cluster::observed::{ObservedPod, Slot};
 use crate::cluster::plan::membership::transfer_leadership;
-use crate::cluster::plan::{Activity, Guard, PodReason, ProposedAction, Situation, Step};
+use crate::cluster::plan::{Activity, Guard, PodReason, ProposedAction, Situation, Step, observers};
 
 /// Restarts an outdated pod that does not work anyway. That costs no availability and needs no leader.
 pub(super) fn replace_failing(situation: &Situation<'_>) -> Option<ProposedAction> {
@@ -56,6 +56,14 @@ pub(super) fn replace_outdated(situation: &Situation<'_>) -> Option<ProposedActi
             )
         };
         return Some(ProposedAction::hold(Activity::RollingUpdate, "restart the next pod", guard, reason));
+    }
+    if let Some(reason) = observers::restarting(situation) {
+        return Some(ProposedAction::hold(
+            Activity::RollingUpdate,
+            "restart the next pod",
+            Guard::CatchingUp,
+            reason,
+        ));
     }
     let leader = situation.in_slot(slot).filter(|node| situation.is_leader(node));
     let transfer = leader.and_then(|leader| transfer_leadership(situation, leader, Activity::RollingUpdate));

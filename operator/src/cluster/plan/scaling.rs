@@ -69,7 +69,7 @@ pub(super) fn remove_surplus(situation: &Situation<'_>) -> Option<ProposedAction
 /// Scales the StatefulSet down once the surplus pods have left the membership.
 pub(super) fn shrink(situation: &Situation<'_>) -> Option<ProposedAction> {
     let set = situation.observed.stateful_set.as_ref()?;
-    let to = situation.wanted().max(situation.replicas_required());
+    let to = situation.wanted_pods().max(situation.replicas_required());
     if set.replicas <= to {
         return None;
     }

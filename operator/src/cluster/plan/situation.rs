@@ -52,12 +52,30 @@ impl<'a> Situation<'a> {
         &self.desired.identity.name
     }
 
+    /// Returns the desired number of voters.
     pub(crate) fn wanted(&self) -> u32 {
         self.desired.size.voters()
     }
 
+    /// Returns the desired number of pods: voters and observers.
+    pub(crate) fn wanted_pods(&self) -> u32 {
+        self.desired.observer_slots().end
+    }
+
+    /// Whether a slot is meant for a voter.
     pub(crate) fn is_wanted(&self, slot: Slot) -> bool {
         slot.0 < self.wanted()
+    }
+
+    /// Whether a slot is meant for an observer.
+    pub(crate) fn is_observer_slot(&self, slot: Slot) -> bool {
+        self.desired.observer_slots().contains(&slot.0)
+    }
+
+    /// Whether a slot has an observer, or is free for one.
+    pub(crate) fn observes(&self, slot: Slot) -> bool {
+        let role = self.in_slot(slot).and_then(|member| member.role);
+        role.map_or(self.is_observer_slot(slot), |role| role == MemberRole::Observer)
     }
 
     /// Returns how many members join at once. Two voters tolerate no failure, so a single voter gets two
@@ -147,9 +165,12 @@ impl<'a> Situation<'a> {
         self.of_role(MemberRole::Voter)
     }
 
-    /// Whether a member has no slot, or one beyond the desired size.
+    /// Whether a member has no slot, or one that is not meant for its role.
     pub(crate) fn is_surplus(&self, member: &MemberEvidence) -> bool {
-        member.slot.is_none_or(|slot| !self.is_wanted(slot))
+        let is_observer = member.role == Some(MemberRole::Observer);
+        !member
+            .slot
+            .is_some_and(|slot| if is_observer { self.is_observer_slot(slot) } else { self.is_wanted(slot) })
     }
 
     pub(crate) fn is_leader(&self, member: &MemberEvidence) -> bool {

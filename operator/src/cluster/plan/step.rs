@@ -37,6 +37,8 @@ pub enum Step {
     GrowClaim { slot: Slot, claim_uid: String, size: Quantity },
     /// Add a waiting member as a learner.
     AddMember { slot: Slot, node: NodeId, membership_log_id: String },
+    /// Add a waiting member as an observer.
+    AddObserver { slot: Slot, node: NodeId, membership_log_id: String },
     /// Promote a learner that has caught up.
     Promote { node: NodeId, membership_log_id: String },
     /// Remove a member permanently.
@@ -117,6 +119,7 @@ impl Step {
             Self::OrphanStatefulSet { .. } => "OrphanStatefulSet",
             Self::GrowClaim { .. } => "GrowClaim",
             Self::AddMember { .. } => "AddMember",
+            Self::AddObserver { .. } => "AddObserver",
             Self::Promote { .. } => "Promote",
             Self::RemoveMember { .. } => "RemoveMember",
             Self::TransferLeader { .. } => "TransferLeader",
@@ -138,7 +141,10 @@ impl Step {
             | Self::SetReplicas { .. }
             | Self::UpdateTemplate { .. }
             | Self::OrphanStatefulSet { .. } => format!("statefulset {}", names::stateful_set(cluster)),
-            Self::Bootstrap { slot, .. } | Self::AddMember { slot, .. } | Self::DeletePod { slot, .. } => {
+            Self::Bootstrap { slot, .. }
+            | Self::AddMember { slot, .. }
+            | Self::AddObserver { slot, .. }
+            | Self::DeletePod { slot, .. } => {
                 format!("pod {}", names::pod(cluster, slot.0))
             }
             Self::GrowClaim { slot, .. } | Self::DeleteClaim { slot, .. } => about_pvc(cluster, *slot),
@@ -169,6 +175,7 @@ impl Step {
             Self::OrphanStatefulSet { .. } => format!("delete {about} and orphan its pods, to recreate it"),
             Self::GrowClaim { size, .. } => format!("expand {about} to {}", size.0),
             Self::AddMember { .. } => format!("add {about} as a learner"),
+            Self::AddObserver { .. } => format!("add {about} as an observer"),
             Self::Promote { .. } => format!("promote {about} to voter"),
             Self::RemoveMember { .. } => format!("remove {about} from the cluster"),
             Self::TransferLeader { .. } => format!("transfer leadership to {about}"),
@@ -229,7 +236,8 @@ impl Step {
                 intent.claim_uid = Some(claim_uid.clone());
                 intent.target = Some(size.0.clone());
             }
-            Self::AddMember { slot, node, membership_log_id } => {
+            Self::AddMember { slot, node, membership_log_id }
+            | Self::AddObserver { slot, node, membership_log_id } => {
                 intent.slot = number(slot);
                 intent.node_id = Some(node.to_string());
                 intent.membership_log_id = Some(membership_log_id.clone());

@@ -93,7 +93,7 @@ pub(crate) async fn reconcile(
     name: &str,
 ) -> Result<Option<Duration>, ReconcileError> {
     let Some(cluster) = read(context, namespace, name).await? else { return Ok(None) };
-    let cluster = match cluster.0 {
+    let mut cluster = match cluster.0 {
         Ok(cluster) => cluster,
         Err(broken) => {
             invalid::report_unreadable(context, &broken).await?;
@@ -104,6 +104,12 @@ pub(crate) async fn reconcile(
     if cluster.metadata.deletion_timestamp.is_some() && !has_finalizer {
         // Garbage collection does the rest.
         return Ok(None);
+    }
+    // The platform is recorded once, with the default image. An existing cluster keeps its pod template.
+    if cluster.status.as_ref().is_none_or(|status| status.image.is_none())
+        && let Some(platform) = context.capabilities.get(&context.kube).await?.platform
+    {
+        cluster.status.get_or_insert_default().platform = Some(platform);
     }
     let remembered = || context.memories.with(&cluster.object_ref(&()), |memory| memory.last_valid.clone());
     let last = last_valid::recorded(&cluster).or_else(remembered);
@@ -246,12 +252,15 @@ impl<'a> ClusterReconciler<'a> {
         }
         match capabilities.get(kube).await {
             Ok(capabilities) => {
-                let headcount = Headcount::of(&identity.name, &observation.observed);
+                let headcount = Headcount::of(&self.desired, &observation.observed);
                 let applied = Box::pin(children::apply(kube, &capabilities, &self.desired, headcount));
                 errors.extend(applied.await);
             }
             Err(error) => errors.push(error.into()),
         }
+        errors.extend(
+            Box::pin(children::relabel(kube, &self.desired, observation)).await.err().map(ChildError::from),
+        );
         errors.retain(|error| !error.is_stale());
         for error in errors {
             debug!(cluster = identity.name, %error, "failed to apply a child resource");
@@ -456,6 +465,7 @@ const fn slot(step: &Step) -> Option<Slot> {
     match step {
         Step::Bootstrap { slot, .. }
         | Step::AddMember { slot, .. }
+        | Step::AddObserver { slot, .. }
         | Step::DeletePod { slot, .. }
         | Step::GrowClaim { slot, .. }
         | Step::DeleteClaim { slot, .. } => Some(*slot),

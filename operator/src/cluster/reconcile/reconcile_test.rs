@@ -79,7 +79,8 @@ async fn a_step_is_skipped_if_the_resource_was_edited_after_planning() {
 
 #[tokio::test]
 async fn a_foreign_job_is_not_mistaken_for_the_restore_job() {
-    let from_backup = FromBackup { claim_name: "backups".to_owned(), file: "monday".to_owned() };
+    let from_backup =
+        FromBackup { claim_name: "backups".to_owned(), file: "monday".to_owned(), ..FromBackup::default() };
     let server = server(|spec| spec.bootstrap = Some(BootstrapSpec { from_backup }));
     let server = server.on_request(|_, objects| {
         let theirs = json!({"metadata": {"name": "prod-restore", "uid": "j1"}});
@@ -350,4 +351,29 @@ async fn level_fields_that_an_outdated_crd_prunes_cause_no_write_loop_and_return
         );
     }
     assert_eq!(changes(&server).len(), 2);
+}
+
+#[tokio::test]
+async fn on_openshift_only_new_clusters_lose_their_fixed_user() {
+    for is_new in [true, false] {
+        let server = server(|_| {});
+        server.edit(|objects| {
+            let versions = json!([{"groupVersion": "security.openshift.io/v1", "version": "v1"}]);
+            objects.insert(
+                "apigroup".to_owned(),
+                json!({"name": "security.openshift.io", "versions": versions}),
+            );
+            if !is_new {
+                objects.get_mut(CLUSTER).unwrap()["status"] = json!({"image": crate::fixtures::image()});
+            }
+        });
+        for _ in 0..2 {
+            Box::pin(reconcile(&context(&server), "apps", NAME)).await.unwrap();
+        }
+        let template = server.object("statefulsets/prod").unwrap()["spec"]["template"].take();
+        assert_eq!(template["spec"]["securityContext"]["runAsUser"].is_null(), is_new);
+        let is_unchanged =
+            template["metadata"]["annotations"]["holdfast.dev/spec-hash"] == desired(|_| {}).spec_hash.0;
+        assert_eq!(is_unchanged, !is_new);
+    }
 }

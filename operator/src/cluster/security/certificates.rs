@@ -219,7 +219,10 @@ impl Certificates<'_> {
                 secret.metadata.finalizers.clone_from(&found.metadata.finalizers);
                 self.secrets().replace(&secret.name_any(), &post_params(), &secret).await
             }
-            None => self.secrets().create(&post_params(), &secret).await,
+            None => {
+                build::set_labels(&mut secret.metadata, &self.desired.pods.overrides.labels);
+                self.secrets().create(&post_params(), &secret).await
+            }
         };
         written.map_err(failed("write a certificate Secret")).map_err(not_applied)
     }

@@ -1,7 +1,7 @@
 //! Builds the next status of a cluster.
 //!
 //! Reported values are derived from one observation. The operator's own state is carried over: the cluster
-//! ID, the grant, the intent, the past steps, the default image, and the times at which states began.
+//! ID, the grant, the intent, the past steps, the default image, the platform, and the times at which states began.
 
 use std::collections::BTreeSet;
 
@@ -59,6 +59,7 @@ pub(crate) fn next(
         replicas: observed.stateful_set.as_ref().map_or(0, |set| count(set.replicas)),
         ready_replicas: count(pods.filter(|pod| pod.is_ready).count()),
         image: earlier.image.clone(),
+        platform: earlier.platform,
         version: versions(observed).or_else(|| earlier.version.clone()),
         level: earlier.level,
         leader: leader_view.map(leader),

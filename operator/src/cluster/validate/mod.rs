@@ -8,7 +8,9 @@ use std::net::IpAddr;
 use std::sync::LazyLock;
 
 use holdfast_crds::HoldfastCluster;
-use holdfast_crds::cluster::{HoldfastClusterSpec, ImageSpec, PullPolicy, ResourcesSpec, SecuritySpec};
+use holdfast_crds::cluster::{
+    HoldfastClusterSpec, ImageSpec, IpFamily, IpFamilyPolicy, PullPolicy, ResourcesSpec, SecuritySpec,
+};
 use holdfast_crds::names;
 use holdfast_runtime::pki;
 use kube::CustomResourceExt;
@@ -16,11 +18,14 @@ use kube::core::cel::{CompiledSchema, compile_schema, validate_compiled};
 use serde_json::json;
 
 use crate::amount::Amount;
-use crate::cluster::build::{image_reference, pod_template, spec_hash};
+use crate::cluster::build::{Overrides, image_reference, pod_template, spec_hash};
 use crate::cluster::desired::{ClusterSize, Desired, Identity, Image, MemberSecurity, PodShape, Storage};
 
+mod pod;
 #[cfg(test)]
 mod validate_test;
+
+pub(crate) use pod::pod_errors;
 
 /// One error in a resource.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -53,6 +58,8 @@ static RULES: LazyLock<CompiledSchema> = LazyLock::new(|| {
 pub fn validate(cluster: &HoldfastCluster, defaults: &ImageSpec) -> Result<Desired, Vec<InvalidSpec>> {
     let HoldfastClusterSpec {
         replicas,
+        observers,
+        labels,
         image,
         paused,
         hibernate,
@@ -76,6 +83,9 @@ pub fn validate(cluster: &HoldfastCluster, defaults: &ImageSpec) -> Result<Desir
     let image = resolve_image(image, &inherited_image(cluster, defaults), &mut faults);
     let resources = with_defaults_adjusted(resources);
     check_resources(&resources, &mut faults);
+    check_child_labels("spec.labels", labels, &mut faults);
+    check_child_labels("spec.monitoring.labels", &monitoring.labels, &mut faults);
+    faults.0.extend(own.spec.iter().flat_map(pod_errors));
     check_labels("spec.podTemplate.labels", &own.labels, &mut faults);
     check_keys("spec.podTemplate.annotations", &own.annotations, &mut faults);
     check_labels("spec.scheduling.nodeSelector", &scheduling.node_selector, &mut faults);
@@ -87,6 +97,8 @@ pub fn validate(cluster: &HoldfastCluster, defaults: &ImageSpec) -> Result<Desir
     if !is_deleting && !faults.0.is_empty() {
         return Err(faults.0);
     }
+    let platform = cluster.status.as_ref().and_then(|status| status.platform).unwrap_or_default();
+    let is_dual_stack = service.ip_family_policy.is_some_and(|policy| policy != IpFamilyPolicy::SingleStack);
     let pods = PodShape {
         image,
         resources,
@@ -95,11 +107,14 @@ pub fn validate(cluster: &HoldfastCluster, defaults: &ImageSpec) -> Result<Desir
         log: log.clone(),
         scheduling: scheduling.clone(),
         own: own.clone(),
+        overrides: Overrides::of_spec(&cluster.spec, cluster),
+        listens_on_ipv6: platform.ipv6 || is_dual_stack || service.ip_families.contains(&IpFamily::IPv6),
         security: security.as_ref().map(MemberSecurity::of),
     };
     Ok(Desired {
         is_deleting,
         size,
+        observers: u32::try_from(*observers).unwrap_or(0),
         is_paused: *paused,
         is_hibernating: *hibernate,
         spec_hash: spec_hash(&pod_template(&identity, &pods)),
@@ -115,6 +130,7 @@ pub fn validate(cluster: &HoldfastCluster, defaults: &ImageSpec) -> Result<Desir
         repair: repair.clone(),
         service: service.clone(),
         has_service_monitor: monitoring.service_monitor,
+        monitor_labels: monitoring.labels.clone(),
         from_backup: bootstrap.as_ref().map(|bootstrap| bootstrap.from_backup.clone()),
         security: security.clone(),
     })
@@ -315,6 +331,17 @@ fn is_domain(text: &str) -> bool {
         !part.is_empty() && is_label(part) && !part.contains(|c: char| c == '_' || c.is_ascii_uppercase())
     };
     text.len() <= 253 && text.split('.').all(is_part)
+}
+
+fn check_child_labels(field: &str, labels: &BTreeMap<String, String>, faults: &mut SpecErrors) {
+    check_labels(field, labels, faults);
+    let is_reserved = |key: &&String| {
+        key.starts_with("holdfast.dev/")
+            || matches!(key.strip_prefix("app.kubernetes.io/"), Some("name" | "instance" | "managed-by"))
+    };
+    for key in labels.keys().filter(is_reserved) {
+        faults.add(field, format!("the label {key} is reserved for the operator"));
+    }
 }
 
 fn check_labels(field: &str, labels: &BTreeMap<String, String>, faults: &mut SpecErrors) {

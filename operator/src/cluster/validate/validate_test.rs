@@ -197,3 +197,69 @@ fn an_operator_upgrade_keeps_the_image_until_the_spec_is_edited() {
     assert_eq!(edited.pods.image.reference, "example/holdfast:2.0");
     assert_ne!(edited.spec_hash, made.spec_hash);
 }
+
+#[test]
+fn an_override_cannot_change_what_the_operator_depends_on() {
+    let member = |mut container: Value| {
+        container["name"] = json!("holdfast");
+        json!({"containers": [container], "volumes": [{"name": "own", "emptyDir": {}}]})
+    };
+    let mount = |name: &str, path: &str| member(json!({"volumeMounts": [{"name": name, "mountPath": path}]}));
+    let sidecar = json!({"name": "proxy", "image": "proxy", "ports": [{"containerPort": 7700}]});
+    for (pod, expected) in [
+        (json!("text"), ": must be an object"),
+        (json!({"metadata": {"labels": {}}}), ".metadata: unknown field"),
+        (json!({"securityContext": {"runAsUsr": 1}}), ".securityContext.runAsUsr: unknown field"),
+        (json!({"securityContext": {"runAsUser": "1"}}), ".securityContext: invalid type"),
+        (json!({"volumes": [{"name": "a", "$patch": "delete"}]}), ".volumes[0].$patch: unknown field"),
+        (json!({"volumes": [{"name": "data", "emptyDir": {}}]}), ".volumes[data]: this name is reserved"),
+        (json!({"hostNetwork": true}), ".hostNetwork: reserved"),
+        (
+            json!({"containers": [{"name": "holdfst"}]}),
+            ".containers[holdfst]: needs a name of its own and an image",
+        ),
+        (
+            json!({"containers": [{"name": "holdfast"}, {"name": "holdfast"}]}),
+            ".containers[holdfast]: is listed twice",
+        ),
+        (json!({"initContainers": [sidecar]}), ".initContainers[proxy].ports: the member has a port"),
+        (member(json!({"command": ["sh"]})), ".containers[holdfast].command: reserved"),
+        (member(json!({"ports": []})), ".containers[holdfast].ports: reserved"),
+        (member(json!({"image": "other"})), ".containers[holdfast].image: use spec.image"),
+        (
+            member(json!({"readinessProbe": {"exec": {}}})),
+            ".containers[holdfast].readinessProbe: only its times",
+        ),
+        (
+            member(json!({"env": [{"name": "HOLDFAST_DATA_DIR"}]})),
+            ".containers[holdfast].env[HOLDFAST_DATA_DIR]: reserved",
+        ),
+        (mount("own", "/var/lib//holdfast/data"), "/data]: overlaps"),
+        (mount("own", "/etc"), "[/etc]: overlaps"),
+        (mount("own", "/a/../etc/holdfast"), "without `..`"),
+        (mount("data", "/copy"), "has no volume named \"data\""),
+    ] {
+        let faults = faults(&json!({"podTemplate": {"spec": pod}}));
+        let [fault] = &faults[..] else { panic!("{pod}: {faults:?}") };
+        assert!(fault.starts_with("spec.podTemplate.spec") && fault.contains(expected), "{fault}");
+    }
+    let reserved =
+        faults(&json!({"labels": {"app.kubernetes.io/name": "a", "app.kubernetes.io/part-of": "b"}}));
+    assert_eq!(reserved, ["spec.labels: the label app.kubernetes.io/name is reserved for the operator"]);
+}
+
+#[test]
+fn the_spec_chooses_the_user_and_the_ip_family() {
+    let template = |spec: Value| {
+        let desired = wanted(&cluster(&spec), &operator("1.0"));
+        json!(crate::cluster::build::pod_template(&desired.identity, &desired.pods)).to_string()
+    };
+    assert!(!template(json!({"podTemplate": {"assignedUser": true}})).contains("65532"));
+    for (service, is_ipv6) in [
+        (json!({"ipFamilyPolicy": "SingleStack", "ipFamilies": ["IPv4"]}), false),
+        (json!({"ipFamilies": ["IPv6"]}), true),
+        (json!({"ipFamilyPolicy": "RequireDualStack"}), true),
+    ] {
+        assert_eq!(template(json!({"service": service})).contains("[::]:7701"), is_ipv6);
+    }
+}

@@ -60,6 +60,8 @@ spec:
       example.com/scrape: 'false'
   monitoring:
     serviceMonitor: true
+    labels:
+      release: prometheus
   bootstrap:
     fromBackup:
       claimName: backups

@@ -435,6 +435,7 @@ metadata:
     app.kubernetes.io/managed-by: holdfast-operator
     app.kubernetes.io/name: holdfast-node
     holdfast.dev/cluster: full
+    release: prometheus
   name: full
   namespace: infra
   ownerReferences:

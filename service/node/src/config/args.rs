@@ -72,6 +72,9 @@ pub struct ServeArgs {
     /// changes
     #[arg(long, env = "HOLDFAST_ADMIN_TOKEN_FILE", value_name = "PATH")]
     pub admin_token_file: Option<PathBuf>,
+    /// Whether the API port serves the web console at /console/ [default: true]
+    #[arg(long, env = "HOLDFAST_CONSOLE", value_name = "BOOL")]
+    pub console: Option<bool>,
     /// YAML configuration file. Its keys are the flag names, and unknown keys are rejected.
     /// Flags and environment variables take precedence
     #[arg(long, env = "HOLDFAST_CONFIG", value_name = "FILE")]

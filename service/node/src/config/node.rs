@@ -77,6 +77,8 @@ pub struct NodeConfig {
     pub peer_key_file: Option<PathBuf>,
     /// The file with the admin tokens.
     pub admin_token_file: Option<PathBuf>,
+    /// Whether the API port serves the web console.
+    pub console: bool,
     /// The level of protection.
     pub access_mode: AccessMode,
     /// The TLS files. They are set exactly in the secure modes, which also have peer keys and admin tokens.
@@ -162,6 +164,7 @@ impl NodeConfig {
             gossip_key_file: args.gossip_key_file.or(file.gossip_key_file),
             peer_key_file,
             admin_token_file,
+            console: args.console.or(file.console).unwrap_or(true),
             access_mode,
             tls,
             access: args.access.resolve(file.access, access_mode)?,

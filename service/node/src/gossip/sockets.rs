@@ -42,8 +42,9 @@ impl Sockets {
     /// The port is in use, or the address is not local.
     pub(crate) fn bind(address: SocketAddr) -> io::Result<Self> {
         let streams = socket::listen(address)?;
+        let address = streams.local_addr()?;
         // No SO_REUSEADDR: two processes that share a UDP port would each miss the other's packets.
-        let datagrams = std::net::UdpSocket::bind(streams.local_addr()?)?;
+        let datagrams = std::net::UdpSocket::bind(address)?;
         datagrams.set_nonblocking(true)?;
         Ok(Self { datagrams: UdpSocket::from_std(datagrams)?, streams, has_ipv6: address.is_ipv6() })
     }

@@ -71,7 +71,10 @@ pub(super) fn replacement_is_permitted(
         return Err(InvariantViolation::Finalizer { claim: pvc, finalizer: finalizer.clone() });
     }
     let has_pod = |other: &Slot| situation.pod(*other).is_some_and(|pod| !pod.is_deleting);
-    if let Some(other) = (0..situation.replicas()).map(Slot).find(|other| other != slot && !has_pod(other)) {
+    // No quorum depends on an observer.
+    let mut others =
+        (0..situation.replicas()).map(Slot).filter(|other| other != slot && !situation.observes(*other));
+    if let Some(other) = others.find(|other| !has_pod(other)) {
         return Err(InvariantViolation::SlotWithoutPod(names::pod(situation.cluster(), other.0)));
     }
     // The data of a removed member is no loss, so the repair policy does not apply.
@@ -140,6 +143,7 @@ pub(super) fn a_cluster_is_bootstrapped_once(
         | Step::OrphanStatefulSet { .. }
         | Step::GrowClaim { .. }
         | Step::AddMember { .. }
+        | Step::AddObserver { .. }
         | Step::Promote { .. }
         | Step::RemoveMember { .. }
         | Step::TransferLeader { .. }

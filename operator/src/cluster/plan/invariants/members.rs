@@ -25,6 +25,7 @@ fn disrupted_voter<'s>(step: &Step, situation: &'s Situation<'_>) -> Option<&'s 
         | Step::OrphanStatefulSet { .. }
         | Step::GrowClaim { .. }
         | Step::AddMember { .. }
+        | Step::AddObserver { .. }
         | Step::Promote { .. }
         | Step::DeleteClaim { .. }
         | Step::Release => None,
@@ -37,6 +38,7 @@ pub(super) fn one_change_at_a_time(step: &Step, situation: &Situation<'_>) -> Re
     let changes_members = matches!(
         step,
         Step::AddMember { .. }
+            | Step::AddObserver { .. }
             | Step::Promote { .. }
             | Step::RemoveMember { .. }
             | Step::TransferLeader { .. }
@@ -124,7 +126,7 @@ pub(super) fn only_surplus_or_lost_members_are_removed(
     let may_leave = situation.is_surplus(member)
         || situation.is_gone(member)
         || (situation.is_losing_pvc(member) && member.state == MemberState::Alive)
-        || (member.role == Some(MemberRole::Learner) && member.state == MemberState::DataLost);
+        || (member.role != Some(MemberRole::Voter) && member.state == MemberState::DataLost);
     if may_leave { Ok(()) } else { Err(InvariantViolation::StillNeeded(member.name.clone())) }
 }
 
@@ -166,18 +168,22 @@ pub(super) fn only_caught_up_members_vote_or_lead(
     if ready < situation.joining_max() { Err(InvariantViolation::OneOfTwo) } else { Ok(()) }
 }
 
-/// Invariant 9. A removed node ID is rejected permanently, and two members must not share a slot's name.
+/// Invariant 9. A removed node ID is rejected permanently, and two members must not share a slot's name. The
+/// slot decides whether a member may ever vote.
 pub(super) fn only_eligible_members_are_added(
     step: &Step,
     situation: &Situation<'_>,
 ) -> Result<(), InvariantViolation> {
-    let Step::AddMember { slot, node, .. } = step else { return Ok(()) };
+    let (Step::AddMember { slot, node, .. } | Step::AddObserver { slot, node, .. }) = step else {
+        return Ok(());
+    };
+    let has_its_role = if matches!(step, Step::AddObserver { .. }) {
+        situation.is_observer_slot(*slot)
+    } else {
+        situation.is_wanted(*slot)
+    };
     let name = names::pod(situation.cluster(), slot.0);
     let is_removed = situation.leader_view.is_some_and(|leader_view| leader_view.removed.contains(node));
     let is_taken = situation.members.iter().any(|member| member.role.is_some() && member.name == name);
-    if is_removed || is_taken || !situation.is_wanted(*slot) {
-        Err(InvariantViolation::NotWelcome(name))
-    } else {
-        Ok(())
-    }
+    if is_removed || is_taken || !has_its_role { Err(InvariantViolation::NotWelcome(name)) } else { Ok(()) }
 }

@@ -11,9 +11,9 @@
 //! 6. Only surplus members and those that lose their data are removed.
 //! 7. The leader transfers leadership before it is disrupted.
 //! 8. Only members that have caught up vote or lead.
-//! 9. Only a waiting member in a desired slot is added, and only once.
+//! 9. Only a waiting member in a desired slot is added, only once, and in the role of that slot.
 //! 10. Data is deleted only if it is lost or unused.
-//! 11. A replacement needs pods in all other slots, and respects the repair policy.
+//! 11. A replacement needs pods in all other slots but those of observers, and respects the repair policy.
 //! 12. No pod on an unreachable Kubernetes node is deleted.
 //! 13. The reason for deleting a pod still holds.
 //! 14. Every member keeps its pod.
@@ -101,7 +101,7 @@ pub enum InvariantViolation {
     /// The member may not join.
     #[error(
         "{0} cannot join yet: a member of that name still exists, its node id was removed, or its ordinal \
-         is beyond spec.replicas"
+         is not meant for that role"
     )]
     NotWelcome(String),
     /// The evidence of data loss is incomplete, or the grace period has not elapsed.

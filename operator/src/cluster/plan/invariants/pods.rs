@@ -40,7 +40,8 @@ pub(super) fn is_current(step: &Step, situation: &Situation<'_>) -> Result<(), I
         Step::GrowClaim { slot, claim_uid, .. } | Step::DeleteClaim { slot, claim_uid, .. } => {
             has_pvc(*slot, claim_uid)
         }
-        Step::AddMember { slot, node, membership_log_id } => {
+        Step::AddMember { slot, node, membership_log_id }
+        | Step::AddObserver { slot, node, membership_log_id } => {
             is_waiting(*slot, *node) && is_in_force(membership_log_id)
         }
         Step::Promote { node, membership_log_id } | Step::RemoveMember { node, membership_log_id } => {

@@ -73,8 +73,7 @@ impl ClusterModel {
         disk.log.push(entry);
         let (log, membership) = (disk.log.clone(), disk.membership.clone().unwrap());
         let cluster_id = disk.cluster_id.clone();
-        let is_member =
-            |node: NodeId| membership.voters.contains(&node) || membership.learners.contains(&node);
+        let is_member = |node: NodeId| membership.names.contains_key(&node);
         let slots: Vec<u32> = self
             .running()
             .filter(|(_, disk)| disk.node.is_some_and(is_member))
@@ -102,6 +101,10 @@ impl ClusterModel {
         let can_commit = |members: &ModelMembership| members.voters.len() < 2 * self.live(&members.voters);
         let was_able = can_commit(&next);
         change(&mut next);
+        if !next.voters.is_disjoint(&next.observers) {
+            self.violations.push("an observer was promoted".to_owned());
+            return;
+        }
         let stays = self.leader.is_some_and(|leader| next.voters.contains(&leader));
         if !stays || !was_able || !can_commit(&next) {
             return;

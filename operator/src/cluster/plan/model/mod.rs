@@ -113,6 +113,7 @@ pub(crate) struct ModelMembership {
     pub(crate) log_id: String,
     pub(crate) voters: BTreeSet<NodeId>,
     pub(crate) learners: BTreeSet<NodeId>,
+    pub(crate) observers: BTreeSet<NodeId>,
     pub(crate) names: BTreeMap<NodeId, String>,
     pub(crate) removed: BTreeSet<NodeId>,
 }
@@ -142,7 +143,13 @@ impl ClusterModel {
 
     /// Creates a model with a settled cluster of this many voters.
     pub(crate) fn bootstrapped(voters: i32) -> Self {
+        Self::with_observers(voters, 0)
+    }
+
+    /// Creates a model with a settled cluster of this many voters and observers.
+    pub(crate) fn with_observers(voters: i32, observers: u32) -> Self {
         let mut model = Self::new(voters);
+        model.desired.observers = observers;
         model.settle();
         model.steps.clear();
         model

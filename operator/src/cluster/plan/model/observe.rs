@@ -156,7 +156,13 @@ impl ClusterModel {
             MemberView {
                 id: *node,
                 name: name.clone(),
-                role: if now.voters.contains(node) { MemberRole::Voter } else { MemberRole::Learner },
+                role: if now.voters.contains(node) {
+                    MemberRole::Voter
+                } else if now.observers.contains(node) {
+                    MemberRole::Observer
+                } else {
+                    MemberRole::Learner
+                },
                 api: String::new(),
                 peer: String::new(),
                 gossip: String::new(),

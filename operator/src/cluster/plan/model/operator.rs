@@ -176,6 +176,13 @@ impl ClusterModel {
                     members.names.insert(*node, name);
                 });
             }
+            Step::AddObserver { slot, node, membership_log_id } => {
+                let name = names::pod(&self.desired.identity.name, slot.0);
+                self.change_members(membership_log_id, |members| {
+                    members.observers.insert(*node);
+                    members.names.insert(*node, name);
+                });
+            }
             Step::Promote { node, membership_log_id } => self.change_members(membership_log_id, |members| {
                 members.learners.remove(node);
                 members.voters.insert(*node);
@@ -183,6 +190,7 @@ impl ClusterModel {
             Step::RemoveMember { node, membership_log_id } => {
                 self.change_members(membership_log_id, |members| {
                     members.learners.remove(node);
+                    members.observers.remove(node);
                     members.voters.remove(node);
                     members.names.remove(node);
                     members.removed.insert(*node);

@@ -2,6 +2,7 @@
 //! small cases, and random faults.
 
 mod blocked;
+mod observers;
 mod random;
 mod scenarios;
 mod small_cases;

@@ -23,6 +23,7 @@ enum RandomEvent {
     PvcIsDeleted,
     Template(&'static str),
     Size(i32),
+    Observers(u32),
     Hibernates(bool),
     Paused(bool),
     StatefulSetIsDeleted,
@@ -105,6 +106,7 @@ impl RandomRun {
             RandomEvent::DiskIsEmptied | RandomEvent::DataIsDamaged | RandomEvent::PvcIsDeleted => {}
             RandomEvent::Template(spec_hash) => model.change_template(spec_hash),
             RandomEvent::Size(voters) => model.resize(voters),
+            RandomEvent::Observers(observers) => model.desired.observers = observers,
             RandomEvent::Hibernates(is_hibernating) => model.desired.is_hibernating = is_hibernating,
             RandomEvent::Paused(is_paused) => model.desired.is_paused = is_paused,
             RandomEvent::StatefulSetIsDeleted => model.orphan(),
@@ -157,22 +159,43 @@ proptest! {
     fn random_faults_lose_no_write_and_the_cluster_converges(
         events in proptest::collection::vec((0..EVENTS.len(), 0_u32..5, 0_usize..16), 0..14),
     ) {
-        let mut run = RandomRun { model: ClusterModel::new(3), stalled: None };
-        for (event, slot, reconciles) in events {
-            run.apply(EVENTS[event], slot);
-            run.model.run_for(reconciles);
-        }
-        run.heal();
-        let model = &run.model;
-        prop_assert!(model.violations.is_empty(), "{}", model.summary());
-        let voters = model.desired.size.voters();
-        let expected: Vec<String> = (0..voters).map(|slot| names::pod("prod", slot)).collect();
-        let now = model.membership().unwrap();
-        let mut members: Vec<String> = now.names.values().cloned().collect();
+        let events = events.into_iter().map(|(event, slot, reconciles)| (EVENTS[event], slot, reconciles));
+        converges(ClusterModel::new(3), events)?;
+    }
+
+    #[test]
+    fn random_faults_with_observers_lose_no_write_and_the_cluster_converges(
+        events in proptest::collection::vec((0..EVENTS.len() + 4, 0_u32..7, 0_usize..16), 0..10),
+    ) {
+        let event = |at: usize, slot| EVENTS.get(at).copied().unwrap_or(RandomEvent::Observers(slot % 4));
+        let events = events.into_iter().map(|(at, slot, reconciles)| (event(at, slot), slot, reconciles));
+        converges(ClusterModel::with_observers(3, 2), events)?;
+    }
+}
+
+fn converges(
+    model: ClusterModel,
+    events: impl Iterator<Item = (RandomEvent, u32, usize)>,
+) -> Result<(), TestCaseError> {
+    let mut run = RandomRun { model, stalled: None };
+    for (event, slot, reconciles) in events {
+        run.apply(event, slot);
+        run.model.run_for(reconciles);
+    }
+    run.heal();
+    let model = &run.model;
+    prop_assert!(model.violations.is_empty(), "{}", model.summary());
+    let observers = model.desired.observer_slots();
+    let now = model.membership().unwrap();
+    prop_assert_eq!(now.names.len(), now.voters.len() + now.observers.len());
+    for (nodes, slots) in [(&now.voters, 0..observers.start), (&now.observers, observers.clone())] {
+        let expected: Vec<String> = slots.map(|slot| names::pod("prod", slot)).collect();
+        let mut members: Vec<String> = nodes.iter().map(|node| now.names[node].clone()).collect();
         members.sort();
         prop_assert_eq!(members, expected, "{}", model.summary());
-        prop_assert!(now.learners.is_empty() && model.has_quorum());
-        prop_assert!(model.pvcs.keys().copied().eq(0..voters), "{}", model.summary());
-        prop_assert!(model.pods.values().all(|pod| pod.spec_hash == model.desired.spec_hash));
     }
+    prop_assert!(now.learners.is_empty() && model.has_quorum());
+    prop_assert!(model.pvcs.keys().copied().eq(0..observers.end), "{}", model.summary());
+    prop_assert!(model.pods.values().all(|pod| pod.spec_hash == model.desired.spec_hash));
+    Ok(())
 }

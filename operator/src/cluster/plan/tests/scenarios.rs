@@ -42,7 +42,11 @@ fn a_cluster_bootstraps_with_one_member_and_adds_two_learners_before_promoting()
 #[test]
 fn a_cluster_bootstraps_from_a_backup() {
     let mut model = ClusterModel::new(1);
-    model.desired.from_backup = Some(FromBackup { claim_name: "backups".to_owned(), file: "one".to_owned() });
+    model.desired.from_backup = Some(FromBackup {
+        claim_name: "backups".to_owned(),
+        file: "one".to_owned(),
+        ..FromBackup::default()
+    });
     assert_steps(
         &mut model,
         &[
@@ -58,7 +62,11 @@ fn a_cluster_bootstraps_from_a_backup() {
 #[test]
 fn a_backup_is_restored_again_when_the_restored_pvc_is_deleted() {
     let mut model = ClusterModel::new(1);
-    model.desired.from_backup = Some(FromBackup { claim_name: "backups".to_owned(), file: "one".to_owned() });
+    model.desired.from_backup = Some(FromBackup {
+        claim_name: "backups".to_owned(),
+        file: "one".to_owned(),
+        ..FromBackup::default()
+    });
     while !model.steps.iter().any(|step| step == "CreateStatefulSet statefulset prod") {
         model.run_for(1);
     }
