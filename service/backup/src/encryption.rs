@@ -1,5 +1,7 @@
 //! Encryption in the age format, with X25519 or post-quantum keys. No error quotes a key.
 
+#![expect(deprecated, reason = "X25519 keys are the default of age-keygen")]
+
 use std::fs::File;
 use std::io::{self, Cursor, ErrorKind, Read, Write};
 use std::path::PathBuf;

@@ -3,8 +3,10 @@
 //! [`writers`] keeps a cluster busy and records the acknowledged writes; [`restored`] starts a cluster from a backup.
 
 mod access;
+mod bucket;
 mod errors;
 mod interruptions;
 mod restore;
 mod restored;
+mod s3_server;
 mod writers;
