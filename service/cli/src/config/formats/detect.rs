@@ -59,11 +59,17 @@ pub(super) fn by_content(text: &str, named: Option<InputFormat>) -> Result<Input
     if !is_table(first) && ["{", "[", "//", "/*"].iter().any(|start| first.starts_with(start)) {
         return Ok(InputFormat::Json);
     }
-    let assignment = first.split_once('=').filter(|(name, _)| !name.contains(':'));
+    let is_name = |name: &str| name.chars().all(|c| c.is_alphanumeric() || "_.-/[]\"".contains(c));
+    let assignment =
+        first.split_once('=').filter(|(name, _)| is_name(name.trim_start_matches("export ").trim()));
     let Some((name, value)) = assignment else {
         return if is_table(first) {
             Ok(InputFormat::Toml)
-        } else if first.starts_with("---") || first.starts_with("%YAML") || first.contains(':') {
+        } else if first.starts_with("---")
+            || first.starts_with("%YAML")
+            || first.ends_with(':')
+            || first.contains(": ")
+        {
             Ok(InputFormat::Yaml)
         } else if first.is_empty() {
             Err(InputError::at(number, "the input is empty"))

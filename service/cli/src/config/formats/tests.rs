@@ -1,1 +1,263 @@
-//! Tests of the formats.
+//! Tests of all formats, through the entry points that the commands use.
+
+use holdfast_core::Random;
+
+use super::*;
+
+type Pairs = Vec<(String, Vec<u8>)>;
+
+fn pairs(items: &[ConfigItem]) -> Pairs {
+    items.iter().map(|item| (item.key.clone(), item.value.clone().unwrap())).collect()
+}
+
+fn import(name: &str, bytes: impl AsRef<[u8]>) -> Result<Input, InputError> {
+    read_file(bytes.as_ref(), name, ReadOptions::default())
+}
+
+/// Returns the items of a file as `key=value`.
+fn lines(name: &str, bytes: impl AsRef<[u8]>) -> Vec<String> {
+    let items = pairs(&import(name, bytes).unwrap_or_else(|error| panic!("{name}: {error}")).items);
+    items.iter().map(|(key, value)| format!("{key}={}", String::from_utf8_lossy(value))).collect()
+}
+
+/// Files with the port 007 and a greeting, each with the key of the port.
+const SAMPLES: [(&str, &str, &str); 9] = [
+    ("a.json", "db/port", "{\n  \"db\": {\"port\": \"007\"}, // why\n  /* ö */ \"motd\": \"Grüße 🔒\",\n}\n"),
+    ("a.yaml", "db/port", "db:\n  port: 007 # why\nmotd: Grüße 🔒\n"),
+    ("a.toml", "db/port", "motd = \"Grüße 🔒\"\n[db]\nport = '007' # why\n"),
+    (".env", "DB_PORT", "export DB_PORT=007 # why\nmotd=\"Grüße 🔒\"\n"),
+    ("a.properties", "db.port", "! C:\\users\ndb.port=0\\\n   07\nmotd : Gr\\u00fcße \\ud83d\\udd12\n"),
+    (
+        "a.yaml",
+        "PORT",
+        "apiVersion: v1\nkind: ConfigMap\ndata:\n  motd: Grüße 🔒\nbinaryData:\n  PORT: MDA3\n",
+    ),
+    (
+        "a.json",
+        "db/port",
+        "[\n{\"key\":\"db/\",\"flags\":0,\"value\":null},\n{\"key\":\"db/port\",\"flags\":0,\"value\":\"MDA3\"},\n\
+         {\"key\":\"motd\",\"flags\":0,\"value\":\"R3LDvMOfZSDwn5SS\"}\n]",
+    ),
+    (
+        "a.json",
+        "db/port",
+        r#"{"header":{"cluster_id":1,"revision":3},"kvs":[{"key":"L2RiL3BvcnQ=","value":"MDA3"},{"key":"L21vdGQ=","value":"R3LDvMOfZSDwn5SS"}]}"#,
+    ),
+    (
+        "a.ndjson",
+        "db/port",
+        "{\"key\":\"motd\",\"value\":\"Grüße 🔒\"}\n{\"key\":\"db/port\",\"value\":\"007\"}\n",
+    ),
+];
+
+#[test]
+fn every_format_is_read_in_every_encoding_with_or_without_its_name() {
+    for (name, port, text) in SAMPLES {
+        for (start, end) in [("", "\n"), ("\u{feff}", "\r\n"), ("\u{feff}# größe\n\n", "\r\n")] {
+            let saved = format!("{start}{text}").replace('\n', end);
+            let little: Vec<u8> = saved.encode_utf16().flat_map(u16::to_le_bytes).collect();
+            let big: Vec<u8> = saved.encode_utf16().flat_map(u16::to_be_bytes).collect();
+            for (name, bytes) in
+                [(name, saved.as_bytes()), ("", saved.as_bytes()), (name, &little), ("", &big)]
+            {
+                assert_eq!(lines(name, bytes), [&format!("{port}=007"), "motd=Grüße 🔒"], "{name}: {saved}");
+            }
+        }
+    }
+    assert_eq!(lines("a.properties", b"name=M\xfcller"), ["name=Müller"]);
+}
+
+#[test]
+fn scalars_keep_their_text_and_lists_become_json() {
+    let yaml =
+        "a: 1.10\nb: no\nc:\nd: ~\ne: {}\nf: [007, 1.10, '2', ~, {x: true}]\ng: |\n  x\nh: &n\ni: &t ~\n";
+    let list = r#"f=["007",1.10,"2",null,{"x":true}]"#;
+    assert_eq!(lines("a.yml", yaml), ["a=1.10", "b=no", "c=", "d=~", list, "g=x\n", "h=", "i=~"]);
+    assert_eq!(import("a.yml", yaml).unwrap().notices, ["line 5: skipped \"e\", which is an empty map"]);
+    let json = r##"{"a": 1.10, "b": 1e400, "c": null, "d": [ 1.0, ], "e": "// \" #", "f": []}"##;
+    assert_eq!(lines("a.json", json), ["a=1.10", "b=1e400", "c=null", "d=[1.0]", "e=// \" #", "f=[]"]);
+    let toml = "a = 1_000\nb = 0xff\nc = 1979-05-27 07:32:00Z\n[[d]]\nz = 1.10\ny = 'x'\n";
+    assert_eq!(
+        lines("a.toml", toml),
+        ["a=1_000", "b=0xff", "c=1979-05-27 07:32:00Z", r#"d=[{"z":1.10,"y":"x"}]"#]
+    );
+    assert_eq!(lines("", "{\"key\":\"a\",\"value\":1.10}"), ["a=1.10"]);
+}
+
+#[test]
+fn yaml_has_merge_keys_and_several_documents() {
+    let yaml = "---\n---\na: &a {x: 1, y: 1}\nb: &b {x: 2, z: 2}\nc:\n  y: 3\n  <<: [*a, *b]\n---\nd: !!binary aGk=\n";
+    assert_eq!(lines("a.yaml", yaml)[4..], ["c/x=1", "c/y=3", "c/z=2", "d=hi"]);
+    let list = "apiVersion: v1\nkind: List\nitems:\n- {apiVersion: v1, kind: Secret, data: {a: eA==}}\n\
+                - {apiVersion: v1, kind: ConfigMap, data: {b: '1'}}\n- {apiVersion: v1, kind: ConfigMap}\n";
+    assert_eq!(lines("", list), ["b=1"]);
+    let plain = ReadOptions { format: Some(InputFormat::Yaml), ..ReadOptions::default() };
+    assert_eq!(read_file(list.as_bytes(), "", plain).unwrap().items.len(), 3);
+}
+
+#[test]
+fn env_values_are_unquoted_but_never_expanded() {
+    let env = "A=old\nexport B=\nC = $PATH ${HOME} # x\nD='a\\n\n# b' # x\nE=\"\\\"\\n\\d$PATH\"\nF=a#b=c\nA=#fff\nG= # x\n";
+    let expected = ["A=#fff", "B=", "C=$PATH ${HOME}", "D=a\\n\n# b", "E=\"\n\\d$PATH", "F=a#b=c", "G="];
+    assert_eq!(lines(".env.local", env), expected);
+    assert_eq!(import(".env", env).unwrap().notices, ["line 8: \"A\" replaces the value on line 1"]);
+}
+
+#[test]
+fn an_error_names_the_line_and_the_cause() {
+    let doubling = (1..40)
+        .fold("a0: &a0 x\n".to_owned(), |text, n| text + &format!("a{n}: &a{n} [*a{m}, *a{m}]\n", m = n - 1));
+    let chain =
+        (1..99).fold("a0: &a0 x\n".to_owned(), |text, n| text + &format!("a{n}: &a{n} [*a{}]\n", n - 1));
+    let deep = format!("{{\"a\":\n{}{}}}", "[".repeat(9_999), "]".repeat(9_999));
+    let large = format!("A=1\nB={}", "x".repeat(limits::VALUE_BYTES_MAX + 1));
+    for (name, text, expected) in [
+        ("a.json", "{\n\"a\": 1\n\"b\": 2}", "line 3: invalid JSON: expected `,` or `}`"),
+        ("a.json", "{\"a\": 1,\n\"a\": 2}", "line 2: \"a\" is already set on line 1"),
+        ("a.json", "{\"a/b\": 1,\n\"a\": {\"b\": 2}}", "line 2: key \"a/b\": it is already set on line 1"),
+        ("a.json", "\n[1]", "line 2: the top level must be a map"),
+        ("a.json", "{} /* open", "line 1: invalid JSON: trailing characters"),
+        ("a.json", &deep, "line 2: the nesting is deeper than 64 levels"),
+        ("a.json", "[\n{\"key\":\"a\",\"flags\":0,\"value\":\"?\"}]", "line 2: invalid base64"),
+        (
+            "a.json",
+            r#"{"header":{"cluster_id":1,"revision":1},"more":true}"#,
+            "line 1: the dump is incomplete",
+        ),
+        ("a.yaml", "a: 1\n b: 2", "line 2: invalid YAML"),
+        ("a.yaml", "routes:\n  /api: 1", "line 2: key \"routes//api\": a key cannot contain '//'"),
+        ("a.yaml", "a: 1\n---\na: 2", "line 3: key \"a\": it is already set on line 1"),
+        ("a.yaml", "a: !include b", "line 1: the tag !include is not supported"),
+        ("a.yaml", "a: &a [*a]", "line 1: an alias refers to a node that contains it"),
+        ("a.yaml", "[a]: 1", "line 1: a map key must be a scalar"),
+        ("a.yaml", &doubling, "line 18: aliases expand to more than"),
+        ("a.yaml", &chain, "line 65: the nesting is deeper than 64 levels"),
+        ("a.toml", "a = 1\na = 2", "line 2: invalid TOML: duplicate key"),
+        (".env", "A=1\nB", "line 2: expected NAME=VALUE"),
+        (".env", "A=1\nB=\"x\nC=1", "line 2: the quote \" is not closed"),
+        (".env", "A='x' y", "line 1: text follows the closing quote"),
+        (".env", &large, "line 2: key \"B\": the value is larger than 1048576 bytes"),
+        ("a.properties", "a=1\nb=C:\\users", "line 2: invalid \\uXXXX escape"),
+        ("page.html", "<a href=\"http://x\">", "line 1: unknown format"),
+        ("notes", "\nhello", "line 2: unknown format"),
+    ] {
+        let message = import(name, text).unwrap_err().to_string();
+        assert!(message.starts_with(expected), "{expected}: {message}");
+    }
+    let small = ReadOptions { bytes_max: Some(9), ..ReadOptions::default() };
+    assert!(matches!(
+        read_file(std::io::repeat(b' '), "", small),
+        Err(InputError::Text(TextError::TooLarge(9)))
+    ));
+}
+
+#[test]
+fn a_directory_is_read_through_its_own_links_only() {
+    use std::os::unix::fs::symlink;
+    let scratch = tempfile::tempdir().unwrap();
+    let (volume, files) = (scratch.path(), scratch.path().join("..2026"));
+    std::fs::create_dir_all(files.join("sub/.git")).unwrap();
+    for name in [".env", "sub/a", "sub/.git/HEAD"] {
+        std::fs::write(files.join(name), b"\xff\r\n").unwrap();
+    }
+    symlink("sub/a", files.join("link")).unwrap();
+    symlink("..2026", volume.join("..data")).unwrap();
+    symlink("..data/sub", volume.join("sub")).unwrap();
+    let expected = [".env", "link", "sub/a"].map(|key| (key.to_owned(), b"\xff\r\n".to_vec()));
+    assert_eq!(pairs(&read(volume, ReadOptions::default()).unwrap().items), expected);
+    for (target, cause) in [("..", "forms a loop"), ("../..", "leads out of"), ("gone", "No such file")] {
+        symlink(target, files.join("sub/bad")).unwrap();
+        let message = read(&files, ReadOptions::default()).unwrap_err().to_string();
+        assert!(message.starts_with("./sub/bad: ") && message.contains(cause), "{message}");
+        std::fs::remove_file(files.join("sub/bad")).unwrap();
+    }
+}
+
+fn random_items(random: &mut Random) -> Vec<ConfigItem> {
+    const NAMES: [&str; 12] =
+        ["a", "b", "no", "A_1", "x.json", "null", "007", "<<", "~", "a: #b", "ö\u{2028}", "..a"];
+    const PARTS: [&str; 32] = [
+        "a",
+        "no",
+        "1.10",
+        "007",
+        "true",
+        "null",
+        "~",
+        "[1,\"\\n\"]",
+        "[{\"<<\":{\"a\":1}}]",
+        "{}",
+        " ",
+        "\t",
+        "\n",
+        "\n",
+        "\r",
+        "'",
+        "\"",
+        "\\",
+        "$A",
+        "`",
+        "#",
+        ": ",
+        "- ",
+        "---",
+        "|",
+        "ö",
+        "🔒",
+        "\u{85}",
+        "\u{a0}",
+        "\u{feff}",
+        "\u{1b}",
+        "\0",
+    ];
+    let (names, depth) = if random.percent(50) { (&NAMES[..6], 1) } else { (&NAMES[..], 3) };
+    let mut items = BTreeMap::new();
+    for _ in 0..random.below(6) {
+        let segments = if random.percent(2) { 80 } else { 1 + random.below(depth) };
+        let key = (0..segments).map(|_| *random.pick(names).unwrap()).collect::<Vec<_>>().join("/");
+        let key = if random.percent(2) { "k".repeat(limits::KEY_BYTES_MAX) } else { key };
+        let parts = if random.percent(40) { 1 } else { random.below(7) };
+        let mut value: Vec<u8> = (0..parts).flat_map(|_| random.pick(&PARTS).unwrap().bytes()).collect();
+        value.extend(random.percent(5).then_some(0xff));
+        items.insert(key.clone(), value::new_item(key, value, random.percent(50).then_some(tree::JSON)));
+    }
+    items.into_values().collect()
+}
+
+#[test]
+fn an_import_of_an_export_gives_equal_keys_unless_the_export_is_refused() {
+    const CASES: u64 = 600;
+    let mut held = [0; 5];
+    for seed in 0..CASES {
+        let items = random_items(&mut Random::new(seed));
+        let texts = [
+            ("a.json", write::json(&items)),
+            ("a.yaml", Ok(write::yaml(&items))),
+            ("a.env", write::env(&items)),
+            ("map.yaml", write::config_map(&items, "a")),
+        ];
+        for (count, (name, text)) in held.iter_mut().zip(texts) {
+            let Ok(text) = text else { continue };
+            let input = import(name, &text).unwrap_or_else(|error| panic!("seed {seed}: {error}\n{text}"));
+            assert_eq!(pairs(&input.items), pairs(&items), "seed {seed}: {text}");
+            *count += 1;
+        }
+        let scratch = tempfile::tempdir().unwrap();
+        if seed < 40 && directory::export(scratch.path(), &pairs(&items).into_iter().collect()).is_ok() {
+            assert_eq!(pairs(&read(scratch.path(), ReadOptions::default()).unwrap().items), pairs(&items));
+            held[4] += 1;
+        }
+    }
+    assert!(held[1] == CASES && held[..4].iter().all(|count| CASES / 4 < *count) && 20 < held[4], "{held:?}");
+}
+
+#[test]
+fn an_export_keeps_types_and_quotes_what_older_yaml_would_misread() {
+    let items = import("a.yaml", "a: {n: 1.10, s: '1.10'}\nb: no\nc: [1]\nd: \"x\\ny\\n\"\n").unwrap().items;
+    assert_eq!(write::yaml(&items), "a:\n  \"n\": 1.10\n  s: \"1.10\"\nb: \"no\"\nc: [1]\nd: |\n  x\n  y\n");
+    assert_eq!(
+        write::json(&items[..2]).unwrap(),
+        "{\n  \"a\": {\n    \"n\": 1.10,\n    \"s\": \"1.10\"\n  }\n}\n"
+    );
+    assert_eq!(write::env(&items).unwrap_err(), "\"a/n\" is not a variable name");
+}

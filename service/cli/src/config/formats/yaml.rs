@@ -68,7 +68,7 @@ impl TreeBuilder<'_> {
                 None if style != ScalarStyle::Plain => NodeKind::Text(text.into()),
                 // The parser reports a missing value as `~`.
                 _ if text == "~" && span.slice(self.text) != Some("~") => NodeKind::unquoted(""),
-                _ => NodeKind::unquoted(text.trim()),
+                _ => NodeKind::unquoted(text),
             }
         } else if matches!(event, Event::SequenceStart(..)) {
             let items = std::iter::from_fn(|| self.node(depth + 1).transpose());

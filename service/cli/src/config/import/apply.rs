@@ -89,7 +89,7 @@ impl ImportWriter<'_> {
             };
             let is_old = error.is_unsupported() || error.code() == Some(ErrorCode::NotCaughtUp);
             if is_old && (uses_batches || !self.message.is_empty()) {
-                "the cluster has members of an older version".clone_into(&mut reason);
+                "the cluster is at level 1 and a member is older or down".clone_into(&mut reason);
                 if !std::mem::take(&mut self.message).is_empty() {
                     output::warning(&format!("the message is not recorded, because {reason}"));
                 }

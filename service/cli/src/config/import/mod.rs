@@ -76,6 +76,9 @@ struct ImportReport {
 pub(super) async fn import(args: ImportArgs, target: &ClientTarget) -> Result<(), Fatal> {
     let input = read(&args)?;
     input.notices.iter().for_each(|notice| output::notice(notice));
+    if input.items.is_empty() && input.scope.is_none() {
+        output::warning("the input has no keys");
+    }
     let scope =
         input.scope.as_deref().or(args.prefix.as_deref()).unwrap_or_else(|| common_prefix(&input.items));
     let prefix = (!scope.is_empty()).then(|| scope.to_owned());

@@ -1,4 +1,7 @@
-//! `config export` and `import`.
+//! `config export`, `import`, `sync` and `exec`.
+
+mod formats;
+mod sync;
 
 use std::path::PathBuf;
 

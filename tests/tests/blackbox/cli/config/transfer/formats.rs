@@ -1,0 +1,121 @@
+//! Imports and exports of other formats than the archive, imports of many keys, and `config exec`.
+
+use std::path::PathBuf;
+
+use anyhow::{Result, ensure};
+use holdfast_tests::harness::{Binary, Cluster, NodeOptions, Scratch, Shell};
+use serde_json::{Value, json};
+
+use crate::cli::config::{FAILED, USAGE, bytes, keys, node, put, text, with_input};
+
+/// Imports standard input, and returns the report and standard error.
+pub(super) fn import(shell: &Shell, args: &[&str], input: &[u8]) -> Result<(Value, String)> {
+    let output = with_input(shell, &[&["config", "import", "-o", "json"], args].concat(), input)?;
+    let notices = String::from_utf8(output.stderr)?;
+    ensure!(output.status.success(), "{notices}");
+    Ok((serde_json::from_slice(&output.stdout)?, notices))
+}
+
+fn variables(count: usize, value: &str) -> Vec<u8> {
+    (0..count).flat_map(|index| format!("K{index}={value}\n").into_bytes()).collect()
+}
+
+fn revisions(report: &Value) -> usize {
+    report["revisions"].as_array().map_or(0, Vec::len)
+}
+
+#[tokio::test]
+async fn a_file_is_imported_exported_and_passed_to_a_program() -> Result<()> {
+    let (_cluster, shell) = node().await?;
+    let scratch = Scratch::new()?;
+    let (file, folder) = (scratch.path().join("app.yaml"), scratch.path().join("out"));
+    std::fs::write(&file, "db:\n  port: 007\nmotd: Grüße\ntags: [a]\n")?;
+    put(&shell, "app/old", "1")?;
+    put(&shell, "app/motd", "Hello")?;
+    put(&shell, "apple", "1")?;
+    let args =
+        ["config", "import", text(&file)?, "--prune", "--prefix", "app", "-m", "Release 1", "--dry-run"];
+    ensure!(shell.refusal(USAGE, &args[..4])?.contains("--prune needs --prefix"));
+    let diff = "create  app/db/port\n    +007\nupdate  app/motd\n    -Hello\n    +Grüße\ncreate  app/tags\n    \
+                +[\"a\"]\ndelete  app/old\ndry run: 2 created, 1 updated, 1 deleted, 0 unchanged\n";
+    assert_eq!(shell.text(&args)?, diff);
+    ensure!(revisions(&shell.json(&args[..8])?) == 1);
+    assert_eq!(keys(&shell.json(&["config", "list"])?), ["app/db/port", "app/motd", "app/tags", "apple"]);
+    ensure!(shell.text(&["config", "history", "app/motd"])?.contains("Release 1"));
+
+    for (prefix, format, count) in
+        [("app", "json", 3), ("app", "yaml", 3), ("app/db", "env", 1), ("app/db", "configmap", 1)]
+    {
+        let exported = bytes(&shell, &["config", "export", prefix, "--format", format])?;
+        let (report, _) = import(&shell, &["--prefix", prefix, "--prune"], &exported)?;
+        ensure!(report["unchanged"] == count && revisions(&report) == 0, "{format}: {report}");
+    }
+    let to_folder = ["config", "export", "app/", "--format", "directory", "--to", text(&folder)?];
+    shell.text(&to_folder)?;
+    ensure!(shell.json(&["config", "import", text(&folder)?, "--prefix", "app/"])?["unchanged"] == 3);
+    ensure!(shell.refusal(FAILED, &to_folder)?.contains("not empty"));
+    let message = shell.refusal(FAILED, &["config", "export", "app/", "--format", "configmap"])?;
+    ensure!(message.contains("\"db/port\" is not a ConfigMap key"), "{message}");
+    let (report, _) =
+        import(&shell, &["--prefix", "copy", "--prune"], &bytes(&shell, &["config", "export", "app/db"])?)?;
+    ensure!(report["created"] == json!(["copy/app/db/port"]), "{report}");
+
+    std::fs::write(&file, "motd: changed\n/api: 1\n")?;
+    let message = shell.refusal(USAGE, &args[..6])?;
+    ensure!(message.contains("app.yaml: line 2: ") && message.contains("nothing was written"), "{message}");
+    std::fs::write(&file, "")?;
+    ensure!(shell.refusal(USAGE, &args[..6])?.contains("would delete all keys"));
+
+    let script = "echo $DB_PORT $MOTD $TAGS; exit 42";
+    let output = shell
+        .clone()
+        .with_env("MOTD", "inherited")
+        .run(&["config", "exec", "app", "--", "sh", "-c", script])?;
+    ensure!(
+        output.status.code() == Some(42) && output.stdout == "007 Grüße [\"a\"]\n".as_bytes(),
+        "{output:?}"
+    );
+    ensure!(shell.text(&["config", "exec", "app", "--keep-case", "--", "printenv", "db_port"])? == "007\n");
+    shell.refusal(127, &["config", "exec", "app", "--", "./missing"])?;
+    put(&shell, "app/db.port", "1")?;
+    ensure!(shell.refusal(FAILED, &["config", "exec", "app", "--", "true"])?.contains("variable DB_PORT"));
+    Ok(())
+}
+
+#[tokio::test]
+async fn two_thousand_keys_with_two_mebibytes_are_one_revision_and_more_go_in_batches() -> Result<()> {
+    let (_cluster, shell) = node().await?;
+    let (report, notices) = import(&shell, &["--prefix", "a"], &variables(2_000, &"x".repeat(1_049)))?;
+    ensure!(revisions(&report) == 1 && !notices.contains("batches"), "{notices}");
+    let list = shell.json(&["config", "list", "a/"])?;
+    let items = list["items"].as_array().into_iter().flatten();
+    ensure!(items.filter(|item| item["mod_revision"] == report["revisions"][0]).count() == 2_000);
+
+    let (report, notices) = import(&shell, &["--prefix", "b"], &variables(4, &"x".repeat(800 << 10)))?;
+    ensure!(revisions(&report) == 2 && notices.contains("goes in batches"), "{notices}");
+    ensure!(keys(&shell.json(&["config", "list", "b/"])?).len() == 4);
+    Ok(())
+}
+
+/// The member without the level is the release in `HOLDFAST_RELEASE_DIR`, or else one that is down.
+#[tokio::test]
+async fn an_import_uses_transactions_if_a_member_lacks_the_cluster_level() -> Result<()> {
+    let cluster = if let Some(dir) = std::env::var_os("HOLDFAST_RELEASE_DIR") {
+        let release = Binary::at(PathBuf::from(dir).join("debug/holdfast"))?;
+        Cluster::start_binary(&release, 1, &NodeOptions::default()).await?
+    } else {
+        let mut cluster = Cluster::start(3).await?;
+        cluster.kill_all()?;
+        (0..2).try_for_each(|index| cluster.node_mut(index).start())?;
+        cluster.wait_leader().await?;
+        cluster
+    };
+    let shell = Shell::at(&cluster.endpoints()[..1])?;
+    let input = [variables(200, "1"), variables(1, &"x".repeat(400 << 10))].concat();
+    let (report, notices) = import(&shell, &["-m", "Release 1"], &input)?;
+    ensure!(notices.contains("goes in batches") && notices.contains("message is not recorded"), "{notices}");
+    ensure!(revisions(&report) == 3 && keys(&shell.json(&["config", "list"])?).len() == 200, "{notices}");
+    let (report, notices) = import(&shell, &[], &variables(100, "2"))?;
+    ensure!(revisions(&report) == 1 && !notices.contains("batches"), "{notices}");
+    Ok(())
+}
