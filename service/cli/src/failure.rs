@@ -15,6 +15,7 @@ pub fn exit_codes() -> String {
     }
     text.push_str(
         "\n`lock run` and `elect run` exit with the code of the command they run, or with 120 to 127.\n\
+         `lock acquire`, `lock renew` and `lock release` fail with 120 to 125.\n\
          `serve`, `dev` and `restore` also use the codes from 10 up that `holdfast serve --help` lists,\n\
          and print the reason to standard error.",
     );
@@ -50,6 +51,10 @@ const fn meaning(exit_reason: ExitReason) -> &'static str {
 /// Returns the exit reason for a failed call.
 pub fn exit_reason(error: &ClientError) -> ExitReason {
     match error {
+        // The command line is valid in both cases.
+        ClientError::Problem(problem) if problem.violation.is_some() || error.is_unsupported() => {
+            ExitReason::Refused
+        }
         ClientError::Problem(problem) => {
             problem.known_code().map_or_else(|| exit_reason_of_status(problem.status()), exit_reason_of)
         }
@@ -131,6 +136,10 @@ pub fn describe(error: &ClientError) -> String {
     let mut text = error.to_string();
     match error {
         ClientError::Problem(problem) => {
+            if problem.violation.is_some() {
+                // It quotes the schema and the names in the value.
+                text = printable(&text);
+            }
             text.push_str(&holders(problem));
             if let Some(hint) = problem.hint.as_ref().filter(|_| problem.code() == ErrorCode::Forbidden) {
                 text.push_str(&format!("\n  to allow it:{}", indented(hint)));
@@ -198,6 +207,26 @@ pub fn advice(error: &ClientError) -> Option<&'static str> {
         ClientError::Problem(problem) if problem.quota.is_some() => Some(
             "`holdfast whoami` shows the usage; an admin can raise the limit with `holdfast access quota put`",
         ),
+        ClientError::Problem(problem)
+            if problem.code() == ErrorCode::InvalidField && error.is_unsupported() =>
+        {
+            Some(
+                "the node is older than this client and lacks this option; upgrade the cluster, or omit the option",
+            )
+        }
+        ClientError::Problem(problem) if problem.violation.is_some() => {
+            Some("correct the value; `holdfast config schema get PREFIX` shows the schema")
+        }
+        ClientError::Problem(problem)
+            if problem.code() == ErrorCode::KeyNotFound && problem.detail.starts_with("no schema") =>
+        {
+            Some("`holdfast config schema list` shows the prefixes that have one")
+        }
+        ClientError::Problem(problem)
+            if problem.code() == ErrorCode::NotCaughtUp && problem.detail.contains("level") =>
+        {
+            Some("upgrade, start or remove the members that lack the cluster level, then retry")
+        }
         ClientError::Problem(problem) if requires_tls(problem) => Some(
             "use https:// in --endpoint or HOLDFAST_ENDPOINT, and pass the cluster's CA with --ca-file or HOLDFAST_CA_FILE",
         ),
@@ -260,7 +289,7 @@ const fn advice_on(code: ErrorCode) -> Option<&'static str> {
         ErrorCode::TokenMismatch => {
             "`holdfast lock get NAME` shows the current holder's fencing token, if there is one"
         }
-        ErrorCode::RevisionMismatch => "read the key again, then retry if the change still applies",
+        ErrorCode::RevisionMismatch => "read the key or prefix again, then retry if the change still applies",
         ErrorCode::AlreadyBootstrapped => {
             "add other nodes to this cluster with `holdfast cluster add`; to bootstrap a new cluster, use a \
              node with an empty data directory"

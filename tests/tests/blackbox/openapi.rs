@@ -31,6 +31,19 @@ fn request(sample: &SampleRequest<'_>) -> RawRequest {
     }
 }
 
+/// Makes a write of many keys conditional on a revision. Returns false if the route has no such condition.
+fn set_unchanged_since(sample: &mut SampleRequest<'_>, revision: u64) -> bool {
+    if sample.takes("query", "unchanged_since") {
+        sample.query.push(format!("unchanged_since={revision}"));
+    } else if sample.operation.path.ends_with("/batch") {
+        let body = serde_json::json!({ "prefix": "app/", "unchanged_since": revision });
+        sample.body = Some(("application/json".to_owned(), body.to_string().into_bytes()));
+    } else {
+        return false;
+    }
+    true
+}
+
 /// The routes that a node in mode `open` has.
 fn open_routes() -> impl Iterator<Item = &'static ApiOperation> {
     document().operations.iter().filter(|route| !route.is_secure_only())
@@ -60,7 +73,12 @@ pub(crate) async fn all_rejected(
     let mut asked = JoinSet::new();
     for operation in operations {
         asked.spawn(async move {
-            let response = exchange(address, &request(&SampleRequest::of(operation)).bytes()).await;
+            let mut sample = SampleRequest::of(operation);
+            if code == "not-caught-up" && sample.takes("query", "message") {
+                // A message needs cluster level 2.
+                sample.query.push("message=text".to_owned());
+            }
+            let response = exchange(address, &request(&sample).bytes()).await;
             let response = response.unwrap_or_else(|error| panic!("{}: {error}", operation.name()));
             assert_eq!(response.value()["code"], code, "{}: {}", operation.name(), response.shown());
             assert_eq!(response.status, status, "{}: {}", operation.name(), response.shown());

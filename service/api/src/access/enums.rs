@@ -102,6 +102,8 @@ open_enum! {
         Acquire = "acquire",
         /// Force-release locks that others hold.
         Break = "break",
+        /// Bind and remove schemas. No rule grants it, only the role `owner`.
+        Owner = "owner",
         /// Read the status of the cluster.
         Monitor = "monitor",
         /// Download backups.

@@ -13,7 +13,7 @@ use tempfile::{NamedTempFile, TempPath};
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::config::item::{describe_key, find, print_written};
-use crate::config::value;
+use crate::config::{MessageArg, value};
 use crate::descendants::{Descendants, GRACE_DEFAULT};
 use crate::output;
 use crate::signal::StopSignal;
@@ -32,11 +32,13 @@ pub(super) struct EditArgs {
     /// [default: the current type, or inferred from the extension of KEY]
     #[arg(long, value_name = "TYPE")]
     content_type: Option<String>,
+    #[command(flatten)]
+    message: MessageArg,
 }
 
 /// `holdfast config edit`.
 pub(super) async fn edit(args: EditArgs, target: &ClientTarget) -> Result<(), Fatal> {
-    let EditArgs { key, content_type } = args;
+    let EditArgs { key, content_type, message } = args;
     let what = format!("edit {}", describe_key(target, &key));
     let item = find(target, &key, None).await.map_err(|error| target.failed(&what, &error))?;
     let before = text_of(target, &what, item.as_ref())?;
@@ -68,7 +70,11 @@ pub(super) async fn edit(args: EditArgs, target: &ClientTarget) -> Result<(), Fa
             ..WriteOptions::default()
         },
     };
-    match target.client().put_config(&target.namespace, &key, after, &content_type, &options).await {
+    match message
+        .client(target.client())
+        .put_config(&target.namespace, &key, after, &content_type, &options)
+        .await
+    {
         Ok(response) => print_written(target, &key, response.value.mod_revision, response.value.created),
         Err(error) => Err(edit_file.kept(target.failed(&what, &error), &key)),
     }

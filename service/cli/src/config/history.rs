@@ -5,7 +5,9 @@ use std::process::ExitCode;
 
 use clap::Args;
 use holdfast_api::client::{WriteCondition, WriteOptions};
-use holdfast_api::config::{ConfigDiff, ConfigHistory, ConfigVersion, ETag, RollbackRequest};
+use holdfast_api::config::{
+    AnnotatedHistory, AnnotatedVersion, ChangeNote, ConfigDiff, ConfigVersion, ETag, RollbackRequest,
+};
 use holdfast_api::duration;
 use holdfast_api::query::{DiffQuery, HistoryQuery};
 use holdfast_api::terminal::printable;
@@ -13,16 +15,16 @@ use holdfast_core::limits;
 use holdfast_runtime::exit::{ExitReason, Fatal};
 
 use crate::config::item::{GuardArg, describe_key, owner};
-use crate::config::value;
+use crate::config::prefix::{self, PrefixWriteArgs, Selection, SelectionArgs};
+use crate::config::{MessageArg, value};
+use crate::output;
 use crate::target::ClientTarget;
-use crate::{names, output};
 
 /// The flags of `holdfast config history`.
 #[derive(Debug, Args)]
 pub(super) struct HistoryArgs {
-    /// Key whose history to show
-    #[arg(value_name = "KEY", value_parser = names::key)]
-    key: String,
+    #[command(flatten)]
+    selection: SelectionArgs,
     /// Show only the newest N versions
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     limit: Option<u32>,
@@ -31,9 +33,8 @@ pub(super) struct HistoryArgs {
 /// The flags of `holdfast config diff`.
 #[derive(Debug, Args)]
 pub(super) struct DiffArgs {
-    /// Key to compare
-    #[arg(value_name = "KEY", value_parser = names::key)]
-    key: String,
+    #[command(flatten)]
+    selection: SelectionArgs,
     /// Revision to compare from
     #[arg(value_name = "FROM")]
     from: u64,
@@ -45,31 +46,50 @@ pub(super) struct DiffArgs {
 /// The flags of `holdfast config rollback`.
 #[derive(Debug, Args)]
 pub(super) struct RollbackArgs {
-    /// Key to roll back
-    #[arg(value_name = "KEY", value_parser = names::key)]
-    key: String,
+    #[command(flatten)]
+    selection: SelectionArgs,
     /// Revision whose value to restore
     #[arg(long, value_name = "REV")]
     to: u64,
+    #[command(flatten)]
+    of_prefix: PrefixWriteArgs,
     /// Roll back only if the key exists and was last modified at this revision
-    #[arg(long, value_name = "REV")]
+    #[arg(long, value_name = "REV", conflicts_with = "prefix")]
     if_match: Option<u64>,
     #[command(flatten)]
     guard: GuardArg,
     /// Name of the tool or team that manages the key (informational)
-    #[arg(long, value_name = "TEXT")]
+    #[arg(long, value_name = "TEXT", conflicts_with = "prefix")]
     managed_by: Option<String>,
+    #[command(flatten)]
+    message: MessageArg,
+}
+
+/// Returns the number of rows that `--limit` asks for, and the size of a page.
+pub(super) fn page_limit(limit: Option<u32>) -> (usize, Option<u32>) {
+    let wanted = limit.map_or(usize::MAX, |limit| usize::try_from(limit).unwrap_or(usize::MAX));
+    (wanted, limit.map(|limit| limit.min(u32::try_from(limits::PAGE_ROWS_MAX).unwrap_or(u32::MAX))))
+}
+
+/// Returns the caller and the first line of the message, for a table.
+pub(super) fn note_cells(ChangeNote { caller, message }: &ChangeNote) -> [String; 2] {
+    let mut lines = message.as_deref().unwrap_or("-").trim().lines();
+    let first = lines.next().unwrap_or_default();
+    let message = if lines.next().is_some() { format!("{first}…") } else { first.to_owned() };
+    [caller.as_deref().unwrap_or("-").to_owned(), message]
 }
 
 /// `holdfast config history`.
 pub(super) async fn history(args: HistoryArgs, target: &ClientTarget) -> Result<(), Fatal> {
-    let HistoryArgs { key, limit } = args;
-    let wanted = limit.map_or(usize::MAX, |limit| usize::try_from(limit).unwrap_or(usize::MAX));
-    let page_limit = limit.map(|limit| limit.min(u32::try_from(limits::PAGE_ROWS_MAX).unwrap_or(u32::MAX)));
-    let mut query = HistoryQuery { limit: page_limit, ..HistoryQuery::default() };
-    let mut merged: Option<ConfigHistory> = None;
+    let key = match args.selection.parse()? {
+        Selection::Key(key) => key,
+        Selection::Prefix(prefix) => return prefix::history(prefix, args.limit, target).await,
+    };
+    let (wanted, limit) = page_limit(args.limit);
+    let mut query = HistoryQuery { limit, ..HistoryQuery::default() };
+    let mut merged: Option<AnnotatedHistory> = None;
     loop {
-        let page = target.client().config_history(&target.namespace, &key, &query).await;
+        let page = target.client().annotated_history(&target.namespace, &key, &query).await;
         let what = format!("get the history of {}", describe_key(target, &key));
         let mut page = page.map_err(|error| target.failed(&what, &error))?.value;
         query.cursor = page.next_cursor.take();
@@ -86,8 +106,11 @@ pub(super) async fn history(args: HistoryArgs, target: &ClientTarget) -> Result<
     }
 }
 
-fn show_history(history: &ConfigHistory) -> Result<(), Fatal> {
-    let row = |version: &ConfigVersion| {
+fn show_history(history: &AnnotatedHistory) -> Result<(), Fatal> {
+    let headings = ["REVISION", "AGE", "VERSION", "OWNER", "VALUE", "CALLER", "MESSAGE"];
+    let has_notes = history.versions.iter().any(|version| version.note != ChangeNote::default());
+    let columns = if has_notes { headings.len() } else { headings.len() - 2 };
+    let row = |AnnotatedVersion { version, note }: &AnnotatedVersion| {
         let (what, owner, value) = match version {
             ConfigVersion::Deleted(deleted) => {
                 let how = if deleted.expired { "expired" } else { "deleted" };
@@ -99,21 +122,31 @@ fn show_history(history: &ConfigHistory) -> Result<(), Fatal> {
                 (item.version.to_string(), owner(item), value)
             }
         };
-        vec![version.mod_revision().to_string(), duration::brief(version.age_ms()), what, owner, value]
+        let cells =
+            [version.mod_revision().to_string(), duration::brief(version.age_ms()), what, owner, value];
+        cells.into_iter().chain(note_cells(note)).take(columns).collect()
     };
     let rows: Vec<Vec<String>> = history.versions.iter().map(row).collect();
-    output::table(&["REVISION", "AGE", "VERSION", "OWNER", "VALUE"], &rows)
+    output::table(&headings[..columns], &rows)
 }
 
 /// `holdfast config diff`. The exit code is 1 when the two differ.
 pub(super) async fn diff(args: DiffArgs, target: &ClientTarget) -> Result<ExitCode, Fatal> {
-    let DiffArgs { key, from, to } = args;
+    let DiffArgs { selection, from, to } = args;
+    let is_equal = match selection.parse()? {
+        Selection::Key(key) => diff_key(key, from, to, target).await?,
+        Selection::Prefix(prefix) => prefix::diff(prefix, from, to, target).await?,
+    };
+    Ok(if is_equal { ExitCode::SUCCESS } else { ExitCode::from(ExitReason::Refused.code()) })
+}
+
+async fn diff_key(key: String, from: u64, to: Option<u64>, target: &ClientTarget) -> Result<bool, Fatal> {
     let query = DiffQuery { from, to, consistency: None, min_revision: None };
     let diff = target.client().diff_config(&target.namespace, &key, &query).await;
     let what = format!("compare versions of {}", describe_key(target, &key));
     let diff = diff.map_err(|error| target.failed(&what, &error))?.value;
     output::result(target.output, &diff, |diff: &ConfigDiff| output::bytes(diff_text(diff).as_bytes()))?;
-    Ok(if diff.equal { ExitCode::SUCCESS } else { ExitCode::from(ExitReason::Refused.code()) })
+    Ok(diff.equal)
 }
 
 fn diff_text(diff: &ConfigDiff) -> String {
@@ -128,11 +161,15 @@ fn diff_text(diff: &ConfigDiff) -> String {
         let sides = side(diff.from, &diff.from_sha256) + &side(diff.to, &diff.to_sha256);
         return format!("the values differ but cannot be shown as a text diff\n{sides}");
     };
-    // Values are untrusted: escape control characters for a terminal, but leave them unchanged in a file.
+    diff_for_stdout(unified)
+}
+
+/// Colors a diff and escapes its control characters for a terminal, but leaves it unchanged for a file.
+pub(super) fn diff_for_stdout(unified: &str) -> String {
     let terminal = std::io::stdout().is_terminal();
     let plain = std::env::var_os("NO_COLOR").is_some_and(|set| !set.is_empty())
         || std::env::var_os("TERM").is_some_and(|term| term == "dumb");
-    if terminal { for_terminal(unified, !plain) } else { unified.clone() }
+    if terminal { for_terminal(unified, !plain) } else { unified.to_owned() }
 }
 
 fn for_terminal(unified: &str, colored: bool) -> String {
@@ -159,13 +196,21 @@ fn for_terminal(unified: &str, colored: bool) -> String {
 
 /// `holdfast config rollback`.
 pub(super) async fn rollback(args: RollbackArgs, target: &ClientTarget) -> Result<(), Fatal> {
-    let RollbackArgs { key, to, if_match, guard, managed_by } = args;
+    let RollbackArgs { selection, to, of_prefix, if_match, guard, managed_by, message } = args;
+    let client = message.client(target.client());
+    let key = match selection.parse()? {
+        Selection::Key(key) => key,
+        Selection::Prefix(prefix) => {
+            return prefix::rollback((prefix, to), &of_prefix, guard.into_guard(), &client, target).await;
+        }
+    };
+    of_prefix.reject_for_key()?;
     let condition =
         if_match.map_or(WriteCondition::None, |revision| WriteCondition::Revision(ETag(revision)));
     let options =
         WriteOptions { condition, guard: guard.into_guard(), managed_by, ..WriteOptions::default() };
     let request = RollbackRequest { to_revision: to };
-    let written = target.client().rollback_config(&target.namespace, &key, &request, &options).await;
+    let written = client.rollback_config(&target.namespace, &key, &request, &options).await;
     let what = format!("roll back {}", describe_key(target, &key));
     let written = written.map_err(|error| target.failed(&what, &error))?.value;
     output::result(target.output, &written, |written| {

@@ -2,18 +2,21 @@
 
 use std::io::Read;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use clap::Args;
 use holdfast_api::client::{ClientError, WriteCondition, WriteOptions};
 use holdfast_api::config::{ConfigItem, ConfigList, ETag, InvalidWriteGuard, WriteGuard};
 use holdfast_api::query::{ListQuery, ReadQuery};
+use holdfast_api::sessions::SessionRequest;
 use holdfast_api::terminal::printable;
-use holdfast_api::{ErrorCode, Problem};
+use holdfast_api::{Applied, ErrorCode, Problem, duration};
 use holdfast_core::limits;
 use holdfast_runtime::exit::{ExitReason, Fatal};
 use serde::Serialize;
 
-use crate::config::value;
+use crate::config::prefix::{self, PrefixWriteArgs, Selection, SelectionArgs};
+use crate::config::{MessageArg, value};
 use crate::output::{self, Format};
 use crate::target::ClientTarget;
 use crate::{names, pages};
@@ -52,9 +55,23 @@ pub(super) struct PutArgs {
     /// Make the key ephemeral: delete it when this session ends
     #[arg(long, value_name = "ID")]
     session: Option<String>,
+    /// Make the key ephemeral: delete it after this time, from 1s to 1h
+    #[arg(long, value_name = "TIME", conflicts_with = "session", value_parser = ttl_ms)]
+    ttl: Option<u64>,
     /// Name of the tool or team that manages the key (informational)
     #[arg(long, value_name = "TEXT")]
     managed_by: Option<String>,
+    #[command(flatten)]
+    message: MessageArg,
+}
+
+/// Parses the TTL of a key, which is that of a session, to milliseconds.
+fn ttl_ms(text: &str) -> Result<u64, String> {
+    let ttl: Duration = duration::parse(text).map_err(|error| error.to_string())?;
+    let (min, max) = (limits::TTL_MS_MIN, limits::TTL_MS_MAX);
+    let ttl_ms = u64::try_from(ttl.as_millis()).ok().filter(|ttl_ms| (min..=max).contains(ttl_ms));
+    ttl_ms
+        .ok_or_else(|| format!("a TTL must be between {} and {}", duration::brief(min), duration::brief(max)))
 }
 
 /// The source of the value.
@@ -93,14 +110,17 @@ fn guard(text: &str) -> Result<WriteGuard, InvalidWriteGuard> {
 /// The flags of `holdfast config rm`.
 #[derive(Debug, Args)]
 pub(super) struct RemoveArgs {
-    /// Key to delete
-    #[arg(value_name = "KEY", value_parser = names::key)]
-    key: String,
+    #[command(flatten)]
+    selection: SelectionArgs,
+    #[command(flatten)]
+    of_prefix: PrefixWriteArgs,
     /// Delete only if the key exists and was last modified at this revision
-    #[arg(long, value_name = "REV")]
+    #[arg(long, value_name = "REV", conflicts_with = "prefix")]
     if_match: Option<u64>,
     #[command(flatten)]
     guard: GuardArg,
+    #[command(flatten)]
+    message: MessageArg,
 }
 
 /// The flags of `holdfast config list`.
@@ -178,7 +198,8 @@ pub(super) fn print_written(
 
 /// `holdfast config put`.
 pub(super) async fn put(args: PutArgs, target: &ClientTarget) -> Result<(), Fatal> {
-    let PutArgs { key, value, content_type, if_match, create, guard, session, managed_by } = args;
+    let PutArgs { key, value, content_type, if_match, create, guard, mut session, ttl, managed_by, message } =
+        args;
     let bytes = read_value(&value)?;
     let condition = match (if_match, create) {
         (Some(revision), _) => WriteCondition::Revision(ETag(revision)),
@@ -188,12 +209,24 @@ pub(super) async fn put(args: PutArgs, target: &ClientTarget) -> Result<(), Fata
     let file = value.file.as_deref().and_then(Path::to_str);
     let content_type = content_type
         .unwrap_or_else(|| value::media_type(file.into_iter().chain([key.as_str()]), &bytes).to_owned());
+    let client = message.client(target.client());
+    let failed = |error| target.failed(&format!("write {}", describe_key(target, &key)), &error);
+    if ttl.is_some() {
+        // Nobody renews this session, so the key expires with it.
+        let name = Some("config put --ttl".to_owned());
+        let request = SessionRequest { ttl_ms: ttl, name, ..SessionRequest::default() };
+        session = Some(client.post_session(&request).await.map_err(failed)?.value.id);
+    }
     let options =
         WriteOptions { condition, guard: guard.into_guard(), managed_by, session, ..WriteOptions::default() };
-    let response = target.client().put_config(&target.namespace, &key, bytes, &content_type, &options).await;
-    let written = response
-        .map_err(|error| target.failed(&format!("write {}", describe_key(target, &key)), &error))?
-        .value;
+    let response = client.put_config(&target.namespace, &key, bytes, &content_type, &options).await;
+    if let (Err(error @ ClientError::Problem(_)), Some(_), Some(session)) = (&response, ttl, &options.session)
+        && error.applied() == Applied::No
+    {
+        // If this fails too, the session expires by itself.
+        let _ = client.delete_session(session).await;
+    }
+    let written = response.map_err(failed)?.value;
     print_written(target, &key, written.mod_revision, written.created)
 }
 
@@ -231,12 +264,20 @@ pub(super) fn cannot_read(name: &str, error: &std::io::Error) -> Fatal {
 
 /// `holdfast config rm`.
 pub(super) async fn remove(args: RemoveArgs, target: &ClientTarget) -> Result<(), Fatal> {
-    let RemoveArgs { key, if_match, guard } = args;
+    let RemoveArgs { selection, of_prefix, if_match, guard, message } = args;
+    let client = message.client(target.client());
+    let key = match selection.parse()? {
+        Selection::Key(key) => key,
+        Selection::Prefix(prefix) => {
+            return prefix::remove(prefix, &of_prefix, guard.into_guard(), &client, target).await;
+        }
+    };
+    of_prefix.reject_for_key()?;
     // An unconditional delete has the same response whether or not the key existed.
     let condition =
         if_match.map_or(WriteCondition::Present, |revision| WriteCondition::Revision(ETag(revision)));
     let options = WriteOptions { condition, guard: guard.into_guard(), ..WriteOptions::default() };
-    match target.client().delete_config(&target.namespace, &key, &options).await {
+    match client.delete_config(&target.namespace, &key, &options).await {
         Ok(_) => output::done(target.output, &format!("{} deleted", printable(&key))),
         Err(error) if if_match.is_none() && error.code() == Some(ErrorCode::RevisionMismatch) => {
             let advice = prefix_advice(target, &key).await.unwrap_or_default();
@@ -257,9 +298,9 @@ async fn prefix_advice(target: &ClientTarget, key: &str) -> Option<String> {
     let list = target.client().list_config(&target.namespace, &query).await.ok()?.value;
     let (example, prefix) = (printable(&list.items.first()?.key), names::shell_word(&prefix));
     Some(format!(
-        "\n  next:  keys such as {example} start with {prefix}, and `config rm` deletes one key at a \
-         time; list them with `holdfast config list {prefix} -n {}`",
-        target.namespace
+        "\n  next:  keys such as {example} start with {prefix}; list them with `holdfast config list {prefix} -n {namespace}`, \
+         or delete them with `holdfast config rm --prefix {prefix} -n {namespace}`",
+        namespace = target.namespace
     ))
 }
 

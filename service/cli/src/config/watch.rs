@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::Args;
 use holdfast_api::client::{ClientError, Watch, WatchError, WatchItem};
 use holdfast_api::duration;
-use holdfast_api::query::{Initial, WatchQuery};
+use holdfast_api::query::{EventsQuery, Initial, WatchQuery};
 use holdfast_api::terminal::printable;
 use holdfast_api::watch::{Change, ChangeEvent, StateEvent};
 use holdfast_runtime::exit::{ExitReason, Fatal};
@@ -28,6 +28,9 @@ pub(super) struct WatchArgs {
     /// Watch only keys that start with one of these prefixes
     #[arg(value_name = "PREFIX")]
     prefix: Vec<String>,
+    /// Watch exactly this key instead of prefixes
+    #[arg(long, value_name = "KEY", conflicts_with = "prefix", value_parser = crate::names::key)]
+    key: Option<String>,
     /// Start at this revision, inclusive [default: only new changes]
     #[arg(long, value_name = "REV", conflicts_with = "initial")]
     from: Option<u64>,
@@ -55,11 +58,20 @@ pub(super) struct WatchArgs {
 
 /// `holdfast config watch`.
 pub(super) async fn watch(args: WatchArgs, target: &ClientTarget) -> Result<(), Fatal> {
-    let WatchArgs { prefix, from, initial, exec: _, exit_on_error, kill_after, keep_daemons, command } = args;
+    let WatchArgs { prefix, key, from, initial, exec: _, exit_on_error, kill_after, keep_daemons, command } =
+        args;
     prefix.iter().for_each(|prefix| crate::names::warn_about_prefix(prefix));
     let initial = initial.then_some(Initial::State);
-    let query = WatchQuery { prefix, from_revision: from, initial, consistency: None };
-    let mut watch = target.client().watch_config(&target.namespace, &query);
+    let (client, namespace) = (target.client(), &target.namespace);
+    let mut watch = match key {
+        Some(key) => client.watch_key(
+            namespace,
+            &key,
+            &EventsQuery { from_revision: from, initial, consistency: None },
+        ),
+        None => client
+            .watch_config(namespace, &WatchQuery { prefix, from_revision: from, initial, consistency: None }),
+    };
     let mut stop = StopSignal::catch()?;
     if command.is_empty() {
         while let Some(item) = next(&mut watch, &mut stop, target).await? {

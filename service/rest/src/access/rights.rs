@@ -89,7 +89,7 @@ pub(crate) fn right(need: &Need) -> Right {
             right(verb.to_string().into(), api::Resource::Locks, Some(namespace))
         }
         Need::Namespace(namespace) => right(api::Verb::Read, api::Resource::Keys, Some(namespace)),
-        Need::Owner(namespace) => right("owner".to_owned().into(), api::Resource::Keys, Some(namespace)),
+        Need::Owner(namespace) => right(api::Verb::Owner, api::Resource::Keys, Some(namespace)),
         Need::Session => right(api::Verb::Acquire, api::Resource::Locks, None),
         Need::Monitor => right(api::Verb::Monitor, api::Resource::Cluster, None),
         Need::Backup => right(api::Verb::Backup, api::Resource::Cluster, None),

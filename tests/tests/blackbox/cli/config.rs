@@ -3,6 +3,7 @@
 mod editing;
 mod history;
 mod items;
+mod prefixes;
 mod transfer;
 mod watching;
 

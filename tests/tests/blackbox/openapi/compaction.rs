@@ -6,7 +6,7 @@ use holdfast_tests::harness::openapi::SampleRequest;
 use holdfast_tests::harness::{Cluster, EventStream, NodeOptions, Polled, poll};
 use serde_json::json;
 
-use super::{request, routes_with_error};
+use super::{request, routes_with_error, set_unchanged_since};
 use crate::rest::wire::{RawRequest, RawResponse, exchange, raw_request};
 
 /// Flags for minimal retention and frequent compaction.
@@ -50,6 +50,7 @@ async fn every_route_rejects_a_compacted_revision() {
             ["at_revision", "from_revision", "from"].into_iter().find(|name| sample.takes("query", name));
         match query {
             Some(name) => sample.query = vec![format!("{name}={first}")],
+            None if set_unchanged_since(&mut sample, first) => {}
             None => {
                 let body = json!({ "to_revision": first }).to_string();
                 sample.body = Some(("application/json".to_owned(), body.into_bytes()));

@@ -12,7 +12,7 @@ const FUTURE: u64 = (1 << 53) - 1;
 /// A namespace for the changes that these requests make.
 const NAMESPACE: &str = "described";
 /// Larger than any allowed body.
-const OVERSIZED_BYTES: usize = 8 << 20;
+const OVERSIZED_BYTES: usize = 32 << 20;
 
 /// An error, and the change to a request that provokes it.
 struct InputDefect {
@@ -50,11 +50,7 @@ const DEFECTS: [InputDefect; 17] = [
         code: "claim-not-found",
         corrupt: |sample| set_path(sample, "claim", "never-seen"),
     },
-    InputDefect {
-        status: 404,
-        code: "key-not-found",
-        corrupt: |sample| set_path(sample, "key", "never/written"),
-    },
+    InputDefect { status: 404, code: "key-not-found", corrupt: name_missing_key },
     InputDefect { status: 404, code: "route-not-found", corrupt: |sample| set_last(sample, "no-such-page") },
     InputDefect {
         status: 410,
@@ -66,11 +62,7 @@ const DEFECTS: [InputDefect; 17] = [
         code: "history-changed",
         corrupt: |sample| set_header(sample, "Last-Event-ID", "1-1"),
     },
-    InputDefect {
-        status: 412,
-        code: "revision-mismatch",
-        corrupt: |sample| set_header(sample, "If-Match", "\"1\""),
-    },
+    InputDefect { status: 412, code: "revision-mismatch", corrupt: set_old_revision },
     InputDefect { status: 412, code: "stale-token", corrupt: set_stale_guard },
     InputDefect {
         status: 412,
@@ -136,7 +128,23 @@ fn break_header(sample: &mut SampleRequest<'_>) {
     sample.headers.extend([(name.to_owned(), "*".to_owned()), (name.to_owned(), "*".to_owned())]);
 }
 
+fn name_missing_key(sample: &mut SampleRequest<'_>) {
+    set_path(sample, "key", "never/written");
+    if sample.operation.path.ends_with("/schema") {
+        sample.query = vec!["prefix=never/bound".to_owned()];
+    }
+}
+
+fn set_old_revision(sample: &mut SampleRequest<'_>) {
+    if !super::set_unchanged_since(sample, 1) {
+        set_header(sample, "If-Match", "\"1\"");
+    }
+}
+
 fn set_future_revision(sample: &mut SampleRequest<'_>) {
+    if super::set_unchanged_since(sample, FUTURE) {
+        return;
+    }
     for name in ["at_revision", "from_revision", "from"] {
         if sample.takes("query", name) {
             sample.query = vec![format!("{name}={FUTURE}")];
@@ -226,7 +234,8 @@ async fn a_request_with_one_defect_gets_the_matching_error() {
 async fn an_oversized_body_is_rejected_before_it_is_sent() {
     let fixture = RestFixture::shared().await;
     let [follower, _] = fixture.both().await;
-    for operation in routes_with_error("too-large") {
+    // The deletion of a prefix has no body, and is too large by its number of keys.
+    for operation in routes_with_error("too-large").into_iter().filter(|route| route.method != "DELETE") {
         let mut sample = SampleRequest::of(operation);
         sample.headers.push(("Content-Length".to_owned(), OVERSIZED_BYTES.to_string()));
         let response = response_to_head(follower.api(), &request(&sample)).await;

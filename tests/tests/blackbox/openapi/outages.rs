@@ -29,6 +29,10 @@ async fn every_route_distinguishes_an_unknown_outcome_from_no_leader() {
     let leader = cluster.wait_leader().await.unwrap_or_else(|error| panic!("{error:#}"));
     let (asked, other) = ((leader + 1) % 3, (leader + 2) % 3);
     cluster.node_mut(other).kill().unwrap_or_else(|error| panic!("{error:#}"));
+    // The cluster level cannot be raised while a member is down.
+    let mut needing_level = routes_with_error("not-caught-up");
+    needing_level.retain(|route| route.path.starts_with("/v1/namespaces/"));
+    all_rejected(api(&cluster, asked), needing_level, 409, "not-caught-up").await;
     // The paused leader accepts forwarded requests and never responds, so their outcome is unknown.
     cluster.node_mut(leader).pause().unwrap_or_else(|error| panic!("{error:#}"));
     all_rejected(api(&cluster, asked), routes_with_error("outcome-unknown"), 504, "outcome-unknown").await;

@@ -82,6 +82,14 @@ async fn changes_are_printed_as_they_happen() -> Result<()> {
     ensure!(shown[2].ends_with("delete  app/a"), "{shown:?}");
     ensure!(watching.stop(Signal::TERM)?.is_empty());
     ensure!(table.stop(Signal::INT)?.is_empty());
+
+    put(&shell, "app/bb", "longer")?;
+    put(&shell, "app/b", "red")?;
+    let exact =
+        WatchProcess::start(&shell, &["config", "watch", "--key", "app/b", "--from", &put_at.to_string()])?;
+    let shown = [exact.line()?, exact.line()?];
+    ensure!(shown[0].ends_with("app/b  blue") && shown[1].ends_with("app/b  red"), "{shown:?}");
+    ensure!(exact.stop(Signal::INT)?.is_empty());
     Ok(())
 }
 
