@@ -4,6 +4,7 @@
 //! An entry is applied only once it is durable in this node's log, so after any crash the stored state is not ahead of
 //! the stored log. The state database has no write-ahead log: entries lost in a crash are replayed from the Raft log.
 
+mod decoded;
 mod replacement;
 mod seeded;
 
@@ -13,7 +14,7 @@ use std::sync::Arc;
 
 use futures_util::{FutureExt, Stream, StreamExt};
 use holdfast_core::access::Policy;
-use holdfast_core::domain::{Event, Machine, Proposal, Recount, Table};
+use holdfast_core::domain::{Event, Machine, Recount, Table};
 use holdfast_core::{LeaderId, NodeId, Term};
 use holdfast_runtime::seeded_bugs::{self, SeededBug, active};
 use holdfast_storage::data_dir::DataDir;
@@ -29,13 +30,14 @@ use crate::applied::{AppliedEntry, AppliedPosition, Notice};
 use crate::catch_up_tracker::CatchUpTracker;
 use crate::codec;
 use crate::counters::RaftCounters;
-use crate::hash_tracker::{HASH_KEY, HashTracker, StoredHash, is_comparison_index};
+use crate::hash_tracker::{HASH_KEY, HashTracker, StoredHash};
 use crate::level::supported_level;
 use crate::log_store::LogStore;
 use crate::row_cache::RowCache;
 use crate::snapshot::{
     SnapshotBuilder, SnapshotFiles, SnapshotSource, meta_of, remove_obsolete_incoming, stored,
 };
+use crate::state_machine::decoded::DecodedEntry;
 use crate::state_machine::seeded::{core_bugs, lose_row};
 use crate::tables::{self, LiveReader, RAFT_ROWS};
 use crate::types::{
@@ -216,13 +218,53 @@ impl StateMachine {
         flushed.await.map(drop).map_err(|_| io::Error::other("the Raft log has stopped"))
     }
 
-    /// Applies entries in one write, and then sends their responses in order.
-    async fn apply_batch(&mut self, entries: Vec<EntryResponder<TypeConfig>>) -> io::Result<()> {
-        let Some((last, _)) = entries.last() else { return Ok(()) };
-        let last = last.log_id.index();
+    /// Applies a batch once it is durable. One that ends with a write of many keys runs on a blocking thread, because it would
+    /// delay heartbeats and keepalives on an async worker.
+    async fn apply_batch(&mut self, entries: Vec<DecodedEntry>) -> io::Result<()> {
+        let Some(last) = entries.last() else { return Ok(()) };
+        let (last, is_long) = (last.entry.0.log_id.index(), last.writes_many_keys());
         self.wait_flushed(last).await?;
         // The receiver is gone only during shutdown.
-        let permit = self.notices.reserve().await.ok();
+        let permit = self.notices.clone().reserve_owned().await.ok();
+        if !is_long {
+            return self.write_batch(entries, last, permit);
+        }
+        let mut moved = self.hand_over();
+        let written =
+            tokio::task::spawn_blocking(move || moved.write_batch(entries, last, permit).map(|()| moved));
+        *self = written.await.map_err(io::Error::other)??;
+        Ok(())
+    }
+
+    /// Returns a state machine that continues in place of this one, which must apply nothing more.
+    fn hand_over(&mut self) -> Self {
+        Self {
+            state: self.state.clone(),
+            machine: self.machine.clone(),
+            row_cache: std::mem::take(&mut self.row_cache),
+            last_applied: self.last_applied,
+            membership: self.membership.clone(),
+            hash: self.hash,
+            hash_tracker: Arc::clone(&self.hash_tracker),
+            data: Arc::clone(&self.data),
+            log: self.log.clone(),
+            flushed: self.flushed.clone(),
+            snapshots: Arc::clone(&self.snapshots),
+            catch_up_tracker: Arc::clone(&self.catch_up_tracker),
+            counters: Arc::clone(&self.counters),
+            applied: self.applied.clone(),
+            policy: self.policy.clone(),
+            notices: self.notices.clone(),
+        }
+    }
+
+    /// Applies the entries up to index `last` in one write, and then sends their responses in order.
+    fn write_batch(
+        &mut self,
+        entries: Vec<DecodedEntry>,
+        last: u64,
+        permit: Option<mpsc::OwnedPermit<Notice>>,
+    ) -> io::Result<()> {
         let begun = Instant::now();
         let state = self.state.current();
         let reader = LiveReader::new(&state, &self.row_cache);
@@ -231,10 +273,9 @@ impl StateMachine {
         let mut commands = Vec::with_capacity(entries.len());
         let mut responses = Vec::with_capacity(entries.len());
         let mut events: Vec<Event> = Vec::new();
-        for (entry, responder) in entries {
-            let response = match entry.payload {
-                Payload::Blank => ApplyResponse::Nothing,
-                Payload::Membership(membership) => {
+        for DecodedEntry { entry: (entry, responder), proposal } in entries {
+            let response = match (entry.payload, proposal) {
+                (Payload::Membership(membership), _) => {
                     let members: BTreeSet<NodeId> = membership.nodes().map(|(node, _)| *node).collect();
                     batch.note_membership(&members).map_err(io::Error::other)?;
                     // Only the leader that proposed the change has a responder.
@@ -245,9 +286,8 @@ impl StateMachine {
                     self.membership = StoredMembership::new(Some(entry.log_id), membership);
                     ApplyResponse::Nothing
                 }
-                Payload::Normal(bytes) => {
-                    let proposal =
-                        Proposal::decode_up_to(&bytes.0, supported_level()).map_err(io::Error::other)?;
+                (_, None) => ApplyResponse::Nothing,
+                (_, Some(proposal)) => {
                     let mut applied =
                         batch.apply(leader_of(&entry.log_id), &proposal).map_err(io::Error::other)?;
                     time = time.max(proposal.time);
@@ -346,12 +386,12 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     {
         let mut entries = entries.fuse();
         while let Some(first) = entries.next().await {
-            let mut batch = vec![first?];
+            let mut batch = vec![DecodedEntry::new(first?)?];
             while batch.len() < BATCH_ENTRIES_MAX
-                && !batch.last().is_some_and(|(entry, _)| is_comparison_index(entry.log_id.index()))
+                && !batch.last().is_some_and(DecodedEntry::ends_batch)
                 && let Some(Some(next)) = entries.next().now_or_never()
             {
-                batch.push(next?);
+                batch.push(DecodedEntry::new(next?)?);
             }
             self.apply_batch(batch).await?;
         }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use holdfast_core::Random;
+use holdfast_core::limits::{BATCH_BYTES_MAX, BATCH_KEYS_MAX};
 use holdfast_tests::harness::{Binary, Cluster, Metrics, NodeOptions, Polled, Scratch, Shell, poll};
 use serde_json::{Value, json};
 
@@ -281,4 +282,48 @@ async fn a_raised_level_keeps_old_builds_from_joining_snapshots_and_backups() ->
     let message = shell.refusal(EXIT_DATA_NEWER, &restore)?;
     ensure!(message.contains("at cluster level 3") && !scratch.path().join("restored").exists(), "{message}");
     new_build(&restore)
+}
+
+#[tokio::test]
+async fn batches_messages_and_schemas_wait_for_every_member_and_the_largest_batch_replicates() -> Result<()> {
+    let mut nodes = LevelCluster::start(3, &[]).await?;
+    let route = |method, path: &str| raw_request(method, format!("/v1/namespaces/default/{path}"));
+    let all_name = async |nodes: &LevelCluster, member: &str| {
+        for request in [
+            route("POST", "batch").json(&json!({"put": [{"key": "k", "value": "v"}]})),
+            route("PUT", "config/k?message=why").body("v"),
+            route("PUT", "schema?prefix=k").json(&json!({})),
+        ] {
+            let problem = nodes.send(1, request).await.rejected(409, "not-caught-up");
+            ensure!(problem["detail"].to_string().contains(member), "{problem}");
+        }
+        nodes.send(1, route("GET", "config/k")).await.rejected(404, "key-not-found");
+        Ok(())
+    };
+    if nodes.old_level == 1 {
+        nodes.upgrade(1).await?;
+        nodes.transfer_to_first().await?;
+        all_name(&nodes, "n0 (").await?;
+        nodes.upgrade(0).await?;
+    }
+    nodes.transfer_to_first().await?;
+    nodes.cluster.node_mut(2).kill()?;
+    all_name(&nodes, "n2 (").await?;
+    nodes.send(1, route("PUT", "config/plain").body("v")).await.expect(201);
+    ensure!(nodes.send(0, raw_request("GET", LEVEL_PATH)).await.expect(200).value()["level"] == 1);
+
+    nodes.upgrade(2).await?;
+    let value = "x".repeat(BATCH_BYTES_MAX / BATCH_KEYS_MAX - "app/0000".len());
+    let puts: Vec<_> =
+        (0..BATCH_KEYS_MAX).map(|at| json!({"key": format!("app/{at:04}"), "value": value})).collect();
+    let batch = route("POST", "batch?message=deploy").json(&json!({ "put": puts }));
+    let revision = nodes.send(1, batch).await.expect(200).value()["revision"].clone();
+    let history = route("GET", &format!("history?prefix=app/&min_revision={revision}"));
+    let revisions = nodes.send(2, history).await.expect(200).value()["revisions"].clone();
+    let only = &revisions[0];
+    ensure!(
+        only["created"] == BATCH_KEYS_MAX && only["message"] == "deploy" && revisions[1].is_null(),
+        "{revisions}"
+    );
+    Ok(())
 }

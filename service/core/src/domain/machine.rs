@@ -11,7 +11,7 @@ use crate::domain::{Fault, LEVEL, Level, Meta, Table, Tables, View, key, record}
 
 /// Applies entries. It holds only the decoded [`Meta`] row, the policy, and bounds derived from the
 /// tables. All state is in the tables, so a machine is reloaded whenever they are replaced.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Machine {
     pub(crate) meta: Meta,
     pub(crate) policy: Arc<Policy>,

@@ -700,7 +700,9 @@ async fn a_revision_with_thousands_of_changes_is_one_frame_from_the_ring_and_fro
         unchanged_since: None,
         guard: None,
     };
-    let [mut live, mut behind] = [(); 2].map(|()| node.watch("a/", StreamLimits::default()));
+    // The time that this test spends on its writes must not count as that of a slow reader.
+    let limits = StreamLimits { reader_away_min: Duration::MAX, ..StreamLimits::default() };
+    let [mut live, mut behind] = [(); 2].map(|()| node.watch("a/", limits));
     wait_at_head(&mut live);
     node.feed.push(node.store.run(Command::WriteBatch(batch)), node.store.revision());
     let next = node.write("a/next", 1);

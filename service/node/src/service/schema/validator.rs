@@ -7,13 +7,12 @@ use holdfast_core::limits::SCHEMA_BYTES_MAX;
 use jsonschema::{PatternOptions, ValidationError};
 use serde_json::Value;
 
-use crate::service::schema::Violation;
+use crate::service::schema::{Violation, cost};
 use crate::service::{Result, ServiceError};
 
-/// The nesting of a schema with its references expanded.
-const EXPANDED_DEPTH_MAX: usize = 128;
-/// The JSON values of a schema with its references expanded. It stops references that multiply the work.
-const EXPANDED_VALUES_MAX: usize = 200_000;
+/// The product of a schema's largest union and a value's size, up to which the mistake in the value is located. For a union
+/// that does not match, the validator collects every error of every branch.
+const LOCATED_ERRORS_MAX: usize = 1_000_000;
 /// The memory of one compiled `pattern`.
 const PATTERN_BYTES_MAX: usize = 1 << 20;
 /// The length of a pointer or a message in a violation. Both can quote their input.
@@ -21,16 +20,21 @@ const VIOLATION_CHARS_MAX: usize = 400;
 
 /// A compiled schema with its prefix.
 #[derive(Clone)]
-pub(super) struct Validator(Arc<(String, jsonschema::Validator)>);
+pub(super) struct Validator {
+    prefix: String,
+    schema: Arc<jsonschema::Validator>,
+    largest_union: usize,
+}
 
 impl Validator {
     pub(super) fn compile(prefix: String, document: &[u8]) -> Result<Self> {
-        let compiled = compile(document).map_err(|why| ServiceError::InvalidSchema(printable(&why)))?;
-        Ok(Self(Arc::new((prefix, compiled))))
+        let (schema, largest_union) =
+            compile(document).map_err(|why| ServiceError::InvalidSchema(printable(&why)))?;
+        Ok(Self { prefix, schema: Arc::new(schema), largest_union })
     }
 
     pub(super) fn prefix(&self) -> &str {
-        &self.0.0
+        &self.prefix
     }
 
     /// Validates a value as JSON if it is JSON, and else as a string. Unless its media type is JSON, a value such as `8080`
@@ -41,7 +45,7 @@ impl Validator {
         value: &[u8],
         content_type: &str,
     ) -> std::result::Result<(), Violation> {
-        let (prefix, schema) = &*self.0;
+        let Self { prefix, schema, largest_union } = self;
         let violation = |pointer: &str, message: String| Violation {
             key: key.clone(),
             prefix: prefix.clone(),
@@ -58,6 +62,11 @@ impl Validator {
         };
         let is_text = !is_json(content_type);
         match serde_json::from_slice::<Value>(without_bom(value)) {
+            Ok(json) if schema.is_valid(&json) => Ok(()),
+            Ok(json) if LOCATED_ERRORS_MAX < largest_union.saturating_mul(inner_values(&json)) => {
+                let message = "value does not match, and the schema's `anyOf` or `oneOf` is too complex to locate the mistake";
+                Err(violation("", message.to_owned()))
+            }
             Ok(json) => match schema.validate(&json) {
                 Err(error) if is_text && may_want_string(&json, &error) && as_string().is_ok() => Ok(()),
                 validated => validated.map_err(of_error),
@@ -82,6 +91,12 @@ fn may_want_string(json: &Value, error: &ValidationError<'_>) -> bool {
         && (keyword == "type" || is_scalar && matches!(keyword, "enum" | "const" | "anyOf" | "oneOf"))
 }
 
+/// Counts the values inside a JSON value, at any depth.
+fn inner_values(json: &Value) -> usize {
+    let (items, members) = (json.as_array().into_iter().flatten(), json.as_object().into_iter().flatten());
+    items.chain(members.map(|(_, member)| member)).map(|inner| 1 + inner_values(inner)).sum()
+}
+
 fn is_json(content_type: &str) -> bool {
     let media_type = content_type.split(';').next().unwrap_or_default().trim().to_ascii_lowercase();
     media_type.ends_with("/json") || media_type.ends_with("+json")
@@ -98,89 +113,31 @@ fn printable(text: &str) -> String {
     if chars.next().is_some() { shown + "…" } else { shown }
 }
 
-fn compile(document: &[u8]) -> std::result::Result<jsonschema::Validator, String> {
+fn compile(document: &[u8]) -> std::result::Result<(jsonschema::Validator, usize), String> {
     if SCHEMA_BYTES_MAX < document.len() {
         return Err(format!("the schema has {} bytes; the limit is {SCHEMA_BYTES_MAX}", document.len()));
     }
     let root: Value = serde_json::from_slice(without_bom(document))
         .map_err(|error| format!("the schema is not valid JSON: {error}"))?;
-    Expansion { root: &root, open: Vec::new(), values: 0, has_ref: false, has_inner_id: false }
-        .visit(&root)?;
+    let largest_union = cost::largest_union(&root)?;
     let patterns = PatternOptions::regex().size_limit(PATTERN_BYTES_MAX).dfa_size_limit(PATTERN_BYTES_MAX);
     let options =
         jsonschema::options().offline().should_validate_formats(true).with_pattern_options(patterns);
-    options.build(&root).map_err(|error| match error.instance_path().as_str() {
-        "" => format!("the schema is invalid: {error}"),
-        pointer => format!("the schema is invalid at {pointer}: {error}"),
+    options.build(&root).map(|schema| (schema, largest_union)).map_err(|error| {
+        match error.instance_path().as_str() {
+            "" => format!("the schema is invalid: {error}"),
+            pointer => format!("the schema is invalid at {pointer}: {error}"),
+        }
     })
-}
-
-/// A walk of a schema that follows its references, but not around a cycle.
-struct Expansion<'a> {
-    root: &'a Value,
-    /// The values from the root to the current one.
-    open: Vec<&'a Value>,
-    values: usize,
-    has_ref: bool,
-    /// Whether a subschema changes the base of references, so that the walk would resolve them wrongly.
-    has_inner_id: bool,
-}
-
-impl<'a> Expansion<'a> {
-    fn visit(&mut self, value: &'a Value) -> std::result::Result<(), String> {
-        if self.open.iter().any(|open| std::ptr::eq(*open, value)) {
-            return Ok(());
-        }
-        self.values += 1;
-        if EXPANDED_VALUES_MAX < self.values || EXPANDED_DEPTH_MAX <= self.open.len() {
-            return Err(format!(
-                "the schema is too complex: with its references expanded, it can have at most \
-                 {EXPANDED_VALUES_MAX} values and {EXPANDED_DEPTH_MAX} levels"
-            ));
-        }
-        self.open.push(value);
-        for item in value.as_array().into_iter().flatten() {
-            self.visit(item)?;
-        }
-        for (name, member) in value.as_object().into_iter().flatten() {
-            match member.as_str() {
-                Some(text) => self.visit_keyword(name, text)?,
-                None => self.visit(member)?,
-            }
-        }
-        self.open.pop();
-        Ok(())
-    }
-
-    fn visit_keyword(&mut self, name: &str, text: &str) -> std::result::Result<(), String> {
-        self.values += 1;
-        let is_draft_4 = || self.root["$schema"].as_str().is_some_and(|draft| draft.contains("draft-04"));
-        let is_id = name == "$id" || name == "id" && is_draft_4();
-        self.has_inner_id |= is_id && 1 < self.open.len() && !text.starts_with('#');
-        self.has_ref |= name == "$ref";
-        if self.has_ref && self.has_inner_id {
-            return Err("a schema with `$ref` can have an `$id` only at its root".to_owned());
-        }
-        match name {
-            "$dynamicRef" | "$recursiveRef" => Err(format!("`{name}` is not supported; use `$ref`")),
-            "$ref" => {
-                let pointer = text.strip_prefix('#').map(percent_encoding::percent_decode_str);
-                let target = pointer.and_then(|pointer| self.root.pointer(&pointer.decode_utf8_lossy()));
-                self.visit(target.ok_or_else(|| {
-                    format!("`$ref` must point into the same schema, such as \"#/$defs/port\", but {text:?} does not")
-                })?)
-            }
-            _ => Ok(()),
-        }
-    }
 }
 
 #[cfg(test)]
 mod tests {
-    use holdfast_core::ConfigKey;
+    use holdfast_core::{ConfigKey, NamespaceName};
     use serde_json::{Map, Value, json};
 
     use super::{SCHEMA_BYTES_MAX, Validator, compile};
+    use crate::service::schema::ValidatorCache;
 
     const TEXT: &str = "text/plain";
     const JSON: &str = "Application/JSON; charset=utf-8";
@@ -231,6 +188,34 @@ mod tests {
         assert!(check(&schema, "[".repeat(100_000).as_bytes(), JSON).contains("recursion limit"));
     }
 
+    fn nested(levels: usize, innermost: Value, wrap: impl Fn(Value) -> Value) -> Value {
+        (0..levels).fold(innermost, |inner, _| wrap(inner))
+    }
+
+    #[tokio::test]
+    async fn recursive_schemas_finish_on_the_deepest_values_within_the_stack() {
+        let (cache, namespace) = (ValidatorCache::default(), NamespaceName::default_namespace());
+        let checks = cache.run(&namespace, |_| {
+            let [fitting, other] =
+                [json!([]), json!(1)].map(|leaf| nested(125, leaf, |inner| json!([inner])).to_string());
+            let (array, again) = (json!({"type": "array", "items": {"$ref": "#"}}), json!({"$ref": "#"}));
+            for cycle in [again.clone(), json!({"allOf": [again]})] {
+                assert_eq!(check(&cycle, other.as_bytes(), JSON), "ok");
+            }
+            for (schema, mistake) in [
+                (nested(60, array.clone(), |inner| json!({"allOf": [inner]})), "/0/0/0"),
+                (json!({"allOf": [array, array]}), "/0/0/0"),
+                (json!({"anyOf": [array, array]}), "too complex to locate"),
+                (json!({"oneOf": [array, {"minItems": 2, "allOf": [array]}]}), "too complex to locate"),
+            ] {
+                assert_eq!(check(&schema, fitting.as_bytes(), JSON), "ok");
+                assert!(check(&schema, other.as_bytes(), JSON).contains(mistake), "{schema}");
+            }
+            Ok(())
+        });
+        checks.await.unwrap();
+    }
+
     #[test]
     fn a_schema_that_is_invalid_or_too_expensive_is_refused_with_the_cause() {
         let chain = |links: usize, width: usize| {
@@ -251,6 +236,11 @@ mod tests {
             (json!({"pattern": "(a+)\\1"}).to_string(), "at /pattern"),
             (chain(30, 2), "too complex"),
             (chain(200, 1), "too complex"),
+            (
+                nested(30, json!({}), |inner| json!({"anyOf": [inner], "unevaluatedItems": false}))
+                    .to_string(),
+                "too complex",
+            ),
         ] {
             let error = compile(schema.as_bytes()).map(drop).unwrap_err();
             assert!(error.contains(cause), "{error}");
