@@ -1,10 +1,10 @@
-//! Starts a node together with its front ends: the REST API and the ops port.
+//! Starts a node together with its front ends: the REST API, the web console and the ops port.
 
 use std::sync::Arc;
 
 use holdfast_node::config::NodeConfig;
 use holdfast_node::{ListenError, Node, PeerListeners, listen};
-use holdfast_rest::{App, OpsPort};
+use holdfast_rest::{App, Console, OpsPort};
 use holdfast_runtime::exit::{ExitReason, Fatal};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
@@ -37,7 +37,12 @@ pub(crate) async fn start(listeners: Listeners, config: NodeConfig) -> Result<No
         Fatal::new(ExitReason::ConsensusStopped, format!("cannot start the thread for the ops port: {error}"))
     })?;
     let mut node = Node::start(config, peers, stop.clone()).await?;
-    let app = App::new(Arc::clone(node.service()));
+    let service = Arc::clone(node.service());
+    let console = service.config().console.then(|| Console {
+        routes: holdfast_console::routes(Arc::clone(&service)),
+        token: holdfast_console::token,
+    });
+    let app = App::new(service, console);
     // First, so that a client that has a response from the API also finds the metrics.
     node.spawn_front_end(ops.attach(&app));
     node.spawn_front_end(app.serve(api, stop));

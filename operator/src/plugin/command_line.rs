@@ -111,6 +111,20 @@ pub(super) enum PluginCommand {
         #[arg(long, value_name = "PREFIX")]
         prefix: Option<String>,
     },
+    /// Forward a local port to the web console, and print its URL
+    ///
+    /// Runs until Ctrl-C. If the pod stops, the same port is forwarded to another one.
+    #[command(after_help = "Examples:
+  kubectl holdfast console
+  kubectl holdfast console prod -n data --port 8080")]
+    Console {
+        /// Name of the HoldfastCluster [default: the only one in the namespace]
+        #[arg(value_name = "CLUSTER")]
+        cluster: Option<String>,
+        /// Local port, on 127.0.0.1 [default: any free port]
+        #[arg(long, value_name = "PORT", default_value_t = 0, hide_default_value = true)]
+        port: u16,
+    },
     /// Transfer leadership to another voter
     #[command(after_help = "Examples:
   kubectl holdfast transfer-leader

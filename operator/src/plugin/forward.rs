@@ -21,12 +21,12 @@ pub(super) struct PortForward {
 }
 
 impl PortForward {
-    /// Starts listening. The pod is contacted only when a client connects.
+    /// Starts listening, on any free port if `local_port` is 0. The pod is contacted only when a client connects.
     ///
     /// # Errors
     /// If no local port can be bound.
-    pub(super) async fn to(pods: Api<Pod>, pod: String, port: u16) -> io::Result<Self> {
-        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
+    pub(super) async fn to(pods: Api<Pod>, pod: String, port: u16, local_port: u16) -> io::Result<Self> {
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, local_port)).await?;
         let address = listener.local_addr()?;
         let (errors, last_error) = watch::channel(None);
         let task = tokio::spawn(async move {
@@ -52,6 +52,18 @@ impl PortForward {
     /// Returns the local address.
     pub(super) const fn address(&self) -> SocketAddr {
         self.address
+    }
+
+    /// Waits for the next forwarding error. Returns `None` once the port is closed.
+    pub(super) async fn next_error(&mut self) -> Option<String> {
+        self.last_error.changed().await.ok()?;
+        self.last_error()
+    }
+
+    /// Stops forwarding, and waits until the local port is free.
+    pub(super) async fn close(mut self) {
+        self.task.abort();
+        let _ = (&mut self.task).await;
     }
 
     /// Returns the last forwarding error. A client of the port sees only that its connection closes.

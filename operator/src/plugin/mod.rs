@@ -9,6 +9,7 @@
 //! | `target`, `forward` | Select the cluster, and reach its members through port-forwards or directly. |
 //! | `status`, `why`, `warnings` | Show the resource, the evidence and the plan. |
 //! | `locks`, `transfer`, `backup` | Send requests to the members. |
+//! | `console` | Forwards a port to the web console. |
 //! | `rotate` | Asks the operator for a new CA. |
 //! | `output`, `error` | Print results, and map errors to exit codes. |
 
@@ -21,6 +22,7 @@ mod warnings;
 mod why;
 
 mod backup;
+mod console;
 mod locks;
 mod rotate;
 mod transfer;
@@ -80,6 +82,9 @@ async fn run(CommandLine { globals, command }: CommandLine) -> Result<(), Plugin
         PluginCommand::Why { cluster } => why::run(&target.await?, cluster.as_deref(), format).await,
         PluginCommand::Locks { cluster, holdfast_namespace, prefix } => {
             locks::run(&target.await?, cluster.as_deref(), &holdfast_namespace, prefix, format).await
+        }
+        PluginCommand::Console { cluster, port } => {
+            console::run(&target.await?, cluster.as_deref(), port, format).await
         }
         PluginCommand::TransferLeader { cluster, to } => {
             transfer::run(&target.await?, cluster.as_deref(), to.as_deref(), format).await

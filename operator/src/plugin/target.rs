@@ -125,11 +125,11 @@ impl KubeTarget {
         Ok(found)
     }
 
-    /// Creates one client for all members of a cluster. It sends the admin token if the user may read it.
+    /// Returns the running member pods of a cluster, of which there is at least one.
     ///
     /// # Errors
     /// [`PluginError`] if no pod runs, or the user may not reach the pods.
-    pub(super) async fn connect(&self, cluster: &str) -> Result<MemberConnection, PluginError> {
+    pub(super) async fn reachable_pods(&self, cluster: &str) -> Result<Vec<MemberPod>, PluginError> {
         let mut pods = self.pods(cluster).await?;
         // Ready pods first. The others can still serve their local state.
         pods.sort_by_key(|pod| !pod.is_ready);
@@ -144,6 +144,15 @@ impl KubeTarget {
             ));
         };
         self.check_port_forward(first).await?;
+        Ok(pods)
+    }
+
+    /// Creates one client for all members of a cluster. It sends the admin token if the user may read it.
+    ///
+    /// # Errors
+    /// As for [`KubeTarget::reachable_pods`].
+    pub(super) async fn connect(&self, cluster: &str) -> Result<MemberConnection, PluginError> {
+        let pods = self.reachable_pods(cluster).await?;
         let token = self.secret(&names::keys_secret(cluster), "read the admin token").await?;
         let bundle = if pods.iter().any(|pod| pod.is_secured) {
             Some(Box::pin(self.ca_bundle(cluster)).await?)
@@ -180,8 +189,19 @@ impl KubeTarget {
         if self.is_in_cluster {
             return Ok(PodRoute::Direct(SocketAddr::new(pod.ip, API_PORT)));
         }
-        let forward = PortForward::to(self.pod_api(), pod.name.clone(), API_PORT).await;
-        forward.map(PodRoute::Forwarded).map_err(|error| {
+        self.forward_to(pod, 0).await.map(PodRoute::Forwarded)
+    }
+
+    /// Forwards a local port to a pod's REST port.
+    ///
+    /// # Errors
+    /// [`PluginError`] if the local port cannot be bound.
+    pub(super) async fn forward_to(
+        &self,
+        pod: &MemberPod,
+        local_port: u16,
+    ) -> Result<PortForward, PluginError> {
+        PortForward::to(self.pod_api(), pod.name.clone(), API_PORT, local_port).await.map_err(|error| {
             PluginError::new(ExitReason::Refused, format!("cannot listen on a local port: {error}"))
         })
     }

@@ -64,7 +64,7 @@ fn is_cross_origin(headers: &HeaderMap) -> bool {
 }
 
 /// Returns whether a `Host` header is one that DNS rebinding cannot produce.
-fn is_local(host: &str) -> bool {
+pub(crate) fn is_local(host: &str) -> bool {
     let Ok(authority) = host.parse::<Authority>() else { return false };
     let name = authority.host().to_ascii_lowercase();
     if let Ok(address) = name.trim_matches(['[', ']']).parse::<IpAddr>() {

@@ -6,7 +6,7 @@ use axum::Router;
 use axum::extract::{Request, State};
 use axum::http::{HeaderValue, StatusCode};
 use axum::middleware::Next;
-use axum::response::{IntoResponse, Response};
+use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::{MethodRouter, get, post, put};
 use holdfast_api::claims::ContestKind;
 use holdfast_api::{ErrorCode, header};
@@ -20,8 +20,9 @@ use crate::error::{self, ApiError};
 use crate::explain::Explaining;
 use crate::respond::node_header;
 use crate::{
-    App, access, authentication, backup, browser, claims, cluster, config, elections, history, lock_sets,
-    locks, namespaces, openapi, pages, request, sessions, txn, unread_body, watch,
+    App, access, authentication, backup, browser, claims, cluster, config, console, elections, history,
+    lock_sets, locks, namespaces, openapi, pages, prefix, request, schemas, sessions, txn, unread_body,
+    watch,
 };
 
 /// The header values that name this node and its cluster, built once.
@@ -74,12 +75,18 @@ pub(crate) fn routes() -> Vec<(String, MethodRouter<Arc<App>>)> {
         at(&format!("{election}/candidates"), claims::all(ContestKind::Election)),
         at(&format!("{election}/candidates/{{claim}}"), claims::one(ContestKind::Election)),
         at(&format!("{namespace}/watch"), get(watch::config)),
-        at(&format!("{namespace}/config"), get(config::list)),
+        at(&format!("{namespace}/config"), get(config::list).delete(prefix::delete)),
         at(&format!("{namespace}/config/{{*key}}"), get(config::get).put(config::put).delete(config::delete)),
         at(&format!("{namespace}/history/{{*key}}"), get(history::list)),
         at(&format!("{namespace}/diff/{{*key}}"), get(history::diff)),
         at(&format!("{namespace}/rollback/{{*key}}"), post(history::rollback)),
         at(&format!("{namespace}/txn"), post(txn::post)),
+        at(&format!("{namespace}/batch"), post(prefix::batch)),
+        at(&format!("{namespace}/history"), get(prefix::history)),
+        at(&format!("{namespace}/diff"), get(prefix::diff)),
+        at(&format!("{namespace}/rollback"), post(prefix::rollback)),
+        at(&format!("{namespace}/schema"), get(schemas::get).put(schemas::put).delete(schemas::delete)),
+        at(&format!("{namespace}/schemas"), get(schemas::list)),
         at("/v1/cluster", get(cluster::status)),
         at("/v1/cluster/gossip", get(cluster::gossip)),
         at("/v1/cluster/bootstrap", post(cluster::bootstrap)),
@@ -109,6 +116,7 @@ pub(crate) fn router(app: Arc<App>) -> Explaining {
         router.route(&path, methods.route_layer(conditions.clone()))
     });
     let routes = routes
+        .merge(app.console.as_ref().map(console::Console::router).unwrap_or_default())
         .fallback(no_route)
         .layer(axum::middleware::from_fn_with_state(app.service.config().hosts, browser::guard))
         .layer(axum::middleware::from_fn_with_state(Arc::clone(&app), around))
@@ -159,6 +167,11 @@ async fn around(State(app): State<Arc<App>>, mut request: Request, next: Next) -
         && !route.starts_with("/v1/cluster")
     {
         ApiError::from(closed).into_response()
+    } else if app.console.is_some() && console::is_browser_at_root(&request) {
+        Redirect::to("console/").into_response()
+    } else if let Some(console) = app.console.as_ref().filter(|_| route.starts_with("/console")) {
+        // Boxed, so that other requests need no memory for this case.
+        Box::pin(console::handle(&app, console, request, route, next).instrument(span.clone())).await
     } else {
         authentication::handle(&app, request, route, next).instrument(span.clone()).await
     };

@@ -81,7 +81,7 @@ fn overview(cluster_id: &str, nodes: &[BannerNode], data: DataLocation<'_>) -> S
             format!("{} (temporary: removed on exit; use --data-dir to keep data)", path.display())
         }
     };
-    text + &format!("\n  cluster  {cluster_id}\n  data     {kept}\n")
+    text + &format!("\n  console  {}/console/\n  cluster  {cluster_id}\n  data     {kept}\n", nodes[0].api)
 }
 
 fn tour(requests: &[ExampleRequest]) -> String {
@@ -179,6 +179,7 @@ mod tests {
             "{kept}"
         );
         assert!(kept.contains("cluster  c1\n  data     /d (persistent"), "{kept}");
+        assert!(kept.contains("console  http://127.0.0.1:7700/console/\n"), "{kept}");
         let temporary = banner("c1", &banner_nodes(1), DataLocation::Temporary(Path::new("/t")));
         assert!(temporary.contains("1 node running") && temporary.contains("/t (temporary"), "{temporary}");
     }

@@ -1,0 +1,202 @@
+//! Config: the tree of keys, beside a folder, the results of a search, or one key with its history.
+
+pub(crate) mod edit;
+pub(crate) mod history;
+mod tree;
+mod value;
+
+use askama::Template;
+use axum::Extension;
+use holdfast_core::access::{Need, Resource, Verb};
+use holdfast_core::domain::{ConfigEntry, ConfigItem, Page};
+use holdfast_core::{ConfigKey, Revision, limits};
+use holdfast_node::service::{BrowseConfig, GetConfig, PageRequest};
+
+use self::history::VersionRow;
+use self::tree::TreeRow;
+use crate::context::{Context, PAGE_ROWS, WithContext};
+use crate::error::{ConsoleError, Result};
+use crate::format::{Link, pager, size, url};
+use crate::frame::Screen;
+
+/// Reads that one search makes, each of a bounded number of keys.
+const SEARCH_READS_MAX: usize = 5;
+
+/// Returns the URL of a key, or of a folder if the name is empty or ends with `/`.
+fn href(context: &Context, name: &str) -> String {
+    context.url("config", &[(if name.ends_with('/') { "prefix" } else { "key" }, name)])
+}
+
+/// Returns the links to the folders that contain a name, from the namespace down.
+fn ancestors(context: &Context, name: &str) -> Result<Vec<Link>> {
+    let root = Link::new(context.namespace()?.as_str(), href(context, ""), false);
+    let ends = name.trim_end_matches('/').match_indices('/').map(|(slash, _)| slash);
+    let folders = ends.map(|end| Link::new(last_segment(&name[..end]), href(context, &name[..=end]), false));
+    Ok(std::iter::once(root).chain(folders).collect())
+}
+
+/// Returns the last segment of a name, with the `/` of a folder.
+fn last_segment(name: &str) -> &str {
+    &name[name.trim_end_matches('/').rfind('/').map_or(0, |slash| slash + 1)..]
+}
+
+/// Reads a key, now or at a revision. Returns `None` if it does not exist then.
+async fn read_item(context: &Context, key: &ConfigKey, at: Option<Revision>) -> Result<Option<ConfigItem>> {
+    match context.read(GetConfig { namespace: context.namespace()?, key: key.clone(), at }).await {
+        Err(error) if error.is_missing_key => Ok(None),
+        read => read.map(Some),
+    }
+}
+
+async fn browse(
+    context: &Context,
+    page: PageRequest<String>,
+    search: &str,
+) -> Result<Page<(String, Option<ConfigEntry>), String>> {
+    context.read(BrowseConfig { namespace: context.namespace()?, page, search: search.to_owned() }).await
+}
+
+struct EntryRow {
+    link: Link,
+    /// Empty for a folder, as are the other fields.
+    content_type: String,
+    size: String,
+    revision: String,
+}
+
+#[derive(Template)]
+#[template(path = "folder.html")]
+struct FolderPanel {
+    heading: String,
+    entries: Vec<EntryRow>,
+    is_search: bool,
+    /// Whether the caller may read only some of the keys, which the tree shows.
+    is_restricted: bool,
+    pager: Vec<Link>,
+}
+
+async fn folder(context: &Context, prefix: &str, search: &str) -> Result<FolderPanel> {
+    let (mut found, mut after, mut is_restricted) = (Vec::new(), context.get("after").to_owned(), false);
+    for _ in 0..SEARCH_READS_MAX {
+        let (cursor, limit) =
+            (Some(std::mem::take(&mut after)).filter(|after| !after.is_empty()), PAGE_ROWS - found.len());
+        match browse(context, PageRequest { prefix: prefix.to_owned(), after: cursor, limit }, search).await {
+            Ok(page) => {
+                found.extend(page.items);
+                after = page.next.unwrap_or_default();
+            }
+            Err(error) if error.allowed.is_empty() => return Err(error),
+            Err(_) => is_restricted = true,
+        }
+        if after.is_empty() || PAGE_ROWS <= found.len() {
+            break;
+        }
+    }
+    let entries = found.iter().map(|(name, entry)| EntryRow {
+        link: Link::new(
+            if search.is_empty() { last_segment(name) } else { name },
+            href(context, name),
+            false,
+        ),
+        content_type: entry.as_ref().map(|entry| entry.content_type.clone()).unwrap_or_default(),
+        size: entry.as_ref().map(|entry| size(entry.value_bytes)).unwrap_or_default(),
+        revision: entry.as_ref().map(|entry| entry.mod_revision.to_string()).unwrap_or_default(),
+    });
+    let next = Some(after.as_str()).filter(|after| !after.is_empty());
+    Ok(FolderPanel {
+        heading: match (search, prefix) {
+            ("", "") => "All keys".to_owned(),
+            ("", _) => last_segment(prefix).to_owned(),
+            _ => format!("Keys that contain “{search}”"),
+        },
+        entries: entries.collect(),
+        is_search: !search.is_empty(),
+        is_restricted,
+        pager: pager(context.get("after"), next, |after| {
+            context.url("config", &[("prefix", prefix), ("q", search), ("after", after)])
+        }),
+    })
+}
+
+#[derive(Template)]
+#[template(path = "key.html")]
+struct KeyPanel<'a> {
+    name: &'a str,
+    /// `None` if the key is deleted.
+    item: Option<ConfigItem>,
+    size: String,
+    preview: value::Preview,
+    session_href: String,
+    may_write: bool,
+    is_editable: bool,
+    edit_href: String,
+    delete_href: String,
+    versions: Vec<VersionRow>,
+    pager: Vec<Link>,
+}
+
+async fn key_panel<'a>(context: &Context, key: &'a ConfigKey) -> Result<KeyPanel<'a>> {
+    let item = read_item(context, key, None).await?;
+    let (versions, pager) = history::list(context, key, item.as_ref()).await?;
+    let bytes = item.as_ref().map_or(&[][..], |item| &item.value[..]);
+    let session = item.as_ref().and_then(|item| item.session.as_ref());
+    Ok(KeyPanel {
+        name: last_segment(key.as_str()),
+        size: size(bytes.len() as u64),
+        preview: value::preview(bytes),
+        session_href: session.map(|id| url("session", &[("id", id.as_str())])).unwrap_or_default(),
+        may_write: context.may(Need::key(&context.namespace()?, Verb::Write, key)).await,
+        is_editable: value::editable(bytes).is_some(),
+        edit_href: context.url("edit", &[("key", key.as_str())]),
+        delete_href: context.url("delete", &[("key", key.as_str())]),
+        versions,
+        pager,
+        item,
+    })
+}
+
+#[derive(Template)]
+#[template(path = "config.html")]
+struct ConfigPage<'a> {
+    namespace: String,
+    search: &'a str,
+    /// The outermost folder on the path that the caller may list.
+    search_prefix: String,
+    tree: Vec<TreeRow>,
+    ancestors: Vec<Link>,
+    /// Empty if the caller may not create a key here.
+    new_href: String,
+    panel: String,
+}
+
+pub(crate) async fn show(Extension(context): WithContext) -> Result<Screen> {
+    let (namespace, search) = (context.namespace()?, context.get("q").trim());
+    let key: Option<ConfigKey> = context.optional("key")?;
+    let name = key.as_ref().map_or(context.get("prefix"), ConfigKey::as_str);
+    if limits::KEY_BYTES_MAX < name.len().max(search.len()) {
+        return Err(ConsoleError::invalid("No key is that long."));
+    }
+    let (tree, search_prefix) = tree::read(&context, name, key.is_some()).await?;
+    let (panel, directory) = match &key {
+        Some(key) => {
+            let panel = Screen::new("", &key_panel(&context, key).await?);
+            (panel, &name[..name.len() - last_segment(name).len()])
+        }
+        None => (Screen::new("", &folder(&context, name, search).await?), name),
+    };
+    let may_create = context.may(Need::prefix(&namespace, Verb::Write, Resource::Keys, directory)).await;
+    let page = ConfigPage {
+        namespace: namespace.into(),
+        search,
+        search_prefix,
+        tree,
+        ancestors: ancestors(&context, name)?,
+        new_href: if may_create { context.url("edit", &[("prefix", directory)]) } else { String::new() },
+        panel: panel.html,
+    };
+    // A search reads too many keys to repeat it every second.
+    Ok(Screen {
+        is_live: search.is_empty(),
+        ..Screen::new(if name.is_empty() { "Config" } else { name }, &page)
+    })
+}

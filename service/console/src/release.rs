@@ -1,0 +1,59 @@
+//! The forced release of a lock.
+
+use std::sync::Arc;
+
+use askama::Template;
+use axum::Extension;
+use axum::response::Redirect;
+use holdfast_core::access::Actor;
+use holdfast_core::domain::Rejection;
+use holdfast_core::{FencingToken, limits};
+use holdfast_node::service::{Caller, InspectLock};
+
+use crate::context::{Context, PAGE_ROWS, WithContext};
+use crate::error::{ConsoleError, Result};
+use crate::format::Link;
+use crate::frame::Screen;
+use crate::locks::{ClaimRow, LockRow, lock_link, selected_lock};
+use crate::sign_in;
+
+#[derive(Template)]
+#[template(path = "release.html")]
+struct ReleaseForm {
+    lock: Link,
+    claim: ClaimRow,
+    needs_admin_token: bool,
+}
+
+fn needs_admin_token(context: &Context) -> bool {
+    context.caller.requester().actor == Actor::Anonymous
+        && context.service.config().admin_token_file.is_some()
+}
+
+pub(crate) async fn confirm(Extension(context): WithContext) -> Result<Screen> {
+    let LockRow { link, holders, .. } =
+        LockRow::new(&context.read(InspectLock(selected_lock(&context)?, PAGE_ROWS)).await?);
+    let claim = holders.into_iter().find(|holder| holder.token == context.get("token"));
+    let claim = claim.ok_or(Rejection::TokenMismatch { held: Vec::new() })?;
+    let form = ReleaseForm { lock: link, claim, needs_admin_token: needs_admin_token(&context) };
+    Ok(Screen::new("Force release", &form))
+}
+
+pub(crate) async fn execute(Extension(context): WithContext) -> Result<Redirect> {
+    let lock = selected_lock(&context)?;
+    if lock.lock.as_election().is_some() {
+        return Err(ConsoleError::invalid("An election cannot be released by force."));
+    }
+    let mut caller = Arc::clone(&context.caller);
+    if needs_admin_token(&context) {
+        let admin = sign_in::authenticate(&context, context.get("admin_token").trim()).await?;
+        caller = Arc::new(Caller::new(admin, Arc::clone(caller.permit())));
+    }
+    let admin = Box::pin(context.service.lock_admin(&caller, lock.clone())).await?;
+    let reason = context.line("reason", limits::REASON_BYTES_MAX)?;
+    if reason.is_empty() {
+        return Err(ConsoleError::invalid("Give a reason for the log."));
+    }
+    Box::pin(admin.force_release(FencingToken::of_grant(context.revision("token")?), reason, None)).await?;
+    Ok(Redirect::to(&lock_link(&lock).href))
+}

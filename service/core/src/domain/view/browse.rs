@@ -1,0 +1,161 @@
+//! Reads for browsing: the locks that are in use, one level of the key tree, a search of key names, and the newest events.
+
+use std::ops::Bound;
+
+use super::{Page, View};
+use crate::domain::event_log::LoggedEvent;
+use crate::domain::key::{KeyRange, KeyReader};
+use crate::domain::{Event, Fault, Table, Tables, key, record};
+use crate::limits::PAGE_ROWS_MAX;
+use crate::name::ELECTION_MARK;
+use crate::{LockName, LogTime, NamespaceName};
+
+/// Keys that one page of a search examines.
+const SEARCHED_KEYS_MAX: usize = 20_000;
+/// Events that a read of the newest events examines.
+const SEARCHED_EVENTS_MAX: usize = 10_000;
+
+impl<T: Tables> View<'_, T> {
+    /// Lists the locks or the elections that have claims, or only those that have waiters, with one seek for each.
+    ///
+    /// # Errors
+    /// As [`View::meta`].
+    pub fn claimed_locks(
+        &self,
+        namespace: &NamespaceName,
+        (prefix, are_elections): (&str, bool),
+        only_queued: bool,
+        after: Option<&LockName>,
+        limit: usize,
+    ) -> Result<Page<LockName, LockName>, Fault> {
+        let table = if only_queued { Table::Queue } else { Table::Claim };
+        let row = |text: &str| key::text_prefix(namespace, text);
+        let mut range = if are_elections {
+            KeyRange::prefix(row(&format!("{ELECTION_MARK}{prefix}")))
+        } else {
+            // Elections and lock sets sort before the first character that a lock name can have.
+            KeyRange::prefix(row(prefix)).not_before(&row("0"))
+        };
+        let mut items: Vec<LockName> = Vec::new();
+        loop {
+            if let Some(last) = items.last().or(after) {
+                // The rows of a lock continue its name with a NUL.
+                range = range.not_before(&row(&format!("{last}\u{1}")));
+            }
+            let Some(found) = self.first_key(table, &range)? else { return Ok(Page { items, next: None }) };
+            if limit <= items.len() {
+                return Ok(Page { next: items.last().cloned(), items });
+            }
+            items.push(KeyReader::new(table, &found).lock()?.lock);
+        }
+    }
+
+    /// Lists the keys with a prefix that have no further `/`, and the folders of all others, with one seek for each. The
+    /// name of a folder ends with `/`.
+    ///
+    /// # Errors
+    /// As [`View::meta`].
+    pub fn config_folder(
+        &self,
+        namespace: &NamespaceName,
+        prefix: &str,
+        after: Option<&str>,
+        limit: usize,
+    ) -> Result<Page<String, String>, Fault> {
+        let row = |text: &str| key::text_prefix(namespace, text);
+        let mut range = KeyRange::prefix(row(prefix));
+        let mut items: Vec<String> = Vec::new();
+        loop {
+            if let Some(last) = items.last().map(String::as_str).or(after) {
+                range = match last.strip_suffix('/') {
+                    // `0` is the character after `/`.
+                    Some(folder) => range.not_before(&row(&format!("{folder}0"))),
+                    None => range.after(row(last)),
+                };
+            }
+            let Some(found) = self.first_key(Table::ConfigHead, &range)? else {
+                return Ok(Page { items, next: None });
+            };
+            if limit <= items.len() {
+                return Ok(Page { next: items.last().cloned(), items });
+            }
+            let mut name = String::from(KeyReader::new(Table::ConfigHead, &found).last_config()?.1);
+            if let Some(slash) = name.get(prefix.len()..).and_then(|rest| rest.find('/')) {
+                name.truncate(prefix.len() + slash + 1);
+            }
+            items.push(name);
+        }
+    }
+
+    /// Lists the keys with a prefix whose names contain `text`, in any case. A page may end early, or be empty.
+    ///
+    /// # Errors
+    /// As [`View::meta`].
+    pub fn config_search(
+        &self,
+        namespace: &NamespaceName,
+        prefix: &str,
+        text: &str,
+        after: Option<&str>,
+        limit: usize,
+    ) -> Result<Page<String, String>, Fault> {
+        let (text, mut items) = (text.to_lowercase(), Vec::new());
+        let mut next = after.map(str::to_owned);
+        for _ in 0..SEARCHED_KEYS_MAX / PAGE_ROWS_MAX {
+            let mut range = KeyRange::prefix(key::text_prefix(namespace, prefix));
+            if let Some(last) = &next {
+                range = range.after(key::text_prefix(namespace, last));
+            }
+            let rows = record::rows(self.0, Table::ConfigHead, &range, PAGE_ROWS_MAX)?;
+            for (row, _) in &rows {
+                let name = String::from(KeyReader::new(Table::ConfigHead, row).last_config()?.1);
+                if name.to_lowercase().contains(&text) {
+                    if limit <= items.len() {
+                        return Ok(Page { items, next });
+                    }
+                    items.push(name.clone());
+                }
+                next = Some(name);
+            }
+            if rows.len() < PAGE_ROWS_MAX {
+                return Ok(Page { items, next: None });
+            }
+        }
+        Ok(Page { items, next })
+    }
+
+    /// Returns up to `limit` of the newest lock and session events that `pick` selects, the newest first.
+    ///
+    /// # Errors
+    /// As [`View::meta`].
+    pub fn newest_events<E>(
+        &self,
+        limit: usize,
+        mut pick: impl FnMut(Event, LogTime) -> Result<Option<E>, Fault>,
+    ) -> Result<Vec<E>, Fault> {
+        let oldest = key::revision_prefix(self.meta()?.events_compacted_revision);
+        let (mut picked, mut before) = (Vec::new(), None::<Vec<u8>>);
+        for _ in 0..SEARCHED_EVENTS_MAX / PAGE_ROWS_MAX {
+            let end = before.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
+            let rows = self.0.range_back(Table::Event, Bound::Included(&oldest), end, PAGE_ROWS_MAX)?;
+            let is_last = rows.len() < PAGE_ROWS_MAX;
+            for (row, value) in rows {
+                let LoggedEvent { time, change } = record::open(Table::Event, &row, &value)?;
+                let revision = KeyReader::new(Table::Event, &row).revision()?;
+                picked.extend(pick(Event { revision, change }, time)?);
+                if limit <= picked.len() {
+                    return Ok(picked);
+                }
+                before = Some(row);
+            }
+            if is_last {
+                break;
+            }
+        }
+        Ok(picked)
+    }
+
+    fn first_key(&self, table: Table, range: &KeyRange) -> Result<Option<Vec<u8>>, Fault> {
+        Ok(record::rows(self.0, table, range, 1)?.pop().map(|(row, _)| row))
+    }
+}
