@@ -313,6 +313,8 @@ async fn batches_messages_and_schemas_wait_for_every_member_and_the_largest_batc
     ensure!(nodes.send(0, raw_request("GET", LEVEL_PATH)).await.expect(200).value()["level"] == 1);
 
     nodes.upgrade(2).await?;
+    let others = if nodes.old_level == 1 { 3 } else { 2 };
+    nodes.wait_levels(0, 1, json!([others, others, 3])).await?;
     let value = "x".repeat(BATCH_BYTES_MAX / BATCH_KEYS_MAX - "app/0000".len());
     let puts: Vec<_> =
         (0..BATCH_KEYS_MAX).map(|at| json!({"key": format!("app/{at:04}"), "value": value})).collect();

@@ -5,7 +5,7 @@ use super::prefixes::{batch, rollback};
 use super::{CheckedStore, config_key, default_ns, ns, put, rev, scope};
 use crate::Revision;
 use crate::domain::{
-    Annotation, Command, Precondition, Rejection, RollbackConfig, SetSchema, Success, TxnOp,
+    Annotation, Command, Lineage, Precondition, Rejection, RollbackConfig, SetSchema, Success, TxnOp,
 };
 use crate::limits::SCHEMAS_MAX;
 
@@ -108,6 +108,24 @@ fn only_an_owner_of_the_namespace_changes_its_schemas_and_they_go_with_it() {
     store.run(Command::DeleteNamespace { name: ns("other") });
     store.run(Command::CreateNamespace { name: ns("other") });
     assert_eq!(store.view().schema(&ns("other"), ""), Ok(None));
+}
+
+#[test]
+fn a_restore_keeps_schemas_and_notes() {
+    let mut store = CheckedStore::with_users(&["a"]);
+    let written = store.apply(by("a", put("k", "1"))).revision;
+    store.run(set_schema("k", Some("{}")));
+    let member = super::leader().node;
+    let lineage = Lineage { cluster_id: "restored".to_owned(), history_id: 8, revision: rev(1_000), member };
+    let mut more = true;
+    while more {
+        let mut batch = store.machine.batch(&store.tables);
+        more = batch.restore(&lineage).unwrap();
+        let changes = batch.finish();
+        store.tables.write(changes);
+    }
+    assert_eq!(store.refusal(put("k", "2")), Rejection::NotValidated);
+    assert!(store.view().change_note(written).unwrap().is_some());
 }
 
 #[test]
