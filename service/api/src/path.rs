@@ -203,22 +203,28 @@ pub fn batch(namespace: &str) -> String {
     format!("{}/batch", self::namespace(namespace))
 }
 
-/// `/v1/namespaces/{ns}/history`
+/// `/v1/namespaces/{ns}/prefix`
+#[must_use]
+pub fn prefix(namespace: &str) -> String {
+    format!("{}/prefix", self::namespace(namespace))
+}
+
+/// `/v1/namespaces/{ns}/prefix/history`
 #[must_use]
 pub fn prefix_history(namespace: &str) -> String {
-    format!("{}/history", self::namespace(namespace))
+    format!("{}/prefix/history", self::namespace(namespace))
 }
 
-/// `/v1/namespaces/{ns}/diff`
+/// `/v1/namespaces/{ns}/prefix/diff`
 #[must_use]
 pub fn prefix_diff(namespace: &str) -> String {
-    format!("{}/diff", self::namespace(namespace))
+    format!("{}/prefix/diff", self::namespace(namespace))
 }
 
-/// `/v1/namespaces/{ns}/rollback`
+/// `/v1/namespaces/{ns}/prefix/rollback`
 #[must_use]
 pub fn prefix_rollback(namespace: &str) -> String {
-    format!("{}/rollback", self::namespace(namespace))
+    format!("{}/prefix/rollback", self::namespace(namespace))
 }
 
 /// `/v1/namespaces/{ns}/schema`

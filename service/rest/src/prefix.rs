@@ -114,7 +114,7 @@ fn write_query(context: &Context) -> Result<(String, Option<Revision>, Option<St
     Ok((read::prefix(prefix)?, unchanged_since.map(Revision::new), message))
 }
 
-/// `DELETE …/config?prefix=`.
+/// `DELETE …/prefix?prefix=`.
 pub(crate) async fn delete(
     State(app): State<Arc<App>>,
     Path(namespace): Path<String>,
@@ -129,7 +129,7 @@ pub(crate) async fn delete(
     Ok(result(app.service.write_batch(&context.caller, batch, options).await?))
 }
 
-/// `POST …/rollback?prefix=`.
+/// `POST …/prefix/rollback?prefix=`.
 pub(crate) async fn rollback(
     State(app): State<Arc<App>>,
     Path(namespace): Path<String>,
@@ -145,7 +145,7 @@ pub(crate) async fn rollback(
     Ok(result(app.service.rollback_prefix(&context.caller, rollback, options).await?))
 }
 
-/// `GET …/diff?prefix=`: a page of the keys that differ, all pages up to the revision of the first.
+/// `GET …/prefix/diff?prefix=`: a page of the keys that differ, all pages up to the revision of the first.
 pub(crate) async fn diff(
     State(app): State<Arc<App>>,
     Path(namespace): Path<String>,
@@ -180,7 +180,7 @@ pub(crate) async fn diff(
     Ok(respond::json(StatusCode::OK, &diff, revision))
 }
 
-/// `GET …/history?prefix=`: the revisions that are kept, the newest first.
+/// `GET …/prefix/history?prefix=`: the revisions that are kept, the newest first.
 pub(crate) async fn history(
     State(app): State<Arc<App>>,
     Path(namespace): Path<String>,

@@ -53,7 +53,7 @@ impl Client {
         prefix: &str,
         options: &PrefixOptions,
     ) -> Result<Answer<BatchResult>, ClientError> {
-        self.json(self.prefix_write(Method::DELETE, path::config(namespace), prefix, options)?).await
+        self.json(self.prefix_write(Method::DELETE, path::prefix(namespace), prefix, options)?).await
     }
 
     /// Restores the keys that start with a prefix to an earlier revision atomically, as one new revision.

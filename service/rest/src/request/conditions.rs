@@ -53,7 +53,7 @@ fn unsupported(method: &Method, route: &str, name: &HeaderName, value: &HeaderVa
                              transaction, use `compare`, and for a prefix, `unchanged_since`";
     let is_read = method.is_safe();
     let has_etag = route.ends_with("/config/{*key}") || route.ends_with("/rollback/{*key}");
-    let fenced = ["/txn", "/value", "/batch", "/config", "/rollback"];
+    let fenced = ["/txn", "/value", "/batch", "/prefix", "/prefix/rollback"];
     let is_fenced = !is_read && (has_etag || fenced.iter().any(|end| route.ends_with(end)));
     match name.as_str() {
         "if-match" => (!has_etag).then_some(ETAG_ONLY),

@@ -168,7 +168,7 @@ async fn a_batch_prunes_checks_its_conditions_and_is_applied_once() {
         let token = claim.value()["fencing_token"].as_u64().expect("a token");
         let guarded = |token: u64| {
             space
-                .request("DELETE", "config?prefix=app/")
+                .request("DELETE", "prefix?prefix=app/")
                 .header("Holdfast-Guard", format!("lock=deploy; token={token}"))
         };
         space.node.send(guarded(token - 1)).await.rejected(412, "stale-token");
@@ -196,15 +196,15 @@ async fn an_invalid_write_of_many_keys_names_its_mistake_and_changes_nothing() {
         assert_eq!(space.json("POST", "batch", body).await.rejected(status, code)["pointer"], pointer);
     }
     for query in ["", "?prefix=", "?all=true", "?prefix=&all=false"] {
-        space.send("DELETE", &format!("config{query}")).await.rejected(400, "invalid-field");
+        space.send("DELETE", &format!("prefix{query}")).await.rejected(400, "invalid-field");
         space
-            .json("POST", &format!("rollback{query}"), json!({ "to_revision": 1 }))
+            .json("POST", &format!("prefix/rollback{query}"), json!({ "to_revision": 1 }))
             .await
             .rejected(400, "invalid-field");
     }
     space.put(&format!("a?message={}", "x".repeat(1_025)), "1").await.rejected(400, "invalid-field");
     assert_eq!(space.items().await, ["kept=1"]);
-    assert_eq!(counts(&space.send("DELETE", "config?prefix=&all=true").await), json!([0, 0, 1, 0, 0]));
+    assert_eq!(counts(&space.send("DELETE", "prefix?prefix=&all=true").await), json!([0, 0, 1, 0, 0]));
 }
 
 #[tokio::test]
@@ -218,8 +218,8 @@ async fn a_prefix_with_too_many_keys_is_not_deleted_in_part() {
         (0..10_000).map(|number| json!({ "key": format!("ab/{number}"), "value": "" })).collect();
     send("POST", "batch", json!({ "put": put })).await.expect(200);
     send("PUT", "config/ac", json!({})).await.expect(201);
-    send("DELETE", "config?prefix=a", json!({})).await.rejected(413, "too-large");
-    assert_eq!(counts(&send("DELETE", "config?prefix=ab/", json!({})).await), json!([0, 0, 10_000, 0, 0]));
+    send("DELETE", "prefix?prefix=a", json!({})).await.rejected(413, "too-large");
+    assert_eq!(counts(&send("DELETE", "prefix?prefix=ab/", json!({})).await), json!([0, 0, 10_000, 0, 0]));
 }
 
 #[tokio::test]
@@ -234,7 +234,7 @@ async fn a_deployment_is_compared_and_undone_as_one_revision() {
         let first = deploy("one", &[("app/a", "1"), ("app/b", "2"), ("app/same", "3")]).await;
         let second = deploy("two", &[("app/b", "4"), ("app/c", "5"), ("app/same", "3")]).await;
         space.put("apple", "6").await.expect(201);
-        let changes = space.pages(&format!("diff?prefix=app/&from={first}"), "changes").await;
+        let changes = space.pages(&format!("prefix/diff?prefix=app/&from={first}"), "changes").await;
         let change = |change: &Value| {
             [&change["key"], &change["from"]["value"], &change["to"]["value"]].map(text).join(" ")
         };
@@ -243,13 +243,14 @@ async fn a_deployment_is_compared_and_undone_as_one_revision() {
         let managed =
             space.request("PUT", "config/app/managed").header("Holdfast-Managed-By", "git").body("7");
         let managed = space.node.send(managed).await.expect(201).etag();
-        let undone =
-            space.json("POST", "rollback?prefix=app/&message=undo", json!({ "to_revision": first })).await;
+        let undone = space
+            .json("POST", "prefix/rollback?prefix=app/&message=undo", json!({ "to_revision": first }))
+            .await;
         assert_eq!(counts(&undone).as_array().expect("a list")[..3], [1, 1, 1]);
         assert_eq!(undone.value()["skipped"], 1);
         assert_eq!(space.items().await, ["app/a=1", "app/b=2", "app/managed=7", "app/same=3", "apple=6"]);
 
-        let revisions = space.pages("history?prefix=app/", "revisions").await;
+        let revisions = space.pages("prefix/history?prefix=app/", "revisions").await;
         let row = |row: &Value| {
             json!([row["revision"], row["created"], row["updated"], row["deleted"], row["message"]])
         };
@@ -275,7 +276,7 @@ async fn every_write_of_a_key_records_its_message() {
         space.json("POST", "rollback/a?message=roll+back", json!({ "to_revision": first })).await.expect(200);
         let txn = json!({ "success": [{ "put": { "key": "a", "value": "3" } }] });
         space.json("POST", "txn?message=txn", txn).await.expect(200);
-        space.send("DELETE", "config?prefix=a&message=prefix").await.expect(200);
+        space.send("DELETE", "prefix?prefix=a&message=prefix").await.expect(200);
         let versions = space.pages("history/a?consistency=linearizable", "versions").await;
         let messages: Vec<&str> = versions.iter().map(|version| text(&version["message"])).collect();
         assert_eq!(messages, ["prefix", "txn", "roll back", "delete", "-", MESSAGE]);

@@ -31,7 +31,7 @@ async fn a_schema_reports_existing_values_and_rejects_every_write_that_does_not_
             space.json("POST", "batch", json!({ "put": both })).await,
             space.json("POST", "txn", json!({ "success": [{ "put": both[0] }, { "put": both[1] }] })).await,
             space.json("POST", "rollback/app/old", json!({ "to_revision": old })).await,
-            space.json("POST", "rollback?prefix=app/", json!({ "to_revision": old })).await,
+            space.json("POST", "prefix/rollback?prefix=app/", json!({ "to_revision": old })).await,
         ] {
             let problem = response.rejected(400, "invalid-field");
             assert_eq!(problem["violation"], violations[0]);

@@ -41,11 +41,11 @@ pub(super) fn routes() -> Vec<Route> {
             .takes_message()
             .takes::<BatchRequest>(batch)
             .adds_data(),
-        atomic(Route::delete("/v1/namespaces/{namespace}/config", "deletePrefix", "Delete all config items with a prefix"))
+        atomic(Route::delete("/v1/namespaces/{namespace}/prefix", "deletePrefix", "Delete all config items with a prefix"))
             .about("The items are deleted atomically, in one revision. This includes ephemeral and managed items.")
             .queries::<PrefixWriteQuery>(&[]),
         atomic(Route::post(
-            "/v1/namespaces/{namespace}/rollback",
+            "/v1/namespaces/{namespace}/prefix/rollback",
             "rollBackPrefix",
             "Roll back all config items with a prefix",
         ))
@@ -56,14 +56,14 @@ pub(super) fn routes() -> Vec<Route> {
         .queries::<PrefixWriteQuery>(&[])
         .takes::<RollbackRequest>(sent(&RollbackRequest { to_revision: 1 }))
         .adds_data(),
-        Route::get("/v1/namespaces/{namespace}/diff", "diffPrefix", "Compare a prefix at two revisions")
+        Route::get("/v1/namespaces/{namespace}/prefix/diff", "diffPrefix", "Compare a prefix at two revisions")
             .needs("read keys")
             .queries::<PrefixDiffQuery>(&[])
             .consistency_errors()
             .refuses(&UNREADABLE)
             .refuses(&[ErrorCode::OutOfRange])
             .gives::<PrefixDiff>(200, "A page of the keys that differ.", &[golden!("prefix_diff")]),
-        Route::get("/v1/namespaces/{namespace}/history", "getPrefixHistory", "Get the history of a prefix")
+        Route::get("/v1/namespaces/{namespace}/prefix/history", "getPrefixHistory", "Get the history of a prefix")
             .needs("read keys")
             .queries::<PrefixHistoryQuery>(&[])
             .consistency_errors()
