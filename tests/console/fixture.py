@@ -98,8 +98,8 @@ class BrowserTest(unittest.TestCase):
 
     def setUp(self):
         self.context.clear_cookies()
-        self.page, self.problems, self.origin = self.context.new_page(), [], None
-        self.page.on("request", lambda request: self.check(request.url.startswith(f"{self.origin}/"), request.url))
+        self.page, self.problems, self.origin, self.opened = self.context.new_page(), [], None, ()
+        self.page.on("request", lambda request: self.check(request.url.startswith(self.opened), request.url))
         self.page.on("pageerror", lambda error: self.check(False, error))
         self.page.on("console", lambda message: self.check("Content Security Policy" not in message.text, message.text))
         self.page.on("dialog", self.on_dialog)
@@ -116,9 +116,10 @@ class BrowserTest(unittest.TestCase):
         self.check(dialog.type == "beforeunload", dialog.message)
         dialog.accept()
 
-    def open(self, path, origin=None):
+    def open(self, path, origin=None, base="/console/"):
         self.origin = origin or self.origin
-        return self.page.goto(f"{self.origin}/console/{path}")
+        self.opened += (f"{self.origin}/",)
+        return self.page.goto(f"{self.origin}{base}{path}")
 
     def sign_in(self, name, path="", origin=None):
         self.assertEqual(self.open(path, origin or ENFORCED.url).status, 401)

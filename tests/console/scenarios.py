@@ -22,8 +22,7 @@ class Console(BrowserTest):
         expect(self.page.locator("#value")).to_be_visible()
 
     def test_01_an_empty_store_shows_commands_and_the_keyboard_navigates(self):
-        self.origin = OPEN.url
-        self.page.goto(OPEN.url)
+        self.open("", OPEN.url, base="/")
         self.shows("#start", f"export HOLDFAST_ENDPOINT={OPEN.url}")
         self.assert_accessible("dark")
         OPEN.put("first", b"1")
@@ -129,17 +128,19 @@ class Console(BrowserTest):
         self.shows("#value", "This key is deleted")
 
     def test_06_editing_keeps_every_other_byte_and_a_rejection_keeps_the_form(self):
-        self.origin = OPEN.url
+        self.origin, metadata = OPEN.url, {"Content-Type": "text/x-custom; v=1", "Holdfast-Managed-By": "ci"}
+        OPEN.call("PUT", "/v1/sessions/editor", {"ttl_ms": 600_000})
         for old, typed, new in [
             (b"\n\n\ta \xc3\xa4+%&\n", "\n\n\ta ä+%&\n!", b"\n\n\ta \xc3\xa4+%&\n!"),
             (b"\xef\xbb\xbfa\r\nb\r\n", "\ufeffa\nb\n!", b"\xef\xbb\xbfa\r\nb\r\n!"),
         ]:
-            OPEN.put("bytes", old, "text/x-custom; v=1")
+            OPEN.call("PUT", "config/bytes?session=editor", old, headers=metadata)
             self.open("edit?key=bytes")
             expect(self.page.get_by_label("Value")).to_have_value(typed[:-1])
             self.save(typed)
             self.assertEqual(OPEN.call("GET", "config/bytes"), new)
-        self.assertEqual(OPEN.json("GET", "config?prefix=bytes")["items"][0]["content_type"], "text/x-custom; v=1")
+        [item] = OPEN.json("GET", "config?prefix=bytes")["items"]
+        self.assertEqual([item["content_type"], item["managed_by"], item["session"]], [*metadata.values(), "editor"])
         OPEN.put("bytes", b"\xff\x00")
         self.shows(".value", "ff 00")
         expect(self.page.locator("#edit")).to_have_count(0)

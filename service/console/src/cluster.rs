@@ -97,9 +97,9 @@ impl ClusterPage {
         let (service, caller) = (&context.service, &context.caller);
         let mut status = Box::pin(service.cluster_status(caller)).await?.value;
         let gossip = Box::pin(service.gossip_view(caller)).await?.value.nodes;
-        if context.is_stale {
+        if context.lacks_quorum() {
             status.cluster.leader = None;
-        } else {
+        } else if !context.is_stale {
             status.cluster.members = Box::pin(service.members_from_leader(caller)).await?.value;
         }
         status.cluster.members.sort_by(|a, b| a.name.cmp(&b.name));
@@ -117,8 +117,10 @@ impl ClusterPage {
             (voters().filter(|voter| voter.health == Some(Health::Ok)).count(), voters().count());
         let (headline, tone) = if all.is_empty() {
             ("Not in a cluster", "idle")
-        } else if context.is_stale {
+        } else if context.lacks_quorum() {
             ("No quorum", "bad")
+        } else if context.is_stale {
+            ("Unconfirmed", "warn")
         } else if members.iter().all(|member| member.tone == "ok") {
             ("Healthy", "ok")
         } else {

@@ -10,7 +10,7 @@ use axum::{Extension, Form};
 use holdfast_core::access::Need;
 use holdfast_core::domain::{NamespaceView, Page};
 use holdfast_core::{NamespaceName, Revision};
-use holdfast_node::service::{Caller, ListNamespaces, PageRequest, Query, ReadMode, Service, ServiceError};
+use holdfast_node::service::{BrowseSessions, Caller, ListNamespaces, PageRequest, Query, ReadMode, Service};
 
 use crate::error::{ConsoleError, Result};
 use crate::format::url;
@@ -55,19 +55,24 @@ impl Context {
         Self { service, caller, is_post, page, parameters, namespaces, has_more_namespaces, is_stale }
     }
 
-    /// Reads the namespaces, and with that finds out whether the cluster has a quorum.
-    pub(crate) async fn read_namespaces(&mut self) -> Result<()> {
-        let query = || ListNamespaces(PageRequest { prefix: String::new(), after: None, limit: PAGE_ROWS });
-        let Page { items, next } = match tokio::time::timeout(LEADER_TIMEOUT, self.read(query())).await {
+    /// Finds out whether a leader serves reads, and reads the namespaces.
+    pub(crate) async fn prepare(&mut self) -> Result<()> {
+        // Every caller may read this, and it waits for no scan.
+        let probe = self.read(BrowseSessions { after: None, limit: 1 });
+        self.is_stale = match tokio::time::timeout(LEADER_TIMEOUT, probe).await {
             Ok(Err(error)) if !error.status.is_server_error() => return Err(error),
-            Ok(Ok(page)) => page,
-            Ok(Err(_)) | Err(_) => {
-                self.is_stale = true;
-                self.read(query()).await?
-            }
+            Ok(probed) => probed.is_err(),
+            Err(_) => true,
         };
+        let page = PageRequest { prefix: String::new(), after: None, limit: PAGE_ROWS };
+        let Page { items, next } = self.read(ListNamespaces(page)).await?;
         (self.namespaces, self.has_more_namespaces) = (items, next.is_some());
         Ok(())
+    }
+
+    /// Returns whether reads are stale for lack of a quorum, rather than because the leader is slow or of an older release.
+    pub(crate) fn lacks_quorum(&self) -> bool {
+        self.is_stale && !self.service.unready_reasons().is_empty()
     }
 
     /// Returns a parameter or a field of the form, which is empty if it is absent.
@@ -116,8 +121,7 @@ impl Context {
 
     pub(crate) async fn read<Q: Query>(&self, query: Q) -> Result<Q::Output> {
         let mode = if self.is_stale { ReadMode::Stale } else { ReadMode::Linearizable };
-        let read: std::result::Result<_, ServiceError> =
-            Box::pin(self.service.read(&self.caller, mode, query)).await;
+        let read = Box::pin(self.service.read(&self.caller, mode, query)).await;
         self.caller.permit().end_scan();
         Ok(read?.value)
     }

@@ -19,12 +19,13 @@ pub(crate) fn url(page: &str, parameters: &[(&str, &str)]) -> String {
 
 /// Formats a duration in its two largest units, from seconds up.
 pub(crate) fn duration(ms: u64) -> String {
-    match ms / 1_000 {
-        seconds @ ..60 => format!("{seconds}s"),
-        seconds @ ..3_600 => format!("{}m {}s", seconds / 60, seconds % 60),
-        seconds @ ..86_400 => format!("{}h {}m", seconds / 3_600, seconds % 3_600 / 60),
-        seconds => format!("{}d {}h", seconds / 86_400, seconds % 86_400 / 3_600),
-    }
+    let (large, unit, small, small_unit) = match ms / 1_000 {
+        seconds @ ..60 => (seconds, 's', 0, ' '),
+        seconds @ 60..3_600 => (seconds / 60, 'm', seconds % 60, 's'),
+        seconds @ 3_600..86_400 => (seconds / 3_600, 'h', seconds % 3_600 / 60, 'm'),
+        seconds => (seconds / 86_400, 'd', seconds % 86_400 / 3_600, 'h'),
+    };
+    if small == 0 { format!("{large}{unit}") } else { format!("{large}{unit} {small}{small_unit}") }
 }
 
 pub(crate) fn ago(ms: u64) -> String {

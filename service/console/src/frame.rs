@@ -77,6 +77,7 @@ struct Frame<'a> {
     user: &'a str,
     has_sign_in: bool,
     is_stale: bool,
+    lacks_quorum: bool,
 }
 
 pub(crate) async fn render(
@@ -95,7 +96,7 @@ pub(crate) async fn render(
     } else if is_locked_out {
         Err(ConsoleError::unauthenticated("Your sign-in has ended. Sign in again in another tab, and retry."))
     } else {
-        context.read_namespaces().await
+        context.prepare().await
     };
     let context = Arc::new(context);
     parts.extensions.insert(Arc::clone(&context));
@@ -140,6 +141,7 @@ fn page(context: &Context, screen: &Screen, is_locked_out: bool) -> Response {
         },
         has_sign_in: context.has_sign_in() && !is_locked_out,
         is_stale: context.is_stale,
+        lacks_quorum: context.lacks_quorum(),
     };
     // A nonce rather than 'self', because the same origin serves stored values, which may be scripts.
     let policy = format!(

@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use askama::Template;
 use axum::Extension;
+use axum::http::HeaderMap;
 use axum::response::Redirect;
+use holdfast_api::header;
 use holdfast_core::access::Actor;
 use holdfast_core::domain::Rejection;
 use holdfast_core::{FencingToken, limits};
@@ -39,7 +41,7 @@ pub(crate) async fn confirm(Extension(context): WithContext) -> Result<Screen> {
     Ok(Screen::new("Force release", &form))
 }
 
-pub(crate) async fn execute(Extension(context): WithContext) -> Result<Redirect> {
+pub(crate) async fn execute(Extension(context): WithContext, headers: HeaderMap) -> Result<Redirect> {
     let lock = selected_lock(&context)?;
     if lock.lock.as_election().is_some() {
         return Err(ConsoleError::invalid("An election cannot be released by force."));
@@ -47,7 +49,8 @@ pub(crate) async fn execute(Extension(context): WithContext) -> Result<Redirect>
     let mut caller = Arc::clone(&context.caller);
     if needs_admin_token(&context) {
         let admin = sign_in::authenticate(&context, context.get("admin_token").trim()).await?;
-        caller = Arc::new(Caller::new(admin, Arc::clone(caller.permit())));
+        let id = headers.get(header::REQUEST_ID).and_then(|id| id.to_str().ok()).unwrap_or_default();
+        caller = Arc::new(Caller::new(admin, Arc::clone(caller.permit())).with_request_id(id));
     }
     let admin = Box::pin(context.service.lock_admin(&caller, lock.clone())).await?;
     let reason = context.line("reason", limits::REASON_BYTES_MAX)?;
