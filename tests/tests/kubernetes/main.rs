@@ -175,7 +175,9 @@ async fn install_crds(kube: &Kube) -> Result<()> {
         let yaml = std::fs::read_to_string(&path).with_context(|| format!("read {}", path.display()))?;
         kube.apply(&yaml).await?;
         let object = format!("customresourcedefinitions/{kind}.holdfast.dev");
-        kube.wait(&object, "condition=Established", TIMEOUT).await?;
+        // kubectl fails at once if the CRD has no conditions yet.
+        let established = async || kube.wait(&object, "condition=Established", TIMEOUT).await;
+        retry::eventually("the CRD to be established", TIMEOUT, established).await?;
     }
     Ok(())
 }

@@ -72,9 +72,9 @@ async fn assign_users(kube: &Kube) -> Result<()> {
             json!({ "apiVersion": version, "kind": kind, "metadata": { "name": name }, "spec": spec });
         kube.apply(&object.to_string()).await?;
     }
-    kube.wait(&format!("customresourcedefinitions/{crd}"), "condition=Established", TIMEOUT).await?;
-    // The API server loads a policy in the background.
+    // The API server loads both in the background.
     eventually("the policy to take effect", TIMEOUT, async || {
+        kube.kubectl(&["get", crd]).await?;
         let run =
             ["run", "probe", "--image=none", "--dry-run=server", "-o", "jsonpath={.spec.securityContext}"];
         let context = kube.within("default").kubectl(&run).await?;
