@@ -136,8 +136,10 @@ class BrowserTest(unittest.TestCase):
     def shows(self, selector, text):
         expect(self.page.locator(selector)).to_contain_text(text)
 
-    def assert_accessible(self, theme):
-        """Runs axe in one theme; in a full run, in both themes and at the width of a phone."""
+    def assert_accessible(self, theme=None):
+        """Runs axe in one theme, if one is given. A full run always checks both themes, and the width of a phone."""
+        if not (theme or SETUP["is_full"]):
+            return
         self.page.wait_for_load_state()
         self.page.evaluate(f"() => {{ if (!window.axe) {{ {AXE_SCRIPT}\n }} }}")
         variants = [("light", 390), ("dark", 1280), ("light", 1280)] if SETUP["is_full"] else [(theme, 1280)]

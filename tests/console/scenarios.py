@@ -24,7 +24,7 @@ class Console(BrowserTest):
     def test_01_an_empty_store_shows_commands_and_the_keyboard_navigates(self):
         self.open("", OPEN.url, base="/")
         self.shows("#start", f"export HOLDFAST_ENDPOINT={OPEN.url}")
-        self.assert_accessible("dark")
+        self.assert_accessible()
         OPEN.put("first", b"1")
         expect(self.page.locator("#start")).to_have_count(0)
         expect(self.page.locator(".rate b").first).not_to_have_text("–")
@@ -69,7 +69,7 @@ class Console(BrowserTest):
         self.sign_in("owner", "lock?name=forced")
         self.follow("Force release")
         self.page.get_by_label("Reason").fill("its host is gone")
-        self.assert_accessible("light")
+        self.assert_accessible()
         form = self.page.url
         self.press("Force release")
         self.shows("#holders", "next")
@@ -119,7 +119,7 @@ class Console(BrowserTest):
         ENFORCED.put("app/limits", b"a: 1\nb: 5\n")
         self.press("Roll back")
         self.shows("del", "b: 5")
-        self.assert_accessible("light")
+        self.assert_accessible()
         self.press("Roll back")
         self.shows(".value", "b: 2")
         self.assertEqual(ENFORCED.call("GET", "config/app/limits"), b"a: 1\nb: 2\n")
@@ -204,7 +204,7 @@ class Console(BrowserTest):
         self.page.get_by_label("Token").fill("not-a-known-token")
         self.press("Sign in")
         expect(self.page.get_by_role("alert")).not_to_be_empty()
-        self.assert_accessible("light")
+        self.assert_accessible()
         self.sign_in("leaver", "sessions")
         [cookie] = self.context.cookies()
         self.assertEqual((cookie["secure"], cookie["httpOnly"], cookie["sameSite"]), (True, True, "Strict"))
@@ -241,19 +241,18 @@ class Console(BrowserTest):
             ("lock?election=markup", 5, None),
             (f"force-release?name=markup&token={token}", 2, None),
             ("sessions", 3, "dark"),
-            ("session?id=markup", 4, "light"),
-            (f"config?q={quote(name)}", 3, "dark"),
+            ("session?id=markup", 4, None),
+            (f"config?q={quote(name)}", 3, None),
             (f"config?key={key}", 6, None),
             (f"version?key={key}&revision={revision}", 2, None),
             (f"delete?key={key}", 3, None),
-            (f"config?key={key}x", 1, "dark"),
+            (f"config?key={key}x", 1, None),
             (f"edit?key={key}", 3, None),
         ]:
             self.open(path)
             self.assertGreaterEqual(self.page.locator("main").text_content().count(name), places, path)
             self.assertEqual(self.page.locator("main :is(img, script)").count(), 0, path)
-            if theme:
-                self.assert_accessible(theme)
+            self.assert_accessible(theme)
         expect(self.page.get_by_label("Value")).to_have_value(MARKUP)
         expect(self.page.get_by_label("Content type")).to_have_value(MARKUP)
 
