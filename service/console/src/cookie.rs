@@ -17,7 +17,7 @@ use sha2::Sha256;
 
 const NAME: &str = "__Host-holdfast-console";
 /// The longest time for which a sign-in lasts.
-const SIGN_IN_TIMEOUT: Duration = Duration::from_secs(8 * 3_600);
+const SIGN_IN_TIMEOUT: Duration = Duration::from_secs(28_800);
 /// The longest token whose cookie stays below the 4,096 bytes that browsers keep.
 pub(crate) const SIGN_IN_TOKEN_BYTES_MAX: usize = 2_900;
 const NONCE_BYTES: usize = 24;

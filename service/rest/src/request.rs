@@ -38,7 +38,8 @@ const JSON_BYTES_MAX: usize = 64 << 10;
 pub(crate) const TXN_BODY_BYTES_MAX: usize = limits::ENTRY_BYTES_MAX / 3 * 4 + (256 << 10);
 const _: () = assert!(limits::VALUE_BYTES_MAX.div_ceil(3) * 4 < TXN_BODY_BYTES_MAX);
 /// The largest body of a batch: JSON escapes a byte as up to six, and the rest is for the fields around keys and values.
-pub(crate) const BATCH_BODY_BYTES_MAX: usize = limits::BATCH_BYTES_MAX * 6 + limits::BATCH_ENTRY_BYTES_MAX;
+pub(crate) const BATCH_BODY_BYTES_MAX: usize = 22 << 20;
+const _: () = assert!(limits::BATCH_BYTES_MAX * 6 + limits::BATCH_ENTRY_BYTES_MAX <= BATCH_BODY_BYTES_MAX);
 /// The largest body of a request that takes none: some clients always send one.
 const PLACEHOLDER_BYTES_MAX: usize = 256;
 /// The timeout for receiving a body.
