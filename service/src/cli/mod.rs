@@ -237,7 +237,11 @@ pub fn run() -> ExitCode {
         return exit;
     }
     let command = command();
-    let matches = command.clone().get_matches();
+    let matches = command.clone().try_get_matches().unwrap_or_else(|error| {
+        // Without a URL, `backup list` writes a file of that name. No argument can match the new name.
+        let without_list = change(command.clone(), "backup list", &|list| list.name("\0"));
+        without_list.try_get_matches().unwrap_or_else(|_| error.exit())
+    });
     reject_unused_globals(command, &matches);
     let Cli { globals, command } = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     match command {

@@ -32,7 +32,9 @@ pub(crate) async fn run_steps(suite: &Suite) -> Result<()> {
         let cluster = KubeCluster::create(kube, "prod", &spec).await?;
         cluster.settled().await?;
         kube.apply(&std::fs::read_to_string(repository("crds/yaml/holdfastbackupschedules.yaml"))?).await?;
-        kube.wait(CRD, "condition=Established", TIMEOUT).await?;
+        // `kubectl wait` fails while the list of conditions is still null.
+        eventually("the CRD", TIMEOUT, async || kube.wait(CRD, "condition=Established", TIMEOUT).await)
+            .await?;
         anyhow::Ok((release, cluster))
     };
     let (release, cluster) =

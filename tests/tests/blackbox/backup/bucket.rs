@@ -78,7 +78,7 @@ impl Fixture {
 
     fn encryption(&self) -> Result<()> {
         let [key, second, wrong, file, data] =
-            ["key", "second", "wrong", "file.age", "data"].map(|name| self.path(name));
+            ["key", "second", "wrong", "list", "data"].map(|name| self.path(name));
         for file in [&key, &second, &wrong] {
             self.age("age-keygen", &["-o", file])?;
         }
@@ -119,7 +119,10 @@ impl Fixture {
             &sha256,
         ])?;
 
-        self.shell.text(&["backup", &file, "--recipient", &public])?;
+        // Without a URL, `list` is the name of a file.
+        let mut backup = self.shell.command(&["backup", "list", "--recipient", &public]);
+        let output = backup.current_dir(self.server.scratch.path()).output()?;
+        ensure!(output.status.success(), "{output:?}");
         self.age("age", &["--decrypt", "-i", &key, "-o", "plain", &file])?;
         self.shell.text(&["backup", "verify", &self.path("plain")])?;
         self.age("age", &["-r", public.trim(), "-o", "again.age", "plain"])?;
