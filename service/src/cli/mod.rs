@@ -44,7 +44,7 @@ use holdfast_cli::{cluster, config, elect, failure, gossip_sim, lock, lock_run, 
 use holdfast_node::config::ServeArgs;
 use holdfast_runtime::exit::Fatal;
 
-use crate::cli::backup::{BackupArgs, BackupCommand};
+use crate::cli::backup::BackupArgs;
 use crate::cli::dev::DevArgs;
 use crate::cli::manual::{CompletionsArgs, ManArgs};
 use crate::cli::repair::RepairArgs;
@@ -62,7 +62,8 @@ use crate::cli::restore::RestoreArgs;
 /// output, everything else to standard error.
 ///
 /// To try them, start a local cluster with `holdfast dev`. Every command shows examples
-/// with --help.
+/// with --help. The usual synonyms work too: ls for list, set for put, show for get, log for
+/// history, and rm, del, delete or remove for each other and for end.
 #[derive(Debug, Parser)]
 #[command(
     name = "holdfast",
@@ -119,11 +120,14 @@ enum Command {
     /// subcommand except `status`, `health` and `gossip` requires one. If they enforce an access
     /// policy, those three require the role monitor, and the others the role admin.
     Cluster(ClusterArgs),
-    /// Back up a running cluster to a file
+    /// Back up a running cluster to a file or a bucket
     ///
     /// The backup contains every write that was acknowledged before it started, and writes
     /// continue while it runs. FILE appears only once the backup is complete and verified. It
-    /// is not encrypted, and only its owner can read it.
+    /// is encrypted only with --recipient. Only its owner can read a file.
+    ///
+    /// An s3:// URL uses AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_REGION. For a store
+    /// other than Amazon S3, set AWS_ENDPOINT_URL, and AWS_CA_BUNDLE if it has a private CA.
     ///
     /// Requires an admin token if the nodes are configured with one. In a secure cluster, the
     /// role backup is enough.
@@ -131,6 +135,7 @@ enum Command {
         verbatim_doc_comment,
         after_help = "Examples:
   holdfast backup nightly.backup
+  holdfast backup s3://backups/prod/ --keep 14 --recipient \"$(age-keygen -y key.txt)\"
   holdfast backup - | ssh archive 'cat > nightly.backup'
   holdfast backup verify nightly.backup"
     )]
@@ -197,11 +202,30 @@ enum Command {
 }
 
 /// The commands that contact no cluster. Giving one of them a global flag is an error.
-const LOCAL_COMMANDS: [&str; 9] =
-    ["dev", "serve", "backup verify", "restore", "repair", "completions", "man", "gossip-sim", "openapi"];
+const LOCAL_COMMANDS: [&str; 10] = [
+    "dev",
+    "serve",
+    "backup verify",
+    "backup list",
+    "restore",
+    "repair",
+    "completions",
+    "man",
+    "gossip-sim",
+    "openapi",
+];
 /// The commands that work on the whole cluster. They accept a namespace, so that a shell alias can set one,
 /// but their help omits it.
 const CLUSTER_WIDE_COMMANDS: [&str; 5] = ["session", "namespace", "whoami", "cluster", "backup"];
+
+/// Words that mean the same. A subcommand with one of these names also answers to the others.
+const SYNONYMS: [&[&str]; 5] = [
+    &["list", "ls"],
+    &["put", "set"],
+    &["get", "show"],
+    &["history", "log"],
+    &["rm", "del", "delete", "remove", "end"],
+];
 
 /// The time that blocking tasks get to finish at shutdown.
 const BLOCKING_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -213,7 +237,11 @@ pub fn run() -> ExitCode {
         return exit;
     }
     let command = command();
-    let matches = command.clone().get_matches();
+    let matches = command.clone().try_get_matches().unwrap_or_else(|error| {
+        // Without a URL, `backup list` writes a file of that name. No argument can match the new name.
+        let without_list = change(command.clone(), "backup list", &|list| list.name("\0"));
+        without_list.try_get_matches().unwrap_or_else(|_| error.exit())
+    });
     reject_unused_globals(command, &matches);
     let Cli { globals, command } = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     match command {
@@ -236,9 +264,7 @@ pub fn run() -> ExitCode {
         Command::Cluster(args) => {
             run_client_command(globals, async |target| cluster::run(args, target).await)
         }
-        Command::Backup(BackupArgs { command: Some(BackupCommand::Verify(args)), .. }) => {
-            finish(backup::verify(&args))
-        }
+        Command::Backup(BackupArgs { command: Some(command), .. }) => finish(command.run()),
         Command::Backup(args) => run_client_command(globals, async |target| backup::run(args, &target).await),
         Command::Restore(args) => finish(restore::run(args)),
         Command::Repair(args) => finish(repair::run(&args)),
@@ -268,7 +294,7 @@ fn serve_until_end(
 
 /// The whole command line as clap parses it.
 fn command() -> clap::Command {
-    let command = Cli::command();
+    let command = with_synonyms(Cli::command());
     let globals: Vec<Arg> = command.get_arguments().filter(|arg| arg.is_global_set()).cloned().collect();
     // A subcommand's own flag overrides the inherited one, so a hidden copy removes it from the help and
     // still parses it.
@@ -281,6 +307,15 @@ fn command() -> clap::Command {
     CLUSTER_WIDE_COMMANDS
         .iter()
         .fold(command, |command, name| hide(command, name, &|arg| arg.get_id() == "namespace"))
+}
+
+fn with_synonyms(command: clap::Command) -> clap::Command {
+    command.mut_subcommands(|subcommand| {
+        let name = subcommand.get_name().to_owned();
+        let words = SYNONYMS.into_iter().filter(|words| words.contains(&name.as_str())).flatten();
+        // Only a session is ended.
+        with_synonyms(subcommand.aliases(words.copied().filter(|word| *word != name && *word != "end")))
+    })
 }
 
 /// Changes the subcommand with this name, which may be nested, as in `backup verify`.

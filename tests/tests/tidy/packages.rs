@@ -37,6 +37,7 @@ const DIRECTION: &[(&str, &[&str])] = &[
     ("holdfast-core", &[]),
     ("holdfast-api", &[]),
     ("holdfast-runtime", &["holdfast-api"]),
+    ("holdfast-backup", &["holdfast-api", "holdfast-runtime"]),
     ("holdfast-storage", &["holdfast-core", "holdfast-runtime"]),
     ("holdfast-peer", &["holdfast-core", "holdfast-runtime"]),
     ("holdfast-raft", &["holdfast-storage", "holdfast-peer", "holdfast-core", "holdfast-runtime"]),
@@ -53,12 +54,15 @@ const DIRECTION: &[(&str, &[&str])] = &[
     ),
     // Front ends depend neither on each other nor on raft, storage or peer.
     ("holdfast-rest", &["holdfast-node", "holdfast-api", "holdfast-core", "holdfast-runtime"]),
+    ("holdfast-console", &["holdfast-node", "holdfast-api", "holdfast-core", "holdfast-runtime"]),
     ("holdfast-cli", &["holdfast-api", "holdfast-core", "holdfast-runtime"]),
     (
         "holdfast",
         &[
             "holdfast-rest",
+            "holdfast-console",
             "holdfast-cli",
+            "holdfast-backup",
             "holdfast-node",
             "holdfast-raft",
             "holdfast-storage",
@@ -68,7 +72,7 @@ const DIRECTION: &[(&str, &[&str])] = &[
             "holdfast-runtime",
         ],
     ),
-    ("holdfast-operator", &["holdfast-crds", "holdfast-api", "holdfast-runtime"]),
+    ("holdfast-operator", &["holdfast-backup", "holdfast-crds", "holdfast-api", "holdfast-runtime"]),
     ("holdfast-tests", &["holdfast-api", "holdfast-crds", "holdfast-core", "holdfast-runtime"]),
     ("holdfast-bench", &["holdfast-tests", "holdfast-api"]),
 ];
@@ -78,7 +82,7 @@ const CONFINED: &[(&str, &[&str])] = &[
     ("rocksdb", &["holdfast-storage"]),
     ("openraft", &["holdfast-raft"]),
     // The operator has its own server for probes and metrics.
-    ("axum", &["holdfast-rest", "holdfast-operator"]),
+    ("axum", &["holdfast-rest", "holdfast-console", "holdfast-operator"]),
 ];
 
 /// Packages of the workspace, and what they must not depend on even indirectly.
