@@ -320,7 +320,7 @@ async fn batches_messages_and_schemas_wait_for_every_member_and_the_largest_batc
         (0..BATCH_KEYS_MAX).map(|at| json!({"key": format!("app/{at:04}"), "value": value})).collect();
     let batch = route("POST", "batch?message=deploy").json(&json!({ "put": puts }));
     let revision = nodes.send(1, batch).await.expect(200).value()["revision"].clone();
-    let history = route("GET", &format!("history?prefix=app/&min_revision={revision}"));
+    let history = route("GET", &format!("prefix/history?prefix=app/&min_revision={revision}"));
     let revisions = nodes.send(2, history).await.expect(200).value()["revisions"].clone();
     let only = &revisions[0];
     ensure!(
