@@ -23,7 +23,7 @@ help:
 	@echo 'make e2e           Run the smoke suite on the Kubernetes of KUBECONFIG, or else on a local one (needs root, Debian 12'
 	@echo '                   and micromamba). SUITES=all runs the other suites; KUBE_VERSION=1.29.4 selects another version.'
 	@echo 'make e2e-kind      The same on kind. This target has not been run yet: it needs a container engine.'
-	@echo 'make soak          Run every test at full size, and all suites on Kubernetes. Takes 75 minutes.'
+	@echo 'make soak          Run every test at full size, and all suites on Kubernetes. Takes 95 minutes.'
 	@echo 'make image         Pack the image local/holdfast:dev into dist/holdfast.tar, without a container engine.'
 	@echo '                   For production: make image TAG=1.0 PROFILE=release'
 	@echo 'make dist          Build the release archive, the image and the chart into dist/, with checksums.'
