@@ -77,6 +77,13 @@ impl<T: Tables> Entry<'_, '_, T> {
         command: &Command,
         replay: Option<&ReplayKey>,
     ) -> Result<Outcome, Fault> {
+        // The checks of a rollback read the meta row, which a batch otherwise writes only at its end. Their result must
+        // not depend on where this node's batch began.
+        if self.has_access_tables()
+            && matches!(command.inner(), Command::RollbackConfig(_) | Command::RollbackPrefix(_))
+        {
+            self.rows.put_meta(self.meta);
+        }
         if !self.is_validated(command)? {
             return Ok(Err(Rejection::NotValidated));
         }

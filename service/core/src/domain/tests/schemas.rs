@@ -2,8 +2,9 @@
 
 use super::access::{binding, by, put_op, put_record, txn};
 use super::prefixes::{batch, rollback};
-use super::{CheckedStore, config_key, default_ns, ns, put, rev, scope};
+use super::{CheckedStore, config_key, default_ns, leader, ns, put, rev, scope};
 use crate::Revision;
+use crate::access::QuotaLimits;
 use crate::domain::{
     Annotation, Command, Lineage, Precondition, Rejection, RollbackConfig, SetSchema, Success, TxnOp,
 };
@@ -66,6 +67,25 @@ fn a_rollback_restores_only_values_that_the_leader_has_seen() {
     assert_eq!(store.refusal(validated(rollback("", old), seen)), Rejection::NotValidated);
     assert_eq!(store.refusal(validated(rollback_key("b", unseen), seen)), Rejection::NotValidated);
     store.run(validated(rollback("a", old), seen));
+}
+
+#[test]
+fn the_checks_of_a_rollback_see_earlier_entries_of_the_same_batch() {
+    for (is_prefix, has_schema) in [(false, false), (false, true), (true, false), (true, true)] {
+        let mut store = CheckedStore::with_users(&["a"]);
+        store.limit(QuotaLimits { bytes: Some(4), ..QuotaLimits::default() });
+        let to = rev(store.machine.meta().revision.as_u64() + 1);
+        let mut commands = vec![put("k", "too large"), put("k", "1")];
+        commands.extend(has_schema.then(|| set_schema("", Some("{}"))));
+        commands.push(by("a", if is_prefix { rollback("", to) } else { rollback_key("k", to) }));
+        let proposals: Vec<_> = commands.into_iter().map(|command| store.proposal(command, None)).collect();
+        let mut batch = store.machine.batch(&store.tables);
+        let mut outcomes: Vec<_> =
+            proposals.iter().map(|proposal| batch.apply(leader(), proposal).unwrap().outcome).collect();
+        let rejection = outcomes.pop().unwrap().unwrap_err();
+        assert_eq!(rejection == Rejection::NotValidated, has_schema, "{rejection:?}");
+        assert_eq!(matches!(rejection, Rejection::QuotaExceeded(_)), !has_schema, "{rejection:?}");
+    }
 }
 
 #[test]
