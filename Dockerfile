@@ -6,6 +6,7 @@ FROM rust:1.89-bookworm AS build
 RUN apt-get update && apt-get install -y --no-install-recommends libclang-dev && rm -rf /var/lib/apt/lists/*
 WORKDIR /source
 COPY Cargo.toml Cargo.lock README.md ./
+COPY .cargo .cargo
 COPY crds crds
 COPY docs docs
 COPY operator operator
