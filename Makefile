@@ -28,7 +28,8 @@ help:
 	@echo '                   For production: make image TAG=1.0 PROFILE=release'
 	@echo 'make dist          Build the release archive, the image and the chart into dist/, with checksums.'
 	@echo 'make bench         Benchmark a release build beside etcd. Takes an hour; BENCH="put get --seconds 5" selects'
-	@echo '                   scenarios, and BENCH=--help lists the options.'
+	@echo '                   scenarios, and BENCH=--help lists the options. BENCH=--headline and BENCH=--scaling'
+	@echo '                   measure the tables of the documentation.'
 	@echo 'make schemathesis  Fuzz the REST API against its OpenAPI document for ten minutes, or for SECONDS=60.'
 
 run:

@@ -112,6 +112,8 @@ pub(super) trait Operation: Clone + Send + 'static {
 pub(super) struct CounterSamples {
     pub(super) before: ResourceCounters,
     pub(super) after: ResourceCounters,
+    /// The memory of the largest node at the end, while the clients are still connected.
+    memory_mb: f64,
 }
 
 /// Reads the counters at both ends of a window.
@@ -119,7 +121,8 @@ pub(super) async fn sample_counters(system: &System, window: Window) -> Result<C
     tokio::time::sleep_until(window.begin).await;
     let before = system.counters().await?;
     tokio::time::sleep_until(window.end).await;
-    Ok(CounterSamples { before, after: system.counters().await? })
+    let memory_mb = system.memory_mb()?;
+    Ok(CounterSamples { before, after: system.counters().await?, memory_mb })
 }
 
 /// Computes the throughput, latencies and resource usage of a load.
@@ -133,7 +136,7 @@ pub(super) fn measurement(
     let [median, p99, p999] = stats.latencies.quantiles_ms([0.5, 0.99, 0.999]);
     let succeeded = stats.latencies.len();
     let thousands = count(succeeded) / 1e3;
-    let CounterSamples { before, after } = samples;
+    let CounterSamples { before, after, memory_mb } = samples;
     let mut figures = vec![
         (Figure::PerSecond, count(succeeded) / window.seconds()),
         (Figure::MedianMs, median),
@@ -145,7 +148,20 @@ pub(super) fn measurement(
             (after.generator_cpu_seconds - before.generator_cpu_seconds) / thousands,
         ),
         (Figure::SyncsPerThousand, (after.log_syncs - before.log_syncs) / thousands),
+        (Figure::MemoryMb, *memory_mb),
     ];
+    for (figure, seconds, times) in [
+        (Figure::SyncMs, after.sync_seconds - before.sync_seconds, after.log_syncs - before.log_syncs),
+        (
+            Figure::RoundTripMs,
+            after.round_trip_seconds - before.round_trip_seconds,
+            after.round_trips - before.round_trips,
+        ),
+    ] {
+        if 0.0 < seconds && 0.0 < times {
+            figures.push((figure, 1e3 * seconds / times));
+        }
+    }
     let applying = after.apply_seconds - before.apply_seconds;
     if 0.0 < applying {
         let hashing = after.hash_seconds - before.hash_seconds;

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use holdfast_tests::harness::{Polled, PortReservation, Scratch, Security, http_builder, poll};
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 
 use crate::etcd_client::EtcdClient;
 use crate::options::AccessControl;
@@ -170,21 +171,40 @@ impl EtcdCluster {
         self.members[index].start()
     }
 
-    /// Sums a metric without labels over all running members.
-    pub(super) async fn metric(&self, name: &str) -> Result<f64> {
-        let mut sum = 0.0;
+    /// Stops a member (SIGSTOP), and waits until all its threads have stopped.
+    pub(super) fn pause(&self, index: usize) -> Result<()> {
+        let pid = self.members[index].pid()?;
+        kill_process(pid, Signal::STOP)?;
+        waitid(WaitId::Pid(pid), WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT)?;
+        Ok(())
+    }
+
+    pub(super) fn resume(&self, index: usize) -> Result<()> {
+        Ok(kill_process(self.members[index].pid()?, Signal::CONT)?)
+    }
+
+    /// Sums each of these metrics without labels over all running members.
+    pub(super) async fn metrics<const N: usize>(&self, names: [&str; N]) -> Result<[f64; N]> {
+        let mut sums = [0.0; N];
         for member in self.members.iter().filter(|member| member.child.is_some()) {
             let url = &member.metrics_url;
             let text = self.http.get(url).send().await?.error_for_status()?.text().await?;
-            let value =
-                text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse::<f64>().ok());
-            sum += value.with_context(|| format!("{url} has no {name}"))?;
+            for (sum, name) in sums.iter_mut().zip(names) {
+                let value = text
+                    .lines()
+                    .find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse::<f64>().ok());
+                *sum += value.with_context(|| format!("{url} has no {name}"))?;
+            }
         }
-        Ok(sum)
+        Ok(sums)
     }
 }
 
 impl EtcdMember {
+    fn pid(&self) -> Result<Pid> {
+        self.child.as_ref().map(Pid::from_child).context("the member is not running")
+    }
+
     fn start(&mut self) -> Result<()> {
         ensure!(self.child.is_none(), "{} is already running", self.dir.display());
         let log = OpenOptions::new().create(true).append(true).open(&self.log)?;

@@ -21,6 +21,8 @@ pub(super) enum Figure {
     ServersCpuPerThousand,
     GeneratorCpuPerThousand,
     SyncsPerThousand,
+    SyncMs,
+    RoundTripMs,
     StateHashPercent,
     Fairness,
     EventsPerSecond,
@@ -31,6 +33,7 @@ pub(super) enum Figure {
     GeneratorCpuPercent,
     LogEntriesPerSecond,
     MemoryMb,
+    PeakMemoryMb,
     MemoryAfterRestartMb,
     DiskMb,
     RestartSeconds,
@@ -54,6 +57,8 @@ impl Figure {
             Self::ServersCpuPerThousand => "servers' CPU s per 1,000",
             Self::GeneratorCpuPerThousand => "generator's CPU s per 1,000",
             Self::SyncsPerThousand => "log fsyncs per 1,000, all nodes",
+            Self::SyncMs => "mean log fsync ms",
+            Self::RoundTripMs => "mean peer round trip ms",
             Self::StateHashPercent => "hash of the state, % of applying",
             Self::Fairness => "most / fewest grants of a client",
             Self::EventsPerSecond => "events/s",
@@ -64,6 +69,7 @@ impl Figure {
             Self::GeneratorCpuPercent => "generator's CPU, % of a core",
             Self::LogEntriesPerSecond => "log entries/s",
             Self::MemoryMb => "memory MB, largest node",
+            Self::PeakMemoryMb => "peak memory MB, largest node",
             Self::MemoryAfterRestartMb => "memory MB after the restart",
             Self::DiskMb => "disk MB, largest node",
             Self::RestartSeconds => "restart to first read, s",
@@ -155,8 +161,15 @@ fn rank(share: f64, len: usize) -> usize {
     ((share * count(len)).ceil() as usize).saturating_sub(1).min(len.saturating_sub(1))
 }
 
+/// Returns the median of a figure over the valid measurements that have it.
+pub(super) fn median_of<'a>(runs: impl Iterator<Item = &'a Measurement>, figure: Figure) -> Option<f64> {
+    let values: Vec<f64> =
+        runs.filter(|run| !run.is_invalid()).filter_map(|run| run.figure(figure)).collect();
+    (!values.is_empty()).then(|| median(&values))
+}
+
 /// Returns the median, or NaN without values.
-pub(super) fn median(values: &[f64]) -> f64 {
+fn median(values: &[f64]) -> f64 {
     let mut sorted = values.to_vec();
     sorted.sort_by(f64::total_cmp);
     let middle = sorted.len() / 2;

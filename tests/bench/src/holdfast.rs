@@ -1,4 +1,4 @@
-//! A three-node cluster of Holdfast on loopback, with its default settings.
+//! A cluster of Holdfast on loopback, with its default settings.
 
 use std::time::Duration;
 
@@ -6,16 +6,33 @@ use anyhow::{Context, Result};
 use holdfast_api::access::Quota;
 use holdfast_tests::harness::issuer::MockIssuer;
 use holdfast_tests::harness::{AccessMode, Binary, Cluster, NodeOptions, Polled, Security, poll};
+use tokio::task::JoinSet;
 
 use crate::holdfast_client::HoldfastClient;
-use crate::options::AccessControl;
 use crate::server::Access;
+use crate::slow_disk::SlowDisk;
 use crate::system::NODES;
 
 /// The Kubernetes namespace of the ServiceAccount that the measured clients use.
 const TENANT: &str = "bench";
 /// The timeout for the leader to fetch the keys of the issuer, far above the usual time.
 const KEYS_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The size of an open cluster, and the delays that are injected into it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct ClusterShape {
+    pub(super) voters: usize,
+    /// Added to every sync.
+    pub(super) disk_delay: Duration,
+    /// Added to each direction between two nodes.
+    pub(super) network_delay: Duration,
+}
+
+impl Default for ClusterShape {
+    fn default() -> Self {
+        Self { voters: NODES, disk_delay: Duration::ZERO, network_delay: Duration::ZERO }
+    }
+}
 
 /// A running cluster.
 pub(super) struct HoldfastCluster {
@@ -24,14 +41,25 @@ pub(super) struct HoldfastCluster {
     pub(super) access: Access,
     /// The stand-in for the Kubernetes API server, if the cluster is enforced.
     issuer: Option<MockIssuer>,
+    _slow_disk: Option<SlowDisk>,
+    _relays: JoinSet<()>,
 }
 
 impl HoldfastCluster {
-    pub(super) async fn start(binary: &Binary, control: AccessControl) -> Result<Self> {
-        if control == AccessControl::Open {
-            let cluster = Cluster::start_binary(binary, NODES, &NodeOptions::default()).await?;
-            return Ok(Self { cluster, access: Access::default(), issuer: None });
-        }
+    pub(super) async fn start_open(binary: &Binary, shape: ClusterShape) -> Result<Self> {
+        let ClusterShape { voters, disk_delay, network_delay } = shape;
+        let slow_disk = if disk_delay.is_zero() { None } else { Some(SlowDisk::compile(disk_delay)?) };
+        let options =
+            NodeOptions { args: Vec::new(), env: slow_disk.iter().map(SlowDisk::variable).collect() };
+        let (cluster, relays) = if network_delay.is_zero() {
+            (Box::pin(Cluster::start_binary(binary, voters, &options)).await?, JoinSet::new())
+        } else {
+            Box::pin(Cluster::start_distant(binary, voters, &options, network_delay)).await?
+        };
+        Ok(Self { cluster, access: Access::default(), issuer: None, _slow_disk: slow_disk, _relays: relays })
+    }
+
+    pub(super) async fn start_enforced(binary: &Binary) -> Result<Self> {
         let (security, issuer) = (Security::generate()?, MockIssuer::start().await?);
         let options = NodeOptions { args: issuer.node_flags(), ..NodeOptions::default() };
         let cluster =
@@ -51,7 +79,13 @@ impl HoldfastCluster {
             ..Quota::default()
         };
         cluster.put_record(&quota).await?;
-        let anonymous = Self { cluster, access: Access::tls(&security, "http/1.1")?, issuer: Some(issuer) };
+        let anonymous = Self {
+            cluster,
+            access: Access::tls(&security, "http/1.1")?,
+            issuer: Some(issuer),
+            _slow_disk: None,
+            _relays: JoinSet::new(),
+        };
         Ok(Self { access: anonymous.add_tenant(TENANT).await?, ..anonymous })
     }
 

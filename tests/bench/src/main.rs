@@ -9,22 +9,30 @@
 //! Both systems get the same keys, values, connections and requests, sync every write to disk, and run one at a time.
 //! The generator shares the host with them, so its CPU time is reported too. A measurement is invalid if the share of
 //! failed requests exceeds [`figures::FAILED_SHARE_MAX`], and the program then exits with an error.
+//!
+//! [`headline`] and [`scaling`] run fixed selections of the scenarios, and print the tables of the documentation.
 
+mod chart;
 mod client;
 mod closed_loop;
 mod etcd;
 mod etcd_client;
 mod etcd_message;
 mod figures;
+mod headline;
 mod holdfast;
 mod holdfast_client;
 mod http;
+mod markdown;
 mod options;
 mod process;
 mod report;
+mod scaling;
 mod scenario;
 mod schedule;
 mod server;
+mod slow_disk;
+mod summary;
 mod system;
 
 use std::process::ExitCode;

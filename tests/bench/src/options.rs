@@ -5,7 +5,22 @@ use std::time::Duration;
 
 use clap::{Parser, ValueEnum};
 
+use crate::holdfast::ClusterShape;
 use crate::scenario::Scenario;
+
+/// The options that `--headline` and `--scaling` set themselves or do not use.
+const FIXED_OPTIONS: [&str; 10] = [
+    "clients",
+    "contenders",
+    "watchers",
+    "sessions",
+    "session_ttl",
+    "keys",
+    "target",
+    "access",
+    "systems",
+    "json",
+];
 
 /// Benchmarks Holdfast, and etcd if it is available: three processes on this host, with every write synced to
 /// disk. Data goes to a new directory below `CARGO_TARGET_TMPDIR` or the system's temporary directory, which must
@@ -14,28 +29,54 @@ use crate::scenario::Scenario;
 #[command(name = "holdfast-bench")]
 pub(super) struct BenchOptions {
     /// Scenarios to run [default: all]
-    #[arg(value_enum)]
+    #[arg(value_enum, group = "selection")]
     pub(super) scenarios: Vec<Scenario>,
+    /// Measure the published comparison with etcd, and print it as a Markdown table
+    #[arg(long, group = "selection", conflicts_with_all = FIXED_OPTIONS)]
+    pub(super) headline: bool,
+    /// Save the results of `--headline` in a JSON file, and render that file like `--render`
+    #[arg(long, value_name = "PATH", requires = "headline", conflicts_with_all = ["scenarios", "scaling", "render"])]
+    pub(super) summary: Option<PathBuf>,
+    /// Measure nothing: from a file of `--summary`, write the SVG chart of the same name, and update the table in the
+    /// Markdown page of the same name if there is one
+    #[arg(long, value_name = "PATH", group = "selection")]
+    pub(super) render: Option<PathBuf>,
+    /// Measure Holdfast at ten times the size, with five voters and with added delays, and print Markdown tables
+    #[arg(long, group = "selection", conflicts_with_all = FIXED_OPTIONS)]
+    pub(super) scaling: bool,
     /// Numbers of clients, for the scenarios that take several
     #[arg(long, value_delimiter = ',', default_values_t = [1, 16, 64, 256])]
     pub(super) clients: Vec<usize>,
-    /// Duration of each measurement
+    /// Numbers of clients that want the lock of `contended`
+    #[arg(long, value_delimiter = ',', default_values_t = [2, 16, 100])]
+    pub(super) contenders: Vec<usize>,
+    /// Watchers of `watch` and `watch-lag`
+    #[arg(long, default_value_t = 1_000)]
+    pub(super) watchers: usize,
+    /// Sessions of `sessions`
+    #[arg(long, default_value_t = 10_000)]
+    pub(super) sessions: usize,
+    /// Their TTL; each is renewed after 30 % of it
+    #[arg(long, value_name = "SECONDS", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..))]
+    pub(super) session_ttl: u32,
+    /// Duration of each measurement; `sessions` and `idle` take at least 20 s
     #[arg(long, default_value = "10", value_parser = parse_seconds)]
-    seconds: Duration,
+    pub(super) seconds: Duration,
     /// Duration of the load before each measurement
     #[arg(long, default_value = "2", value_parser = parse_seconds)]
-    warmup_seconds: Duration,
+    pub(super) warmup_seconds: Duration,
     /// Repetitions of each scenario; the systems alternate in order
     #[arg(long, default_value_t = 3)]
     pub(super) repeats: usize,
-    /// Leaders killed by `failover`
+    /// Leaders killed by `failover`, and stopped by `silent-leader`
     #[arg(long, default_value_t = 30)]
     pub(super) kills: usize,
     /// Keys written by `million`
     #[arg(long, default_value_t = 1_000_000)]
     pub(super) keys: usize,
-    /// The nodes that the clients connect to; several are measured in turn on the same cluster
-    #[arg(long, value_enum, value_delimiter = ',', default_values_t = [TargetNodes::Leader])]
+    /// The nodes that the clients connect to; several are measured in turn on the same cluster. `hostile`,
+    /// `overload` and `join` always use the leader
+    #[arg(long, value_enum, value_delimiter = ',', default_values_t = [TargetNodes::All])]
     pub(super) target: Vec<TargetNodes>,
     /// The clusters to measure; `enforced` applies to put, get, mixed, lock-cycle and flood
     #[arg(long, value_enum, value_delimiter = ',', default_values_t = [AccessControl::Open, AccessControl::Enforced])]
@@ -52,6 +93,9 @@ pub(super) struct BenchOptions {
     /// Print every run and the medians as JSON
     #[arg(long)]
     pub(super) json: bool,
+    /// The cluster that Holdfast runs as; only `--scaling` changes it.
+    #[arg(skip)]
+    pub(super) shape: ClusterShape,
 }
 
 fn parse_seconds(text: &str) -> anyhow::Result<Duration> {
@@ -63,7 +107,7 @@ fn parse_seconds(text: &str) -> anyhow::Result<Duration> {
 pub(super) enum TargetNodes {
     /// The leader only, like a client library that tracks the leader.
     Leader,
-    /// All nodes in turn, as behind a load balancer.
+    /// All nodes in turn, as behind a load balancer. The leader comes last, so a single client is on a follower.
     All,
 }
 
@@ -71,8 +115,8 @@ impl TargetNodes {
     /// Returns the name of a case whose clients connect to these nodes.
     pub(super) fn name_case(self, case: &str) -> String {
         match self {
-            Self::Leader => case.to_owned(),
-            Self::All => format!("{case}, all nodes"),
+            Self::Leader => format!("{case}, leader only"),
+            Self::All => case.to_owned(),
         }
     }
 }
@@ -110,11 +154,36 @@ impl BenchOptions {
         clients.iter().flat_map(|number| self.target.iter().map(|target| (*number, *target))).collect()
     }
 
+    /// Returns the arguments that repeat a selection with the same durations.
+    pub(super) fn arguments(&self, selection: &str) -> String {
+        let (seconds, warmup) = (self.seconds.as_secs_f64(), self.warmup_seconds.as_secs_f64());
+        format!("{selection} --seconds {seconds} --warmup-seconds {warmup} --repeats {}", self.repeats)
+    }
+
     pub(super) const fn measured(&self) -> Duration {
         self.seconds
     }
 
     pub(super) const fn warmup(&self) -> Duration {
         self.warmup_seconds
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_fixed_selection_rejects_options_that_it_would_ignore() {
+        let parses = |line: &str| BenchOptions::try_parse_from(format!("bench {line}").split(' ')).is_ok();
+        for line in ["put get --clients 4", "--headline --summary a.json --kills 9", "--scaling --seconds 1"]
+        {
+            assert!(parses(line), "{line}");
+        }
+        for line in
+            ["--headline put", "--headline --scaling", "--scaling --target leader", "put --summary a.json"]
+        {
+            assert!(!parses(line), "{line}");
+        }
     }
 }

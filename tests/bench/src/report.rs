@@ -8,7 +8,7 @@ use std::process::Command;
 use anyhow::Result;
 use serde::Serialize;
 
-use crate::figures::{Figure, Measurement, median};
+use crate::figures::{Figure, Measurement, median_of};
 use crate::options::SystemKind;
 use crate::system::Binaries;
 
@@ -38,7 +38,7 @@ impl HostInfo {
         let memory_kib = field(&read("/proc/meminfo"), "MemTotal");
         let memory_kib: u64 = memory_kib.trim_end_matches(" kB").parse().unwrap_or_default();
         Self {
-            processor: field(&read("/proc/cpuinfo"), "model name"),
+            processor: field(&read("/proc/cpuinfo"), "model name").replace(" Processor", ""),
             cores: std::thread::available_parallelism().map_or(0, usize::from),
             memory_mb: memory_kib * 1_024 / 1_000_000,
             kernel: read("/proc/sys/kernel/osrelease").trim().to_owned(),
@@ -113,8 +113,12 @@ pub(super) fn print(machine: &HostInfo, runs: &[Measurement], as_json: bool) -> 
     } else {
         format!("{}\n\n{}", machine.line(), table(&summary))
     };
-    std::io::stdout().write_all(text.as_bytes())?;
-    Ok(())
+    output(&text)
+}
+
+/// Writes results to standard output.
+pub(super) fn output(text: &str) -> Result<()> {
+    Ok(std::io::stdout().write_all(text.as_bytes())?)
 }
 
 /// One figure of one case: each system's median over its valid measurements, and their ratio.
@@ -137,9 +141,7 @@ fn summarize(runs: &[Measurement]) -> Vec<SummaryRow> {
         }
     }
     let of = |case: &str, figure: Figure, system: SystemKind| {
-        let valid = runs.iter().filter(|run| run.case == case && run.system == system && !run.is_invalid());
-        let values: Vec<f64> = valid.filter_map(|run| run.figure(figure)).collect();
-        (!values.is_empty()).then(|| median(&values))
+        median_of(runs.iter().filter(|run| run.case == case && run.system == system), figure)
     };
     let summary = |(case, figure): (&str, Figure)| {
         let holdfast = of(case, figure, SystemKind::Holdfast);
@@ -183,7 +185,7 @@ fn table(summaries: &[SummaryRow]) -> String {
 }
 
 /// Formats a value with about three significant digits.
-fn rounded(value: f64) -> String {
+pub(super) fn rounded(value: f64) -> String {
     match value.abs() {
         size if size < 10.0 => format!("{value:.2}"),
         size if size < 100.0 => format!("{value:.1}"),

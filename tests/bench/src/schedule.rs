@@ -9,10 +9,11 @@ use holdfast_tests::harness::{Binary, Scratch, raise_open_files};
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::figures::Measurement;
-use crate::options::{AccessControl, BenchOptions, SystemKind};
+use crate::options::{AccessControl, BenchOptions, SystemKind, TargetNodes};
 use crate::report::{self, HostInfo};
 use crate::scenario::Scenario;
 use crate::system::{Binaries, System, etcd_on_path};
+use crate::{headline, scaling, summary};
 
 /// The pause between two clusters, in which the disk completes the previous cluster's writes.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -24,7 +25,7 @@ pub(super) fn main(options: &BenchOptions) -> ExitCode {
     let measured = runtime.context("start the runtime").and_then(|runtime| {
         runtime.block_on(async {
             tokio::select! {
-                measured = measure(options) => measured,
+                measured = Box::pin(run(options)) => measured,
                 signal = stopped() => bail!("stopped by {}", signal?),
             }
         })
@@ -48,41 +49,72 @@ async fn stopped() -> Result<&'static str> {
     }
 }
 
-/// Runs all scenarios and returns whether every measurement was valid.
-async fn measure(options: &BenchOptions) -> Result<bool> {
+/// Runs what the options select, and returns whether every measurement was valid.
+async fn run(options: &BenchOptions) -> Result<bool> {
+    if let Some(path) = &options.render {
+        report::output(&summary::render(path)?.markdown())?;
+        return Ok(true);
+    }
     let binaries = binaries(options)?;
     let machine = HostInfo::detect(Scratch::durable()?.path(), &binaries);
     report::progress(&machine.line());
-    let mut systems = options.systems.clone();
-    systems.dedup();
+    let runs = if options.headline {
+        headline::run(options, &binaries, &machine).await?
+    } else if options.scaling {
+        scaling::run(options, &binaries, &machine).await?
+    } else {
+        run_scenarios(options, &binaries, &machine).await?
+    };
+    let invalid = runs.iter().filter(|run| run.is_invalid()).count();
+    if invalid != 0 {
+        report::error(&format!("{invalid} runs are invalid: too many of their requests failed"));
+    }
+    Ok(invalid == 0)
+}
+
+/// Measures the scenarios of the command line, and prints all their figures.
+async fn run_scenarios(
+    options: &BenchOptions,
+    binaries: &Binaries,
+    machine: &HostInfo,
+) -> Result<Vec<Measurement>> {
+    let mut options = options.clone();
+    options.systems.dedup();
     if binaries.etcd.is_none() {
-        systems.retain(|system| *system != SystemKind::Etcd);
+        options.systems.retain(|system| *system != SystemKind::Etcd);
         report::progress("no etcd found: measuring Holdfast alone");
     }
     let scenarios =
         if options.scenarios.is_empty() { Scenario::value_variants() } else { &options.scenarios };
     let mut runs = Vec::new();
     for scenario in scenarios {
-        let repeats = if scenario.is_measured_once() { 1 } else { options.repeats };
-        for repeat in 0..repeats {
-            let clusters =
-                systems.iter().flat_map(|system| options.access.iter().map(|control| (*system, *control)));
-            let mut order: Vec<_> =
-                clusters.filter(|(system, control)| scenario.is_for(*system, *control)).collect();
-            if !repeat.is_multiple_of(2) {
-                order.reverse();
-            }
-            for (system, control) in order {
-                runs.extend(measure_one(*scenario, system, control, &binaries, options).await?);
-            }
+        runs.extend(measure(*scenario, &options, binaries).await?);
+    }
+    report::print(machine, &runs, options.json)?;
+    Ok(runs)
+}
+
+/// Measures all repetitions of a scenario, on each system and with each access control that it applies to.
+pub(super) async fn measure(
+    scenario: Scenario,
+    options: &BenchOptions,
+    binaries: &Binaries,
+) -> Result<Vec<Measurement>> {
+    let mut order: Vec<_> = options
+        .systems
+        .iter()
+        .flat_map(|system| options.access.iter().map(|control| (*system, *control)))
+        .filter(|(system, control)| scenario.is_for(*system, *control))
+        .collect();
+    let repeats = if scenario.is_measured_once() { 1 } else { options.repeats };
+    let mut runs = Vec::new();
+    for _ in 0..repeats {
+        for &(system, control) in &order {
+            runs.extend(Box::pin(measure_one(scenario, system, control, binaries, options)).await?);
         }
+        order.reverse();
     }
-    report::print(&machine, &runs, options.json)?;
-    let invalid = runs.iter().filter(|run| run.is_invalid()).count();
-    if invalid != 0 {
-        report::error(&format!("{invalid} runs are invalid: too many of their requests failed"));
-    }
-    Ok(invalid == 0)
+    Ok(runs)
 }
 
 async fn measure_one(
@@ -92,12 +124,15 @@ async fn measure_one(
     binaries: &Binaries,
     options: &BenchOptions,
 ) -> Result<Vec<Measurement>> {
-    let mut system = Box::pin(System::start(kind, control, binaries))
+    let mut system = Box::pin(System::start(kind, control, options.shape, binaries))
         .await
         .with_context(|| format!("start {}", kind.name()))?;
-    let measured = scenario.measure(&mut system, options).await;
+    let measured = Box::pin(scenario.measure(&mut system, options)).await;
     let mut runs = measured.with_context(|| format!("measure {scenario:?} of {}", kind.name()))?;
     drop(system);
+    if scenario.uses_only_the_leader() {
+        runs.iter_mut().for_each(|run| run.case = TargetNodes::Leader.name_case(&run.case));
+    }
     if control == AccessControl::Enforced {
         runs.iter_mut().for_each(|run| run.case.push_str(", enforced"));
     }

@@ -3,18 +3,18 @@
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use holdfast_tests::harness::{Binary, Metrics};
 
 use crate::client::BenchClient;
 use crate::etcd::EtcdCluster;
 use crate::etcd_client::EtcdClient;
-use crate::holdfast::HoldfastCluster;
+use crate::holdfast::{ClusterShape, HoldfastCluster};
 use crate::holdfast_client::HoldfastClient;
 use crate::options::{AccessControl, SystemKind, TargetNodes};
 use crate::process;
 
-/// The number of members of a cluster.
+/// The number of members of a cluster, unless a [`ClusterShape`] has another.
 pub(super) const NODES: usize = 3;
 
 /// The binaries to measure.
@@ -33,7 +33,7 @@ pub(super) enum System {
 }
 
 /// Cumulative counters at one instant.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct ResourceCounters {
     /// CPU time of each server.
     pub(super) servers_cpu_seconds: Vec<f64>,
@@ -41,6 +41,12 @@ pub(super) struct ResourceCounters {
     pub(super) generator_cpu_seconds: f64,
     /// Log syncs, summed over all nodes.
     pub(super) log_syncs: f64,
+    /// The time that these syncs took. Zero for etcd.
+    pub(super) sync_seconds: f64,
+    /// Requests to peers on the control channel, summed over all nodes. Zero for etcd.
+    pub(super) round_trips: f64,
+    /// The time that these requests took. Zero for etcd.
+    pub(super) round_trip_seconds: f64,
     /// Log entries, summed over all nodes.
     pub(super) log_entries: f64,
     /// Time spent applying entries, summed over all nodes. Zero for etcd.
@@ -51,11 +57,26 @@ pub(super) struct ResourceCounters {
 
 impl System {
     /// Starts a cluster and waits until it serves.
-    pub(super) async fn start(kind: SystemKind, control: AccessControl, binaries: &Binaries) -> Result<Self> {
+    pub(super) async fn start(
+        kind: SystemKind,
+        control: AccessControl,
+        shape: ClusterShape,
+        binaries: &Binaries,
+    ) -> Result<Self> {
+        ensure!(
+            shape == ClusterShape::default()
+                || (kind, control) == (SystemKind::Holdfast, AccessControl::Open),
+            "only an open cluster of Holdfast can run as {shape:?}"
+        );
         Ok(match kind {
-            SystemKind::Holdfast => {
-                Self::Holdfast(Box::new(HoldfastCluster::start(&binaries.holdfast, control).await?))
-            }
+            SystemKind::Holdfast => Self::Holdfast(Box::new(match control {
+                AccessControl::Open => {
+                    Box::pin(HoldfastCluster::start_open(&binaries.holdfast, shape)).await?
+                }
+                AccessControl::Enforced => {
+                    Box::pin(HoldfastCluster::start_enforced(&binaries.holdfast)).await?
+                }
+            })),
             SystemKind::Etcd => {
                 let binary = binaries.etcd.as_deref().context("no etcd binary")?;
                 let cluster = EtcdCluster::start(binary, control).await?;
@@ -107,13 +128,14 @@ impl System {
         })
     }
 
-    /// Clients with a connection each.
+    /// Clients with a connection each. They are placed relative to the leader, so that both systems get the same number
+    /// on it, whichever node leads.
     pub(super) async fn clients(&self, number: usize, target: TargetNodes) -> Result<Vec<BenchClient>> {
-        let leader = self.leader().await?;
+        let (leader, nodes) = (self.leader().await?, self.data_dirs().len());
         (0..number)
             .map(|client| match target {
                 TargetNodes::Leader => self.client(leader),
-                TargetNodes::All => self.client(client % NODES),
+                TargetNodes::All => self.client((leader + 1 + client) % nodes),
             })
             .collect()
     }
@@ -154,39 +176,55 @@ impl System {
         }
     }
 
+    /// Stops a node (SIGSTOP). Its connections stay open.
+    pub(super) fn pause(&mut self, index: usize) -> Result<()> {
+        match self {
+            Self::Holdfast(holdfast) => holdfast.cluster.node_mut(index).pause(),
+            Self::Etcd(cluster) => cluster.pause(index),
+        }
+    }
+
+    /// Resumes a stopped node (SIGCONT).
+    pub(super) fn resume(&mut self, index: usize) -> Result<()> {
+        match self {
+            Self::Holdfast(holdfast) => holdfast.cluster.node_mut(index).resume(),
+            Self::Etcd(cluster) => cluster.resume(index),
+        }
+    }
+
     /// Reads the current counters.
     pub(super) async fn counters(&self) -> Result<ResourceCounters> {
-        let (log_syncs, log_entries, apply_seconds, hash_seconds) = match self {
+        let mut counters = ResourceCounters::default();
+        match self {
             Self::Holdfast(holdfast) => {
-                let (mut syncs, mut entries, mut applying, mut hashing) = (0.0, 0.0, 0.0, 0.0);
                 // No pooling: the node may close an idle connection just as it is reused.
                 let http = holdfast_tests::harness::http_builder().pool_max_idle_per_host(0).build()?;
                 for node in holdfast.cluster.nodes() {
                     let metrics = Metrics::scrape(&http, &node.ops_url()).await?;
                     let value = |name| metrics.value(name, &[]).with_context(|| format!("no metric {name}"));
-                    syncs += value("holdfast_raft_log_fsyncs")?;
-                    entries += value("holdfast_raft_last_log_index")?;
-                    applying += value("holdfast_state_apply_seconds")?;
-                    hashing += value("holdfast_state_hash_seconds")?;
+                    counters.log_syncs += value("holdfast_raft_log_fsyncs")?;
+                    counters.sync_seconds += value("holdfast_raft_log_fsync_duration_seconds_sum")?;
+                    counters.round_trips += value("holdfast_raft_peer_round_trips")?;
+                    counters.round_trip_seconds += value("holdfast_raft_peer_round_trip_seconds")?;
+                    counters.log_entries += value("holdfast_raft_last_log_index")?;
+                    counters.apply_seconds += value("holdfast_state_apply_seconds")?;
+                    counters.hash_seconds += value("holdfast_state_hash_seconds")?;
                 }
-                (syncs, entries, applying, hashing)
             }
-            Self::Etcd(cluster) => (
-                cluster.metric("etcd_disk_wal_fsync_duration_seconds_count").await?,
-                cluster.metric("etcd_server_proposals_applied_total").await?,
-                0.0,
-                0.0,
-            ),
-        };
-        let servers = self.pids().into_iter().map(process::cpu_seconds);
-        Ok(ResourceCounters {
-            servers_cpu_seconds: servers.collect::<Result<_>>()?,
-            generator_cpu_seconds: process::cpu_seconds(std::process::id())?,
-            log_syncs,
-            log_entries,
-            apply_seconds,
-            hash_seconds,
-        })
+            Self::Etcd(cluster) => {
+                let names =
+                    ["etcd_disk_wal_fsync_duration_seconds_count", "etcd_server_proposals_applied_total"];
+                [counters.log_syncs, counters.log_entries] = cluster.metrics(names).await?;
+            }
+        }
+        counters.servers_cpu_seconds = self.servers_cpu_seconds()?;
+        counters.generator_cpu_seconds = process::cpu_seconds(std::process::id())?;
+        Ok(counters)
+    }
+
+    /// The CPU time of each server.
+    pub(super) fn servers_cpu_seconds(&self) -> Result<Vec<f64>> {
+        self.pids().into_iter().map(process::cpu_seconds).collect()
     }
 
     /// The memory of the largest node, in megabytes.

@@ -1,6 +1,7 @@
 //! A cluster of real nodes, formed as an administrator would: one node bootstraps it, and each other node joins as a
 //! learner and is promoted when it has caught up.
 
+mod distant;
 mod secure;
 
 use std::time::Duration;

@@ -15,15 +15,13 @@ use crate::options::BenchOptions;
 use crate::scenario::lock_cycle::SESSION_SECONDS;
 use crate::system::System;
 
-const CLIENTS: [usize; 3] = [2, 16, 100];
-
 /// The time of the last release.
 type LastRelease = Arc<Mutex<Option<Instant>>>;
 
 /// Measures hand-offs with each number of clients.
 pub(super) async fn measure(system: &System, options: &BenchOptions) -> Result<Vec<Measurement>> {
     let mut runs = Vec::new();
-    for (number, target) in options.loads(&CLIENTS) {
+    for (number, target) in options.loads(&options.contenders) {
         let mut clients = system.clients(number, target).await?;
         for client in &mut clients {
             client.open_session(SESSION_SECONDS).await?;
@@ -34,7 +32,7 @@ pub(super) async fn measure(system: &System, options: &BenchOptions) -> Result<V
             tokio::try_join!(run_contenders(clients, window, &lock), sample_counters(system, window))?;
         let case = target.name_case(&format!("one lock, {number} clients"));
         let mut run = measurement(case, system, window, stats, &samples);
-        run.figures.push((Figure::Fairness, fairness));
+        run.figures.extend([(Figure::Fairness, fairness), (Figure::DiskMb, system.disk_mb()?)]);
         runs.push(run);
     }
     Ok(runs)

@@ -10,7 +10,7 @@ use crate::holdfast_client::HoldfastClient;
 use crate::options::{BenchOptions, TargetNodes};
 use crate::scenario::lock_cycle::SESSION_SECONDS;
 use crate::scenario::requests::{RequestMix, Requests};
-use crate::scenario::{KEYS, key, load, value};
+use crate::scenario::{KEYS, key, load};
 use crate::system::{NODES, System};
 
 /// The clients of the measured tenant.
@@ -51,7 +51,7 @@ pub(super) async fn measure(system: &System, options: &BenchOptions) -> Result<V
     for (case, flooding) in [("one tenant alone", Vec::new()), ("one tenant beside a flood", flooding)] {
         let clients = system.clients(QUIET_CLIENTS, TargetNodes::All).await?;
         let window = Window::after(options.warmup(), options.measured());
-        let work = Requests { mix: RequestMix::Both, value: Bytes::copy_from_slice(value().as_bytes()) };
+        let work = Requests::new(RequestMix::Both, KEYS);
         let measured =
             async { tokio::try_join!(drive(clients, window, work), sample_counters(system, window)) };
         // The waits for the lock never end by themselves.

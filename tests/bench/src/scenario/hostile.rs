@@ -4,7 +4,6 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use bytes::Bytes;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
@@ -13,7 +12,7 @@ use crate::closed_loop::{Window, drive, measurement, sample_counters};
 use crate::figures::{Figure, Measurement};
 use crate::options::{BenchOptions, TargetNodes};
 use crate::scenario::requests::{RequestMix, Requests};
-use crate::scenario::{KEYS, load, value};
+use crate::scenario::{KEYS, load};
 use crate::system::System;
 
 /// The number of writing clients.
@@ -58,7 +57,7 @@ pub(super) async fn measure(system: &System, options: &BenchOptions) -> Result<V
 async fn writes(system: &System, options: &BenchOptions, case: &str) -> Result<Measurement> {
     let clients = system.clients(WRITERS, TargetNodes::Leader).await?;
     let window = Window::after(options.warmup(), options.measured());
-    let work = Requests { mix: RequestMix::Put, value: Bytes::copy_from_slice(value().as_bytes()) };
+    let work = Requests::new(RequestMix::Put, KEYS);
     let (stats, samples) = tokio::try_join!(drive(clients, window, work), sample_counters(system, window))?;
     Ok(measurement(case.to_owned(), system, window, stats, &samples))
 }

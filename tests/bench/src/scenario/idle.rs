@@ -4,24 +4,30 @@ use std::time::Duration;
 
 use anyhow::Result;
 
-use crate::closed_loop::{Window, sample_counters};
+use crate::closed_loop::Window;
 use crate::figures::{Figure, Measurement};
+use crate::options::BenchOptions;
 use crate::system::System;
 
 const SETTLE: Duration = Duration::from_secs(5);
-const MEASURED: Duration = Duration::from_secs(60);
+/// The kernel counts CPU time in steps of 10 ms, which is too coarse for a shorter measurement.
+const MEASURED_MIN: Duration = Duration::from_secs(20);
 
-/// Measures for one minute.
-pub(super) async fn measure(system: &System) -> Result<Vec<Measurement>> {
-    let window = Window::after(SETTLE, MEASURED);
-    let samples = sample_counters(system, window).await?;
-    let percent = |cpu_seconds: f64| 100.0 * cpu_seconds / window.seconds();
+/// Measures without scraping metrics, which would be a noticeable part of the load.
+pub(super) async fn measure(system: &System, options: &BenchOptions) -> Result<Vec<Measurement>> {
+    let window = Window::after(SETTLE, options.measured().max(MEASURED_MIN));
+    tokio::time::sleep_until(window.begin).await;
+    let before = system.servers_cpu_seconds()?;
+    tokio::time::sleep_until(window.end).await;
+    let after = system.servers_cpu_seconds()?;
+    let percents =
+        || after.iter().zip(&before).map(|(after, before)| 100.0 * (after - before) / window.seconds());
     Ok(vec![Measurement {
         case: "idle".to_owned(),
         system: system.kind(),
         figures: vec![
-            (Figure::ServersCpuPercent, percent(samples.after.servers_since(&samples.before))),
-            (Figure::NodeCpuPercent, percent(samples.after.busiest_since(&samples.before))),
+            (Figure::ServersCpuPercent, percents().sum()),
+            (Figure::NodeCpuPercent, percents().fold(0.0, f64::max)),
             (Figure::MemoryMb, system.memory_mb()?),
         ],
         succeeded: 1,

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use bytes::Bytes;
 use holdfast_tests::harness::{Cluster, Metrics, NodeOptions};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -14,7 +13,7 @@ use crate::closed_loop::{Operation as _, RequestStats, Window, drive, measuremen
 use crate::figures::{Figure, Measurement, count};
 use crate::options::{BenchOptions, TargetNodes};
 use crate::scenario::requests::{RequestMix, Requests};
-use crate::scenario::{load, value};
+use crate::scenario::{self, load};
 use crate::system::System;
 
 /// The number of preloaded keys, enough for a snapshot transfer of more than a second.
@@ -38,7 +37,8 @@ pub(super) async fn measure(system: &mut System, options: &BenchOptions) -> Resu
     let clients = system.clients(WRITERS, TargetNodes::Leader).await?;
     let window = Window::after(options.warmup(), options.measured());
     let (stats, samples) = tokio::try_join!(drive(clients, window, puts()), sample_counters(system, window))?;
-    let quiet = measurement(format!("put, {WRITERS} clients"), system, window, stats, &samples);
+    let quiet =
+        measurement(format!("put, {WRITERS} clients before a node joins"), system, window, stats, &samples);
 
     let clients = system.clients(WRITERS, TargetNodes::Leader).await?;
     let joined = CancellationToken::new();
@@ -74,7 +74,7 @@ fn cluster_of(system: &mut System) -> Result<&mut Cluster> {
 }
 
 fn puts() -> Requests {
-    Requests { mix: RequestMix::Put, value: Bytes::copy_from_slice(value().as_bytes()) }
+    Requests::new(RequestMix::Put, scenario::KEYS)
 }
 
 /// Writes until the leader has purged the beginning of its log.

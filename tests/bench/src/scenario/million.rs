@@ -1,4 +1,4 @@
-//! Memory usage, disk usage and restart time of a cluster with a million keys.
+//! Memory usage, disk usage, restart time, reads and writes of a cluster with a million keys.
 
 use std::time::Duration;
 
@@ -7,10 +7,13 @@ use tokio::time::Instant;
 
 use crate::figures::{Figure, Measurement, count};
 use crate::options::BenchOptions;
+use crate::scenario::requests::{RequestMix, Requests, measure_loaded};
 use crate::scenario::{VALUE_BYTES, key, load};
 use crate::system::{NODES, System};
 
 const WRITERS: usize = 8;
+/// The clients that read and write after the restart.
+const CLIENTS: usize = 64;
 /// The pause before memory usage is read.
 const PAUSE: Duration = Duration::from_secs(5);
 /// The pause between two read attempts after the restart.
@@ -18,7 +21,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(10);
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
 const RESTART_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Writes the keys, kills all nodes and starts them.
+/// Writes the keys, kills all nodes and starts them, and then reads and writes among all keys.
 pub(super) async fn measure(system: &mut System, options: &BenchOptions) -> Result<Vec<Measurement>> {
     let began = Instant::now();
     load(system, options.keys, WRITERS).await?;
@@ -36,8 +39,8 @@ pub(super) async fn measure(system: &mut System, options: &BenchOptions) -> Resu
     let restart = began.elapsed();
     system.wait_serving().await?;
     tokio::time::sleep(PAUSE).await;
-    Ok(vec![Measurement {
-        case: format!("{} keys", options.keys),
+    let mut runs = vec![Measurement {
+        case: "load and restart".to_owned(),
         system: system.kind(),
         figures: vec![
             (Figure::PerSecond, count(options.keys) / loading.as_secs_f64()),
@@ -49,7 +52,12 @@ pub(super) async fn measure(system: &mut System, options: &BenchOptions) -> Resu
         succeeded: options.keys,
         failed: 0,
         first_failure: None,
-    }])
+    }];
+    for mix in [RequestMix::Get, RequestMix::Put] {
+        runs.extend(measure_loaded(system, options, &Requests::new(mix, options.keys), &[CLIENTS]).await?);
+    }
+    runs.iter_mut().for_each(|run| run.case = format!("{}, {} keys", run.case, options.keys));
+    Ok(runs)
 }
 
 /// Waits until some node serves a linearizable read.

@@ -20,7 +20,9 @@ use clap::ValueEnum;
 
 use crate::figures::Measurement;
 use crate::options::{AccessControl, BenchOptions, SystemKind};
+use crate::scenario::failover::LeaderFault;
 use crate::scenario::requests::RequestMix;
+use crate::scenario::watchers::WriteRate;
 use crate::system::System;
 
 /// The length of every value.
@@ -43,13 +45,17 @@ pub(super) enum Scenario {
     LockCycle,
     /// All clients contend for one lock
     Contended,
-    /// One writer and a thousand watchers
+    /// A thousand watchers, and one writer that is as fast as they can follow
     Watch,
+    /// A thousand watchers, and 50 writes per second
+    WatchLag,
     /// Ten thousand sessions that only send keepalives
     Sessions,
     /// Time from killing the leader to the first write
     Failover,
-    /// A million keys: memory, disk and restart
+    /// Time from stopping the leader with SIGSTOP to the first write
+    SilentLeader,
+    /// A million keys: memory, disk, restart, reads and writes
     Million,
     /// An idle cluster
     Idle,
@@ -67,17 +73,28 @@ impl Scenario {
     /// Returns whether the scenario ignores `--repeats`, because it repeats itself or takes too long.
     pub(super) fn is_measured_once(self) -> bool {
         match self {
-            Self::Failover | Self::Million | Self::Idle | Self::Overload | Self::Join => true,
+            Self::Sessions
+            | Self::Failover
+            | Self::SilentLeader
+            | Self::Million
+            | Self::Idle
+            | Self::Overload
+            | Self::Join => true,
             Self::Put
             | Self::Get
             | Self::Mixed
             | Self::LockCycle
             | Self::Contended
             | Self::Watch
-            | Self::Sessions
+            | Self::WatchLag
             | Self::Hostile
             | Self::Flood => false,
         }
+    }
+
+    /// Returns whether the scenario ignores `--target`, because it tests what the leader withstands.
+    pub(super) fn uses_only_the_leader(self) -> bool {
+        matches!(self, Self::Hostile | Self::Overload | Self::Join)
     }
 
     /// Returns whether the scenario applies to a system. The malformed requests and overload errors are specific to the REST
@@ -105,11 +122,13 @@ impl Scenario {
             Self::Mixed => requests::measure(system, options, RequestMix::Both).await,
             Self::LockCycle => lock_cycle::measure(system, options).await,
             Self::Contended => contended::measure(system, options).await,
-            Self::Watch => watchers::measure(system, options).await,
+            Self::Watch => watchers::measure(system, options, WriteRate::Adaptive).await,
+            Self::WatchLag => watchers::measure(system, options, WriteRate::Fixed).await,
             Self::Sessions => sessions::measure(system, options).await,
-            Self::Failover => failover::measure(system, options).await,
+            Self::Failover => failover::measure(system, options, LeaderFault::Killed).await,
+            Self::SilentLeader => failover::measure(system, options, LeaderFault::Silent).await,
             Self::Million => million::measure(system, options).await,
-            Self::Idle => idle::measure(system).await,
+            Self::Idle => idle::measure(system, options).await,
             Self::Hostile => hostile::measure(system, options).await,
             Self::Flood => flood::measure(system, options).await,
             Self::Overload => overload::measure(system, options).await,

@@ -43,6 +43,7 @@ const LARGE_PERIOD: Duration = Duration::from_secs(8);
 const PAUSE: Duration = Duration::from_secs(1);
 
 const SESSIONS: usize = 1_000;
+const TTL_SECONDS: u32 = 10;
 /// Connections that the sessions share. On each of them, one session holds a lock.
 const CONNECTIONS: usize = 200;
 /// Keepalives continue for this long after the last measurement.
@@ -86,7 +87,7 @@ pub(super) async fn measure(system: &System, options: &BenchOptions) -> Result<V
     let changes = metric(system, "holdfast_raft_leader_changes").await? - changes;
     overloaded.figures.extend([
         (Figure::Refused, count(overload.refused)),
-        (Figure::MemoryMb, memory),
+        (Figure::PeakMemoryMb, memory),
         (Figure::LeaderChanges, changes),
     ]);
     Ok(vec![before, overloaded, after, renewed(system, renewals, alive)])
@@ -94,7 +95,7 @@ pub(super) async fn measure(system: &System, options: &BenchOptions) -> Result<V
 
 async fn writes(system: &System, window: Window, case: &str) -> Result<Measurement> {
     let clients = system.clients(WRITERS, TargetNodes::Leader).await?;
-    let work = Requests { mix: RequestMix::Put, value: Bytes::copy_from_slice(value().as_bytes()) };
+    let work = Requests::new(RequestMix::Put, KEYS);
     let (stats, samples) = tokio::try_join!(drive(clients, window, work), sample_counters(system, window))?;
     Ok(measurement(case.to_owned(), system, window, stats, &samples))
 }
@@ -174,7 +175,7 @@ async fn open_groups(leader: SocketAddr) -> Result<Vec<SessionGroup>> {
     for number in 0..CONNECTIONS {
         let client = BenchClient::Holdfast(HoldfastClient::new(Access::default().to(leader))?);
         opening.spawn(async move {
-            let mut group = open(client, SESSIONS / CONNECTIONS).await?;
+            let mut group = open(client, SESSIONS / CONNECTIONS, TTL_SECONDS).await?;
             group.client.lock(&format!("held-{number}")).await?;
             anyhow::Ok(group)
         });

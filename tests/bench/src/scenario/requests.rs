@@ -31,15 +31,23 @@ impl RequestMix {
 
 #[derive(Clone)]
 pub(super) struct Requests {
-    pub(super) mix: RequestMix,
-    pub(super) value: Bytes,
+    mix: RequestMix,
+    keys: usize,
+    value: Bytes,
+}
+
+impl Requests {
+    /// Returns requests that choose at random among the first `keys` keys.
+    pub(super) fn new(mix: RequestMix, keys: usize) -> Self {
+        Self { mix, keys, value: Bytes::copy_from_slice(value().as_bytes()) }
+    }
 }
 
 impl Operation for Requests {
     async fn once(&mut self, client: &mut BenchClient, _number: usize) -> Result<()> {
         let (chosen, writes) = {
             let mut random = rand::rng();
-            (random.random_range(0..KEYS), random.random())
+            (random.random_range(0..self.keys), random.random())
         };
         let writes = match self.mix {
             RequestMix::Put => true,
@@ -62,14 +70,23 @@ pub(super) async fn measure(
     mix: RequestMix,
 ) -> Result<Vec<Measurement>> {
     load(system, KEYS, 4).await?;
+    measure_loaded(system, options, &Requests::new(mix, KEYS), &options.clients).await
+}
+
+/// Like [`measure`], for keys that exist already.
+pub(super) async fn measure_loaded(
+    system: &System,
+    options: &BenchOptions,
+    work: &Requests,
+    clients: &[usize],
+) -> Result<Vec<Measurement>> {
     let mut runs = Vec::new();
-    for (number, target) in options.loads(&options.clients) {
+    for (number, target) in options.loads(clients) {
         let clients = system.clients(number, target).await?;
         let window = Window::after(options.warmup(), options.measured());
-        let work = Requests { mix, value: Bytes::copy_from_slice(value().as_bytes()) };
         let (stats, samples) =
-            tokio::try_join!(drive(clients, window, work), sample_counters(system, window))?;
-        let case = target.name_case(&format!("{}, {number} clients", mix.name()));
+            tokio::try_join!(drive(clients, window, work.clone()), sample_counters(system, window))?;
+        let case = target.name_case(&format!("{}, {number} clients", work.mix.name()));
         runs.push(measurement(case, system, window, stats, &samples));
     }
     Ok(runs)

@@ -1,4 +1,4 @@
-//! The cost of ten thousand sessions that only send keepalives.
+//! The cost of many sessions that only send keepalives.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -13,14 +13,15 @@ use crate::figures::{Figure, Measurement};
 use crate::options::BenchOptions;
 use crate::system::System;
 
-const SESSIONS: usize = 10_000;
 /// Connections that the sessions share, as if 64 programs held them.
 const CONNECTIONS: usize = 64;
-const TTL_SECONDS: u32 = 10;
-/// The interval between keepalives of one session.
-const RENEWAL_PERIOD: Duration = Duration::from_secs(3);
-/// A shorter measurement would miss sessions that expire.
+/// At the default TTL, a shorter measurement would miss sessions that expire.
 const MEASURED_MIN: Duration = Duration::from_secs(20);
+
+/// Returns the interval between keepalives of one session.
+fn renewal_period(ttl_seconds: u32) -> Duration {
+    Duration::from_millis(300) * ttl_seconds
+}
 
 /// Opens the sessions, renews them and measures.
 pub(super) async fn measure(system: &System, options: &BenchOptions) -> Result<Vec<Measurement>> {
@@ -29,16 +30,16 @@ pub(super) async fn measure(system: &System, options: &BenchOptions) -> Result<V
     let clients = system.clients(CONNECTIONS, target).await?;
     let mut opening = JoinSet::new();
     for (number, client) in clients.into_iter().enumerate() {
-        opening.spawn(open(client, (SESSIONS + number) / CONNECTIONS));
+        opening.spawn(open(client, (options.sessions + number) / CONNECTIONS, options.session_ttl));
     }
     let mut groups = Vec::new();
     while let Some(opened) = opening.join_next().await {
         groups.push(opened??);
     }
-    let window = Window::after(RENEWAL_PERIOD, options.measured().max(MEASURED_MIN));
+    let window = Window::after(renewal_period(options.session_ttl), options.measured().max(MEASURED_MIN));
     let (stats, samples) = tokio::try_join!(renew_all(groups, window), sample_counters(system, window))?;
-    let mut run =
-        measurement(target.name_case(&format!("{SESSIONS} sessions")), system, window, stats, &samples);
+    let case = target.name_case(&format!("{} sessions", options.sessions));
+    let mut run = measurement(case, system, window, stats, &samples);
     let (before, after) = (&samples.before, &samples.after);
     let percent = |cpu_seconds: f64| 100.0 * cpu_seconds / window.seconds();
     run.figures.extend([
@@ -46,6 +47,7 @@ pub(super) async fn measure(system: &System, options: &BenchOptions) -> Result<V
         (Figure::NodeCpuPercent, percent(after.busiest_since(before))),
         (Figure::GeneratorCpuPercent, percent(after.generator_cpu_seconds - before.generator_cpu_seconds)),
         (Figure::LogEntriesPerSecond, (after.log_entries - before.log_entries) / window.seconds()),
+        (Figure::DiskMb, system.disk_mb()?),
     ]);
     Ok(vec![run])
 }
@@ -54,16 +56,18 @@ pub(super) async fn measure(system: &System, options: &BenchOptions) -> Result<V
 pub(super) struct SessionGroup {
     pub(super) client: BenchClient,
     sessions: VecDeque<(Instant, String)>,
+    period: Duration,
 }
 
 /// Opens sessions, and meanwhile renews those that are due: on a slow host the first could expire before the last is open.
-pub(super) async fn open(client: BenchClient, number: usize) -> Result<SessionGroup> {
-    let mut group = SessionGroup { client, sessions: VecDeque::with_capacity(number) };
+pub(super) async fn open(client: BenchClient, number: usize, ttl_seconds: u32) -> Result<SessionGroup> {
+    let period = renewal_period(ttl_seconds);
+    let mut group = SessionGroup { client, sessions: VecDeque::with_capacity(number), period };
     while group.sessions.len() < number {
         let began = Instant::now();
-        let session = group.client.open_session(TTL_SECONDS).await?;
+        let session = group.client.open_session(ttl_seconds).await?;
         group.sessions.push_back((began, session));
-        while group.sessions.front().is_some_and(|(renewed, _)| RENEWAL_PERIOD <= renewed.elapsed()) {
+        while group.sessions.front().is_some_and(|(renewed, _)| period <= renewed.elapsed()) {
             group.renew_next().await?;
         }
     }
@@ -95,8 +99,8 @@ async fn renew_all(groups: Vec<SessionGroup>, window: Window) -> Result<RequestS
 /// Renews the sessions of one connection in turn, spread evenly over the renewal period.
 pub(super) async fn renew(mut group: SessionGroup, window: Window) -> RequestStats {
     let mut stats = RequestStats::default();
-    let share = u32::try_from(group.sessions.len())
-        .map_or(RENEWAL_PERIOD, |sessions| RENEWAL_PERIOD / sessions.max(1));
+    let share =
+        u32::try_from(group.sessions.len()).map_or(group.period, |sessions| group.period / sessions.max(1));
     let mut ticks = tokio::time::interval(share);
     loop {
         ticks.tick().await;

@@ -1,8 +1,6 @@
-//! Event throughput and lag with one writer and a thousand watchers.
-//!
-//! In the first part, the writer stays a few writes ahead of the watchers, so they limit its rate. In the second part, it
-//! writes at a fixed rate, which shows the lag of a lightly loaded system.
+//! Event throughput and lag with one writer and many watchers.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -17,11 +15,10 @@ use tokio_util::sync::CancellationToken;
 use crate::client::{BenchClient, BenchWatch};
 use crate::closed_loop::{RequestStats, Window, measurement, sample_counters};
 use crate::figures::{Figure, Latencies, Measurement, count};
-use crate::options::BenchOptions;
+use crate::options::{BenchOptions, TargetNodes};
 use crate::scenario::{VALUE_BYTES, value};
-use crate::system::{NODES, System};
+use crate::system::System;
 
-const WATCHERS: usize = 1_000;
 /// Connections that are opened at the same time.
 const OPENING: usize = 50;
 /// The number of writes by which the writer may be ahead of the watchers.
@@ -35,8 +32,10 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The rate control of the writer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum WriteRate {
+pub(super) enum WriteRate {
+    /// The writer stays a few writes ahead of the watchers, so they limit its rate.
     Adaptive,
+    /// A low rate, which shows the lag of a lightly loaded system.
     Fixed,
 }
 
@@ -44,38 +43,50 @@ enum WriteRate {
 #[derive(Debug)]
 struct DeliveryCounter {
     origin: Instant,
+    watchers: usize,
     events: AtomicUsize,
-    /// Notified after every [`WATCHERS`] events.
+    /// Notified after as many events as there are watchers.
     round: Notify,
 }
 
-/// Measures both parts.
-pub(super) async fn measure(system: &System, options: &BenchOptions) -> Result<Vec<Measurement>> {
+/// Measures with each target.
+pub(super) async fn measure(
+    system: &System,
+    options: &BenchOptions,
+    rate: WriteRate,
+) -> Result<Vec<Measurement>> {
     let mut runs = Vec::new();
-    for rate in [WriteRate::Adaptive, WriteRate::Fixed] {
-        runs.push(part(system, options, rate).await?);
+    for target in &options.target {
+        runs.push(measure_target(system, options, rate, *target).await?);
     }
     Ok(runs)
 }
 
-async fn part(system: &System, options: &BenchOptions, rate: WriteRate) -> Result<Measurement> {
+async fn measure_target(
+    system: &System,
+    options: &BenchOptions,
+    rate: WriteRate,
+    target: TargetNodes,
+) -> Result<Measurement> {
+    let watchers = options.watchers;
     let delivered = Arc::new(DeliveryCounter {
         origin: Instant::now(),
+        watchers,
         events: AtomicUsize::new(0),
         round: Notify::new(),
     });
-    let watches = open(system).await?;
+    let writer = system.clients(1, target).await?.remove(0);
+    let watches = open(system.clients(watchers, target).await?).await?;
     let window = Window::after(options.warmup(), options.measured());
     let stop = CancellationToken::new();
     let mut followers = JoinSet::new();
     for watch in watches {
         followers.spawn(follow(watch, window, Arc::clone(&delivered), stop.clone()));
     }
-    let writer = system.client(system.leader().await?)?;
     let (written, samples) =
         tokio::try_join!(write(writer, window, rate, &delivered), sample_counters(system, window))?;
     let (stats, puts) = written;
-    wait_delivered(&delivered, puts * WATCHERS).await?;
+    wait_delivered(&delivered, puts * watchers).await?;
     stop.cancel();
     let mut lags = Latencies::default();
     while let Some(follower) = followers.join_next().await {
@@ -85,22 +96,23 @@ async fn part(system: &System, options: &BenchOptions, rate: WriteRate) -> Resul
         WriteRate::Adaptive => "as fast as they follow",
         WriteRate::Fixed => "50 writes/s",
     };
-    let mut run = measurement(format!("{WATCHERS} watchers, {name}"), system, window, stats, &samples);
+    let case = target.name_case(&format!("{watchers} watchers, {name}"));
+    let mut run = measurement(case, system, window, stats, &samples);
     let events = count(lags.len()) / window.seconds();
     let [median, p99] = lags.quantiles_ms([0.5, 0.99]);
     run.figures.splice(
         0..0,
         [(Figure::EventsPerSecond, events), (Figure::LagMedianMs, median), (Figure::LagP99Ms, p99)],
     );
+    run.figures.push((Figure::DiskMb, system.disk_mb()?));
     Ok(run)
 }
 
-/// Opens all watches, on the nodes in turn.
-async fn open(system: &System) -> Result<Vec<BenchWatch>> {
-    let mut watches = Vec::with_capacity(WATCHERS);
+/// Opens a watch on each client.
+async fn open(clients: Vec<BenchClient>) -> Result<Vec<BenchWatch>> {
+    let mut watches = Vec::with_capacity(clients.len());
     let mut opening = JoinSet::new();
-    for number in 0..WATCHERS {
-        let client = system.client(number % NODES)?;
+    for client in clients {
         opening.spawn(async { client.watch(PREFIX).await });
         if OPENING <= opening.len()
             && let Some(opened) = opening.join_next().await
@@ -132,13 +144,15 @@ async fn follow(
         {
             lags.record(now.saturating_duration_since(delivered.origin + Duration::from_micros(micros)));
         }
-        if (delivered.events.fetch_add(1, Ordering::Relaxed) + 1).is_multiple_of(WATCHERS) {
+        if (delivered.events.fetch_add(1, Ordering::Relaxed) + 1).is_multiple_of(delivered.watchers) {
             delivered.round.notify_one();
         }
     };
+    // One future for all events: a new one would join and leave a list that all watchers share.
+    let mut stopped = pin!(stop.cancelled());
     loop {
         tokio::select! {
-            () = stop.cancelled() => return Ok(lags),
+            () = &mut stopped => return Ok(lags),
             received = watch.next(&mut each) => received?,
         }
     }
@@ -159,7 +173,8 @@ async fn write(
             WriteRate::Fixed => drop(ticks.tick().await),
             WriteRate::Adaptive => {
                 let round = delivered.round.notified();
-                if puts * WATCHERS >= delivered.events.load(Ordering::Relaxed) + UNDELIVERED_MAX * WATCHERS {
+                let watchers = delivered.watchers;
+                if puts * watchers >= delivered.events.load(Ordering::Relaxed) + UNDELIVERED_MAX * watchers {
                     // A lost watcher is detected later, by `wait_delivered`.
                     let _ = tokio::time::timeout(DRAIN_TIMEOUT, round).await;
                 }

@@ -1,0 +1,87 @@
+//! A cluster whose nodes reach each other only through relays that delay every byte.
+//!
+//! The relays use threads, because Tokio's timers round up to a millisecond, which can double a short delay.
+
+use std::io::{self, Read as _, Write as _};
+use std::net::{Ipv4Addr, Shutdown, SocketAddr};
+use std::sync::mpsc;
+use std::time::{Duration, Instant};
+
+use anyhow::Result;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::task::JoinSet;
+
+use crate::harness::binary::Binary;
+use crate::harness::cluster::Cluster;
+use crate::harness::node::{Node, NodeOptions};
+use crate::harness::scratch::Scratch;
+
+/// The host that the nodes advertise and the relays listen on. All of 127.0.0.0/8 is loopback.
+const RELAY_HOST: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 2);
+
+impl Cluster {
+    /// Like [`Self::start_binary`], with `delay` in each direction between any two nodes. Clients and gossip are not
+    /// delayed. The relays accept connections until the returned tasks are dropped.
+    pub async fn start_distant(
+        binary: &Binary,
+        count: usize,
+        options: &NodeOptions,
+        delay: Duration,
+    ) -> Result<(Self, JoinSet<()>)> {
+        let mut options = options.clone();
+        options.args.extend(["--advertise-host".to_owned(), RELAY_HOST.to_string()]);
+        let (mut cluster, mut relays) = (Self::empty(Scratch::durable()?).await?, JoinSet::new());
+        for index in 0..count {
+            let mut node = Node::new(binary, cluster.scratch.path(), &format!("n{index}"), options.clone())?;
+            node.gossip_at(RELAY_HOST.into());
+            cluster.nodes.push(node);
+            cluster.first_start(index).await?;
+            let addresses = cluster.nodes[index].addresses();
+            for target in [addresses.peer, addresses.api] {
+                let listener = TcpListener::bind((RELAY_HOST, target.port())).await?;
+                relays.spawn(async move {
+                    while let Ok((near, _)) = listener.accept().await {
+                        // If the target is down, the caller sees its connection close.
+                        let _ = relay(near, target, delay).await;
+                    }
+                });
+            }
+        }
+        Ok((cluster.formed().await?, relays))
+    }
+}
+
+async fn relay(near: TcpStream, target: SocketAddr, delay: Duration) -> io::Result<()> {
+    let far = TcpStream::connect(target).await?;
+    let (near, far) = (near.into_std()?, far.into_std()?);
+    for stream in [&near, &far] {
+        stream.set_nonblocking(false)?;
+        stream.set_nodelay(true)?;
+    }
+    copy_delayed(near.try_clone()?, far.try_clone()?, delay);
+    copy_delayed(far, near, delay);
+    Ok(())
+}
+
+/// Copies one direction of a connection in the background, until either side closes it.
+fn copy_delayed(mut from: std::net::TcpStream, mut to: std::net::TcpStream, delay: Duration) {
+    let (sender, receiver) = mpsc::channel::<(Instant, Vec<u8>)>();
+    std::thread::spawn(move || {
+        let mut buffer = vec![0; 64 << 10];
+        while let Ok(length @ 1..) = from.read(&mut buffer) {
+            if sender.send((Instant::now() + delay, buffer[..length].to_vec())).is_err() {
+                break;
+            }
+        }
+    });
+    std::thread::spawn(move || {
+        for (due, bytes) in receiver {
+            std::thread::sleep(due.saturating_duration_since(Instant::now()));
+            if to.write_all(&bytes).is_err() {
+                break;
+            }
+        }
+        // This fails only if the connection is closed already.
+        let _ = to.shutdown(Shutdown::Write);
+    });
+}
