@@ -12,13 +12,13 @@ use holdfast_api::{header, path};
 use holdfast_node::service::{Admission, Limit, Permit, Priority, SMALL_BYTES_MAX, ServiceError};
 use http::Method;
 
-use crate::App;
 use crate::authentication::{Identified, closing, is_public};
 use crate::connection::{ClientConnection, OVERFLOW_TIMEOUT};
 use crate::connections::OverflowConnection;
 use crate::error::ApiError;
 use crate::request::{Admitted, BATCH_BODY_BYTES_MAX, TXN_BODY_BYTES_MAX};
 use crate::respond::node_header;
+use crate::{App, browser};
 
 fn priority(method: &Method, route: &str) -> Priority {
     match *method {
@@ -75,7 +75,7 @@ pub(super) async fn admit(
         let error = shared.err().unwrap_or_else(|| admission.reject(Limit::Connections));
         return closing(ApiError::from(error).into_response());
     }
-    let response = handle(admission, identified, request, priority, is_excess, next).await.into_response();
+    let response = handle(app, identified, request, priority, is_excess, next).await.into_response();
     if is_excess { closing(response) } else { response }
 }
 
@@ -97,14 +97,14 @@ fn share_connection(
 }
 
 async fn handle(
-    admission: &Arc<Admission>,
+    app: &App,
     Identified { caller, account }: Identified,
     mut request: Request,
     priority: Priority,
     is_excess: bool,
     next: Next,
 ) -> Result<Response, ApiError> {
-    let body_bytes = body_bytes(&request, priority);
+    let (admission, body_bytes) = (app.service.admission(), body_bytes(&request, priority));
     let permit = Arc::new(admission.admit_for(account.as_ref(), priority, body_bytes.unwrap_or(0)).await?);
     let only_reads = request.method().is_safe();
     let admitted = Admitted::new(&request, caller, Arc::clone(&permit));
@@ -115,7 +115,7 @@ async fn handle(
     if is_excess {
         request = request.map(|sent| body::within(sent, OVERFLOW_TIMEOUT));
     }
-    let response = next.run(request).await;
+    let response = browser::guard(app.service.config().hosts, request, next).await;
     if permit.is_body_rejected() {
         // The handler could not read the body, so it did nothing.
         return Err(admission.reject(Limit::Bodies).into());

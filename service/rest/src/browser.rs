@@ -8,7 +8,7 @@
 
 use std::net::IpAddr;
 
-use axum::extract::{Request, State};
+use axum::extract::Request;
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use holdfast_api::ErrorCode;
@@ -21,8 +21,8 @@ use crate::error::ApiError;
 /// The policy of every response that does not set its own: an opaque origin, no scripts, no forms and no subresources.
 const SANDBOX: &str = "sandbox; default-src 'none'";
 
-/// Middleware that applies all three defences.
-pub(super) async fn guard(State(hosts): State<Hosts>, request: Request, next: Next) -> Response {
+/// Handles a request with all three defences.
+pub(super) async fn guard(hosts: Hosts, request: Request, next: Next) -> Response {
     let headers = request.headers();
     let is_foreign = |host: &HeaderValue| !host.to_str().is_ok_and(is_local);
     let forbidden = |detail: &str| ApiError::new(ErrorCode::Forbidden, detail).into_response();

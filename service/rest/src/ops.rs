@@ -91,11 +91,12 @@ fn serve_on_this_thread(
 }
 
 fn router(state: OpsState) -> Router {
+    let hosts = state.hosts;
     Router::new()
         .route("/livez", get(livez))
         .route("/readyz", get(readyz))
         .route("/metrics", get(metrics))
-        .layer(axum::middleware::from_fn_with_state(state.hosts, browser::guard))
+        .layer(axum::middleware::from_fn(move |request, next| browser::guard(hosts, request, next)))
         .with_state(state)
 }
 

@@ -19,10 +19,10 @@ use crate::connection::ClientConnection;
 use crate::error::{self, ApiError};
 use crate::explain::Explaining;
 use crate::respond::node_header;
+use crate::unread_body::UnreadBody;
 use crate::{
-    App, access, authentication, backup, browser, claims, cluster, config, console, elections, history,
-    lock_sets, locks, namespaces, openapi, pages, prefix, request, schemas, sessions, txn, unread_body,
-    watch,
+    App, access, authentication, backup, claims, cluster, config, console, elections, history, lock_sets,
+    locks, namespaces, openapi, pages, prefix, request, schemas, sessions, txn, watch,
 };
 
 /// The header values that name this node and its cluster, built once.
@@ -119,9 +119,7 @@ pub(crate) fn router(app: Arc<App>) -> Explaining {
     let routes = routes
         .merge(app.console.as_ref().map(console::Console::router).unwrap_or_default())
         .fallback(no_route)
-        .layer(axum::middleware::from_fn_with_state(app.service.config().hosts, browser::guard))
         .layer(axum::middleware::from_fn_with_state(Arc::clone(&app), around))
-        .layer(axum::middleware::from_fn(unread_body::discard_or_close))
         .with_state(app);
     Explaining::new(routes)
 }
@@ -146,8 +144,10 @@ fn request_id(request: &Request) -> String {
     }
 }
 
-/// Middleware that gives a request its id, span and metrics, and its response the common headers.
+/// Middleware that gives a request its id, span and metrics, and its response the common headers. The other steps of every
+/// request are functions that it calls, because each layer of a router costs several allocations per request.
 async fn around(State(app): State<Arc<App>>, mut request: Request, next: Next) -> Response {
+    let unread = UnreadBody::track(&mut request);
     let began = std::time::Instant::now();
     let id = request_id(&request);
     let id_header = HeaderValue::from_str(&id).expect("a request id is visible ASCII");
@@ -199,6 +199,7 @@ async fn around(State(app): State<Arc<App>>, mut request: Request, next: Next) -
     let status = response.status().as_u16();
     span.in_scope(|| tracing::debug!(status, elapsed_ms = began.elapsed().as_millis(), "request completed"));
     app.service.metrics().request_ended(RequestLabels::new(method.as_str(), route, status), began.elapsed());
+    unread.discard_or_close(&mut response).await;
     response
 }
 

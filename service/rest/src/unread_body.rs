@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use axum::body::{Body, HttpBody};
 use axum::extract::Request;
-use axum::middleware::Next;
 use axum::response::Response;
 use bytes::Bytes;
 use http::{HeaderValue, header};
@@ -22,22 +21,32 @@ const DISCARD_BYTES_MAX: usize = 64 << 10;
 /// How long the response is held back for that.
 const DISCARD_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// Middleware that discards the unread part of a request body, or else announces the end of the connection.
-pub(super) async fn discard_or_close(request: Request, next: Next) -> Response {
-    if request.body().is_end_stream() {
-        return next.run(request).await;
+/// Receives the part of a request body that its handler did not read.
+pub(super) struct UnreadBody {
+    /// `None` for a request without a body.
+    returned: Option<oneshot::Receiver<Body>>,
+    /// Reading would then send `100 Continue`, and ask for a body that is not wanted.
+    expects_continue: bool,
+}
+
+impl UnreadBody {
+    pub(super) fn track(request: &mut Request) -> Self {
+        let returned = (!request.body().is_end_stream()).then(|| {
+            let ((owner, returned), body) = (oneshot::channel(), std::mem::take(request.body_mut()));
+            *request.body_mut() = Body::new(BorrowedBody { body, owner: Some(owner) });
+            returned
+        });
+        Self { returned, expects_continue: request.headers().contains_key(header::EXPECT) }
     }
-    // Reading would send `100 Continue`, and ask for a body that is not wanted.
-    let expects_continue = request.headers().contains_key(header::EXPECT);
-    let (owner, mut returned) = oneshot::channel();
-    let mut response =
-        next.run(request.map(|body| Body::new(BorrowedBody { body, owner: Some(owner) }))).await;
-    if let Ok(rest) = returned.try_recv()
-        && (expects_continue || !discard(rest).await)
-    {
-        response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+
+    /// Discards the unread part, or else announces the end of the connection.
+    pub(super) async fn discard_or_close(self, response: &mut Response) {
+        if let Some(Ok(rest)) = self.returned.map(|mut returned| returned.try_recv())
+            && (self.expects_continue || !Box::pin(discard(rest)).await)
+        {
+            response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+        }
     }
-    response
 }
 
 /// Reads a short body, and returns whether it reached the end.
