@@ -52,12 +52,18 @@ const KEY_RULE: &str =
 macro_rules! name_type {
     ($(#[$doc:meta])* $name:ident, $kind:literal, $validate:ident) => {
         $(#[$doc])*
-        #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-        #[serde(try_from = "String", into = "String")]
+        #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Deserialize)]
+        #[serde(try_from = "String")]
         pub struct $name(String);
 
         name_type!(@new $name, $kind, $validate);
         name_type!(@text $name);
+
+        impl Serialize for $name {
+            fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+                serializer.serialize_str(&self.0)
+            }
+        }
 
         impl TryFrom<String> for $name {
             type Error = InvalidName;

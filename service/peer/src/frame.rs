@@ -309,7 +309,10 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
                 return Ok(frame);
             }
             let room = total.map_or(0, |total| total.saturating_sub(self.buffer.len()));
-            self.buffer.reserve(room.max(READ_BUFFER_BYTES));
+            // Earlier frames may still share the buffer, so reserving can allocate a new one.
+            if self.buffer.capacity() - self.buffer.len() < room.max(READ_BUFFER_BYTES / 8) {
+                self.buffer.reserve(room.max(READ_BUFFER_BYTES));
+            }
             if self.stream.read_buf(&mut self.buffer).await? == 0 {
                 return Err(if self.buffer.is_empty() { FrameError::Closed } else { FrameError::Truncated });
             }
