@@ -144,7 +144,9 @@ impl Leases {
                     Some(Notice::Applied { events, entries, revision }) => {
                         log_grants(&events);
                         self.on_events(&events, revision);
-                        waits.on_events(&events);
+                        if waits.on_events(&events) {
+                            handle.announce_commit();
+                        }
                         activity.on_applied(&entries, &events);
                         feed.push(events, revision);
                     }

@@ -5,7 +5,7 @@
 //!
 //! The leader also counts the waiting requests of all nodes. Each counts for a limited time, because its node may fail.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -24,8 +24,8 @@ const RENEW_TIMEOUT: Duration = Duration::from_secs(3);
 /// The waiting requests of one node. Cheap to clone.
 #[derive(Clone, Default)]
 pub(crate) struct Waits {
-    waiters: Arc<Mutex<HashMap<ClaimRef, Vec<Arc<Notify>>>>>,
-    counted: Arc<Mutex<HashMap<ClaimRef, Vec<CountedRequest>>>>,
+    waiters: Arc<Mutex<BTreeMap<ClaimRef, Vec<Arc<Notify>>>>>,
+    counted: Arc<Mutex<BTreeMap<ClaimRef, Vec<CountedRequest>>>>,
 }
 
 /// A waiting request, on the leader.
@@ -44,7 +44,7 @@ pub(crate) struct Waiter {
 }
 
 /// Removes some of the values of a claim, and the claim with its last one.
-fn remove<T>(map: &Mutex<HashMap<ClaimRef, Vec<T>>>, claim: &ClaimRef, is_it: impl Fn(&T) -> bool) {
+fn remove<T>(map: &Mutex<BTreeMap<ClaimRef, Vec<T>>>, claim: &ClaimRef, is_it: impl Fn(&T) -> bool) {
     let mut map = lock(map);
     if let Some(values) = map.get_mut(claim) {
         values.retain(|value| !is_it(value));
@@ -97,17 +97,26 @@ impl Waits {
         lock(&self.counted).values().map(Vec::len).sum()
     }
 
-    /// Wakes the waiters whose claims were granted or ended.
-    pub(crate) fn on_events(&self, events: &[Event]) {
+    /// Returns whether this node, as the leader, counts a request for another claim of the same lock.
+    pub(crate) fn has_rival(&self, claim: &ClaimRef) -> bool {
+        let counted = lock(&self.counted);
+        let neighbors = [counted.range(..claim).next_back(), counted.range(claim..).next()];
+        neighbors.into_iter().flatten().any(|(other, _)| other.lock == claim.lock && other != claim)
+    }
+
+    /// Wakes the waiters whose claims were granted or ended. Returns whether a counted request waited for one of them.
+    pub(crate) fn on_events(&self, events: &[Event]) -> bool {
+        let mut is_awaited = false;
         for event in events {
             if let Change::ClaimGranted { claim, .. }
             | Change::SetGranted { claim, .. }
             | Change::ClaimEnded { claim, .. } = &event.change
             {
                 lock(&self.waiters).get(claim).into_iter().flatten().for_each(|notify| notify.notify_one());
-                remove(&self.counted, claim, |_| true);
+                is_awaited |= lock(&self.counted).remove(claim).is_some();
             }
         }
+        is_awaited
     }
 
     /// Wakes all waiters, because the whole state was replaced.

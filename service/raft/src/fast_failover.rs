@@ -1,8 +1,8 @@
-//! Fast failover: starts an election as soon as the leader's process has exited.
+//! Fast failover: starts an election without waiting for the lease, when the leader has exited or is silent.
 //!
 //! A follower neither campaigns nor votes while its leader's lease lasts, so that a badly connected node cannot disrupt
 //! a healthy cluster. When the leader's process exits, its kernel closes its connections and refuses new ones. A
-//! follower that observes both does not wait for the lease.
+//! follower that observes both does not wait for the lease, nor does one that finds the leader [silent](crate::leader_contact).
 //!
 //! ```text
 //!   connection closed ─▶ dial: refused? ─▶ suspend the lease ─▶ jitter ─▶ pre-vote ─▶ election
@@ -13,7 +13,7 @@
 //! follower that loses the leader changes nothing. Safety does not depend on the lease: a quorum confirms every
 //! linearizable read.
 //!
-//! A living leader's port can be closed for a moment too, by a proxy or a firewall. openraft then ignores the lease for the
+//! A living leader can stall too, or a proxy can close its port for a moment. openraft then ignores the lease for the
 //! rest of the term, so [`SuspendedLease`] enforces it from the leader's next heartbeat on.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -26,7 +26,7 @@ use openraft::raft::TransferLeaderRequest;
 use crate::handle::Handle;
 use crate::types::{Vote, VoteRequest, VoteResponse};
 
-/// The maximum random delay before campaigning. Followers notice the exit simultaneously, and would split the vote.
+/// The maximum random delay before campaigning. Followers notice the failure simultaneously, and would split the vote.
 const ELECTION_JITTER_MS_MAX: u64 = 40;
 
 /// The leadership whose lease is disabled in openraft, and the time of its last heartbeat since then.
@@ -60,8 +60,8 @@ impl Handle {
         (is_valid && !request.leadership_transfer).then(|| VoteResponse::new(vote, None, false))
     }
 
-    /// Campaigns because the process of the leader `gone` has exited. Does nothing if another node leads.
-    pub(super) async fn start_fast_failover(&self, gone: NodeId) {
+    /// Campaigns because the leader `gone` seems to have failed. Does nothing if another node leads.
+    pub(super) async fn start_fast_failover(&self, gone: NodeId, reason: &str) {
         let led_by = |handle: &Self| {
             let metrics = handle.raft.metrics();
             let metrics = metrics.borrow_watched();
@@ -74,7 +74,7 @@ impl Handle {
         if self.raft.handle_transfer_leader(forget_lease).await.is_err() {
             return;
         }
-        tracing::info!(leader = %gone, "leader's process has ended; starting fast failover");
+        tracing::info!(leader = %gone, "{reason}; starting fast failover");
         tokio::time::sleep(Duration::from_millis(rand::random_range(0..=ELECTION_JITTER_MS_MAX))).await;
         if led_by(self) == Some(vote) && self.may_lead() {
             // Fails only during shutdown.

@@ -22,6 +22,7 @@ use crate::consistency::ConsistencyCheck;
 use crate::counters::{IncomingBytes, RaftCounters};
 use crate::disk::DiskState;
 use crate::fast_failover::SuspendedLease;
+use crate::leader_contact::LeaderContact;
 use crate::level::{LevelUnsupported, Levels, level_of};
 use crate::log_store::LogStore;
 use crate::proposer::{ProposalPriority, Proposer};
@@ -193,8 +194,9 @@ pub(super) struct Inner {
     pub(super) quorum_lost: watch::Sender<bool>,
     /// Whether this node was removed from its cluster; maintained by `removal`.
     pub(super) removed: watch::Sender<bool>,
-    /// The time of the last append or heartbeat from a leader.
-    last_leader_contact: Mutex<Option<Instant>>,
+    pub(super) leader_contact: LeaderContact,
+    /// The commit index that followers must learn at once; maintained by `commit_notice`.
+    pub(super) urgent_commit: watch::Sender<Option<u64>>,
     pub(super) counters: Arc<RaftCounters>,
     consistency: ConsistencyCheck,
     pub(super) levels: Arc<Levels>,
@@ -215,6 +217,8 @@ pub(super) struct HandleParts {
     pub(super) policy: watch::Receiver<Arc<Policy>>,
     pub(super) read_index: ReadIndexBatcher<ConfirmedReadIndex>,
     pub(super) quorum_lost: watch::Sender<bool>,
+    pub(super) leader_contact: LeaderContact,
+    pub(super) urgent_commit: watch::Sender<Option<u64>>,
 }
 
 /// The replicated clock when a leadership began to serve. The leader adds its own monotonic time to it.
@@ -242,6 +246,8 @@ impl Handle {
             policy,
             read_index,
             quorum_lost,
+            leader_contact,
+            urgent_commit,
         } = parts;
         let (in_flight, reserve) = (Semaphore::new(IN_FLIGHT_MAX), Semaphore::new(IN_FLIGHT_RESERVE));
         Self {
@@ -264,7 +270,8 @@ impl Handle {
                 read_index,
                 quorum_lost,
                 removed: watch::Sender::default(),
-                last_leader_contact: Mutex::default(),
+                leader_contact,
+                urgent_commit,
                 counters,
                 consistency,
                 levels,
@@ -280,18 +287,6 @@ impl Handle {
     /// Subscribes to [`Handle::status`].
     pub fn watch_status(&self) -> watch::Receiver<Arc<Status>> {
         self.inner.status.clone()
-    }
-
-    /// Records an append or heartbeat from a leader.
-    pub(super) fn record_leader_contact(&self) {
-        *self.inner.last_leader_contact.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
-    }
-
-    /// Returns the time since the last contact from a leader. [`Status::leader`] does not show this: openraft reports a
-    /// dead leader until it learns of another.
-    pub fn leader_silence(&self) -> Option<Duration> {
-        let heard = *self.inner.last_leader_contact.lock().unwrap_or_else(PoisonError::into_inner);
-        heard.map(|at| at.elapsed())
     }
 
     /// Returns the progress of the snapshot that this node is receiving or installing.
@@ -413,6 +408,11 @@ impl Handle {
             Err(_) if proposed.cancel() => Err(ProposeError::NoQuorum),
             Err(_) => Err(ProposeError::Unknown { reason: "timed out waiting for a quorum".to_owned() }),
         }
+    }
+
+    /// Waits at most `timeout` until another proposal is queued. One that is made right after that joins the same group.
+    pub async fn wait_for_next_proposal(&self, timeout: Duration) {
+        let _ = tokio::time::timeout(timeout, self.inner.proposer.queued.notified()).await;
     }
 
     /// Waits until a quorum has confirmed this node's leadership in a round that began after this call, and until the

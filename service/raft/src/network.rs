@@ -7,21 +7,25 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use futures_util::future::BoxFuture;
+use futures_util::stream::{BoxStream, Stream, StreamExt as _};
 use holdfast_core::{Member, NodeId};
 use holdfast_peer::{CallChannel, CallError, NoResponse, NotSent, Peer, PeerPool, TransferError};
 use holdfast_storage::record::RecordKind;
 use openraft::AnyError;
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
-use openraft::network::{RPCOption, RPCTypes, RaftNetworkFactory, RaftNetworkV2};
+use openraft::network::{RPCOption, RPCTypes, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential};
+use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::catch_up_tracker::CatchUpTracker;
 use crate::codec::{self, Encoded, Malformed, PayloadReader};
+use crate::commit_notice::{Holding, coalesce};
 use crate::snapshot::{OutgoingSnapshot, SnapshotFiles};
 use crate::types::{
-    AppendEntriesRequest, AppendEntriesResponse, LogId, SnapshotResponse, TransferLeaderRequest,
-    TransferLeaderResponse, TypeConfig, Vote, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendEntriesResponse, LogId, SnapshotResponse, StreamAppendResult,
+    TransferLeaderRequest, TransferLeaderResponse, TypeConfig, Vote, VoteRequest, VoteResponse,
 };
 
 /// Entries, or a heartbeat when there are none.
@@ -44,12 +48,18 @@ pub(crate) struct ConnectionFactory {
     pool: PeerPool,
     node: NodeId,
     catch_up_tracker: Arc<CatchUpTracker>,
+    urgent_commit: watch::Receiver<Option<u64>>,
 }
 
 impl ConnectionFactory {
     /// Creates the factory of one node.
-    pub(super) fn new(pool: PeerPool, node: NodeId, catch_up_tracker: Arc<CatchUpTracker>) -> Self {
-        Self { pool, node, catch_up_tracker }
+    pub(super) fn new(
+        pool: PeerPool,
+        node: NodeId,
+        catch_up_tracker: Arc<CatchUpTracker>,
+        urgent_commit: watch::Receiver<Option<u64>>,
+    ) -> Self {
+        Self { pool, node, catch_up_tracker, urgent_commit }
     }
 
     fn connection(&self, target: NodeId, member: &Member, appends: CallChannel) -> RaftConnection {
@@ -62,6 +72,7 @@ impl ConnectionFactory {
             peer,
             appends,
             catch_up_tracker,
+            urgent_commit: self.urgent_commit.clone(),
             has_offered_snapshot: false,
         }
     }
@@ -89,6 +100,7 @@ pub(crate) struct RaftConnection {
     /// The channel for append requests. Heartbeats use another one than entries.
     appends: CallChannel,
     catch_up_tracker: Arc<CatchUpTracker>,
+    urgent_commit: watch::Receiver<Option<u64>>,
     /// Whether a snapshot was offered on it.
     has_offered_snapshot: bool,
 }
@@ -140,6 +152,8 @@ fn join(chunks: &[Bytes]) -> Bytes {
     frame.freeze()
 }
 
+type AppendResults<'s> = BoxStream<'s, Result<StreamAppendResult, RPCError<TypeConfig>>>;
+
 impl RaftNetworkV2<TypeConfig> for RaftConnection {
     type SnapshotData = SnapshotFiles;
 
@@ -167,6 +181,21 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
             );
         }
         Ok(response)
+    }
+
+    fn stream_append<'s, S>(
+        &'s mut self,
+        requests: S,
+        option: RPCOption,
+    ) -> BoxFuture<'s, Result<AppendResults<'s>, RPCError<TypeConfig>>>
+    where
+        S: Stream<Item = AppendEntriesRequest> + Send + Unpin + 'static,
+    {
+        if self.appends == CallChannel::Control {
+            return stream_append_sequential(self, requests, option);
+        }
+        let requests = coalesce(requests, self.urgent_commit.clone(), Holding::DEFAULT).boxed();
+        stream_append_sequential(self, requests, option)
     }
 
     async fn vote(

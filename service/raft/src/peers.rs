@@ -76,7 +76,7 @@ impl RaftPeers {
         Ok(match kind {
             KIND_APPEND => {
                 let request = codec::decode_append(payload)?;
-                self.handle.record_leader_contact();
+                self.handle.record_leader_contact(request.vote);
                 // Empty appends also arrive on the append channel, where a response promises that all earlier entries
                 // are durable.
                 if channel == CallChannel::Control && request.entries.is_empty() {
@@ -249,7 +249,7 @@ impl PeerService for RaftPeers {
         }
         let Some(leader) = status.membership.members.get(&from) else { return };
         if self.pool.is_refused_by(from, &leader.peer).await {
-            self.handle.start_fast_failover(from).await;
+            self.handle.start_fast_failover(from, "leader's process has ended").await;
         }
     }
 

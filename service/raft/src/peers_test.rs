@@ -83,7 +83,7 @@ async fn a_leader_presumed_dead_regains_its_lease_with_its_next_heartbeat() {
     drop(handle.watch_status().wait_for(|now| now.leader == Some(leader)).await.unwrap());
     // Twice: the leader may really die later in the same term.
     for _ in 0..2 {
-        handle.start_fast_failover(leader).await;
+        handle.start_fast_failover(leader, "test").await;
         send_append(&peers, CallChannel::Append, heartbeat(3, None)).await.unwrap();
         assert!(grants_pre_vote().await, "a buffered append does not show that the leader lives");
         send_append(&peers, CallChannel::Control, heartbeat(3, None)).await.unwrap();

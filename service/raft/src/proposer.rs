@@ -19,7 +19,7 @@ use futures_util::StreamExt;
 use holdfast_core::domain::Applied;
 use openraft::errors::{ClientWriteError, Fatal};
 use openraft::raft::WriteResult;
-use tokio::sync::oneshot;
+use tokio::sync::{Notify, oneshot};
 
 use crate::types::{ApplyResponse, ProposalBytes, TypeConfig};
 use crate::{HoldfastRaft, ProposeError};
@@ -40,6 +40,8 @@ const IDLE_YIELDS_MAX: usize = 3;
 #[derive(Debug, Default)]
 pub(super) struct Proposer {
     queue: Mutex<ProposalQueue>,
+    /// Notified when a proposal is queued.
+    pub(super) queued: Notify,
 }
 
 /// The priority of a proposal in the queue.
@@ -112,9 +114,11 @@ impl Proposer {
         let bytes = proposal.len();
         lane.push_back(QueuedProposal { ticket, proposal, response: sender });
         queue.bytes += bytes;
-        if queue.may_begin(queue.groups) {
-            queue.groups += 1;
-            drop(queue);
+        let begins_group = queue.may_begin(queue.groups);
+        queue.groups += usize::from(begins_group);
+        drop(queue);
+        self.queued.notify_waiters();
+        if begins_group {
             tokio::spawn(write_groups(Arc::clone(self), raft.clone()));
         }
         PendingProposal { proposer: self, ticket, response }

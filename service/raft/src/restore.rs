@@ -18,7 +18,6 @@ use holdfast_core::{Member, Revision};
 use holdfast_storage::data_dir::DataDir;
 use holdfast_storage::state_db::StateDb;
 
-use crate::row_cache::RowCache;
 use crate::start::StartError;
 use crate::state_machine::{applied_row, load_machine, put_applied_row};
 use crate::tables::{self, LiveReader};
@@ -47,8 +46,7 @@ pub fn stored_policy(state: &StateDb) -> io::Result<Arc<Policy>> {
 pub fn begin_lineage(state: &StateDb, lineage: &Lineage) -> io::Result<()> {
     let (mut machine, mut more) = (load_machine(state)?, true);
     while more {
-        let row_cache = RowCache::default();
-        let reader = LiveReader::new(state, &row_cache);
+        let reader = LiveReader::new(state);
         let mut batch = machine.batch(&reader);
         more = batch.restore(lineage).map_err(io::Error::other)?;
         state.write(tables::rows(batch.finish()))?;

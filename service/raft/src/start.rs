@@ -26,6 +26,7 @@ use crate::consistency::ConsistencyCheck;
 use crate::counters::RaftCounters;
 use crate::handle::{Handle, HandleParts, confirm};
 use crate::hash_tracker::HashTracker;
+use crate::leader_contact::LeaderContact;
 use crate::level::{Levels, supported_level};
 use crate::log_store::LogStore;
 use crate::membership::log_id_text;
@@ -187,7 +188,8 @@ pub async fn start(
     let consensus = |error: &dyn std::fmt::Display| StartError::Consensus(error.to_string());
     let config = consensus_config(settings).validate().map_err(|error| consensus(&error))?;
     let voted = log.vote().map_err(|error| consensus(&error))?;
-    let network = ConnectionFactory::new(pool.clone(), node, catch_up_tracker);
+    let (urgent_commit, urgent_commit_watch) = watch::channel(None);
+    let network = ConnectionFactory::new(pool.clone(), node, catch_up_tracker, urgent_commit_watch);
     let starting = HoldfastRaft::new(node, Arc::new(config), network, log.clone(), state_machine);
     let raft = discard_notices_during(Box::pin(starting), &mut notice_receiver)
         .await
@@ -231,6 +233,8 @@ pub async fn start(
         policy: policy_watch,
         read_index,
         quorum_lost,
+        leader_contact: LeaderContact::new(settings),
+        urgent_commit,
     });
     Ok(StartedRaft { handle, notices: notice_receiver, snapshots, watcher, read_index_task })
 }
@@ -308,7 +312,7 @@ async fn watch_status(
     status: watch::Sender<Arc<Status>>,
     counters: Arc<RaftCounters>,
 ) {
-    let mut metrics = raft.metrics();
+    let (mut metrics, mut server_metrics) = (raft.metrics(), raft.server_metrics());
     loop {
         let published = LeadershipMetrics::of(&metrics.borrow_watched());
         let is_withdrawn = *withdrawn.borrow_and_update();
@@ -330,10 +334,10 @@ async fn watch_status(
         if stopped {
             return;
         }
-        let mut positions_moved = false;
+        let (mut positions_moved, mut is_changing) = (false, false);
         loop {
             tokio::select! {
-                changed = metrics.changed() => {
+                changed = metrics.changed(), if !positions_moved || is_changing => {
                     if changed.is_err() {
                         return;
                     }
@@ -342,6 +346,8 @@ async fn watch_status(
                         break;
                     }
                 }
+                // These change only with the leadership, the membership or a stop, a moment before the full metrics do.
+                _ = server_metrics.changed(), if positions_moved && !is_changing => is_changing = true,
                 // A leader serves once the first entry of its term is applied. Later entries need no immediate update.
                 changed = applied.changed(), if status.borrow().leading.is_none() => {
                     if changed.is_err() {

@@ -33,7 +33,6 @@ use crate::counters::RaftCounters;
 use crate::hash_tracker::{HASH_KEY, HashTracker, StoredHash};
 use crate::level::supported_level;
 use crate::log_store::LogStore;
-use crate::row_cache::RowCache;
 use crate::snapshot::{
     SnapshotBuilder, SnapshotFiles, SnapshotSource, meta_of, remove_obsolete_incoming, stored,
 };
@@ -69,7 +68,6 @@ pub(super) fn put_applied_row(state: &StateDb, contained: &SnapshotMeta) -> Resu
 pub(crate) struct StateMachine {
     state: StateHandle,
     machine: Machine,
-    row_cache: RowCache,
     last_applied: Option<LogId>,
     membership: StoredMembership,
     hash: StoredHash,
@@ -119,7 +117,6 @@ impl StateMachine {
             flushed: log.flushed(),
             state,
             machine,
-            row_cache: RowCache::default(),
             last_applied: None,
             membership: StoredMembership::default(),
             hash: StoredHash::default(),
@@ -178,7 +175,6 @@ impl StateMachine {
         self.publish_policy();
         self.hash_tracker.reset();
         self.state.replace(state);
-        self.row_cache = RowCache::default();
         self.read_applied()
     }
 
@@ -241,7 +237,6 @@ impl StateMachine {
         Self {
             state: self.state.clone(),
             machine: self.machine.clone(),
-            row_cache: std::mem::take(&mut self.row_cache),
             last_applied: self.last_applied,
             membership: self.membership.clone(),
             hash: self.hash,
@@ -267,7 +262,7 @@ impl StateMachine {
     ) -> io::Result<()> {
         let begun = Instant::now();
         let state = self.state.current();
-        let reader = LiveReader::new(&state, &self.row_cache);
+        let reader = LiveReader::new(&state);
         let mut time = self.machine.meta().time;
         let mut batch = self.machine.batch(&reader);
         let mut commands = Vec::with_capacity(entries.len());
@@ -321,7 +316,6 @@ impl StateMachine {
         state.write(written.chain(own))?;
         self.counters.applied(begun.elapsed(), hashed);
         self.hash_tracker.record(last, self.hash);
-        self.row_cache.record_writes(rows);
         self.publish();
         if let Some(permit) = permit.filter(|_| !events.is_empty()) {
             permit.send(Notice::Applied {
@@ -339,9 +333,8 @@ impl StateMachine {
 
 /// Loads the core's state machine, unless a newer build wrote the state.
 pub(super) fn load_machine(state: &StateDb) -> io::Result<Machine> {
-    let row_cache = RowCache::default();
-    let mut machine = Machine::load_up_to(&LiveReader::new(state, &row_cache), supported_level())
-        .map_err(io::Error::other)?;
+    let mut machine =
+        Machine::load_up_to(&LiveReader::new(state), supported_level()).map_err(io::Error::other)?;
     check_no_newer_table(state)?;
     machine.seed_bugs(core_bugs());
     Ok(machine)
@@ -393,7 +386,12 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             {
                 batch.push(DecodedEntry::new(next?)?);
             }
+            let is_full = batch.last().is_some_and(DecodedEntry::ends_batch);
             self.apply_batch(batch).await?;
+            if is_full {
+                // A long backlog must not keep the thread from heartbeats.
+                tokio::task::yield_now().await;
+            }
         }
         Ok(())
     }

@@ -1,14 +1,11 @@
 //! The core's tables over the state database: a row's key on disk is its table's number, then its key.
 
-use std::borrow::Cow;
 use std::cell::RefCell;
 use std::ops::{Bound, ControlFlow};
 
-use holdfast_core::domain::{Changes, Fault, Row, Table, Tables, carried_checksum};
+use holdfast_core::domain::{Changes, Fault, Row, Table, Tables};
 use holdfast_storage::state_db::{StateDb, StateView};
 use holdfast_storage::sticky_error::StorageError;
-
-use crate::row_cache::RowCache;
 
 /// The key prefix of the rows that belong to Raft rather than to the core. No table has this number.
 pub(super) const RAFT_ROWS: u8 = 0xf0;
@@ -29,28 +26,14 @@ impl<'a> StateReader<'a> {
 /// reads.
 pub(super) struct LiveReader<'a> {
     state: &'a StateDb,
-    row_cache: &'a RowCache,
     /// Reused between lookups to avoid allocations.
     key_buffer: RefCell<Vec<u8>>,
 }
 
 impl<'a> LiveReader<'a> {
-    /// The tables of a state. `row_cache` must have recorded every write to it.
-    pub(super) fn new(state: &'a StateDb, row_cache: &'a RowCache) -> Self {
-        Self { state, row_cache, key_buffer: RefCell::default() }
-    }
-
-    fn find<T>(
-        &self,
-        table: Table,
-        key: &[u8],
-        take: impl FnOnce(Cow<'_, [u8]>) -> T,
-    ) -> Result<Option<T>, Fault> {
-        let mut key_buffer = self.key_buffer.borrow_mut();
-        key_buffer.clear();
-        put_row_key(&mut key_buffer, table, key);
-        let found = self.row_cache.find(&key_buffer, |key| self.state.get(key), take);
-        found.map_err(|error| fault(table, &error))
+    /// The tables of a state.
+    pub(super) fn new(state: &'a StateDb) -> Self {
+        Self { state, key_buffer: RefCell::default() }
     }
 }
 
@@ -144,11 +127,10 @@ impl Tables for StateReader<'_> {
 
 impl Tables for LiveReader<'_> {
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, Fault> {
-        self.find(table, key, |value| value.into_owned())
-    }
-
-    fn checksum(&self, table: Table, key: &[u8]) -> Result<Option<u32>, Fault> {
-        self.find(table, key, |value| carried_checksum(&value))
+        let mut key_buffer = self.key_buffer.borrow_mut();
+        key_buffer.clear();
+        put_row_key(&mut key_buffer, table, key);
+        self.state.get(&key_buffer).map_err(|error| fault(table, &error))
     }
 
     fn range(

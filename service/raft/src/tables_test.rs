@@ -11,21 +11,19 @@ use holdfast_storage::snapshot_store::SnapshotStore;
 use holdfast_storage::state_db::StateDb;
 use tempfile::TempDir;
 
-use crate::row_cache::RowCache;
 use crate::tables::{LiveReader, rows};
 
 type Log = [(LeaderId, Proposal)];
 
 /// Applies a log to the database in batches of random lengths.
 fn apply_to_disk(state: &StateDb, seed: u64, first: usize, log: &Log) -> Vec<Applied> {
-    let row_cache = RowCache::default();
-    let mut machine = Machine::load(&LiveReader::new(state, &row_cache)).unwrap();
+    let mut machine = Machine::load(&LiveReader::new(state)).unwrap();
     let mut random = Random::new(seed ^ 0x5eed);
     let mut responses = Vec::new();
     let mut at = 0;
     while at < log.len() {
         let end = log.len().min(at + 1 + random.index(9));
-        let reader = LiveReader::new(state, &row_cache);
+        let reader = LiveReader::new(state);
         let mut batch = machine.batch(&reader);
         for (offset, (leader, proposal)) in log[at..end].iter().enumerate() {
             responses.push(batch.apply(*leader, proposal).unwrap());
@@ -33,9 +31,7 @@ fn apply_to_disk(state: &StateDb, seed: u64, first: usize, log: &Log) -> Vec<App
                 batch.note_membership(&members).unwrap();
             }
         }
-        let written: Vec<_> = rows(batch.finish()).collect();
-        state.write(written.clone()).unwrap();
-        row_cache.record_writes(written);
+        state.write(rows(batch.finish())).unwrap();
         at = end;
     }
     responses
@@ -109,8 +105,7 @@ fn ranges_of_the_database_equal_ranges_in_memory() {
     StateDb::create(&path).unwrap();
     let state = StateDb::open(&path).unwrap();
     let _ = apply_to_disk(&state, 7, 0, &log);
-    let row_cache = RowCache::default();
-    let disk = LiveReader::new(&state, &row_cache);
+    let disk = LiveReader::new(&state);
     let mut compared = 0;
     for table in Table::ALL {
         let keys: Vec<Vec<u8>> = memory

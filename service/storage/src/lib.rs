@@ -1,6 +1,6 @@
 //! A node's persistent storage: the data directory, the Raft log, the state and its snapshots.
 //!
-//! Only this crate uses RocksDB. It knows nothing of Raft or the state machine: rows are bytes, and callers define
+//! Only this crate uses RocksDB. It interprets neither entries nor rows: both are bytes, and callers define
 //! the record kinds and metadata. It guarantees:
 //!
 //! - A row reported as flushed survives a power cut; a failed flush is final ([`sticky_error`]), never retried.

@@ -4,6 +4,8 @@
 //! entries because there is one column family, and the Raft log replays the rest. An entry is applied only after it
 //! is durable in the log, so the state on disk is never ahead of the log on disk.
 
+mod row_cache;
+
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,6 +19,7 @@ use rocksdb::{
 
 use crate::durable;
 use crate::maintenance::{Compactions, MANIFEST_BYTES_MAX, MANIFEST_STEP_BYTES, Maintenance};
+use crate::state_db::row_cache::RowCache;
 use crate::sticky_error::{StickyError, StorageError};
 use crate::wal_check::{self, Database};
 
@@ -25,6 +28,8 @@ const MEMTABLE_BYTES: usize = 16 << 20;
 const BLOCK_CACHE_BYTES: usize = 64 << 20;
 /// About one false positive in a hundred look-ups of an absent key.
 const BLOOM_BITS_PER_KEY: f64 = 10.0;
+/// Most batches fit without growing.
+const BATCH_CAPACITY_BYTES: usize = 8 << 10;
 const OPEN_FILES_MAX: i32 = 512;
 const INFO_LOG_BYTES_MAX: usize = 1 << 20;
 
@@ -38,6 +43,9 @@ pub struct StateDb {
     dir: RetiredDir,
     sticky_error: StickyError,
     compactions: Mutex<Compactions>,
+    cache: RowCache,
+    /// Held during a write, which needs to know its sequence number beforehand.
+    writing: Mutex<()>,
 }
 
 impl StateDb {
@@ -73,8 +81,14 @@ impl StateDb {
     }
 
     fn of(db: DB, path: &Path) -> Self {
-        let compactions = Mutex::new(Compactions::Undecided);
-        Self { db, dir: RetiredDir::new(path), sticky_error: StickyError::default(), compactions }
+        Self {
+            db,
+            dir: RetiredDir::new(path),
+            sticky_error: StickyError::default(),
+            compactions: Mutex::new(Compactions::Undecided),
+            cache: RowCache::default(),
+            writing: Mutex::default(),
+        }
     }
 
     /// The directory.
@@ -93,7 +107,8 @@ impl StateDb {
     /// When the database fails or has failed; damage counts.
     pub fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
         self.sticky_error.check()?;
-        self.db.get(key).map_err(|error| self.fail("read the state", &error))
+        let found = self.cache.get(key, self.db.latest_sequence_number(), || self.db.get(key));
+        found.map_err(|error| self.fail("read the state", &error))
     }
 
     /// Up to `limit` pairs in order of their keys, from `start` to before `end`.
@@ -114,8 +129,11 @@ impl StateDb {
         V: AsRef<[u8]>,
     {
         self.sticky_error.check()?;
-        let mut batch = WriteBatch::default();
+        let mut batch = WriteBatch::with_capacity_bytes(BATCH_CAPACITY_BYTES);
+        let _writing = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        let sequence = self.db.latest_sequence_number() + 1;
         for (key, value) in rows {
+            self.cache.write(key.as_ref(), value.as_ref().map(V::as_ref), sequence);
             match value {
                 Some(value) => batch.put(key, value),
                 None => batch.delete(key),
@@ -201,7 +219,7 @@ impl StateDb {
 
     /// Returns the flush and compaction controls.
     pub fn maintenance(&self) -> Maintenance<'_> {
-        let Self { db, dir, sticky_error, compactions } = self;
+        let Self { db, dir, sticky_error, compactions, .. } = self;
         Maintenance { db, path: &dir.path, sticky_error, compactions, live: None }
     }
 
@@ -266,7 +284,8 @@ impl StateView<'_> {
     /// As [`StateDb::get`].
     pub fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
         self.state.sticky_error.check()?;
-        self.snapshot.get(key).map_err(|error| self.state.fail("read the state", &error))
+        let found = self.state.cache.get(key, self.snapshot.sequence_number(), || self.snapshot.get(key));
+        found.map_err(|error| self.state.fail("read the state", &error))
     }
 
     /// Estimates the number of pairs. Recently overwritten keys count more than once.

@@ -10,3 +10,4 @@ mod leader_transfer;
 mod load;
 mod process;
 mod readiness;
+mod silent_leader;

@@ -16,17 +16,16 @@ pub struct RaftArgs {
     #[arg(long = "raft-heartbeat-ms", env = "HOLDFAST_RAFT_HEARTBEAT_MS", value_name = "MS")]
     pub(crate) heartbeat_ms: Option<u64>,
     /// Lower bound of the randomized election timeout, in milliseconds; at least three
-    /// heartbeat intervals. When the leader goes silent, a follower waits for the leader lease
-    /// and then for the election timeout before it starts an election. Raise it if a healthy
-    /// cluster keeps changing its leader. With a heartbeat interval above 133 ms, the default is
-    /// four intervals [default: 400]
+    /// heartbeat intervals. Raise it if a healthy cluster keeps changing its leader. With a
+    /// heartbeat interval above 133 ms, the default is four intervals [default: 400]
     #[arg(long = "raft-election-ms-min", env = "HOLDFAST_RAFT_ELECTION_MS_MIN", value_name = "MS")]
     pub election_ms_min: Option<u64>,
     /// Upper bound of the election timeout, and the length of the leader lease, in
-    /// milliseconds; above --raft-election-ms-min and at most 60000. Replacing a silent leader
-    /// takes the lease plus the election timeout: 1.2 to 1.5 s with the defaults. Higher values
-    /// tolerate longer stalls but slow down failover. With a lower bound of 800 ms or more, the
-    /// default is twice that bound [default: 800]
+    /// milliseconds; above --raft-election-ms-min and at most 60000. A silent leader is replaced
+    /// after the mean of the two bounds, or, if its heartbeats have been irregular, after the
+    /// lease plus the election timeout. Higher values tolerate longer stalls but slow down
+    /// failover. With a lower bound of 800 ms or more, the default is twice that bound
+    /// [default: 800]
     #[arg(long = "raft-election-ms-max", env = "HOLDFAST_RAFT_ELECTION_MS_MAX", value_name = "MS")]
     pub election_ms_max: Option<u64>,
     /// Number of Raft log entries between snapshots. A lower value keeps the log smaller on

@@ -124,6 +124,7 @@ pub(super) struct LogPosition {
 impl LogPosition {
     fn of(leader: &Service) -> Self {
         let applied = leader.raft.applied();
+        leader.raft.announce_commit();
         Self { index: applied.index.unwrap_or(0), revision: applied.revision, now: leader.raft.log_time() }
     }
 }

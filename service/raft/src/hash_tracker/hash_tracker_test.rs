@@ -13,7 +13,6 @@ use super::{
     PERIODIC_HASHES_MAX, StoredHash, is_comparison_index, verify_rows,
 };
 use crate::codec;
-use crate::row_cache::RowCache;
 use crate::tables::{LiveReader, RAFT_ROWS, rows};
 
 fn open(dir: &TempDir, name: &str) -> StateDb {
@@ -26,11 +25,11 @@ fn open(dir: &TempDir, name: &str) -> StateDb {
 
 /// Applies a random history, and returns the state and its incremental hash.
 fn state_after_history(dir: &TempDir, seed: u64) -> (StateDb, StoredHash) {
-    let (state, row_cache) = (open(dir, "state"), RowCache::default());
-    let mut machine = Machine::load(&LiveReader::new(&state, &row_cache)).unwrap();
+    let state = open(dir, "state");
+    let mut machine = Machine::load(&LiveReader::new(&state)).unwrap();
     let mut stored = StoredHash::default();
     for (at, (leader, proposal)) in history(seed, 200).iter().enumerate() {
-        let reader = LiveReader::new(&state, &row_cache);
+        let reader = LiveReader::new(&state);
         let mut batch = machine.batch(&reader);
         let _ = batch.apply(*leader, proposal).unwrap();
         if let Some(members) = members(seed, at) {
@@ -39,10 +38,8 @@ fn state_after_history(dir: &TempDir, seed: u64) -> (StateDb, StoredHash) {
         let own = batch.hash();
         let changes = batch.finish();
         stored.follow(&reader, own, &changes).unwrap();
-        let written: Vec<_> = rows(changes).collect();
-        state.write(written.clone()).unwrap();
+        state.write(rows(changes)).unwrap();
         state.write([(HASH_KEY, Some(codec::encode(&HASH_KEY, &stored)))]).unwrap();
-        row_cache.record_writes(written);
     }
     (state, stored)
 }

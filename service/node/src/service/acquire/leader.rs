@@ -1,5 +1,7 @@
 //! The leader's part of an acquisition: it proposes the claim, and tracks the requests that wait for it on any node.
 
+use std::time::Duration;
+
 use holdfast_core::SessionId;
 use holdfast_core::access::Requester;
 use holdfast_core::domain::{ClaimRef, Command, Rejection, Success, WaitRef};
@@ -10,6 +12,9 @@ use crate::service::forward::{Lane, Operation};
 use crate::service::request::AccessRequest;
 use crate::service::route::Effect;
 use crate::service::{Acquired, Acquisition, Positions, Result, Revised, Service, ServiceError, Tokens};
+
+/// How long a claim of a lock that has waiters may wait to share its commit with another proposal.
+const QUEUED_CLAIM_DELAY_MAX: Duration = Duration::from_millis(2);
 
 /// A request that waits for a claim.
 #[derive(Clone, Serialize, Deserialize)]
@@ -86,6 +91,12 @@ impl Operation for Enqueue {
 
     async fn execute(&self, leader: &Service, requester: &Requester) -> Result<Revised<Acquired>> {
         let (own_ttl_ms, received_at_ms) = (self.acquisition.own_ttl_ms(), leader.leases.now_ms());
+        if let (Acquisition::Claim(acquire), Some(_)) = (&self.acquisition, self.request)
+            && leader.waits.has_rival(&acquire.claim)
+        {
+            // The claim will only be queued. In a group of its own, it would delay the holder's release by a whole commit.
+            leader.raft.wait_for_next_proposal(QUEUED_CLAIM_DELAY_MAX).await;
+        }
         let Revised { value, revision } =
             leader.propose(requester, self.acquisition.command(), None, self.effect()).await?;
         let mut value = leader.acquired(value)?;
