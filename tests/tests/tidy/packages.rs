@@ -33,6 +33,7 @@ const BANNED_DIRECTLY: &[(&str, &str)] =
 
 /// What each package of the workspace may depend on inside the workspace.
 const DIRECTION: &[(&str, &[&str])] = &[
+    ("base2histogram", &[]),
     ("holdfast-crds", &[]),
     ("holdfast-core", &[]),
     ("holdfast-api", &[]),
