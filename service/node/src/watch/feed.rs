@@ -3,15 +3,20 @@
 //!
 //! The cost of a push does not depend on the number of watchers: it appends to the ring and
 //! notifies one task. That task wakes the streams, once for all pushes since it last ran.
+//!
+//! Serving a thousand streams takes milliseconds, during which writes wait for the CPU. The task therefore pauses after such a
+//! wake-up for as long as it took. Writes get half of the time, and each stream sends several revisions at once.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
 
 use holdfast_core::Revision;
 use holdfast_core::domain::Event;
 use holdfast_runtime::seeded_bugs::{self, SeededBug};
 use tokio::sync::{Notify, Semaphore, watch};
+use tokio::time::Instant;
 
 use crate::lock;
 use crate::watch::commit::{CommittedRevision, commits};
@@ -28,6 +33,12 @@ const READ_BATCH_MAX: usize = 256;
 /// Maximum number of concurrent state reads for streams. Further streams wait, so that they do not
 /// slow down other requests.
 const READS_MAX: usize = 2;
+/// Fewer streams are woken without a pause.
+const PAUSE_STREAMS_MIN: usize = 64;
+/// A wake-up that took less time is not followed by a pause: timers are not that precise.
+const PAUSE_MIN: Duration = Duration::from_millis(2);
+/// The longest pause between two wake-ups.
+const PAUSE_MAX: Duration = Duration::from_millis(50);
 
 /// The capacity of a ring.
 #[derive(Debug, Clone, Copy)]
@@ -55,6 +66,7 @@ struct Inner {
     head: watch::Sender<Revision>,
     reads: Arc<Semaphore>,
     open: AtomicUsize,
+    ring_reads: AtomicUsize,
     counters: WatchCounters,
 }
 
@@ -112,6 +124,7 @@ impl Feed {
                 head: watch::Sender::new(at),
                 reads: Arc::new(Semaphore::new(READS_MAX)),
                 open: AtomicUsize::new(0),
+                ring_reads: AtomicUsize::new(0),
                 counters: WatchCounters::default(),
             }),
         }
@@ -138,7 +151,27 @@ impl Feed {
     pub async fn wake(self) {
         loop {
             self.inner.pushed.notified().await;
+            let began = Instant::now();
             self.publish_head();
+            if PAUSE_STREAMS_MIN <= self.open() {
+                self.wait_for_streams(began + PAUSE_MAX).await;
+                let spent = began.elapsed();
+                if PAUSE_MIN <= spent {
+                    tokio::time::sleep(spent.min(PAUSE_MAX)).await;
+                }
+            }
+        }
+    }
+
+    /// Waits until the streams have stopped reading the ring, or until a deadline.
+    async fn wait_for_streams(&self, deadline: Instant) {
+        let mut reads = None;
+        while Instant::now() < deadline {
+            let now = self.inner.ring_reads.load(Ordering::Relaxed);
+            if reads.replace(now) == Some(now) {
+                return;
+            }
+            tokio::task::yield_now().await;
         }
     }
 
@@ -176,6 +209,7 @@ impl Feed {
     /// Reads the revisions after `cursor`. `replaced` is the replacement count from before the
     /// stream's last read of the state.
     pub(super) fn after(&self, cursor: Revision, replaced: u64) -> RingRead {
+        self.inner.ring_reads.fetch_add(1, Ordering::Relaxed);
         self.ring().after(cursor, replaced)
     }
 
