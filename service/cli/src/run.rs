@@ -9,10 +9,12 @@ use crate::output;
 use crate::target::{ClientTarget, GlobalArgs};
 
 pub fn runtime() -> Result<Runtime, Fatal> {
-    let built = tokio::runtime::Builder::new_multi_thread().enable_all().build();
-    built.map_err(|error| {
-        Fatal::new(ExitReason::ConsensusStopped, format!("cannot start the runtime: {error}"))
-    })
+    tokio::runtime::Builder::new_multi_thread().enable_all().build().map_err(|error| no_runtime(&error))
+}
+
+/// Returns the error for a runtime that cannot be started.
+pub fn no_runtime(error: &std::io::Error) -> Fatal {
+    Fatal::new(ExitReason::ConsensusStopped, format!("cannot start the runtime: {error}"))
 }
 
 /// Converts the result of a command to an exit code. A command with several successful results returns its

@@ -11,6 +11,7 @@ use holdfast_core::deadlines::{Deadlines, Renewal};
 use holdfast_core::domain::{Change, ClaimRef, ClaimView, Command, Event, Expire, SessionState, WaitRef};
 use holdfast_core::{LeaderId, Revision, SessionId};
 use holdfast_raft::{Handle, Notice, ProposeError, ReadError};
+use holdfast_runtime::scheduling::next_tick;
 use holdfast_runtime::seeded_bugs::{self, SeededBug};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, watch};
@@ -313,7 +314,7 @@ impl Leases {
     pub(crate) async fn expire(self, handle: Handle) {
         let mut last_tick = Instant::now();
         loop {
-            let wake = Instant::now() + self.until_due();
+            let wake = self.next_check();
             tokio::time::sleep_until(wake).await;
             self.move_by_stall(wake.elapsed());
             let Some(leader) = handle.status().leading else {
@@ -334,10 +335,10 @@ impl Leases {
         }
     }
 
-    fn until_due(&self) -> Duration {
-        let due = self.current().deadlines.next_due();
-        let wait = due.map(|due_ms| Duration::from_millis(due_ms.saturating_sub(self.now_ms())));
-        wait.unwrap_or(CHECK_PERIOD).clamp(Duration::from_millis(1), CHECK_PERIOD)
+    fn next_check(&self) -> Instant {
+        let (tick, due) = (next_tick(CHECK_PERIOD), self.current().deadlines.next_due());
+        let wait = due.map(|due_ms| Duration::from_millis(due_ms.saturating_sub(self.now_ms()).max(1)));
+        wait.map_or(tick, |wait| tick.min(Instant::now() + wait.min(CHECK_PERIOD)))
     }
 
     fn move_by_stall(&self, late: Duration) {

@@ -23,6 +23,7 @@ use tokio::net::TcpListener;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::audit::Audit;
 use crate::auth::Authenticator;
@@ -190,16 +191,15 @@ impl Node {
     /// Waits for a fatal error.
     pub async fn failed(&self) -> Fatal {
         let mut status = self.service.raft.watch_status();
+        // In a task, because the caller may run on the main thread, which every change of the status would then wake.
+        let mut stopping = AbortOnDropHandle::new(tokio::spawn(async move {
+            status.wait_for(|now| now.fatal.is_some()).await.ok().and_then(|now| now.fatal.clone())
+        }));
         let mut check = tokio::time::interval(STORAGE_CHECK_PERIOD);
         let stopped = loop {
             tokio::select! {
-                changed = status.changed() => {
-                    if let Some(reason) = status.borrow_and_update().fatal.clone() {
-                        break reason;
-                    }
-                    if changed.is_err() {
-                        break "Raft stopped unexpectedly".to_owned();
-                    }
+                reason = &mut stopping => {
+                    break reason.ok().flatten().unwrap_or_else(|| "Raft stopped unexpectedly".to_owned());
                 }
                 fatal = holdfast_runtime::exit::panicked() => return fatal,
                 _ = check.tick() => {
@@ -445,10 +445,10 @@ async fn forget_removed(handle: Handle, peers: PeerPool) {
     let mut status = handle.watch_status();
     let mut seen = None;
     loop {
-        let members = status.borrow_and_update().membership.clone();
-        if seen.as_ref() != Some(&members.log_id) {
-            peers.retain(|node| members.members.contains_key(&node));
-            seen = Some(members.log_id);
+        let now = Arc::clone(&status.borrow_and_update());
+        if seen.as_ref() != Some(&now.membership.log_id) {
+            peers.retain(|node| now.membership.members.contains_key(&node));
+            seen = Some(now.membership.log_id.clone());
         }
         if status.changed().await.is_err() {
             return;

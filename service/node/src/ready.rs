@@ -6,6 +6,7 @@ use holdfast_api::cluster::Phase;
 use holdfast_core::NodeId;
 use holdfast_raft::{Handle, Role, Status};
 use holdfast_runtime::drain::Drain;
+use holdfast_runtime::scheduling::next_tick;
 use tokio::sync::watch;
 
 /// A follower that lacks more entries than this is not caught up.
@@ -41,7 +42,7 @@ pub(crate) async fn detect_isolation(handle: Handle, election_ms_max: u64, isola
         let is_isolated = limit <= silence;
         isolated.send_if_modified(|was| std::mem::replace(was, is_isolated) != is_isolated);
         tokio::select! {
-            () = tokio::time::sleep(ISOLATION_CHECK_PERIOD) => {}
+            () = tokio::time::sleep_until(next_tick(ISOLATION_CHECK_PERIOD)) => {}
             // A node that reports a leader must not turn clients away for another period.
             Ok(()) = changes.changed(), if is_isolated => {}
         }

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_runtime::scheduling::next_tick;
 use openraft::Config;
 use tokio::sync::watch;
 
@@ -35,7 +36,7 @@ pub(super) async fn send(raft: HoldfastRaft, mut status: watch::Receiver<Arc<Sta
         if raft.trigger().heartbeat().await.is_err() {
             return;
         }
-        tokio::time::sleep(interval).await;
+        tokio::time::sleep_until(next_tick(interval)).await;
     }
 }
 

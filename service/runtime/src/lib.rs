@@ -1,5 +1,5 @@
 //! The process-level utilities that all crates of a Holdfast node share: exit codes, the log queue,
-//! shutdown stages, secret files, certificates, TLS, socket options and seeded bugs for tests.
+//! shutdown stages, scheduling, secret files, certificates, TLS, socket options and seeded bugs for tests.
 //!
 //! Of the project's crates it depends only on `holdfast-api`, for reading text files.
 
@@ -9,6 +9,7 @@ pub mod keys;
 pub mod log_queue;
 pub mod pki;
 mod reload;
+pub mod scheduling;
 pub mod seeded_bugs;
 pub mod socket;
 pub mod tls;

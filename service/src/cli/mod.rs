@@ -37,12 +37,13 @@ use holdfast_cli::elect::ElectArgs;
 use holdfast_cli::gossip_sim::GossipSimArgs;
 use holdfast_cli::lock::LockArgs;
 use holdfast_cli::namespace::NamespaceArgs;
-use holdfast_cli::run::{finish, run_client_command, runtime};
+use holdfast_cli::run::{finish, no_runtime, run_client_command};
 use holdfast_cli::session::SessionArgs;
 use holdfast_cli::target::GlobalArgs;
 use holdfast_cli::{cluster, config, elect, failure, gossip_sim, lock, lock_run, namespace, output, session};
 use holdfast_node::config::ServeArgs;
 use holdfast_runtime::exit::Fatal;
+use holdfast_runtime::scheduling::node_runtime;
 
 use crate::cli::backup::BackupArgs;
 use crate::cli::dev::DevArgs;
@@ -278,7 +279,7 @@ fn serve_until_end(
     command: impl Future<Output = Result<(), Fatal>>,
     report: impl FnOnce(&Fatal) -> ExitCode,
 ) -> ExitCode {
-    let outcome = runtime().and_then(|runtime| {
+    let outcome = node_runtime().map_err(|error| no_runtime(&error)).and_then(|runtime| {
         let outcome = runtime.block_on(holdfast_runtime::exit::supervise(Box::pin(command)));
         // Database work must finish before the process exits, because RocksDB crashes if it is used during
         // its own teardown.

@@ -80,7 +80,7 @@ impl Diff {
     /// Compares two values under the node's scan permit, because that can occupy a CPU.
     pub(super) async fn of(context: &Context, old: Contents<'_>, new: Contents<'_>) -> Result<Self> {
         context.caller.permit().begin_scan().await?;
-        let diff = Self::compare(old, new);
+        let diff = holdfast_runtime::scheduling::compute(|| Self::compare(old, new));
         context.caller.permit().end_scan();
         Ok(diff)
     }

@@ -87,7 +87,9 @@ impl Gossiper {
 
     /// Runs for the life of the node.
     pub(crate) async fn run(mut self) {
-        let mut rounds = tokio::time::interval(Duration::from_millis(ROUND_MS));
+        let period = Duration::from_millis(ROUND_MS);
+        let mut rounds = tokio::time::interval_at(holdfast_runtime::scheduling::next_tick(period), period);
+        self.round();
         rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             tokio::select! {

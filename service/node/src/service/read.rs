@@ -105,7 +105,7 @@ impl<Q: Query> Operation for Q {
     async fn execute(&self, leader: &Service, requester: &Requester) -> Result<Self::Output> {
         leader.raft.confirm_leadership().await?;
         let _scan = if Q::IS_SCAN { Some(leader.admission.begin_scan().await?) } else { None };
-        leader.read_as(requester, &self.request(), None, |state| self.run(state))
+        leader.run_query(requester, None, self)
     }
 }
 
@@ -266,7 +266,18 @@ impl Service {
         if Q::IS_SCAN {
             caller.permit.begin_scan().await?;
         }
-        self.read_as(caller.requester(), &query.request(), now, |state| query.run(state))
+        self.run_query(caller.requester(), now, query)
+    }
+
+    /// Runs a query on this node's state. A scan needs the scan permit.
+    fn run_query<Q: Query>(
+        &self,
+        requester: &Requester,
+        now: Option<LogTime>,
+        query: &Q,
+    ) -> Result<Revised<Q::Output>> {
+        let read = || self.read_as(requester, &query.request(), now, |state| query.run(state));
+        if Q::IS_SCAN { holdfast_runtime::scheduling::compute(read) } else { read() }
     }
 
     /// Like [`Self::read_state`], but first decides the request on that same state.

@@ -1,0 +1,74 @@
+//! How a node uses its CPUs: the number of async workers, long computations, and periodic timers.
+
+use std::num::NonZeroUsize;
+use std::sync::LazyLock;
+use std::time::Duration;
+
+use tokio::runtime::{Builder, Handle, Runtime, RuntimeFlavor};
+use tokio::time::Instant;
+
+/// Builds the runtime of a node. It has one worker less than the process has CPUs, unless `TOKIO_WORKER_THREADS` is set.
+///
+/// The last CPU is left to the threads that sync the log, compact and scan. On two CPUs, a second worker costs more in
+/// wake-ups than it contributes.
+///
+/// # Errors
+/// If the threads cannot be started.
+pub fn node_runtime() -> std::io::Result<Runtime> {
+    let mut builder = Builder::new_multi_thread();
+    if std::env::var_os("TOKIO_WORKER_THREADS").is_none() {
+        let cpus = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
+        builder.worker_threads((cpus - 1).max(1));
+    }
+    builder.enable_all().build()
+}
+
+/// Runs a computation that can take many milliseconds. Meanwhile another thread takes over this worker's tasks, so that
+/// heartbeats and keepalives do not wait even if it is the only worker.
+pub fn compute<T>(work: impl FnOnce() -> T) -> T {
+    if Handle::try_current().is_ok_and(|runtime| runtime.runtime_flavor() == RuntimeFlavor::MultiThread) {
+        tokio::task::block_in_place(work)
+    } else {
+        work()
+    }
+}
+
+/// Returns the next multiple of `period` on a clock that the whole process shares. Periodic tasks that sleep until then
+/// wake an idle process once instead of once each.
+pub fn next_tick(period: Duration) -> Instant {
+    static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
+    tick_after(*ORIGIN, Instant::now(), period)
+}
+
+fn tick_after(origin: Instant, now: Instant, period: Duration) -> Instant {
+    let into_period = (now - origin).as_nanos().checked_rem(period.as_nanos()).unwrap_or(0);
+    now + period - Duration::from_nanos(u64::try_from(into_period).unwrap_or(0))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ticks_are_multiples_of_the_period_and_lie_ahead() {
+        let (origin, ms) = (Instant::now(), Duration::from_millis);
+        for (now, tick) in [(0, 100), (1, 100), (99, 100), (100, 200), (1_234, 1_300)] {
+            assert_eq!(tick_after(origin, origin + ms(now), ms(100)), origin + ms(tick));
+        }
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn a_computation_does_not_hold_up_the_only_worker() {
+        let computing = tokio::spawn(async {
+            let (sender, receiver) = std::sync::mpsc::channel();
+            tokio::spawn(async move { sender.send(7) });
+            compute(|| receiver.recv_timeout(Duration::from_secs(60)))
+        });
+        assert_eq!(computing.await.unwrap(), Ok(7));
+    }
+
+    #[tokio::test]
+    async fn a_computation_also_runs_on_a_runtime_without_workers() {
+        assert_eq!(compute(|| 7), 7);
+    }
+}
