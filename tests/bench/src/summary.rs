@@ -123,6 +123,21 @@ mod tests {
     }
 
     #[test]
+    fn the_published_table_and_chart_match_their_json() {
+        let json =
+            Path::new(&std::env::var("CARGO_MANIFEST_DIR").unwrap()).join("../../docs/benchmarks.json");
+        let files = Summary::read(&json).unwrap().generated(&json).unwrap();
+        assert_eq!(files.len(), 2);
+        for (path, expected) in files {
+            assert_eq!(
+                read(&path).unwrap(),
+                expected,
+                "run the benchmark with --render docs/benchmarks.json"
+            );
+        }
+    }
+
+    #[test]
     fn rendering_replaces_only_the_table_and_all_ratios_have_one_direction() {
         let dir = tempfile::tempdir().unwrap();
         let json = dir.path().join("run.json");
