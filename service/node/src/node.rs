@@ -136,7 +136,8 @@ impl Node {
         };
         let (gossiper, gossip_snapshot) = Gossiper::new(&config, parts);
         loops.spawn(gossiper.run());
-        let service = Arc::new(Service {
+        let service = Arc::new_cyclic(|this| Service {
+            this: this.clone(),
             node_id: identity.node_id,
             config,
             data: Arc::clone(&data),

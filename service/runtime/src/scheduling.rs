@@ -1,10 +1,10 @@
-//! How a node uses its CPUs: the number of async workers, long computations, and periodic timers.
+//! How a node uses its CPUs: the number of async workers, and periodic timers.
 
 use std::num::NonZeroUsize;
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use tokio::runtime::{Builder, Handle, Runtime, RuntimeFlavor};
+use tokio::runtime::{Builder, Runtime};
 use tokio::time::Instant;
 
 /// Builds the runtime of a node. It has one worker less than the process has CPUs, unless `TOKIO_WORKER_THREADS` is set.
@@ -21,16 +21,6 @@ pub fn node_runtime() -> std::io::Result<Runtime> {
         builder.worker_threads((cpus - 1).max(1));
     }
     builder.enable_all().build()
-}
-
-/// Runs a computation that can take many milliseconds. Meanwhile another thread takes over this worker's tasks, so that
-/// heartbeats and keepalives do not wait even if it is the only worker.
-pub fn compute<T>(work: impl FnOnce() -> T) -> T {
-    if Handle::try_current().is_ok_and(|runtime| runtime.runtime_flavor() == RuntimeFlavor::MultiThread) {
-        tokio::task::block_in_place(work)
-    } else {
-        work()
-    }
 }
 
 /// Returns the next multiple of `period` on a clock that the whole process shares. Periodic tasks that sleep until then
@@ -55,20 +45,5 @@ mod tests {
         for (now, tick) in [(0, 100), (1, 100), (99, 100), (100, 200), (1_234, 1_300)] {
             assert_eq!(tick_after(origin, origin + ms(now), ms(100)), origin + ms(tick));
         }
-    }
-
-    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-    async fn a_computation_does_not_hold_up_the_only_worker() {
-        let computing = tokio::spawn(async {
-            let (sender, receiver) = std::sync::mpsc::channel();
-            tokio::spawn(async move { sender.send(7) });
-            compute(|| receiver.recv_timeout(Duration::from_secs(60)))
-        });
-        assert_eq!(computing.await.unwrap(), Ok(7));
-    }
-
-    #[tokio::test]
-    async fn a_computation_also_runs_on_a_runtime_without_workers() {
-        assert_eq!(compute(|| 7), 7);
     }
 }

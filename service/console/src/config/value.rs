@@ -79,8 +79,13 @@ pub(super) fn contents(item: Option<&ConfigItem>) -> Contents<'_> {
 impl Diff {
     /// Compares two values under the node's scan permit, because that can occupy a CPU.
     pub(super) async fn of(context: &Context, old: Contents<'_>, new: Contents<'_>) -> Result<Self> {
-        context.caller.permit().begin_scan().await?;
-        let diff = holdfast_runtime::scheduling::compute(|| Self::compare(old, new));
+        let sides = [old, new].map(|side| side.map(|(value, kind)| (value.to_vec(), kind.to_owned())));
+        let compare = move || {
+            let [old, new] =
+                sides.each_ref().map(|side| side.as_ref().map(|(value, kind)| (&value[..], &kind[..])));
+            Self::compare(old, new)
+        };
+        let diff = context.caller.permit().scan(compare).await?;
         context.caller.permit().end_scan();
         Ok(diff)
     }

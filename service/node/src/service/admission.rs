@@ -314,10 +314,34 @@ impl Admission {
         Arc::clone(&self.backups).try_acquire_owned().map_err(|_| self.reject(Limit::Backups))
     }
 
-    /// Waits for the permit to read many rows or to compare texts.
-    pub(super) async fn begin_scan(&self) -> Result<OwnedSemaphorePermit> {
-        self.pools.take(Pool::Scans, 1, RESUME_TIMEOUT).await.ok_or_else(|| self.reject(Limit::Work))
+    /// Like [`Permit::scan`], for a request that another node admitted.
+    pub(super) async fn scan<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T> {
+        let permit = self.pools.take(Pool::Scans, 1, RESUME_TIMEOUT).await;
+        run_holding(permit.ok_or_else(|| self.reject(Limit::Work))?, work).await
     }
+}
+
+/// Runs `work` on a blocking thread. The thread owns `permit`, because it goes on when the request is cancelled.
+async fn run_holding<T: Send + 'static>(
+    permit: impl Send + 'static,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T> {
+    let running = tokio::task::spawn_blocking(move || {
+        let output = work();
+        drop(permit);
+        output
+    });
+    running.await.map_err(|error| match error.try_into_panic() {
+        Ok(panic) => std::panic::resume_unwind(panic),
+        Err(_) => stopped(),
+    })
+}
+
+pub(super) fn stopped() -> ServiceError {
+    ServiceError::ShuttingDown("the node is shutting down".to_owned())
 }
 
 #[cfg(test)]

@@ -90,7 +90,7 @@ impl StateAt<'_> {
 }
 
 /// Reads one lock or election, with up to this many holders, and as many waiters.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct InspectLock(pub LockRef, pub usize);
 
 impl Query for InspectLock {
@@ -121,7 +121,7 @@ pub enum LockFilter {
 }
 
 /// Lists locks by name, each with its first holder and its first waiter.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct BrowseLocks {
     /// The namespace.
     pub namespace: NamespaceName,
@@ -166,7 +166,7 @@ impl Query for BrowseLocks {
 }
 
 /// Lists the locks with waiters that the caller may read, among the first of some namespaces.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct ContendedLocks {
     /// The namespaces.
     pub namespaces: Vec<NamespaceName>,
@@ -210,7 +210,7 @@ pub struct ClaimEvent {
 }
 
 /// Lists the newest events of one lock, or of all locks that the caller may read, the newest first.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct RecentEvents {
     /// The lock.
     pub lock: Option<LockRef>,
@@ -260,7 +260,7 @@ impl Query for RecentEvents {
 }
 
 /// Lists one level of the key tree, or searches the names below it. A folder ends with `/`, and has no entry.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct BrowseConfig {
     /// The namespace.
     pub namespace: NamespaceName,
@@ -298,7 +298,7 @@ impl Query for BrowseConfig {
 }
 
 /// Lists live sessions by id, and counts them: where the policy is enforced, the caller's own, and those of its account.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct BrowseSessions {
     /// The last session of the previous page.
     pub after: Option<SessionId>,
@@ -330,7 +330,7 @@ impl Query for BrowseSessions {
 }
 
 /// Reads one live session and its claims.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct InspectSession(pub SessionId);
 
 impl Query for InspectSession {

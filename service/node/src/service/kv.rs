@@ -142,7 +142,7 @@ fn item_at(
 }
 
 /// Reads one key.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct GetConfig {
     /// The key's namespace.
     pub namespace: NamespaceName,
@@ -171,7 +171,7 @@ impl Query for GetConfig {
 }
 
 /// Lists keys in order.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct ListConfig {
     /// The namespace.
     pub namespace: NamespaceName,
@@ -211,7 +211,7 @@ impl Query for ListConfig {
 }
 
 /// Lists the retained versions of a key, the newest first.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct GetHistory {
     /// The key's namespace.
     pub namespace: NamespaceName,
@@ -260,7 +260,7 @@ impl Query for GetHistory {
 }
 
 /// Reads the values of a key at two revisions, for a diff. A value is `None` if the key did not exist then.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct ConfigVersions {
     /// The key's namespace.
     pub namespace: NamespaceName,

@@ -155,7 +155,7 @@ impl StateAt<'_> {
 }
 
 /// Reads one lock or election.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct GetLock(pub LockRef);
 
 impl Query for GetLock {
@@ -172,7 +172,7 @@ impl Query for GetLock {
 }
 
 /// Lists the locks that are in use or recently were, by name.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct ListLocks {
     /// The namespace.
     pub namespace: NamespaceName,
@@ -207,7 +207,7 @@ impl Query for ListLocks {
 }
 
 /// Reads one claim, and if it is held, the time that its session has left.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct GetClaim(pub ClaimRef);
 
 impl Query for GetClaim {
@@ -228,7 +228,7 @@ impl Query for GetClaim {
 }
 
 /// Reads one lock set, and if it is held, the time that its session has left.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct GetLockSet(pub NamespaceName, pub ClaimId);
 
 impl Query for GetLockSet {

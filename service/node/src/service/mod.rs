@@ -32,7 +32,7 @@ mod status;
 mod watch;
 mod write;
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use holdfast_core::{NodeId, Revision};
 use holdfast_peer::PeerPool;
@@ -94,6 +94,7 @@ pub struct Revised<T> {
 
 /// The operations of one node.
 pub struct Service {
+    pub(crate) this: Weak<Self>,
     pub(crate) node_id: NodeId,
     pub(crate) config: NodeConfig,
     pub(crate) data: Arc<DataDir>,

@@ -44,7 +44,7 @@ impl Service {
 }
 
 /// Reads one namespace.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct GetNamespace(pub NamespaceName);
 
 impl Query for GetNamespace {
@@ -60,7 +60,7 @@ impl Query for GetNamespace {
 }
 
 /// Lists namespaces by name: where the policy is enforced, those in which the caller has a right.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct ListNamespaces(pub PageRequest<NamespaceName>);
 
 impl Query for ListNamespaces {

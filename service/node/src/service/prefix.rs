@@ -46,7 +46,7 @@ fn batch_outcome(Revised { value, revision }: Revised<Success>) -> Result<Revise
 }
 
 /// Lists the revisions that changed keys under a prefix, the newest first.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct GetPrefixHistory {
     /// The namespace.
     pub namespace: NamespaceName,
@@ -77,7 +77,7 @@ impl Query for GetPrefixHistory {
 }
 
 /// Lists the keys under a prefix that differ between two revisions.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct DiffPrefix {
     /// The namespace.
     pub namespace: NamespaceName,

@@ -16,6 +16,7 @@ use holdfast_raft::StateReader;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::service::admission::stopped;
 use crate::service::forward::{Lane, Operation, Tagged};
 use crate::service::request::AccessRequest;
 use crate::service::route::{Effect, Executor};
@@ -73,7 +74,7 @@ impl StateAt<'_> {
 }
 
 /// A read of the replicated state, for [`Service::read`].
-pub trait Query: Tagged {
+pub trait Query: Tagged + Clone + 'static {
     /// The result.
     type Output: Serialize + DeserializeOwned + Send;
     /// Whether it reads many rows, or its result is expensive to render.
@@ -104,8 +105,10 @@ impl<Q: Query> Operation for Q {
 
     async fn execute(&self, leader: &Service, requester: &Requester) -> Result<Self::Output> {
         leader.raft.confirm_leadership().await?;
-        let _scan = if Q::IS_SCAN { Some(leader.admission.begin_scan().await?) } else { None };
-        leader.run_query(requester, None, self)
+        if !Q::IS_SCAN {
+            return leader.run_query(requester, None, self);
+        }
+        leader.admission.scan(leader.deferred_query(requester, None, self)).await?
     }
 }
 
@@ -197,7 +200,7 @@ impl Service {
     ///
     /// # Errors
     /// The query's own error, or the reason why the read cannot have this consistency.
-    pub fn read<'a, Q: Query + 'a>(
+    pub fn read<'a, Q: Query>(
         &'a self,
         caller: &'a Caller,
         mode: ReadMode,
@@ -263,21 +266,31 @@ impl Service {
         now: Option<LogTime>,
         query: &Q,
     ) -> Result<Revised<Q::Output>> {
-        if Q::IS_SCAN {
-            caller.permit.begin_scan().await?;
+        if !Q::IS_SCAN {
+            return self.run_query(caller.requester(), now, query);
         }
-        self.run_query(caller.requester(), now, query)
+        caller.permit.scan(self.deferred_query(caller.requester(), now, query)).await?
     }
 
-    /// Runs a query on this node's state. A scan needs the scan permit.
+    /// Returns a function that runs the query on another thread.
+    fn deferred_query<Q: Query>(
+        &self,
+        requester: &Requester,
+        now: Option<LogTime>,
+        query: &Q,
+    ) -> impl FnOnce() -> Result<Revised<Q::Output>> + use<Q> {
+        let (service, requester, query) = (self.this.clone(), requester.clone(), query.clone());
+        move || service.upgrade().ok_or_else(stopped)?.run_query(&requester, now, &query)
+    }
+
+    /// Runs a query on this node's state.
     fn run_query<Q: Query>(
         &self,
         requester: &Requester,
         now: Option<LogTime>,
         query: &Q,
     ) -> Result<Revised<Q::Output>> {
-        let read = || self.read_as(requester, &query.request(), now, |state| query.run(state));
-        if Q::IS_SCAN { holdfast_runtime::scheduling::compute(read) } else { read() }
+        self.read_as(requester, &query.request(), now, |state| query.run(state))
     }
 
     /// Like [`Self::read_state`], but first decides the request on that same state.

@@ -260,7 +260,7 @@ impl Service {
 }
 
 /// Reads the schema that is bound to exactly one prefix.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct GetSchema {
     /// The namespace.
     pub namespace: NamespaceName,
@@ -284,7 +284,7 @@ impl Query for GetSchema {
 }
 
 /// Lists the schemas of a namespace that apply to a key that the caller may read, by prefix.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct ListSchemas {
     /// The namespace.
     pub namespace: NamespaceName,

@@ -160,7 +160,7 @@ impl Operation for Keepalive {
 }
 
 /// Reads one live session.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct GetSession(pub SessionId);
 
 impl Query for GetSession {
@@ -180,7 +180,7 @@ impl Query for GetSession {
 }
 
 /// Lists live sessions by id: where the policy is enforced, the caller's own.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct ListSessions(pub PageRequest<SessionId>);
 
 impl Query for ListSessions {

@@ -137,12 +137,28 @@ async fn scans_run_one_at_a_time() {
     let admission = Arc::new(Admission::default());
     let mut permits = admit_many(&admission, Normal, 0, 2).await;
     let (first, second) = (permits.remove(0), permits.remove(0));
-    first.begin_scan().await.unwrap();
-    first.begin_scan().await.unwrap();
-    let mut next = Box::pin(second.begin_scan());
+    first.scan(|| ()).await.unwrap();
+    first.scan(|| ()).await.unwrap();
+    let mut next = Box::pin(second.take_scan());
     assert!(futures_util::poll!(next.as_mut()).is_pending());
     drop(first);
-    next.await.unwrap();
+    drop(next.await.unwrap());
+}
+
+#[tokio::test]
+async fn a_scan_leaves_the_runtime_free_and_keeps_its_permit_when_its_request_is_cancelled() {
+    let admission = Arc::new(Admission::default());
+    let mut permits = admit_many(&admission, Normal, 0, 2).await;
+    let (first, second) = (permits.remove(0), permits.remove(0));
+    let (finish, finished) = std::sync::mpsc::channel();
+    let mut scan = Box::pin(first.scan(move || finished.recv_timeout(Duration::from_secs(60))));
+    assert!(futures_util::poll!(scan.as_mut()).is_pending());
+    drop(scan);
+    drop(first);
+    let mut next = Box::pin(second.take_scan());
+    assert!(futures_util::poll!(next.as_mut()).is_pending());
+    finish.send(()).unwrap();
+    drop(next.await.unwrap());
 }
 
 #[tokio::test]

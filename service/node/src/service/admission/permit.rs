@@ -9,6 +9,7 @@ use crate::service::Result;
 use crate::service::admission::account::{AccountUsage, Counted};
 use crate::service::admission::{
     Account, Admission, Charge, Limit, Pool, Priority, QUEUE_TIMEOUT, RESUME_TIMEOUT, SMALL_BYTES_MAX, Share,
+    run_holding,
 };
 
 /// The capacity of an admitted request.
@@ -26,7 +27,7 @@ pub struct Permit {
 struct Held {
     work: Option<Charge>,
     wait: Option<Charge>,
-    scan: Option<Charge>,
+    scan: Option<Arc<Charge>>,
     body: Option<Charge>,
     /// Whether a body of unknown size outgrew the free capacity.
     is_body_rejected: bool,
@@ -161,17 +162,19 @@ impl Permit {
         Ok(value)
     }
 
-    /// Takes the scan permit for the rest of the request, which includes rendering the result.
+    /// Reads many rows or compares texts on a blocking thread. The request keeps the scan permit until it ends, which
+    /// includes rendering the result.
     ///
     /// # Errors
-    /// [`ServiceError::Overloaded`](crate::service::ServiceError::Overloaded) if it does not become free in time.
-    pub async fn begin_scan(&self) -> Result<()> {
-        let has_permit = self.held().scan.is_some();
-        if !has_permit {
-            let scan = self.take_scan().await?;
-            self.held().scan = Some(scan);
-        }
-        Ok(())
+    /// [`ServiceError::Overloaded`](crate::service::ServiceError::Overloaded) if the permit does not become free in time.
+    pub async fn scan<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Result<T> {
+        let held = self.held().scan.clone();
+        let permit = match held {
+            Some(permit) => permit,
+            None => Arc::new(self.take_scan().await?),
+        };
+        self.held().scan = Some(Arc::clone(&permit));
+        run_holding(permit, work).await
     }
 
     /// Returns the scan permit, so that a request with several reads does not hold it between them.
@@ -186,7 +189,7 @@ impl Permit {
 
     /// Keeps a scan permit that was taken for this request.
     pub(in crate::service) fn keep_scan(&self, scan: Option<Charge>) {
-        self.held().scan = scan;
+        self.held().scan = scan.map(Arc::new);
     }
 
     /// Reserves the bytes of a response before it is fetched from another node.
