@@ -1,7 +1,8 @@
-//! Starts a node together with its front ends: the REST API, the web console and the ops port.
+//! Starts a node together with its front ends: the REST API, the web console, the etcd API and the ops port.
 
 use std::sync::Arc;
 
+use holdfast_etcd::EtcdApi;
 use holdfast_node::config::NodeConfig;
 use holdfast_node::{ListenError, Node, PeerListeners, listen};
 use holdfast_rest::{App, Console, OpsPort};
@@ -13,6 +14,7 @@ use tokio_util::sync::CancellationToken;
 pub(crate) struct Listeners {
     api: TcpListener,
     ops: TcpListener,
+    etcd: Option<TcpListener>,
     peers: PeerListeners,
 }
 
@@ -22,6 +24,7 @@ impl Listeners {
         Ok(Self {
             api: listen("api-addr", config.api_addr)?,
             ops: listen("ops-addr", config.ops_addr)?,
+            etcd: config.etcd.as_ref().map(|etcd| listen("etcd-listen", etcd.addr)).transpose()?,
             peers: PeerListeners::bind(config)?,
         })
     }
@@ -29,7 +32,7 @@ impl Listeners {
 
 /// Starts a node on its sockets. After an error, nothing was changed.
 pub(crate) async fn start(listeners: Listeners, config: NodeConfig) -> Result<Node, Fatal> {
-    let Listeners { api, ops, peers } = listeners;
+    let Listeners { api, ops, etcd, peers } = listeners;
     let stop = CancellationToken::new();
     // A start that fails closes the ops port.
     let starting = stop.clone().drop_guard();
@@ -42,9 +45,13 @@ pub(crate) async fn start(listeners: Listeners, config: NodeConfig) -> Result<No
         routes: holdfast_console::routes(Arc::clone(&service)),
         token: holdfast_console::token,
     });
-    let app = App::new(service, console);
+    let app = App::new(Arc::clone(&service), console);
     // First, so that a client that has a response from the API also finds the metrics.
     node.spawn_front_end(ops.attach(&app));
+    if let Some((listener, config)) = etcd.zip(service.config().etcd.clone()) {
+        let etcd = EtcdApi::new(service, config.namespace, app.connections());
+        node.spawn_front_end(etcd.serve(listener, stop.clone()));
+    }
     node.spawn_front_end(app.serve(api, stop));
     starting.disarm();
     Ok(node)

@@ -10,6 +10,11 @@ pub(crate) fn key(text: &str) -> Result<String, String> {
     checked(text, "a key", |text| ConfigKey::new(text).map(drop))
 }
 
+/// Parses a key that need not be a path.
+pub(crate) fn any_key(text: &str) -> Result<String, String> {
+    ConfigKey::from_text(text).map(String::from).map_err(|error| error.to_string())
+}
+
 /// Parses a prefix that stands for a folder of keys, and ends it with `/`. An empty one stands for all keys.
 pub(crate) fn folder(text: &str) -> Result<String, String> {
     if text.is_empty() {
@@ -52,7 +57,7 @@ fn checked(text: &str, kind: &str, check: fn(&str) -> Result<(), InvalidName>) -
     Err(format!("{kind} cannot {mistake}{suggestion}"))
 }
 
-/// Warns about a prefix that no name can start with. An empty result would look like an empty store.
+/// Warns about a prefix that starts with `/`, if no name does. An empty result would look like an empty store.
 pub(crate) fn warn_about_prefix(prefix: &str) {
     if prefix.starts_with('/') {
         let advice = match prefix.trim_start_matches('/') {
@@ -60,7 +65,7 @@ pub(crate) fn warn_about_prefix(prefix: &str) {
             rest => format!("did you mean {}?", shell_word(rest)),
         };
         output::warning(&format!(
-            "prefix {} matches nothing, because names cannot start with '/'; {advice}",
+            "prefix {} matches nothing, because no name starts with '/'; {advice}",
             printable(prefix)
         ));
     }

@@ -58,12 +58,16 @@ pub(crate) async fn all<P: ListPage>(
     prefix: Option<String>,
     fetch: impl AsyncFn(ListQuery) -> Result<P, Fatal>,
 ) -> Result<P, Fatal> {
-    names::warn_about_prefix(prefix.as_deref().unwrap_or_default());
     let mut query = ListQuery { prefix, ..ListQuery::default() };
     let mut list = fetch(query.clone()).await?;
     loop {
         let (items, next_cursor) = list.parts();
-        let Some(cursor) = next_cursor.take() else { return Ok(list) };
+        let Some(cursor) = next_cursor.take() else {
+            names::warn_about_prefix(
+                query.prefix.as_deref().filter(|_| items.is_empty()).unwrap_or_default(),
+            );
+            return Ok(list);
+        };
         query.cursor = Some(cursor);
         let mut page = fetch(query.clone()).await?;
         let (more, after) = page.parts();

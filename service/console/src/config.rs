@@ -22,22 +22,35 @@ use crate::frame::Screen;
 /// Reads that one search makes, each of a bounded number of keys.
 const SEARCH_READS_MAX: usize = 5;
 
-/// Returns the URL of a key, or of a folder if the name is empty or ends with `/`.
-fn href(context: &Context, name: &str) -> String {
-    context.url("config", &[(if name.ends_with('/') { "prefix" } else { "key" }, name)])
+/// Returns the URL of a key, or of a folder. The key of an etcd client can have the name of a folder.
+fn href(context: &Context, name: &str, is_folder: bool) -> String {
+    context.url("config", &[(if is_folder { "prefix" } else { "key" }, name)])
 }
 
 /// Returns the links to the folders that contain a name, from the namespace down.
 fn ancestors(context: &Context, name: &str) -> Result<Vec<Link>> {
-    let root = Link::new(context.namespace()?.as_str(), href(context, ""), false);
-    let ends = name.trim_end_matches('/').match_indices('/').map(|(slash, _)| slash);
-    let folders = ends.map(|end| Link::new(last_segment(&name[..end]), href(context, &name[..=end]), false));
+    let root = Link::new(context.namespace()?.as_str(), href(context, "", true), false);
+    let ends = name.strip_suffix('/').unwrap_or(name).match_indices('/').map(|(slash, _)| slash);
+    let folders = ends.map(|end| {
+        let segment = last_segment(&name[..=end]).strip_suffix('/').filter(|segment| !segment.is_empty());
+        Link::new(&visible(segment.unwrap_or("/")), href(context, &name[..=end], true), false)
+    });
     Ok(std::iter::once(root).chain(folders).collect())
 }
 
 /// Returns the last segment of a name, with the `/` of a folder.
 fn last_segment(name: &str) -> &str {
-    &name[name.trim_end_matches('/').rfind('/').map_or(0, |slash| slash + 1)..]
+    &name[name.strip_suffix('/').unwrap_or(name).rfind('/').map_or(0, |slash| slash + 1)..]
+}
+
+/// Writes the bytes of a name that are not text, and its control characters, as `\xNN`.
+fn visible(name: &str) -> String {
+    let shown = |c: char| match c {
+        ConfigKey::ESCAPE => "\\x".to_owned(),
+        _ if c.is_control() => format!("\\x{:02x}", u32::from(c)),
+        _ => c.to_string(),
+    };
+    name.chars().map(shown).collect()
 }
 
 /// Reads a key, now or at a revision. Returns `None` if it does not exist then.
@@ -94,8 +107,8 @@ async fn folder(context: &Context, prefix: &str, search: &str) -> Result<FolderP
     }
     let entries = found.iter().map(|(name, entry)| EntryRow {
         link: Link::new(
-            if search.is_empty() { last_segment(name) } else { name },
-            href(context, name),
+            &visible(if search.is_empty() { last_segment(name) } else { name }),
+            href(context, name, entry.is_none()),
             false,
         ),
         content_type: entry.as_ref().map(|entry| entry.content_type.clone()).unwrap_or_default(),
@@ -106,7 +119,7 @@ async fn folder(context: &Context, prefix: &str, search: &str) -> Result<FolderP
     Ok(FolderPanel {
         heading: match (search, prefix) {
             ("", "") => "All keys".to_owned(),
-            ("", _) => last_segment(prefix).to_owned(),
+            ("", _) => visible(last_segment(prefix)),
             _ => format!("Keys that contain “{search}”"),
         },
         entries: entries.collect(),
@@ -120,8 +133,8 @@ async fn folder(context: &Context, prefix: &str, search: &str) -> Result<FolderP
 
 #[derive(Template)]
 #[template(path = "key.html")]
-struct KeyPanel<'a> {
-    name: &'a str,
+struct KeyPanel {
+    name: String,
     /// `None` if the key is deleted.
     item: Option<ConfigItem>,
     size: String,
@@ -135,13 +148,13 @@ struct KeyPanel<'a> {
     pager: Vec<Link>,
 }
 
-async fn key_panel<'a>(context: &Context, key: &'a ConfigKey) -> Result<KeyPanel<'a>> {
+async fn key_panel(context: &Context, key: &ConfigKey) -> Result<KeyPanel> {
     let item = read_item(context, key, None).await?;
     let (versions, pager) = history::list(context, key, item.as_ref()).await?;
     let bytes = item.as_ref().map_or(&[][..], |item| &item.value[..]);
     let session = item.as_ref().and_then(|item| item.session.as_ref());
     Ok(KeyPanel {
-        name: last_segment(key.as_str()),
+        name: visible(last_segment(key.as_str())),
         size: size(bytes.len() as u64),
         preview: value::preview(bytes),
         session_href: session.map(|id| url("session", &[("id", id.as_str())])).unwrap_or_default(),
@@ -171,9 +184,9 @@ struct ConfigPage<'a> {
 
 pub(crate) async fn show(Extension(context): WithContext) -> Result<Screen> {
     let (namespace, search) = (context.namespace()?, context.get("q").trim());
-    let key: Option<ConfigKey> = context.optional("key")?;
+    let key = context.optional_key()?;
     let name = key.as_ref().map_or(context.get("prefix"), ConfigKey::as_str);
-    if limits::KEY_BYTES_MAX < name.len().max(search.len()) {
+    if key.is_none() && limits::ANY_KEY_BYTES_MAX < name.len() || limits::KEY_BYTES_MAX < search.len() {
         return Err(ConsoleError::invalid("No key is that long."));
     }
     let (tree, search_prefix) = tree::read(&context, name, key.is_some()).await?;

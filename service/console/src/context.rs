@@ -9,7 +9,7 @@ use axum::http::Method;
 use axum::{Extension, Form};
 use holdfast_core::access::Need;
 use holdfast_core::domain::{NamespaceView, Page};
-use holdfast_core::{NamespaceName, Revision};
+use holdfast_core::{ConfigKey, NamespaceName, Revision};
 use holdfast_node::service::{BrowseSessions, Caller, ListNamespaces, PageRequest, Query, ReadMode, Service};
 
 use crate::error::{ConsoleError, Result};
@@ -87,6 +87,15 @@ impl Context {
     ) -> Result<Option<T>> {
         let text = Some(self.get(name)).filter(|text| !text.is_empty());
         text.map(|text| T::try_from(text.to_owned()).map_err(Into::into)).transpose()
+    }
+
+    /// Returns the parameter `key`. It need not be a path, because etcd clients write other keys too.
+    pub(crate) fn key(&self) -> Result<ConfigKey> {
+        Ok(ConfigKey::from_text(self.get("key"))?)
+    }
+
+    pub(crate) fn optional_key(&self) -> Result<Option<ConfigKey>> {
+        (!self.get("key").is_empty()).then(|| self.key()).transpose()
     }
 
     pub(crate) fn revision(&self, name: &str) -> Result<Revision> {

@@ -25,13 +25,15 @@ pub mod membership;
 pub mod testing;
 
 mod clock;
+mod config_key;
 mod name;
 mod node;
 mod random;
 mod revision;
 
 pub use clock::LogTime;
-pub use name::{ClaimId, ConfigKey, InvalidName, LockName, NamespaceName, RESERVED_ID_PREFIX, SessionId};
+pub use config_key::ConfigKey;
+pub use name::{ClaimId, InvalidName, LockName, NamespaceName, RESERVED_ID_PREFIX, SessionId};
 pub use node::{InvalidNodeId, LeaderId, Member, NodeId, Suffrage, Term};
 pub use random::Random;
 pub use revision::{FencingToken, Revision};

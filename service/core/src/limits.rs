@@ -9,6 +9,8 @@ pub const ID_BYTES_MAX: usize = 128;
 pub const LOCK_NAME_BYTES_MAX: usize = 256;
 /// A config key: long enough for any path, short enough for an index.
 pub const KEY_BYTES_MAX: usize = 1_024;
+/// A config key that is not a path, as etcd clients write them.
+pub const ANY_KEY_BYTES_MAX: usize = 4_096;
 /// A config value: one value must not stall the log. Kubernetes' ConfigMap has the same bound.
 pub const VALUE_BYTES_MAX: usize = 1 << 20;
 /// A content type of a value.
@@ -153,6 +155,12 @@ pub const MESSAGE_BYTES_MAX: usize = 1_024;
 pub const SCHEMA_BYTES_MAX: usize = 64 << 10;
 /// Schemas of one namespace. Every write there reads their prefixes.
 pub const SCHEMAS_MAX: usize = 64;
+/// Keys that one etcd transaction compares and deletes. One entry applies them all.
+pub const ETCD_KEYS_MAX: u64 = 100_000;
+/// Keys and values that one etcd request reads.
+pub const ETCD_RESPONSE_BYTES_MAX: u64 = 512 << 20;
+/// Keys of one etcd lease. A single entry deletes them all.
+pub const LEASE_KEYS_MAX: u64 = 100_000;
 /// Default quota of a namespace's current keys and values.
 pub const QUOTA_BYTES_DEFAULT: u64 = 256 << 20;
 /// Default quota of a namespace's keys.

@@ -191,15 +191,11 @@ impl TryFrom<String> for LockName {
         }
     }
 }
-name_type!(
-    /// The key of a config item, a UTF-8 path.
-    ConfigKey,
-    "config key",
-    validate_key
-);
 
 /// The prefix of the ids that only the server gives out.
 pub const RESERVED_ID_PREFIX: &str = "c-";
+/// The prefix of the sessions that are etcd leases.
+pub(crate) const LEASE_PREFIX: &str = "c-etcd-";
 
 impl NamespaceName {
     /// The namespace that always exists.
@@ -214,6 +210,24 @@ impl SessionId {
     #[must_use]
     pub fn claim_made(revision: crate::Revision) -> Self {
         Self(format!("{RESERVED_ID_PREFIX}{}", revision.as_u64()))
+    }
+
+    /// Returns the session of an etcd lease: `c-etcd-` and the lease's id as 16 hex digits.
+    #[must_use]
+    pub fn lease(id: i64) -> Self {
+        Self(format!("{LEASE_PREFIX}{id:016x}"))
+    }
+
+    /// Returns the id of the etcd lease that this session is, if any.
+    #[must_use]
+    pub fn as_lease(&self) -> Option<i64> {
+        let digits = self.0.strip_prefix(LEASE_PREFIX)?;
+        u64::from_str_radix(digits, 16).ok().map(u64::cast_signed)
+    }
+
+    /// Returns the maximum number of claims and keys that it may own.
+    pub(crate) fn owned_max(&self) -> u64 {
+        if self.as_lease().is_some() { limits::LEASE_KEYS_MAX } else { limits::SESSION_OWNED_MAX }
     }
 
     /// Whether clients may not create a session with this id.
@@ -282,7 +296,7 @@ fn validate_path_of_segments(kind: &'static str, text: &str) -> Result<(), Inval
     Ok(())
 }
 
-fn validate_key(kind: &'static str, text: &str) -> Result<(), InvalidName> {
+pub(crate) fn validate_key(kind: &'static str, text: &str) -> Result<(), InvalidName> {
     check_length(kind, text, limits::KEY_BYTES_MAX)?;
     if let Some((at, _)) = text.char_indices().find(|(_, c)| c.is_control()) {
         return Err(InvalidName::Malformed { kind, at, rule: KEY_RULE });
@@ -299,7 +313,8 @@ fn validate_key(kind: &'static str, text: &str) -> Result<(), InvalidName> {
 
 #[cfg(test)]
 mod tests {
-    use super::{ClaimId, ConfigKey, InvalidName, LockName, NamespaceName, SessionId};
+    use super::{ClaimId, InvalidName, LockName, NamespaceName, SessionId};
+    use crate::ConfigKey;
 
     #[test]
     fn names_of_every_kind_are_accepted_at_their_longest() {

@@ -8,6 +8,7 @@ pub mod backup;
 mod compaction;
 pub mod config;
 mod disk;
+pub mod front_end;
 mod gossip;
 mod leases;
 pub mod metrics;

@@ -424,6 +424,7 @@ fn start_background_tasks(service: &Arc<Service>, loops: &mut JoinSet<()>) {
     loops.spawn(initialize_store(handle.clone(), Arc::clone(service)));
     loops.spawn(Arc::clone(service).raise_level_for_policy());
     loops.spawn(Arc::clone(service).fetch_keys());
+    loops.spawn(Arc::clone(service).advertise_etcd());
 
     let silence_max = silence_max(settings.election_ms_max);
     loops.spawn(handle.clone().watch_quorum(silence_max));

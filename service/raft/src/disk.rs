@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_core::domain::{Command, Fault, TxnOp, View};
+use holdfast_core::domain::{Command, EtcdCommand, Fault, TxnOp, View};
 use holdfast_core::{Member, NodeId};
 use holdfast_peer::{CallChannel, PeerPool};
 use holdfast_storage::log_db::LogDb;
@@ -146,6 +146,8 @@ impl Handle {
             | Command::RollbackPrefix(_)
             | Command::Proclaim(_) => true,
             Command::WriteBatch(batch) => batch.puts().next().is_some(),
+            Command::Etcd(EtcdCommand::Txn { txn, .. }) => txn.puts().next().is_some(),
+            Command::Etcd(command) => matches!(command, EtcdCommand::GrantLease { .. }),
             Command::SetSchema(set) => set.document.is_some(),
             Command::Txn(txn) => {
                 txn.success.iter().chain(&txn.failure).any(|op| matches!(op, TxnOp::Put { .. }))

@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use holdfast_core::access::Policy;
-use holdfast_core::domain::{Applied, Command, Fault, Level, Proposal, ReplayKey, View};
+use holdfast_core::domain::{Applied, Command, EtcdCommand, Fault, Level, Proposal, ReplayKey, View};
 use holdfast_core::{LeaderId, LogTime, limits};
 use holdfast_peer::PeerPool;
 use holdfast_runtime::seeded_bugs::{self, SeededBug};
@@ -115,6 +115,7 @@ fn priority_of(command: &Command) -> ProposalPriority {
         // An overload must neither delay the revocation of its cause nor let issuer keys go stale.
         Command::Access(_) => ProposalPriority::High,
         Command::EndSession { .. }
+        | Command::Etcd(EtcdCommand::RevokeLease { .. })
         | Command::Release { .. }
         | Command::ForceRelease { .. }
         | Command::CancelWait(_)
@@ -134,6 +135,7 @@ fn priority_of(command: &Command) -> ProposalPriority {
         | Command::WriteBatch(_)
         | Command::RollbackPrefix(_)
         | Command::SetSchema(_)
+        | Command::Etcd(_)
         | Command::Proclaim(_) => ProposalPriority::Normal,
     }
 }

@@ -9,12 +9,12 @@ use axum::extract::Request;
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use holdfast_api::{header, path};
+use holdfast_node::front_end::{ClientConnection, OverflowConnection};
 use holdfast_node::service::{Admission, Limit, Permit, Priority, SMALL_BYTES_MAX, ServiceError};
 use http::Method;
 
 use crate::authentication::{Identified, closing, is_public};
-use crate::connection::{ClientConnection, OVERFLOW_TIMEOUT};
-use crate::connections::OverflowConnection;
+use crate::connection::OVERFLOW_TIMEOUT;
 use crate::error::ApiError;
 use crate::request::{Admitted, BATCH_BODY_BYTES_MAX, TXN_BODY_BYTES_MAX};
 use crate::respond::node_header;

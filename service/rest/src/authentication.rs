@@ -6,6 +6,7 @@ use axum::response::{IntoResponse, Response};
 use holdfast_api::{ErrorCode, header};
 use holdfast_core::access::Actor;
 use holdfast_node::auth::{Authenticated, Credentials};
+use holdfast_node::front_end::ClientConnection;
 use holdfast_node::service::{Account, Service};
 use holdfast_runtime::tls::Tls;
 use http::header::{AUTHORIZATION, CONNECTION, HOST};
@@ -13,7 +14,6 @@ use http::uri::Authority;
 use http::{HeaderMap, HeaderValue, StatusCode};
 
 use crate::access::hint;
-use crate::connection::ClientConnection;
 use crate::error::ApiError;
 use crate::request::invalid_header;
 use crate::{App, admission};

@@ -21,9 +21,10 @@ use crate::{App, item, respond};
 
 /// The namespace and key of a path.
 pub(crate) fn parse_path(
+    context: &Context,
     Path((namespace, key)): Path<(String, String)>,
 ) -> Result<(NamespaceName, ConfigKey), ApiError> {
-    Ok((request::namespace(namespace)?, ConfigKey::new(key)?))
+    Ok((request::namespace(namespace)?, context.key(key)?))
 }
 
 /// The entity tag of a write.
@@ -44,8 +45,8 @@ pub(crate) async fn put(
     path: Path<(String, String)>,
     request: Request,
 ) -> Result<Response, ApiError> {
-    let (context, body) = Context::split(request);
-    let (namespace, key) = parse_path(path)?;
+    let (context, body) = Context::with_keys(request);
+    let (namespace, key) = parse_path(&context, path)?;
     let PutParameters { session, message } = read::query(&context)?;
     let session = session.map(SessionId::new).transpose()?;
     let value = request::value_body(&context, body).await?;
@@ -65,9 +66,9 @@ pub(crate) async fn delete(
     path: Path<(String, String)>,
     request: Request,
 ) -> Result<Response, ApiError> {
-    let (context, _) = Context::split(request);
+    let (context, _) = Context::with_keys(request);
     let MessageQuery { message } = read::query(&context)?;
-    let (namespace, key) = parse_path(path)?;
+    let (namespace, key) = parse_path(&context, path)?;
     let (precondition, guard, options) = conditions::of_write(&context, &namespace, b"", message)?;
     let delete = DeleteConfig { namespace, key, precondition, guard };
     Ok(respond::no_content(app.service.delete_config(&context.caller, delete, options).await?))
@@ -79,8 +80,8 @@ pub(crate) async fn get(
     path: Path<(String, String)>,
     request: Request,
 ) -> Result<Response, ApiError> {
-    let (context, _) = Context::split(request);
-    let (namespace, key) = parse_path(path)?;
+    let (context, _) = Context::with_keys(request);
+    let (namespace, key) = parse_path(&context, path)?;
     let query: ReadQuery = read::query(&context)?;
     let mode = read::mode_of(query.consistency, query.min_revision)?;
     let at = query.at_revision.map(Revision::new);
@@ -116,8 +117,12 @@ pub(crate) async fn list(
     let (context, _) = Context::split(request);
     let namespace = request::namespace(namespace)?;
     let page = PageParams::at_any_revision(&context)?;
-    let query =
-        ListConfig { namespace, page: page.request(ConfigKey::new)?, at: page.at, with_values: page.values };
+    let query = ListConfig {
+        namespace,
+        page: page.request(ConfigKey::from_text)?,
+        at: page.at,
+        with_values: page.values,
+    };
     let Revised { value, revision } = app.service.read(&context.caller, page.mode, query).await?;
     let at = page.at.unwrap_or(revision);
     let items = value.items.into_iter().map(item::of_entry).collect();

@@ -12,8 +12,6 @@
 //! Closing a socket with unread input resets it, and a client that is still sending then loses the response. So a connection that
 //! the server ends lingers first: it discards input until the client closes (RFC 9112 §9.6).
 
-mod client;
-
 use std::convert::Infallible;
 use std::io;
 use std::pin::Pin;
@@ -33,7 +31,6 @@ use tokio_util::sync::CancellationToken;
 use tower::ServiceExt as _;
 
 use crate::server::HttpService;
-pub(crate) use client::{Acceptor, ClientConnection};
 
 /// The largest head of a request, in bytes.
 const HEAD_BYTES_MAX: usize = 64 << 10;

@@ -14,13 +14,13 @@ use holdfast_api::{ErrorCode, header};
 use holdfast_core::access::{Actor, Requester};
 use holdfast_core::limits;
 use holdfast_node::auth::Authenticated;
+use holdfast_node::front_end::ClientConnection;
 use holdfast_node::service::{Caller, SMALL_BYTES_MAX, Service};
 use http::header::{ACCEPT, AUTHORIZATION, HOST, UPGRADE_INSECURE_REQUESTS};
 use http::uri::Authority;
 use http::{HeaderMap, HeaderValue, Method};
 
 use crate::authentication::{self, Identified, closing, requires_tls};
-use crate::connection::ClientConnection;
 use crate::error::ApiError;
 use crate::request::{self, Context};
 use crate::{App, admission, browser};

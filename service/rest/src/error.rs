@@ -385,6 +385,10 @@ pub(crate) fn from_rejection(rejection: Rejection) -> ApiError {
         )
         .map(|p| p.with_revision(revision.as_u64())),
         Rejection::TooManySchemas { max } => bound("schemas per namespace", max),
+        Rejection::EtcdTooLarge(limit) => unchanged(Code::TooLarge, &limit.to_string()),
+        Rejection::LeaseCannotClaim => {
+            unchanged(Code::InvalidField, "the session is an etcd lease, which cannot acquire locks")
+        }
         Rejection::NotValidated => {
             overloaded("the schemas changed while the write was validated; nothing was changed")
         }

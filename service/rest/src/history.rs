@@ -26,8 +26,8 @@ pub(crate) async fn list(
     path: Path<(String, String)>,
     request: Request,
 ) -> Result<Response, ApiError> {
-    let (context, _) = Context::split(request);
-    let (namespace, key) = parse_path(path)?;
+    let (context, _) = Context::with_keys(request);
+    let (namespace, key) = parse_path(&context, path)?;
     let HistoryQuery { limit, cursor, consistency, min_revision } = read::query(&context)?;
     let mode = read::mode_of(consistency, min_revision)?;
     let limit = read::row_limit(limit)?;
@@ -65,8 +65,8 @@ pub(crate) async fn diff(
     path: Path<(String, String)>,
     request: Request,
 ) -> Result<Response, ApiError> {
-    let (context, _) = Context::split(request);
-    let (namespace, key) = parse_path(path)?;
+    let (context, _) = Context::with_keys(request);
+    let (namespace, key) = parse_path(&context, path)?;
     let DiffQuery { from, to, consistency, min_revision } = read::query(&context)?;
     let (from, to) = (Revision::new(from), to.map(Revision::new));
     let mode = read::mode_of(consistency, min_revision)?;
@@ -91,9 +91,9 @@ pub(crate) async fn rollback(
     path: Path<(String, String)>,
     request: Request,
 ) -> Result<Response, ApiError> {
-    let (context, body) = Context::split(request);
+    let (context, body) = Context::with_keys(request);
     let MessageQuery { message } = read::query(&context)?;
-    let (namespace, key) = parse_path(path)?;
+    let (namespace, key) = parse_path(&context, path)?;
     let (RollbackRequest { to_revision }, sent) = request::json(&context, body).await?;
     let managed_by = context.managed_by()?;
     let (precondition, guard, options) = conditions::of_write(&context, &namespace, &sent, message)?;

@@ -14,7 +14,6 @@ mod claims;
 mod cluster;
 mod config;
 mod connection;
-mod connections;
 mod console;
 mod elections;
 mod error;
@@ -45,11 +44,11 @@ mod watch;
 
 use std::sync::Arc;
 
+use holdfast_node::front_end::{ConnectionLimit, raise_open_files};
 use holdfast_node::service::Service;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
-use crate::connections::{ConnectionLimit, raise_open_files};
 pub use crate::console::Console;
 pub use crate::openapi::text as openapi_document;
 pub use crate::ops::OpsPort;
@@ -73,6 +72,11 @@ impl App {
             headers,
             console,
         })
+    }
+
+    /// Returns the limit on client connections, which another port can share.
+    pub fn connections(&self) -> Arc<ConnectionLimit> {
+        Arc::clone(&self.connections)
     }
 
     /// Serves requests until `stop` is cancelled, and then for a limited time those in flight.

@@ -13,6 +13,7 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use holdfast_node::config::Hosts;
+use holdfast_node::front_end::ConnectionLimit;
 use tokio::net::TcpListener;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
@@ -20,7 +21,6 @@ use tokio_util::sync::CancellationToken;
 
 use crate::App;
 use crate::browser;
-use crate::connections::ConnectionLimit;
 use crate::server::serve;
 
 /// The time in which the node's runtime must run an empty task. A busy node does so within milliseconds.

@@ -11,7 +11,7 @@ use holdfast_api::config::{
     RollbackRequest,
 };
 use holdfast_api::query::{ListQuery, PrefixDiffQuery, PrefixHistoryQuery, PrefixWriteQuery};
-use holdfast_core::domain::{self, BatchOutcome, BatchValue, Guard, KeyDiff, RollbackPrefix, WriteBatch};
+use holdfast_core::domain::{self, BatchOutcome, BatchValue, KeyDiff, RollbackPrefix, WriteBatch};
 use holdfast_core::{ConfigKey, NamespaceName, Revision, limits};
 use holdfast_node::service::{DiffPrefix, GetPrefixHistory, Revised};
 use http::StatusCode;
@@ -29,7 +29,7 @@ pub(crate) async fn batch(
     Path(namespace): Path<String>,
     request: Request,
 ) -> Result<Response, ApiError> {
-    let (context, body) = Context::split(request);
+    let (context, body) = Context::with_keys(request);
     let namespace = request::namespace(namespace)?;
     let MessageQuery { message } = read::query(&context)?;
     let text = request::json_text(&context, body, request::BATCH_BODY_BYTES_MAX).await?;
@@ -38,18 +38,15 @@ pub(crate) async fn batch(
     let parsed = tokio::task::spawn_blocking(move || {
         let (sent, text) = request::parse_json(text)?;
         let options = conditions::options(&context, &namespace, &text, message)?;
-        Ok::<_, ApiError>((validate(namespace, sent, context.guard()?)?, options))
+        Ok::<_, ApiError>((validate(namespace, sent, &context)?, options))
     });
     let failed = |_| error::overloaded("failed to parse the batch; nothing was changed");
     let (batch, options) = parsed.await.map_err(failed)??;
     Ok(result(app.service.write_batch(&caller, batch, options).await?))
 }
 
-fn validate(
-    namespace: NamespaceName,
-    sent: BatchRequest,
-    guard: Option<Guard>,
-) -> Result<WriteBatch, ApiError> {
+fn validate(namespace: NamespaceName, sent: BatchRequest, context: &Context) -> Result<WriteBatch, ApiError> {
+    let guard = context.guard()?;
     let BatchRequest { put, delete, prefix, prune, unchanged_since } = sent;
     if prefix.is_some() != (prune || unchanged_since.is_some()) {
         let why = if prefix.is_some() {
@@ -69,7 +66,7 @@ fn validate(
     }
     let mut changes = BTreeMap::new();
     let mut add = |pointer: String, key: String, value: Option<BatchValue>| {
-        let key = named(&pointer, ConfigKey::new(key))?;
+        let key = named(&pointer, context.key(key))?;
         if changes.contains_key(&key) {
             return Err(invalid_field(
                 &pointer,
@@ -165,8 +162,12 @@ pub(crate) async fn diff(
         min_revision,
     };
     let page = PageParams::from_parameters(list)?;
-    let query =
-        DiffPrefix { namespace, page: page.request(ConfigKey::new)?, from: Revision::new(from), to: page.at };
+    let query = DiffPrefix {
+        namespace,
+        page: page.request(ConfigKey::from_text)?,
+        from: Revision::new(from),
+        to: page.at,
+    };
     let Revised { value, revision } = app.service.read(&context.caller, page.mode, query).await?;
     let to = page.at.unwrap_or(revision);
     let change = |KeyDiff { key, from, to }| KeyChange {

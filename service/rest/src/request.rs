@@ -13,7 +13,7 @@ use bytes::Bytes;
 use holdfast_api::config::WriteGuard;
 use holdfast_api::{ErrorCode, Problem, header};
 use holdfast_core::domain::{Guard, ReplayKey};
-use holdfast_core::{FencingToken, NamespaceName, Revision, limits};
+use holdfast_core::{ConfigKey, FencingToken, InvalidName, NamespaceName, Revision, limits};
 use holdfast_node::auth::Authenticated;
 use holdfast_node::service::{Caller, Permit};
 use http::header::CONTENT_ENCODING;
@@ -79,6 +79,15 @@ pub(crate) fn with_relay(caller: Caller, relay: &Arc<HttpRelay>, is_relayed: boo
     caller.with_relay(Arc::clone(relay) as _, is_relayed)
 }
 
+/// The parameter that [`Context::with_keys`] reads, for the OpenAPI document.
+#[derive(utoipa::IntoParams)]
+#[expect(dead_code, reason = "it is removed from the query before that is parsed")]
+pub(crate) struct AnyKeyQuery {
+    /// Accept keys that are not paths, such as `/registry/pods`: 1 to 4,096 bytes of any kind. In a URL path, encode each
+    /// `/` as `%2F`. Write a byte that is not UTF-8 as U+001A and two hex digits.
+    any_key: Option<bool>,
+}
+
 /// The parts of a request besides its path parameters and body.
 pub(crate) struct Context {
     pub(crate) caller: Arc<Caller>,
@@ -87,6 +96,8 @@ pub(crate) struct Context {
     /// The path and query, as sent.
     pub(crate) uri: Uri,
     pub(crate) headers: HeaderMap,
+    /// Whether a key of the request need not be a path.
+    any_key: bool,
 }
 
 impl Context {
@@ -95,7 +106,35 @@ impl Context {
         let (mut parts, body) = request.into_parts();
         let Admitted { caller, relay } =
             parts.extensions.remove().expect("every request is admitted before it is handled");
-        (Self { caller, relay, method: parts.method, uri: parts.uri, headers: parts.headers }, body)
+        (
+            Self {
+                caller,
+                relay,
+                method: parts.method,
+                uri: parts.uri,
+                headers: parts.headers,
+                any_key: false,
+            },
+            body,
+        )
+    }
+
+    /// Like [`Self::split`], for a request that names config keys. It takes `any_key` out of the query.
+    pub(crate) fn with_keys(request: Request) -> (Self, Body) {
+        let (mut context, body) = Self::split(request);
+        let is_flag = |pair: &&str| matches!(*pair, "any_key=true" | "any_key=false");
+        if let Some(query) = context.uri.query().filter(|query| query.contains("any_key=")) {
+            let (flags, others): (Vec<_>, Vec<_>) = query.split('&').partition(is_flag);
+            context.any_key = flags.contains(&"any_key=true");
+            let target = format!("{}?{}", context.uri.path(), others.join("&"));
+            context.uri = target.parse().expect("a target is valid without some of its parameters");
+        }
+        (context, body)
+    }
+
+    /// Validates a config key of the request.
+    pub(crate) fn key(&self, text: String) -> Result<ConfigKey, InvalidName> {
+        if self.any_key { ConfigKey::from_text(text) } else { ConfigKey::new(text) }
     }
 
     /// The context of a request that takes no query parameters, and its body.

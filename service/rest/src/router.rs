@@ -11,11 +11,11 @@ use axum::routing::{MethodRouter, get, post, put};
 use holdfast_api::claims::ContestKind;
 use holdfast_api::{ErrorCode, header};
 use holdfast_core::NodeId;
+use holdfast_node::front_end::ClientConnection;
 use holdfast_node::metrics::RequestLabels;
 use holdfast_node::service::Service;
 use tracing::Instrument;
 
-use crate::connection::ClientConnection;
 use crate::error::{self, ApiError};
 use crate::explain::Explaining;
 use crate::respond::node_header;

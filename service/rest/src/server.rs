@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::response::Response;
+use holdfast_node::front_end::{Acceptor, ConnectionLimit, OverflowConnection};
 use holdfast_runtime::tls::Tls;
 use hyper::body::Incoming;
 use tokio::net::TcpListener;
@@ -12,8 +13,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tower::{Service, ServiceExt as _};
 
-use crate::connection::{self, Acceptor, ConnectionTimeouts, ExchangeCounter};
-use crate::connections::{ConnectionLimit, OverflowConnection};
+use crate::connection::{self, ConnectionTimeouts, ExchangeCounter};
 
 /// The idle timeout between requests. Common clients keep an idle connection for at most 90 s. A client that
 /// keeps it longer than the server occasionally gets a reset, when it sends a request just as the server

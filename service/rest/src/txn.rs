@@ -24,13 +24,15 @@ use crate::request::conditions::{self, MessageQuery};
 use crate::request::{self, Context, invalid_field, short_text};
 use crate::{item, read, respond};
 
+type KeyParser<'a> = &'a dyn Fn(String) -> Result<ConfigKey, InvalidName>;
+
 /// `POST …/txn`.
 pub(crate) async fn post(
     State(app): State<Arc<App>>,
     Path(namespace): Path<String>,
     request: Request,
 ) -> Result<Response, ApiError> {
-    let (context, body) = Context::split(request);
+    let (context, body) = Context::with_keys(request);
     let MessageQuery { message } = read::query(&context)?;
     let namespace = request::namespace(namespace)?;
     let (sent, bytes) =
@@ -49,14 +51,15 @@ pub(crate) async fn post(
 fn validate(namespace: NamespaceName, sent: TxnRequest, context: &Context) -> Result<Txn, ApiError> {
     let TxnRequest { compare, success, failure } = sent;
     check_length("/compare", compare.len())?;
+    let key = &|text| context.key(text);
     let conditions = compare.into_iter().enumerate();
-    let conditions = conditions.map(|(at, sent)| condition(&format!("/compare/{at}"), sent));
+    let conditions = conditions.map(|(at, sent)| condition(&format!("/compare/{at}"), sent, key));
     Ok(Txn {
         namespace,
         guard: context.guard()?,
         compare: conditions.collect::<Result<_, _>>()?,
-        success: ops("/success", success)?,
-        failure: ops("/failure", failure)?,
+        success: ops("/success", success, key)?,
+        failure: ops("/failure", failure, key)?,
     })
 }
 
@@ -75,8 +78,8 @@ pub(crate) fn named<N>(pointer: &str, name: Result<N, InvalidName>) -> Result<N,
     })
 }
 
-fn condition(pointer: &str, sent: TxnCompare) -> Result<Compare, ApiError> {
-    let config_key = |key| named(&format!("{pointer}/key"), ConfigKey::new(key));
+fn condition(pointer: &str, sent: TxnCompare, parse_key: KeyParser<'_>) -> Result<Compare, ApiError> {
+    let config_key = |key| named(&format!("{pointer}/key"), parse_key(key));
     Ok(match sent {
         TxnCompare::Revision { key, target, op, value } => {
             let test = match target {
@@ -111,19 +114,19 @@ const fn comparison(op: CompareOp) -> Comparison {
 
 /// Validates a list of operations. A key may appear only once: otherwise the order would matter, and two
 /// writes of the key would share one revision.
-fn ops(pointer: &str, sent: Vec<TxnOp>) -> Result<Vec<domain::TxnOp>, ApiError> {
+fn ops(pointer: &str, sent: Vec<TxnOp>, parse_key: KeyParser<'_>) -> Result<Vec<domain::TxnOp>, ApiError> {
     check_length(pointer, sent.len())?;
     let mut keys = BTreeSet::new();
     let mut ops = Vec::with_capacity(sent.len());
     for (at, sent) in sent.into_iter().enumerate() {
         let (name, op) = match sent {
-            TxnOp::Put(sent) => ("put", put(&format!("{pointer}/{at}/put"), sent)?),
+            TxnOp::Put(sent) => ("put", put(&format!("{pointer}/{at}/put"), sent, parse_key)?),
             TxnOp::Delete(TxnKey { key }) => {
-                let key = named(&format!("{pointer}/{at}/delete/key"), ConfigKey::new(key))?;
+                let key = named(&format!("{pointer}/{at}/delete/key"), parse_key(key))?;
                 ("delete", domain::TxnOp::Delete { key })
             }
             TxnOp::Get(TxnKey { key }) => {
-                let key = named(&format!("{pointer}/{at}/get/key"), ConfigKey::new(key))?;
+                let key = named(&format!("{pointer}/{at}/get/key"), parse_key(key))?;
                 ("get", domain::TxnOp::Get { key })
             }
         };
@@ -136,11 +139,11 @@ fn ops(pointer: &str, sent: Vec<TxnOp>) -> Result<Vec<domain::TxnOp>, ApiError> 
     Ok(ops)
 }
 
-fn put(pointer: &str, sent: TxnPut) -> Result<domain::TxnOp, ApiError> {
+fn put(pointer: &str, sent: TxnPut, parse_key: KeyParser<'_>) -> Result<domain::TxnOp, ApiError> {
     let TxnPut { key, value: bytes, content_type, session, managed_by } = sent;
     let BatchValue { value, content_type, managed_by } = value(pointer, bytes, content_type, managed_by)?;
     let of = |member: &str| format!("{pointer}/{member}");
-    let key = named(&of("key"), ConfigKey::new(key))?;
+    let key = named(&of("key"), parse_key(key))?;
     let session = session.map(|session| named(&of("session"), SessionId::new(session))).transpose()?;
     Ok(domain::TxnOp::Put { key, value, content_type, session, managed_by })
 }
@@ -200,14 +203,16 @@ fn result(done: domain::TxnResult) -> TxnResult {
 mod tests {
     use holdfast_api::config::{TxnKey, TxnOp};
 
-    use super::{media_type, ops};
+    use super::{ConfigKey, media_type, ops};
 
     #[test]
     fn a_duplicate_key_is_rejected_with_its_pointer() {
         let key = |key: &str| TxnKey { key: key.to_owned() };
-        assert!(ops("/success", vec![TxnOp::Get(key("a")), TxnOp::Delete(key("b"))]).is_ok());
+        assert!(
+            ops("/success", vec![TxnOp::Get(key("a")), TxnOp::Delete(key("b"))], &ConfigKey::new).is_ok()
+        );
         let twice = vec![TxnOp::Get(key("a")), TxnOp::Delete(key("b")), TxnOp::Delete(key("a"))];
-        let refused = ops("/success", twice).unwrap_err();
+        let refused = ops("/success", twice, &ConfigKey::new).unwrap_err();
         assert_eq!(refused.0.pointer.as_deref(), Some("/success/2/delete/key"));
     }
 

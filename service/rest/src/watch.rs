@@ -17,7 +17,7 @@ use holdfast_api::ErrorCode;
 use holdfast_api::claims::ContestKind;
 use holdfast_api::query::{Consistency, EventsQuery, Initial, WatchQuery};
 use holdfast_api::watch::EventId;
-use holdfast_core::{ConfigKey, Revision, SessionId};
+use holdfast_core::{Revision, SessionId};
 use holdfast_node::service::{InitialState, OpenWatch, WatchFrom};
 use holdfast_node::watch::{Prefixes, Subject};
 use holdfast_runtime::seeded_bugs::{self, SeededBug};
@@ -53,7 +53,7 @@ pub(crate) async fn config(
     Path(namespace): Path<String>,
     request: Request,
 ) -> Result<Response, ApiError> {
-    let (context, _) = Context::split(request);
+    let (context, _) = Context::with_keys(request);
     let namespace = request::namespace(namespace)?;
     let has = |name| {
         context.uri.query().unwrap_or_default().split('&').any(|pair| pair.split('=').next() == Some(name))
@@ -63,7 +63,7 @@ pub(crate) async fn config(
             return Err(ApiError::new(ErrorCode::InvalidField, "key and prefix cannot be used together"));
         }
         let KeyWatchQuery { key, from_revision, initial, consistency } = read::query(&context)?;
-        let subject = Subject::Config { namespace, prefixes: Prefixes::exact(ConfigKey::new(key)?) };
+        let subject = Subject::Config { namespace, prefixes: Prefixes::exact(context.key(key)?) };
         return open(&app, &context, subject, &EventsQuery { from_revision, initial, consistency }).await;
     }
     let WatchQuery { prefix, from_revision, initial, consistency } = read::query(&context)?;

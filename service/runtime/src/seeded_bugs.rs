@@ -59,10 +59,14 @@ pub enum SeededBug {
     NoOwnerCheck,
     /// A watch is authorized only when it opens.
     WatchNotRechecked,
+    /// A progress request of an etcd client gets its response before the events that precede it.
+    EtcdProgressEarly,
+    /// A follower responds to the write of an etcd client before it has applied it.
+    EtcdResponseBeforeApply,
 }
 
 impl SeededBug {
-    const ALL: [Self; 25] = [
+    const ALL: [Self; 27] = [
         Self::VoteNotFsynced,
         Self::AnswerBeforeFsync,
         Self::SessionCheckDropped,
@@ -88,6 +92,8 @@ impl SeededBug {
         Self::NoCheckInApply,
         Self::NoOwnerCheck,
         Self::WatchNotRechecked,
+        Self::EtcdProgressEarly,
+        Self::EtcdResponseBeforeApply,
     ];
 
     /// The value of `HOLDFAST_SEEDED_BUG` that chooses it.
@@ -118,6 +124,8 @@ impl SeededBug {
             Self::NoCheckInApply => "no-check-in-apply",
             Self::NoOwnerCheck => "no-owner-check",
             Self::WatchNotRechecked => "watch-not-rechecked",
+            Self::EtcdProgressEarly => "etcd-progress-early",
+            Self::EtcdResponseBeforeApply => "etcd-response-before-apply",
         }
     }
 

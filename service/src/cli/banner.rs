@@ -29,6 +29,8 @@ pub(super) struct BannerNode {
     pub(super) api: String,
     /// The base URL of its health checks and metrics.
     pub(super) ops: String,
+    /// The URL of its etcd API, if it has one.
+    pub(super) etcd: Option<String>,
     /// Whether it is the leader.
     pub(super) is_leader: bool,
 }
@@ -68,7 +70,7 @@ fn overview(cluster_id: &str, nodes: &[BannerNode], data: DataLocation<'_>) -> S
     let count =
         if nodes.len() == 1 { "1 node running".to_owned() } else { format!("{} nodes running", nodes.len()) };
     let mut text = format!("Holdfast {version}: {count}, {leader} is the leader.\n\n");
-    for BannerNode { name, api, ops, is_leader } in nodes {
+    for BannerNode { name, api, ops, is_leader, .. } in nodes {
         let mark = if *is_leader { "  leader" } else { "" };
         // Writing to a string cannot fail.
         let _ = writeln!(text, "  {name}  {api}   health and metrics: {ops}{mark}");
@@ -81,7 +83,12 @@ fn overview(cluster_id: &str, nodes: &[BannerNode], data: DataLocation<'_>) -> S
             format!("{} (temporary: removed on exit; use --data-dir to keep data)", path.display())
         }
     };
-    text + &format!("\n  console  {}/console/\n  cluster  {cluster_id}\n  data     {kept}\n", nodes[0].api)
+    let etcd: Option<Vec<_>> = nodes.iter().map(|node| node.etcd.as_deref()).collect();
+    let etcd = etcd.map(|urls| format!("  etcd     {}\n", urls.join(","))).unwrap_or_default();
+    text + &format!(
+        "\n  console  {}/console/\n{etcd}  cluster  {cluster_id}\n  data     {kept}\n",
+        nodes[0].api
+    )
 }
 
 fn tour(requests: &[ExampleRequest]) -> String {
@@ -166,6 +173,7 @@ mod tests {
             name: format!("n{}", index + 1),
             api: format!("http://127.0.0.1:{}", 7700 + 10 * index),
             ops: format!("http://127.0.0.1:{}", 7703 + 10 * index),
+            etcd: (1 < count).then(|| format!("http://127.0.0.1:{}", 2379 + 10 * index)),
             is_leader: index == 0,
         };
         (0..count).map(node).collect()
@@ -180,8 +188,10 @@ mod tests {
         );
         assert!(kept.contains("cluster  c1\n  data     /d (persistent"), "{kept}");
         assert!(kept.contains("console  http://127.0.0.1:7700/console/\n"), "{kept}");
+        assert!(kept.contains("etcd     http://127.0.0.1:2379,http://127.0.0.1:2389,"), "{kept}");
         let temporary = banner("c1", &banner_nodes(1), DataLocation::Temporary(Path::new("/t")));
         assert!(temporary.contains("1 node running") && temporary.contains("/t (temporary"), "{temporary}");
+        assert!(!temporary.contains("etcd"), "{temporary}");
     }
 
     #[test]

@@ -15,7 +15,9 @@ use holdfast_api::cluster::{BootstrapRequest, ClusterView, Phase};
 use holdfast_cli::membership::{ClusterClient, JoinGoal};
 use holdfast_cli::output;
 use holdfast_cli::signal::StopSignal;
-use holdfast_node::config::{AccessArgs, BootstrapArgs, Hosts, LogFormat, NodeConfig, RaftArgs, ServeArgs};
+use holdfast_node::config::{
+    AccessArgs, BootstrapArgs, EtcdArgs, Hosts, LogFormat, NodeConfig, RaftArgs, ServeArgs,
+};
 use holdfast_node::{ListenError, Node};
 use holdfast_runtime::exit::{ExitReason, Fatal};
 
@@ -50,6 +52,11 @@ pub(super) struct DevArgs {
     /// three; each further node's ports are 10 higher
     #[arg(long, value_name = "PORT", default_value_t = 7700, value_parser = clap::value_parser!(u16).range(1..=65_492))]
     base_port: u16,
+    /// Also serve the etcd API: the first node on this port, and each further one 10 higher
+    /// [default port: 2379]
+    #[arg(long, value_name = "PORT", num_args = 0..=1, default_missing_value = "2379",
+        value_parser = clap::value_parser!(u16).range(1..=65_495))]
+    etcd: Option<u16>,
     /// Require TLS and credentials, as `serve --access enforced` does. Creates a CA, a
     /// certificate, a peer key and an admin token in the data directory, or reuses those from the
     /// last start
@@ -87,7 +94,7 @@ pub(super) async fn run(args: DevArgs) -> Result<(), Fatal> {
     let outcome = tokio::select! {
         () = stop.received() => Ok(()),
         fatal = any_failed(&nodes) => Err(fatal),
-        Err(fatal) = serve(&configs, &data_dir, files) => Err(fatal),
+        Err(fatal) = serve(&configs, &nodes, &data_dir, files) => Err(fatal),
     };
     join_all(nodes.iter_mut().map(Node::end)).await;
     drop(nodes);
@@ -181,6 +188,10 @@ fn node_config(
         disk_reserve_bytes: Some(DISK_RESERVE_BYTES),
         tls: files.map(SecureFiles::flags).unwrap_or_default(),
         access: AccessArgs { audit_file, ..AccessArgs::default() },
+        etcd: EtcdArgs {
+            etcd_listen: args.etcd.map(|port| format!("127.0.0.1:{}", port + PORTS_PER_NODE * index)),
+            ..EtcdArgs::default()
+        },
         raft: RaftArgs::default(),
         bootstrap: BootstrapArgs::default(),
     };
@@ -227,12 +238,12 @@ async fn start_all(configs: &[NodeConfig], files: Option<&SecureFiles>) -> Resul
 }
 
 fn port_taken(config: &NodeConfig, error: &ListenError) -> Fatal {
-    let ListenError { field: _, address, source } = error;
-    let port = address.port();
+    let ListenError { field, address, source } = error;
+    let (port, flag) = (address.port(), if *field == "etcd-listen" { "--etcd=PORT" } else { "--base-port" });
     let advice = if source.kind() == std::io::ErrorKind::AddrInUse {
-        format!("stop the process that uses it (see `ss -ltunp 'sport = :{port}'`) or set --base-port")
+        format!("stop the process that uses it (see `ss -ltunp 'sport = :{port}'`) or set {flag}")
     } else {
-        "choose other ports with --base-port".to_owned()
+        format!("choose other ports with {flag}")
     };
     Fatal::new(
         ExitReason::AddressInUse,
@@ -250,11 +261,12 @@ async fn any_failed(nodes: &[Node]) -> Fatal {
 /// Forms the cluster, prints the banner, and never returns unless that fails.
 async fn serve(
     configs: &[NodeConfig],
+    nodes: &[Node],
     data_dir: &DevDataDir,
     files: Option<&SecureFiles>,
 ) -> Result<std::convert::Infallible, Fatal> {
     form(configs, data_dir.path(), files).await?;
-    let view = wait_serving(configs, files).await?;
+    let view = wait_serving(configs, nodes, files).await?;
     let scheme = if files.is_some() { "https" } else { "http" };
     let banner_nodes: Vec<BannerNode> = configs
         .iter()
@@ -262,6 +274,7 @@ async fn serve(
             name: config.name.clone(),
             api: format!("{scheme}://{}", config.api_advertised),
             ops: format!("http://{}", config.ops_advertised),
+            etcd: config.etcd.as_ref().map(|etcd| etcd.url.clone()),
             is_leader: view.members.iter().any(|m| m.name == config.name && Some(m.id) == view.leader),
         })
         .collect();
@@ -364,13 +377,19 @@ async fn is_policy_ready(configs: &[NodeConfig], files: Option<&SecureFiles>) ->
 }
 
 /// Waits until all nodes serve under one leader, and can store a policy if they are secure.
-async fn wait_serving(configs: &[NodeConfig], files: Option<&SecureFiles>) -> Result<ClusterView, Fatal> {
+async fn wait_serving(
+    configs: &[NodeConfig],
+    nodes: &[Node],
+    files: Option<&SecureFiles>,
+) -> Result<ClusterView, Fatal> {
     let deadline = Instant::now() + SERVING_TIMEOUT;
     loop {
         let mut views = views(configs, files).await?;
         let leader = views[0].leader;
         let is_serving = views.iter().all(|view| view.phase == Phase::Serving && view.leader == leader);
-        if is_serving && (files.is_none() || is_policy_ready(configs, files).await?) {
+        let has_etcd =
+            nodes.iter().map(Node::service).all(|node| node.config().etcd.is_none() || node.is_etcd_ready());
+        if is_serving && has_etcd && (files.is_none() || is_policy_ready(configs, files).await?) {
             return Ok(views.swap_remove(0));
         }
         if deadline <= Instant::now() {

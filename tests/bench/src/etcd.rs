@@ -7,12 +7,11 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use holdfast_tests::harness::{Polled, PortReservation, Scratch, Security, http_builder, poll};
+use holdfast_tests::harness::{Access, Polled, PortReservation, Scratch, Security, http_builder, poll};
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 
 use crate::etcd_client::EtcdClient;
 use crate::options::AccessControl;
-use crate::server::Access;
 
 /// The timeout for bootstrap and recovery, far above their usual duration.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);

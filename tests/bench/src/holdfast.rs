@@ -5,11 +5,10 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use holdfast_api::access::Quota;
 use holdfast_tests::harness::issuer::MockIssuer;
-use holdfast_tests::harness::{AccessMode, Binary, Cluster, NodeOptions, Polled, Security, poll};
+use holdfast_tests::harness::{Access, AccessMode, Binary, Cluster, NodeOptions, Polled, Security, poll};
 use tokio::task::JoinSet;
 
 use crate::holdfast_client::HoldfastClient;
-use crate::server::Access;
 use crate::slow_disk::SlowDisk;
 use crate::system::NODES;
 
@@ -39,6 +38,8 @@ pub(super) struct HoldfastCluster {
     pub(super) cluster: Cluster,
     /// The access of the measured clients.
     pub(super) access: Access,
+    /// Whether they use the etcd API.
+    pub(super) serves_etcd: bool,
     /// The stand-in for the Kubernetes API server, if the cluster is enforced.
     issuer: Option<MockIssuer>,
     _slow_disk: Option<SlowDisk>,
@@ -56,7 +57,28 @@ impl HoldfastCluster {
         } else {
             Box::pin(Cluster::start_distant(binary, voters, &options, network_delay)).await?
         };
-        Ok(Self { cluster, access: Access::default(), issuer: None, _slow_disk: slow_disk, _relays: relays })
+        Ok(Self {
+            cluster,
+            access: Access::default(),
+            serves_etcd: false,
+            issuer: None,
+            _slow_disk: slow_disk,
+            _relays: relays,
+        })
+    }
+
+    pub(super) async fn start_for_etcd(binary: &Binary) -> Result<Self> {
+        let cluster =
+            Box::pin(Cluster::start_binary(binary, NODES, &NodeOptions::default().with_etcd())).await?;
+        cluster.wait_etcd().await?;
+        Ok(Self {
+            cluster,
+            access: Access::default(),
+            serves_etcd: true,
+            issuer: None,
+            _slow_disk: None,
+            _relays: JoinSet::new(),
+        })
     }
 
     pub(super) async fn start_enforced(binary: &Binary) -> Result<Self> {
@@ -82,6 +104,7 @@ impl HoldfastCluster {
         let anonymous = Self {
             cluster,
             access: Access::tls(&security, "http/1.1")?,
+            serves_etcd: false,
             issuer: Some(issuer),
             _slow_disk: None,
             _relays: JoinSet::new(),

@@ -2,12 +2,12 @@
 
 use anyhow::{Context, Result, bail};
 use bytes::Bytes;
+use holdfast_tests::harness::Server;
 use http::{Method, StatusCode};
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 
 use crate::http::HttpConnection;
-use crate::server::Server;
 
 const NAMESPACE: &str = "/v1/namespaces/default";
 /// The wait time of a lock request, longer than any measurement.

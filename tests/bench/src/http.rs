@@ -2,13 +2,12 @@
 
 use anyhow::{Context, Result};
 use bytes::Bytes;
+use holdfast_tests::harness::Server;
 use http::{Method, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::Incoming;
 use hyper::client::conn::http1::{SendRequest, handshake};
 use tokio_util::task::AbortOnDropHandle;
-
-use crate::server::Server;
 
 /// A connection to one node. A request that fails closes it; the next one opens another.
 #[derive(Debug)]

@@ -30,7 +30,6 @@ mod report;
 mod scaling;
 mod scenario;
 mod schedule;
-mod server;
 mod slow_disk;
 mod summary;
 mod system;

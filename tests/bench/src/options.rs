@@ -135,6 +135,8 @@ pub(super) enum AccessControl {
 pub(super) enum SystemKind {
     /// Holdfast.
     Holdfast,
+    /// Holdfast through its etcd API, with the client of etcd. It takes the column of Holdfast.
+    HoldfastEtcd,
     /// etcd, version 3.
     Etcd,
 }
@@ -143,6 +145,7 @@ impl SystemKind {
     pub(super) fn name(self) -> &'static str {
         match self {
             Self::Holdfast => "holdfast",
+            Self::HoldfastEtcd => "holdfast-etcd",
             Self::Etcd => "etcd",
         }
     }

@@ -144,7 +144,8 @@ fn summarize(runs: &[Measurement]) -> Vec<SummaryRow> {
         median_of(runs.iter().filter(|run| run.case == case && run.system == system), figure)
     };
     let summary = |(case, figure): (&str, Figure)| {
-        let holdfast = of(case, figure, SystemKind::Holdfast);
+        let holdfast =
+            of(case, figure, SystemKind::Holdfast).or_else(|| of(case, figure, SystemKind::HoldfastEtcd));
         let etcd = of(case, figure, SystemKind::Etcd);
         let ratio = holdfast.zip(etcd).map(|(holdfast, etcd)| holdfast / etcd);
         SummaryRow { case: case.to_owned(), figure, holdfast, etcd, ratio }

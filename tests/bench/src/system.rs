@@ -77,6 +77,9 @@ impl System {
                     Box::pin(HoldfastCluster::start_enforced(&binaries.holdfast)).await?
                 }
             })),
+            SystemKind::HoldfastEtcd => {
+                Self::Holdfast(Box::new(Box::pin(HoldfastCluster::start_for_etcd(&binaries.holdfast)).await?))
+            }
             SystemKind::Etcd => {
                 let binary = binaries.etcd.as_deref().context("no etcd binary")?;
                 let cluster = EtcdCluster::start(binary, control).await?;
@@ -88,6 +91,7 @@ impl System {
 
     pub(super) fn kind(&self) -> SystemKind {
         match self {
+            Self::Holdfast(holdfast) if holdfast.serves_etcd => SystemKind::HoldfastEtcd,
             Self::Holdfast(_) => SystemKind::Holdfast,
             Self::Etcd(_) => SystemKind::Etcd,
         }
@@ -112,6 +116,9 @@ impl System {
     /// Returns a node's client address.
     pub(super) fn address(&self, index: usize) -> SocketAddr {
         match self {
+            Self::Holdfast(holdfast) if holdfast.serves_etcd => {
+                holdfast.cluster.nodes()[index].etcd_address()
+            }
             Self::Holdfast(holdfast) => holdfast.cluster.nodes()[index].addresses().api,
             Self::Etcd(cluster) => cluster.client(index),
         }
@@ -121,6 +128,9 @@ impl System {
     pub(super) fn client(&self, index: usize) -> Result<BenchClient> {
         let address = self.address(index);
         Ok(match self {
+            Self::Holdfast(holdfast) if holdfast.serves_etcd => {
+                BenchClient::Etcd(Box::new(EtcdClient::new(holdfast.access.to(address))?))
+            }
             Self::Holdfast(holdfast) => {
                 BenchClient::Holdfast(HoldfastClient::new(holdfast.access.to(address))?)
             }

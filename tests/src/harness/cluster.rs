@@ -361,6 +361,20 @@ impl Cluster {
         serving.await.map_err(|error| self.explain(error))
     }
 
+    /// Waits until every node's etcd API is healthy.
+    pub async fn wait_etcd(&self) -> Result<()> {
+        for node in &self.nodes {
+            let url = format!("http://{}/health", node.etcd_address());
+            let healthy =
+                poll("the etcd API", SETTLE_TIMEOUT, async || match self.http.get(&url).send().await {
+                    Ok(response) if response.status().is_success() => Polled::Ready(()),
+                    other => Polled::NotYet(format!("{other:?}")),
+                });
+            healthy.await.with_context(|| node.describe())?;
+        }
+        Ok(())
+    }
+
     /// Waits until this node serves.
     pub async fn wait_node_serving(&self, index: usize) -> Result<()> {
         let serving = poll("the node to serve", SETTLE_TIMEOUT, async || match self.status(index).await {

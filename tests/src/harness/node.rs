@@ -25,6 +25,9 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 /// A small disk reserve, because all nodes share one disk. Tests of full disks override it.
 const DISK_RESERVE: [&str; 2] = ["--disk-reserve-bytes", "1048576"];
 
+/// An argument that each node replaces by the address of its etcd API.
+const ETCD_ADDRESS: &str = "{etcd}";
+
 /// Start options of a node, in addition to its name, directory and addresses.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeOptions {
@@ -32,6 +35,15 @@ pub struct NodeOptions {
     pub args: Vec<String>,
     /// Environment variables.
     pub env: Vec<(String, String)>,
+}
+
+impl NodeOptions {
+    /// Turns the etcd API on, at [`Node::etcd_address`].
+    #[must_use]
+    pub fn with_etcd(mut self) -> Self {
+        self.args.extend(["--etcd-listen", ETCD_ADDRESS].map(str::to_owned));
+        self
+    }
 }
 
 /// The listen addresses of a node.
@@ -56,6 +68,8 @@ pub struct Node {
     data_dir: PathBuf,
     log: PathBuf,
     addresses: Addresses,
+    /// Picked at the first start with the etcd API.
+    etcd_port: Option<u16>,
     child: Option<Child>,
     // Unmounted after the process has exited.
     disk: Option<LoopDisk>,
@@ -79,6 +93,7 @@ impl Node {
             data_dir,
             log,
             addresses,
+            etcd_port: None,
             child: None,
             disk: None,
             host: None,
@@ -107,6 +122,10 @@ impl Node {
         if self.is_running()? {
             bail!("node {} is running already", self.name);
         }
+        if self.etcd_port.is_none() && self.options.args.iter().any(|arg| arg == ETCD_ADDRESS) {
+            self.etcd_port =
+                PortReservation::take(1).and_then(PortReservation::release)?.first().map(SocketAddr::port);
+        }
         let log = OpenOptions::new().create(true).append(true).open(&self.log);
         let log = log.with_context(|| format!("open {}", self.log.display()))?;
         let program = self.binary.path();
@@ -127,7 +146,8 @@ impl Node {
                 command.arg(flag).arg(value);
             }
         }
-        command.args(&self.options.args);
+        let etcd = self.etcd_address().to_string();
+        command.args(self.options.args.iter().map(|arg| if arg == ETCD_ADDRESS { &etcd } else { arg }));
         if !has_flag("--advertise-host") {
             command.args(["--advertise-host", &self.addresses.api.ip().to_string()]);
         }
@@ -173,7 +193,7 @@ impl Node {
     /// private host, where no port can be in use.
     pub fn pick_other_addresses(&mut self) -> Result<()> {
         if self.host.is_none() {
-            self.addresses = pick_addresses()?;
+            (self.addresses, self.etcd_port) = (pick_addresses()?, None);
         }
         Ok(())
     }
@@ -296,6 +316,11 @@ impl Node {
     /// Its listen addresses.
     pub fn addresses(&self) -> Addresses {
         self.addresses
+    }
+
+    /// The address of its etcd API, once it was started with [`NodeOptions::with_etcd`].
+    pub fn etcd_address(&self) -> SocketAddr {
+        SocketAddr::new(self.addresses.api.ip(), self.etcd_port.unwrap_or(0))
     }
 
     /// Its process id, if it was started and has not been reaped.

@@ -15,6 +15,7 @@ mod contract;
 mod disks;
 mod durability;
 mod endurance;
+mod etcd;
 mod forwarding;
 mod getting_started;
 mod gossip;

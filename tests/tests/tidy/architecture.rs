@@ -68,9 +68,15 @@ const RULES: &[ImportRule] = &[
     ImportRule {
         folder: "service",
         // The node is an HTTP client of token issuers.
-        except: &["service/rest", "service/console", "service/api", "service/node/src/auth/fetch"],
+        except: &[
+            "service/rest",
+            "service/console",
+            "service/api",
+            "service/etcd",
+            "service/node/src/auth/fetch",
+        ],
         names: Forbidden::Words(&["StatusCode"]),
-        reason: "only rest, console and api use HTTP status codes",
+        reason: "only the front ends and api use HTTP status codes",
     },
 ];
 

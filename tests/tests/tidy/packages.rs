@@ -37,6 +37,7 @@ const DIRECTION: &[(&str, &[&str])] = &[
     ("holdfast-crds", &[]),
     ("holdfast-core", &[]),
     ("holdfast-api", &[]),
+    ("holdfast-etcd-wire", &[]),
     ("holdfast-runtime", &["holdfast-api"]),
     ("holdfast-backup", &["holdfast-api", "holdfast-runtime"]),
     ("holdfast-storage", &["holdfast-core", "holdfast-runtime"]),
@@ -56,12 +57,14 @@ const DIRECTION: &[(&str, &[&str])] = &[
     // Front ends depend neither on each other nor on raft, storage or peer.
     ("holdfast-rest", &["holdfast-node", "holdfast-api", "holdfast-core", "holdfast-runtime"]),
     ("holdfast-console", &["holdfast-node", "holdfast-api", "holdfast-core", "holdfast-runtime"]),
+    ("holdfast-etcd", &["holdfast-node", "holdfast-etcd-wire", "holdfast-core", "holdfast-runtime"]),
     ("holdfast-cli", &["holdfast-api", "holdfast-core", "holdfast-runtime"]),
     (
         "holdfast",
         &[
             "holdfast-rest",
             "holdfast-console",
+            "holdfast-etcd",
             "holdfast-cli",
             "holdfast-backup",
             "holdfast-node",
@@ -74,8 +77,11 @@ const DIRECTION: &[(&str, &[&str])] = &[
         ],
     ),
     ("holdfast-operator", &["holdfast-backup", "holdfast-crds", "holdfast-api", "holdfast-runtime"]),
-    ("holdfast-tests", &["holdfast-api", "holdfast-crds", "holdfast-core", "holdfast-runtime"]),
-    ("holdfast-bench", &["holdfast-tests", "holdfast-api"]),
+    (
+        "holdfast-tests",
+        &["holdfast-api", "holdfast-etcd-wire", "holdfast-crds", "holdfast-core", "holdfast-runtime"],
+    ),
+    ("holdfast-bench", &["holdfast-tests", "holdfast-api", "holdfast-etcd-wire"]),
 ];
 
 /// Libraries that only the listed packages of the workspace may depend on directly.

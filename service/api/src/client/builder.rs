@@ -135,6 +135,7 @@ impl ClientBuilder {
             timeouts: self.timeouts,
             namespace: self.namespace.into(),
             message: None,
+            any_key: false,
         })
     }
 }

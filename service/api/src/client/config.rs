@@ -14,7 +14,7 @@ use crate::{
     },
     config::{
         AnnotatedHistory, ConfigDiff, ConfigHistory, ConfigList, ConfigWrite, ETag, RollbackRequest,
-        TxnAnswer, TxnRequest, WriteGuard,
+        TxnAnswer, TxnCompare, TxnOp, TxnRequest, WriteGuard,
     },
     header, path,
     query::{DiffQuery, HistoryQuery, ListQuery, PutQuery, ReadQuery, with_parameter},
@@ -92,7 +92,37 @@ pub struct TxnOptions {
     pub idempotency_key: IdempotencyKey,
 }
 
+/// Returns whether the server accepts a key without the parameter `any_key`.
+fn is_path(key: &str) -> bool {
+    key.len() <= 1_024
+        && !key.contains(char::is_control)
+        && !key.split('/').any(|segment| matches!(segment, "" | "." | ".."))
+}
+
 impl Client {
+    /// Returns a client that also accepts keys that are not paths, as etcd clients write them, and shares this client's
+    /// connections. Writing such a key raises the cluster level to 3.
+    #[must_use]
+    pub fn with_any_key(&self) -> Self {
+        Self { any_key: true, ..self.clone() }
+    }
+
+    /// Adds `any_key` to a target if one of the request's keys needs it. Older versions reject that parameter.
+    pub(super) fn for_keys<'k>(&self, target: String, keys: impl IntoIterator<Item = &'k String>) -> String {
+        let is_needed = self.any_key && keys.into_iter().any(|key| !is_path(key));
+        with_parameter(target, "any_key", is_needed.then_some(true))
+    }
+
+    /// Returns the target of a route for one key.
+    fn key_target(&self, route: fn(&str, &str) -> String, namespace: &str, key: &str, query: &str) -> String {
+        if !self.any_key || is_path(key) {
+            return route(namespace, key) + query;
+        }
+        // One segment, which no URL parser or proxy normalizes. They would also resolve dots that are percent-encoded.
+        let key = if matches!(key, "." | "..") { key.replace('.', "\u{1a}2e") } else { key.to_owned() };
+        with_parameter(route(namespace, "") + &path::segment(&key) + query, "any_key", Some(true))
+    }
+
     /// Publishes a value, such as an address, as the leader of an election. The value is removed when that
     /// leadership ends.
     ///
@@ -125,7 +155,7 @@ impl Client {
         key: &str,
         query: &ReadQuery,
     ) -> Result<Answer<ConfigValue>, ClientError> {
-        let call = Call::get(path::config_key(namespace, key) + &query.to_query_string());
+        let call = Call::get(self.key_target(path::config_key, namespace, key, &query.to_query_string()));
         read_value(&self.send(call).await?)
     }
 
@@ -140,7 +170,7 @@ impl Client {
         known: ETag,
         query: &ReadQuery,
     ) -> Result<Answer<Option<ConfigValue>>, ClientError> {
-        let call = Call::get(path::config_key(namespace, key) + &query.to_query_string())
+        let call = Call::get(self.key_target(path::config_key, namespace, key, &query.to_query_string()))
             .with_header("If-None-Match", &known.to_string())?;
         let reply = self.send(call).await?;
         if reply.wire.status == 304 {
@@ -163,7 +193,7 @@ impl Client {
         options: &WriteOptions,
     ) -> Result<Answer<ConfigWritten>, ClientError> {
         let query = PutQuery { session: options.session.clone() };
-        let path = path::config_key(namespace, key) + &query.to_query_string();
+        let path = self.key_target(path::config_key, namespace, key, &query.to_query_string());
         let mut call =
             self.config_write(Method::PUT, path, options)?.with_header("Content-Type", content_type)?;
         call.wire.body = Some(value.into());
@@ -185,7 +215,12 @@ impl Client {
         options: &WriteOptions,
     ) -> Result<Answer<()>, ClientError> {
         refuse_session(options)?;
-        self.empty(self.config_write(Method::DELETE, path::config_key(namespace, key), options)?).await
+        self.empty(self.config_write(
+            Method::DELETE,
+            self.key_target(path::config_key, namespace, key, ""),
+            options,
+        )?)
+        .await
     }
 
     /// Returns one page of a key's versions, newest first.
@@ -198,7 +233,7 @@ impl Client {
         key: &str,
         query: &HistoryQuery,
     ) -> Result<Answer<ConfigHistory>, ClientError> {
-        self.json(Call::get(path::history(namespace, key) + &query.to_query_string())).await
+        self.json(Call::get(self.key_target(path::history, namespace, key, &query.to_query_string()))).await
     }
 
     /// Returns one page of a key's versions, newest first, each with its caller and message.
@@ -211,7 +246,7 @@ impl Client {
         key: &str,
         query: &HistoryQuery,
     ) -> Result<Answer<AnnotatedHistory>, ClientError> {
-        self.json(Call::get(path::history(namespace, key) + &query.to_query_string())).await
+        self.json(Call::get(self.key_target(path::history, namespace, key, &query.to_query_string()))).await
     }
 
     /// Returns the difference between two versions of a key.
@@ -225,7 +260,7 @@ impl Client {
         key: &str,
         query: &DiffQuery,
     ) -> Result<Answer<ConfigDiff>, ClientError> {
-        self.json(Call::get(path::diff(namespace, key) + &query.to_query_string())).await
+        self.json(Call::get(self.key_target(path::diff, namespace, key, &query.to_query_string()))).await
     }
 
     /// Restores the value and content type that a key had at an earlier revision, as a new version.
@@ -241,7 +276,8 @@ impl Client {
         options: &WriteOptions,
     ) -> Result<Answer<ConfigWrite>, ClientError> {
         refuse_session(options)?;
-        let call = self.config_write(Method::POST, path::rollback(namespace, key), options)?;
+        let call =
+            self.config_write(Method::POST, self.key_target(path::rollback, namespace, key, ""), options)?;
         self.json(call.with_json(request)).await
     }
 
@@ -260,7 +296,11 @@ impl Client {
     ) -> Result<Answer<TxnAnswer>, ClientError> {
         let TxnOptions { guard, idempotency_key } = options.clone();
         let options = WriteOptions { guard, idempotency_key, ..WriteOptions::default() };
-        let call = self.config_write(Method::POST, path::txn(namespace), &options)?;
+        let call = self.config_write(
+            Method::POST,
+            self.for_keys(path::txn(namespace), txn_keys(request)),
+            &options,
+        )?;
         self.json(call.with_json(request)).await
     }
 
@@ -286,6 +326,19 @@ impl Client {
     ) -> Result<Call, ClientError> {
         write_call(method, with_parameter(path, "message", self.message.as_deref()), options)
     }
+}
+
+fn txn_keys(request: &TxnRequest) -> impl Iterator<Item = &String> {
+    let compared = request.compare.iter().filter_map(|compare| match compare {
+        TxnCompare::Revision { key, .. } | TxnCompare::Value { key, .. } | TxnCompare::Exists { key, .. } => {
+            Some(key)
+        }
+        TxnCompare::Held { .. } => None,
+    });
+    compared.chain(request.success.iter().chain(&request.failure).map(|op| match op {
+        TxnOp::Put(put) => &put.key,
+        TxnOp::Delete(op) | TxnOp::Get(op) => &op.key,
+    }))
 }
 
 /// Rejects a session on a write other than a put, instead of ignoring it.

@@ -152,6 +152,7 @@ pub struct Client {
     timeouts: ClientTimeouts,
     namespace: Arc<str>,
     message: Option<Arc<str>>,
+    any_key: bool,
 }
 
 impl Client {

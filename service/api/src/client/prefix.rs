@@ -40,7 +40,9 @@ impl Client {
     ) -> Result<Answer<BatchResult>, ClientError> {
         let TxnOptions { guard, idempotency_key } = options.clone();
         let options = WriteOptions { guard, idempotency_key, ..WriteOptions::default() };
-        self.json(self.config_write(Method::POST, path::batch(namespace), &options)?.with_json(request)).await
+        let keys = request.put.iter().map(|put| &put.key).chain(&request.delete);
+        let target = self.for_keys(path::batch(namespace), keys);
+        self.json(self.config_write(Method::POST, target, &options)?.with_json(request)).await
     }
 
     /// Deletes all keys that start with a prefix atomically, in one revision.

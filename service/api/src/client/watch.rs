@@ -424,6 +424,7 @@ impl<C: Watched> Watch<C> {
         }
         let path_and_query =
             with_parameter(self.path.clone() + &query.to_query_string(), "key", self.key.as_ref());
+        let path_and_query = self.client.for_keys(path_and_query, &self.key);
         WireRequest { method: Method::GET, path_and_query, headers, body: None }
     }
 

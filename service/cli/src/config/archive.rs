@@ -225,7 +225,7 @@ fn read_item(text: &str, exported: &str, prefix: &str) -> Result<ConfigItem, Lin
         return Err(LineError::OutsidePrefix(exported.to_owned()));
     }
     item.key.insert_str(0, prefix);
-    ConfigKey::new(item.key.clone())?;
+    item.key = ConfigKey::from_text(&item.key)?.into();
     let value_bytes = item.value.as_ref().ok_or(LineError::NoValue)?.len();
     if limits::VALUE_BYTES_MAX < value_bytes {
         return Err(LineError::ValueTooLarge);
@@ -317,7 +317,7 @@ mod tests {
         let after = |next: ConfigItem| message(&(good.clone() + &line(&next)));
         assert!(after(item("app/a", b"")).contains("\"app/a\" occurs twice"));
         assert!(after(item("other/a", b"")).contains("does not start with the header's prefix \"app/\""));
-        assert!(after(item("app//b", b"")).starts_with("line 3: "));
+        assert!(after(item(&"app/".repeat(1_025), b"")).starts_with("line 3: "));
         assert!(after(ConfigItem { value: None, ..item("app/b", b"") }).contains("no value"));
         assert!(
             after(item("app/b", &vec![0; limits::VALUE_BYTES_MAX + 1])).contains("larger than 1048576 bytes")

@@ -13,7 +13,7 @@ use tempfile::{NamedTempFile, TempPath};
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::config::item::{describe_key, find, print_written};
-use crate::config::{MessageArg, value};
+use crate::config::{AnyKeyArg, MessageArg, any_key, value};
 use crate::descendants::{Descendants, GRACE_DEFAULT};
 use crate::output;
 use crate::signal::StopSignal;
@@ -26,19 +26,22 @@ const EDITOR_DEFAULT: &str = "vi";
 #[derive(Debug, Args)]
 pub(super) struct EditArgs {
     /// Key to edit
-    #[arg(value_name = "KEY", value_parser = crate::names::key)]
+    #[arg(value_name = "KEY", value_parser = crate::names::any_key)]
     key: String,
     /// Media type of the value
     /// [default: the current type, or inferred from the extension of KEY]
     #[arg(long, value_name = "TYPE")]
     content_type: Option<String>,
     #[command(flatten)]
+    any: AnyKeyArg,
+    #[command(flatten)]
     message: MessageArg,
 }
 
 /// `holdfast config edit`.
 pub(super) async fn edit(args: EditArgs, target: &ClientTarget) -> Result<(), Fatal> {
-    let EditArgs { key, content_type, message } = args;
+    let EditArgs { key, content_type, any, message } = args;
+    any_key::check_written(&key, any.any_key)?;
     let what = format!("edit {}", describe_key(target, &key));
     let item = find(target, &key, None).await.map_err(|error| target.failed(&what, &error))?;
     let before = text_of(target, &what, item.as_ref())?;

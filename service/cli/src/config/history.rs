@@ -16,7 +16,7 @@ use holdfast_runtime::exit::{ExitReason, Fatal};
 
 use crate::config::item::{GuardArg, describe_key, owner};
 use crate::config::prefix::{self, PrefixWriteArgs, Selection, SelectionArgs};
-use crate::config::{MessageArg, value};
+use crate::config::{AnyKeyArg, MessageArg, value};
 use crate::output;
 use crate::target::ClientTarget;
 
@@ -62,6 +62,8 @@ pub(super) struct RollbackArgs {
     #[arg(long, value_name = "TEXT", conflicts_with = "prefix")]
     managed_by: Option<String>,
     #[command(flatten)]
+    any: AnyKeyArg,
+    #[command(flatten)]
     message: MessageArg,
 }
 
@@ -81,7 +83,7 @@ pub(super) fn note_cells(ChangeNote { caller, message }: &ChangeNote) -> [String
 
 /// `holdfast config history`.
 pub(super) async fn history(args: HistoryArgs, target: &ClientTarget) -> Result<(), Fatal> {
-    let key = match args.selection.parse()? {
+    let key = match args.selection.existing(target).await? {
         Selection::Key(key) => key,
         Selection::Prefix(prefix) => return prefix::history(prefix, args.limit, target).await,
     };
@@ -133,7 +135,7 @@ fn show_history(history: &AnnotatedHistory) -> Result<(), Fatal> {
 /// `holdfast config diff`. The exit code is 1 when the two differ.
 pub(super) async fn diff(args: DiffArgs, target: &ClientTarget) -> Result<ExitCode, Fatal> {
     let DiffArgs { selection, from, to } = args;
-    let is_equal = match selection.parse()? {
+    let is_equal = match selection.existing(target).await? {
         Selection::Key(key) => diff_key(key, from, to, target).await?,
         Selection::Prefix(prefix) => prefix::diff(prefix, from, to, target).await?,
     };
@@ -196,9 +198,9 @@ fn for_terminal(unified: &str, colored: bool) -> String {
 
 /// `holdfast config rollback`.
 pub(super) async fn rollback(args: RollbackArgs, target: &ClientTarget) -> Result<(), Fatal> {
-    let RollbackArgs { selection, to, of_prefix, if_match, guard, managed_by, message } = args;
+    let RollbackArgs { selection, to, of_prefix, if_match, guard, managed_by, any, message } = args;
     let client = message.client(target.client());
-    let key = match selection.parse()? {
+    let key = match selection.written(any.any_key)? {
         Selection::Key(key) => key,
         Selection::Prefix(prefix) => {
             return prefix::rollback((prefix, to), &of_prefix, guard.into_guard(), &client, target).await;

@@ -11,12 +11,12 @@ use holdfast_api::query::{ListQuery, ReadQuery};
 use holdfast_api::sessions::SessionRequest;
 use holdfast_api::terminal::printable;
 use holdfast_api::{Applied, ErrorCode, Problem, duration};
-use holdfast_core::limits;
+use holdfast_core::{ConfigKey, limits};
 use holdfast_runtime::exit::{ExitReason, Fatal};
 use serde::Serialize;
 
 use crate::config::prefix::{self, PrefixWriteArgs, Selection, SelectionArgs};
-use crate::config::{MessageArg, value};
+use crate::config::{AnyKeyArg, MessageArg, any_key, value};
 use crate::output::{self, Format};
 use crate::target::ClientTarget;
 use crate::{names, pages};
@@ -25,7 +25,7 @@ use crate::{names, pages};
 #[derive(Debug, Args)]
 pub(super) struct GetArgs {
     /// Key to read
-    #[arg(value_name = "KEY", value_parser = names::key)]
+    #[arg(value_name = "KEY", value_parser = names::any_key)]
     key: String,
     /// Read the value as of this revision
     #[arg(long, value_name = "REV")]
@@ -36,7 +36,7 @@ pub(super) struct GetArgs {
 #[derive(Debug, Args)]
 pub(super) struct PutArgs {
     /// Key to write
-    #[arg(value_name = "KEY", value_parser = names::key)]
+    #[arg(value_name = "KEY", value_parser = names::any_key)]
     key: String,
     #[command(flatten)]
     value: ValueArgs,
@@ -61,6 +61,8 @@ pub(super) struct PutArgs {
     /// Name of the tool or team that manages the key (informational)
     #[arg(long, value_name = "TEXT")]
     managed_by: Option<String>,
+    #[command(flatten)]
+    any: AnyKeyArg,
     #[command(flatten)]
     message: MessageArg,
 }
@@ -140,6 +142,7 @@ pub(super) struct ListArgs {
 /// `holdfast config get`.
 pub(super) async fn get(args: GetArgs, target: &ClientTarget) -> Result<(), Fatal> {
     let GetArgs { key, at } = args;
+    any_key::check_existing(&key, "", target).await?;
     let failed = |error: ClientError| target.failed(&format!("read {}", describe_key(target, &key)), &error);
     if target.output == Format::Table {
         let query = ReadQuery { at_revision: at, ..ReadQuery::default() };
@@ -162,16 +165,26 @@ pub(super) async fn find(
     key: &str,
     at: Option<u64>,
 ) -> Result<Option<ConfigItem>, ClientError> {
-    // No key with this prefix comes before the key itself.
-    let query = ListQuery {
-        prefix: Some(key.to_owned()),
-        limit: Some(1),
-        values: true,
-        at_revision: at,
-        ..ListQuery::default()
-    };
-    let list = target.client().list_config(&target.namespace, &query).await?.value;
-    Ok(list.items.into_iter().find(|item| item.key == key))
+    // A prefix cannot have an escaped byte. Without one, no key with this prefix comes before the key itself.
+    let (prefix, limit) =
+        key.split_once(ConfigKey::ESCAPE).map_or((key, Some(1)), |(start, _)| (start, None));
+    let prefix = Some(
+        prefix
+            .char_indices()
+            .take_while(|(at, c)| at + c.len_utf8() <= limits::KEY_BYTES_MAX)
+            .map(|(_, c)| c)
+            .collect(),
+    );
+    let limit = limit.filter(|_| key.len() <= limits::KEY_BYTES_MAX);
+    let mut query = ListQuery { prefix, limit, values: true, at_revision: at, ..ListQuery::default() };
+    loop {
+        let list = target.client().list_config(&target.namespace, &query).await?.value;
+        let found = list.items.into_iter().find(|item| item.key == key);
+        if found.is_some() || limit.is_some() || list.next_cursor.is_none() {
+            return Ok(found);
+        }
+        (query.cursor, query.at_revision) = (list.next_cursor, None);
+    }
 }
 
 /// The JSON and YAML output of a write.
@@ -198,8 +211,20 @@ pub(super) fn print_written(
 
 /// `holdfast config put`.
 pub(super) async fn put(args: PutArgs, target: &ClientTarget) -> Result<(), Fatal> {
-    let PutArgs { key, value, content_type, if_match, create, guard, mut session, ttl, managed_by, message } =
-        args;
+    let PutArgs {
+        key,
+        value,
+        content_type,
+        if_match,
+        create,
+        guard,
+        mut session,
+        ttl,
+        managed_by,
+        any,
+        message,
+    } = args;
+    any_key::check_written(&key, any.any_key)?;
     let bytes = read_value(&value)?;
     let condition = match (if_match, create) {
         (Some(revision), _) => WriteCondition::Revision(ETag(revision)),
@@ -266,7 +291,7 @@ pub(super) fn cannot_read(name: &str, error: &std::io::Error) -> Fatal {
 pub(super) async fn remove(args: RemoveArgs, target: &ClientTarget) -> Result<(), Fatal> {
     let RemoveArgs { selection, of_prefix, if_match, guard, message } = args;
     let client = message.client(target.client());
-    let key = match selection.parse()? {
+    let key = match selection.existing(target).await? {
         Selection::Key(key) => key,
         Selection::Prefix(prefix) => {
             return prefix::remove(prefix, &of_prefix, guard.into_guard(), &client, target).await;

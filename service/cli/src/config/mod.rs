@@ -5,9 +5,10 @@
 //!   watch    changes as they happen      archive, formats  the files of export and import
 //!   prefix   rm, history, diff and rollback with --prefix                        schema   JSON Schemas
 //!   sync     a directory that follows a prefix        exec     keys as environment variables
-//!   value    media types and previews of values
+//!   value    media types and previews of values        any_key  keys that are not paths
 //! ```
 
+mod any_key;
 mod archive;
 mod edit;
 mod exec;
@@ -45,6 +46,14 @@ struct MessageArg {
     /// Message that `config history` shows with the change
     #[arg(short, long, value_name = "TEXT", value_parser = message)]
     message: Option<String>,
+}
+
+/// A flag of every write that names its keys.
+#[derive(Debug, Args)]
+struct AnyKeyArg {
+    /// Accept a key that is not a path, such as /registry/pods. It raises the cluster level to 3
+    #[arg(long)]
+    any_key: bool,
 }
 
 impl MessageArg {

@@ -14,10 +14,11 @@ use holdfast_api::terminal::printable;
 use holdfast_runtime::exit::{ExitReason, Fatal};
 use similar::TextDiff;
 
+use crate::config::any_key;
 use crate::config::history::{diff_for_stdout, note_cells, page_limit};
 use crate::config::item::list_all;
+use crate::output;
 use crate::target::ClientTarget;
-use crate::{names, output};
 
 /// The time after which the diff of one value stops looking for the shortest result.
 const DIFF_TIMEOUT: Duration = Duration::from_millis(500);
@@ -40,22 +41,26 @@ pub(super) enum Selection {
 }
 
 impl SelectionArgs {
-    pub(super) fn parse(self) -> Result<Selection, Fatal> {
+    /// Returns the selection of a read or a delete.
+    pub(super) async fn existing(self, target: &ClientTarget) -> Result<Selection, Fatal> {
         let Self { key, prefix } = self;
         if prefix {
             return Ok(Selection::Prefix(key));
         }
-        names::key(&key).map(Selection::Key).map_err(|why| {
-            let advice = if key.ends_with('/') {
-                "\n  next:  add --prefix for all keys that start with it"
-            } else {
-                ""
-            };
-            Fatal::new(
-                ExitReason::Usage,
-                format!("invalid value '{}' for '<KEY>': {why}{advice}", printable(&key)),
-            )
-        })
+        let advice =
+            if key.ends_with('/') { "\n  next:  add --prefix for all keys that start with it" } else { "" };
+        any_key::check_existing(&key, advice, target).await?;
+        Ok(Selection::Key(key))
+    }
+
+    /// Returns the selection of a write.
+    pub(super) fn written(self, any_key: bool) -> Result<Selection, Fatal> {
+        let Self { key, prefix } = self;
+        if prefix {
+            Ok(Selection::Prefix(key))
+        } else {
+            any_key::check_written(&key, any_key).map(|()| Selection::Key(key))
+        }
     }
 }
 
@@ -126,7 +131,7 @@ pub(super) async fn remove(
             Ok(())
         });
     }
-    names::warn_about_prefix(&prefix);
+    any_key::warn_about_prefix(&prefix, target).await;
     let shown = describe_prefix(target, &prefix);
     let result = client.delete_prefix(&target.namespace, &prefix, &options).await;
     let result = result.map_err(|error| target.failed(&format!("delete {shown}"), &error))?.value;
@@ -151,7 +156,7 @@ pub(super) async fn rollback(
     if args.dry_run {
         return preview_rollback(prefix, to, target).await;
     }
-    names::warn_about_prefix(&prefix);
+    any_key::warn_about_prefix(&prefix, target).await;
     let request = RollbackRequest { to_revision: to };
     let result = client.rollback_prefix(&target.namespace, &prefix, &request, &options).await;
     let what = format!("roll back {}", describe_prefix(target, &prefix));
@@ -212,7 +217,7 @@ async fn read_diff(
     to: Option<u64>,
     target: &ClientTarget,
 ) -> Result<PrefixDiff, Fatal> {
-    names::warn_about_prefix(&prefix);
+    any_key::warn_about_prefix(&prefix, target).await;
     let what = format!("compare revisions of {}", describe_prefix(target, &prefix));
     let mut query = PrefixDiffQuery { prefix, from, to, ..PrefixDiffQuery::default() };
     let mut changes = Vec::new();
@@ -263,7 +268,7 @@ fn unified(KeyChange { key, from: old, to: new }: &KeyChange, from: u64, to: u64
 
 /// `holdfast config history --prefix`.
 pub(super) async fn history(prefix: String, limit: Option<u32>, target: &ClientTarget) -> Result<(), Fatal> {
-    names::warn_about_prefix(&prefix);
+    any_key::warn_about_prefix(&prefix, target).await;
     let what = format!("get the history of {}", describe_prefix(target, &prefix));
     let (wanted, limit) = page_limit(limit);
     let mut query = PrefixHistoryQuery { prefix, limit, ..PrefixHistoryQuery::default() };

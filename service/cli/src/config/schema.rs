@@ -11,8 +11,8 @@ use serde_json::Value;
 
 use crate::config::formats::json::without_comments;
 use crate::config::prefix::describe_prefix;
+use crate::output;
 use crate::target::ClientTarget;
-use crate::{names, output};
 
 /// The flags of `holdfast config schema`.
 #[derive(Debug, Args)]
@@ -80,7 +80,7 @@ pub(super) async fn run(args: SchemaArgs, target: &ClientTarget) -> Result<(), F
     match args.command {
         Command::Set(SetArgs { prefix, path, file }) => {
             let schema = read(&path.or(file).unwrap_or_default())?;
-            names::warn_about_prefix(&prefix);
+            super::any_key::warn_about_prefix(&prefix, target).await;
             let report = client.put_schema(namespace, &prefix, &schema).await;
             show_report(target, &report.map_err(|error| failed("set", &prefix, error))?.value)
         }

@@ -29,7 +29,7 @@ pub(super) struct WatchArgs {
     #[arg(value_name = "PREFIX")]
     prefix: Vec<String>,
     /// Watch exactly this key instead of prefixes
-    #[arg(long, value_name = "KEY", conflicts_with = "prefix", value_parser = crate::names::key)]
+    #[arg(long, value_name = "KEY", conflicts_with = "prefix", value_parser = crate::names::any_key)]
     key: Option<String>,
     /// Start at this revision, inclusive [default: only new changes]
     #[arg(long, value_name = "REV", conflicts_with = "initial")]
@@ -60,7 +60,9 @@ pub(super) struct WatchArgs {
 pub(super) async fn watch(args: WatchArgs, target: &ClientTarget) -> Result<(), Fatal> {
     let WatchArgs { prefix, key, from, initial, exec: _, exit_on_error, kill_after, keep_daemons, command } =
         args;
-    prefix.iter().for_each(|prefix| crate::names::warn_about_prefix(prefix));
+    for prefix in prefix.iter().chain(&key) {
+        super::any_key::warn_about_prefix(prefix, target).await;
+    }
     let initial = initial.then_some(Initial::State);
     let (client, namespace) = (target.client(), &target.namespace);
     let mut watch = match key {

@@ -36,7 +36,7 @@ struct Editor<'a> {
 }
 
 pub(crate) async fn open(Extension(context): WithContext) -> Result<Screen> {
-    let key: Option<ConfigKey> = context.optional("key")?;
+    let key = context.optional_key()?;
     let current = match &key {
         Some(key) => read_item(&context, key, None).await?,
         None => None,
@@ -51,7 +51,7 @@ pub(crate) async fn open(Extension(context): WithContext) -> Result<Screen> {
     let editor = Editor {
         key: name,
         is_new: key.is_none(),
-        cancel_href: href(&context, name),
+        cancel_href: href(&context, name, key.is_none()),
         value,
         is_crlf,
         content_type,
@@ -66,7 +66,7 @@ pub(crate) async fn open(Extension(context): WithContext) -> Result<Screen> {
 
 pub(crate) async fn submit(Extension(context): WithContext) -> Result<Response> {
     let is_new = context.get("key").is_empty();
-    let key = ConfigKey::new(context.get(if is_new { "name" } else { "key" }))?;
+    let key = if is_new { ConfigKey::new(context.get("name"))? } else { context.key()? };
     let is_crlf = context.get("line_endings") == "crlf";
     let value = value::from_editor(context.get("value"), is_crlf);
     if value::editable(value.as_bytes()).is_none() {
@@ -86,7 +86,7 @@ pub(crate) async fn submit(Extension(context): WithContext) -> Result<Response> 
     let managed_by = current.as_ref().map_or("", |item| &item.managed_by);
     let reviewed = digest(&[key.as_str(), &base.to_string(), content_type, &value]);
     if context.get("save") == reviewed {
-        let target = Redirect::to(&href(&context, key.as_str()));
+        let target = Redirect::to(&href(&context, key.as_str(), false));
         let put = PutConfig {
             namespace: context.namespace()?,
             key,
@@ -112,7 +112,7 @@ pub(crate) async fn submit(Extension(context): WithContext) -> Result<Response> 
     let editor = Editor {
         key: key.as_str(),
         is_new,
-        cancel_href: href(&context, if is_new { context.get("prefix") } else { key.as_str() }),
+        cancel_href: href(&context, if is_new { context.get("prefix") } else { key.as_str() }, is_new),
         value: &value,
         is_crlf,
         content_type,

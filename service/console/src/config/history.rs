@@ -87,7 +87,7 @@ struct ChangePage<'a> {
 }
 
 pub(crate) async fn version(Extension(context): WithContext) -> Result<Screen> {
-    let (key, revision) = (ConfigKey::new(context.get("key"))?, context.revision("revision")?);
+    let (key, revision) = (context.key()?, context.revision("revision")?);
     let new = read_item(&context, &key, Some(revision)).await?;
     let mut heading = format!("Changes in revision {revision}");
     let old = match read_item(&context, &key, Some(Revision::new(revision.as_u64().saturating_sub(1)))).await
@@ -104,7 +104,7 @@ pub(crate) async fn version(Extension(context): WithContext) -> Result<Screen> {
     };
     let page = ChangePage {
         heading: &heading,
-        key: Link::new(key.as_str(), href(&context, key.as_str()), false),
+        key: Link::new(&super::visible(key.as_str()), href(&context, key.as_str(), false), false),
         diff: Diff::of(&context, contents(old.as_ref()), contents(new.as_ref())).await?,
         action: "",
         base: revision,
@@ -132,8 +132,8 @@ pub(super) fn base_of(current: Option<&ConfigItem>) -> (Revision, Precondition) 
 
 /// Shows the effect of a rollback or a delete. A POST applies it, if the key is still as it was shown.
 async fn replace(context: &Context, to: Option<Revision>) -> Result<Response> {
-    let (namespace, key) = (context.namespace()?, ConfigKey::new(context.get("key"))?);
-    let link = Link::new(key.as_str(), href(context, key.as_str()), false);
+    let (namespace, key) = (context.namespace()?, context.key()?);
+    let link = Link::new(&super::visible(key.as_str()), href(context, key.as_str(), false), false);
     let current = read_item(context, &key, None).await?;
     let restored = if to.is_some() { read_item(context, &key, to).await? } else { None };
     if to.map_or(current.is_none(), |_| restored.is_none()) {

@@ -3,7 +3,7 @@
 use holdfast_core::access::NamePattern;
 use holdfast_node::service::PageRequest;
 
-use super::{browse, href, last_segment};
+use super::{browse, href, last_segment, visible};
 use crate::context::Context;
 use crate::error::Result;
 use crate::format::Link;
@@ -58,13 +58,13 @@ pub(super) async fn read(context: &Context, selected: &str, is_key: bool) -> Res
         let below = names.iter().position(|(name, _)| Some(name.as_str()) == open).map_or(0, |row| row + 1);
         let level = names.iter().map(|(name, is_prefix)| {
             let kind = if Some(name.as_str()) == open { "open" } else { "folder" };
-            let target =
-                if *is_prefix { context.url("config", &[("prefix", name)]) } else { href(context, name) };
-            let link = Link::new(last_segment(name), target, name == selected && *is_prefix != is_key);
+            let target = href(context, name, *is_prefix);
+            let link =
+                Link::new(&visible(last_segment(name)), target, name == selected && *is_prefix != is_key);
             TreeRow { link, depth, kind: if *is_prefix { kind } else { "key" } }
         });
         let more = has_more.then(|| TreeRow {
-            link: Link::new("More…", href(context, folder), false),
+            link: Link::new("More…", href(context, folder, true), false),
             depth,
             kind: "more",
         });

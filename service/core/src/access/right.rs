@@ -8,7 +8,7 @@ use crate::access::InvalidAccess;
 use crate::access::denial::{check_text, ensure};
 use crate::domain::LockRef;
 use crate::limits::KEY_BYTES_MAX;
-use crate::{ConfigKey, LockName, NamespaceName};
+use crate::{ConfigKey, InvalidName, LockName, NamespaceName};
 
 macro_rules! word_enum {
     ($(#[$doc:meta])* $name:ident, $what:literal, { $($(#[$variant_doc:meta])* $variant:ident = $word:literal,)+ }) => {
@@ -150,15 +150,27 @@ impl Rule {
         check_text("the name of a rule", text, KEY_BYTES_MAX)?;
         ensure(resource.has(*verb), || format!("rule `{self}`: {verb} does not apply to {resource}"))?;
         ensure(!text.contains('*'), || format!("rule `{self}`: `*` is allowed only at the end of the name"))?;
-        let check = |name: String| match resource {
-            Resource::Keys => ConfigKey::new(name).map(drop),
-            Resource::Locks | Resource::Elections => LockName::new(name).map(drop),
-        };
-        let checked = match name {
-            NamePattern::Exact(_) => check(text.clone()),
-            NamePattern::Prefix(_) => check(text.clone()).or_else(|_| check(format!("{text}x"))),
+        let checked = match resource {
+            Resource::Keys if self.names_any_key() => Ok(()),
+            Resource::Keys => self.check_name(ConfigKey::new),
+            Resource::Locks | Resource::Elections => self.check_name(LockName::new),
         };
         checked.map_err(|error| InvalidAccess(format!("rule `{self}`: {error}")))
+    }
+
+    /// Returns whether it matches only keys that are not paths, such as those under `/registry/`.
+    pub(crate) fn names_any_key(&self) -> bool {
+        self.resource == Resource::Keys
+            && self.check_name(ConfigKey::new).is_err()
+            && self.check_name(ConfigKey::from_text).is_ok()
+    }
+
+    fn check_name<N>(&self, new: fn(String) -> Result<N, InvalidName>) -> Result<(), InvalidName> {
+        match &self.name {
+            NamePattern::Exact(text) => new(text.clone()),
+            NamePattern::Prefix(text) => new(text.clone()).or_else(|_| new(format!("{text}x"))),
+        }
+        .map(drop)
     }
 }
 

@@ -61,8 +61,9 @@ impl<'a, T: Tables> Batch<'a, T> {
     /// # Errors
     /// As [`Batch::apply`].
     pub fn note_membership(&mut self, members: &BTreeSet<NodeId>) -> Result<(), Fault> {
-        for id in self.meta.members.difference(members) {
-            let key = key::removed_node(*id);
+        for id in &self.meta.members - members {
+            self.entry().advertise(id, None);
+            let key = key::node(id);
             if self.rows.read::<RemovedNode>(Table::RemovedNode, &key)?.is_none() {
                 self.rows.put(Table::RemovedNode, key, &RemovedNode { revision: self.meta.revision });
             }

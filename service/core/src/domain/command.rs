@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 use crate::access::{AccessChange, Requester};
-use crate::domain::{Level, RollbackPrefix, SetSchema, Settings, WriteBatch};
+use crate::domain::{EtcdCommand, Level, RollbackPrefix, SetSchema, Settings, WriteBatch};
 use crate::{
     ClaimId, ConfigKey, FencingToken, LeaderId, LockName, LogTime, NamespaceName, Revision, SessionId,
 };
@@ -126,6 +126,8 @@ pub enum Command {
         /// The write.
         command: Box<Self>,
     },
+    /// A command of the etcd API.
+    Etcd(EtcdCommand),
 }
 
 /// The parts of a config write that need cluster level 2.

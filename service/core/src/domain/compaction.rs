@@ -55,7 +55,7 @@ struct RevisionKey {
 
 impl Superseded {
     pub(crate) fn by_put(key: &ConfigKey, head: &ConfigHead, time: LogTime) -> Self {
-        let bytes = key.as_str().len() as u64 + head.value_bytes;
+        let bytes = key.as_bytes().len() as u64 + head.value_bytes;
         Self { version: head.mod_revision, bytes, time, by_delete: false }
     }
 

@@ -13,7 +13,6 @@ use crate::domain::{
     Change, ConfigAt, ConfigItem, DeleteConfig, Fault, Guard, LockRef, Outcome, Precondition, PutConfig,
     Rejection, RollbackConfig, Success, Table, Tables, View, key,
 };
-use crate::limits::SESSION_OWNED_MAX;
 use crate::{ConfigKey, LogTime, NamespaceName, Revision, SessionId};
 
 /// The newest version of a key that exists.
@@ -188,7 +187,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         let Some(session) = self.session(id)? else {
             return self.refuse_dead_session(id).map(Some);
         };
-        let max = SESSION_OWNED_MAX;
+        let max = id.owned_max();
         let full = 0 < more && max < session.owned + more;
         Ok(full.then_some(Rejection::SessionOwnsTooMuch { max }))
     }

@@ -55,6 +55,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         };
         self.log_events();
         self.drop_old()?;
+        self.keep_newest_revision_watchable();
         Ok(self.finish(outcome))
     }
 
@@ -90,6 +91,7 @@ impl<T: Tables> Entry<'_, '_, T> {
             Command::WriteBatch(batch) => self.write_batch(batch),
             Command::RollbackPrefix(rollback) => self.rollback_prefix(rollback),
             Command::SetSchema(set) => self.set_schema(set),
+            Command::Etcd(command) => self.etcd(command),
             Command::Access(change) => Ok(self.change_access(change)),
         }
     }

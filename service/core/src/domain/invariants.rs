@@ -73,7 +73,8 @@ pub enum Invariant {
     SessionTombstonesIndexed = 24,
     /// Idempotency records and their age index refer to each other.
     ReplayIndexed = 25,
-    /// A reserved id belongs only to the implicit session that was created at that revision.
+    /// A reserved id belongs only to the implicit session that was created at that revision, or to a lease, which has
+    /// neither claims nor a tombstone.
     ReservedId = 26,
     /// No row has a revision above the store's.
     RevisionWithinStore = 27,
@@ -112,7 +113,7 @@ pub enum Invariant {
     UsageCounted = 42,
     /// An idempotency record of an account is in both of its indexes.
     ReplayCharged = 43,
-    /// The tables of cluster level 2 are empty below that level.
+    /// The tables of a cluster level are empty below that level.
     TablesWithinLevel = 44,
     /// A note counts the retained versions of its revision, and there is at least one.
     NoteCounted = 45,

@@ -1,7 +1,8 @@
 //! Row keys. A text part ends with a NUL if another part follows, and numbers are big-endian.
 //!
 //! Keys sort like the tuples of their parts, because no name contains a NUL (`crate::name`) and NUL
-//! sorts before every other byte. The encodings are a stored format: they never change for an
+//! sorts before every other byte. In a config key, byte 0 is written as 1 1 and byte 1 as 1 2, which keeps
+//! the order. The encodings are a stored format: they never change for an
 //! existing table number.
 
 use std::ops::Bound;
@@ -19,6 +20,8 @@ pub(crate) const META: &[u8] = b"";
 pub(crate) const POLICY_REVISION: &[u8] = b"";
 
 const NUL: u8 = 0;
+/// Precedes a byte of a config key that is written one higher.
+const ESCAPE: u8 = 1;
 
 /// A range of keys, owned.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -33,17 +36,15 @@ impl KeyRange {
         Self { from: Bound::Unbounded, to: Bound::Unbounded }
     }
 
-    /// All keys that begin with `prefix`, which ends with a NUL, a class or a byte of UTF-8, never with 0xff.
+    /// All keys that begin with `prefix`.
     pub(crate) fn prefix(prefix: Vec<u8>) -> Self {
-        let mut end = prefix.clone();
-        let to = match end.last_mut() {
-            Some(last) => {
-                *last += 1;
-                Bound::Excluded(end)
-            }
-            None => Bound::Unbounded,
-        };
-        Self { from: Bound::Included(prefix), to }
+        let to = prefix_end(&prefix).map_or(Bound::Unbounded, Bound::Excluded);
+        Self::between(prefix, to)
+    }
+
+    /// The keys from `from` on, up to a bound.
+    pub(crate) const fn between(from: Vec<u8>, to: Bound<Vec<u8>>) -> Self {
+        Self { from: Bound::Included(from), to }
     }
 
     /// This range without the keys up to and including `key`, which lies in the range or before it.
@@ -95,6 +96,14 @@ impl KeyRange {
     }
 }
 
+/// Returns the lowest bytes above all that begin with `prefix`, if there are any.
+pub(crate) fn prefix_end(prefix: &[u8]) -> Option<Vec<u8>> {
+    let last = prefix.iter().rposition(|byte| *byte != u8::MAX)?;
+    let mut end = prefix[..=last].to_vec();
+    end[last] += 1;
+    Some(end)
+}
+
 pub(crate) fn namespace(name: &NamespaceName) -> Vec<u8> {
     name.as_str().as_bytes().to_vec()
 }
@@ -128,7 +137,7 @@ pub(crate) fn session_claim_tombstone(id: &SessionId, ended: Revision, claim_ref
     bytes
 }
 
-/// Returns the prefix of the locks or config keys of a namespace whose names start with `text`.
+/// Returns the prefix of the locks or schemas of a namespace whose names start with `text`.
 pub(crate) fn text_prefix(namespace: &NamespaceName, text: &str) -> Vec<u8> {
     joined(&[namespace.as_str(), text])
 }
@@ -165,13 +174,29 @@ pub(crate) fn lock_delay(due: LogTime, lock_ref: &LockRef) -> Vec<u8> {
     bytes
 }
 
+/// Returns the prefix of the config keys of a namespace that start with `start`.
+pub(crate) fn config_prefix(namespace: &NamespaceName, start: &[u8]) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(namespace.as_str().len() + start.len() + 10);
+    bytes.extend_from_slice(namespace.as_str().as_bytes());
+    bytes.push(NUL);
+    for byte in start {
+        match *byte {
+            NUL | ESCAPE => bytes.extend([ESCAPE, byte + 1]),
+            byte => bytes.push(byte),
+        }
+    }
+    bytes
+}
+
 pub(crate) fn config(namespace: &NamespaceName, key: &ConfigKey) -> Vec<u8> {
-    joined(&[namespace.as_str(), key.as_str()])
+    config_prefix(namespace, key.as_bytes())
 }
 
 /// Returns the prefix of all versions of a config key.
 pub(crate) fn config_versions_prefix(namespace: &NamespaceName, key: &ConfigKey) -> Vec<u8> {
-    joined(&[namespace.as_str(), key.as_str(), ""])
+    let mut bytes = config(namespace, key);
+    bytes.push(NUL);
+    bytes
 }
 
 pub(crate) fn config_version(namespace: &NamespaceName, key: &ConfigKey, revision: Revision) -> Vec<u8> {
@@ -193,7 +218,7 @@ pub(crate) fn config_by_revision(revision: Revision, namespace: &NamespaceName, 
 }
 
 pub(crate) fn session_key(id: &SessionId, namespace: &NamespaceName, key: &ConfigKey) -> Vec<u8> {
-    joined(&[id.as_str(), namespace.as_str(), key.as_str()])
+    [session_prefix(id), config(namespace, key)].concat()
 }
 
 pub(crate) fn event(revision: Revision, ordinal: u32) -> Vec<u8> {
@@ -210,7 +235,7 @@ pub(crate) fn replay_age(sequence: u64) -> Vec<u8> {
     sequence.to_be_bytes().to_vec()
 }
 
-pub(crate) fn removed_node(id: NodeId) -> Vec<u8> {
+pub(crate) fn node(id: NodeId) -> Vec<u8> {
     id.as_u64().to_be_bytes().to_vec()
 }
 
@@ -357,16 +382,28 @@ impl<'k> KeyReader<'k> {
     /// A config key that another part follows.
     pub(crate) fn config(&mut self) -> Result<(NamespaceName, ConfigKey), Fault> {
         let namespace = self.namespace()?;
-        let text = self.text()?;
-        let key = ConfigKey::new(text).map_err(|_| self.damaged())?;
+        let end = self.rest.iter().position(|byte| *byte == NUL).ok_or_else(|| self.damaged())?;
+        let key = self.config_key(&self.rest[..end])?;
+        self.rest = &self.rest[end + 1..];
         Ok((namespace, key))
     }
 
     pub(crate) fn last_config(&mut self) -> Result<(NamespaceName, ConfigKey), Fault> {
         let namespace = self.namespace()?;
-        let text = self.last()?;
-        let key = ConfigKey::new(text).map_err(|_| self.damaged())?;
-        Ok((namespace, key))
+        let escaped = std::mem::take(&mut self.rest);
+        Ok((namespace, self.config_key(escaped)?))
+    }
+
+    fn config_key(&self, escaped: &[u8]) -> Result<ConfigKey, Fault> {
+        let (mut bytes, mut rest) = (Vec::with_capacity(escaped.len()), escaped.iter().copied());
+        while let Some(byte) = rest.next() {
+            bytes.push(match byte {
+                NUL => return Err(self.damaged()),
+                ESCAPE => rest.next().filter(|next| matches!(next, 1 | 2)).ok_or_else(|| self.damaged())? - 1,
+                byte => byte,
+            });
+        }
+        ConfigKey::from_bytes(&bytes).map_err(|_| self.damaged())
     }
 
     pub(crate) fn node(&mut self) -> Result<NodeId, Fault> {
@@ -406,7 +443,11 @@ mod tests {
     }
 
     fn config_keys() -> impl Strategy<Value = ConfigKey> {
-        "[a ä]{1,2}(/[a!]{1,2}){0,1}".prop_map(|text| ConfigKey::new(text).unwrap())
+        let bytes = prop::collection::vec(prop::sample::select(b"\x00\x01\x02/a\xff".to_vec()), 1..4);
+        prop_oneof![
+            "[a ä]{1,2}(/[a!]{1,2}){0,1}".prop_map(|text| ConfigKey::new(text).unwrap()),
+            bytes.prop_map(|bytes| ConfigKey::from_bytes(&bytes).unwrap()),
+        ]
     }
 
     fn lock_refs() -> impl Strategy<Value = LockRef> {

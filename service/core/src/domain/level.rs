@@ -5,14 +5,15 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::domain::{Command, Fault};
+use crate::access::{AccessChange, Record, Spec};
+use crate::domain::{Command, Compare, DeleteConfig, Fault, PutConfig, RollbackConfig};
 
 /// A cluster level. A node that meets data of a higher level than it supports stops before it decodes that data.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Level(pub u32);
 
 /// The highest level that this build supports.
-pub const LEVEL: Level = Level::ACCESS;
+pub const LEVEL: Level = Level::ETCD;
 
 impl Level {
     /// The level of the first release, and of every new cluster.
@@ -20,6 +21,8 @@ impl Level {
     /// The level of access control (the policy, the owners of sessions, and quotas), and of batches, change notes and
     /// schemas.
     pub const ACCESS: Self = Self(2);
+    /// The level of the etcd API, and of keys that are not paths.
+    pub const ETCD: Self = Self(3);
 
     /// Checks that a build that supports levels up to `supported` can use data of this level.
     ///
@@ -44,8 +47,8 @@ impl Level {
 impl Command {
     /// Returns the level that the cluster must have before this command enters the log.
     #[must_use]
-    pub const fn level(&self) -> Level {
-        match self {
+    pub fn level(&self) -> Level {
+        let (level, has_only_paths) = match self {
             Self::Found { .. }
             | Self::Tick
             | Self::CreateNamespace { .. }
@@ -56,20 +59,38 @@ impl Command {
             | Self::CancelWait(_)
             | Self::Release { .. }
             | Self::ForceRelease { .. }
-            | Self::PutConfig(_)
-            | Self::DeleteConfig(_)
             | Self::Expire(_)
-            | Self::RollbackConfig(_)
-            | Self::Txn(_)
             | Self::Compact(_)
             | Self::AcquireSet(_)
-            | Self::Proclaim(_) => Level::FIRST,
-            Self::As { .. }
-            | Self::Access(_)
-            | Self::WriteBatch(_)
+            | Self::Proclaim(_) => (Level::FIRST, true),
+            Self::PutConfig(PutConfig { key, .. })
+            | Self::DeleteConfig(DeleteConfig { key, .. })
+            | Self::RollbackConfig(RollbackConfig { key, .. }) => (Level::FIRST, key.is_path()),
+            Self::Txn(txn) => {
+                let compares_any =
+                    |compare: &Compare| matches!(compare, Compare::Key { key, .. } if !key.is_path());
+                let mut ops = txn.success.iter().chain(&txn.failure);
+                (Level::FIRST, !txn.compare.iter().any(compares_any) && ops.all(|op| op.key().is_path()))
+            }
+            Self::As { command, .. } | Self::Annotated { command, .. } => {
+                (command.level().max(Level::ACCESS), true)
+            }
+            Self::Access(AccessChange::Put(record)) => (record.level(), true),
+            Self::WriteBatch(batch) => (Level::ACCESS, batch.changes.keys().all(crate::ConfigKey::is_path)),
+            Self::Access(AccessChange::Delete { .. } | AccessChange::SetKeys { .. })
             | Self::RollbackPrefix(_)
-            | Self::SetSchema(_)
-            | Self::Annotated { .. } => Level::ACCESS,
-        }
+            | Self::SetSchema(_) => (Level::ACCESS, true),
+            Self::Etcd(_) => (Level::ETCD, true),
+        };
+        if has_only_paths { level } else { Level::ETCD }
+    }
+}
+
+impl Record {
+    /// Returns the level that the cluster must have before the policy has this record.
+    pub(crate) fn level(&self) -> Level {
+        let is_any_key =
+            matches!(&self.spec, Spec::Role(role) if role.rules.iter().any(|rule| rule.names_any_key()));
+        if is_any_key { Level::ETCD } else { Level::ACCESS }
     }
 }

@@ -35,6 +35,7 @@ mod compaction;
 mod config;
 mod deadlock;
 mod election;
+mod etcd;
 mod event_log;
 mod expire;
 mod holders;
@@ -59,6 +60,10 @@ pub use command::{
     Acquire, AcquireSet, Annotation, ClaimOwner, ClaimRef, Command, Compact, Compare, Comparison,
     DeleteConfig, Expire, Guard, IfHeld, KeyTest, LockKind, LockMode, LockRef, Precondition, Proclaim,
     Proposal, PutConfig, ReplayKey, RollbackConfig, SessionRef, SessionSpec, Txn, TxnOp, WaitRef,
+};
+pub use etcd::{
+    EtcdCommand, EtcdCompare, EtcdLimit, EtcdOp, EtcdOutcome, EtcdPut, EtcdRange, EtcdResult, EtcdTarget,
+    EtcdTxn, KeySpan, RangeResult, ReadBudget, SortTarget,
 };
 pub use event::{Change, Event};
 pub use level::{LEVEL, Level};

@@ -78,6 +78,9 @@ impl<T: Tables> Entry<'_, '_, T> {
         self.rows.delete(Table::Namespace, key::namespace(name));
         self.forget_namespace_bytes(name);
         self.forget_schemas(name)?;
+        if self.has_etcd_tables() {
+            self.rows.delete(Table::EtcdFloor, key::namespace(name));
+        }
         self.meta.counters.namespaces -= 1;
         self.emit(revision, Change::NamespaceDeleted { name: name.clone() });
         Ok(Ok(Success::NamespaceDeleted))

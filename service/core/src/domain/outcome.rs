@@ -5,7 +5,10 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 use crate::access::{Denial, InvalidAccess, QuotaExceeded};
-use crate::domain::{BatchLimit, BatchOutcome, ClaimRef, ConfigItem, Event, LockKind, LockMode, SessionSpec};
+use crate::domain::{
+    BatchLimit, BatchOutcome, ClaimRef, ConfigItem, EtcdLimit, EtcdOutcome, Event, LockKind, LockMode,
+    SessionSpec,
+};
 use crate::{ConfigKey, FencingToken, LockName, NamespaceName, Revision, SessionId};
 
 /// The result of applying one entry.
@@ -168,6 +171,8 @@ pub enum Success {
         /// Whether the prefix had a schema before.
         existed: bool,
     },
+    /// The etcd transaction is done.
+    EtcdTxn(EtcdOutcome),
 }
 
 /// The result of one operation of a transaction.
@@ -413,4 +418,8 @@ pub enum Rejection {
     },
     /// A value was not validated against the current schemas. Never stored in an idempotency record.
     NotValidated,
+    /// The etcd request exceeds a limit.
+    EtcdTooLarge(EtcdLimit),
+    /// The session is an etcd lease, which owns only keys.
+    LeaseCannotClaim,
 }

@@ -111,7 +111,7 @@ impl WriteBatch {
     /// Returns the total size of its keys and values.
     #[must_use]
     pub fn bytes(&self) -> usize {
-        let keys: usize = self.changes.keys().map(|key| key.as_str().len()).sum();
+        let keys: usize = self.changes.keys().map(|key| key.as_bytes().len()).sum();
         keys + self.puts().map(|(_, new)| new.value.len()).sum::<usize>()
     }
 
@@ -199,7 +199,7 @@ impl<T: Tables> View<'_, T> {
         self.check_unchanged(namespace, prefix, *unchanged_since)?;
         let mut plan = WritePlan::default();
         if *prune {
-            let range = KeyRange::prefix(key::text_prefix(namespace, prefix));
+            let range = KeyRange::prefix(key::config_prefix(namespace, prefix.as_bytes()));
             // With this many rows, the deletes exceed their limit even if the batch names all of its keys among them.
             let rows_max = changes.len() + BATCH_KEYS_MAX + 1;
             for (row, value) in record::rows(self.tables(), Table::ConfigHead, &range, rows_max)? {
@@ -247,14 +247,18 @@ impl<T: Tables> View<'_, T> {
         let (mut items, mut bytes) = (Vec::new(), 0);
         for key in self.changed_keys(namespace, prefix, *to)? {
             let old = self.item_at(namespace, &key, *to, created)?;
-            bytes += old.as_ref().map_or(0, |old| key.as_str().len() + old.value.len());
+            bytes += old.as_ref().map_or(0, |old| key.as_bytes().len() + old.value.len());
             within(bytes, ROLLBACK_BYTES_MAX, BatchLimit::RestoredBytes)?;
             items.push((key, old));
         }
         Ok(items)
     }
 
-    fn head(&self, namespace: &NamespaceName, key: &ConfigKey) -> Result<Option<ConfigHead>, Fault> {
+    pub(crate) fn head(
+        &self,
+        namespace: &NamespaceName,
+        key: &ConfigKey,
+    ) -> Result<Option<ConfigHead>, Fault> {
         record::read(self.tables(), Table::ConfigHead, &key::config(namespace, key))
     }
 
@@ -310,7 +314,7 @@ impl<T: Tables> View<'_, T> {
                 let mut reader = KeyReader::new(Table::ConfigChange, &row);
                 reader.revision()?;
                 let (of, key) = reader.last_config()?;
-                if of == *namespace && key.as_str().starts_with(prefix) {
+                if of == *namespace && key.has_prefix(prefix) {
                     changed.insert(key);
                 }
             }

@@ -9,10 +9,11 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::domain::entry::Entry;
+use crate::domain::etcd::CONTENT_TYPE;
 use crate::domain::prefix::split_fault;
 use crate::domain::{
-    Command, ConfigAt, Fault, Outcome, Rejection, RollbackConfig, Success, Table, Tables, TxnOp, View, key,
-    record,
+    Command, ConfigAt, EtcdCommand, Fault, Outcome, Rejection, RollbackConfig, Success, Table, Tables, TxnOp,
+    View, key, record,
 };
 use crate::limits::SCHEMAS_MAX;
 use crate::{ConfigKey, NamespaceName, Revision};
@@ -65,6 +66,7 @@ impl Command {
             Self::Txn(txn) => Some(&txn.namespace),
             Self::WriteBatch(batch) => Some(&batch.namespace),
             Self::RollbackPrefix(rollback) => Some(&rollback.namespace),
+            Self::Etcd(EtcdCommand::Txn { namespace, .. }) => Some(namespace),
             _ => None,
         }
     }
@@ -108,6 +110,10 @@ impl<T: Tables> View<'_, T> {
                 });
                 puts.collect()
             }
+            Command::Etcd(EtcdCommand::Txn { txn, .. }) => txn
+                .puts()
+                .filter_map(|put| Some(written(&put.key, put.value.as_ref()?, CONTENT_TYPE)))
+                .collect(),
             Command::WriteBatch(batch) => {
                 batch.puts().map(|(key, new)| written(key, &new.value, &new.content_type)).collect()
             }
@@ -192,7 +198,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         let validated =
             command.annotation().and_then(|annotation| annotation.validated_at).unwrap_or_default();
         for WrittenValue { key, .. } in view.written_values(command)? {
-            let applying = bound.iter().filter(|(prefix, _)| key.as_str().starts_with(*prefix));
+            let applying = bound.iter().filter(|(prefix, _)| key.has_prefix(prefix));
             let Some(newest) = applying.map(|(_, revision)| *revision).max() else { continue };
             // The values of a rollback depend on the state, so the leader must have seen this one.
             let was_seen = if let Command::RollbackConfig(rollback) = command.inner() {

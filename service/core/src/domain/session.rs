@@ -216,7 +216,12 @@ impl<T: Tables> Entry<'_, '_, T> {
         self.meta.counters.sessions -= 1;
         self.discharge_session(id)?;
         self.age_claims_of(id, &session, revision);
-        self.tombstone_session(id, reason, revision, session.tombstones_from);
+        if id.as_lease().is_some() {
+            // Its id may be granted again.
+            self.forget_owner(id)?;
+        } else {
+            self.tombstone_session(id, reason, revision, session.tombstones_from);
+        }
         self.emit(revision, Change::SessionEnded { id: id.clone(), reason });
         Ok(())
     }
@@ -230,7 +235,7 @@ impl<T: Tables> Entry<'_, '_, T> {
     }
 }
 
-/// The config keys of a session, at most `SESSION_OWNED_MAX`.
+/// The config keys of a session.
 pub(crate) fn keys_of(
     tables: &impl Tables,
     id: &SessionId,

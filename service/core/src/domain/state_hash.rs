@@ -54,7 +54,9 @@ const fn lifecycle(table: Table) -> RowLifecycle {
         | Table::NamespaceBytes
         | Table::Note
         | Table::Schemas
-        | Table::SchemaDocument => RowLifecycle::Changes,
+        | Table::SchemaDocument
+        | Table::EtcdFloor
+        | Table::EtcdMember => RowLifecycle::Changes,
         Table::Holder
         | Table::Queue
         | Table::SessionClaimTombstone

@@ -75,11 +75,15 @@ pub enum Table {
     Schemas = 0x20,
     /// (namespace, prefix) → a schema.
     SchemaDocument = 0x21,
+    /// Namespace name → the revision of the last compaction by an etcd client. From here on, tables need level 3.
+    EtcdFloor = 0x22,
+    /// Node id → the URL at which the member serves etcd clients.
+    EtcdMember = 0x23,
 }
 
 impl Table {
     /// All tables, in the order of their numbers.
-    pub const ALL: [Self; 33] = [
+    pub const ALL: [Self; 35] = [
         Self::Meta,
         Self::Namespace,
         Self::Session,
@@ -113,6 +117,8 @@ impl Table {
         Self::Note,
         Self::Schemas,
         Self::SchemaDocument,
+        Self::EtcdFloor,
+        Self::EtcdMember,
     ];
 
     /// The table's number on disk.

@@ -6,6 +6,7 @@ mod config;
 mod expiry;
 mod golden;
 mod golden_level_2;
+mod golden_level_3;
 mod history;
 mod invariants;
 mod levels;

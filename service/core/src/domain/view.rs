@@ -177,7 +177,7 @@ impl<'a, T: Tables> View<'a, T> {
     /// # Errors
     /// As [`View::meta`].
     pub fn is_removed(&self, id: NodeId) -> Result<bool, Fault> {
-        let row: Option<RemovedNode> = record::read(self.0, Table::RemovedNode, &key::removed_node(id))?;
+        let row: Option<RemovedNode> = record::read(self.0, Table::RemovedNode, &key::node(id))?;
         Ok(row.is_some())
     }
 

@@ -60,6 +60,7 @@ fn name_of_success(success: &Success) -> &'static str {
         Success::Compacted { more: true, .. } => "a slice compacted",
         Success::Compacted { more: false, .. } => "all compacted",
         Success::AccessChanged { .. } | Success::Batch(_) | Success::SchemaSet { .. } => "level 2",
+        Success::EtcdTxn(_) => "level 3",
     }
 }
 
@@ -107,6 +108,7 @@ fn name_of_rejection(rejection: &Rejection) -> &'static str {
         | Rejection::PrefixChanged { .. }
         | Rejection::TooManySchemas { .. }
         | Rejection::NotValidated => "level 2",
+        Rejection::EtcdTooLarge(_) | Rejection::LeaseCannotClaim => "level 3",
     }
 }
 

@@ -14,6 +14,7 @@ mod coverage;
 mod deadlines;
 mod deleted_rows;
 mod encoding;
+mod etcd;
 mod exhaustive;
 mod hashes;
 mod isolation;

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
 
-use crate::config::{AccessArgs, BootstrapArgs, RaftArgs, TlsArgs};
+use crate::config::{AccessArgs, BootstrapArgs, EtcdArgs, RaftArgs, TlsArgs};
 
 /// The format of log lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -112,6 +112,9 @@ pub struct ServeArgs {
     /// ServiceAccount tokens and the audit log.
     #[command(flatten)]
     pub access: AccessArgs,
+    /// The etcd API.
+    #[command(flatten)]
+    pub etcd: EtcdArgs,
     /// Raft timing, for slow disks and networks.
     #[command(flatten)]
     pub raft: RaftArgs,

@@ -8,6 +8,7 @@
 mod access;
 mod args;
 mod bootstrap;
+mod etcd;
 mod file;
 mod node;
 mod raft;
@@ -17,6 +18,7 @@ mod tls;
 pub use access::{AccessConfig, AuditLevel, KubernetesConfig};
 pub use args::{LogFormat, ServeArgs};
 pub use bootstrap::BootstrapArgs;
+pub use etcd::{EtcdArgs, EtcdConfig};
 pub use holdfast_runtime::tls::AccessMode;
 pub use node::{ConfigError, Hosts, NodeConfig, check_name};
 pub use raft::RaftArgs;

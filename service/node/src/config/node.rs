@@ -10,7 +10,7 @@ use holdfast_core::{Member, Suffrage};
 use holdfast_raft::RaftConfig;
 use holdfast_runtime::tls::{AccessMode, TlsFiles};
 
-use crate::config::{AccessConfig, LogFormat, ServeArgs, bootstrap, file};
+use crate::config::{AccessConfig, EtcdConfig, LogFormat, ServeArgs, bootstrap, file};
 
 /// An invalid configuration. The process exits with code 2.
 #[derive(Debug, thiserror::Error)]
@@ -85,6 +85,8 @@ pub struct NodeConfig {
     pub tls: Option<TlsFiles>,
     /// The settings of ServiceAccount tokens and the audit log.
     pub access: AccessConfig,
+    /// The settings of the etcd API, if it is on.
+    pub etcd: Option<EtcdConfig>,
     /// Raft timing and snapshot settings.
     pub raft: RaftConfig,
     /// The replicated settings that this node proposes if it bootstraps a cluster.
@@ -168,6 +170,7 @@ impl NodeConfig {
             access_mode,
             tls,
             access: args.access.resolve(file.access, access_mode)?,
+            etcd: args.etcd.resolve(file.etcd, host.as_deref(), access_mode)?,
             raft: args.raft.resolve(file.raft)?,
             bootstrap: bootstrap::resolve(args.bootstrap, file.bootstrap)?,
             compaction_period: compaction_period(args.compaction_period_ms.or(file.compaction_period_ms))?,
@@ -203,7 +206,7 @@ fn invalid(field: &'static str, value: &str, why: impl Into<String>) -> ConfigEr
     ConfigError::invalid(field, value, why)
 }
 
-fn listen_address(field: &'static str, text: &str) -> Result<SocketAddr, ConfigError> {
+pub(super) fn listen_address(field: &'static str, text: &str) -> Result<SocketAddr, ConfigError> {
     let mut addresses = text.to_socket_addrs().map_err(|error| {
         invalid(field, text, format!("invalid listen address, expected host:port: {error}"))
     })?;
@@ -212,7 +215,11 @@ fn listen_address(field: &'static str, text: &str) -> Result<SocketAddr, ConfigE
 
 /// Returns the advertised address: `host` if it is set, or else the listen address, which must not
 /// be a wildcard.
-fn advertise(field: &'static str, host: Option<&str>, addr: SocketAddr) -> Result<String, ConfigError> {
+pub(super) fn advertise(
+    field: &'static str,
+    host: Option<&str>,
+    addr: SocketAddr,
+) -> Result<String, ConfigError> {
     match host {
         Some(host) if host.contains(':') => Ok(format!("[{host}]:{}", addr.port())),
         Some(host) => Ok(format!("{host}:{}", addr.port())),

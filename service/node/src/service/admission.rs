@@ -325,7 +325,7 @@ impl Admission {
 }
 
 /// Runs `work` on a blocking thread. The thread owns `permit`, because it goes on when the request is cancelled.
-async fn run_holding<T: Send + 'static>(
+pub(crate) async fn run_holding<T: Send + 'static>(
     permit: impl Send + 'static,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T> {
@@ -336,12 +336,8 @@ async fn run_holding<T: Send + 'static>(
     });
     running.await.map_err(|error| match error.try_into_panic() {
         Ok(panic) => std::panic::resume_unwind(panic),
-        Err(_) => stopped(),
+        Err(_) => ServiceError::shutting_down(),
     })
-}
-
-pub(super) fn stopped() -> ServiceError {
-    ServiceError::ShuttingDown("the node is shutting down".to_owned())
 }
 
 #[cfg(test)]

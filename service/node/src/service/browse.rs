@@ -8,10 +8,10 @@ use std::collections::BTreeMap;
 use holdfast_api::cluster::MemberView;
 use holdfast_core::access::{Need, Requester, Resource, Subject, Verb, authorize};
 use holdfast_core::domain::{
-    Change, ClaimView, ConfigEntry, ConfigQuery, Event, Fault, LockRef, Page, Rejection, SessionSpec,
-    SessionState, SessionView,
+    Change, ClaimView, ConfigEntry, Event, Fault, LockRef, Page, Rejection, SessionSpec, SessionState,
+    SessionView,
 };
-use holdfast_core::{LockName, LogTime, NamespaceName, SessionId};
+use holdfast_core::{ConfigKey, LockName, LogTime, NamespaceName, SessionId};
 use serde::{Deserialize, Serialize};
 
 use crate::service::cluster::AsJson;
@@ -288,9 +288,10 @@ impl Query for BrowseConfig {
         };
         let mut items = Vec::new();
         for name in names.items {
-            let query =
-                ConfigQuery { namespace, prefix: &name, after: None, limit: 1, at: None, with_values: false };
-            let entry = if name.ends_with('/') { None } else { state.view.config_list(&query)?.items.pop() };
+            let key = ConfigKey::from_text(&name)
+                .ok()
+                .filter(|_| !name.ends_with('/') || name == *prefix || !search.is_empty());
+            let entry = key.map(|key| state.view.config_entry(namespace, key)).transpose()?.flatten();
             items.push((name, entry));
         }
         Ok(Page { items, next: names.next })

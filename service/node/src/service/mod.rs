@@ -13,6 +13,7 @@ mod browse;
 mod caller;
 mod cluster;
 mod error;
+mod etcd;
 mod forward;
 mod kv;
 mod leadership;
@@ -46,6 +47,7 @@ use tokio::sync::Notify;
 use tokio::sync::watch::Receiver;
 
 pub use self::acquire::{Acquired, Acquisition, Positions, Tokens};
+pub(crate) use self::admission::run_holding;
 pub use self::admission::{Account, Admission, Charge, Limit, Permit, Priority, SMALL_BYTES_MAX, Share};
 pub use self::backup::{Backup, BackupReader};
 pub use self::browse::{
@@ -55,6 +57,7 @@ pub use self::browse::{
 pub use self::caller::{Caller, Relay, RelayTarget};
 pub use self::cluster::{ClusterAdmin, MemberChange};
 pub use self::error::{ClusterRefusal, ServiceError};
+pub use self::etcd::{EtcdMember, EtcdStatus, GetLease, LeaseInfo, ListLeases};
 pub(crate) use self::forward::Forwarder;
 pub use self::kv::{
     ConfigVersions, GetConfig, GetHistory, KeyHistory, KeyWrite, ListConfig, TxnOutcome, WriteOptions,
@@ -180,6 +183,16 @@ impl Service {
     /// [`ServiceError::ShuttingDown`] if the node is stopping, was removed, or has a state that differs from the quorum's.
     pub fn check_open(&self) -> Result<()> {
         if self.drain.is_closed() { Err(ServiceError::closed(&self.drain)) } else { Ok(()) }
+    }
+
+    /// Returns the signals of this node's shutdown and isolation.
+    pub const fn drain(&self) -> &Drain {
+        &self.drain
+    }
+
+    /// Returns a handle for another thread.
+    fn shared(&self) -> Result<Arc<Self>> {
+        self.this.upgrade().ok_or_else(ServiceError::shutting_down)
     }
 
     /// Returns whether clients should use another node.

@@ -16,7 +16,6 @@ use holdfast_raft::StateReader;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::service::admission::stopped;
 use crate::service::forward::{Lane, Operation, Tagged};
 use crate::service::request::AccessRequest;
 use crate::service::route::{Effect, Executor};
@@ -280,7 +279,7 @@ impl Service {
         query: &Q,
     ) -> impl FnOnce() -> Result<Revised<Q::Output>> + use<Q> {
         let (service, requester, query) = (self.this.clone(), requester.clone(), query.clone());
-        move || service.upgrade().ok_or_else(stopped)?.run_query(&requester, now, &query)
+        move || service.upgrade().ok_or_else(ServiceError::shutting_down)?.run_query(&requester, now, &query)
     }
 
     /// Runs a query on this node's state.
@@ -334,6 +333,14 @@ impl Service {
         let applied = self.raft.applied();
         let elapsed_ms = applied.at.map_or(0, |at| at.elapsed().as_millis());
         applied.time.after_ms(u64::try_from(elapsed_ms).unwrap_or(u64::MAX))
+    }
+
+    /// Returns a log index that includes every write that was acknowledged before this call.
+    pub(super) async fn read_index(&self, caller: &Caller, executor: Executor) -> Result<u64> {
+        match executor {
+            Executor::Local(_) => Ok(self.raft.confirm_leadership().await.map(|()| 0)?),
+            Executor::Remote { .. } => Ok(self.call(caller, executor, &ReadIndex).await?.index),
+        }
     }
 
     /// Returns a revision that includes every write that was acknowledged before this call.

@@ -4,11 +4,14 @@
 use std::fmt;
 
 use holdfast_core::access::{AccessChange, Denial, Need, Policy, Requester, Resource, Verb, authorize};
-use holdfast_core::domain::{ClaimRef, Command, Fault, LockRef, Tables, TxnOp, View};
+use holdfast_core::domain::{
+    ClaimRef, Command, EtcdCommand, EtcdOp, EtcdTxn, Fault, KeySpan, LockRef, Tables, TxnOp, View,
+};
+use holdfast_core::limits::KEY_BYTES_MAX;
 use holdfast_core::{ConfigKey, NamespaceName, SessionId};
 
 use crate::config::AuditLevel;
-use crate::watch::Subject;
+use crate::watch::{EtcdWatch, Subject};
 
 /// The keys of a transaction or a batch that the audit log names.
 const TXN_KEYS_LOGGED_MAX: usize = 16;
@@ -21,6 +24,10 @@ pub enum AccessRequest<'a> {
     Renew(&'a SessionId),
     /// A watch.
     Watch(&'a Subject),
+    /// An etcd transaction that does not write.
+    EtcdRead(&'a NamespaceName, &'a EtcdTxn),
+    /// A watch of an etcd client.
+    EtcdWatch(&'a EtcdWatch),
     /// A read of one key, or of its history.
     Key(&'a NamespaceName, &'a ConfigKey),
     /// A list of the keys or locks with a prefix.
@@ -67,6 +74,8 @@ impl AccessRequest<'_> {
             Self::Renew(id) => view.check_renewal(policy, requester, id),
             Self::Session(id) => view.check_session(policy, requester, id),
             Self::Watch(Subject::Session(id)) => view.check_session(policy, requester, id),
+            Self::EtcdRead(namespace, txn) => view.check_etcd_txn(policy, requester, namespace, txn),
+            Self::EtcdWatch(watch) => needs(&[watch.span.need(&watch.namespace, Verb::Read)]),
             Self::Claim(claim) => view.check_claim_read(policy, requester, claim),
             Self::Key(namespace, key) => needs(&[Need::key(namespace, Verb::Read, key)]),
             Self::Prefix(namespace, resource, prefix) => {
@@ -94,9 +103,10 @@ impl AccessRequest<'_> {
             Self::Write(command) => command_action(command),
             Self::Privileged { action, .. } => (action, AuditLevel::Admin),
             Self::Renew(_) => ("keepalive", AuditLevel::All),
-            Self::Watch(_) => ("watch", AuditLevel::All),
+            Self::Watch(_) | Self::EtcdWatch(_) => ("watch", AuditLevel::All),
             Self::Prefix(..) => ("list", AuditLevel::All),
             Self::Key(..)
+            | Self::EtcdRead(..)
             | Self::Lock(_)
             | Self::Claim(_)
             | Self::Session(_)
@@ -130,9 +140,15 @@ fn command_action(command: &Command) -> (&'static str, AuditLevel) {
         Command::RollbackPrefix(_) => ("rollback-prefix", write),
         Command::SetSchema(set) if set.document.is_some() => ("put-schema", admin),
         Command::SetSchema(_) => ("delete-schema", admin),
-        Command::Found { .. } | Command::Tick | Command::Expire(_) | Command::Compact(_) => {
-            ("maintain", admin)
-        }
+        Command::Etcd(EtcdCommand::Txn { .. }) => ("txn", write),
+        Command::Etcd(EtcdCommand::GrantLease { .. }) => ("create-session", write),
+        Command::Etcd(EtcdCommand::RevokeLease { .. }) => ("end-session", write),
+        Command::Etcd(EtcdCommand::Compact { .. }) => ("compact", write),
+        Command::Found { .. }
+        | Command::Tick
+        | Command::Expire(_)
+        | Command::Compact(_)
+        | Command::Etcd(EtcdCommand::Advertise { .. }) => ("maintain", admin),
     }
 }
 
@@ -148,6 +164,8 @@ impl fmt::Display for AccessRequest<'_> {
                 Some(key) => Self::Key(namespace, key).fmt(f),
                 None => write!(f, "{namespace}/keys/{}*", prefixes.as_slice().join("*,")),
             },
+            Self::EtcdRead(namespace, txn) => write_etcd_keys(f, namespace, txn),
+            Self::EtcdWatch(watch) => write!(f, "{}/keys/{}", watch.namespace, span_text(&watch.span)),
             Self::Key(namespace, key) => write!(f, "{namespace}/keys/{key}"),
             Self::Prefix(namespace, resource, prefix) => write!(f, "{namespace}/{resource}/{prefix}*"),
             Self::Lock(LockRef { namespace, lock }) => match lock.as_election() {
@@ -202,13 +220,37 @@ fn write_command(f: &mut fmt::Formatter<'_>, command: &Command) -> fmt::Result {
         Command::SetSchema(set) => return write!(f, "{}/schemas/{}*", set.namespace, set.prefix),
         Command::Access(AccessChange::Put(record)) => return write!(f, "{}s/{}", record.kind(), record.name),
         Command::Access(AccessChange::Delete { kind, name }) => return write!(f, "{kind}s/{name}"),
+        Command::Etcd(EtcdCommand::Txn { namespace, txn }) => AccessRequest::EtcdRead(namespace, txn),
+        Command::Etcd(EtcdCommand::GrantLease { id, .. } | EtcdCommand::RevokeLease { id }) => {
+            return write!(f, "{}", AccessRequest::Session(&SessionId::lease(*id)));
+        }
+        Command::Etcd(EtcdCommand::Compact { namespace, .. }) => AccessRequest::Namespace(namespace),
         Command::Access(AccessChange::SetKeys { .. })
+        | Command::Etcd(EtcdCommand::Advertise { .. })
         | Command::Found { .. }
         | Command::Tick
         | Command::Expire(_)
         | Command::Compact(_) => AccessRequest::Monitor,
     };
     write!(f, "{resource}")
+}
+
+/// Names a key, or a range by its bounds.
+fn span_text(span: &KeySpan) -> String {
+    let text = |bound: &[u8]| {
+        ConfigKey::from_bytes(&bound[..bound.len().min(KEY_BYTES_MAX)]).map(String::from).unwrap_or_default()
+    };
+    if span.is_single() { text(&span.key) } else { format!("{}..{}", text(&span.key), text(&span.end)) }
+}
+
+fn write_etcd_keys(f: &mut fmt::Formatter<'_>, namespace: &NamespaceName, txn: &EtcdTxn) -> fmt::Result {
+    let keys = txn.ops().into_iter().filter_map(|op| match op {
+        EtcdOp::Range(range) => Some(span_text(&range.span)),
+        EtcdOp::Delete { span, .. } => Some(span_text(span)),
+        EtcdOp::Put(put) => Some(put.key.to_string()),
+        EtcdOp::Txn(_) => None,
+    });
+    write_keys(f, namespace, keys.collect::<Vec<_>>().iter().map(String::as_str))
 }
 
 fn write_keys<'k>(

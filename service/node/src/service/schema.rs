@@ -178,7 +178,7 @@ impl Service {
         };
         let schemas = self.raft.read(|view| view.schema_revisions(namespace))?;
         Ok(if let Command::PutConfig(put) = command.inner() {
-            schemas.keys().any(|prefix| put.key.as_str().starts_with(prefix))
+            schemas.keys().any(|prefix| put.key.has_prefix(prefix))
         } else {
             !schemas.is_empty() && !matches!(command.inner(), Command::DeleteConfig(_))
         })
@@ -236,7 +236,7 @@ impl Service {
                 compiled.retain(|revision, _| schemas.values().any(|current| current == revision));
                 let mut uncompiled = Vec::new();
                 for (prefix, revision) in &schemas {
-                    let applies = || values.iter().any(|value| value.key.as_str().starts_with(prefix));
+                    let applies = || values.iter().any(|value| value.key.has_prefix(prefix));
                     if !compiled.contains_key(revision) && applies() {
                         uncompiled.extend(view.schema(&name, prefix)?);
                     }
@@ -247,8 +247,7 @@ impl Service {
                 compiled.insert(revision, Validator::compile(prefix, &document)?);
             }
             let violation = values.iter().find_map(|value| {
-                let mut applying =
-                    compiled.values().filter(|schema| value.key.as_str().starts_with(schema.prefix()));
+                let mut applying = compiled.values().filter(|schema| value.key.has_prefix(schema.prefix()));
                 applying
                     .find_map(|schema| schema.validate(&value.key, &value.value, &value.content_type).err())
             });

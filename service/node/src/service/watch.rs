@@ -14,8 +14,8 @@ use holdfast_runtime::seeded_bugs::{self, SeededBug};
 use crate::service::request::AccessRequest;
 use crate::service::{Caller, LockInfo, Result, Service, ServiceError, SessionInfo, Share};
 use crate::watch::{
-    FrameCheck, InitialFrame, Listing, StreamStart, Subject, WatchBounds, WatchFrame, WatchStream,
-    WatchTarget,
+    FrameCheck, InitialFrame, Listing, StreamPermit, StreamStart, Subject, WatchBounds, WatchFrame,
+    WatchStream, WatchTarget,
 };
 
 /// The position at which a watch begins.
@@ -91,11 +91,7 @@ impl Service {
         if requester.is_enforced {
             self.check(caller, &AccessRequest::Watch(&subject), stale).await?;
         }
-        let share = caller.permit.share_stream(self.config.streams_max)?;
-        let full = || {
-            ServiceError::Overloaded("too many watch streams on this node; retry on another node".to_owned())
-        };
-        let permit = self.feed.admit(self.config.streams_max).ok_or_else(full)?;
+        let (permit, share) = self.admit_watch(caller)?;
         let must_confirm = match from {
             WatchFrom::Now | WatchFrom::State => !stale,
             WatchFrom::After { revision, .. } => {
@@ -131,6 +127,15 @@ impl Service {
         let (history, after) = (start.target.history, start.after);
         let stream = WatchStream::new(&self.feed, permit, self.raft.clone(), self.drain.clone(), start);
         Ok(OpenWatch { history, after, initial: state.initial, stream: stream.with_check(check) })
+    }
+
+    /// Counts a watch against the limits of the node and of the caller's account.
+    pub(super) fn admit_watch(&self, caller: &Caller) -> Result<(StreamPermit, Option<Share>)> {
+        let share = caller.permit.share_stream(self.config.streams_max)?;
+        let full = || {
+            ServiceError::Overloaded("too many watch streams on this node; retry on another node".to_owned())
+        };
+        Ok((self.feed.admit(self.config.streams_max).ok_or_else(full)?, share))
     }
 
     /// Returns the check that each frame of an open watch must pass. The policy that it reads is never older than the frame, so

@@ -6,7 +6,7 @@ use futures_util::future::BoxFuture;
 use holdfast_core::Revision;
 use holdfast_core::access::{Actor, Requester};
 use holdfast_core::domain::{
-    Command, DeleteConfig, Guard, Level, LockRef, Precondition, PutConfig, Rejection, ReplayKey,
+    Command, DeleteConfig, EtcdCommand, Guard, Level, LockRef, Precondition, PutConfig, Rejection, ReplayKey,
     RollbackConfig, Success, TxnOp,
 };
 use holdfast_runtime::seeded_bugs::{self, SeededBug};
@@ -44,18 +44,23 @@ impl Propose {
         }
         Ok(command)
     }
+}
 
-    /// Returns whether the command ends something by its id.
-    const fn is_release(&self) -> bool {
-        matches!(self.command, Command::Release { .. } | Command::EndSession { .. })
-    }
+/// Returns whether a command ends something by its id.
+pub(super) const fn is_release(command: &Command) -> bool {
+    matches!(
+        command,
+        Command::Release { .. } | Command::EndSession { .. } | Command::Etcd(EtcdCommand::RevokeLease { .. })
+    )
 }
 
 impl Operation for Propose {
     type Output = Revised<Success>;
 
     fn effect(&self) -> Effect {
-        if self.replay.is_some() || self.is_release() { Effect::Idempotent } else { Effect::Once }
+        // The id of a lease can be granted again, so a second revocation could end another lease.
+        let is_repeatable = is_release(&self.command) && !matches!(self.command, Command::Etcd(_));
+        if self.replay.is_some() || is_repeatable { Effect::Idempotent } else { Effect::Once }
     }
 
     fn lane(&self) -> Lane {
@@ -65,7 +70,7 @@ impl Operation for Propose {
             // A small request can have a result of several megabytes.
             return Lane::Query;
         }
-        if self.is_release() { Lane::Release } else { Lane::Write }
+        if is_release(&self.command) { Lane::Release } else { Lane::Write }
     }
 
     async fn execute(&self, leader: &Service, requester: &Requester) -> Result<Revised<Success>> {

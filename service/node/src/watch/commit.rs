@@ -102,10 +102,10 @@ fn value_bytes(change: &Change) -> usize {
 }
 
 #[expect(clippy::wildcard_enum_match_arm, reason = "everything else has no key and comes first")]
-fn config_key(change: &Change) -> Option<(&str, &str)> {
+fn config_key(change: &Change) -> Option<(&str, &[u8])> {
     match change {
-        Change::ConfigPut { namespace, item } => Some((namespace.as_str(), item.key.as_str())),
-        Change::ConfigDeleted { namespace, key, .. } => Some((namespace.as_str(), key.as_str())),
+        Change::ConfigPut { namespace, item } => Some((namespace.as_str(), item.key.as_bytes())),
+        Change::ConfigDeleted { namespace, key, .. } => Some((namespace.as_str(), key.as_bytes())),
         _ => None,
     }
 }

@@ -214,7 +214,7 @@ impl Feed {
     }
 
     /// Returns the number of state replacements so far.
-    pub(super) fn replaced(&self) -> u64 {
+    pub(crate) fn replaced(&self) -> u64 {
         self.ring().replaced
     }
 }

@@ -16,6 +16,7 @@
 
 mod commit;
 mod counters;
+mod etcd;
 mod feed;
 mod history;
 mod queue;
@@ -29,6 +30,7 @@ mod testing;
 
 pub use commit::{EventForm, SharedChange};
 pub use counters::{EndKind, FrameKind};
+pub use etcd::{EtcdEvent, EtcdUpdate, EtcdWatch, EtcdWatcher, EtcdWatchers};
 pub use feed::{Feed, StreamPermit};
 pub use history::{Listing, WatchBounds, WatchTarget};
 pub use queue::Delivery;

@@ -61,8 +61,8 @@ impl Prefixes {
         }
         // No prefix extends another, so only the last one that sorts at or before the key can
         // match.
-        let above = self.texts.partition_point(|prefix| prefix.as_str() <= key.as_str());
-        above.checked_sub(1).is_some_and(|at| key.as_str().starts_with(&self.texts[at]))
+        let above = self.texts.partition_point(|prefix| prefix.as_bytes() <= key.as_bytes());
+        above.checked_sub(1).is_some_and(|at| key.has_prefix(&self.texts[at]))
     }
 }
 

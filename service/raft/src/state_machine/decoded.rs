@@ -2,7 +2,7 @@
 
 use std::io;
 
-use holdfast_core::domain::{Command, Proposal};
+use holdfast_core::domain::{Command, EtcdCommand, Proposal};
 use openraft::storage::EntryResponder;
 
 use crate::hash_tracker::is_comparison_index;
@@ -27,8 +27,19 @@ impl DecodedEntry {
     }
 
     pub(super) fn writes_many_keys(&self) -> bool {
-        let command = self.proposal.as_ref().map(|proposal| proposal.command.inner());
-        matches!(command, Some(Command::WriteBatch(_) | Command::RollbackPrefix(_)))
+        match self.proposal.as_ref().map(|proposal| proposal.command.inner()) {
+            Some(
+                Command::WriteBatch(_)
+                | Command::RollbackPrefix(_)
+                | Command::Etcd(EtcdCommand::RevokeLease { .. }),
+            ) => true,
+            Some(Command::Etcd(EtcdCommand::Txn { txn, .. })) => txn.has_long_apply(),
+            Some(Command::EndSession { id }) => id.as_lease().is_some(),
+            Some(Command::Expire(expire)) => {
+                expire.sessions.iter().any(|session| session.id.as_lease().is_some())
+            }
+            Some(_) | None => false,
+        }
     }
 
     /// A batch is held in memory until it is written, so it has at most one write of many keys.

@@ -194,6 +194,11 @@ impl Route {
         self.asks_the_leader().refuses(&[ErrorCode::NotCaughtUp])
     }
 
+    /// Adds the parameter `any_key` of a route that names config keys.
+    pub(super) fn takes_any_key(self) -> Self {
+        self.queries::<crate::request::AnyKeyQuery>(&[])
+    }
+
     /// Adds the parameter `message` of a config write.
     pub(super) fn takes_message(self) -> Self {
         self.queries::<MessageQuery>(&[]).raises_the_level()

@@ -79,6 +79,8 @@ impl NodeCredentials {
 /// The configuration of the API port, and the CAs of client certificates.
 pub(super) struct ClientTrust {
     pub(super) config: Arc<ServerConfig>,
+    /// The same, but it offers HTTP/2, as gRPC clients require.
+    pub(super) http2_config: Arc<ServerConfig>,
     authorities: Option<Authorities>,
 }
 
@@ -93,10 +95,10 @@ impl ClientTrust {
             Some(authorities) => Arc::new(ClientVerifier::new(authorities, ClientPolicy::Deferred)),
             None => Arc::new(NoClientAuth),
         };
-        Self {
-            config: server_config(rustls::ALL_VERSIONS, verifier, Arc::new(CurrentCertificate(node))),
-            authorities,
-        }
+        let config = server_config(rustls::ALL_VERSIONS, verifier, Arc::new(CurrentCertificate(node)));
+        let mut http2_config = ServerConfig::clone(&config);
+        http2_config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+        Self { config, http2_config: Arc::new(http2_config), authorities }
     }
 
     pub(super) fn verify(&self, chain: &[CertificateDer<'_>], at: Timestamp) -> Result<(), PkiError> {

@@ -207,12 +207,14 @@ impl Tls {
         &self,
         socket: TcpStream,
         timeout: Duration,
+        offers_http2: bool,
     ) -> io::Result<(Stream, Option<ClientCertificate>)> {
         let trust = self.0.clients.current();
+        let config = Arc::clone(if offers_http2 { &trust.http2_config } else { &trust.config });
         let handshake = async {
             let _permit = self.0.handshakes.acquire().await.map_err(io::Error::other)?;
             // Reads bypass a buffer this small: clients are many, and their requests are small.
-            TlsAcceptor::from(Arc::clone(&trust.config)).accept(BufReader::with_capacity(1, socket)).await
+            TlsAcceptor::from(config).accept(BufReader::with_capacity(1, socket)).await
         };
         let accepted = within(timeout.min(TLS_HANDSHAKE_TIMEOUT), handshake)
             .await

@@ -102,6 +102,7 @@ impl Scenario {
     pub(super) fn is_for(self, system: SystemKind, control: AccessControl) -> bool {
         let has_control = match control {
             AccessControl::Open => self != Self::Flood,
+            AccessControl::Enforced if system == SystemKind::HoldfastEtcd => false,
             AccessControl::Enforced => {
                 matches!(self, Self::Put | Self::Get | Self::Mixed | Self::LockCycle | Self::Flood)
             }

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
 use bytes::Bytes;
-use holdfast_tests::harness::Metrics;
+use holdfast_tests::harness::{Access, Metrics};
 use http::{Method, StatusCode};
 use rand::Rng as _;
 use tokio::sync::oneshot;
@@ -28,7 +28,6 @@ use crate::options::{BenchOptions, TargetNodes};
 use crate::scenario::requests::{RequestMix, Requests};
 use crate::scenario::sessions::{SessionGroup, open, renew};
 use crate::scenario::{KEYS, key, load, value};
-use crate::server::Access;
 use crate::system::System;
 
 /// Enough writers to saturate the cluster.

@@ -140,10 +140,8 @@ fn a_bad_name_or_timeout_is_explained_without_a_request() -> Result<()> {
     let shell = Shell::at(&[dead])?;
     for (args, explanation) in [
         (&["config", "put", "/app/x", "1"] as &[&str], "a key cannot start with '/'; did you mean app/x?"),
-        (&["config", "get", "/app/x", "-o", "json"], "did you mean app/x?"),
         (&["config", "edit", "/app/x"], "did you mean app/x?"),
-        (&["config", "history", "app//x"], "did you mean app/x?"),
-        (&["config", "rm", "app/"], "a key cannot end with '/'"),
+        (&["config", "rollback", "app//x", "--to", "1"], "did you mean app/x?"),
         (&["lock", "get", "/jobs/a"], "did you mean jobs/a?"),
         (&["lock", "run", "/jobs/a", "--", "true"], "did you mean jobs/a?"),
         (&["elect", "leader", "/jobs/a"], "did you mean jobs/a?"),

@@ -19,11 +19,11 @@ use holdfast_runtime::exit::{ExitReason, Fatal};
 use serde::Serialize;
 use similar::TextDiff;
 
-use crate::config::MessageArg;
 use crate::config::formats::{self, Input, InputError, InputFormat, ReadOptions};
 use crate::config::import::apply::ImportWriter;
 use crate::config::import::plan::{EphemeralPolicy, ImportPlan, ImportStep};
 use crate::config::item::{cannot_read, list_all};
+use crate::config::{AnyKeyArg, MessageArg};
 use crate::target::ClientTarget;
 use crate::{names, output};
 
@@ -48,6 +48,8 @@ pub(super) struct ImportArgs {
     /// Delete the keys under --prefix, or under the exported prefix, that are not in the input
     #[arg(long)]
     prune: bool,
+    #[command(flatten)]
+    any: AnyKeyArg,
     #[command(flatten)]
     message: MessageArg,
     /// How to handle ephemeral keys, which belonged to a session when exported
@@ -136,6 +138,10 @@ fn read(args: &ImportArgs) -> Result<Input, Fatal> {
         }
         Err(error) => return Err(refused(&error.to_string())),
     };
+    for item in input.items.iter().filter(|_| !args.any.any_key) {
+        let advice = "add --any-key to import keys that are not paths";
+        names::key(&item.key).map_err(|why| refused(&format!("key {:?}: {why}; {advice}", item.key)))?;
+    }
     if args.prune && input.scope.is_none() {
         if args.prefix.is_none() {
             return Err(refused("--prune needs --prefix; use --prefix '' to prune the whole namespace"));
@@ -151,7 +157,8 @@ fn read(args: &ImportArgs) -> Result<Input, Fatal> {
 /// Returns the longest prefix of all keys, which are sorted.
 fn common_prefix(items: &[ConfigItem]) -> &str {
     let (Some(first), Some(last)) = (items.first(), items.last()) else { return "" };
-    let shared = first.key.chars().zip(last.key.chars()).take_while(|(one, other)| one == other);
+    let shared = first.key.chars().zip(last.key.chars());
+    let shared = shared.take_while(|(one, other)| one == other && *one != holdfast_core::ConfigKey::ESCAPE);
     &first.key[..shared.map(|(c, _)| c.len_utf8()).sum()]
 }
 

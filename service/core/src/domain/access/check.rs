@@ -7,9 +7,9 @@ use crate::domain::claim::{self, ClaimTarget, KnownClaim};
 use crate::domain::lock::holder_with_token;
 use crate::domain::session::{Session, keys_of};
 use crate::domain::{
-    Acquire, AcquireSet, ClaimOwner, ClaimRef, Command, Compare, DeleteConfig, Fault, Guard, Proclaim,
-    PutConfig, RollbackConfig, RollbackPrefix, SetSchema, Table, Tables, Txn, TxnOp, View, WaitRef,
-    WriteBatch, key, record,
+    Acquire, AcquireSet, ClaimOwner, ClaimRef, Command, Compare, DeleteConfig, EtcdCommand, EtcdOp, EtcdTxn,
+    Fault, Guard, Proclaim, PutConfig, RollbackConfig, RollbackPrefix, SetSchema, Table, Tables, Txn, TxnOp,
+    View, WaitRef, WriteBatch, key, record,
 };
 use crate::{ConfigKey, NamespaceName, SessionId};
 
@@ -27,6 +27,20 @@ impl<T: Tables> View<'_, T> {
         command: &Command,
     ) -> Result<Checked, Fault> {
         run(*self, policy, requester, |check| check.command(command))
+    }
+
+    /// Checks an etcd transaction.
+    ///
+    /// # Errors
+    /// As [`View::meta`].
+    pub fn check_etcd_txn(
+        &self,
+        policy: &Policy,
+        requester: &Requester,
+        namespace: &NamespaceName,
+        txn: &EtcdTxn,
+    ) -> Result<Checked, Fault> {
+        run(*self, policy, requester, |check| check.etcd_txn(namespace, txn))
     }
 
     /// Checks a read or watch of a session, live or ended. An unknown id passes for every requester that may create sessions.
@@ -200,7 +214,34 @@ impl<T: Tables> Check<'_, T> {
             Command::SetSchema(SetSchema { namespace, prefix: _, document: _ }) => {
                 self.need(&Need::Owner(namespace.clone()))
             }
+            Command::Etcd(EtcdCommand::Txn { namespace, txn }) => self.etcd_txn(namespace, txn),
+            Command::Etcd(EtcdCommand::GrantLease { id: _, ttl_ms: _ }) => self.need(&Need::Session),
+            Command::Etcd(EtcdCommand::RevokeLease { id }) => {
+                let id = SessionId::lease(*id);
+                self.session(&id).and_then(|()| self.contents(&id))
+            }
+            Command::Etcd(EtcdCommand::Compact { namespace, revision: _ }) => {
+                self.need(&Need::prefix(namespace, Verb::Write, Resource::Keys, ""))
+            }
+            Command::Etcd(EtcdCommand::Advertise { .. }) => self.need(&Need::Admin),
         }
+    }
+
+    /// Checks the conditions and both branches at every depth. The right to write includes that to read previous values.
+    fn etcd_txn(&self, namespace: &NamespaceName, txn: &EtcdTxn) -> Step {
+        txn.compares().try_for_each(|compare| self.need(&compare.span.need(namespace, Verb::Read)))?;
+        for op in txn.ops() {
+            match op {
+                EtcdOp::Range(range) => self.need(&range.span.need(namespace, Verb::Read)),
+                EtcdOp::Delete { span, prev_kv: _ } => self.need(&span.need(namespace, Verb::Write)),
+                EtcdOp::Put(put) => {
+                    let lease = put.lease.filter(|lease| *lease != 0).map(SessionId::lease);
+                    self.write(namespace, &put.key, lease.as_ref())
+                }
+                EtcdOp::Txn(_) => Ok(()),
+            }?;
+        }
+        self.need(&Need::Namespace(namespace.clone()))
     }
 
     fn need(&self, need: &Need) -> Step {

@@ -77,11 +77,11 @@ impl<T: Tables> Entry<'_, '_, T> {
         command: &Command,
         replay: Option<&ReplayKey>,
     ) -> Result<Outcome, Fault> {
-        // The checks of a rollback read the meta row, which a batch otherwise writes only at its end. Their result must
+        // The checks of a rollback, and the quota of an etcd command, read the meta row, which a batch otherwise writes only at its end. Their result must
         // not depend on where this node's batch began.
-        if self.has_access_tables()
-            && matches!(command.inner(), Command::RollbackConfig(_) | Command::RollbackPrefix(_))
-        {
+        let reads_meta = matches!(command.inner(), Command::RollbackConfig(_) | Command::RollbackPrefix(_))
+            || (matches!(command.inner(), Command::Etcd(_)) && command.requester().is_some());
+        if self.has_access_tables() && reads_meta {
             self.rows.put_meta(self.meta);
         }
         if !self.is_validated(command)? {

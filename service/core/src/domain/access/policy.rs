@@ -72,6 +72,10 @@ impl<T: Tables> Entry<'_, '_, T> {
         let (revision, existed) = match change {
             AccessChange::Put(record) => {
                 self.policy.check_put(record).map_err(Rejection::InvalidAccess)?;
+                if self.meta.level < record.level() {
+                    let why = "a rule for keys that are not paths needs cluster level 3";
+                    return Err(Rejection::InvalidAccess(crate::access::InvalidAccess(why.to_owned())));
+                }
                 let old = self.policy.get(record.kind(), &record.name).map(|old| old.record.clone());
                 let revision = (old.as_ref() != Some(record)).then(|| self.put_record(record, old.as_ref()));
                 (revision, old.is_some())

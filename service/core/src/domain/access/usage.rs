@@ -17,8 +17,8 @@ use crate::domain::prefix::{PlanError, WritePlan, split_fault};
 use crate::domain::replay::Replay;
 use crate::domain::txn::conditions_hold;
 use crate::domain::{
-    ClaimOwner, ClaimRef, Command, ConfigAt, Fault, PutConfig, RollbackConfig, RollbackPrefix, Table, Tables,
-    Txn, TxnOp, View, WriteBatch, claim, key, record,
+    ClaimOwner, ClaimRef, Command, ConfigAt, EtcdCommand, EtcdTxn, Fault, PutConfig, ReadBudget,
+    RollbackConfig, RollbackPrefix, Table, Tables, Txn, TxnOp, View, WriteBatch, claim, key, record,
 };
 use crate::limits::{
     ACCOUNT_REPLAY_BYTES_MAX, ACCOUNT_REPLAY_RECORDS_MAX, COUNTED_KEYS_PER_ENTRY_MAX, DROPPED_PER_ENTRY_MAX,
@@ -64,7 +64,7 @@ pub(crate) struct AccountReplay {
 
 /// Returns the bytes that a key counts for, given the size of its value if it exists.
 pub(crate) fn key_bytes(key: &ConfigKey, value_bytes: Option<u64>) -> u64 {
-    value_bytes.map_or(0, |value| key.as_str().len() as u64 + value)
+    value_bytes.map_or(0, |value| key.as_bytes().len() as u64 + value)
 }
 
 fn exceeded(target: &str, quota: QuotaKind, used: u64, more: u64, limit: u64) -> Option<QuotaExceeded> {
@@ -163,7 +163,12 @@ impl<T: Tables> View<'_, T> {
             Command::RollbackPrefix(rollback) if self.meta()?.check_complete(rollback.to).is_ok() => {
                 self.exceeded_by_plan(policy, &rollback.namespace, || self.plan_rollback(rollback))
             }
-            Command::Found { .. }
+            Command::Etcd(EtcdCommand::Txn { namespace, txn }) => {
+                self.exceeded_by_etcd(policy, namespace, txn)
+            }
+            Command::Etcd(EtcdCommand::GrantLease { .. }) => self.exceeded_by_session(limits),
+            Command::Etcd(_)
+            | Command::Found { .. }
             | Command::Tick
             | Command::CreateNamespace { .. }
             | Command::DeleteNamespace { .. }
@@ -213,6 +218,24 @@ impl<T: Tables> View<'_, T> {
             (None, None) => Ok(None),
             (success, failure) => Ok(if conditions_hold(self.tables(), txn)? { success } else { failure }),
         }
+    }
+
+    fn exceeded_by_etcd(
+        &self,
+        policy: &Policy,
+        name: &NamespaceName,
+        txn: &EtcdTxn,
+    ) -> Result<Option<QuotaExceeded>, Fault> {
+        if policy.namespace_limits(name).is_none() || txn.puts().next().is_none() {
+            return Ok(None);
+        }
+        let plan = self.plan_etcd(name, txn, &self.meta()?, &mut ReadBudget::entry());
+        let Ok(plan) = split_fault(plan)? else { return Ok(None) };
+        let writes = plan.changes.iter().filter_map(|(key, (_, put))| match put {
+            Some(put) => put.value.as_ref().map(|value| (key, Some(value.len()))),
+            None => Some((key, None)),
+        });
+        self.exceeded_by_writes(policy, name, writes)
     }
 
     /// A command that is rejected for another reason exceeds no quota.
@@ -272,7 +295,7 @@ impl<T: Tables> View<'_, T> {
         name: &NamespaceName,
         counted: Option<NamespaceBytes>,
     ) -> Result<NamespaceBytes, Fault> {
-        let all = || KeyRange::prefix(key::text_prefix(name, ""));
+        let all = || KeyRange::prefix(key::config_prefix(name, b""));
         let (mut bytes, range) = match counted {
             None => (0, all()),
             Some(NamespaceBytes { bytes, counted_to: Some(last) }) => {
@@ -300,6 +323,7 @@ impl<T: Tables> Entry<'_, '_, T> {
             | Command::RollbackConfig(RollbackConfig { namespace, .. })
             | Command::WriteBatch(WriteBatch { namespace, .. })
             | Command::RollbackPrefix(RollbackPrefix { namespace, .. })
+            | Command::Etcd(EtcdCommand::Txn { namespace, .. })
             | Command::Txn(Txn { namespace, .. }) = command
         {
             let view = View::new(&*self.rows);

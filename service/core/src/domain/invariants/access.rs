@@ -17,6 +17,15 @@ pub(super) fn check(state: &DecodedState, violations: &mut Violations) {
     violations.expect(Level::ACCESS <= level || !state.has_access_rows, Invariant::TablesWithinLevel, || {
         format!("a cluster of {level:?} has rows of access control")
     });
+    let has_etcd_rows = !state.etcd_floors.is_empty() || !state.etcd_urls.is_empty();
+    violations.expect(Level::ETCD <= level || !has_etcd_rows, Invariant::TablesWithinLevel, || {
+        format!("a cluster of {level:?} has rows of the etcd API")
+    });
+    for (name, floor) in &state.etcd_floors {
+        let what = || format!("{name} is compacted at {floor}");
+        violations.expect(state.namespaces.contains_key(name), Invariant::NamespaceExists, what);
+        violations.expect(*floor <= state.meta.revision, Invariant::RevisionWithinStore, what);
+    }
     check_policy(state, violations);
     check_namespace_bytes(state, violations);
     let mut totals = Totals::new();

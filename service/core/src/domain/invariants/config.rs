@@ -109,7 +109,7 @@ fn superseded_by(state: &DecodedState) -> BTreeMap<(Revision, ConfigRef), Supers
         for ((earlier, version), (by, next)) in versions.iter().zip(versions.iter().skip(1)) {
             let ConfigVersion::Put { value, .. } = version else { continue };
             let (ConfigVersion::Put { time, .. } | ConfigVersion::Deleted { time, .. }) = next;
-            let bytes = (config.1.as_str().len() + value.len()) as u64;
+            let bytes = (config.1.as_bytes().len() + value.len()) as u64;
             let by_delete = !is_put(next);
             let superseded = Superseded { version: *earlier, bytes, time: *time, by_delete };
             found.insert((*by, config.clone()), superseded);

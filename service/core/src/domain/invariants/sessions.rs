@@ -9,7 +9,6 @@ use crate::domain::ClaimRef;
 use crate::domain::session_claims::group_of;
 use crate::domain::tombstone::{Age, AgedItem, KeptBy};
 use crate::domain::{EndReason, LockRef};
-use crate::limits::SESSION_OWNED_MAX;
 
 pub(super) fn check(state: &DecodedState, violations: &mut Violations) {
     check_owned(state, violations);
@@ -35,7 +34,7 @@ fn check_owned(state: &DecodedState, violations: &mut Violations) {
         let claims = state.session_claims.iter().filter(|(owner, _)| owner == id).count() as u64;
         let keys = state.session_keys.iter().filter(|(owner, _)| owner == id).count() as u64;
         let rows = claims + keys;
-        let counted = session.owned == rows && session.claims.count() == claims && rows <= SESSION_OWNED_MAX;
+        let counted = session.owned == rows && session.claims.count() == claims && rows <= id.owned_max();
         violations.expect(counted, Invariant::OwnedCounted, || {
             format!("{id} counts {} with the claims {:?}, owns {rows}", session.owned, session.claims)
         });
@@ -85,6 +84,7 @@ fn check_reserved_ids(state: &DecodedState, violations: &mut Violations) {
     for (id, session) in &state.sessions {
         let right = match session.made_by {
             Some(_) => *id == SessionId::claim_made(session.create_revision),
+            None if id.as_lease().is_some() => session.claims.count() == 0,
             None => !id.is_reserved(),
         };
         violations.expect(right, Invariant::ReservedId, || {
@@ -93,9 +93,11 @@ fn check_reserved_ids(state: &DecodedState, violations: &mut Violations) {
     }
     for (id, tombstone) in &state.session_tombstones {
         let unseen = tombstone.reason == EndReason::DeletedUnseen;
-        violations.expect(!(id.is_reserved() && unseen), Invariant::ReservedId, || {
-            format!("{id} is remembered as ended before it was given out")
-        });
+        violations.expect(
+            !(id.is_reserved() && unseen) && id.as_lease().is_none(),
+            Invariant::ReservedId,
+            || format!("{id} is a lease or was never given out, and has a tombstone"),
+        );
     }
 }
 

@@ -73,6 +73,8 @@ pub(super) struct DecodedState {
     pub(super) schemas: BTreeMap<NamespaceName, SchemaRevisions>,
     /// By row key.
     pub(super) schema_documents: BTreeMap<Vec<u8>, Schema>,
+    pub(super) etcd_floors: BTreeMap<NamespaceName, Revision>,
+    pub(super) etcd_urls: BTreeMap<NodeId, String>,
 }
 
 /// A row of claims that a session owns.
@@ -214,6 +216,8 @@ impl DecodedState {
             }
             Table::Schemas => drop(self.schemas.insert(k.last_namespace()?, row.open()?)),
             Table::SchemaDocument => drop(self.schema_documents.insert(key.to_vec(), row.open()?)),
+            Table::EtcdFloor => drop(self.etcd_floors.insert(k.last_namespace()?, row.open()?)),
+            Table::EtcdMember => drop(self.etcd_urls.insert(k.node()?, row.open()?)),
             Table::ReplayAccount => {
                 let sequence = k.number()?;
                 k.end()?;

@@ -33,8 +33,8 @@ use crate::{LockName, LogTime, NodeId};
 
 const PINNED: &str = include_str!("format_1.txt");
 
-/// The name of the variants that `golden_level_2` pins.
-const LEVEL_2: &str = "level-2";
+/// The name of the variants that the golden tests of the later levels pin.
+const LATER_LEVEL: &str = "later-level";
 
 /// The key under which sample records are sealed.
 const KEY: &[u8] = b"key";
@@ -191,7 +191,8 @@ const fn command_name(command: &Command) -> &'static str {
         | Command::WriteBatch(_)
         | Command::RollbackPrefix(_)
         | Command::SetSchema(_)
-        | Command::Annotated { .. } => LEVEL_2,
+        | Command::Etcd(_)
+        | Command::Annotated { .. } => LATER_LEVEL,
     }
 }
 
@@ -334,7 +335,10 @@ const fn outcome_name(outcome: &Outcome) -> &'static str {
             Success::SetQueued { .. } => "set-queued",
             Success::Proclaimed { .. } => "proclaimed",
             Success::Compacted { .. } => "compacted",
-            Success::AccessChanged { .. } | Success::Batch(_) | Success::SchemaSet { .. } => LEVEL_2,
+            Success::AccessChanged { .. }
+            | Success::Batch(_)
+            | Success::SchemaSet { .. }
+            | Success::EtcdTxn(_) => LATER_LEVEL,
         },
         Err(rejection) => match rejection {
             Rejection::NotFounded => "not-founded",
@@ -373,7 +377,9 @@ const fn outcome_name(outcome: &Outcome) -> &'static str {
             | Rejection::BatchTooLarge(_)
             | Rejection::PrefixChanged { .. }
             | Rejection::TooManySchemas { .. }
-            | Rejection::NotValidated => LEVEL_2,
+            | Rejection::EtcdTooLarge(_)
+            | Rejection::LeaseCannotClaim
+            | Rejection::NotValidated => LATER_LEVEL,
         },
     }
 }

@@ -179,7 +179,7 @@ fn every_format_of_level_2_is_as_it_is_pinned() {
     assert!(
         Table::ALL
             .iter()
-            .filter(|table| Table::Policy <= **table)
+            .filter(|table| (Table::Policy..Table::EtcdFloor).contains(table))
             .all(|table| PINNED.contains(&format!("row {:02x}", table.number())))
     );
 }

@@ -170,7 +170,7 @@ fn election() -> LockRef {
 }
 
 fn removed() -> Vec<u8> {
-    key::removed_node(NodeId::new(2).unwrap())
+    key::node(NodeId::new(2).unwrap())
 }
 
 fn by_revision(revision: u64, key: &str) -> Vec<u8> {

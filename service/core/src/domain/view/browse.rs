@@ -3,6 +3,7 @@
 use std::ops::Bound;
 
 use super::{Page, View};
+use crate::config_key::unescaped;
 use crate::domain::event_log::LoggedEvent;
 use crate::domain::key::{KeyRange, KeyReader};
 use crate::domain::{Event, Fault, Table, Tables, key, record};
@@ -14,6 +15,11 @@ use crate::{LockName, LogTime, NamespaceName};
 const SEARCHED_KEYS_MAX: usize = 20_000;
 /// Events that a read of the newest events examines.
 const SEARCHED_EVENTS_MAX: usize = 10_000;
+
+/// Returns the row of a key or a folder in its text form.
+fn config_row(namespace: &NamespaceName, text: &str) -> Vec<u8> {
+    key::config_prefix(namespace, &unescaped(text).unwrap_or_else(|_| text.into()))
+}
 
 impl<T: Tables> View<'_, T> {
     /// Lists the locks or the elections that have claims, or only those that have waiters, with one seek for each.
@@ -62,12 +68,13 @@ impl<T: Tables> View<'_, T> {
         after: Option<&str>,
         limit: usize,
     ) -> Result<Page<String, String>, Fault> {
-        let row = |text: &str| key::text_prefix(namespace, text);
+        let row = |text: &str| config_row(namespace, text);
         let mut range = KeyRange::prefix(row(prefix));
         let mut items: Vec<String> = Vec::new();
         loop {
             if let Some(last) = items.last().map(String::as_str).or(after) {
-                range = match last.strip_suffix('/') {
+                // A key that is not a path can be the prefix itself.
+                range = match last.strip_suffix('/').filter(|_| last != prefix) {
                     // `0` is the character after `/`.
                     Some(folder) => range.not_before(&row(&format!("{folder}0"))),
                     None => range.after(row(last)),
@@ -102,9 +109,9 @@ impl<T: Tables> View<'_, T> {
         let (text, mut items) = (text.to_lowercase(), Vec::new());
         let mut next = after.map(str::to_owned);
         for _ in 0..SEARCHED_KEYS_MAX / PAGE_ROWS_MAX {
-            let mut range = KeyRange::prefix(key::text_prefix(namespace, prefix));
+            let mut range = KeyRange::prefix(config_row(namespace, prefix));
             if let Some(last) = &next {
-                range = range.after(key::text_prefix(namespace, last));
+                range = range.after(config_row(namespace, last));
             }
             let rows = record::rows(self.0, Table::ConfigHead, &range, PAGE_ROWS_MAX)?;
             for (row, _) in &rows {

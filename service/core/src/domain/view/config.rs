@@ -99,6 +99,18 @@ impl<T: Tables> View<'_, T> {
         }
     }
 
+    /// The metadata of a key; none when it does not exist.
+    ///
+    /// # Errors
+    /// As [`View::meta`].
+    pub fn config_entry(
+        &self,
+        namespace: &NamespaceName,
+        key: ConfigKey,
+    ) -> Result<Option<ConfigEntry>, Fault> {
+        Ok(self.head(namespace, &key)?.map(|head| entry_of(key, head)))
+    }
+
     /// Reads a key at a revision that is not in the future. `compacted` is the store's
     /// `compacted_revision`.
     ///
@@ -152,7 +164,7 @@ impl<T: Tables> View<'_, T> {
         prefix: &str,
         after: Option<&ConfigKey>,
     ) -> Result<Option<ConfigKey>, Fault> {
-        let mut range = KeyRange::prefix(key::text_prefix(namespace, prefix));
+        let mut range = KeyRange::prefix(key::config_prefix(namespace, prefix.as_bytes()));
         if let Some(after) = after {
             range = range.after(key::config_version(namespace, after, Revision::new(u64::MAX)));
         }
@@ -215,7 +227,7 @@ impl<T: Tables> View<'_, T> {
 
     fn config_list_newest(&self, query: &ConfigQuery<'_>) -> Result<Page<ConfigEntry, ConfigKey>, Fault> {
         let limit = query.limit.clamp(1, PAGE_ROWS_MAX);
-        let mut range = KeyRange::prefix(key::text_prefix(query.namespace, query.prefix));
+        let mut range = KeyRange::prefix(key::config_prefix(query.namespace, query.prefix.as_bytes()));
         if let Some(after) = query.after {
             range = range.after(key::config(query.namespace, after));
         }
@@ -230,27 +242,7 @@ impl<T: Tables> View<'_, T> {
                 true => self.config_version(query.namespace, &key, head.mod_revision)?.map(|item| item.value),
                 false => None,
             };
-            let ConfigHead {
-                create_revision,
-                mod_revision,
-                version,
-                content_type,
-                value_bytes,
-                session,
-                managed_by,
-                window: _,
-            } = head;
-            page.push(ConfigEntry {
-                key,
-                value,
-                value_bytes,
-                content_type,
-                create_revision,
-                mod_revision,
-                version,
-                session,
-                managed_by,
-            });
+            page.push(ConfigEntry { value, ..entry_of(key, head) });
         }
         Ok(Page { items: page.entries, next: None })
     }
@@ -300,6 +292,30 @@ impl<T: Tables> View<'_, T> {
             page.passed = Some(key);
         }
         Ok(page.continued())
+    }
+}
+
+fn entry_of(key: ConfigKey, head: ConfigHead) -> ConfigEntry {
+    let ConfigHead {
+        create_revision,
+        mod_revision,
+        version,
+        content_type,
+        value_bytes,
+        session,
+        managed_by,
+        window: _,
+    } = head;
+    ConfigEntry {
+        key,
+        value: None,
+        value_bytes,
+        content_type,
+        create_revision,
+        mod_revision,
+        version,
+        session,
+        managed_by,
     }
 }
 

@@ -114,7 +114,7 @@ impl<T: Tables> View<'_, T> {
                     return Ok(Page { items, next: last });
                 }
                 (scanned, last) = (scanned + 1, Some(revision));
-                if of == *namespace && key.as_str().starts_with(prefix) {
+                if of == *namespace && key.has_prefix(prefix) {
                     let mut item = match items.pop_if(|item| item.revision == revision) {
                         Some(item) => PrefixRevision { first_key: key, ..item },
                         None => self.prefix_revision(namespace, key, revision, meta.time)?,

@@ -37,8 +37,7 @@ impl Model {
         let created = self.namespaces.get(namespace).filter(|created| **created <= at);
         let snapshot = self.config.iter().rev().find(|(revision, _)| *revision <= at);
         let (Some(_), Some((_, snapshot))) = (created, snapshot) else { return Vec::new() };
-        let of_namespace =
-            snapshot.iter().filter(|((n, key), _)| n == namespace && key.as_str().starts_with(prefix));
+        let of_namespace = snapshot.iter().filter(|((n, key), _)| n == namespace && key.has_prefix(prefix));
         of_namespace.map(|((_, key), item)| (key.clone(), item.clone())).collect()
     }
 

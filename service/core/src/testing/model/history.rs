@@ -52,7 +52,7 @@ impl Model {
     fn bytes(&self, pair: SupersededPair) -> u64 {
         let version = &self.versions[pair.version];
         let value = version.item.as_ref().map_or(0, |item| item.value.len());
-        (version.key.as_str().len() + value) as u64
+        (version.key.as_bytes().len() + value) as u64
     }
 
     /// How many superseded versions are kept, and the bytes of their keys and values.

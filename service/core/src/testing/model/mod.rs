@@ -336,8 +336,8 @@ impl Model {
             Command::WriteBatch(batch) => self.write_batch(batch, events),
             Command::RollbackPrefix(rollback) => self.rollback_prefix(rollback, events),
             Command::Annotated { annotation: _, command } => self.run(leader, command, events),
-            Command::As { .. } | Command::Access(_) | Command::SetSchema(_) => {
-                panic!("the model has no access control and no schemas")
+            Command::As { .. } | Command::Access(_) | Command::SetSchema(_) | Command::Etcd(_) => {
+                panic!("the model has no access control, schemas or etcd commands")
             }
         }
     }

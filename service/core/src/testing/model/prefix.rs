@@ -56,8 +56,8 @@ impl Model {
             return Err(Rejection::RevisionCompacted { oldest: self.compacted });
         }
         let changes = self.changes.iter();
-        let changes = changes
-            .filter(|(at, of, key)| since < *at && of == namespace && key.as_str().starts_with(prefix));
+        let changes =
+            changes.filter(|(at, of, key)| since < *at && of == namespace && key.has_prefix(prefix));
         Ok(changes.map(|(at, _, key)| (key.clone(), *at)).collect())
     }
 

@@ -34,7 +34,7 @@ use crate::lock;
 use crate::service::route::{Effect, Executor};
 use crate::service::{Caller, Result, Service, ServiceError};
 use crate::service::{
-    acquire, browse, cluster, kv, locks, namespaces, prefix, read, report, schema, sessions, write,
+    acquire, browse, cluster, etcd, kv, locks, namespaces, prefix, read, report, schema, sessions, write,
 };
 
 pub(super) const NO_RESPONSE: &str = "the request was forwarded to the leader, but no response arrived";
@@ -99,6 +99,7 @@ operations! {
     14 => cluster::RaiseLevel,
     15 => read::RefreshKeys,
     16 => report::ListDenials,
+    17 => etcd::ProposeForFollower,
     31 => read::FollowerReadIndex,
     32 => namespaces::GetNamespace,
     33 => namespaces::ListNamespaces,
@@ -116,6 +117,8 @@ operations! {
     45 => prefix::DiffPrefix,
     46 => schema::GetSchema,
     47 => schema::ListSchemas,
+    48 => etcd::GetLease,
+    49 => etcd::ListLeases,
     60 => browse::InspectLock,
     61 => browse::BrowseLocks,
     62 => browse::ContendedLocks,

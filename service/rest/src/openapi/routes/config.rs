@@ -22,12 +22,13 @@ pub(super) fn routes() -> Vec<Route> {
     routes.extend(history_routes());
     let watch = Route::get("/v1/namespaces/{namespace}/watch", "watchConfig", "Watch config items")
         .needs("read keys")
+        .takes_any_key()
         .about(
             "Delivers every change exactly once and in order, with one event per revision. `prefix` can be \
              repeated, and `key` selects one key instead. With `initial=state`, the stream starts with the current items.",
         )
         .queries::<WatchQuery>(&[])
-.queries::<KeyWatchQuery>(&["from_revision", "initial", "consistency"]);
+        .queries::<KeyWatchQuery>(&["from_revision", "initial", "consistency"]);
     routes.push(stream::<StateEvent, Change>(
         watch,
         "id: 1f03a9-812\nevent: change\ndata: {\"revision\":812,\"changes\":[{\"op\":\"delete\",\"key\":\"app/old\",\
@@ -42,6 +43,7 @@ fn item_routes() -> Vec<Route> {
     vec![
         Route::put(ONE, "putConfig", "Write a config item")
             .needs("write keys")
+            .takes_any_key()
             .about(
                 "The request body is stored as the value, together with its `Content-Type`. Use `If-Match` \
                  or `If-None-Match` for a compare-and-swap, and `Holdfast-Guard` to write only while a lock \
@@ -62,6 +64,7 @@ fn item_routes() -> Vec<Route> {
             .with_headers(200, &["ETag"]),
         Route::get(ONE, "getConfig", "Read a config item")
             .needs("read keys")
+            .takes_any_key()
             .about(
                 "The response body is the raw value, with its media type. Use `at_revision` to read an \
                  earlier version.",
@@ -77,6 +80,7 @@ fn item_routes() -> Vec<Route> {
             .with_headers(304, &["ETag"]),
         Route::delete(ONE, "deleteConfig", "Delete a config item")
             .needs("write keys")
+            .takes_any_key()
             .request_headers(&conditions)
             .takes_message()
             .replays()
@@ -93,6 +97,7 @@ fn item_routes() -> Vec<Route> {
             .gives::<ConfigList>(200, "A page of items, sorted by key.", &[golden!("config_list")]),
         Route::post("/v1/namespaces/{namespace}/txn", "transact", "Run a transaction")
             .needs("write keys")
+            .takes_any_key()
             .about(
                 "Runs `success` if all conditions in `compare` are true, and `failure` otherwise. The \
                  chosen operations are applied atomically, in one revision. Add a condition on a lock's \
@@ -148,6 +153,7 @@ fn history_routes() -> Vec<Route> {
             "Get the history of a config item",
         )
         .needs("read keys")
+        .takes_any_key()
         .queries::<HistoryQuery>(&[])
         .consistency_errors()
         .refuses(&[ErrorCode::KeyNotFound, ErrorCode::OutOfRange])
@@ -162,6 +168,7 @@ fn history_routes() -> Vec<Route> {
             "Compare two revisions of a config item",
         )
         .needs("read keys")
+        .takes_any_key()
         .queries::<DiffQuery>(&[])
         .consistency_errors()
         .refuses(&[ErrorCode::KeyNotFound, ErrorCode::FutureRevision, ErrorCode::RevisionCompacted])
@@ -176,6 +183,7 @@ fn history_routes() -> Vec<Route> {
             "Roll back a config item to an earlier revision",
         )
         .needs("write keys")
+        .takes_any_key()
         .about("A rollback writes a new version, so it can itself be rolled back.")
         .request_headers(&[
             RequestHeader::IfMatch,

@@ -34,6 +34,7 @@ pub(super) fn routes() -> Vec<Route> {
     });
     vec![
         atomic(Route::post("/v1/namespaces/{namespace}/batch", "writeBatch", "Write and delete many config items"))
+            .takes_any_key()
             .about(
                 "All changes are applied atomically, in one revision, and a watch delivers them in one event. With \
                  `prune`, the keys in `put` become the only keys with the prefix.",

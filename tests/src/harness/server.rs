@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
-use holdfast_tests::harness::Security;
+
 use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
 use tokio::net::TcpStream;
@@ -12,42 +12,44 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tokio_util::either::Either;
 
+use crate::harness::security::Security;
+
 /// A connection to a node.
-pub(super) type Transport = TokioIo<Either<TcpStream, Box<TlsStream<TcpStream>>>>;
+pub type Transport = TokioIo<Either<TcpStream, Box<TlsStream<TcpStream>>>>;
 
 /// One node, as a client sees it.
 #[derive(Clone, Debug)]
-pub(super) struct Server {
-    pub(super) address: SocketAddr,
-    pub(super) access: Access,
+pub struct Server {
+    pub address: SocketAddr,
+    pub access: Access,
 }
 
 /// What a client needs besides the address. The default is that of an open cluster.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Access {
+pub struct Access {
     tls: Option<Arc<ClientConfig>>,
-    pub(super) token: Option<String>,
+    pub token: Option<String>,
 }
 
 impl Access {
     /// Returns the access to nodes that serve the certificate of `security` with an application protocol.
-    pub(super) fn tls(security: &Security, protocol: &str) -> Result<Self> {
+    pub fn tls(security: &Security, protocol: &str) -> Result<Self> {
         let mut config = security.tls()?.rustls_config();
         config.alpn_protocols = vec![protocol.into()];
         Ok(Self { tls: Some(Arc::new(config)), token: None })
     }
 
-    pub(super) fn with_token(&self, token: String) -> Self {
+    pub fn with_token(&self, token: String) -> Self {
         Self { tls: self.tls.clone(), token: Some(token) }
     }
 
-    pub(super) fn to(&self, address: SocketAddr) -> Server {
+    pub fn to(&self, address: SocketAddr) -> Server {
         Server { address, access: self.clone() }
     }
 }
 
 impl Server {
-    pub(super) async fn connect(&self) -> Result<Transport> {
+    pub async fn connect(&self) -> Result<Transport> {
         let address = self.address;
         let stream = TcpStream::connect(address).await.with_context(|| format!("connect to {address}"))?;
         stream.set_nodelay(true)?;

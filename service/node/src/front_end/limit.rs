@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// The limit of the REST API, if the process may open enough files.
+/// The limit of the REST API and the etcd API together, if the process may open enough files.
 const CONNECTIONS_MAX: usize = 20_000;
 /// The limit of the ops port, for probes and scrapes.
 const OPS_CONNECTIONS_MAX: usize = 256;
@@ -15,11 +15,11 @@ const OVERFLOW_MAX: usize = 256;
 
 /// The request extension that marks a request on an overflow connection.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct OverflowConnection;
+pub struct OverflowConnection;
 
 /// The connection limit and count of one server.
 #[derive(Debug)]
-pub(crate) struct ConnectionLimit {
+pub struct ConnectionLimit {
     max: usize,
     open: AtomicUsize,
 }
@@ -27,22 +27,22 @@ pub(crate) struct ConnectionLimit {
 /// The slot of a connection, freed when it is dropped.
 #[derive(Debug)]
 #[must_use = "dropping a slot frees it"]
-pub(super) struct ConnectionSlot {
+pub struct ConnectionSlot {
     connections: Arc<ConnectionLimit>,
     /// Whether this is an overflow connection, which serves a single request.
-    pub(super) is_overflow: bool,
+    pub is_overflow: bool,
 }
 
 impl ConnectionLimit {
     /// Returns the limit of the REST API in a process that may open `files` files. Each connection may need a
     /// second one, to the leader. With a low file limit, half of the files are reserved for other uses.
-    pub(crate) fn for_api(files: u64) -> Arc<Self> {
+    pub fn for_api(files: u64) -> Arc<Self> {
         let max = (files - OTHER_FILES_MAX.min(files / 2)) / 2;
         Self::up_to(usize::try_from(max).unwrap_or(usize::MAX).min(CONNECTIONS_MAX))
     }
 
     /// Returns the limit of the ops port.
-    pub(crate) fn for_ops() -> Arc<Self> {
+    pub fn for_ops() -> Arc<Self> {
         Self::up_to(OPS_CONNECTIONS_MAX)
     }
 
@@ -51,17 +51,17 @@ impl ConnectionLimit {
     }
 
     /// Returns the limit, without the overflow connections.
-    pub(crate) const fn max(&self) -> usize {
+    pub const fn max(&self) -> usize {
         self.max
     }
 
     /// Returns the number of open connections.
-    pub(crate) fn open(&self) -> usize {
+    pub fn open(&self) -> usize {
         self.open.load(Ordering::Relaxed)
     }
 
     /// Returns whether even the overflow connections are taken.
-    pub(super) fn is_full(&self) -> bool {
+    pub fn is_full(&self) -> bool {
         self.max_with_overflow() <= self.open()
     }
 
@@ -71,7 +71,7 @@ impl ConnectionLimit {
     }
 
     /// Returns a slot for a new connection, or `None` if the overflow slots are taken too.
-    pub(super) fn admit(self: &Arc<Self>) -> Option<ConnectionSlot> {
+    pub fn admit(self: &Arc<Self>) -> Option<ConnectionSlot> {
         let added = |open: usize| (open < self.max_with_overflow()).then_some(open + 1);
         let before = self.open.fetch_update(Ordering::Relaxed, Ordering::Relaxed, added).ok()?;
         Some(ConnectionSlot { connections: Arc::clone(self), is_overflow: self.max <= before })
@@ -85,7 +85,7 @@ impl Drop for ConnectionSlot {
 }
 
 /// Raises the limit of open files to the hard limit, and returns it.
-pub(crate) fn raise_open_files() -> u64 {
+pub fn raise_open_files() -> u64 {
     use rustix::process::{Resource, getrlimit, setrlimit};
     let mut limit = getrlimit(Resource::Nofile);
     limit.current = limit.maximum;

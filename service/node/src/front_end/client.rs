@@ -8,16 +8,17 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
-use holdfast_node::service::Share;
 use holdfast_runtime::tls::{ClientCertificate, Stream, TLS_HANDSHAKE_TIMEOUT, Tls, starts_with_tls};
 use tokio::net::TcpStream;
+
+use crate::service::Share;
 
 /// In the enforced mode, the most connections from one IP address that have not authenticated yet.
 const UNIDENTIFIED_PER_ADDRESS_MAX: usize = 256;
 
 /// The request extension that describes the connection of a request. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct ClientConnection(Arc<ClientState>);
+pub struct ClientConnection(Arc<ClientState>);
 
 struct ClientState {
     address: SocketAddr,
@@ -29,29 +30,29 @@ struct ClientState {
 
 impl ClientConnection {
     /// Returns the client's address.
-    pub(crate) fn address(&self) -> SocketAddr {
+    pub fn address(&self) -> SocketAddr {
         self.0.address
     }
 
     /// Returns whether the connection uses TLS.
-    pub(crate) fn is_tls(&self) -> bool {
+    pub fn is_tls(&self) -> bool {
         self.0.is_tls
     }
 
     /// Returns the certificate that the client presented, if any.
-    pub(crate) fn certificate(&self) -> Option<&ClientCertificate> {
+    pub fn certificate(&self) -> Option<&ClientCertificate> {
         self.0.certificate.as_ref()
     }
 
     /// Records that the client has authenticated, which exempts the connection from the limit per address.
-    pub(crate) fn mark_identified(&self) {
+    pub fn mark_identified(&self) {
         if let Some(slot) = &self.0.unidentified {
             slot.release();
         }
     }
 
     /// Returns the connection's part of an account's connections, which ends with the connection.
-    pub(crate) fn share(&self) -> &OnceLock<Share> {
+    pub fn share(&self) -> &OnceLock<Share> {
         &self.0.share
     }
 }
@@ -70,24 +71,33 @@ impl ClientState {
 }
 
 /// Admits the new connections of one port.
-pub(crate) struct Acceptor {
+pub struct Acceptor {
     tls: Option<Tls>,
+    offers_http2: bool,
     unidentified: Arc<UnidentifiedCounts>,
 }
 
 /// An admitted connection from which nothing was read yet.
-pub(crate) struct PendingConnection {
+pub struct PendingConnection {
     tls: Option<Tls>,
+    offers_http2: bool,
     client: ClientState,
 }
 
 impl Acceptor {
-    pub(crate) fn new(tls: Option<Tls>) -> Self {
-        Self { tls, unidentified: Arc::default() }
+    /// Returns the acceptor of a port for HTTP/1.1.
+    pub fn new(tls: Option<Tls>) -> Self {
+        Self { tls, offers_http2: false, unidentified: Arc::default() }
+    }
+
+    /// Lets TLS clients negotiate HTTP/2.
+    #[must_use]
+    pub fn with_http2(self) -> Self {
+        Self { offers_http2: true, ..self }
     }
 
     /// Returns `None` if the address has too many connections without an identity.
-    pub(crate) fn admit(&self, address: SocketAddr) -> Option<PendingConnection> {
+    pub fn admit(&self, address: SocketAddr) -> Option<PendingConnection> {
         let mut slot = None;
         if let Some(tls) = self.tls.as_ref().filter(|tls| tls.mode().is_enforced()) {
             slot = UnidentifiedSlot::take(&self.unidentified, address.ip());
@@ -96,21 +106,21 @@ impl Acceptor {
                 return None;
             }
         }
-        Some(PendingConnection { tls: self.tls.clone(), client: ClientState::plain(address, slot) })
+        Some(PendingConnection {
+            tls: self.tls.clone(),
+            offers_http2: self.offers_http2,
+            client: ClientState::plain(address, slot),
+        })
     }
 }
 
 impl PendingConnection {
     /// Performs the TLS handshake if the client starts one. Returns `None` if it fails, or if the
     /// client is silent for too long. `idle` is the connection's idle timeout.
-    pub(crate) async fn establish(
-        self,
-        socket: TcpStream,
-        idle: Duration,
-    ) -> Option<(Stream, ClientConnection)> {
-        let Self { tls, mut client } = self;
+    pub async fn establish(self, socket: TcpStream, idle: Duration) -> Option<(Stream, ClientConnection)> {
+        let Self { tls, offers_http2, mut client } = self;
         let Some(tls) = tls else { return Some((Stream::plain(socket), ClientConnection(Arc::new(client)))) };
-        match Box::pin(negotiate(&tls, socket, idle)).await {
+        match Box::pin(negotiate(&tls, socket, idle, offers_http2)).await {
             Ok((stream, certificate)) => {
                 (client.is_tls, client.certificate) = (stream.is_tls(), certificate);
                 Some((stream, ClientConnection(Arc::new(client))))
@@ -127,11 +137,12 @@ async fn negotiate(
     tls: &Tls,
     socket: TcpStream,
     idle: Duration,
+    offers_http2: bool,
 ) -> io::Result<(Stream, Option<ClientCertificate>)> {
     // A plaintext client may open a connection long before it uses it. A TLS client starts at once.
     let silence_max = if tls.mode().is_enforced() { idle.min(TLS_HANDSHAKE_TIMEOUT) } else { idle };
     if starts_with_tls(&socket, silence_max).await? {
-        tls.accept_client(socket, idle).await
+        tls.accept_client(socket, idle, offers_http2).await
     } else {
         Ok((Stream::plain(socket), None))
     }

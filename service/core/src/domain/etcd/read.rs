@@ -1,0 +1,407 @@
+//! Reads for etcd's API: the results of a transaction, leases, and the state that only that API has.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+
+use crate::domain::compaction::Superseded;
+use crate::domain::config::ConfigHead;
+use crate::domain::etcd::plan::signed;
+use crate::domain::key::{KeyRange, KeyReader};
+use crate::domain::prefix::{PlanError, split_fault};
+use crate::domain::session::keys_of;
+use crate::domain::{
+    ConfigItem, EtcdLimit, EtcdOp, EtcdOutcome, EtcdRange, EtcdTxn, Fault, KeySpan, Meta, Rejection,
+    SortTarget, Table, Tables, View, key, record,
+};
+use crate::limits::{ETCD_KEYS_MAX, ETCD_RESPONSE_BYTES_MAX, PAGE_ROWS_MAX};
+use crate::name::LEASE_PREFIX;
+use crate::{ConfigKey, NamespaceName, NodeId, Revision, SessionId};
+
+/// The estimated size of an item besides its key and value.
+const ITEM_BYTES: u64 = 64;
+
+/// The work that one request may still do. Beyond it, the request is rejected with an [`EtcdLimit`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ReadBudget {
+    /// Rows to examine.
+    pub keys: u64,
+    /// Bytes of keys and values to read.
+    pub bytes: u64,
+}
+
+impl ReadBudget {
+    /// Returns the budget of a log entry.
+    pub(crate) const fn entry() -> Self {
+        Self { keys: ETCD_KEYS_MAX, bytes: ETCD_RESPONSE_BYTES_MAX }
+    }
+
+    /// Returns the budget of a response.
+    #[must_use]
+    pub const fn response() -> Self {
+        Self { keys: u64::MAX, bytes: ETCD_RESPONSE_BYTES_MAX }
+    }
+
+    fn take_key(&mut self) -> Result<(), EtcdLimit> {
+        self.keys = self.keys.checked_sub(1).ok_or(EtcdLimit::Keys)?;
+        Ok(())
+    }
+
+    pub(super) fn take_bytes(&mut self, bytes: u64) -> Result<(), EtcdLimit> {
+        self.bytes = self.bytes.checked_sub(bytes).ok_or(EtcdLimit::Bytes)?;
+        Ok(())
+    }
+}
+
+/// The result of one operation. Each has the store's revision after it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum EtcdResult {
+    /// The keys that were read.
+    Range(Revision, RangeResult),
+    /// The item that was replaced, if it was asked for.
+    Put(Revision, Option<ConfigItem>),
+    /// The number of deleted keys, and their items if they were asked for.
+    Delete(Revision, u64, Vec<ConfigItem>),
+    /// Whether the conditions held, and the results of that branch.
+    Txn(bool, Vec<Self>),
+}
+
+/// The result of a range.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct RangeResult {
+    /// The items. Without values, they have empty ones.
+    pub items: Vec<ConfigItem>,
+    /// Whether the limit left some out.
+    pub more: bool,
+    /// The number of keys in the span, before filters and limit.
+    pub count: u64,
+}
+
+/// The state at some point of a transaction: the keys that it has written so far are at `after`, and all others at `before`.
+#[derive(Debug)]
+struct Moment {
+    before: Revision,
+    after: Revision,
+    written: Vec<KeySpan>,
+}
+
+impl Moment {
+    const fn at(revision: Revision) -> Self {
+        Self { before: revision, after: revision, written: Vec::new() }
+    }
+
+    fn has_written(&self, key: &ConfigKey) -> bool {
+        self.written.iter().any(|span| span.contains(key.as_bytes()))
+    }
+
+    fn revision_of(&self, key: &ConfigKey) -> Revision {
+        if self.has_written(key) { self.after } else { self.before }
+    }
+
+    const fn revision(&self) -> Revision {
+        if self.written.is_empty() { self.before } else { self.after }
+    }
+}
+
+/// Reads the results of one transaction.
+struct ResultReader<'r, T: Tables> {
+    view: View<'r, T>,
+    namespace: &'r NamespaceName,
+    created: Revision,
+    meta: &'r Meta,
+    branches: std::slice::Iter<'r, bool>,
+    deleted: std::slice::Iter<'r, u64>,
+    budget: ReadBudget,
+}
+
+impl<T: Tables> ResultReader<'_, T> {
+    fn txn(&mut self, txn: &EtcdTxn, now: &mut Moment) -> Result<EtcdResult, PlanError> {
+        let succeeded = self.branches.next().copied().unwrap_or_default();
+        let results = txn.branch(succeeded).iter().map(|op| self.op(op, now)).collect::<Result<_, _>>()?;
+        Ok(EtcdResult::Txn(succeeded, results))
+    }
+
+    fn op(&mut self, op: &EtcdOp, now: &mut Moment) -> Result<EtcdResult, PlanError> {
+        let mut previous = |span: &KeySpan, is_wanted: bool, now: &Moment| {
+            let range = EtcdRange { span: span.clone(), ..EtcdRange::default() };
+            if is_wanted { self.range(&range, now).map(|found| found.items) } else { Ok(Vec::new()) }
+        };
+        Ok(match op {
+            EtcdOp::Range(range) => {
+                let earlier = range.at.map(Moment::at);
+                EtcdResult::Range(now.revision(), self.range(range, earlier.as_ref().unwrap_or(now))?)
+            }
+            EtcdOp::Put(put) => {
+                let span = KeySpan::single(Bytes::copy_from_slice(put.key.as_bytes()));
+                let replaced = previous(&span, put.prev_kv, now)?.pop();
+                now.written.push(span);
+                EtcdResult::Put(now.revision(), replaced)
+            }
+            EtcdOp::Delete { span, prev_kv } => {
+                let items = previous(span, *prev_kv, now)?;
+                let deleted = self.deleted.next().copied().unwrap_or_default();
+                now.written.extend((0 < deleted).then(|| span.clone()));
+                EtcdResult::Delete(now.revision(), deleted, items)
+            }
+            EtcdOp::Txn(nested) => self.txn(nested, now)?,
+        })
+    }
+
+    fn range(&mut self, range: &EtcdRange, at: &Moment) -> Result<RangeResult, PlanError> {
+        self.meta.check_complete(at.before)?;
+        let (view, namespace) = (self.view, self.namespace);
+        let limit = usize::try_from(range.limit).ok().filter(|limit| *limit != 0).unwrap_or(usize::MAX);
+        let mut selection = Selection { range, limit, items: Vec::new(), matched: 0, count: 0 };
+        // The heads are right for all keys but those that changed since.
+        let changed = self.changed_keys(&range.span, at.before)?;
+        view.each_head(namespace, &range.span, &mut self.budget, |key, head, _| {
+            if !changed.contains(&key) {
+                selection.add(without_value(key, head));
+            }
+            Ok(())
+        })?;
+        for key in &changed {
+            let Some(item) = view.item_at(namespace, key, at.revision_of(key), self.created)? else {
+                continue;
+            };
+            self.budget.take_bytes(item.value.len() as u64)?;
+            selection.add(ConfigItem { value: Bytes::new(), ..item });
+        }
+        let by_value = range.sort_by == SortTarget::Value;
+        if !by_value {
+            selection.cut();
+        }
+        for item in &mut selection.items {
+            if by_value || !range.keys_only {
+                let version = view.config_version(namespace, &item.key, item.mod_revision)?;
+                item.value = version.map(|version| version.value).unwrap_or_default();
+            }
+            self.budget.take_bytes(ITEM_BYTES + (item.key.as_bytes().len() + item.value.len()) as u64)?;
+        }
+        if by_value {
+            selection.cut();
+            selection.items.iter_mut().filter(|_| range.keys_only).for_each(|item| item.value.clear());
+        }
+        Ok(RangeResult { items: selection.items, more: limit < selection.matched, count: selection.count })
+    }
+
+    /// Returns the keys of a span that may have changed after a revision.
+    fn changed_keys(&mut self, span: &KeySpan, since: Revision) -> Result<BTreeSet<ConfigKey>, PlanError> {
+        let mut changed = BTreeSet::new();
+        if self.meta.revision <= since {
+            return Ok(changed);
+        }
+        if span.is_single() {
+            return Ok(ConfigKey::from_bytes(&span.key).into_iter().collect());
+        }
+        let rows = KeyRange::at_or_after(key::revision_prefix(since.next()));
+        let namespace = self.namespace;
+        self.view.each_row(Table::ConfigChange, rows, &mut self.budget, |row, _, _| {
+            let mut reader = KeyReader::new(Table::ConfigChange, row);
+            reader.revision()?;
+            let (of, key) = reader.last_config()?;
+            if of == *namespace && span.contains(key.as_bytes()) {
+                changed.insert(key);
+            }
+            Ok(())
+        })?;
+        Ok(changed)
+    }
+}
+
+/// The items that a range returns. It holds few more than the limit, unless it must sort by value.
+struct Selection<'r> {
+    range: &'r EtcdRange,
+    limit: usize,
+    items: Vec<ConfigItem>,
+    /// The number of keys that passed the filters.
+    matched: usize,
+    count: u64,
+}
+
+impl Selection<'_> {
+    fn add(&mut self, item: ConfigItem) {
+        let within = |revision: Revision, [min, max]: [i64; 2]| {
+            let revision = signed(revision.as_u64());
+            min <= revision && (max == 0 || revision <= max)
+        };
+        let EtcdRange { count_only, mod_revisions, create_revisions, sort_by, .. } = *self.range;
+        self.count += 1;
+        if !count_only
+            && within(item.mod_revision, mod_revisions)
+            && within(item.create_revision, create_revisions)
+        {
+            self.matched += 1;
+            self.items.push(item);
+            if sort_by != SortTarget::Value
+                && self.limit.saturating_mul(2).max(PAGE_ROWS_MAX) <= self.items.len()
+            {
+                self.cut();
+            }
+        }
+    }
+
+    fn cut(&mut self) {
+        let EtcdRange { sort_by, descending, .. } = *self.range;
+        self.items.sort_by(|a, b| {
+            let order = match sort_by {
+                SortTarget::Key => a.key.cmp(&b.key),
+                SortTarget::Version => a.version.cmp(&b.version),
+                SortTarget::Create => a.create_revision.cmp(&b.create_revision),
+                SortTarget::Mod => a.mod_revision.cmp(&b.mod_revision),
+                SortTarget::Value => a.value.cmp(&b.value),
+            };
+            (if descending { order.reverse() } else { order }).then_with(|| a.key.cmp(&b.key))
+        });
+        self.items.truncate(self.limit);
+    }
+}
+
+fn without_value(key: ConfigKey, head: ConfigHead) -> ConfigItem {
+    let ConfigHead { create_revision, mod_revision, version, content_type, session, managed_by, .. } = head;
+    ConfigItem {
+        key,
+        value: Bytes::new(),
+        content_type,
+        create_revision,
+        mod_revision,
+        version,
+        session,
+        managed_by,
+    }
+}
+
+impl<T: Tables> View<'_, T> {
+    /// Returns the revision and the result of a transaction. `applied` is its outcome, which this state must include.
+    /// Without one, the transaction must not write, and runs on this state.
+    ///
+    /// # Errors
+    /// As [`View::meta`].
+    pub fn etcd_result(
+        &self,
+        namespace: &NamespaceName,
+        txn: &EtcdTxn,
+        applied: Option<&EtcdOutcome>,
+        mut budget: ReadBudget,
+    ) -> Result<Result<(Revision, EtcdResult), Rejection>, Fault> {
+        let meta = &self.meta()?;
+        let read = || {
+            let outcome = match applied {
+                Some(outcome) => outcome,
+                None => &EtcdOutcome {
+                    branches: self.plan_etcd(namespace, txn, meta, &mut budget)?.branches,
+                    before: meta.revision,
+                    revision: meta.revision,
+                    deleted: Vec::new(),
+                },
+            };
+            let created = self.namespace(namespace)?.ok_or(Rejection::NamespaceNotFound)?.create_revision;
+            let (branches, deleted) = (outcome.branches.iter(), outcome.deleted.iter());
+            let mut reader =
+                ResultReader { view: *self, namespace, created, meta, branches, deleted, budget };
+            let mut now = Moment { after: outcome.revision, ..Moment::at(outcome.before) };
+            Ok((outcome.revision, reader.txn(txn, &mut now)?))
+        };
+        split_fault(read())
+    }
+
+    /// Returns the item that a revision replaced or deleted, if there was one and it is retained.
+    ///
+    /// # Errors
+    /// As [`View::meta`].
+    pub fn superseded_item(
+        &self,
+        namespace: &NamespaceName,
+        key: &ConfigKey,
+        by: Revision,
+    ) -> Result<Option<ConfigItem>, Fault> {
+        let row = key::config_by_revision(by, namespace, key);
+        match record::read::<Superseded>(self.tables(), Table::Superseded, &row)? {
+            Some(superseded) => self.config_version(namespace, key, superseded.version),
+            None => Ok(None),
+        }
+    }
+
+    /// Returns the revision of the last compaction by an etcd client.
+    ///
+    /// # Errors
+    /// As [`View::meta`].
+    pub fn etcd_floor(&self, namespace: &NamespaceName) -> Result<Option<Revision>, Fault> {
+        record::read(self.tables(), Table::EtcdFloor, &key::namespace(namespace))
+    }
+
+    /// Returns the URLs at which members serve etcd clients.
+    ///
+    /// # Errors
+    /// As [`View::meta`].
+    pub fn etcd_urls(&self) -> Result<BTreeMap<NodeId, String>, Fault> {
+        let rows = self.collect_all(Table::EtcdMember, |row, value| {
+            Ok((KeyReader::new(Table::EtcdMember, row).node()?, record::open(Table::EtcdMember, row, value)?))
+        });
+        Ok(rows?.into_iter().collect())
+    }
+
+    /// Returns the sessions of all leases.
+    ///
+    /// # Errors
+    /// As [`View::meta`].
+    pub fn leases(&self) -> Result<Vec<SessionId>, Fault> {
+        let rows =
+            record::rows(self.tables(), Table::Session, &KeyRange::prefix(LEASE_PREFIX.into()), usize::MAX)?;
+        rows.iter().map(|(row, _)| KeyReader::new(Table::Session, row).last_session()).collect()
+    }
+
+    /// Returns the keys that a session owns.
+    ///
+    /// # Errors
+    /// As [`View::meta`].
+    pub fn session_keys(&self, id: &SessionId) -> Result<Vec<(NamespaceName, ConfigKey)>, Fault> {
+        keys_of(self.tables(), id)
+    }
+
+    /// Visits the keys of a span in order.
+    pub(super) fn each_head(
+        &self,
+        namespace: &NamespaceName,
+        span: &KeySpan,
+        budget: &mut ReadBudget,
+        mut visit: impl FnMut(ConfigKey, ConfigHead, &mut ReadBudget) -> Result<(), PlanError>,
+    ) -> Result<(), PlanError> {
+        if !span.is_single() {
+            return self.each_row(
+                Table::ConfigHead,
+                span.head_rows(namespace),
+                budget,
+                |row, value, budget| {
+                    let (_, key) = KeyReader::new(Table::ConfigHead, row).last_config()?;
+                    visit(key, record::open(Table::ConfigHead, row, value)?, budget)
+                },
+            );
+        }
+        let Ok(key) = ConfigKey::from_bytes(&span.key) else { return Ok(()) };
+        let Some(head) = self.head(namespace, &key)? else { return Ok(()) };
+        budget.take_key()?;
+        visit(key, head, budget)
+    }
+
+    fn each_row(
+        &self,
+        table: Table,
+        mut range: KeyRange,
+        budget: &mut ReadBudget,
+        mut visit: impl FnMut(&[u8], &[u8], &mut ReadBudget) -> Result<(), PlanError>,
+    ) -> Result<(), PlanError> {
+        loop {
+            let limit = usize::try_from(budget.keys).unwrap_or(usize::MAX).min(PAGE_ROWS_MAX) + 1;
+            let mut rows = record::rows(self.tables(), table, &range, limit)?;
+            for (row, value) in &rows {
+                budget.take_key()?;
+                visit(row, value, budget)?;
+            }
+            match rows.pop() {
+                Some((last, _)) if rows.len() + 1 == limit => range = range.after(last),
+                Some(_) | None => return Ok(()),
+            }
+        }
+    }
+}

@@ -1,0 +1,76 @@
+//! The etcd v3 API: gRPC and the JSON gateway on one port, as a front end of the [`Service`].
+//!
+//! Only this crate knows etcd's status codes and error texts. The semantics are in `holdfast-core`.
+
+mod call;
+mod cluster;
+mod election;
+mod error;
+mod format;
+mod kv;
+mod lease;
+mod limits;
+mod method;
+mod server;
+mod watch;
+
+use std::sync::{Arc, OnceLock};
+
+use holdfast_core::{NamespaceName, Revision};
+use holdfast_etcd_wire::ResponseHeader;
+use holdfast_node::front_end::ConnectionLimit;
+use holdfast_node::service::Service;
+use sha2::{Digest as _, Sha256};
+
+/// The version of etcd whose behavior this API has. Clients decide by it which features to use.
+const ETCD_VERSION: &str = "3.5.30";
+
+/// The etcd API of one node.
+pub struct EtcdApi {
+    service: Arc<Service>,
+    namespace: NamespaceName,
+    connections: Arc<ConnectionLimit>,
+    /// Set at the first response after the node has a store.
+    cluster_id: OnceLock<u64>,
+}
+
+impl EtcdApi {
+    /// Returns the API for the keys of one namespace. Its connections count against `connections`.
+    pub fn new(
+        service: Arc<Service>,
+        namespace: NamespaceName,
+        connections: Arc<ConnectionLimit>,
+    ) -> Arc<Self> {
+        Arc::new(Self { service, namespace, connections, cluster_id: OnceLock::new() })
+    }
+
+    /// Returns an id that also changes with a restore, after which revisions mean something else.
+    fn cluster_id(&self) -> Option<u64> {
+        if let Some(id) = self.cluster_id.get() {
+            return Some(*id);
+        }
+        let (cluster, history) = (self.service.cluster_id()?, self.service.history_id().ok()?);
+        let digest = Sha256::new().chain_update(cluster).chain_update(history.to_be_bytes()).finalize();
+        let id = u64::from_be_bytes(*digest.first_chunk()?);
+        Some(*self.cluster_id.get_or_init(|| id))
+    }
+
+    fn header(&self, revision: Revision) -> ResponseHeader {
+        ResponseHeader {
+            cluster_id: self.cluster_id().unwrap_or(0),
+            member_id: self.service.node_id().as_u64(),
+            revision: signed(revision.as_u64()),
+            raft_term: self.service.term(),
+        }
+    }
+}
+
+/// Converts a revision or a count to the type that the messages have.
+fn signed(number: u64) -> i64 {
+    i64::try_from(number).unwrap_or(i64::MAX)
+}
+
+/// Returns the revision of a request. Zero and below stand for none.
+fn revision_of(number: i64) -> Option<Revision> {
+    u64::try_from(number).ok().filter(|number| *number != 0).map(Revision::new)
+}

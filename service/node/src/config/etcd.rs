@@ -1,0 +1,117 @@
+//! The flags of the etcd API.
+
+use std::net::SocketAddr;
+
+use clap::Args;
+use holdfast_core::NamespaceName;
+use holdfast_runtime::tls::AccessMode;
+
+use crate::config::ConfigError;
+use crate::config::node::{advertise, listen_address};
+
+/// The longest URL: a scheme, a DNS name and a port.
+const URL_BYTES_MAX: usize = 300;
+
+/// The flags of the etcd API.
+#[derive(Debug, Clone, Default, Args)]
+pub struct EtcdArgs {
+    /// Listen address of the etcd v3 API (gRPC and JSON gateway), by convention on port 2379.
+    /// It raises the cluster level to 3, after which older versions cannot join [default: off]
+    #[arg(long, env = "HOLDFAST_ETCD_LISTEN", value_name = "HOST:PORT")]
+    pub etcd_listen: Option<String>,
+    /// URL of this node in etcd's member list, to which some clients connect [default: the
+    /// advertised host and the port of --etcd-listen]
+    #[arg(long, env = "HOLDFAST_ETCD_ADVERTISE_URL", value_name = "URL")]
+    pub etcd_advertise_url: Option<String>,
+    /// Namespace that holds the keys of etcd clients, the same on all nodes. It must exist
+    /// [default: default]
+    #[arg(long, env = "HOLDFAST_ETCD_NAMESPACE", value_name = "NAME")]
+    pub etcd_namespace: Option<String>,
+}
+
+/// The settings of the etcd API.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct EtcdConfig {
+    /// The listen address.
+    pub addr: SocketAddr,
+    /// The URL in the member list.
+    pub url: String,
+    /// The namespace of the keys.
+    pub namespace: NamespaceName,
+}
+
+impl EtcdArgs {
+    /// Merges the flags with those of the file. Returns `None` if the API is off.
+    pub(super) fn resolve(
+        self,
+        file: Self,
+        host: Option<&str>,
+        mode: AccessMode,
+    ) -> Result<Option<EtcdConfig>, ConfigError> {
+        let url = self.etcd_advertise_url.or(file.etcd_advertise_url);
+        let namespace = self.etcd_namespace.or(file.etcd_namespace);
+        let Some(listen) = self.etcd_listen.or(file.etcd_listen) else {
+            return match (url, namespace) {
+                (Some(url), _) => {
+                    Err(ConfigError::invalid("etcd-advertise-url", url, "it needs --etcd-listen"))
+                }
+                (_, Some(name)) => {
+                    Err(ConfigError::invalid("etcd-namespace", name, "it needs --etcd-listen"))
+                }
+                (None, None) => Ok(None),
+            };
+        };
+        let addr = listen_address("etcd-listen", &listen)?;
+        let url = match url {
+            Some(url) => checked_url(url)?,
+            None => {
+                let scheme = if mode.is_secure() { "https" } else { "http" };
+                format!("{scheme}://{}", advertise("etcd-listen", host, addr)?)
+            }
+        };
+        let namespace = match namespace {
+            Some(name) => NamespaceName::new(&*name)
+                .map_err(|error| ConfigError::invalid("etcd-namespace", name, error.to_string()))?,
+            None => NamespaceName::default_namespace(),
+        };
+        Ok(Some(EtcdConfig { addr, url, namespace }))
+    }
+}
+
+fn checked_url(url: String) -> Result<String, ConfigError> {
+    let is_part = |c: char| c.is_ascii_alphanumeric() || ".-_:[]".contains(c);
+    let address = url.strip_prefix("http://").or_else(|| url.strip_prefix("https://"));
+    let address = address.and_then(|address| address.trim_end_matches('/').rsplit_once(':'));
+    let is_valid = |(host, port): (&str, &str)| {
+        !host.is_empty() && host.chars().all(is_part) && port.parse::<u16>().is_ok()
+    };
+    if url.len() <= URL_BYTES_MAX && address.is_some_and(is_valid) {
+        return Ok(url.trim_end_matches('/').to_owned());
+    }
+    Err(ConfigError::invalid("etcd-advertise-url", url, "it must be http://HOST:PORT or https://HOST:PORT"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{AccessMode, EtcdArgs};
+
+    fn url(listen: Option<&str>, url: Option<&str>, host: Option<&str>) -> Result<Option<String>, String> {
+        let (etcd_listen, etcd_advertise_url) = (listen.map(str::to_owned), url.map(str::to_owned));
+        let args = EtcdArgs { etcd_listen, etcd_advertise_url, etcd_namespace: None };
+        let config = args.resolve(EtcdArgs::default(), host, AccessMode::Enforced);
+        config.map(|config| config.map(|config| config.url)).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn the_url_is_given_or_derived_and_needs_a_listener() {
+        let any = Some("0.0.0.0:2379");
+        assert_eq!(url(None, None, None), Ok(None));
+        assert_eq!(url(any, None, Some("n1.example")), Ok(Some("https://n1.example:2379".to_owned())));
+        assert_eq!(url(any, Some("http://[::1]:80/"), None), Ok(Some("http://[::1]:80".to_owned())));
+        assert!(url(any, None, None).unwrap_err().contains("set --advertise-host"));
+        assert!(url(None, Some("http://a:1"), None).unwrap_err().contains("needs --etcd-listen"));
+        for bad in ["a:1", "http://a", "http://:1", "http://a:1/v3", "http://a:1,http://b:1"] {
+            assert!(url(any, Some(bad), None).unwrap_err().contains("must be http://HOST:PORT"), "{bad}");
+        }
+    }
+}

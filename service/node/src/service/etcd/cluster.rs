@@ -1,0 +1,153 @@
+//! The cluster as etcd clients see it, and the record of the URL at which this node serves them.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_core::access::Requester;
+use holdfast_core::agreement::Standing;
+use holdfast_core::domain::{Command, EtcdCommand, Level};
+use holdfast_core::{NamespaceName, NodeId, Revision};
+
+use crate::service::forward::Operation as _;
+use crate::service::request::AccessRequest;
+use crate::service::route::ATTEMPT_TIMEOUT;
+use crate::service::write::Propose;
+use crate::service::{Caller, Result, Revised, Service, ServiceError};
+
+/// The pause between two attempts to record the URL.
+const ADVERTISE_PAUSE: Duration = Duration::from_millis(250);
+
+/// This node's view of the cluster.
+#[derive(Debug)]
+pub struct EtcdStatus {
+    /// The leader, if one is known.
+    pub leader: Option<NodeId>,
+    /// The last committed log index.
+    pub committed_index: u64,
+    /// The last applied log index.
+    pub applied_index: u64,
+    /// The size of this node's state on disk.
+    pub state_bytes: u64,
+    /// Whether this node has no disk space for new data.
+    pub is_full: bool,
+    /// The revision of the last compaction by an etcd client.
+    pub floor: Option<Revision>,
+    /// The members.
+    pub members: Vec<EtcdMember>,
+}
+
+/// A member of the cluster.
+#[derive(Debug)]
+pub struct EtcdMember {
+    /// Its id.
+    pub id: NodeId,
+    /// Its name.
+    pub name: String,
+    /// Its peer address.
+    pub peer: String,
+    /// The URL at which it serves etcd clients, if it does.
+    pub url: Option<String>,
+    /// Whether it votes.
+    pub is_voter: bool,
+    /// Whether this node knows that its state differs from the quorum's.
+    pub is_corrupt: bool,
+}
+
+impl Service {
+    /// Returns whether the cluster level allows the etcd API.
+    pub fn is_etcd_ready(&self) -> bool {
+        Level::ETCD <= self.raft.cluster_level()
+    }
+
+    /// Returns this node's Raft term.
+    pub fn term(&self) -> u64 {
+        self.raft.status().term
+    }
+
+    /// Returns whether this node leads or hears from a leader.
+    pub fn has_leader(&self) -> bool {
+        self.readiness(&self.raft.status()).leader().is_some()
+    }
+
+    /// Returns the id of the store's history, which a restore changes.
+    ///
+    /// # Errors
+    /// The state cannot be read.
+    pub fn history_id(&self) -> Result<u64> {
+        Ok(self.raft.read(|view| view.meta())?.history_id)
+    }
+
+    /// Returns this node's view of the cluster. Any valid credential may read it, because clients find the members with it.
+    ///
+    /// # Errors
+    /// The caller has no valid credential, or the state cannot be read.
+    pub async fn etcd_status(
+        &self,
+        caller: &Caller,
+        namespace: &NamespaceName,
+    ) -> Result<Revised<EtcdStatus>> {
+        let audited = self.authorize(caller, AccessRequest::Own("etcd-status")).await?;
+        let status = self.raft.status();
+        audited.finish(self.read_state(None, |state| {
+            let mut urls = state.view.etcd_urls()?;
+            let members = status.membership.members.iter().map(|(id, member)| EtcdMember {
+                id: *id,
+                name: member.name.clone(),
+                peer: member.peer.clone(),
+                url: urls.remove(id),
+                is_voter: status.membership.is_voter(*id),
+                is_corrupt: self.raft.consistency_of(*id) == Some(Standing::Differs),
+            });
+            Ok(EtcdStatus {
+                leader: self.readiness(&status).leader(),
+                committed_index: status.committed_index.unwrap_or(0),
+                applied_index: status.applied_index.unwrap_or(0),
+                state_bytes: self.raft.databases().1.size(),
+                is_full: self.raft.is_full(),
+                floor: state.view.etcd_floor(namespace)?,
+                members: members.collect(),
+            })
+        }))
+    }
+
+    /// Records this node's URL, which raises the cluster level, or deletes the record of a node that no longer has one.
+    pub(crate) async fn advertise_etcd(self: Arc<Self>) {
+        let (node, url) = (self.node_id, self.config.etcd.as_ref().map(|etcd| etcd.url.clone()));
+        if url.is_none()
+            && !self.raft.read(|view| view.etcd_urls()).is_ok_and(|urls| urls.contains_key(&node))
+        {
+            return;
+        }
+        let write = Propose::new(Command::Etcd(EtcdCommand::Advertise { node, url }), None);
+        let mut is_logged = false;
+        loop {
+            self.wait_for_leadership(|status| status.leader.is_some()).await;
+            match self.propose_own(&write).await {
+                Ok(()) => return,
+                Err(error @ (ServiceError::Cluster(..) | ServiceError::Unsupported)) if !is_logged => {
+                    let reason = if let ServiceError::Cluster(_, why) = &error {
+                        why
+                    } else {
+                        "the leader runs an older version"
+                    };
+                    tracing::warn!(reason, "the etcd API is not available yet");
+                    is_logged = true;
+                }
+                Err(error) => tracing::debug!(?error, "failed to record the etcd URL; retrying"),
+            }
+            tokio::time::sleep(ADVERTISE_PAUSE).await;
+        }
+    }
+
+    /// Proposes a command of this node itself, once.
+    async fn propose_own(&self, write: &Propose) -> Result<()> {
+        let (status, requester) = (self.raft.status(), Requester::ANONYMOUS);
+        if status.leading.is_some() {
+            return Box::pin(write.execute(self, &requester)).await.map(drop);
+        }
+        let (leader, _) = self.find_leader(&status, &mut false).await?;
+        let forwarded = self.forward(leader, status.term, write, &requester, None);
+        let timed_out = |_| ServiceError::no_leader("the leader did not respond");
+        tokio::time::timeout(ATTEMPT_TIMEOUT, forwarded).await.map_err(timed_out)?.0.map(drop)
+    }
+}

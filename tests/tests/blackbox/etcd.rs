@@ -1,0 +1,127 @@
+//! The etcd API: compared with etcd itself, under faults, and with real clients.
+
+mod access;
+mod calls;
+mod clients;
+mod differential;
+mod faults;
+mod gateway;
+mod generator;
+mod one_store;
+mod patroni;
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use bytes::Bytes;
+use holdfast_etcd_wire::{
+    Empty, KeyValue, LeaseGrantRequest, LeaseResponse, PutRequest, PutResponse, RangeRequest, RangeResponse,
+    ResponseHeader, WatchCreateRequest, WatchRequest, WatchResponse,
+};
+use holdfast_tests::harness::{Cluster, GrpcClient, GrpcStream, NodeOptions, in_checkout};
+use tonic::Status;
+
+const RANGE: &str = "/etcdserverpb.KV/Range";
+const PUT: &str = "/etcdserverpb.KV/Put";
+const DELETE: &str = "/etcdserverpb.KV/DeleteRange";
+const TXN: &str = "/etcdserverpb.KV/Txn";
+const COMPACT: &str = "/etcdserverpb.KV/Compact";
+const WATCH: &str = "/etcdserverpb.Watch/Watch";
+const GRANT: &str = "/etcdserverpb.Lease/LeaseGrant";
+const REVOKE: &str = "/etcdserverpb.Lease/LeaseRevoke";
+const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
+const LOCK: &str = "/v3lockpb.Lock/Lock";
+
+/// The timeout for everything that is expected to happen.
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+type WatchStream = GrpcStream<WatchRequest, WatchResponse>;
+
+async fn start(nodes: usize) -> Result<Cluster> {
+    let cluster = Cluster::start_with(nodes, &NodeOptions::default().with_etcd()).await?;
+    cluster.wait_etcd().await?;
+    Ok(cluster)
+}
+
+async fn follower(cluster: &Cluster) -> Result<usize> {
+    Ok((cluster.wait_leader().await? + 1) % cluster.nodes().len())
+}
+
+fn client(cluster: &Cluster, node: usize) -> Result<GrpcClient> {
+    GrpcClient::plain(cluster.nodes()[node].etcd_address())
+}
+
+/// Runs a script of `.ci` that installs a program, and returns the path that it prints.
+async fn installed(script: &str, args: &[&str]) -> Result<PathBuf> {
+    let output = tokio::process::Command::new(in_checkout(script)).args(args).output().await?;
+    ensure!(output.status.success(), "{script}: {}", String::from_utf8_lossy(&output.stderr));
+    Ok(String::from_utf8(output.stdout)?.trim().into())
+}
+
+fn bytes(text: impl AsRef<[u8]>) -> Bytes {
+    Bytes::copy_from_slice(text.as_ref())
+}
+
+fn revision(header: Option<&ResponseHeader>) -> i64 {
+    header.map_or(0, |header| header.revision)
+}
+
+/// Writes a key, and returns the revision.
+async fn put(
+    client: &GrpcClient,
+    key: impl AsRef<[u8]>,
+    value: impl AsRef<[u8]>,
+    lease: i64,
+) -> Result<i64, Status> {
+    let request = PutRequest { key: bytes(key), value: bytes(value), lease, ..PutRequest::default() };
+    Ok(revision(client.call::<_, PutResponse>(PUT, request).await?.header.as_ref()))
+}
+
+fn range(key: impl AsRef<[u8]>, end: impl AsRef<[u8]>) -> RangeRequest {
+    RangeRequest { key: bytes(key), range_end: bytes(end), ..RangeRequest::default() }
+}
+
+async fn get(client: &GrpcClient, key: impl AsRef<[u8]>) -> Result<Option<KeyValue>, Status> {
+    Ok(client.call::<_, RangeResponse>(RANGE, range(key, "")).await?.kvs.pop())
+}
+
+async fn grant(client: &GrpcClient, ttl: i64) -> Result<i64, Status> {
+    Ok(client.call::<_, LeaseResponse>(GRANT, LeaseGrantRequest { ttl, id: 0 }).await?.id)
+}
+
+fn watching(key: impl AsRef<[u8]>, end: impl AsRef<[u8]>, start_revision: i64) -> WatchCreateRequest {
+    WatchCreateRequest {
+        key: bytes(key),
+        range_end: bytes(end),
+        start_revision,
+        ..WatchCreateRequest::default()
+    }
+}
+
+fn create(watch: WatchCreateRequest) -> WatchRequest {
+    WatchRequest { create_request: Some(watch), ..WatchRequest::default() }
+}
+
+fn progress_request() -> WatchRequest {
+    WatchRequest { progress_request: Some(Empty {}), ..WatchRequest::default() }
+}
+
+async fn next(stream: &mut WatchStream) -> Result<WatchResponse> {
+    tokio::time::timeout(TIMEOUT, stream.next()).await.context("wait for a watch response")?
+}
+
+/// Opens a stream with one watcher.
+async fn watch(client: &GrpcClient, watch: WatchCreateRequest) -> Result<WatchStream> {
+    let mut stream = client.stream(WATCH, create(watch)).await?;
+    let created = next(&mut stream).await?;
+    ensure!(created.created && !created.canceled, "{created:?}");
+    Ok(stream)
+}
+
+/// Checks the code and the text of an error.
+fn expect_error<T: std::fmt::Debug>(result: Result<T, Status>, code: tonic::Code, text: &str) -> Result<()> {
+    let matches = result.as_ref().is_err_and(|error| error.code() == code && error.message().contains(text));
+    ensure!(matches, "expected {code:?} with {text:?}, got {result:.300?}");
+    Ok(())
+}
