@@ -96,7 +96,7 @@ podDisruptionBudget:
 # API server and any OIDC issuers: the leader fetches their signing keys.
 networkPolicy:
   enabled: false
-  # Sources allowed to reach the API (port 7700), in the format of a NetworkPolicy's `from`; all sources if empty.
+  # Sources allowed to reach the APIs (ports 7700 and 2379), in the format of a NetworkPolicy's `from`; all if empty.
   # For a cluster without `spec.security`, this is the only protection of its locks and keys.
   clients: []
 

@@ -10,10 +10,10 @@ pub use security::{
     SecurityStatus, TenantQuota, TlsSpec, TokenReplacement,
 };
 pub use spec::{
-    BootstrapSpec, Deletion, HoldfastCluster, HoldfastClusterSpec, ImageSpec, IpFamily, IpFamilyPolicy,
-    LogFormat, LogLevel, LogSpec, MonitoringSpec, PodTemplateSpec, PullPolicy, PullSecret, RaftSpec,
-    RepairMode, RepairSpec, ResourcesSpec, ScaleIn, SchedulingSpec, ServiceSpec, ServiceType, Spread,
-    StorageSpec,
+    BootstrapSpec, Deletion, EtcdSpec, HoldfastCluster, HoldfastClusterSpec, ImageSpec, IpFamily,
+    IpFamilyPolicy, LogFormat, LogLevel, LogSpec, MonitoringSpec, PodTemplateSpec, PullPolicy, PullSecret,
+    RaftSpec, RepairMode, RepairSpec, ResourcesSpec, ScaleIn, SchedulingSpec, ServiceSpec, ServiceType,
+    Spread, StorageSpec,
 };
 pub use status::{
     BlockedBy, Grant, HoldfastClusterStatus, Intent, LeaderStatus, MemberState, MemberStatus,

@@ -99,6 +99,9 @@ pub struct HoldfastClusterSpec {
     /// changing its mode, restarts the members one at a time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub security: Option<SecuritySpec>,
+    /// The etcd v3 API, on port 2379 of the Service. Changing it restarts the members one at a time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub etcd: Option<EtcdSpec>,
 }
 
 impl Default for HoldfastClusterSpec {
@@ -122,6 +125,7 @@ impl Default for HoldfastClusterSpec {
             monitoring: MonitoringSpec::default(),
             bootstrap: None,
             security: None,
+            etcd: None,
         }
     }
 }
@@ -520,6 +524,23 @@ pub struct PodTemplateSpec {
 /// Schema of a partial pod spec. The operator validates it: the full schema would be several times as large as the CRD.
 fn partial_pod(_: &mut SchemaGenerator) -> Schema {
     json_schema!({"x-kubernetes-preserve-unknown-fields": true})
+}
+
+/// The etcd v3 API.
+#[derive(JsonSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct EtcdSpec {
+    /// Serves the API. This raises the cluster level to 3, after which the cluster cannot run older versions.
+    pub enabled: bool,
+    /// Holdfast namespace that holds the keys of etcd clients. It must exist.
+    #[schemars(regex(pattern = "^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$"))]
+    pub namespace: String,
+}
+
+impl Default for EtcdSpec {
+    fn default() -> Self {
+        Self { enabled: false, namespace: "default".to_owned() }
+    }
 }
 
 /// Prometheus integration.

@@ -72,6 +72,7 @@ spec:
     # Clients.
     - ports:
         - port: 7700
+        - port: 2379
       from:
         - podSelector:
             matchLabels:

@@ -68,6 +68,7 @@ spec:
     # Clients.
     - ports:
         - port: 7700
+        - port: 2379
     # Probes and metrics.
     - ports:
         - port: 7703
@@ -117,6 +118,7 @@ spec:
     # Clients.
     - ports:
         - port: 7700
+        - port: 2379
     # Probes and metrics.
     - ports:
         - port: 7703

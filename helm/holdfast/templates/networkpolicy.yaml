@@ -55,6 +55,7 @@ spec:
     # Clients.
     - ports:
         - port: 7700
+        - port: 2379
       {{- with $.Values.networkPolicy.clients }}
       from:
         {{- toYaml . | nindent 8 }}

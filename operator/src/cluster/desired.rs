@@ -81,6 +81,8 @@ pub struct PodShape {
     pub listens_on_ipv6: bool,
     /// `None` if the members are open.
     pub security: Option<MemberSecurity>,
+    /// The namespace of the etcd API, if the members serve it.
+    pub etcd_namespace: Option<String>,
 }
 
 /// The security settings in the pod template.

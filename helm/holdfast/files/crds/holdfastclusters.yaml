@@ -169,6 +169,20 @@ spec:
                 required:
                 - fromBackup
                 type: object
+              etcd:
+                description: The etcd v3 API, on port 2379 of the Service. Changing it restarts the members one at a time.
+                nullable: true
+                properties:
+                  enabled:
+                    default: false
+                    description: Serves the API. This raises the cluster level to 3, after which the cluster cannot run older versions.
+                    type: boolean
+                  namespace:
+                    default: default
+                    description: Holdfast namespace that holds the keys of etcd clients. It must exist.
+                    pattern: ^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$
+                    type: string
+                type: object
               hibernate:
                 default: false
                 description: Stops all members and keeps their data.

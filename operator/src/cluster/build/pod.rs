@@ -84,7 +84,7 @@ fn member_pod(identity: &Identity, shape: &PodShape) -> PodSpec {
     let container = Container {
         command: Some(vec!["holdfast".to_owned(), "serve".to_owned()]),
         env: Some(environment(identity, shape)),
-        ports: Some(Vec::from(port::ALL.map(Port::container_port))),
+        ports: Some(port::with_etcd(&port::ALL, shape).map(Port::container_port).collect()),
         // Outlasts an election, which must not remove all members from the client Service.
         readiness_probe: Some(Probe {
             period_seconds: Some(2),
@@ -265,8 +265,15 @@ fn environment(identity: &Identity, shape: &PodShape) -> Vec<EnvVar> {
         ("HOLDFAST_LOG_LEVEL", log_level.to_owned()),
         ("HOLDFAST_LOG_FORMAT", log_format.to_owned()),
     ];
-    let values =
-        values.map(|(name, value)| EnvVar { name: name.to_owned(), value: Some(value), ..EnvVar::default() });
+    let etcd = shape.etcd_namespace.iter().flat_map(|namespace| {
+        [("HOLDFAST_ETCD_LISTEN", everywhere(port::ETCD)), ("HOLDFAST_ETCD_NAMESPACE", namespace.clone())]
+    });
+    let variable = |(name, value): (&str, String)| EnvVar {
+        name: name.to_owned(),
+        value: Some(value),
+        ..EnvVar::default()
+    };
+    let values = values.into_iter().chain(etcd).map(variable);
     std::iter::once(name).chain(values).collect()
 }
 

@@ -3,6 +3,8 @@
 use k8s_openapi::api::core::v1::{ContainerPort, ServicePort};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
+use crate::cluster::desired::PodShape;
+
 /// A port of a member.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Port {
@@ -22,8 +24,16 @@ pub(super) const GOSSIP_TCP: Port = Port { name: "gossip-tcp", number: GOSSIP.nu
 /// Health checks and metrics.
 pub(super) const OPS: Port = Port { name: "ops", number: 7703, protocol: "TCP" };
 
-/// All ports.
+/// The etcd API.
+pub(super) const ETCD: Port = Port { name: "etcd", number: 2379, protocol: "TCP" };
+
+/// The ports that every member has.
 pub(super) const ALL: [Port; 5] = [API, PEER, GOSSIP, GOSSIP_TCP, OPS];
+
+/// Returns `ports`, and that of the etcd API if the members serve it.
+pub(super) fn with_etcd(ports: &[Port], shape: &PodShape) -> impl Iterator<Item = Port> {
+    ports.iter().copied().chain(shape.etcd_namespace.is_some().then_some(ETCD))
+}
 
 impl Port {
     /// Returns the port as a container declares it.

@@ -75,6 +75,7 @@ pub fn validate(cluster: &HoldfastCluster, defaults: &ImageSpec) -> Result<Desir
         monitoring,
         bootstrap,
         security,
+        etcd,
     } = &cluster.spec;
     let mut faults = SpecErrors::default();
     let identity = identity(cluster, &mut faults);
@@ -110,6 +111,7 @@ pub fn validate(cluster: &HoldfastCluster, defaults: &ImageSpec) -> Result<Desir
         overrides: Overrides::of_spec(&cluster.spec, cluster),
         listens_on_ipv6: platform.ipv6 || is_dual_stack || service.ip_families.contains(&IpFamily::IPv6),
         security: security.as_ref().map(MemberSecurity::of),
+        etcd_namespace: etcd.as_ref().filter(|etcd| etcd.enabled).map(|etcd| etcd.namespace.clone()),
     };
     Ok(Desired {
         is_deleting,
