@@ -10,6 +10,7 @@
 //!   platform   the smoke scenario on IPv6 alone, with user IDs that are assigned as on OpenShift
 //!   backups    a schedule writes encrypted backups to S3 and prunes them; an outage of the store; a restore from the bucket
 //!   outage     a lock outlasts an outage of the API server that is longer than its holder's token lives
+//!   store      Kubernetes runs on Holdfast in place of etcd, and rolls a Deployment out while the leader is killed
 //! ```
 //!
 //! The upgrade suite runs alone because it changes the CRDs, and the tour because it measures times. Lifecycle and faults run together.
@@ -45,6 +46,7 @@ mod sidecar;
 mod split_brain;
 mod stalls;
 mod steps;
+mod store;
 mod suite;
 mod table;
 mod tenants;
@@ -65,14 +67,23 @@ use crate::nodes::NodeControl;
 use crate::retry::TIMEOUT;
 use crate::suite::{STEPS_ENV, Suite};
 
-/// The suites to run, or `all`: every suite but smoke, outage and platform, which run alone.
+/// The suites to run, or `all`: every suite but smoke, outage, platform and store, which run alone.
 const SUITES_ENV: &str = "HOLDFAST_E2E";
 const SEED_DEFAULT: u64 = 20_260_601;
-const SUITES: [&str; 9] =
-    ["smoke", "outage", "platform", "upgrade", "security", "tour", "lifecycle", "faults", "backups"];
+const SUITES: [&str; 10] =
+    ["smoke", "outage", "platform", "store", "upgrade", "security", "tour", "lifecycle", "faults", "backups"];
 /// The namespaces of the suites.
-const NAMESPACES: [&str; 8] =
-    [tour::HOME, tenants::BILLING, tenants::SHOP, "upgrade", "tour", "lifecycle", "faults", "backups"];
+const NAMESPACES: [&str; 9] = [
+    tour::HOME,
+    tenants::BILLING,
+    tenants::SHOP,
+    "store",
+    "upgrade",
+    "tour",
+    "lifecycle",
+    "faults",
+    "backups",
+];
 /// The plural names of Holdfast's CRDs.
 const CRDS: [&str; 5] =
     ["holdfastclusters", "holdfastconfigs", "holdfastbackups", "holdfastaccesses", "holdfastbackupschedules"];
@@ -89,7 +100,7 @@ async fn the_selected_suites_pass_on_kubernetes() -> Result<()> {
         writeln!(std::io::stdout(), "kubernetes: not run: use `make e2e`")?;
         return Ok(());
     };
-    let wanted: Vec<&str> = if wanted == "all" { SUITES[3..].to_vec() } else { wanted.split(',').collect() };
+    let wanted: Vec<&str> = if wanted == "all" { SUITES[4..].to_vec() } else { wanted.split(',').collect() };
     let unknown: Vec<_> = wanted.iter().filter(|suite| !SUITES.contains(suite)).collect();
     ensure!(unknown.is_empty(), "{SUITES_ENV} names {unknown:?}, and there are {SUITES:?}");
     let kube = Kube::connect().await?;
@@ -97,13 +108,15 @@ async fn the_selected_suites_pass_on_kubernetes() -> Result<()> {
     let nodes = NodeControl::find();
     let mut failed = Vec::new();
     let is_alone = |suite: &&str| wanted == [*suite] || !wanted.contains(suite);
-    ensure!(SUITES[..3].iter().all(is_alone), "the suites {:?} run alone", &SUITES[..3]);
+    ensure!(SUITES[..4].iter().all(is_alone), "the suites {:?} run alone", &SUITES[..4]);
     let smoke = Suite::within("smoke", tour::HOME, &kube);
     failed.extend(smoke.run_if(wanted == ["smoke"], tour::smoke(&smoke)).await);
     let outage = Suite::within("outage", tour::HOME, &kube);
     failed.extend(outage.run_if(wanted == ["outage"], outage::run_steps(&outage, nodes.as_ref())).await);
     let platform = Suite::within("platform", tour::HOME, &kube);
     failed.extend(platform.run_if(wanted == ["platform"], platform::run_steps(&platform)).await);
+    let store = Suite::new("store", &kube);
+    failed.extend(store.run_if(wanted == ["store"], store::run_steps(&store, nodes.as_ref())).await);
     let upgrade = Suite::new("upgrade", &kube);
     failed.extend(upgrade.run_if(wanted.contains(&"upgrade"), upgrade::run_steps(&upgrade)).await);
     upgrade::clean_up(&upgrade).await?;
@@ -126,7 +139,7 @@ async fn the_selected_suites_pass_on_kubernetes() -> Result<()> {
     failed.extend(backups.run_if(wanted.contains(&"backups"), buckets::run_steps(&backups)).await);
     ensure!(failed.is_empty(), "seed {}: failed: {failed:?}", seed()?);
     clean_up(&kube).await?;
-    let has_steps = [&smoke, &outage, &platform, &upgrade, &security, &tour, &backups]
+    let has_steps = [&smoke, &outage, &platform, &store, &upgrade, &security, &tour, &backups]
         .into_iter()
         .chain(&suites)
         .any(|suite| suite.has_steps.get());
@@ -155,7 +168,7 @@ fn release_within(kube: &Kube) -> String {
 
 /// Removes everything that the suites installed. Not called after a failure, so that the state can be inspected.
 async fn clean_up(kube: &Kube) -> Result<()> {
-    for suite in ["lifecycle", "faults"] {
+    for suite in ["store", "lifecycle", "faults"] {
         let kube = kube.within(suite);
         kube.helm(&["uninstall", &release_within(&kube), "--ignore-not-found"]).await?;
     }

@@ -50,6 +50,11 @@ impl NodeControl {
         self.script("node", &[action, number(node)?]).await.map(drop)
     }
 
+    /// Kills or starts one of the Holdfast nodes that replace etcd.
+    pub(crate) async fn store(&self, action: &str, name: &str) -> Result<()> {
+        self.script("store", &[action, name]).await.map(drop)
+    }
+
     /// Partitions the pods of two nodes from each other.
     pub(crate) async fn cut(&self, one: &str, other: &str) -> Result<()> {
         self.between(one, other, "-I").await
