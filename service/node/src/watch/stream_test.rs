@@ -587,13 +587,15 @@ async fn a_stream_that_falls_behind_the_retained_history_ends_as_compacted() {
         node.put("a", 1);
     }
     let compact = node.store.read(|view| view.compaction_due(holdfast_core::LogTime::from_ms(10)));
+    let last_put = node.store.revision();
     node.store.run(Command::Compact(compact.unwrap()));
     node.feed.replace(node.store.revision());
     let end = stream.next().await;
     let Some(WatchFrame::End { reason: WatchEndReason::Compacted { oldest }, resume: None }) = end else {
         panic!("{end:?}")
     };
-    assert_eq!(oldest, node.store.revision().next());
+    // The compaction takes an empty revision, so that the newest one can be watched.
+    assert_eq!([oldest, node.store.revision()], [last_put.next(); 2]);
 }
 
 #[tokio::test]

@@ -56,6 +56,10 @@ fn commands() -> [EtcdCommand; 6] {
 #[test]
 fn every_format_of_level_3_is_as_it_is_pinned() {
     let mut store = CheckedStore::founded();
+    let mut batch = store.machine.batch(&store.tables);
+    batch.note_membership(&[leader().node].into()).unwrap();
+    let changes = batch.finish();
+    store.tables.write(changes);
     let proposals = commands().map(|command| store.proposal(Command::Etcd(command), None));
     store.apply_batch(&proposals);
     let done =
