@@ -98,6 +98,8 @@ pub(super) enum LineError {
     Base64(#[from] base64::DecodeError),
     #[error("{0}")]
     Key(#[from] holdfast_core::InvalidName),
+    #[error("{0}; add --any-key to import keys that are not paths")]
+    NotAPath(holdfast_core::InvalidName),
     #[error("the key does not start with the header's prefix {0:?}")]
     OutsidePrefix(String),
     #[error("the key {0:?} occurs twice")]
@@ -152,11 +154,16 @@ impl AddedItem<'_> {
 
 impl Archive {
     /// Reads and checks a whole export of at most `bytes_max` bytes, and puts `prefix` before its keys. The
-    /// items are sorted by key.
+    /// items are sorted by key. Without `any_key`, every key must be a path.
     ///
     /// # Errors
     /// [`ArchiveError`] names the first line that is wrong.
-    pub(super) fn read(source: impl Read, bytes_max: u64, prefix: &str) -> Result<Self, ArchiveError> {
+    pub(super) fn read(
+        source: impl Read,
+        bytes_max: u64,
+        prefix: &str,
+        any_key: bool,
+    ) -> Result<Self, ArchiveError> {
         let mut lines = text::Lines::new(source, bytes_max)?
             .filter(|line| !line.as_ref().is_ok_and(|(_, line)| text::is_ignored(line)));
         let (mut end, first) = lines.next().ok_or(ArchiveError::Line(1, LineError::NoHeader))??;
@@ -169,8 +176,8 @@ impl Archive {
         let mut items = BTreeMap::new();
         for line in first.into_iter().chain(lines) {
             let (number, text) = line?;
-            let item =
-                read_item(&text, exported, prefix).map_err(|fault| ArchiveError::Line(number, fault))?;
+            let item = read_item(&text, exported, prefix, any_key)
+                .map_err(|fault| ArchiveError::Line(number, fault))?;
             if let Some(earlier) = items.insert(item.key.clone(), item) {
                 return Err(ArchiveError::Line(number, LineError::Duplicate(earlier.key)));
             }
@@ -214,7 +221,7 @@ fn read_header(text: &str) -> Result<ExportHeader, LineError> {
     Ok(serde_json::from_str(text)?)
 }
 
-fn read_item(text: &str, exported: &str, prefix: &str) -> Result<ConfigItem, LineError> {
+fn read_item(text: &str, exported: &str, prefix: &str, any_key: bool) -> Result<ConfigItem, LineError> {
     let mut item: ConfigItem = match serde_json::from_str(text) {
         Err(_) if !text.contains("\"mod_revision\"") => {
             serde_json::from_str::<AddedItem<'_>>(text)?.into_item()?
@@ -225,7 +232,11 @@ fn read_item(text: &str, exported: &str, prefix: &str) -> Result<ConfigItem, Lin
         return Err(LineError::OutsidePrefix(exported.to_owned()));
     }
     item.key.insert_str(0, prefix);
-    item.key = ConfigKey::from_text(&item.key)?.into();
+    let key = ConfigKey::from_text(&item.key)?;
+    if !any_key {
+        ConfigKey::new(item.key.as_str()).map_err(LineError::NotAPath)?;
+    }
+    item.key = key.into();
     let value_bytes = item.value.as_ref().ok_or(LineError::NoValue)?.len();
     if limits::VALUE_BYTES_MAX < value_bytes {
         return Err(LineError::ValueTooLarge);
@@ -261,7 +272,7 @@ mod tests {
     }
 
     fn message(text: &str) -> String {
-        Archive::read(text.as_bytes(), u64::MAX, "").unwrap_err().to_string()
+        Archive::read(text.as_bytes(), u64::MAX, "", false).unwrap_err().to_string()
     }
 
     fn header(items: u64) -> ExportHeader {
@@ -279,7 +290,7 @@ mod tests {
         let text = text(&header(2), &items);
         assert_eq!(text.lines().count(), 3);
         assert_eq!(
-            Archive::read(text.as_bytes(), u64::MAX, "").unwrap(),
+            Archive::read(text.as_bytes(), u64::MAX, "", false).unwrap(),
             Archive { header: Some(header(2)), items }
         );
     }
@@ -289,7 +300,7 @@ mod tests {
         let exported = text(&header(1), &[item("app/b", "größe".as_bytes())]);
         let edited = format!("\u{feff}# staging\n{exported}\n{{\"key\":\"app/a.json\",\"value\":\"1\"}}\n\n");
         let saved: Vec<u8> = edited.replace('\n', "\r\n").encode_utf16().flat_map(u16::to_le_bytes).collect();
-        let items = Archive::read(saved.as_slice(), u64::MAX, "").unwrap().items;
+        let items = Archive::read(saved.as_slice(), u64::MAX, "", false).unwrap().items;
         let [added, kept] = items.as_slice() else { panic!("{items:?}") };
         assert_eq!((added.key.as_str(), added.content_type.as_str()), ("app/a.json", "application/json"));
         assert_eq!(added.value.as_deref(), Some(b"1".as_slice()));
@@ -317,7 +328,7 @@ mod tests {
         let after = |next: ConfigItem| message(&(good.clone() + &line(&next)));
         assert!(after(item("app/a", b"")).contains("\"app/a\" occurs twice"));
         assert!(after(item("other/a", b"")).contains("does not start with the header's prefix \"app/\""));
-        assert!(after(item(&"app/".repeat(1_025), b"")).starts_with("line 3: "));
+        assert!(after(item("app//b", b"")).starts_with("line 3: "));
         assert!(after(ConfigItem { value: None, ..item("app/b", b"") }).contains("no value"));
         assert!(
             after(item("app/b", &vec![0; limits::VALUE_BYTES_MAX + 1])).contains("larger than 1048576 bytes")
@@ -332,7 +343,7 @@ mod tests {
     fn a_truncated_file_is_rejected() {
         let whole = text(&header(2), &[item("app/a", b"1"), item("app/b", b"2")]);
         for cut in 0..whole.len() - 1 {
-            assert!(Archive::read(&whole.as_bytes()[..cut], u64::MAX, "").is_err(), "cut at {cut}");
+            assert!(Archive::read(&whole.as_bytes()[..cut], u64::MAX, "", false).is_err(), "cut at {cut}");
         }
     }
 }

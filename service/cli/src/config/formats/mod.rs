@@ -138,6 +138,8 @@ pub(super) struct ReadOptions<'a> {
     /// The text to put before every key.
     pub(super) prefix: &'a str,
     pub(super) bytes_max: Option<u64>,
+    /// Whether an export may have keys that are not paths.
+    pub(super) any_key: bool,
 }
 
 /// Reads a file, a directory, or standard input for `-`.
@@ -160,7 +162,7 @@ pub(super) fn read(path: &Path, options: ReadOptions<'_>) -> Result<Input, Input
 }
 
 fn read_file(mut source: impl Read, name: &str, options: ReadOptions<'_>) -> Result<Input, InputError> {
-    let ReadOptions { format, prefix, bytes_max } = options;
+    let ReadOptions { format, prefix, bytes_max, any_key } = options;
     let limit = bytes_max.unwrap_or(INPUT_BYTES_MAX_DEFAULT);
     let mut bytes = Vec::new();
     source.by_ref().take(limit.saturating_add(1)).read_to_end(&mut bytes).map_err(TextError::Io)?;
@@ -170,7 +172,7 @@ fn read_file(mut source: impl Read, name: &str, options: ReadOptions<'_>) -> Res
             return Err(TextError::TooLarge(limit).into());
         }
         let source = Cursor::new(bytes).chain(source);
-        return Ok(Archive::read(source, ARCHIVE_BYTES_MAX_DEFAULT, prefix)?.into());
+        return Ok(Archive::read(source, ARCHIVE_BYTES_MAX_DEFAULT, prefix, any_key)?.into());
     }
     let named = format.or_else(|| detect::by_name(name));
     let text = decode(&bytes, named == Some(InputFormat::Properties))?;
@@ -178,7 +180,7 @@ fn read_file(mut source: impl Read, name: &str, options: ReadOptions<'_>) -> Res
     let chosen = format.map_or_else(|| detect::by_content(&text, named), Ok)?;
     let mut entries = Entries::new(prefix);
     let documents = match chosen {
-        InputFormat::Ndjson => return Ok(Archive::read(text.as_bytes(), u64::MAX, prefix)?.into()),
+        InputFormat::Ndjson => return Ok(Archive::read(text.as_bytes(), u64::MAX, prefix, any_key)?.into()),
         InputFormat::Directory => return Err(InputError::Other("it is not a directory".to_owned())),
         InputFormat::Env | InputFormat::Properties => {
             let (kind, pairs) = if chosen == InputFormat::Env {

@@ -129,7 +129,8 @@ fn read(args: &ImportArgs) -> Result<Input, Fatal> {
         Fatal::new(ExitReason::Usage, format!("cannot import {name}: {cause}\n  nothing was written"))
     };
     let prefix = args.prefix.as_deref().unwrap_or_default();
-    let options = ReadOptions { format: args.format, prefix, bytes_max: args.max_bytes };
+    let options =
+        ReadOptions { format: args.format, prefix, bytes_max: args.max_bytes, any_key: args.any.any_key };
     let input = match formats::read(&args.path, options) {
         Ok(input) => input,
         Err(InputError::Text(TextError::Io(error))) => return Err(cannot_read(&path, &error)),
@@ -138,10 +139,6 @@ fn read(args: &ImportArgs) -> Result<Input, Fatal> {
         }
         Err(error) => return Err(refused(&error.to_string())),
     };
-    for item in input.items.iter().filter(|_| !args.any.any_key) {
-        let advice = "add --any-key to import keys that are not paths";
-        names::key(&item.key).map_err(|why| refused(&format!("key {:?}: {why}; {advice}", item.key)))?;
-    }
     if args.prune && input.scope.is_none() {
         if args.prefix.is_none() {
             return Err(refused("--prune needs --prefix; use --prefix '' to prune the whole namespace"));
