@@ -188,10 +188,9 @@ fn node_config(
         disk_reserve_bytes: Some(DISK_RESERVE_BYTES),
         tls: files.map(SecureFiles::flags).unwrap_or_default(),
         access: AccessArgs { audit_file, ..AccessArgs::default() },
-        etcd: EtcdArgs {
-            etcd_listen: args.etcd.map(|port| format!("127.0.0.1:{}", port + PORTS_PER_NODE * index)),
-            ..EtcdArgs::default()
-        },
+        etcd: EtcdArgs::listening_on(
+            args.etcd.map(|port| format!("127.0.0.1:{}", port + PORTS_PER_NODE * index)),
+        ),
         raft: RaftArgs::default(),
         bootstrap: BootstrapArgs::default(),
     };

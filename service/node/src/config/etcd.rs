@@ -18,15 +18,15 @@ pub struct EtcdArgs {
     /// Listen address of the etcd v3 API (gRPC and JSON gateway), by convention on port 2379.
     /// It raises the cluster level to 3, after which older versions cannot join [default: off]
     #[arg(long, env = "HOLDFAST_ETCD_LISTEN", value_name = "HOST:PORT")]
-    pub etcd_listen: Option<String>,
+    etcd_listen: Option<String>,
     /// URL of this node in etcd's member list, to which some clients connect [default: the
     /// advertised host and the port of --etcd-listen]
     #[arg(long, env = "HOLDFAST_ETCD_ADVERTISE_URL", value_name = "URL")]
-    pub etcd_advertise_url: Option<String>,
+    etcd_advertise_url: Option<String>,
     /// Namespace that holds the keys of etcd clients, the same on all nodes. It must exist
     /// [default: default]
     #[arg(long, env = "HOLDFAST_ETCD_NAMESPACE", value_name = "NAME")]
-    pub etcd_namespace: Option<String>,
+    etcd_namespace: Option<String>,
 }
 
 /// The settings of the etcd API.
@@ -41,6 +41,12 @@ pub struct EtcdConfig {
 }
 
 impl EtcdArgs {
+    /// Returns the flags that set only the listen address, if there is one.
+    #[must_use]
+    pub fn listening_on(etcd_listen: Option<String>) -> Self {
+        Self { etcd_listen, ..Self::default() }
+    }
+
     /// Merges the flags with those of the file. Returns `None` if the API is off.
     pub(super) fn resolve(
         self,
