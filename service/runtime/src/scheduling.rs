@@ -1,4 +1,4 @@
-//! How a node uses its CPUs: the number of async workers, and periodic timers.
+//! The number of async worker threads, and periodic timers.
 
 use std::num::NonZeroUsize;
 use std::sync::LazyLock;

@@ -1,4 +1,4 @@
-//! What the ports for clients have in common: the limit on connections, and the start of a connection.
+//! The connection limit and connection setup, shared by all client ports.
 
 mod client;
 mod limit;

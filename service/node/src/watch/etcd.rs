@@ -29,7 +29,7 @@ type Result<T> = std::result::Result<T, ServiceError>;
 /// Decides whether the reader may still get an update.
 type UpdateCheck = Box<dyn FnMut() -> Result<()> + Send + Sync>;
 
-/// What a watcher reports.
+/// The keys and options of a watcher.
 #[derive(Debug, Clone)]
 pub struct EtcdWatch {
     /// The namespace.

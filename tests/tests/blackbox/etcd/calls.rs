@@ -1,4 +1,4 @@
-//! What the comparison with etcd leaves out: limits, time, locks and elections, and the cluster.
+//! Cases outside the differential test: limits, expiry, locks, elections and cluster levels.
 
 use anyhow::{Context, Result, ensure};
 use holdfast_etcd_wire::{

@@ -152,7 +152,7 @@ pub enum SortTarget {
     Value,
 }
 
-/// What a transaction did.
+/// The outcome of a transaction.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EtcdOutcome {
     /// The revision that its conditions saw.

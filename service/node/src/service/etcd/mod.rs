@@ -26,7 +26,7 @@ use crate::service::write::Propose;
 use crate::service::{Caller, ReadMode, Result, Revised, Service, ServiceError};
 use crate::watch::{EtcdWatch, EtcdWatcher, EtcdWatchers};
 
-/// How long a node may take to apply an entry that the leader has applied.
+/// The timeout for applying an entry that the leader has applied.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
 /// The work that a read may do on an async worker. A larger one starts again as a scan.
 const INLINE_BUDGET: ReadBudget = ReadBudget { keys: 512, bytes: 2 << 20 };
