@@ -4,9 +4,11 @@
 //! doubles the number of messages, and the next entries wait for its response. It is then held back for a moment, unless a
 //! request on a follower is known to wait for the commit.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::{Stream, StreamExt, stream};
+use holdfast_core::NodeId;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -26,12 +28,25 @@ impl Holding {
         Self { dense_interval: Duration::from_millis(5), hold_max: Duration::from_millis(1) };
 }
 
+/// The commit indexes that followers must learn at once.
+#[derive(Debug, Default)]
+pub(super) struct UrgentCommits {
+    all: Option<u64>,
+    by_follower: BTreeMap<NodeId, u64>,
+}
+
+impl UrgentCommits {
+    fn of(&self, follower: NodeId) -> Option<u64> {
+        self.all.max(self.by_follower.get(&follower).copied())
+    }
+}
+
 /// The requests to one follower.
 struct Appends<S> {
     requests: stream::Fuse<S>,
     holding: Holding,
-    /// The commit index that followers must learn at once.
-    urgent: watch::Receiver<Option<u64>>,
+    follower: NodeId,
+    urgent: watch::Receiver<UrgentCommits>,
     /// The commit index of the previous request.
     announced: Option<u64>,
     last_entries: Option<Instant>,
@@ -41,12 +56,14 @@ struct Appends<S> {
 /// Drops each request without entries that another request follows soon. The later one has the same or a newer commit index.
 pub(super) fn coalesce(
     requests: impl Stream<Item = AppendEntriesRequest> + Unpin + Send,
-    urgent: watch::Receiver<Option<u64>>,
+    follower: NodeId,
+    urgent: watch::Receiver<UrgentCommits>,
     holding: Holding,
 ) -> impl Stream<Item = AppendEntriesRequest> + Send {
     let appends = Appends {
         requests: requests.fuse(),
         holding,
+        follower,
         urgent,
         announced: None,
         last_entries: None,
@@ -60,14 +77,14 @@ impl<S: Stream<Item = AppendEntriesRequest> + Unpin> Appends<S> {
         let mut request = self.requests.next().await?;
         let until = Instant::now() + self.holding.hold_max;
         while request.entries.is_empty() && self.is_dense {
-            let announced = self.announced;
+            let (announced, follower) = (self.announced, self.follower);
             tokio::select! {
                 biased;
                 next = self.requests.next() => match next {
                     Some(next) => request = next,
                     None => break,
                 },
-                () = async { drop(self.urgent.wait_for(|urgent| announced < *urgent).await) } => break,
+                () = async { drop(self.urgent.wait_for(|urgent| announced < urgent.of(follower)).await) } => break,
                 () = tokio::time::sleep_until(until) => break,
             }
         }
@@ -85,7 +102,18 @@ impl Handle {
     /// Tells the followers at once that the entries applied here are committed, because a request waits for that there.
     pub fn announce_commit(&self) {
         let applied = self.applied().index;
-        self.inner.urgent_commit.send_if_modified(|urgent| std::mem::replace(urgent, applied) != applied);
+        self.inner
+            .urgent_commit
+            .send_if_modified(|urgent| std::mem::replace(&mut urgent.all, applied) != applied);
+    }
+
+    /// Tells one follower of each commit up to `index` at once, because a request waits for that there. The entry need not
+    /// exist yet.
+    pub fn announce_commit_to(&self, follower: NodeId, index: u64) {
+        self.inner.urgent_commit.send_if_modified(|urgent| {
+            let urgent = urgent.by_follower.entry(follower).or_default();
+            std::mem::replace(urgent, index.max(*urgent)) < index
+        });
     }
 }
 
@@ -96,11 +124,15 @@ mod tests {
     use holdfast_core::NodeId;
     use tokio::sync::{mpsc, watch};
 
-    use super::{Duration, Holding, coalesce};
+    use super::{Duration, Holding, UrgentCommits, coalesce};
     use crate::types::{AppendEntriesRequest, Entry, Payload, Vote, log_id};
 
+    fn node(id: u64) -> NodeId {
+        NodeId::new(id).unwrap()
+    }
+
     fn request(committed: u64, has_entry: bool) -> AppendEntriesRequest {
-        let node = NodeId::new(1).unwrap();
+        let node = node(1);
         let entry =
             has_entry.then(|| Entry { log_id: log_id(1, node, committed + 1), payload: Payload::Blank });
         let committed = Some(log_id(1, node, committed));
@@ -119,13 +151,13 @@ mod tests {
 
     /// Returns a function that offers a request, and the requests that are sent, after two appends.
     fn after_two_appends(
-        urgent: &watch::Sender<Option<u64>>,
+        urgent: &watch::Sender<UrgentCommits>,
         dense_interval: Duration,
         hold_max: Duration,
     ) -> (impl Fn(Append) + use<>, BoxStream<'static, Append>) {
         let (sender, mut receiver) = mpsc::unbounded_channel();
         let requests = stream::poll_fn(move |context| receiver.poll_recv(context));
-        let sent = coalesce(requests, urgent.subscribe(), Holding { dense_interval, hold_max });
+        let sent = coalesce(requests, node(2), urgent.subscribe(), Holding { dense_interval, hold_max });
         let mut sent = sent.map(|sent| (sent.leader_commit.unwrap().index, !sent.entries.is_empty())).boxed();
         let offer = move |(committed, has_entry)| sender.send(request(committed, has_entry)).unwrap();
         for append in [(1, true), (2, false), (2, true)] {
@@ -137,7 +169,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_held_commit_index_is_sent_with_the_next_entries_on_demand_or_at_the_end() {
-        let urgent = watch::Sender::new(None);
+        let urgent = watch::Sender::default();
         let (offer, mut sent) = after_two_appends(&urgent, LONG, LONG);
         offer((3, false));
         assert_eq!(sent.next().now_or_never(), None);
@@ -145,7 +177,7 @@ mod tests {
         assert_eq!(sent.next().now_or_never(), Some(Some((3, true))));
         offer((4, false));
         assert_eq!(sent.next().now_or_never(), None);
-        urgent.send_replace(Some(4));
+        urgent.send_modify(|urgent| urgent.all = Some(4));
         assert_eq!(sent.next().now_or_never(), Some(Some((4, false))));
         offer((5, false));
         assert_eq!(sent.next().now_or_never(), None);
@@ -154,8 +186,19 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_commit_index_is_not_held_from_the_follower_that_waits_for_it() {
+        let urgent = watch::Sender::<UrgentCommits>::default();
+        let (offer, mut sent) = after_two_appends(&urgent, LONG, LONG);
+        urgent.send_modify(|urgent| urgent.by_follower.extend([(node(2), 3), (node(3), 4)]));
+        offer((3, false));
+        assert_eq!(sent.next().now_or_never(), Some(Some((3, false))));
+        offer((4, false));
+        assert_eq!(sent.next().now_or_never(), None);
+    }
+
+    #[tokio::test]
     async fn a_commit_index_is_held_only_between_dense_writes_and_for_a_limited_time() {
-        let urgent = watch::Sender::new(None);
+        let urgent = watch::Sender::default();
         let (offer, mut sent) = after_two_appends(&urgent, Duration::ZERO, LONG);
         offer((3, false));
         assert_eq!(sent.next().now_or_never(), Some(Some((3, false))));

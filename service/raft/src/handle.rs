@@ -18,6 +18,7 @@ use openraft::raft::linearizable_read::LinearizerOption;
 use tokio::sync::{Semaphore, watch};
 
 use crate::applied::AppliedPosition;
+use crate::commit_notice::UrgentCommits;
 use crate::consistency::ConsistencyCheck;
 use crate::counters::{IncomingBytes, RaftCounters};
 use crate::disk::DiskState;
@@ -197,8 +198,8 @@ pub(super) struct Inner {
     /// Whether this node was removed from its cluster; maintained by `removal`.
     pub(super) removed: watch::Sender<bool>,
     pub(super) leader_contact: LeaderContact,
-    /// The commit index that followers must learn at once; maintained by `commit_notice`.
-    pub(super) urgent_commit: watch::Sender<Option<u64>>,
+    /// Maintained by `commit_notice`.
+    pub(super) urgent_commit: watch::Sender<UrgentCommits>,
     pub(super) counters: Arc<RaftCounters>,
     consistency: ConsistencyCheck,
     pub(super) levels: Arc<Levels>,
@@ -220,7 +221,7 @@ pub(super) struct HandleParts {
     pub(super) read_index: ReadIndexBatcher<ConfirmedReadIndex>,
     pub(super) quorum_lost: watch::Sender<bool>,
     pub(super) leader_contact: LeaderContact,
-    pub(super) urgent_commit: watch::Sender<Option<u64>>,
+    pub(super) urgent_commit: watch::Sender<UrgentCommits>,
 }
 
 /// The replicated clock when a leadership began to serve. The leader adds its own monotonic time to it.

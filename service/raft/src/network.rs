@@ -21,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::catch_up_tracker::CatchUpTracker;
 use crate::codec::{self, Encoded, Malformed, PayloadReader};
-use crate::commit_notice::{Holding, coalesce};
+use crate::commit_notice::{Holding, UrgentCommits, coalesce};
 use crate::snapshot::{OutgoingSnapshot, SnapshotFiles};
 use crate::types::{
     AppendEntriesRequest, AppendEntriesResponse, LogId, SnapshotResponse, StreamAppendResult,
@@ -48,7 +48,7 @@ pub(crate) struct ConnectionFactory {
     pool: PeerPool,
     node: NodeId,
     catch_up_tracker: Arc<CatchUpTracker>,
-    urgent_commit: watch::Receiver<Option<u64>>,
+    urgent_commit: watch::Receiver<UrgentCommits>,
 }
 
 impl ConnectionFactory {
@@ -57,7 +57,7 @@ impl ConnectionFactory {
         pool: PeerPool,
         node: NodeId,
         catch_up_tracker: Arc<CatchUpTracker>,
-        urgent_commit: watch::Receiver<Option<u64>>,
+        urgent_commit: watch::Receiver<UrgentCommits>,
     ) -> Self {
         Self { pool, node, catch_up_tracker, urgent_commit }
     }
@@ -100,7 +100,7 @@ pub(crate) struct RaftConnection {
     /// The channel for append requests. Heartbeats use another one than entries.
     appends: CallChannel,
     catch_up_tracker: Arc<CatchUpTracker>,
-    urgent_commit: watch::Receiver<Option<u64>>,
+    urgent_commit: watch::Receiver<UrgentCommits>,
     /// Whether a snapshot was offered on it.
     has_offered_snapshot: bool,
 }
@@ -194,7 +194,7 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
         if self.appends == CallChannel::Control {
             return stream_append_sequential(self, requests, option);
         }
-        let requests = coalesce(requests, self.urgent_commit.clone(), Holding::DEFAULT).boxed();
+        let requests = coalesce(requests, self.target, self.urgent_commit.clone(), Holding::DEFAULT).boxed();
         stream_append_sequential(self, requests, option)
     }
 

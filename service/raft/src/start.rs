@@ -22,6 +22,7 @@ use tokio::time::Instant;
 use crate::RaftConfig;
 use crate::applied::{AppliedPosition, NOTICES_MAX, Notice};
 use crate::catch_up_tracker::CatchUpTracker;
+use crate::commit_notice::UrgentCommits;
 use crate::consistency::ConsistencyCheck;
 use crate::counters::RaftCounters;
 use crate::handle::{Handle, HandleParts, confirm};
@@ -188,7 +189,7 @@ pub async fn start(
     let consensus = |error: &dyn std::fmt::Display| StartError::Consensus(error.to_string());
     let config = consensus_config(settings).validate().map_err(|error| consensus(&error))?;
     let voted = log.vote().map_err(|error| consensus(&error))?;
-    let (urgent_commit, urgent_commit_watch) = watch::channel(None);
+    let (urgent_commit, urgent_commit_watch) = watch::channel(UrgentCommits::default());
     let network = ConnectionFactory::new(pool.clone(), node, catch_up_tracker, urgent_commit_watch);
     let starting = HoldfastRaft::new(node, Arc::new(config), network, log.clone(), state_machine);
     let raft = discard_notices_during(Box::pin(starting), &mut notice_receiver)
