@@ -51,7 +51,7 @@ impl Call {
 
     /// Returns the header of a response that reflects no particular revision.
     pub(crate) fn current_header(&self) -> Option<ResponseHeader> {
-        self.header(self.service().revision())
+        self.header(self.service().etcd_revision())
     }
 
     /// Resolves when a stream or a wait must end.

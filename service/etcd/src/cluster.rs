@@ -16,7 +16,8 @@ const NOSPACE: u8 = 1;
 const CORRUPT: u8 = 2;
 
 async fn read_status(call: &Call) -> Result<Revised<EtcdStatus>> {
-    Ok(call.service().etcd_status(&call.caller, &call.api.namespace).await?)
+    let status = call.service().etcd_status(&call.caller, &call.api.namespace).await?;
+    Ok(Revised { revision: status.revision.max(call.service().etcd_revision()), ..status })
 }
 
 pub(crate) async fn member_list(call: &Call, _: Empty) -> Result<MemberListResponse> {

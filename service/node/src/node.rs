@@ -34,7 +34,7 @@ use crate::gossip::{self, Gossiper};
 use crate::leases::Leases;
 use crate::metrics::{ActivityMetrics, Metrics};
 use crate::ready::silence_max;
-use crate::service::{DenialLog, Forwarder, Service};
+use crate::service::{DenialLog, Forwarder, OwnWrites, Service};
 use crate::waits::Waits;
 use crate::watch::Feed;
 
@@ -154,6 +154,7 @@ impl Node {
             denials: DenialLog::default(),
             admission: Arc::default(),
             forwarder: Forwarder::default(),
+            etcd_writes: OwnWrites::default(),
             validators: Default::default(),
             leader_changed: Notify::new(),
             metrics,

@@ -61,7 +61,7 @@ pub enum SeededBug {
     WatchNotRechecked,
     /// A progress request of an etcd client gets its response before the events that precede it.
     EtcdProgressEarly,
-    /// A follower responds to the write of an etcd client before it has applied it.
+    /// A follower responds to the put of an etcd client before it has applied it, and its stale reads do not wait for it.
     EtcdResponseBeforeApply,
 }
 

@@ -57,6 +57,7 @@ pub use self::browse::{
 pub use self::caller::{Caller, Relay, RelayTarget};
 pub use self::cluster::{ClusterAdmin, MemberChange};
 pub use self::error::{ClusterRefusal, ServiceError};
+pub(crate) use self::etcd::OwnWrites;
 pub use self::etcd::{EtcdMember, EtcdStatus, GetLease, LeaseInfo, ListLeases};
 pub(crate) use self::forward::Forwarder;
 pub use self::kv::{
@@ -106,6 +107,7 @@ pub struct Service {
     pub(crate) leases: Leases,
     pub(crate) waits: Waits,
     pub(crate) feed: Feed,
+    pub(crate) etcd_writes: OwnWrites,
     pub(crate) drain: Drain,
     pub(crate) tls: Option<Tls>,
     pub(crate) peer_keys: Option<Secret<KeyRing>>,

@@ -10,8 +10,8 @@ use holdfast_tests::harness::{GrpcClient, NodeOptions, Polled, Shell, poll, soak
 use tonic::Code;
 
 use super::{
-    DELETE, KEEP_ALIVE, LOCK, PUT, RANGE, REVOKE, TIMEOUT, TXN, bytes, client, expect_error, follower, get,
-    grant, next, progress_request, put, range, revision, start, watch, watching,
+    DELETE, KEEP_ALIVE, LOCK, PUT, RANGE, REVOKE, TIMEOUT, TXN, WATCH, bytes, client, create, expect_error,
+    follower, get, grant, next, progress_request, put, range, revision, start, watch, watching,
 };
 
 fn put_op(key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> RequestOp {
@@ -134,6 +134,42 @@ async fn a_lease_lives_by_its_keepalives_and_takes_its_keys_along() -> Result<()
     let progress = next(&mut idle).await?;
     ensure!(progress.events.is_empty() && from + 2 <= revision(progress.header.as_ref()), "{progress:?}");
     Ok(())
+}
+
+#[tokio::test]
+async fn a_follower_is_never_behind_a_put_that_it_acknowledged() -> Result<()> {
+    let mut cluster = start(3).await?;
+    let node = follower(&cluster).await?;
+    let (etcd, stale) = (client(&cluster, node)?, RangeRequest { serializable: true, ..range("a", "") });
+    let mut idle = watch(&etcd, watching("idle", "", 0)).await?;
+    for round in 0..120 {
+        // The leader holds the commit index back only while writes follow each other closely.
+        put(&etcd, "a", "", 0).await?;
+        let written = put(&etcd, "a", "", 0).await?;
+        let header = match round % 3 {
+            0 => etcd.call::<_, RangeResponse>(RANGE, stale.clone()).await?.header,
+            1 => next(&mut etcd.stream(WATCH, create(watching("a", "", 0))).await?).await?.header,
+            _ => {
+                idle.send(progress_request());
+                next(&mut idle).await?.header
+            }
+        };
+        ensure!(written <= revision(header.as_ref()), "round {round}: {header:?} after revision {written}");
+    }
+
+    // Without a quorum, a node reads what it has. After a restart, it cannot know what it had acknowledged.
+    for other in [1, 2] {
+        cluster.node_mut((node + other) % 3).kill()?;
+    }
+    ensure!(etcd.call::<_, RangeResponse>(RANGE, stale.clone()).await?.kvs[0].version == 240);
+    cluster.node_mut(node).restart()?;
+    poll("an error of the restarted node", TIMEOUT, async || {
+        match etcd.call::<_, RangeResponse>(RANGE, stale.clone()).await {
+            Err(error) if !error.message().starts_with("etcdserver: ") => Polled::NotYet(error.to_string()),
+            result => Polled::Ready(expect_error(result, Code::Unavailable, "etcdserver: ")),
+        }
+    })
+    .await?
 }
 
 #[tokio::test]

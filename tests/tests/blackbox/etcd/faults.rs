@@ -35,7 +35,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 /// The pause between two calls of a client.
 const PAUSE: Duration = Duration::from_millis(10);
 const KEYS: [&str; 3] = ["/k/a", "/k/b", "/k/\0"];
-const STALE_AFTER_WRITE: &str = "a node acknowledged a write before it applied it";
+const STALE_AFTER_WRITE: &str = "a serializable read is behind a write that its node acknowledged";
 const EVENT_AFTER_PROGRESS: &str = "an event came after a response that covered it";
 
 /// The clients of one run.

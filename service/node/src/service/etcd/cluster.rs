@@ -123,7 +123,7 @@ impl Service {
         loop {
             self.wait_for_leadership(|status| status.leader.is_some()).await;
             match self.propose_own(&write).await {
-                Ok(()) => return,
+                Ok(revision) => return self.etcd_writes.record_start(revision),
                 Err(error @ (ServiceError::Cluster(..) | ServiceError::Unsupported)) if !is_logged => {
                     let reason = if let ServiceError::Cluster(_, why) = &error {
                         why
@@ -139,15 +139,19 @@ impl Service {
         }
     }
 
-    /// Proposes a command of this node itself, once.
-    async fn propose_own(&self, write: &Propose) -> Result<()> {
+    /// Proposes a command of this node itself, once. Returns the store's revision.
+    async fn propose_own(&self, write: &Propose) -> Result<Revision> {
         let (status, requester) = (self.raft.status(), Requester::ANONYMOUS);
         if status.leading.is_some() {
-            return Box::pin(write.execute(self, &requester)).await.map(drop);
+            return Box::pin(write.execute(self, &requester)).await.map(|applied| applied.revision);
         }
         let (leader, _) = self.find_leader(&status, &mut false).await?;
         let forwarded = self.forward(leader, status.term, write, &requester, None);
         let timed_out = |_| ServiceError::no_leader("the leader did not respond");
-        tokio::time::timeout(ATTEMPT_TIMEOUT, forwarded).await.map_err(timed_out)?.0.map(drop)
+        tokio::time::timeout(ATTEMPT_TIMEOUT, forwarded)
+            .await
+            .map_err(timed_out)?
+            .0
+            .map(|applied| applied.revision)
     }
 }

@@ -1,8 +1,8 @@
-//! The operations behind etcd's API. The node that receives one reads its own state, and responds to a write only after it
-//! has applied it, so that its next stale read or new watch is not behind.
+//! The operations behind etcd's API. The node that receives one reads its own state.
 
 mod cluster;
 mod leases;
+mod own_writes;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,19 +10,20 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use holdfast_core::access::Requester;
 use holdfast_core::domain::{
-    Command, EtcdCommand, EtcdOutcome, EtcdResult, EtcdTxn, ReadBudget, Rejection, Success,
+    Command, EtcdCommand, EtcdOp, EtcdOutcome, EtcdResult, EtcdTxn, ReadBudget, Rejection, Success,
 };
-use holdfast_core::{NamespaceName, Revision};
-use holdfast_runtime::seeded_bugs::{self, SeededBug};
+use holdfast_core::{NamespaceName, NodeId, Revision};
 use serde::{Deserialize, Serialize};
 
 pub use self::cluster::{EtcdMember, EtcdStatus};
 pub use self::leases::{GetLease, LeaseInfo, ListLeases};
+pub(crate) use self::own_writes::OwnWrites;
+use self::own_writes::{has_only_plain_puts, result_of_puts};
 use crate::service::forward::{Lane, Operation};
 use crate::service::read::StateAt;
 use crate::service::request::AccessRequest;
 use crate::service::route::{Effect, Executor};
-use crate::service::write::Propose;
+use crate::service::write::{Propose, is_release};
 use crate::service::{Caller, ReadMode, Result, Revised, Service, ServiceError};
 use crate::watch::{EtcdWatch, EtcdWatcher, EtcdWatchers};
 
@@ -33,23 +34,31 @@ const INLINE_BUDGET: ReadBudget = ReadBudget { keys: 512, bytes: 2 << 20 };
 
 /// Proposes a command for another node, and returns a log index that includes it.
 #[derive(Serialize, Deserialize)]
-pub(super) struct ProposeForFollower(Propose);
+pub(super) struct ProposeForFollower {
+    propose: Propose,
+    follower: NodeId,
+}
 
 impl Operation for ProposeForFollower {
     type Output = (Revised<Success>, u64);
 
     fn effect(&self) -> Effect {
-        self.0.effect()
+        self.propose.effect()
     }
 
     fn lane(&self) -> Lane {
-        self.0.lane()
+        self.propose.lane()
     }
 
     async fn execute(&self, leader: &Service, requester: &Requester) -> Result<Self::Output> {
-        let applied = self.0.execute(leader, requester).await?;
-        leader.raft.announce_commit();
-        Ok((applied, leader.raft.applied().index.unwrap_or(0)))
+        let applied_index = || leader.raft.applied().index.unwrap_or(0);
+        // If the entry is the next one, the follower applies it at the same time as the leader.
+        leader.raft.announce_commit_to(self.follower, applied_index() + 1);
+        let applied = self.propose.execute(leader, requester).await?;
+        let index = applied_index();
+        leader.raft.announce_commit_to(self.follower, index);
+        leader.announce_release(&self.propose.command);
+        Ok((applied, index))
     }
 }
 
@@ -94,12 +103,17 @@ impl Service {
         mode: ReadMode,
     ) -> BoxFuture<'a, Result<Revised<EtcdResult>>> {
         Box::pin(async move {
+            if !txn.is_read_only() && has_only_plain_puts(&txn) {
+                return self.etcd_puts(caller, namespace.clone(), txn).await;
+            }
             let mut read = ResultRead { namespace: namespace.clone(), txn, applied: None };
             if read.txn.is_read_only() {
                 let audited = self.begin(caller, AccessRequest::EtcdRead(namespace, &read.txn));
                 let result = async {
                     if mode == ReadMode::Linearizable {
                         self.apply_committed(caller).await?;
+                    } else {
+                        self.apply_own_writes(caller).await?;
                     }
                     self.etcd_result(caller, &read).await
                 };
@@ -114,6 +128,21 @@ impl Service {
                 |_| ServiceError::unknown("the write was applied, but its result cannot be read", false);
             self.etcd_result(caller, &read).await.map_err(unread)
         })
+    }
+
+    /// Executes a transaction of plain puts, and returns before this node has applied it.
+    async fn etcd_puts(
+        &self,
+        caller: &Caller,
+        namespace: NamespaceName,
+        txn: EtcdTxn,
+    ) -> Result<Revised<EtcdResult>> {
+        let (success, failure) = (txn.success.len(), txn.failure.len());
+        let write = Propose::new(Command::Etcd(EtcdCommand::Txn { namespace, txn }), None);
+        let outcome = self.write(caller, write).await?.value;
+        let Success::EtcdTxn(outcome) = outcome else { return Err(ServiceError::unexpected(&outcome)) };
+        self.etcd_writes.record(outcome.revision);
+        Ok(Revised { value: result_of_puts(&outcome, success, failure), revision: outcome.revision })
     }
 
     async fn etcd_result(&self, caller: &Caller, read: &ResultRead) -> Result<Revised<EtcdResult>> {
@@ -145,21 +174,34 @@ impl Service {
         command: EtcdCommand,
     ) -> BoxFuture<'a, Result<Revised<Success>>> {
         Box::pin(async move {
-            let write = &ProposeForFollower(Propose::new(Command::Etcd(command), None));
-            let audited = self.authorize(caller, AccessRequest::Write(&write.0.command)).await?;
+            let propose = Propose::new(Command::Etcd(command), None);
+            let write = &ProposeForFollower { propose, follower: self.node_id() };
+            let audited = self.authorize(caller, AccessRequest::Write(&write.propose.command)).await?;
             let written = self.route(caller, Effect::Once, |executor| async move {
                 match executor {
-                    Executor::Local(_) => Ok((self.call(caller, executor, &write.0).await?, 0)),
+                    Executor::Local(_) => {
+                        let applied = self.call(caller, executor, &write.propose).await?;
+                        self.announce_release(&write.propose.command);
+                        Ok((applied, 0))
+                    }
                     Executor::Remote { .. } => self.call(caller, executor, write).await,
                 }
             });
             let (applied, index) =
                 audited.finish_with(written.await, |(applied, _)| Some(applied.revision))?;
-            if !seeded_bugs::active(SeededBug::EtcdResponseBeforeApply) {
-                self.wait_applied(index).await?;
-            }
+            self.wait_applied(index).await?;
             Ok(applied)
         })
+    }
+
+    /// Sends the commit of a command to all followers at once, if it may have released a lock that has waiters there.
+    fn announce_release(&self, command: &Command) {
+        let deletes = |txn: &EtcdTxn| txn.ops().iter().any(|op| matches!(op, EtcdOp::Delete { .. }));
+        if is_release(command)
+            || matches!(command, Command::Etcd(EtcdCommand::Txn { txn, .. }) if deletes(txn))
+        {
+            self.raft.announce_commit();
+        }
     }
 
     /// Waits until this node has applied every write that was acknowledged before this call.
@@ -201,6 +243,7 @@ impl Service {
         if caller.requester().is_enforced {
             self.check(caller, &AccessRequest::EtcdWatch(watch), false).await?;
         }
+        self.apply_own_writes(caller).await?;
         let (permit, share) = self.admit_watch(caller)?;
         let (service, caller, watched) = (Arc::clone(self), caller.authenticated.clone(), watch.clone());
         let mut checked_at = None;
