@@ -109,6 +109,45 @@ pub struct LockList {
     pub next_cursor: Option<String>,
 }
 
+/// A lock or an election of etcd clients. It consists of the keys `<name>/<lease in hex>`, each on that lease.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+pub struct EtcdLockView {
+    /// Lock name.
+    pub name: String,
+    /// Current holder. Absent while an older key under `<name>/` blocks the lock, such as that of the lock
+    /// `<name>/other`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub holder: Option<EtcdContenderView>,
+    /// The first ten waiters, in the order in which they will acquire the lock.
+    pub queue: Vec<EtcdContenderView>,
+}
+
+/// A key that holds an etcd lock or waits for it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+pub struct EtcdContenderView {
+    /// The key. Deleting it releases the lock.
+    pub key: String,
+    /// Session of the key's lease.
+    pub session: String,
+    /// Revision that created the key. It is the holder's fencing token.
+    pub create_revision: u64,
+}
+
+/// A page of the locks and elections of etcd clients, sorted by name.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+pub struct EtcdLockList {
+    /// Locks on this page.
+    pub items: Vec<EtcdLockView>,
+    /// Store revision at which this page was read.
+    pub revision: u64,
+    /// Pass as `cursor` to get the next page. Absent on the last page.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next_cursor: Option<String>,
+}
+
 /// Request to force-release a lock.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]

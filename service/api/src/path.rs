@@ -77,6 +77,12 @@ pub fn locks(namespace: &str) -> String {
     format!("{}/locks", self::namespace(namespace))
 }
 
+/// `/v1/namespaces/{ns}/etcd-locks`
+#[must_use]
+pub fn etcd_locks(namespace: &str) -> String {
+    format!("{}/etcd-locks", self::namespace(namespace))
+}
+
 /// `/v1/namespaces/{ns}/locks/{name}`
 #[must_use]
 pub fn lock(namespace: &str, lock: &str) -> String {

@@ -24,7 +24,10 @@ use holdfast_api::{
     elections::Published,
     gossip::{GossipNode, GossipView, NodeRecord, NodeStatus, RaftRole},
     lock_sets::{HeldLock, HeldSet, LockSetRequest, LockSetView, QueuedLock, QueuedSet, SetLock},
-    locks::{ForceReleaseRequest, ForceReleaseView, HolderView, LockList, LockView, QueuedView},
+    locks::{
+        EtcdContenderView, EtcdLockList, EtcdLockView, ForceReleaseRequest, ForceReleaseView, HolderView,
+        LockList, LockView, QueuedView,
+    },
     namespaces::{NamespaceList, NamespaceView},
     query::{
         Consistency, DiffQuery, EventsQuery, HistoryQuery, Initial, ListQuery, PutQuery, ReadQuery,
@@ -288,6 +291,15 @@ fn locks_match_the_golden_files() {
     check("lock_semaphore", &semaphore);
     check("lock_idle", &idle);
     check("lock_list", &LockList { items: vec![idle], revision: 812, next_cursor: Some(text("am9i")) });
+    let contender = |lease: u64, create_revision| EtcdContenderView {
+        key: format!("jobs/nightly/{lease:x}"),
+        session: format!("c-etcd-{lease:016x}"),
+        create_revision,
+    };
+    let (holder, queue) =
+        (Some(contender(0x694d_9a1c_07e2_5b03, 790)), vec![contender(0x2f61_c0de_44a8_1d77, 812)]);
+    let items = vec![EtcdLockView { name: text("jobs/nightly"), holder, queue }];
+    check("etcd_lock_list", &EtcdLockList { items, revision: 812, next_cursor: None });
     let reason = text("the holder hangs");
     check("force_release_request", &ForceReleaseRequest { fencing_token: 812, reason });
     let released = ForceReleaseView {

@@ -6,7 +6,8 @@ use clap::{Args, Subcommand};
 use holdfast_api::claims::{ClaimMode, ContestKind};
 use holdfast_api::duration;
 use holdfast_api::locks::{
-    ForceReleaseRequest, HolderView, LockList, LockView, QUEUE_SHOWN_IN_LIST_MAX, QueuedView,
+    EtcdLockList, EtcdLockView, ForceReleaseRequest, HolderView, LockList, LockView, QUEUE_SHOWN_IN_LIST_MAX,
+    QueuedView,
 };
 use holdfast_api::query::ReadQuery;
 use holdfast_runtime::exit::Fatal;
@@ -78,12 +79,16 @@ enum Command {
         after_help = "Examples:
   holdfast lock list
   holdfast lock list jobs/ -n payments
+  holdfast lock list --etcd
   holdfast lock list -o json | jq -r '.items[].name'"
     )]
     List {
         /// List only locks whose name starts with this prefix
         #[arg(value_name = "PREFIX")]
         prefix: Option<String>,
+        /// List the locks and elections of etcd clients instead
+        #[arg(long)]
+        etcd: bool,
     },
     /// Show a lock with its holders and waiters
     ///
@@ -179,7 +184,8 @@ pub async fn run(args: LockArgs, target: &ClientTarget) -> Result<ExitCode, Fata
         Command::Acquire(args) => return steps::acquire(args, target).await,
         Command::Renew(args) => return Ok(steps::renew(args, target).await),
         Command::Release(args) => return Ok(steps::end(args, target).await),
-        Command::List { prefix } => list(target, prefix).await?,
+        Command::List { prefix, etcd: false } => list(target, prefix).await?,
+        Command::List { prefix, etcd: true } => list_etcd(target, prefix).await?,
         Command::Get { name } => get(target, &name).await?,
         Command::ForceRelease { name, token, reason } => force_release(target, &name, token, reason).await?,
     }
@@ -213,14 +219,33 @@ fn row(lock: &LockView) -> Vec<String> {
         holder,
         first.map_or_else(none, |holder| holder.fencing_token.to_string()),
         first.map_or_else(none, |holder| duration::brief(holder.held_ms)),
-        queue_length(lock),
+        queue_length(lock.queue.len()),
     ]
 }
 
-/// Formats the number of waiters, with a `+` if the list may be truncated.
-fn queue_length(lock: &LockView) -> String {
-    let more = if lock.queue.len() < QUEUE_SHOWN_IN_LIST_MAX { "" } else { "+" };
-    format!("{}{more}", lock.queue.len())
+async fn list_etcd(target: &ClientTarget, prefix: Option<String>) -> Result<(), Fatal> {
+    let namespace = &target.namespace;
+    let list = pages::all(prefix, async |query| {
+        let page = target.client().list_etcd_locks(namespace, &query).await;
+        let what = format!("list etcd locks in namespace {namespace}");
+        Ok(page.map_err(|error| target.failed(&what, &error))?.value)
+    });
+    let row = |EtcdLockView { name, holder, queue }: &EtcdLockView| {
+        let (session, token) = holder.as_ref().map_or_else(
+            || ("-".to_owned(), "-".to_owned()),
+            |holder| (holder.session.clone(), holder.create_revision.to_string()),
+        );
+        vec![name.clone(), session, token, queue_length(queue.len())]
+    };
+    output::result(target.output, &list.await?, |list: &EtcdLockList| {
+        output::table(&["NAME", "HOLDER", "TOKEN", "QUEUE"], &list.items.iter().map(row).collect::<Vec<_>>())
+    })
+}
+
+/// Formats the number of waiters that a list shows, with a `+` if there may be more.
+fn queue_length(shown: usize) -> String {
+    let more = if shown < QUEUE_SHOWN_IN_LIST_MAX { "" } else { "+" };
+    format!("{shown}{more}")
 }
 
 async fn get(target: &ClientTarget, name: &str) -> Result<(), Fatal> {

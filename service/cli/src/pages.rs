@@ -1,7 +1,7 @@
 //! Collects all pages of a list.
 
 use holdfast_api::config::{ConfigItem, ConfigList};
-use holdfast_api::locks::{LockList, LockView};
+use holdfast_api::locks::{EtcdLockList, EtcdLockView, LockList, LockView};
 use holdfast_api::namespaces::{NamespaceList, NamespaceView};
 use holdfast_api::query::ListQuery;
 use holdfast_api::sessions::{SessionList, SessionView};
@@ -13,6 +13,8 @@ use crate::names;
 pub(crate) trait ListPage {
     /// The type of the items.
     type Item;
+    /// Whether a name can start with `/`.
+    const HAS_ANY_NAMES: bool = false;
 
     /// Returns the page's items and the cursor of the next page.
     fn parts(&mut self) -> (&mut Vec<Self::Item>, &mut Option<String>);
@@ -34,8 +36,18 @@ impl ListPage for LockList {
     }
 }
 
+impl ListPage for EtcdLockList {
+    type Item = EtcdLockView;
+    const HAS_ANY_NAMES: bool = true;
+
+    fn parts(&mut self) -> (&mut Vec<EtcdLockView>, &mut Option<String>) {
+        (&mut self.items, &mut self.next_cursor)
+    }
+}
+
 impl ListPage for ConfigList {
     type Item = ConfigItem;
+    const HAS_ANY_NAMES: bool = true;
 
     fn parts(&mut self) -> (&mut Vec<ConfigItem>, &mut Option<String>) {
         (&mut self.items, &mut self.next_cursor)
@@ -63,9 +75,9 @@ pub(crate) async fn all<P: ListPage>(
     loop {
         let (items, next_cursor) = list.parts();
         let Some(cursor) = next_cursor.take() else {
-            names::warn_about_prefix(
-                query.prefix.as_deref().filter(|_| items.is_empty()).unwrap_or_default(),
-            );
+            if items.is_empty() && !P::HAS_ANY_NAMES {
+                names::warn_about_prefix(query.prefix.as_deref().unwrap_or_default());
+            }
             return Ok(list);
         };
         query.cursor = Some(cursor);

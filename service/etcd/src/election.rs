@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream;
 use holdfast_core::Revision;
-use holdfast_core::domain::KeySpan;
+use holdfast_core::domain::{KeySpan, contender_suffix};
 use holdfast_etcd_wire::{
     CampaignRequest, CampaignResponse, Compare, DeleteRangeRequest, HeaderResponse, KeyValue, LeaderKey,
     LeaderRequest, LeaderResponse, LeaseGrantRequest, LockResponse, ProclaimRequest, PutRequest,
@@ -138,8 +138,8 @@ async fn acquire(
     if lease == 0 {
         lease = lease::grant(call, LeaseGrantRequest { ttl: DEFAULT_TTL, id: 0 }).await?.id;
     }
-    let id = format!("/{}{:x}", if lease < 0 { "-" } else { "" }, lease.unsigned_abs());
-    let mut own = LeaderKey { key: [&name, id.as_bytes()].concat().into(), name, rev: 0, lease };
+    let key = [&name, contender_suffix(lease).as_bytes()].concat().into();
+    let mut own = LeaderKey { key, name, rev: 0, lease };
     let first = get(first_candidate(&own.name));
     let success = vec![put(&own, value.clone().unwrap_or_default()), first.clone()];
     let joined =

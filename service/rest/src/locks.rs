@@ -6,11 +6,12 @@ use axum::extract::{Path, Request, State};
 use axum::response::Response;
 use holdfast_api::claims::ContestKind;
 use holdfast_api::locks::{
-    ForceReleaseRequest, ForceReleaseView, LockList, LockView, QUEUE_SHOWN_IN_LIST_MAX, QueuedView,
+    EtcdContenderView, EtcdLockList, EtcdLockView, ForceReleaseRequest, ForceReleaseView, LockList, LockView,
+    QUEUE_SHOWN_IN_LIST_MAX, QueuedView,
 };
-use holdfast_core::domain::{LockKind, LockRef};
-use holdfast_core::{FencingToken, LockName, Revision, limits};
-use holdfast_node::service::{ForceReleased, GetLock, ListLocks, LockInfo, Revised};
+use holdfast_core::domain::{Contender, EtcdLock, LockKind, LockRef};
+use holdfast_core::{ConfigKey, FencingToken, LockName, Revision, limits};
+use holdfast_node::service::{ForceReleased, GetLock, ListEtcdLocks, ListLocks, LockInfo, Revised};
 use http::StatusCode;
 use serde::Serialize;
 
@@ -85,6 +86,36 @@ pub(crate) async fn list(
     let (items, next_cursor) =
         (value.items.into_iter().map(view).collect(), read::next_cursor(value.next, revision));
     Ok(respond::json(StatusCode::OK, &LockList { items, revision: revision.as_u64(), next_cursor }, revision))
+}
+
+fn etcd_view(EtcdLock { prefix, holder, queue }: EtcdLock) -> EtcdLockView {
+    let contender = |Contender { create_revision, key, session }| EtcdContenderView {
+        key: key.into(),
+        session: session.into(),
+        create_revision: create_revision.as_u64(),
+    };
+    let mut name = String::from(prefix);
+    name.pop();
+    EtcdLockView { name, holder: holder.map(contender), queue: queue.into_iter().map(contender).collect() }
+}
+
+/// `GET …/etcd-locks`: the locks and elections of etcd clients.
+pub(crate) async fn list_etcd(
+    State(app): State<Arc<App>>,
+    Path(namespace): Path<String>,
+    request: Request,
+) -> Result<Response, ApiError> {
+    let (context, _) = Context::split(request);
+    let (namespace, params) = (request::namespace(namespace)?, PageParams::of(&context)?);
+    let page = params.request(ConfigKey::from_text)?;
+    let query = ListEtcdLocks { namespace, page, queue_max: QUEUE_SHOWN_IN_LIST_MAX };
+    let Revised { value, revision } = app.service.read(&context.caller, params.mode, query).await?;
+    let list = EtcdLockList {
+        items: value.items.into_iter().map(etcd_view).collect(),
+        revision: revision.as_u64(),
+        next_cursor: read::next_cursor(value.next, revision),
+    };
+    Ok(respond::json(StatusCode::OK, &list, revision))
 }
 
 /// `POST …/locks/{name}/force-release`.

@@ -60,6 +60,7 @@ pub(crate) fn routes() -> Vec<(String, MethodRouter<Arc<App>>)> {
         at("/v1/sessions/{session}/keepalive", post(sessions::keepalive)),
         at("/v1/sessions/{session}/events", get(watch::session)),
         at(&format!("{namespace}/locks"), get(locks::list)),
+        at(&format!("{namespace}/etcd-locks"), get(locks::list_etcd)),
         at(lock, get(locks::get)),
         at(&format!("{lock}/force-release"), post(locks::force_release)),
         at(&format!("{lock}/events"), watch::contest(ContestKind::Lock)),

@@ -5,7 +5,7 @@ use reqwest::Method;
 
 use crate::{
     client::{Answer, Call, Client, ClientError, hedge::Hedge, read_json, transport::CallResponse},
-    locks::{ForceReleaseRequest, ForceReleaseView, LockList, LockView},
+    locks::{EtcdLockList, ForceReleaseRequest, ForceReleaseView, LockList, LockView},
     path,
     query::{ListQuery, ReadQuery},
     sessions::{KeepaliveView, SessionList, SessionRequest, SessionView},
@@ -103,6 +103,18 @@ impl Client {
         query: &ListQuery,
     ) -> Result<Answer<LockList>, ClientError> {
         self.json(Call::get(path::locks(namespace) + &query.to_query_string())).await
+    }
+
+    /// Returns one page of the locks and elections of etcd clients.
+    ///
+    /// # Errors
+    /// Any [`ClientError`].
+    pub async fn list_etcd_locks(
+        &self,
+        namespace: &str,
+        query: &ListQuery,
+    ) -> Result<Answer<EtcdLockList>, ClientError> {
+        self.json(Call::get(path::etcd_locks(namespace) + &query.to_query_string())).await
     }
 
     /// Force-releases the claim that holds the lock with the given fencing token.

@@ -332,7 +332,7 @@ async fn prefix_advice(target: &ClientTarget, key: &str) -> Option<String> {
 /// Returns all items that match a query, at one revision.
 pub(super) async fn list_all(target: &ClientTarget, wanted: &ListQuery) -> Result<ConfigList, Fatal> {
     let namespace = &target.namespace;
-    pages::all(wanted.prefix.clone(), async |query| {
+    let list = pages::all(wanted.prefix.clone(), async |query| {
         // A cursor already pins the revision of the first page.
         let at_revision = if query.cursor.is_none() { wanted.at_revision } else { None };
         let query = ListQuery { values: wanted.values, at_revision, ..query };
@@ -340,7 +340,11 @@ pub(super) async fn list_all(target: &ClientTarget, wanted: &ListQuery) -> Resul
         let what = format!("list keys in namespace {namespace}");
         Ok(page.map_err(|error| target.failed(&what, &error))?.value)
     })
-    .await
+    .await?;
+    if list.items.is_empty() {
+        any_key::warn_about_prefix(wanted.prefix.as_deref().unwrap_or_default(), target).await;
+    }
+    Ok(list)
 }
 
 /// `holdfast config list`.

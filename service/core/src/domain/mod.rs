@@ -62,8 +62,8 @@ pub use command::{
     Proposal, PutConfig, ReplayKey, RollbackConfig, SessionRef, SessionSpec, Txn, TxnOp, WaitRef,
 };
 pub use etcd::{
-    EtcdCommand, EtcdCompare, EtcdLimit, EtcdOp, EtcdOutcome, EtcdPut, EtcdRange, EtcdResult, EtcdTarget,
-    EtcdTxn, KeySpan, RangeResult, ReadBudget, SortTarget,
+    Contender, EtcdCommand, EtcdCompare, EtcdLimit, EtcdLock, EtcdOp, EtcdOutcome, EtcdPut, EtcdRange,
+    EtcdResult, EtcdTarget, EtcdTxn, KeySpan, RangeResult, ReadBudget, SortTarget, contender_suffix,
 };
 pub use event::{Change, Event};
 pub use level::{LEVEL, Level};

@@ -58,7 +58,7 @@ pub use self::caller::{Caller, Relay, RelayTarget};
 pub use self::cluster::{ClusterAdmin, MemberChange};
 pub use self::error::{ClusterRefusal, ServiceError};
 pub(crate) use self::etcd::OwnWrites;
-pub use self::etcd::{EtcdMember, EtcdStatus, GetLease, LeaseInfo, ListLeases};
+pub use self::etcd::{EtcdMember, EtcdStatus, GetLease, LeaseInfo, ListEtcdLocks, ListLeases};
 pub(crate) use self::forward::Forwarder;
 pub use self::kv::{
     ConfigVersions, GetConfig, GetHistory, KeyHistory, KeyWrite, ListConfig, TxnOutcome, WriteOptions,

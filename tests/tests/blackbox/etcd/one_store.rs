@@ -1,13 +1,13 @@
 //! An etcd key is a config key and a lease is a session: REST, the CLI and the console show them.
 
 use anyhow::{Context, Result, ensure};
-use holdfast_etcd_wire::{Empty, RevisionRequest};
+use holdfast_etcd_wire::{CampaignRequest, Empty, LockResponse, RevisionRequest};
 use holdfast_tests::harness::openapi::send;
 use holdfast_tests::harness::{Scratch, Shell};
 use serde_json::json;
 use tonic::Code;
 
-use super::{COMPACT, client, expect_error, get, grant, put, start};
+use super::{COMPACT, LOCK, bytes, client, expect_error, get, grant, put, start};
 
 /// Keys that are not paths, each with its text form.
 const KEYS: [(&[u8], &str); 6] = [
@@ -41,6 +41,7 @@ async fn any_key_has_history_diff_rollback_and_export() -> Result<()> {
     ensure!(shell.json(&["config", "get", KEYS[5].1])?["version"] == 3);
     let listed = shell.text(&["config", "list"])?;
     ensure!(listed.lines().count() == 7 && !listed.contains(['\0', '\u{1}', '\u{1a}']), "{listed:?}");
+    ensure!(shell.run(&["config", "list", "/other/"])?.stderr.is_empty(), "names can start with '/' here");
     let rest = holdfast_api::client::Client::new(cluster.endpoints())?;
     let mut query = holdfast_api::query::ListQuery { limit: Some(1), ..Default::default() };
     for (key, _) in KEYS {
@@ -120,4 +121,56 @@ async fn a_lease_is_a_session_without_locks_and_schemas_apply() -> Result<()> {
     rest.put_schema("default", "/ports/", &json!({"type": "integer"})).await?;
     put(&etcd, "/ports/web", "80", 0).await?;
     expect_error(put(&etcd, "/ports/web", "http", 0).await, Code::InvalidArgument, "/ports/web")
+}
+
+#[tokio::test]
+async fn the_locks_of_etcd_clients_are_listed_with_holder_and_queue() -> Result<()> {
+    let cluster = start(1).await?;
+    let (etcd, shell) = (client(&cluster, 0)?, Shell::at(&cluster.endpoints())?);
+    let contend = async |name: &[u8]| {
+        let lease = grant(&etcd, 600).await?;
+        let revision = put(&etcd, [name, format!("/{lease:x}").as_bytes()].concat(), "", lease).await?;
+        anyhow::Ok((format!("c-etcd-{lease:016x}"), revision))
+    };
+    let lease = grant(&etcd, 600).await?;
+    let held: LockResponse =
+        etcd.call(LOCK, CampaignRequest { name: bytes("job"), lease, value: bytes("") }).await?;
+    let token = get(&etcd, &held.key).await?.context("the holder's key exists")?.create_revision;
+    let mut waiters = Vec::new();
+    for _ in 0..12 {
+        waiters.push(contend(b"job").await?.0);
+    }
+    // The key of `a/b` is under `a/` too, and older.
+    let mut others = Vec::new();
+    for name in [&b"a/b"[..], b"a", b"a-\xff", b""] {
+        others.push(contend(name).await?);
+    }
+    // These keys do not end in their own lease.
+    put(&etcd, format!("plain/{lease:x}"), "", 0).await?;
+    put(&etcd, "leased/1f", "", lease).await?;
+
+    let listed = shell.text(&["lock", "list", "--etcd", "job"])?;
+    let row = format!("NAME HOLDER TOKEN QUEUE job c-etcd-{lease:016x} {token} 10+");
+    ensure!(listed.split_whitespace().eq(row.split(' ')), "{listed}");
+    ensure!(shell.json(&["lock", "list"])?["items"] == json!([]));
+    ensure!(shell.json(&["lock", "list", "--etcd", "job/"])?["items"] == json!([]));
+
+    let rest = holdfast_api::client::Client::new(cluster.endpoints())?;
+    let mut query = holdfast_api::query::ListQuery { limit: Some(1), ..Default::default() };
+    for (name, holder, queue) in [
+        ("", Some(others[3].1), &[] as &[String]),
+        ("a", None, std::slice::from_ref(&others[1].0)),
+        ("a-\u{1a}ff", Some(others[2].1), &[]),
+        ("a/b", Some(others[0].1), &[]),
+        ("job", Some(token), &waiters[..10]),
+    ] {
+        let page = rest.list_etcd_locks("default", &query).await?.value;
+        let [lock] = page.items.as_slice() else { anyhow::bail!("{page:?}") };
+        let held_since = lock.holder.as_ref().map(|holder| holder.create_revision.cast_signed());
+        ensure!(lock.name == name && held_since == holder, "{lock:?}");
+        ensure!(lock.queue.iter().map(|waiter| &waiter.session).eq(queue), "{lock:?}");
+        ensure!(page.next_cursor.is_none() == (name == "job"));
+        query.cursor = page.next_cursor;
+    }
+    Ok(())
 }

@@ -4,6 +4,7 @@
 
 mod apply;
 mod command;
+mod locks;
 mod plan;
 mod read;
 mod span;
@@ -12,6 +13,7 @@ pub use command::{
     EtcdCommand, EtcdCompare, EtcdLimit, EtcdOp, EtcdOutcome, EtcdPut, EtcdRange, EtcdTarget, EtcdTxn,
     SortTarget,
 };
+pub use locks::{Contender, EtcdLock, contender_suffix};
 pub use read::{EtcdResult, RangeResult, ReadBudget};
 pub use span::KeySpan;
 

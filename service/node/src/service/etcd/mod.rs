@@ -2,6 +2,7 @@
 
 mod cluster;
 mod leases;
+mod locks;
 mod own_writes;
 
 use std::sync::Arc;
@@ -17,6 +18,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::cluster::{EtcdMember, EtcdStatus};
 pub use self::leases::{GetLease, LeaseInfo, ListLeases};
+pub use self::locks::ListEtcdLocks;
 pub(crate) use self::own_writes::OwnWrites;
 use self::own_writes::{has_only_plain_puts, result_of_puts};
 use crate::service::forward::{Lane, Operation};

@@ -119,6 +119,7 @@ operations! {
     47 => schema::ListSchemas,
     48 => etcd::GetLease,
     49 => etcd::ListLeases,
+    50 => etcd::ListEtcdLocks,
     60 => browse::InspectLock,
     61 => browse::BrowseLocks,
     62 => browse::ContendedLocks,

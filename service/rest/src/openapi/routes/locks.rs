@@ -3,7 +3,7 @@
 use holdfast_api::ErrorCode;
 use holdfast_api::claims::{ClaimRequest, ClaimView};
 use holdfast_api::lock_sets::{LockSetRequest, LockSetView, SetLock};
-use holdfast_api::locks::{ForceReleaseRequest, ForceReleaseView, LockList, LockView};
+use holdfast_api::locks::{EtcdLockList, ForceReleaseRequest, ForceReleaseView, LockList, LockView};
 use holdfast_api::query::{EventsQuery, ListQuery};
 use holdfast_api::watch::{LockChange, LockStateEvent};
 
@@ -182,6 +182,20 @@ fn lock_routes() -> Vec<Route> {
         .consistency_errors()
         .refuses(&[ErrorCode::OutOfRange])
         .gives::<LockList>(200, "A page of locks, sorted by name.", &[golden!("lock_list")]),
+        Route::get(
+            "/v1/namespaces/{namespace}/etcd-locks",
+            "listEtcdLocks",
+            "List the locks of etcd clients",
+        )
+        .about(
+            "The locks and elections of etcd clients are config keys, and do not exclude other locks of the \
+                 same name. Each page reads all keys that start with `prefix`.",
+        )
+        .needs("read keys")
+        .queries::<ListQuery>(&["at_revision", "values"])
+        .consistency_errors()
+        .refuses(&[ErrorCode::OutOfRange])
+        .gives::<EtcdLockList>(200, "A page of locks, sorted by name.", &[golden!("etcd_lock_list")]),
         Route::post(
             "/v1/namespaces/{namespace}/locks/{lock}/force-release",
             "forceRelease",
