@@ -45,7 +45,7 @@ fn lock_name<'k>(key: &'k ConfigKey, head: &ConfigHead) -> Option<&'k [u8]> {
     key.as_bytes().strip_suffix(contender_suffix(head.session.as_ref()?.as_lease()?).as_bytes())
 }
 
-/// What the keys under one name show.
+/// The oldest key and the first contenders under one lock name.
 #[derive(Default)]
 struct Contest {
     oldest_key: Option<Revision>,
