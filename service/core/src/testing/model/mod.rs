@@ -7,6 +7,7 @@ mod ages;
 mod claims;
 mod config;
 mod deadlock;
+mod etcd;
 mod history;
 mod prefix;
 mod restore;
@@ -17,8 +18,8 @@ mod txn;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::domain::{
-    Applied, Change, ClaimRef, Command, EndReason, Event, IfHeld, LockMode, LockRef, Outcome, Proposal,
-    Rejection, SessionSpec, Settings, Success,
+    Applied, Change, ClaimRef, Command, EndReason, Event, IfHeld, Level, LockMode, LockRef, Outcome,
+    Proposal, Rejection, SessionSpec, Settings, Success,
 };
 use crate::{
     ClaimId, ConfigKey, FencingToken, LeaderId, LockName, LogTime, NamespaceName, NodeId, Revision,
@@ -267,6 +268,10 @@ pub struct Model {
     pub removed: BTreeSet<NodeId>,
     /// The ends of explicit sessions whose claims' tombstones may still be there.
     ended_with_tombstones: Vec<(LogTime, Revision, SessionId)>,
+    /// Whether an entry has raised the cluster to the level of the etcd API.
+    serves_etcd: bool,
+    /// The oldest revision at which etcd clients may read each namespace.
+    etcd_floors: BTreeMap<NamespaceName, Revision>,
 }
 
 impl Model {
@@ -278,6 +283,7 @@ impl Model {
             return Applied { outcome: Err(Rejection::NotFounded), revision: self.revision, events };
         }
         self.clock = self.clock.max(proposal.time);
+        self.serves_etcd |= Level::ETCD <= proposal.level;
         let first = proposal.replay.and_then(|key| self.replay_record(&key.scope));
         self.end_due_delays(&mut events);
         let outcome = match (proposal.replay, first) {
@@ -294,6 +300,10 @@ impl Model {
         };
         self.log_changes(&events);
         self.drop_old();
+        // Clients of etcd must be able to watch from the newest revision.
+        if self.serves_etcd && self.compacted == self.revision {
+            self.take_revision();
+        }
         Applied { outcome, revision: self.revision, events }
     }
 
@@ -336,8 +346,9 @@ impl Model {
             Command::WriteBatch(batch) => self.write_batch(batch, events),
             Command::RollbackPrefix(rollback) => self.rollback_prefix(rollback, events),
             Command::Annotated { annotation: _, command } => self.run(leader, command, events),
-            Command::As { .. } | Command::Access(_) | Command::SetSchema(_) | Command::Etcd(_) => {
-                panic!("the model has no access control, schemas or etcd commands")
+            Command::Etcd(command) => self.etcd(command, events),
+            Command::As { .. } | Command::Access(_) | Command::SetSchema(_) => {
+                panic!("the model has no access control or schemas")
             }
         }
     }
@@ -372,6 +383,7 @@ impl Model {
         }
         let revision = self.take_revision();
         self.namespaces.remove(name);
+        self.etcd_floors.remove(name);
         events.push(Event { revision, change: Change::NamespaceDeleted { name: name.clone() } });
         Ok(Success::NamespaceDeleted)
     }

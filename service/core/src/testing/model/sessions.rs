@@ -107,7 +107,10 @@ impl Model {
             self.remove_key(&namespace, &key, revision, true, events);
         }
         self.sessions.retain(|s| s.id != *id);
-        self.remember_session(id, how.session, revision);
+        // The id of a lease may be granted again.
+        if id.as_lease().is_none() {
+            self.remember_session(id, how.session, revision);
+        }
         self.age_claims_with_session(id, revision);
         events.push(Event { revision, change: Change::SessionEnded { id: id.clone(), reason: how.session } });
     }

@@ -124,7 +124,7 @@ impl Model {
     }
 }
 
-fn fits(how: Comparison, order: Ordering) -> bool {
+pub(super) fn fits(how: Comparison, order: Ordering) -> bool {
     match how {
         Comparison::Equal => order.is_eq(),
         Comparison::NotEqual => order.is_ne(),
