@@ -2,6 +2,7 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use holdfast_core::ConfigKey;
 
 use crate::config::formats::tree::{Member, Node};
 use crate::config::formats::{Entries, InputError, InputFormat};
@@ -101,7 +102,7 @@ pub(super) fn consul(document: &Node, entries: &mut Entries<'_>) -> Result<(), I
     Ok(())
 }
 
-/// Adds etcd's keys, without their leading `/`.
+/// Adds etcd's keys: unchanged if any key is accepted, and otherwise without their leading `/`.
 pub(super) fn etcd(document: &Node, entries: &mut Entries<'_>) -> Result<(), InputError> {
     let invalid = || InputError::at(document.line, "expected the output of `etcdctl get -w json`");
     document.get("header").ok_or_else(invalid)?;
@@ -109,12 +110,17 @@ pub(super) fn etcd(document: &Node, entries: &mut Entries<'_>) -> Result<(), Inp
         return Err(InputError::at(more.line, "the dump is incomplete; run `etcdctl get` without --limit"));
     }
     for entry in field(document, "kvs").map_or(Some(&[][..]), Node::list).ok_or_else(invalid)? {
-        let key = String::from_utf8(base64(key(entry)?, entry.line)?)
-            .map_err(|_| InputError::at(entry.line, "a key is not UTF-8"))?;
+        let key = ConfigKey::from_bytes(&base64(key(entry)?, entry.line)?)
+            .map_err(|error| InputError::at(entry.line, error.to_string()))?;
+        if !entries.any_key && std::str::from_utf8(key.as_bytes()).is_err() {
+            return Err(InputError::at(entry.line, "a key is not UTF-8; add --any-key to import it"));
+        }
+        let key = key.as_str();
         if field(entry, "lease").is_some_and(|lease| lease.text() != Some("0")) {
             entries.notices.push(format!("line {}: {key:?} has a lease, and becomes permanent", entry.line));
         }
-        entries.add(entry.line, key.strip_prefix('/').unwrap_or(&key), value(entry)?, None)?;
+        let name = key.strip_prefix('/').filter(|_| !entries.any_key).unwrap_or(key);
+        entries.add(entry.line, name, value(entry)?, None)?;
     }
     Ok(())
 }

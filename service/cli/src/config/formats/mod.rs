@@ -138,7 +138,7 @@ pub(super) struct ReadOptions<'a> {
     /// The text to put before every key.
     pub(super) prefix: &'a str,
     pub(super) bytes_max: Option<u64>,
-    /// Whether an export may have keys that are not paths.
+    /// Whether to accept keys that are not paths.
     pub(super) any_key: bool,
 }
 
@@ -148,7 +148,7 @@ pub(super) fn read(path: &Path, options: ReadOptions<'_>) -> Result<Input, Input
         return read_file(output::stdin().lock(), "", options);
     }
     if path.is_dir() && options.format.is_none_or(|format| format == InputFormat::Directory) {
-        let mut entries = Entries::new(options.prefix);
+        let mut entries = Entries::new(options);
         directory::read(path, options.bytes_max.unwrap_or(INPUT_BYTES_MAX_DEFAULT), &mut entries)?;
         return Ok(entries.finish(Fidelity::Values));
     }
@@ -178,7 +178,7 @@ fn read_file(mut source: impl Read, name: &str, options: ReadOptions<'_>) -> Res
     let text = decode(&bytes, named == Some(InputFormat::Properties))?;
     drop(bytes);
     let chosen = format.map_or_else(|| detect::by_content(&text, named), Ok)?;
-    let mut entries = Entries::new(prefix);
+    let mut entries = Entries::new(options);
     let documents = match chosen {
         InputFormat::Ndjson => return Ok(Archive::read(text.as_bytes(), u64::MAX, prefix, any_key)?.into()),
         InputFormat::Directory => return Err(InputError::Other("it is not a directory".to_owned())),
@@ -238,13 +238,14 @@ struct Assignment {
 #[derive(Debug)]
 struct Entries<'a> {
     prefix: &'a str,
+    any_key: bool,
     items: BTreeMap<String, (usize, ConfigItem)>,
     notices: Vec<String>,
 }
 
 impl<'a> Entries<'a> {
-    const fn new(prefix: &'a str) -> Self {
-        Self { prefix, items: BTreeMap::new(), notices: Vec::new() }
+    const fn new(ReadOptions { prefix, any_key, .. }: ReadOptions<'a>) -> Self {
+        Self { prefix, any_key, items: BTreeMap::new(), notices: Vec::new() }
     }
 
     /// Validates and adds an item. Without a media type, it gets the one that `config put` would infer.
@@ -260,7 +261,8 @@ impl<'a> Entries<'a> {
             let shown: String = key.chars().take(80).collect();
             InputError::at(line, format!("key {shown:?}: {cause}"))
         };
-        names::key(&key).map_err(invalid)?;
+        let parse = if self.any_key { names::any_key } else { names::key };
+        let key = parse(&key).map_err(invalid)?;
         if limits::VALUE_BYTES_MAX < value.len() {
             return Err(invalid(format!("the value is larger than {} bytes", limits::VALUE_BYTES_MAX)));
         }

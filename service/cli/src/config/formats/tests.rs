@@ -104,6 +104,21 @@ fn env_values_are_unquoted_but_never_expanded() {
 }
 
 #[test]
+fn any_key_keeps_the_keys_of_every_format_unchanged() {
+    let dump = r#"{"header":{"cluster_id":1,"revision":3},"kvs":[{"key":"L2E="},{"key":"YQ=="},{"key":"YS8="},{"key":"Yv8="}]}"#;
+    for (name, text, keys) in [
+        ("a.json", dump, &["/a", "a", "a/", "b\u{1a}ff"][..]),
+        ("a.yaml", "/api:\n  port: 1\n", &["/api/port"]),
+        ("a.properties", "a//b=1\n", &["a//b"]),
+    ] {
+        let options = ReadOptions { any_key: true, ..ReadOptions::default() };
+        let items = read_file(text.as_bytes(), name, options).unwrap().items;
+        assert_eq!(items.iter().map(|item| &item.key).collect::<Vec<_>>(), keys);
+        assert!(import(name, text).is_err(), "{text}");
+    }
+}
+
+#[test]
 fn an_error_names_the_line_and_the_cause() {
     let doubling = (1..40)
         .fold("a0: &a0 x\n".to_owned(), |text, n| text + &format!("a{n}: &a{n} [*a{m}, *a{m}]\n", m = n - 1));
