@@ -73,7 +73,8 @@ enum Command {
     /// List locks that are in use or were used recently
     ///
     /// HOLDER is the label of the claim, or else the name or ID of its session. QUEUE is the
-    /// number of waiters, counted up to ten.
+    /// number of waiters, counted up to ten. With --etcd, HOLDER is the session of the holder's
+    /// lease, and TOKEN is the revision that created its key.
     #[command(
         verbatim_doc_comment,
         after_help = "Examples:
