@@ -26,8 +26,8 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status};
 
 use super::{
-    DELETE, LOCK, RANGE, REVOKE, TIMEOUT, TXN, bytes, get, grant, next, progress_request, put, range,
-    revision, watch, watching,
+    DELETE, LOCK, RANGE, REVOKE, TIMEOUT, TXN, bytes, client, expect_error, follower, get, grant, next,
+    progress_request, put, range, revision, watch, watching,
 };
 
 const SEED: u64 = 20_261_228;
@@ -314,6 +314,31 @@ fn histories_under_partitions_pass_the_checkers() -> Result<()> {
             cluster.wait_etcd().await
         };
         Box::pin(clients.run(partitions)).await
+    })
+}
+
+#[test]
+fn an_isolated_follower_serves_serializable_reads_and_no_others() -> Result<()> {
+    if !Network::is_possible() {
+        return Ok(());
+    }
+    Network::new(3)?.run(async |network| {
+        let cluster =
+            Cluster::start_in(&network, &Binary::locate()?, &NodeOptions::default().with_etcd()).await?;
+        cluster.wait_etcd().await?;
+        let node = follower(&cluster).await?;
+        let (isolated, other) = (client(&cluster, node)?, client(&cluster, (node + 1) % 3)?);
+        let serializable = async || {
+            let request = RangeRequest { serializable: true, ..range("k", "") };
+            anyhow::Ok(isolated.call::<_, RangeResponse>(RANGE, request).await?.kvs.remove(0).value)
+        };
+        put(&isolated, "k", "old", 0).await?;
+        ensure!(serializable().await? == "old");
+        network.cut(|from, to| (from == node) != (to == node))?;
+        put(&other, "k", "new", 0).await?;
+        expect_error(get(&isolated, "k").await, Code::Unavailable, "etcdserver: ")?;
+        ensure!(serializable().await? == "old");
+        Ok(())
     })
 }
 
