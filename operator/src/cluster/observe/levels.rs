@@ -1,7 +1,7 @@
 //! Reads the cluster level, and the version and supported level of each member.
 //!
-//! No plan depends on these values, and the operator never raises the level. They also show whether an image supports
-//! the secure modes.
+//! The operator never raises the level. The supported levels show whether an image supports the secure modes, and
+//! whether it is the first release.
 
 use std::collections::BTreeMap;
 

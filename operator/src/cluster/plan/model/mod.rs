@@ -49,6 +49,8 @@ pub(crate) struct ClusterModel {
     /// For each Kubernetes node, the time since which it is unreachable.
     pub(crate) kube_nodes: [Option<Timestamp>; KUBE_NODES],
     pub(crate) can_grow_volumes: bool,
+    /// The cluster level that every member reports to support.
+    pub(crate) supported_level: Option<i64>,
     /// The guarantees that were broken.
     pub(crate) violations: Vec<String>,
     /// The executed steps, each with its name and subject.
@@ -131,6 +133,7 @@ impl ClusterModel {
             restore: None,
             kube_nodes: [None; KUBE_NODES],
             can_grow_volumes: true,
+            supported_level: Some(2),
             violations: Vec::new(),
             steps: Vec::new(),
             is_released: false,

@@ -81,7 +81,8 @@ impl ClusterModel {
     /// Records the members' states in the status.
     pub(crate) fn remember_members(&mut self) {
         let members = assess(&self.desired, &self.observe(), self.now);
-        self.status.members = members.iter().filter_map(member_status).collect();
+        self.status.members =
+            members.iter().filter_map(|member| member_status(member, self.supported_level)).collect();
     }
 
     fn close_intent(&mut self) {
@@ -231,7 +232,7 @@ impl ClusterModel {
 }
 
 /// Returns the status of a member. A member without a slot has none.
-fn member_status(member: &MemberEvidence) -> Option<MemberStatus> {
+fn member_status(member: &MemberEvidence, supported_level: Option<i64>) -> Option<MemberStatus> {
     let Slot(slot) = member.slot?;
     Some(MemberStatus {
         name: member.name.clone(),
@@ -243,6 +244,6 @@ fn member_status(member: &MemberEvidence) -> Option<MemberStatus> {
         reason: member.reason.clone(),
         node: None,
         version: None,
-        supported_level: None,
+        supported_level,
     })
 }

@@ -120,6 +120,23 @@ fn a_rolling_update_goes_from_the_last_follower_to_the_leader() {
 }
 
 #[test]
+fn only_a_successor_of_the_first_release_waits_for_cached_dns() {
+    for (supported_level, waits) in [(Some(1), true), (None, true), (Some(2), false)] {
+        let mut model = ClusterModel::bootstrapped(3);
+        model.supported_level = supported_level;
+        model.change_template("b");
+        let transferred_at = (0..LONG).find_map(|_| {
+            let now = model.now;
+            model.run_for(1);
+            model.steps.iter().any(|step| step == "TransferLeader prod-1").then_some(now)
+        });
+        let alive_seconds = transferred_at.unwrap().duration_since(model.status.members[1].since.0).as_secs();
+        assert_eq!(alive_seconds, if waits { 30 } else { 0 }, "{supported_level:?}");
+        assert_steps(&mut model, &["DeletePod pod prod-0"]);
+    }
+}
+
+#[test]
 fn a_single_member_restarts_when_its_template_changes() {
     let mut model = ClusterModel::bootstrapped(1);
     model.change_template("b");
