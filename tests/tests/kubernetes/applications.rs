@@ -49,7 +49,11 @@ async fn start(
     has_credentials: bool,
 ) -> Result<()> {
     let mut container = json!({ "name": "cli", "image": format!("{REPOSITORY}:{TAG}"), "args": args });
-    let mut spec = json!({});
+    // Kubernetes' default. The local cluster evicts after 20 s, and a node can be NotReady for that long after an outage.
+    let tolerations = ["not-ready", "unreachable"].map(|taint| {
+        json!({ "key": format!("node.kubernetes.io/{taint}"), "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": 300 })
+    });
+    let mut spec = json!({ "tolerations": tolerations });
     if has_credentials {
         add_credentials(cluster, &mut container, &mut spec);
     } else {
