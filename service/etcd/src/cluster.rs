@@ -80,10 +80,10 @@ pub(crate) async fn alarm(call: &Call, AlarmRequest { action }: AlarmRequest) ->
     Ok(AlarmResponse { header: call.header(revision), alarms })
 }
 
-/// Does nothing, because the storage reclaims space by itself.
-pub(crate) async fn defragment(call: &Call, _: Empty) -> Result<HeaderResponse> {
+/// Does nothing, because the storage reclaims space by itself. As in etcd, the response has no header.
+pub(crate) async fn defragment(call: &Call, _: Empty) -> Result<Empty> {
     call.service().cluster_admin(&call.caller).await?;
-    Ok(HeaderResponse { header: call.current_header() })
+    Ok(Empty {})
 }
 
 /// Returns a checksum of this node's keys at a revision.

@@ -58,6 +58,8 @@ async fn the_gateway_has_the_paths_messages_and_errors_of_etcd() -> Result<()> {
             == 403
     );
 
+    ensure!(post("/v3/maintenance/defragment", "{}").send().await?.text().await? == "{}");
+
     let renewed = post("/v3/lease/keepalive", r#"{"ID": 5} {"ID": 6}"#).send().await?.text().await?;
     let ttls: Vec<_> = renewed
         .lines()
