@@ -42,7 +42,8 @@ use holdfast_api::{
 use serde::{Serialize, de::DeserializeOwned};
 
 fn check<T: Serialize + DeserializeOwned + PartialEq + Debug>(name: &str, value: &T) {
-    let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(format!("{name}.json"));
+    let package = std::env::var_os("CARGO_MANIFEST_DIR").unwrap_or(env!("CARGO_MANIFEST_DIR").into());
+    let path = PathBuf::from(package).join("tests/golden").join(format!("{name}.json"));
     let json = serde_json::to_string_pretty(value).expect("a body is plain data") + "\n";
     if std::env::var_os("HOLDFAST_BLESS").is_some() {
         fs::write(&path, &json).expect("the folder of golden files is there");
