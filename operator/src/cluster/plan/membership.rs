@@ -12,8 +12,9 @@ use crate::cluster::observed::Slot;
 use crate::cluster::plan::bootstrap::all_data_lost;
 use crate::cluster::plan::{Activity, Guard, ProposedAction, Situation, Step};
 
-/// How long the DNS of Kubernetes caches the old address of a restarted pod by default.
-const DNS_CACHE_SECONDS: i64 = 30;
+/// How long DNS may return the old address of a restarted pod: the 30 s for which Kubernetes caches it by default, and the
+/// time in which the new pod gets its address.
+const STALE_DNS_SECONDS: i64 = 45;
 
 /// Blocks the plan while there is no leader, because the operator cannot know what is really broken.
 pub(super) fn await_leader(situation: &Situation<'_>) -> Option<ProposedAction> {
@@ -186,7 +187,7 @@ pub(super) fn transfer_leadership(
     if let Some(voter) = voter_with_stale_dns(situation, successor) {
         let reason = format!(
             "{} may run the first release, which finds its peers only by DNS, and DNS can have the old address \
-             of {} for {DNS_CACHE_SECONDS} seconds after its start",
+             of {} for {STALE_DNS_SECONDS} seconds after its restart",
             successor.name, voter.name
         );
         return Some(ProposedAction::hold(activity, "transfer leadership", Guard::CatchingUp, reason));
@@ -208,5 +209,9 @@ fn voter_with_stale_dns<'s>(
         return None;
     }
     let mut followers = situation.voters().filter(|voter| !situation.is_leader(voter));
-    followers.find(|voter| !situation.is_older(Some(voter.since), DNS_CACHE_SECONDS))
+    followers.find(|voter| {
+        // A member stays Alive through a quick restart, and a slow one ends long after the pod was created.
+        let created = voter.slot.and_then(|slot| situation.pod(slot)?.created);
+        !situation.is_older(created.max(Some(voter.since)), STALE_DNS_SECONDS)
+    })
 }
