@@ -12,8 +12,7 @@ use crate::cluster::observed::Slot;
 use crate::cluster::plan::bootstrap::all_data_lost;
 use crate::cluster::plan::{Activity, Guard, ProposedAction, Situation, Step};
 
-/// How long DNS may return the old address of a restarted pod: the 30 s for which Kubernetes caches it by default, and the
-/// time in which the new pod gets its address.
+/// The maximum age of a stale DNS record after a pod restart: the default cache TTL of 30 s, plus pod startup time.
 const STALE_DNS_SECONDS: i64 = 45;
 
 /// Blocks the plan while there is no leader, because the operator cannot know what is really broken.
@@ -197,7 +196,7 @@ pub(super) fn transfer_leadership(
 }
 
 /// Returns a voter that started so recently that a successor of the first release may be cut off from it. Such a
-/// successor cannot tell the leader whom it reaches, and the clients of a voter without a leader lose their locks.
+/// successor cannot report its connections, and the clients of a voter without a leader lose their locks.
 fn voter_with_stale_dns<'s>(
     situation: &'s Situation<'_>,
     successor: &MemberEvidence,
