@@ -35,14 +35,20 @@ pub enum Compactions {
 
 impl Compactions {
     /// The options of RocksDB, by their names.
-    const fn options(self) -> [(&'static str, &'static str); 2] {
-        const DISABLED: &str = "disable_auto_compactions";
-        const FILES: &str = "level0_file_num_compaction_trigger";
-        match self {
-            Self::Usual => [(DISABLED, "false"), (FILES, "4")],
-            Self::Reclaiming | Self::Eager => [(DISABLED, "false"), (FILES, "1")],
-            Self::Undecided | Self::Paused => [(DISABLED, "true"), (FILES, "4")],
-        }
+    const fn options(self) -> [(&'static str, &'static str); 3] {
+        let (is_disabled, level_0_files, file_size) = match self {
+            Self::Usual => ("false", "4", "64M"),
+            Self::Reclaiming => ("false", "1", "64M"),
+            // RocksDB preallocates each output file by the size of the inputs, deleted data included, up to this size. A
+            // larger one could take every free block, and a write to the log would fail meanwhile.
+            Self::Eager => ("false", "1", "2M"),
+            Self::Undecided | Self::Paused => ("true", "4", "64M"),
+        };
+        [
+            ("disable_auto_compactions", is_disabled),
+            ("level0_file_num_compaction_trigger", level_0_files),
+            ("target_file_size_base", file_size),
+        ]
     }
 }
 

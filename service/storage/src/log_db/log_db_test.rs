@@ -8,6 +8,7 @@ use bytes::Bytes;
 use tempfile::TempDir;
 
 use super::{ENTRY_PREFIX, LogBounds, LogDb, LogOpenError, MetaRow, TAIL_CACHE_BYTES_MAX, entry_key};
+use crate::maintenance::Compactions;
 use crate::record::RecordKind;
 use crate::sticky_error::StorageError;
 use crate::testing::copy_dir;
@@ -181,6 +182,25 @@ fn a_memtable_flush_leaves_nothing_unflushed_and_keeps_the_entries() {
     append(&db, 1_000, vec![b"next".to_vec()]);
     assert_eq!(payloads(&db, 999, 1_001), ["x".repeat(1_000).as_str(), "next"]);
     assert_eq!(db.sticky_error().error(), None);
+}
+
+/// RocksDB preallocates the target size for each file, and only 8 MiB need to be free beside the live entries.
+#[test]
+fn a_compaction_on_a_nearly_full_disk_writes_small_files() {
+    let Fixture { db, dir: _dir } = fixture();
+    append(&db, 0, vec![vec![b'x'; 256 << 10]; 96]);
+    db.flush_memtable();
+    db.purge(55, b"purged").unwrap();
+    db.flush_memtable();
+    db.maintenance().set_compactions(Compactions::Eager);
+    let begun = Instant::now();
+    while 11 << 20 < db.maintenance().space_demand().files {
+        assert!(begun.elapsed() < Duration::from_secs(30), "{:?}", db.maintenance().space_demand());
+        std::thread::sleep(Duration::from_millis(1));
+    }
+    let sizes: Vec<usize> = db.log.db.live_files().unwrap().iter().map(|file| file.size).collect();
+    assert!(sizes.iter().all(|size| *size < 3 << 20), "{sizes:?}");
+    assert_eq!(payloads(&db, 0, 96).len(), 40);
 }
 
 #[test]
