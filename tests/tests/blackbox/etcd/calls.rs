@@ -6,7 +6,7 @@ use holdfast_etcd_wire::{
     LeaderRequest, LeaderResponse, LeaseId, LeaseResponse, LockResponse, ProclaimRequest, PutRequest,
     RangeRequest, RangeResponse, RequestOp, TxnRequest, TxnResponse, UnlockRequest, WatchCreateRequest,
 };
-use holdfast_tests::harness::{GrpcClient, NodeOptions, Polled, Shell, poll, soak};
+use holdfast_tests::harness::{GrpcClient, NodeOptions, Polled, Shell, cpu, poll, soak};
 use tonic::Code;
 
 use super::{
@@ -245,6 +245,7 @@ async fn an_observer_sees_each_leader_and_value_until_its_node_stops() -> Result
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_large_delete_reaches_every_watch_whole_and_costs_no_session() -> Result<()> {
+    let _cpu = cpu::half().await;
     let (cluster, keys) = (start(3).await?, soak::amount(6_400, 99_968));
     let etcd = client(&cluster, follower(&cluster).await?)?;
     for first in (0..keys).step_by(128) {
