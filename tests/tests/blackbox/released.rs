@@ -1,4 +1,4 @@
-//! This build opens everything that release 7091c85 stored, without loss. `tests/fixtures/README.md` describes the
+//! This build opens everything that the releases stored, without loss. `tests/fixtures/README.md` describes the
 //! fixtures.
 
 use std::net::{Ipv4Addr, SocketAddr};
@@ -15,6 +15,7 @@ use reqwest::Method;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
+const RELEASES: [&str; 2] = ["7091c85", "eb45051"];
 /// Response fields that depend on the time of the request, or that are prose.
 const UNSTABLE: [&str; 7] =
     ["held_ms", "waiting_ms", "remaining_ms", "delay_remaining_ms", "age_ms", "title", "detail"];
@@ -33,12 +34,12 @@ struct RecordedExchange {
     response: Value,
 }
 
-fn fixture(name: &str) -> Result<PathBuf> {
-    Ok(in_checkout("tests/fixtures/7091c85").join(name).canonicalize()?)
+fn fixture(release: &str, name: &str) -> Result<PathBuf> {
+    Ok(in_checkout("tests/fixtures").join(release).join(name).canonicalize()?)
 }
 
-fn exchanges() -> Result<Vec<RecordedExchange>> {
-    let lines = std::fs::read_to_string(fixture("exchanges.ndjson")?)?;
+fn exchanges(release: &str) -> Result<Vec<RecordedExchange>> {
+    let lines = std::fs::read_to_string(fixture(release, "exchanges.ndjson")?)?;
     lines.lines().map(|line| Ok(serde_json::from_str(line)?)).collect()
 }
 
@@ -83,10 +84,13 @@ async fn repeat(cluster: &Cluster, node: usize, exchange: &RecordedExchange, ign
 }
 
 /// The three killed nodes, started again on the addresses that their membership stores.
-async fn reopened() -> Result<Cluster> {
+async fn reopened(release: &str) -> Result<Cluster> {
     let scratch = Scratch::durable()?;
-    let unpacked =
-        Command::new("tar").arg("-xzf").arg(fixture("nodes.tar.gz")?).current_dir(scratch.path()).status();
+    let unpacked = Command::new("tar")
+        .arg("-xzf")
+        .arg(fixture(release, "nodes.tar.gz")?)
+        .current_dir(scratch.path())
+        .status();
     ensure!(unpacked.context("run tar")?.success(), "the nodes cannot be unpacked");
     let mut nodes = Vec::new();
     for number in 0..3 {
@@ -100,8 +104,15 @@ async fn reopened() -> Result<Cluster> {
 
 #[tokio::test]
 async fn the_data_directories_of_a_killed_cluster_give_the_same_responses() -> Result<()> {
-    let cluster = reopened().await?;
-    let exchanges = exchanges()?;
+    for release in RELEASES {
+        reopen(release).await.context(release)?;
+    }
+    Ok(())
+}
+
+async fn reopen(release: &str) -> Result<()> {
+    let cluster = reopened(release).await?;
+    let exchanges = exchanges(release)?;
     ensure!(exchanges.iter().filter(|exchange| exchange.method != "GET").count() == 6, "idempotent requests");
     for node in 0..3 {
         for exchange in &exchanges {
@@ -132,7 +143,14 @@ fn last_revision(exchanges: &[RecordedExchange]) -> Result<u64> {
 
 #[tokio::test]
 async fn a_backup_is_restored_with_its_keys_and_their_history() -> Result<()> {
-    let (scratch, backup) = (Scratch::durable()?, fixture("cluster.backup")?);
+    for release in RELEASES {
+        restore(release).await.context(release)?;
+    }
+    Ok(())
+}
+
+async fn restore(release: &str) -> Result<()> {
+    let (scratch, backup) = (Scratch::durable()?, fixture(release, "cluster.backup")?);
     let node = Node::new(&Binary::locate()?, scratch.path(), "restored", NodeOptions::default())?;
     let (backup, data_dir) = (backup.to_string_lossy(), node.data_dir().to_string_lossy().into_owned());
     Shell::without_endpoint()?.text(&["backup", "verify", &backup])?;
@@ -141,7 +159,7 @@ async fn a_backup_is_restored_with_its_keys_and_their_history() -> Result<()> {
 
     // A restore ends all sessions, and with them their keys. It also moves the revision of the store ahead.
     let mut compared = 0;
-    for mut exchange in exchanges()? {
+    for mut exchange in exchanges(release)? {
         if exchange.path.contains("/history/") || exchange.path.contains("/config?") {
             if let Some(items) = exchange.response.get_mut("items").and_then(Value::as_array_mut) {
                 items.retain(|item| item["session"].is_null());
@@ -156,8 +174,15 @@ async fn a_backup_is_restored_with_its_keys_and_their_history() -> Result<()> {
 
 #[tokio::test]
 async fn an_export_is_imported_with_all_its_values() -> Result<()> {
+    for release in RELEASES {
+        import(release).await.context(release)?;
+    }
+    Ok(())
+}
+
+async fn import(release: &str) -> Result<()> {
     let cluster = Cluster::start(1).await?;
-    let (shell, export) = (Shell::at(&cluster.endpoints())?, fixture("export.ndjson")?);
+    let (shell, export) = (Shell::at(&cluster.endpoints())?, fixture(release, "export.ndjson")?);
     shell.text(&["config", "import", &export.to_string_lossy()])?;
     let values = |export: &str| -> Result<Vec<[Value; 4]>> {
         let lines: Vec<Value> = export.lines().map(serde_json::from_str).collect::<Result<_, _>>()?;

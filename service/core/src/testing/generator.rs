@@ -4,6 +4,8 @@
 //! The generator runs the model alongside, so it knows which tokens, revisions and claims exist and
 //! can use valid ones as often as stale and invented ones. Its output depends only on the seed.
 
+mod etcd;
+mod every_command;
 mod prefix;
 
 use bytes::Bytes;
@@ -19,6 +21,8 @@ use crate::{
     SessionId, Term, limits,
 };
 
+pub use self::etcd::history_with_etcd;
+pub use self::every_command::{COMMAND_KINDS, command_kind, history_with_every_command};
 pub use self::prefix::history_with_batches;
 use super::{Model, Random};
 

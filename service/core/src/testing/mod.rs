@@ -11,7 +11,8 @@ mod model;
 
 pub use crate::random::Random;
 pub use generator::{
-    CLAIMS, KEYS, LOCKS, NAMESPACES, Profile, SESSIONS, history, history_of, history_with_batches, members,
+    CLAIMS, COMMAND_KINDS, KEYS, LOCKS, NAMESPACES, Profile, SESSIONS, command_kind, history, history_of,
+    history_with_batches, history_with_etcd, history_with_every_command, members,
 };
 pub use model::{
     ConfigSnapshot, LockSight, Model, ModelClaim, ModelClaimState, ModelClaimTombstone, ModelItem, ModelLock,

@@ -15,6 +15,7 @@ mod deadlines;
 mod deleted_rows;
 mod encoding;
 mod etcd;
+mod every_command;
 mod exhaustive;
 mod hashes;
 mod isolation;

@@ -10,9 +10,9 @@ use holdfast_core::{LeaderId, NodeId};
 /// The leader of an entry, its encoded proposal, and the membership that follows it.
 type Entry = (LeaderId, Vec<u8>, Option<BTreeSet<NodeId>>);
 
-fn fixture(name: &str) -> Vec<u8> {
+fn fixture(release: &str, name: &str) -> Vec<u8> {
     let package = std::env::var_os("CARGO_MANIFEST_DIR").unwrap_or(env!("CARGO_MANIFEST_DIR").into());
-    let path = Path::new(&package).join("../../tests/fixtures/7091c85").join(name);
+    let path = Path::new(&package).join("../../tests/fixtures").join(release).join(name);
     std::fs::read(&path).unwrap_or_else(|error| panic!("read {}: {error}", path.display()))
 }
 
@@ -35,10 +35,12 @@ fn digest(log: &[Entry]) -> Result<String, Box<dyn std::error::Error>> {
 }
 
 #[test]
-fn the_logs_of_release_7091c85_give_the_state_hash_and_results_that_it_got() {
-    let logs: Vec<Vec<Entry>> = postcard::from_bytes(&fixture("logs.postcard")).unwrap();
-    let digests: Vec<String> = logs.iter().map(|log| digest(log).unwrap()).collect();
-    let expected = String::from_utf8(fixture("logs.digests")).unwrap();
-    assert_eq!(digests, expected.lines().collect::<Vec<_>>());
-    assert_eq!(digests.len(), 16);
+fn the_logs_of_each_release_give_the_state_hash_and_results_that_it_got() {
+    for (release, count) in [("7091c85", 16), ("eb45051", 24)] {
+        let logs: Vec<Vec<Entry>> = postcard::from_bytes(&fixture(release, "logs.postcard")).unwrap();
+        let digests: Vec<String> = logs.iter().map(|log| digest(log).unwrap()).collect();
+        let expected = String::from_utf8(fixture(release, "logs.digests")).unwrap();
+        assert_eq!(digests, expected.lines().collect::<Vec<_>>(), "{release}");
+        assert_eq!(digests.len(), count);
+    }
 }

@@ -19,7 +19,7 @@ impl Generator {
         command.annotated(Annotation { message, validated_at: None })
     }
 
-    fn prefix_write(&mut self) -> Command {
+    pub(super) fn prefix_write(&mut self) -> Command {
         let (namespace, _, _, guard) = self.write();
         let prefix = ["", "app", "app/", "ä"][self.random.index(4)].to_owned();
         let unchanged_since = self.random.percent(30).then(|| self.recent_revision());
@@ -40,7 +40,7 @@ impl Generator {
         Command::WriteBatch(WriteBatch { namespace, changes, prefix, prune, unchanged_since, guard })
     }
 
-    fn recent_revision(&mut self) -> Revision {
+    pub(super) fn recent_revision(&mut self) -> Revision {
         Revision::new((self.model.revision.as_u64() + 1).saturating_sub(self.random.below(12)))
     }
 }

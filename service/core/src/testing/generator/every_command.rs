@@ -1,0 +1,205 @@
+//! Random logs of every command, sent by callers with rights and quotas, to namespaces with schemas.
+//!
+//! The model knows no policy, so the real machine runs alongside and decides which commands the model follows.
+
+use std::ops::Range;
+
+use super::{Generator, LARGE_TEXT_BYTES, Profile, node};
+use crate::access::{
+    AccessChange, Actor, Binding, KeySet, KeySource, Kind, Principal, Quota, QuotaLimits, Record, Requester,
+    Spec, Subject, SubjectPattern,
+};
+use crate::domain::{Annotation, Command, EtcdCommand, Level, Machine, MemoryTables, Proposal, SetSchema};
+use crate::{LeaderId, NamespaceName};
+
+/// The callers. The first two share an account.
+const CALLERS: [&str; 3] = ["sa:team/a", "sa:team/b", "cn:other"];
+
+/// Declares the generator of each kind of command, with its weight. The patterns form one `match`, so a new command does
+/// not compile without a generator.
+macro_rules! generators {
+    ($($kind:pat => $weight:literal, $generate:expr;)*) => {
+        const GENERATORS: &[(usize, fn(&mut Generator) -> Command)] = &[$(($weight, $generate)),*];
+
+        /// The names of all kinds of command.
+        pub const COMMAND_KINDS: &[&str] = &[$(stringify!($kind)),*];
+
+        /// Returns the name of a command's kind, which is one of [`COMMAND_KINDS`].
+        #[must_use]
+        pub fn command_kind(command: &Command) -> &'static str {
+            match command {
+                Command::As { command, .. } | Command::Annotated { command, .. } => command_kind(command),
+                $($kind => stringify!($kind),)*
+            }
+        }
+    };
+}
+
+generators! {
+    Command::Found { .. } => 1, Generator::found;
+    Command::Tick => 1, |_| Command::Tick;
+    Command::CreateNamespace { .. } => 2, |g| Command::CreateNamespace { name: g.any_namespace() };
+    Command::DeleteNamespace { .. } => 2, |g| Command::DeleteNamespace { name: g.any_namespace() };
+    Command::CreateSession { .. } => 6, Generator::create_session;
+    Command::EndSession { .. } => 2, |g| Command::EndSession { id: g.some_session() };
+    Command::Acquire(_) => 12, |g| Command::Acquire(g.acquire());
+    Command::AcquireSet(_) => 3, |g| Command::AcquireSet(g.acquire_set());
+    Command::CancelWait(_) => 2, |g| Command::CancelWait(g.wait());
+    Command::Release { .. } => 3, |g| Command::Release { claim: g.some_claim() };
+    Command::ForceRelease { .. } => 2, Generator::force_release;
+    Command::Proclaim(_) => 2, Generator::proclaim;
+    Command::Expire(_) => 3, |g| Command::Expire(g.expire());
+    Command::Compact(_) => 3, Generator::compact;
+    Command::PutConfig(_) => 14, Generator::put_config;
+    Command::DeleteConfig(_) => 4, Generator::delete_config;
+    Command::RollbackConfig(_) => 8, Generator::rollback_config;
+    Command::Txn(_) => 6, Generator::txn;
+    Command::WriteBatch(_) => 6, Generator::prefix_write;
+    Command::RollbackPrefix(_) => 8, Generator::prefix_write;
+    Command::SetSchema(_) => 3, Generator::set_schema;
+    Command::Access(AccessChange::Put(_)) => 4, Generator::put_record;
+    Command::Access(AccessChange::Delete { .. }) => 1, Generator::delete_record;
+    Command::Access(AccessChange::SetKeys { .. }) => 1, Generator::set_keys;
+    Command::Etcd(EtcdCommand::Txn { .. }) => 14, Generator::etcd_txn;
+    Command::Etcd(EtcdCommand::GrantLease { .. }) => 4, Generator::grant_lease;
+    Command::Etcd(EtcdCommand::RevokeLease { .. }) => 1, Generator::revoke_lease;
+    Command::Etcd(EtcdCommand::Compact { .. }) => 1, Generator::etcd_compact;
+    Command::Etcd(EtcdCommand::Advertise { .. }) => 1, Generator::advertise;
+}
+
+/// Like [`history`](super::history), with every command. The cluster passes through each level.
+#[must_use]
+pub fn history_with_every_command(seed: u64, len: usize) -> Vec<(LeaderId, Proposal)> {
+    let mut generator = Generator::new(Profile::of_seed(seed), seed);
+    let mut tables = MemoryTables::default();
+    let mut machine = Machine::load(&tables).expect("empty tables load");
+    let bindings = len / 10..len / 10 + CALLERS.len();
+    let entry = |at| {
+        let command = generator.command_at(at, &bindings, len / 3);
+        let mut proposal = Proposal { level: command.level(), time: generator.time(), replay: None, command };
+        if 0 < at && generator.random.percent(generator.profile.keyed_percent) {
+            proposal = generator.keyed(proposal, false);
+        }
+        let (before, leader) = (machine.meta().revision, generator.leader);
+        let mut batch = machine.batch(&tables);
+        let applied = batch.apply(leader, &proposal).expect("the rows are sound");
+        let changes = batch.finish();
+        tables.write(changes);
+        let command = proposal.command.inner();
+        let is_followed = applied.outcome.is_ok()
+            && (before < applied.revision || matches!(command, Command::Compact(_)))
+            && !matches!(command, Command::Access(_) | Command::SetSchema(_));
+        let command = if is_followed { command.clone() } else { Command::Tick };
+        let _ = generator.model.apply(leader, &Proposal { command, replay: None, ..proposal });
+        generator.model.revision = generator.model.revision.max(applied.revision);
+        (leader, proposal)
+    };
+    (0..len).map(entry).collect()
+}
+
+fn record(name: String, spec: Spec) -> Command {
+    Command::Access(AccessChange::Put(Record { name, managed_by: String::new(), spec }))
+}
+
+fn binding(caller: usize, role: &str, namespace: Option<NamespaceName>) -> Command {
+    let subjects = vec![SubjectPattern::new(CALLERS[caller]).expect("a valid subject")];
+    record(format!("r{caller}"), Spec::Binding(Binding { role: role.to_owned(), subjects, namespace }))
+}
+
+impl Generator {
+    /// The entries at `bindings` give each caller a role, which raises the level to 2. Level 3 begins at `etcd_from`.
+    fn command_at(&mut self, at: usize, bindings: &Range<usize>, etcd_from: usize) -> Command {
+        if at == 0 {
+            return self.found();
+        }
+        if bindings.contains(&at) {
+            return binding(at - bindings.start, "owner", None);
+        }
+        if self.random.percent(3) {
+            self.change_leader();
+        }
+        let level = match at {
+            _ if at < bindings.start => Level::FIRST,
+            _ if at < etcd_from => Level::ACCESS,
+            _ => crate::domain::LEVEL,
+        };
+        loop {
+            let command = self.any_command();
+            let is_large = matches!(command.inner(), Command::CreateSession { spec, .. } if LARGE_TEXT_BYTES <= spec.name.len());
+            if command.level() <= level && !is_large {
+                return command;
+            }
+        }
+    }
+
+    fn any_command(&mut self) -> Command {
+        let weighted: Vec<_> =
+            GENERATORS.iter().flat_map(|(weight, generate)| std::iter::repeat_n(generate, *weight)).collect();
+        let mut command = weighted[self.random.index(weighted.len())](self);
+        if command.written_namespace().is_some() && self.random.percent(85) {
+            let message = if self.random.percent(30) { "why".to_owned() } else { String::new() };
+            let at = if self.random.percent(75) { self.model.revision } else { self.recent_revision() };
+            command = command.annotated(Annotation { message, validated_at: Some(at) });
+        }
+        // Commands that only the leader or an administrator may send are denied to the callers.
+        let is_privileged = matches!(
+            command,
+            Command::Found { .. }
+                | Command::Tick
+                | Command::Expire(_)
+                | Command::Compact(_)
+                | Command::Access(_)
+        );
+        if !self.random.percent(if is_privileged { 10 } else { 70 }) {
+            return command;
+        }
+        let caller = if self.random.percent(70) { 0 } else { self.random.index(CALLERS.len()) };
+        let actor = match self.random.below(20) {
+            0 => Actor::Anonymous,
+            1 => Actor::AdminToken,
+            _ => Actor::Principal(Principal::new(Subject::new(CALLERS[caller]).expect("a valid subject"))),
+        };
+        let requester = Requester { actor, is_enforced: self.random.percent(90) };
+        Command::As { requester, command: Box::new(command) }
+    }
+
+    fn set_schema(&mut self) -> Command {
+        let prefix = ["", "app", "app/"][self.random.index(3)].to_owned();
+        let document = self.random.percent(60).then(|| ["{}", "true"][self.random.index(2)].into());
+        Command::SetSchema(SetSchema { namespace: self.namespace(), prefix, document })
+    }
+
+    fn put_record(&mut self) -> Command {
+        if self.random.percent(30) {
+            let role = ["viewer", "user", "owner", "admin"][self.random.index(4)];
+            let namespace = (role != "admin" && self.random.percent(30)).then(|| self.namespace());
+            return binding(1 + self.random.index(2), role, namespace);
+        }
+        let mut limit = |max| self.random.percent(60).then(|| self.random.below(max));
+        let (bytes, keys, claims, sessions) = (limit(60), limit(6), limit(8), limit(5));
+        let quota = Quota {
+            namespace: Some(self.namespace()),
+            account: SubjectPattern::new("sa:team/*").ok(),
+            unlimited: self.random.percent(5),
+            limits: QuotaLimits { bytes, keys, claims, sessions, ..QuotaLimits::default() },
+            tenant_uid: String::new(),
+        };
+        record("r1".to_owned(), Spec::Quota(quota))
+    }
+
+    fn delete_record(&mut self) -> Command {
+        let kind = if self.random.percent(50) { Kind::Quota } else { Kind::Binding };
+        Command::Access(AccessChange::Delete { kind, name: "r1".to_owned() })
+    }
+
+    fn set_keys(&mut self) -> Command {
+        let issuer = format!("https://issuer-{}", self.random.below(2));
+        let keys = KeySet { issuer, keys: Vec::new(), outage: None };
+        Command::Access(AccessChange::SetKeys { source: KeySource::Kubernetes, keys })
+    }
+
+    fn advertise(&mut self) -> Command {
+        let url = self.random.percent(70).then(|| format!("http://member-{}", self.random.below(2)));
+        Command::Etcd(EtcdCommand::Advertise { node: node(1 + self.random.below(5)), url })
+    }
+}
