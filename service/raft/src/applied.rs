@@ -38,7 +38,7 @@ pub struct AppliedEntry {
 /// A change of the state. Notices are delivered in the order of the changes.
 #[derive(Debug)]
 pub enum Notice {
-    /// Entries were applied and written.
+    /// Entries that moved the revision were applied and written.
     Applied {
         /// The events that they produced.
         events: Vec<Event>,

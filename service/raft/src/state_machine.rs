@@ -47,6 +47,8 @@ use crate::types::{
 const APPLIED_KEY: [u8; 2] = [RAFT_ROWS, b'a'];
 /// The maximum size of a batch: large enough to amortize the write, small enough to respond to its first entry soon.
 const BATCH_ENTRIES_MAX: usize = 256;
+/// A batch ends once its entries, or the rows that they read and write, reach this size. It is in memory until it is written.
+const APPLY_BYTES_MAX: usize = 4 << 20;
 
 /// Reads the last applied log id and membership of a state.
 pub(super) fn applied_row(
@@ -214,21 +216,32 @@ impl StateMachine {
         flushed.await.map(drop).map_err(|_| io::Error::other("the Raft log has stopped"))
     }
 
-    /// Applies a batch once it is durable. One that ends with a write of many keys runs on a blocking thread, because it would
+    /// Applies entries once they are durable. If the last one may take long, they run on a blocking thread, because they would
     /// delay heartbeats and keepalives on an async worker.
-    async fn apply_batch(&mut self, entries: Vec<DecodedEntry>) -> io::Result<()> {
+    async fn apply_entries(&mut self, entries: Vec<DecodedEntry>) -> io::Result<()> {
         let Some(last) = entries.last() else { return Ok(()) };
-        let (last, is_long) = (last.entry.0.log_id.index(), last.writes_many_keys());
-        self.wait_flushed(last).await?;
-        // The receiver is gone only during shutdown.
-        let permit = self.notices.clone().reserve_owned().await.ok();
-        if !is_long {
-            return self.write_batch(entries, last, permit);
+        let is_long = last.has_long_apply();
+        self.wait_flushed(last.entry.0.log_id.index()).await?;
+        let mut entries = entries.into_iter();
+        while 0 < entries.len() {
+            // The receiver is gone only during shutdown.
+            let permit = self.notices.clone().reserve_owned().await.ok();
+            let bytes;
+            if is_long {
+                let mut moved = self.hand_over();
+                let written = tokio::task::spawn_blocking(move || {
+                    moved.write_batch(&mut entries, permit).map(|bytes| (moved, entries, bytes))
+                });
+                (*self, entries, bytes) = written.await.map_err(io::Error::other)??;
+            } else {
+                bytes = self.write_batch(&mut entries, permit)?;
+            }
+            if APPLY_BYTES_MAX <= bytes {
+                // Events hold the written values, so large ones must not pile up in the channel.
+                drop(self.notices.reserve_many(self.notices.max_capacity()).await);
+                tokio::task::yield_now().await;
+            }
         }
-        let mut moved = self.hand_over();
-        let written =
-            tokio::task::spawn_blocking(move || moved.write_batch(entries, last, permit).map(|()| moved));
-        *self = written.await.map_err(io::Error::other)??;
         Ok(())
     }
 
@@ -253,22 +266,24 @@ impl StateMachine {
         }
     }
 
-    /// Applies the entries up to index `last` in one write, and then sends their responses in order.
+    /// Applies entries up to [`APPLY_BYTES_MAX`] in one write, and then sends their responses in order. Returns the size of
+    /// that batch.
     fn write_batch(
         &mut self,
-        entries: Vec<DecodedEntry>,
-        last: u64,
+        entries: &mut impl Iterator<Item = DecodedEntry>,
         permit: Option<mpsc::OwnedPermit<Notice>>,
-    ) -> io::Result<()> {
+    ) -> io::Result<usize> {
         let begun = Instant::now();
         let state = self.state.current();
         let reader = LiveReader::new(&state);
-        let mut time = self.machine.meta().time;
+        let (mut time, before) = (self.machine.meta().time, self.machine.meta().revision);
         let mut batch = self.machine.batch(&reader);
-        let mut commands = Vec::with_capacity(entries.len());
-        let mut responses = Vec::with_capacity(entries.len());
+        let mut commands = Vec::with_capacity(entries.size_hint().0);
+        let mut responses = Vec::with_capacity(entries.size_hint().0);
         let mut events: Vec<Event> = Vec::new();
-        for DecodedEntry { entry: (entry, responder), proposal } in entries {
+        while batch.bytes() < APPLY_BYTES_MAX
+            && let Some(DecodedEntry { entry: (entry, responder), proposal }) = entries.next()
+        {
             let response = match (entry.payload, proposal) {
                 (Payload::Membership(membership), _) => {
                     let members: BTreeSet<NodeId> = membership.nodes().map(|(node, _)| *node).collect();
@@ -298,36 +313,32 @@ impl StateMachine {
             self.last_applied = Some(entry.log_id);
             responses.extend(responder.map(|responder| (responder, response)));
         }
-        let own_hash = batch.hash();
+        let (own_hash, bytes) = (batch.hash(), batch.bytes());
         let mut changes = batch.finish();
         lose_row(SeededBug::RowLost, &self.data, &mut changes);
         let hashing = Instant::now();
         self.hash.follow(&reader, own_hash, &changes).map_err(io::Error::other)?;
         let hashed = hashing.elapsed();
         lose_row(SeededBug::RowUnwritten, &self.data, &mut changes);
-        let rows: Vec<_> = tables::rows(changes).collect();
         let applied =
             SnapshotMeta { last_log_id: self.last_applied, last_membership: self.membership.clone() };
-        let applied = codec::encode(&APPLIED_KEY, &applied);
-        let hash = codec::encode(&HASH_KEY, &self.hash);
-        let written = rows.iter().map(|(key, value)| (key.as_slice(), value.as_deref()));
-        let own = [(&APPLIED_KEY[..], Some(&applied[..])), (&HASH_KEY[..], Some(&hash[..]))];
+        let own = [(APPLIED_KEY, codec::encode(&APPLIED_KEY, &applied)), (HASH_KEY, codec::encode(&HASH_KEY, &self.hash))];
         self.publish_policy();
-        state.write(written.chain(own))?;
+        state.write(tables::rows(changes).chain(own.map(|(key, value)| (key.to_vec(), Some(value.into())))))?;
         self.counters.applied(begun.elapsed(), hashed);
-        self.hash_tracker.record(last, self.hash);
+        if let Some(last) = self.last_applied {
+            self.hash_tracker.record(last.index(), self.hash);
+        }
         self.publish();
-        if let Some(permit) = permit.filter(|_| !events.is_empty()) {
-            permit.send(Notice::Applied {
-                events,
-                entries: commands,
-                revision: self.machine.meta().revision,
-            });
+        // A revision need not have an event, and keepalives and watches wait for it all the same.
+        let revision = self.machine.meta().revision;
+        if let Some(permit) = permit.filter(|_| before < revision || !events.is_empty()) {
+            permit.send(Notice::Applied { events, entries: commands, revision });
         }
         for (responder, response) in responses {
             responder.send(response);
         }
-        Ok(())
+        Ok(bytes)
     }
 }
 
@@ -380,14 +391,18 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let mut entries = entries.fuse();
         while let Some(first) = entries.next().await {
             let mut batch = vec![DecodedEntry::new(first?)?];
+            let mut bytes = batch[0].bytes();
             while batch.len() < BATCH_ENTRIES_MAX
+                && bytes < APPLY_BYTES_MAX
                 && !batch.last().is_some_and(DecodedEntry::ends_batch)
                 && let Some(Some(next)) = entries.next().now_or_never()
             {
-                batch.push(DecodedEntry::new(next?)?);
+                let next = DecodedEntry::new(next?)?;
+                bytes += next.bytes();
+                batch.push(next);
             }
             let is_full = batch.last().is_some_and(DecodedEntry::ends_batch);
-            self.apply_batch(batch).await?;
+            self.apply_entries(batch).await?;
             if is_full {
                 // A long backlog must not keep the thread from heartbeats.
                 tokio::task::yield_now().await;

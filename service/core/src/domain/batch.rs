@@ -52,6 +52,8 @@ impl<'a, T: Tables> Batch<'a, T> {
             events: Vec::new(),
             unsettled: BTreeSet::new(),
             bugs: self.machine.bugs,
+            stale_meta: (cfg!(debug_assertions) && self.machine.checks_stale_meta)
+                .then_some(&self.machine.meta),
         }
     }
 
@@ -77,6 +79,13 @@ impl<'a, T: Tables> Batch<'a, T> {
     #[must_use]
     pub const fn hash(&self) -> StateHash {
         self.rows.hash()
+    }
+
+    /// Returns the bytes of the rows that the batch has written, and of those that it has read one by one. Its memory and
+    /// its duration grow with them.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        self.rows.bytes()
     }
 
     /// Returns all changed rows, which must be written atomically together with the log index.

@@ -9,9 +9,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::domain::compaction::Superseded;
 use crate::domain::entry::Entry;
+use crate::domain::prefix::PlanError;
 use crate::domain::{
-    Change, ConfigAt, ConfigItem, DeleteConfig, Fault, Guard, LockRef, Outcome, Precondition, PutConfig,
-    Rejection, RollbackConfig, Success, Table, Tables, View, key,
+    Change, ConfigItem, Fault, Guard, LockRef, Precondition, Rejection, Success, Table, Tables, key,
 };
 use crate::{ConfigKey, LogTime, NamespaceName, Revision, SessionId};
 
@@ -67,12 +67,28 @@ pub(crate) enum ConfigVersion {
 }
 
 /// The value and metadata of a write.
-#[derive(Debug, Clone)]
-pub(crate) struct NewValue<'w> {
-    pub(crate) value: &'w Bytes,
-    pub(crate) content_type: &'w str,
-    pub(crate) session: Option<&'w SessionId>,
-    pub(crate) managed_by: &'w str,
+#[derive(Debug)]
+pub(crate) struct NewValue {
+    pub(crate) value: Bytes,
+    pub(crate) content_type: String,
+    pub(crate) session: Option<SessionId>,
+    pub(crate) managed_by: String,
+}
+
+impl NewValue {
+    pub(crate) fn new(
+        value: &Bytes,
+        content_type: &str,
+        session: Option<&SessionId>,
+        managed_by: &str,
+    ) -> Self {
+        Self {
+            value: value.clone(),
+            content_type: content_type.to_owned(),
+            session: session.cloned(),
+            managed_by: managed_by.to_owned(),
+        }
+    }
 }
 
 /// The result of a write.
@@ -99,117 +115,20 @@ impl<T: Tables> Entry<'_, '_, T> {
         self.rows.read(Table::ConfigHead, &key::config(namespace, key))
     }
 
-    /// Checks the namespace, then the guard, then the precondition, and returns the key's head.
-    fn head_for_write(
-        &self,
-        namespace: &NamespaceName,
-        key: &ConfigKey,
-        guard: Option<&Guard>,
-        precondition: Precondition,
-    ) -> Result<Result<Option<ConfigHead>, Rejection>, Fault> {
-        if self.namespace(namespace)?.is_none() {
-            return Ok(Err(Rejection::NamespaceNotFound));
-        }
-        if let Some(refusal) = self.refuse_guard(namespace, guard)? {
-            return Ok(Err(refusal));
-        }
-        let head = self.config_head(namespace, key)?;
-        if !precondition.holds(head.as_ref()) {
-            let current = head.map(|head| head.mod_revision);
-            return Ok(Err(Rejection::RevisionMismatch { current }));
-        }
-        Ok(Ok(head))
-    }
-
-    /// Writes a value if the guard and the precondition hold and the owning session, if any, is
-    /// live; checked in this order.
-    pub(crate) fn put_config(&mut self, put: &PutConfig) -> Result<Outcome, Fault> {
-        let PutConfig { namespace, key, value, content_type, session, managed_by, precondition, guard } = put;
-        let head = match self.head_for_write(namespace, key, guard.as_ref(), *precondition)? {
-            Ok(head) => head,
-            Err(refusal) => return Ok(Err(refusal)),
-        };
-        if let Some(session) = session {
-            let keeps = head.as_ref().is_some_and(|head| head.session.as_ref() == Some(session));
-            if let Some(refusal) = self.refuse_key_owner(session, u64::from(!keeps))? {
-                return Ok(Err(refusal));
-            }
-        }
-        let revision = self.take_revision();
-        let session = session.as_ref();
-        let new = NewValue { value, content_type, session, managed_by };
-        let written = self.write_value(namespace, key, head, &new, revision)?;
-        Ok(Ok(written.into()))
-    }
-
-    /// Deletes a value when the guard and then the precondition hold. An absent key takes no revision.
-    pub(crate) fn delete_config(&mut self, delete: &DeleteConfig) -> Result<Outcome, Fault> {
-        let DeleteConfig { namespace, key, precondition, guard } = delete;
-        let head = match self.head_for_write(namespace, key, guard.as_ref(), *precondition)? {
-            Ok(head) => head,
-            Err(refusal) => return Ok(Err(refusal)),
-        };
-        let Some(head) = head else {
-            return Ok(Ok(Success::ConfigDeleted { revision: None }));
-        };
-        let revision = self.take_revision();
-        self.change_owner(namespace, key, head.session.as_ref(), None)?;
-        self.remove_value(namespace, key, &head, revision, false)?;
-        Ok(Ok(Success::ConfigDeleted { revision: Some(revision) }))
-    }
-
-    /// Writes the value that a key had at an earlier revision again. Creates the key if it does not
-    /// exist.
-    pub(crate) fn rollback_config(&mut self, rollback: &RollbackConfig) -> Result<Outcome, Fault> {
-        let RollbackConfig { namespace, key, to, managed_by, precondition, guard } = rollback;
-        let head = match self.head_for_write(namespace, key, guard.as_ref(), *precondition)? {
-            Ok(head) => head,
-            Err(refusal) => return Ok(Err(refusal)),
-        };
-        if self.meta.revision < *to {
-            return Ok(Err(Rejection::FutureRevision { revision: self.meta.revision }));
-        }
-        let compacted = self.meta.compacted_revision;
-        let item = match View::new(&*self.rows).config_at(namespace, key, *to, compacted)? {
-            ConfigAt::Item(item) => item,
-            ConfigAt::Absent => return Ok(Err(Rejection::KeyNotFound)),
-            ConfigAt::Compacted => return Ok(Err(Rejection::RevisionCompacted { oldest: compacted })),
-        };
-        let revision = self.take_revision();
-        let ConfigItem { value, content_type, .. } = &item;
-        let new = NewValue { value, content_type, session: None, managed_by };
-        let written = self.write_value(namespace, key, head, &new, revision)?;
-        Ok(Ok(written.into()))
-    }
-
-    /// Returns a rejection if the session is not live or may not own `more` further keys.
-    pub(crate) fn refuse_key_owner(&self, id: &SessionId, more: u64) -> Result<Option<Rejection>, Fault> {
-        let Some(session) = self.session(id)? else {
-            return self.refuse_dead_session(id).map(Some);
-        };
-        let max = id.owned_max();
-        let full = 0 < more && max < session.owned + more;
-        Ok(full.then_some(Rejection::SessionOwnsTooMuch { max }))
-    }
-
     /// Writes a new version of a key. The caller has done all checks.
     pub(crate) fn write_value(
         &mut self,
         namespace: &NamespaceName,
         key: &ConfigKey,
         head: Option<ConfigHead>,
-        new: &NewValue<'_>,
+        new: NewValue,
         revision: Revision,
     ) -> Result<WriteResult, Fault> {
-        let NewValue { value, content_type, session, managed_by } = *new;
+        let NewValue { value, content_type, session, managed_by } = new;
+        let value_bytes = value.len() as u64;
         let owner = head.as_ref().and_then(|head| head.session.as_ref());
-        self.change_owner(namespace, key, owner, session)?;
-        self.resize_key(
-            namespace,
-            key,
-            head.as_ref().map(|head| head.value_bytes),
-            Some(value.len() as u64),
-        )?;
+        self.change_owner(namespace, key, owner, session.as_ref())?;
+        self.resize_key(namespace, key, head.as_ref().map(|head| head.value_bytes), Some(value_bytes))?;
         let (create_revision, version, window) = match &head {
             Some(head) => (head.create_revision, head.version + 1, head.window),
             None => {
@@ -219,13 +138,13 @@ impl<T: Tables> Entry<'_, '_, T> {
         };
         let item = ConfigItem {
             key: key.clone(),
-            value: value.clone(),
-            content_type: content_type.to_owned(),
+            value,
+            content_type,
             create_revision,
             mod_revision: revision,
             version,
-            session: session.cloned(),
-            managed_by: managed_by.to_owned(),
+            session,
+            managed_by,
         };
         self.put_version(namespace, &item);
         if let Some(head) = &head {
@@ -238,7 +157,7 @@ impl<T: Tables> Entry<'_, '_, T> {
             mod_revision: revision,
             version,
             content_type: item.content_type.clone(),
-            value_bytes: value.len() as u64,
+            value_bytes,
             session: item.session.clone(),
             managed_by: item.managed_by.clone(),
             window,
@@ -309,32 +228,30 @@ impl<T: Tables> Entry<'_, '_, T> {
         Ok(())
     }
 
-    /// Returns a rejection unless the lock is held with the guard's token. The last token of a free
-    /// lock never matches.
-    pub(crate) fn refuse_guard(
+    /// Checks that the lock is held with the guard's token. The last token of a free lock never matches.
+    pub(crate) fn check_guard(
         &self,
         namespace: &NamespaceName,
         guard: Option<&Guard>,
-    ) -> Result<Option<Rejection>, Fault> {
-        let Some(Guard { lock, token }) = guard else {
-            return Ok(None);
-        };
+    ) -> Result<(), PlanError> {
+        let Some(Guard { lock, token }) = guard else { return Ok(()) };
         let lock = LockRef { namespace: namespace.clone(), lock: lock.clone() };
         if self.claim_with_token(&lock, *token)?.is_some() {
-            return Ok(None);
+            return Ok(());
         }
-        let held = self.tokens_of(&lock)?.first().copied();
-        Ok(Some(Rejection::StaleToken { held }))
+        Err(Rejection::StaleToken { held: self.tokens_of(&lock)?.first().copied() }.into())
     }
 }
 
 impl Precondition {
-    fn holds(self, head: Option<&ConfigHead>) -> bool {
-        match self {
+    /// Checks it against the revision of a key's last write, which an absent key lacks.
+    pub(crate) fn check(self, current: Option<Revision>) -> Result<(), Rejection> {
+        let holds = match self {
             Self::None => true,
-            Self::ModRevision(revision) => head.is_some_and(|head| head.mod_revision == revision),
-            Self::Exists => head.is_some(),
-            Self::Absent => head.is_none(),
-        }
+            Self::ModRevision(revision) => current == Some(revision),
+            Self::Exists => current.is_some(),
+            Self::Absent => current.is_none(),
+        };
+        if holds { Ok(()) } else { Err(Rejection::RevisionMismatch { current }) }
     }
 }

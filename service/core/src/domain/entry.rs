@@ -4,11 +4,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::access::Policy;
+use crate::domain::key_write::WritePlan;
 use crate::domain::machine::{OldestTimes, SeededBugs};
 use crate::domain::overlay::Overlay;
+use crate::domain::prefix::split_fault;
 use crate::domain::{
     Applied, Change, Command, Event, Fault, LockRef, Meta, Outcome, Proposal, Rejection, Settings, Success,
-    Tables,
+    Tables, View,
 };
 use crate::{LeaderId, NamespaceName, Revision};
 
@@ -23,9 +25,16 @@ pub(crate) struct Entry<'e, 'a, T> {
     /// Locks that lost a claim. Their waiters are granted only after all removals of the entry.
     pub(crate) unsettled: BTreeSet<LockRef>,
     pub(crate) bugs: SeededBugs,
+    /// A seeded bug: the metadata at the start of the batch, for the checks of a write.
+    pub(crate) stale_meta: Option<&'e Meta>,
 }
 
-impl<T: Tables> Entry<'_, '_, T> {
+impl<'a, T: Tables> Entry<'_, 'a, T> {
+    /// Returns the state as of this entry. The meta row lags until the batch ends, so the view never reads it.
+    pub(crate) fn view(&self) -> View<'_, Overlay<'a, T>> {
+        View::with_meta(self.rows, self.meta)
+    }
+
     /// Returns the active seeded bugs. A release build has none, so their branches are compiled
     /// out.
     pub(crate) fn bugs(&self) -> SeededBugs {
@@ -63,7 +72,16 @@ impl<T: Tables> Entry<'_, '_, T> {
         Applied { outcome, revision: self.meta.revision, events: self.events }
     }
 
-    pub(crate) fn execute(&mut self, leader: LeaderId, command: &Command) -> Result<Outcome, Fault> {
+    /// Executes a command. `plan` is that of a write of keys.
+    pub(crate) fn execute(
+        &mut self,
+        leader: LeaderId,
+        command: &Command,
+        plan: Option<WritePlan<'_>>,
+    ) -> Result<Outcome, Fault> {
+        if let Some(plan) = plan {
+            return split_fault(self.execute_plan(plan));
+        }
         match command {
             Command::Found { cluster_id, history_id, settings } => {
                 Ok(Ok(self.found(cluster_id, *history_id, settings)))
@@ -77,22 +95,22 @@ impl<T: Tables> Entry<'_, '_, T> {
             Command::CancelWait(wait) => self.cancel_wait(wait),
             Command::Release { claim } => self.release(claim),
             Command::ForceRelease { lock, token, reason: _ } => self.force_release(lock, *token),
-            Command::PutConfig(put) => self.put_config(put),
-            Command::DeleteConfig(delete) => self.delete_config(delete),
             Command::Expire(expire) => self.expire(leader, expire),
-            Command::RollbackConfig(rollback) => self.rollback_config(rollback),
-            Command::Txn(txn) => self.txn(txn),
             Command::Compact(compact) => self.compact(compact),
             Command::AcquireSet(acquire) => self.acquire_set(acquire),
             Command::Proclaim(proclaim) => self.proclaim(proclaim),
             Command::As { requester: _, command } | Command::Annotated { annotation: _, command } => {
-                self.execute(leader, command)
+                self.execute(leader, command, None)
             }
-            Command::WriteBatch(batch) => self.write_batch(batch),
-            Command::RollbackPrefix(rollback) => self.rollback_prefix(rollback),
             Command::SetSchema(set) => self.set_schema(set),
             Command::Etcd(command) => self.etcd(command),
             Command::Access(change) => Ok(self.change_access(change)),
+            Command::PutConfig(_)
+            | Command::DeleteConfig(_)
+            | Command::RollbackConfig(_)
+            | Command::Txn(_)
+            | Command::WriteBatch(_)
+            | Command::RollbackPrefix(_) => unreachable!("a write of keys has a plan"),
         }
     }
 

@@ -18,6 +18,7 @@ pub struct Machine {
     pub(crate) oldest: OldestTimes,
     pub(crate) low_water_marks: LowWaterMarks,
     pub(crate) bugs: SeededBugs,
+    pub(crate) checks_stale_meta: bool,
     /// The highest level that this machine applies.
     pub(crate) supported: Level,
 }
@@ -104,6 +105,7 @@ impl Machine {
             oldest: OldestTimes::UNKNOWN,
             low_water_marks: LowWaterMarks::default(),
             bugs: SeededBugs::default(),
+            checks_stale_meta: false,
         })
     }
 
@@ -130,5 +132,11 @@ impl Machine {
     /// Enables seeded bugs.
     pub fn seed_bugs(&mut self, bugs: SeededBugs) {
         self.bugs = bugs;
+    }
+
+    /// Enables a further seeded bug: the schema and quota checks of a write see the metadata from the start of the batch.
+    #[cfg(feature = "testing")]
+    pub fn seed_stale_meta(&mut self) {
+        self.checks_stale_meta = true;
     }
 }

@@ -39,6 +39,7 @@ mod etcd;
 mod event_log;
 mod expire;
 mod holders;
+mod key_write;
 mod lock;
 mod lock_set;
 mod namespace;
@@ -66,6 +67,7 @@ pub use etcd::{
     EtcdResult, EtcdTarget, EtcdTxn, KeySpan, RangeResult, ReadBudget, SortTarget, contender_suffix,
 };
 pub use event::{Change, Event};
+pub use key_write::WriteCost;
 pub use level::{LEVEL, Level};
 pub use machine::Machine;
 pub use machine::SeededBugs;

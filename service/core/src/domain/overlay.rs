@@ -6,6 +6,7 @@ use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::ops::Bound;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use crate::domain::low_water_marks::{Index, LowWaterMarks};
 use crate::domain::record::{self, RecordEncoder};
@@ -15,6 +16,8 @@ use crate::domain::{Changes, Fault, Row, StateHash, Table, Tables};
 /// Maximum number of rows per read of the base. Every scan has to skip the base rows that the batch
 /// deleted, so a scan doubles its read size up to this limit.
 const FETCH_ROWS_MAX: usize = 256;
+/// The memory of a changed row besides its key and value.
+const ROW_BYTES: usize = 64;
 
 /// The changes of one table: for each row its new value, or `None` if it is deleted.
 type TableChanges = BTreeMap<Vec<u8>, Option<Vec<u8>>>;
@@ -30,6 +33,8 @@ pub(crate) struct Overlay<'a, T> {
     encoder: RecordEncoder,
     hash: StateHash,
     low_water_marks: LowWaterMarks,
+    written_bytes: usize,
+    read_bytes: AtomicUsize,
 }
 
 impl<'a, T: Tables> Overlay<'a, T> {
@@ -40,6 +45,8 @@ impl<'a, T: Tables> Overlay<'a, T> {
             encoder: RecordEncoder::default(),
             hash: StateHash::default(),
             low_water_marks,
+            written_bytes: 0,
+            read_bytes: AtomicUsize::new(0),
         }
     }
 
@@ -68,8 +75,14 @@ impl<'a, T: Tables> Overlay<'a, T> {
         self.hash
     }
 
+    /// See [`Batch::bytes`](crate::domain::Batch::bytes).
+    pub(crate) fn bytes(&self) -> usize {
+        self.written_bytes + self.read_bytes.load(Ordering::Relaxed)
+    }
+
     /// Every change of replicated state goes through this function.
     fn change(&mut self, table: Table, key: Vec<u8>, value: Option<Vec<u8>>) {
+        self.written_bytes += ROW_BYTES + key.len() + value.as_ref().map_or(0, Vec::len);
         match self.changes[table.index()].entry(key) {
             Entry::Vacant(row) => {
                 row.insert(value);
@@ -191,10 +204,13 @@ impl ScanDirection {
 
 impl<T: Tables> Tables for Overlay<'_, T> {
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, Fault> {
-        match self.changes[table.index()].get(key) {
-            Some(value) => Ok(value.clone()),
-            None => self.base.get(table, key),
-        }
+        debug_assert!(table != Table::Meta, "the meta row lags during a batch: use `Entry::view`");
+        let value = match self.changes[table.index()].get(key) {
+            Some(value) => value.clone(),
+            None => self.base.get(table, key)?,
+        };
+        self.read_bytes.fetch_add(value.as_ref().map_or(0, Vec::len), Ordering::Relaxed);
+        Ok(value)
     }
 
     fn range(

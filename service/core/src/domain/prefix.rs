@@ -1,6 +1,4 @@
 //! Writes of many keys in one revision: a batch of puts and deletes, and the rollback of a prefix.
-//!
-//! Both are first planned without changing anything, so a rejection leaves no partial write.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,11 +6,9 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::domain::config::{ConfigHead, NewValue};
-use crate::domain::entry::Entry;
 use crate::domain::key::{KeyRange, KeyReader};
-use crate::domain::{
-    ConfigItem, Fault, Guard, Outcome, Rejection, Success, Table, Tables, View, key, record,
-};
+use crate::domain::key_write::WritePlan;
+use crate::domain::{ConfigItem, Fault, Guard, Rejection, Table, Tables, View, WrittenValue, key, record};
 use crate::limits::{BATCH_BYTES_MAX, BATCH_KEYS_MAX, PREFIX_SCAN_MAX, ROLLBACK_BYTES_MAX};
 use crate::{ConfigKey, NamespaceName, Revision};
 
@@ -159,31 +155,11 @@ pub(crate) fn split_fault<P>(planned: Result<P, PlanError>) -> Result<Result<P, 
     }
 }
 
-/// The changes that a command makes in the current state.
-#[derive(Debug, Default)]
-pub(crate) struct WritePlan {
-    /// Each key with its head and its new value. At least one of the two exists.
-    pub(crate) changes: BTreeMap<ConfigKey, (Option<ConfigHead>, Option<BatchValue>)>,
-    counts: BatchOutcome,
-}
-
-impl WritePlan {
-    fn add(&mut self, key: ConfigKey, head: Option<ConfigHead>, new: Option<BatchValue>) {
-        match (&head, &new) {
-            (None, None) => return,
-            (None, Some(_)) => self.counts.created += 1,
-            (Some(_), Some(_)) => self.counts.updated += 1,
-            (Some(_), None) => self.counts.deleted += 1,
-        }
-        self.changes.insert(key, (head, new));
-    }
-
-    fn checked(self) -> Result<Self, PlanError> {
-        let puts = self.changes.values().filter(|(_, new)| new.is_some()).count();
-        within(puts, BATCH_KEYS_MAX, BatchLimit::Puts)?;
-        within(self.changes.len() - puts, BATCH_KEYS_MAX, BatchLimit::Deletes)?;
-        Ok(self)
-    }
+/// Checks the numbers of puts and deletes in the plan of a batch or a rollback.
+fn check_counts(plan: &WritePlan<'_>) -> Result<(), PlanError> {
+    let puts = plan.changes.iter().filter(|change| change.new.is_some()).count();
+    within(puts, BATCH_KEYS_MAX, BatchLimit::Puts)?;
+    Ok(within(plan.changes.len() - puts, BATCH_KEYS_MAX, BatchLimit::Deletes)?)
 }
 
 impl ConfigItem {
@@ -193,59 +169,67 @@ impl ConfigItem {
 }
 
 impl<T: Tables> View<'_, T> {
-    pub(crate) fn plan_batch(&self, batch: &WriteBatch) -> Result<WritePlan, PlanError> {
+    pub(crate) fn plan_batch(&self, batch: &WriteBatch, plan: &mut WritePlan<'_>) -> Result<(), PlanError> {
         let WriteBatch { namespace, changes, prefix, prune, unchanged_since, guard: _ } = batch;
         batch.check_size()?;
-        self.check_unchanged(namespace, prefix, *unchanged_since)?;
-        let mut plan = WritePlan::default();
+        self.check_unchanged(plan, prefix, *unchanged_since)?;
         if *prune {
             let range = KeyRange::prefix(key::config_prefix(namespace, prefix.as_bytes()));
             // With this many rows, the deletes exceed their limit even if the batch names all of its keys among them.
             let rows_max = changes.len() + BATCH_KEYS_MAX + 1;
             for (row, value) in record::rows(self.tables(), Table::ConfigHead, &range, rows_max)? {
                 let (_, key) = KeyReader::new(Table::ConfigHead, &row).last_config()?;
+                plan.rows_scanned += 1;
                 if !changes.contains_key(&key) {
                     plan.add(key, Some(record::open(Table::ConfigHead, &row, &value)?), None);
                 }
             }
         }
         for (key, new) in changes {
-            let head = self.head(namespace, key)?;
-            self.plan_change(&mut plan, namespace, key.clone(), head, new.clone())?;
+            let new =
+                new.as_ref().map(|new| NewValue::new(&new.value, &new.content_type, None, &new.managed_by));
+            self.plan_change(plan, key.clone(), self.head(namespace, key)?, new)?;
         }
-        plan.checked()
+        plan.changes.sort_by(|one, other| one.key.cmp(&other.key));
+        check_counts(plan)
     }
 
-    pub(crate) fn plan_rollback(&self, rollback: &RollbackPrefix) -> Result<WritePlan, PlanError> {
-        let RollbackPrefix { namespace, prefix, to: _, unchanged_since, guard: _ } = rollback;
-        self.check_unchanged(namespace, prefix, *unchanged_since)?;
-        let mut plan = WritePlan::default();
-        for (key, old) in self.rollback_items(rollback)? {
+    pub(crate) fn plan_rollback(
+        &self,
+        rollback: &RollbackPrefix,
+        plan: &mut WritePlan<'_>,
+    ) -> Result<(), PlanError> {
+        let RollbackPrefix { namespace, prefix, to, unchanged_since, guard: _ } = rollback;
+        self.current_meta()?.check_complete(*to)?;
+        // The values need validation even if the condition fails, and the condition precedes the limits of the search.
+        let items = split_fault(self.rollback_items(rollback, plan))?;
+        let restored =
+            items.iter().flatten().filter_map(|(_, old)| old.as_ref().filter(|old| !old.has_owner()));
+        plan.restored = restored.map(WrittenValue::of).collect();
+        self.check_unchanged(plan, prefix, *unchanged_since)?;
+        for (key, old) in items? {
             let head = self.head(namespace, &key)?;
             let has_owner = |head: &ConfigHead| head.session.is_some() || !head.managed_by.is_empty();
             if head.as_ref().is_some_and(has_owner) || old.as_ref().is_some_and(ConfigItem::has_owner) {
                 plan.counts.skipped += 1;
                 continue;
             }
-            let new = old.map(|ConfigItem { value, content_type, managed_by, .. }| BatchValue {
-                value,
-                content_type,
-                managed_by,
-            });
-            self.plan_change(&mut plan, namespace, key, head, new)?;
+            let new = old.map(|old| NewValue::new(&old.value, &old.content_type, None, ""));
+            self.plan_change(plan, key, head, new)?;
         }
-        plan.checked()
+        check_counts(plan)
     }
 
     /// Returns the keys under the prefix that changed after the rollback's revision, with their items at that revision.
-    pub(crate) fn rollback_items(
+    fn rollback_items(
         &self,
         rollback: &RollbackPrefix,
+        plan: &mut WritePlan<'_>,
     ) -> Result<Vec<(ConfigKey, Option<ConfigItem>)>, PlanError> {
         let RollbackPrefix { namespace, prefix, to, .. } = rollback;
         let created = self.namespace(namespace)?.ok_or(Rejection::NamespaceNotFound)?.create_revision;
         let (mut items, mut bytes) = (Vec::new(), 0);
-        for key in self.changed_keys(namespace, prefix, *to)? {
+        for key in self.changed_keys(plan, prefix, *to)? {
             let old = self.item_at(namespace, &key, *to, created)?;
             bytes += old.as_ref().map_or(0, |old| key.as_bytes().len() + old.value.len());
             within(bytes, ROLLBACK_BYTES_MAX, BatchLimit::RestoredBytes)?;
@@ -265,17 +249,16 @@ impl<T: Tables> View<'_, T> {
     /// Adds a put or delete to the plan, unless it would change nothing.
     fn plan_change(
         &self,
-        plan: &mut WritePlan,
-        namespace: &NamespaceName,
+        plan: &mut WritePlan<'_>,
         key: ConfigKey,
         head: Option<ConfigHead>,
-        new: Option<BatchValue>,
+        new: Option<NewValue>,
     ) -> Result<(), Fault> {
         if let (Some(head), Some(new)) = (&head, &new)
             && (head.value_bytes, &head.content_type) == (new.value.len() as u64, &new.content_type)
             && (&head.session, &head.managed_by) == (&None, &new.managed_by)
             && self
-                .config_version(namespace, &key, head.mod_revision)?
+                .config_version(plan.write.namespace(), &key, head.mod_revision)?
                 .is_some_and(|old| old.value == new.value)
         {
             plan.counts.unchanged += 1;
@@ -287,13 +270,13 @@ impl<T: Tables> View<'_, T> {
 
     fn check_unchanged(
         &self,
-        namespace: &NamespaceName,
+        plan: &mut WritePlan<'_>,
         prefix: &str,
         since: Option<Revision>,
     ) -> Result<(), PlanError> {
         let Some(since) = since else { return Ok(()) };
-        let Some(key) = self.changed_keys(namespace, prefix, since)?.pop_first() else { return Ok(()) };
-        let revision = self.newest_version(namespace, &key, Revision::MAX)?.unwrap_or_default();
+        let Some(key) = self.changed_keys(plan, prefix, since)?.pop_first() else { return Ok(()) };
+        let revision = self.newest_version(plan.write.namespace(), &key, Revision::MAX)?.unwrap_or_default();
         Err(Rejection::PrefixChanged { key, revision }.into())
     }
 
@@ -301,14 +284,15 @@ impl<T: Tables> View<'_, T> {
     /// store's changes since then, or else the keys of the prefix, and gives up if there are too many of both.
     fn changed_keys(
         &self,
-        namespace: &NamespaceName,
+        plan: &mut WritePlan<'_>,
         prefix: &str,
         since: Revision,
     ) -> Result<BTreeSet<ConfigKey>, PlanError> {
-        let mut changed = BTreeSet::new();
+        let (namespace, mut changed) = (plan.write.namespace(), BTreeSet::new());
         let range =
             KeyRange::at_or_after(key::revision_prefix(Revision::new(since.as_u64().saturating_add(1))));
         let rows = record::rows(self.tables(), Table::ConfigChange, &range, PREFIX_SCAN_MAX + 1)?;
+        plan.rows_scanned += rows.len() as u64;
         if rows.len() <= PREFIX_SCAN_MAX {
             for (row, _) in rows {
                 let mut reader = KeyReader::new(Table::ConfigChange, &row);
@@ -328,63 +312,9 @@ impl<T: Tables> View<'_, T> {
             if Some(since) < self.newest_version(namespace, &key, Revision::MAX)? {
                 changed.insert(key.clone());
             }
+            plan.rows_scanned += 2;
             last = Some(key);
         }
         Err(Rejection::BatchTooLarge(BatchLimit::Scan).into())
-    }
-}
-
-impl<T: Tables> Entry<'_, '_, T> {
-    pub(crate) fn write_batch(&mut self, batch: &WriteBatch) -> Result<Outcome, Fault> {
-        let WriteBatch { namespace, guard, unchanged_since, .. } = batch;
-        if let Some(rejection) = self.refuse_prefix_write(namespace, guard.as_ref(), &[*unchanged_since])? {
-            return Ok(Err(rejection));
-        }
-        let plan = split_fault(View::new(&*self.rows).plan_batch(batch))?;
-        plan.map_or_else(|rejection| Ok(Err(rejection)), |plan| self.execute_plan(namespace, plan))
-    }
-
-    pub(crate) fn rollback_prefix(&mut self, rollback: &RollbackPrefix) -> Result<Outcome, Fault> {
-        let RollbackPrefix { namespace, guard, unchanged_since, to, prefix: _ } = rollback;
-        let revisions = [Some(*to), *unchanged_since];
-        if let Some(rejection) = self.refuse_prefix_write(namespace, guard.as_ref(), &revisions)? {
-            return Ok(Err(rejection));
-        }
-        let plan = split_fault(View::new(&*self.rows).plan_rollback(rollback))?;
-        plan.map_or_else(|rejection| Ok(Err(rejection)), |plan| self.execute_plan(namespace, plan))
-    }
-
-    /// Checks the namespace, then the guard, and then that the history is complete from each of the revisions on.
-    fn refuse_prefix_write(
-        &self,
-        namespace: &NamespaceName,
-        guard: Option<&Guard>,
-        revisions: &[Option<Revision>],
-    ) -> Result<Option<Rejection>, Fault> {
-        if self.namespace(namespace)?.is_none() {
-            return Ok(Some(Rejection::NamespaceNotFound));
-        }
-        let incomplete = || revisions.iter().flatten().find_map(|at| self.meta.check_complete(*at).err());
-        Ok(self.refuse_guard(namespace, guard)?.or_else(incomplete))
-    }
-
-    fn execute_plan(&mut self, namespace: &NamespaceName, plan: WritePlan) -> Result<Outcome, Fault> {
-        let WritePlan { changes, mut counts } = plan;
-        for (key, change) in changes {
-            let revision = *counts.revision.get_or_insert_with(|| self.take_revision());
-            match change {
-                (head, Some(BatchValue { value, content_type, managed_by })) => {
-                    let (value, content_type, managed_by) = (&value, &*content_type, &*managed_by);
-                    let new = NewValue { value, content_type, session: None, managed_by };
-                    self.write_value(namespace, &key, head, &new, revision)?;
-                }
-                (Some(head), None) => {
-                    self.change_owner(namespace, &key, head.session.as_ref(), None)?;
-                    self.remove_value(namespace, &key, &head, revision, false)?;
-                }
-                (None, None) => {}
-            }
-        }
-        Ok(Ok(Success::Batch(counts)))
     }
 }

@@ -9,11 +9,9 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::domain::entry::Entry;
-use crate::domain::etcd::CONTENT_TYPE;
-use crate::domain::prefix::split_fault;
+use crate::domain::key_write::{KeyWrite, WritePlan};
 use crate::domain::{
-    Command, ConfigAt, EtcdCommand, Fault, Outcome, Rejection, RollbackConfig, Success, Table, Tables, TxnOp,
-    View, key, record,
+    Command, ConfigItem, Fault, Outcome, Rejection, Success, Table, Tables, View, key, record,
 };
 use crate::limits::SCHEMAS_MAX;
 use crate::{ConfigKey, NamespaceName, Revision};
@@ -54,21 +52,9 @@ pub struct WrittenValue {
     pub content_type: String,
 }
 
-impl Command {
-    /// Returns the namespace, if this is a write of config keys.
-    #[must_use]
-    #[expect(clippy::wildcard_enum_match_arm, reason = "no other command writes a key")]
-    pub fn written_namespace(&self) -> Option<&NamespaceName> {
-        match self.inner() {
-            Self::PutConfig(put) => Some(&put.namespace),
-            Self::DeleteConfig(delete) => Some(&delete.namespace),
-            Self::RollbackConfig(rollback) => Some(&rollback.namespace),
-            Self::Txn(txn) => Some(&txn.namespace),
-            Self::WriteBatch(batch) => Some(&batch.namespace),
-            Self::RollbackPrefix(rollback) => Some(&rollback.namespace),
-            Self::Etcd(EtcdCommand::Txn { namespace, .. }) => Some(namespace),
-            _ => None,
-        }
+impl WrittenValue {
+    pub(crate) fn of(item: &ConfigItem) -> Self {
+        Self { key: item.key.clone(), value: item.value.clone(), content_type: item.content_type.clone() }
     }
 }
 
@@ -94,45 +80,14 @@ impl<T: Tables> View<'_, T> {
     ///
     /// # Errors
     /// As [`View::meta`].
-    #[expect(clippy::wildcard_enum_match_arm, reason = "no other command writes a value")]
     pub fn written_values(&self, command: &Command) -> Result<Vec<WrittenValue>, Fault> {
-        let written = |key: &ConfigKey, value: &Bytes, content_type: &str| WrittenValue {
+        let Some(plan) = self.plan(command)? else { return Ok(Vec::new()) };
+        let values = plan.values().map(|(key, value, content_type)| WrittenValue {
             key: key.clone(),
             value: value.clone(),
             content_type: content_type.to_owned(),
-        };
-        Ok(match command.inner() {
-            Command::PutConfig(put) => vec![written(&put.key, &put.value, &put.content_type)],
-            Command::Txn(txn) => {
-                let puts = txn.success.iter().chain(&txn.failure).filter_map(|op| match op {
-                    TxnOp::Put { key, value, content_type, .. } => Some(written(key, value, content_type)),
-                    TxnOp::Delete { .. } | TxnOp::Get { .. } => None,
-                });
-                puts.collect()
-            }
-            Command::Etcd(EtcdCommand::Txn { txn, .. }) => txn
-                .puts()
-                .filter_map(|put| Some(written(&put.key, put.value.as_ref()?, CONTENT_TYPE)))
-                .collect(),
-            Command::WriteBatch(batch) => {
-                batch.puts().map(|(key, new)| written(key, &new.value, &new.content_type)).collect()
-            }
-            Command::RollbackConfig(RollbackConfig { namespace, key, to, .. }) => {
-                let meta = self.meta()?;
-                match self.config_at(namespace, key, *to, meta.compacted_revision)? {
-                    ConfigAt::Item(old) if *to <= meta.revision => {
-                        vec![written(key, &old.value, &old.content_type)]
-                    }
-                    _ => Vec::new(),
-                }
-            }
-            Command::RollbackPrefix(rollback) if self.meta()?.check_complete(rollback.to).is_ok() => {
-                let items = split_fault(self.rollback_items(rollback))?.unwrap_or_default();
-                let restored = items.into_iter().filter_map(|(_, old)| old).filter(|old| !old.has_owner());
-                restored.map(|old| written(&old.key, &old.value, &old.content_type)).collect()
-            }
-            _ => Vec::new(),
-        })
+        });
+        Ok(values.collect())
     }
 }
 
@@ -143,7 +98,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         if self.namespace(namespace)?.is_none() {
             return Ok(Err(Rejection::NamespaceNotFound));
         }
-        let view = View::new(&*self.rows);
+        let view = self.view();
         let (mut bound, old) = (view.schema_revisions(namespace)?, view.schema(namespace, prefix)?);
         let existed = old.is_some();
         if old.as_ref().map(|old| &old.document) == document.as_ref() {
@@ -184,29 +139,32 @@ impl<T: Tables> Entry<'_, '_, T> {
         if !self.has_access_tables() {
             return Ok(SchemaRevisions::new());
         }
-        View::new(&*self.rows).schema_revisions(namespace)
+        self.view().schema_revisions(namespace)
     }
 
     /// Returns whether the leader validated every value that the command may write against the current schemas.
-    pub(crate) fn is_validated(&self, command: &Command) -> Result<bool, Fault> {
-        let Some(namespace) = command.written_namespace() else { return Ok(true) };
+    pub(crate) fn is_validated(&self, plan: &WritePlan<'_>, command: &Command) -> Result<bool, Fault> {
+        let namespace = plan.write.namespace();
         let bound = self.bound_schemas(namespace)?;
         if bound.is_empty() {
             return Ok(true);
         }
-        let view = View::new(&*self.rows);
         let validated =
             command.annotation().and_then(|annotation| annotation.validated_at).unwrap_or_default();
-        for WrittenValue { key, .. } in view.written_values(command)? {
+        for (key, ..) in plan.values() {
             let applying = bound.iter().filter(|(prefix, _)| key.has_prefix(prefix));
             let Some(newest) = applying.map(|(_, revision)| *revision).max() else { continue };
             // The values of a rollback depend on the state, so the leader must have seen this one.
-            let was_seen = if let Command::RollbackConfig(rollback) = command.inner() {
-                rollback.to <= validated
-            } else if let Command::RollbackPrefix(rollback) = command.inner() {
-                Some(rollback.to) < view.newest_version(namespace, &key, validated)?
-            } else {
-                true
+            let was_seen = match plan.write {
+                KeyWrite::Rollback(rollback) => rollback.to <= validated,
+                KeyWrite::RollbackPrefix(rollback) => {
+                    Some(rollback.to) < self.view().newest_version(namespace, key, validated)?
+                }
+                KeyWrite::Put(_)
+                | KeyWrite::Delete(_)
+                | KeyWrite::Txn(_)
+                | KeyWrite::Batch(_)
+                | KeyWrite::Etcd(..) => true,
             };
             if validated < newest || !was_seen {
                 return Ok(false);

@@ -1,116 +1,94 @@
 //! Transactions: evaluate conditions, and then run one of two lists of operations atomically.
 
-use std::collections::BTreeMap;
-
 use crate::domain::config::{ConfigHead, NewValue, WriteResult};
 use crate::domain::entry::Entry;
+use crate::domain::key_write::{KeyChange, WritePlan};
 use crate::domain::lock::holder_with_token;
+use crate::domain::prefix::PlanError;
 use crate::domain::{
-    Compare, Fault, KeyTest, LockRef, Outcome, Rejection, Success, Table, Tables, Txn, TxnOp, TxnResult,
-    View, key, record,
+    Compare, Fault, KeyTest, LockRef, Rejection, Success, Tables, Txn, TxnOp, TxnResult, View,
 };
 use crate::limits::TXN_ANSWER_BYTES_MAX;
-use crate::{ConfigKey, NamespaceName, Revision, SessionId};
+use crate::{ConfigKey, NamespaceName};
+
+impl Txn {
+    fn branch(&self, succeeded: bool) -> &[TxnOp] {
+        if succeeded { &self.success } else { &self.failure }
+    }
+}
 
 impl<T: Tables> Entry<'_, '_, T> {
-    /// Runs a transaction. All its writes share one revision, allocated by the first that changes
-    /// anything.
-    pub(crate) fn txn(&mut self, txn: &Txn) -> Result<Outcome, Fault> {
-        let Txn { namespace, guard, compare: _, success, failure } = txn;
-        if self.namespace(namespace)?.is_none() {
-            return Ok(Err(Rejection::NamespaceNotFound));
+    /// Checks the size of the values that a branch reads.
+    fn check_txn_response(&self, txn: &Txn, succeeded: bool) -> Result<(), PlanError> {
+        let (mut bytes, bytes_max) = (0, TXN_ANSWER_BYTES_MAX as u64);
+        for op in txn.branch(succeeded).iter().filter(|op| matches!(op, TxnOp::Get { .. })) {
+            bytes += self.config_head(&txn.namespace, op.key())?.map_or(0, |head| head.value_bytes);
         }
-        if let Some(refusal) = self.refuse_guard(namespace, guard.as_ref())? {
-            return Ok(Err(refusal));
-        }
-        let succeeded = conditions_hold(self.rows, txn)?;
-        let ops = if succeeded { success } else { failure };
-        if let Some(refusal) = self.refuse_ops(namespace, ops)? {
-            return Ok(Err(refusal));
-        }
-        let mut revision = None;
-        let mut results = Vec::with_capacity(ops.len());
-        for op in ops {
-            results.push(self.run_op(namespace, op, &mut revision)?);
-        }
-        Ok(Ok(Success::Txn { succeeded, revision, results }))
+        if bytes_max < bytes { Err(Rejection::TxnAnswerTooLarge { bytes_max }.into()) } else { Ok(()) }
     }
 
-    /// Returns a rejection if any operation of the list cannot run.
-    fn refuse_ops(&self, namespace: &NamespaceName, ops: &[TxnOp]) -> Result<Option<Rejection>, Fault> {
-        let mut owners: BTreeMap<&SessionId, u64> = BTreeMap::new();
-        let mut read_bytes = 0;
-        for op in ops {
-            let head = self.config_head(namespace, op.key())?;
-            match op {
-                TxnOp::Put { session: Some(session), .. } => {
-                    let keeps = head.is_some_and(|head| head.session.as_ref() == Some(session));
-                    *owners.entry(session).or_default() += u64::from(!keeps);
-                }
-                TxnOp::Put { session: None, .. } | TxnOp::Delete { .. } => {}
-                TxnOp::Get { .. } => read_bytes += head.map_or(0, |head| head.value_bytes),
-            }
-        }
-        for (session, more) in owners {
-            if let Some(refusal) = self.refuse_key_owner(session, more)? {
-                return Ok(Some(refusal));
-            }
-        }
-        let bytes_max = TXN_ANSWER_BYTES_MAX as u64;
-        Ok((bytes_max < read_bytes).then_some(Rejection::TxnAnswerTooLarge { bytes_max }))
-    }
-
-    fn run_op(
+    /// Runs the operations of a branch in order. `changes` are those of its plan.
+    pub(crate) fn run_txn(
         &mut self,
-        namespace: &NamespaceName,
-        op: &TxnOp,
-        revision: &mut Option<Revision>,
-    ) -> Result<TxnResult, Fault> {
-        let head = self.config_head(namespace, op.key())?;
-        match op {
-            TxnOp::Put { key, value, content_type, session, managed_by } => {
-                let revision = self.revision_of(revision);
-                let session = session.as_ref();
-                let new = NewValue { value, content_type, session, managed_by };
-                let WriteResult { create_revision, mod_revision, version } =
-                    self.write_value(namespace, key, head, &new, revision)?;
-                Ok(TxnResult::Put { key: key.clone(), create_revision, mod_revision, version })
+        txn: &Txn,
+        succeeded: bool,
+        changes: Vec<KeyChange>,
+    ) -> Result<Success, PlanError> {
+        self.check_txn_response(txn, succeeded)?;
+        let (mut changes, mut revision, mut results) = (changes.into_iter().peekable(), None, Vec::new());
+        for op in txn.branch(succeeded) {
+            let key = op.key().clone();
+            if matches!(op, TxnOp::Get { .. }) {
+                results.push(TxnResult::Got { item: self.view().config_get(&txn.namespace, &key)?, key });
+                continue;
             }
-            TxnOp::Delete { key } => {
-                let deleted = head.is_some();
-                if let Some(head) = head {
-                    let revision = self.revision_of(revision);
-                    self.change_owner(namespace, key, head.session.as_ref(), None)?;
-                    self.remove_value(namespace, key, &head, revision, false)?;
+            let Some(change) = changes.next_if(|change| change.key == key) else {
+                results.push(TxnResult::Deleted { key, deleted: false });
+                continue;
+            };
+            if self.bugs().txn_revision_each {
+                revision = None;
+            }
+            results.push(match self.make_change(&txn.namespace, change, &mut revision)? {
+                Some(WriteResult { create_revision, mod_revision, version }) => {
+                    TxnResult::Put { key, create_revision, mod_revision, version }
                 }
-                Ok(TxnResult::Deleted { key: key.clone(), deleted })
-            }
-            TxnOp::Get { key } => Ok(TxnResult::Got {
-                key: key.clone(),
-                item: View::new(&*self.rows).config_get(namespace, key)?,
-            }),
+                None => TxnResult::Deleted { key, deleted: true },
+            });
         }
+        Ok(Success::Txn { succeeded, revision, results })
     }
+}
 
-    fn revision_of(&mut self, shared: &mut Option<Revision>) -> Revision {
-        if self.bugs().txn_revision_each {
-            return *shared.insert(self.take_revision());
+impl<T: Tables> View<'_, T> {
+    pub(crate) fn plan_txn(&self, txn: &Txn, plan: &mut WritePlan<'_>) -> Result<(), Fault> {
+        let succeeded = conditions_hold(*self, txn)?;
+        plan.branches.push(succeeded);
+        for op in txn.branch(succeeded) {
+            let new = match op {
+                TxnOp::Put { value, content_type, session, managed_by, .. } => {
+                    Some(NewValue::new(value, content_type, session.as_ref(), managed_by))
+                }
+                TxnOp::Delete { .. } => None,
+                TxnOp::Get { .. } => continue,
+            };
+            plan.add(op.key().clone(), self.head(&txn.namespace, op.key())?, new);
         }
-        *shared.get_or_insert_with(|| self.take_revision())
+        Ok(())
     }
 }
 
 /// Returns whether all conditions of a transaction hold.
-pub(crate) fn conditions_hold(tables: &impl Tables, txn: &Txn) -> Result<bool, Fault> {
+fn conditions_hold(view: View<'_, impl Tables>, txn: &Txn) -> Result<bool, Fault> {
     let namespace = &txn.namespace;
     for condition in &txn.compare {
         let holds = match condition {
             Compare::Lock { lock, claim, token } => {
                 let lock = LockRef { namespace: namespace.clone(), lock: lock.clone() };
-                let holder = holder_with_token(tables, &lock, *token)?;
+                let holder = holder_with_token(view.tables(), &lock, *token)?;
                 holder.is_some_and(|holder| claim.as_ref().is_none_or(|claim| *claim == holder))
             }
-            Compare::Key { key, test } => passes(tables, namespace, key, test)?,
+            Compare::Key { key, test } => passes(view, namespace, key, test)?,
         };
         if !holds {
             return Ok(false);
@@ -120,12 +98,12 @@ pub(crate) fn conditions_hold(tables: &impl Tables, txn: &Txn) -> Result<bool, F
 }
 
 fn passes(
-    tables: &impl Tables,
+    view: View<'_, impl Tables>,
     namespace: &NamespaceName,
     key: &ConfigKey,
     test: &KeyTest,
 ) -> Result<bool, Fault> {
-    let head: Option<ConfigHead> = record::read(tables, Table::ConfigHead, &key::config(namespace, key))?;
+    let head = view.head(namespace, key)?;
     let number = |of: fn(&ConfigHead) -> u64| head.as_ref().map_or(0, of);
     Ok(match test {
         KeyTest::ModRevision(how, given) => how.holds(&number(|head| head.mod_revision.as_u64()), given),
@@ -135,7 +113,7 @@ fn passes(
         KeyTest::Version(how, given) => how.holds(&number(|head| head.version), given),
         KeyTest::Exists(given) => head.is_some() == *given,
         KeyTest::Value(how, given) => {
-            let item = View::new(tables).config_get(namespace, key)?;
+            let item = view.config_get(namespace, key)?;
             item.is_some_and(|item| how.holds(&*item.value, &**given))
         }
     })

@@ -10,6 +10,8 @@ mod lock;
 mod prefix;
 mod watch;
 
+use std::borrow::Cow;
+
 pub use config::{ConfigAt, ConfigEntry, ConfigItem, ConfigQuery};
 pub use history::{ConfigHistory, ConfigVersionView};
 pub use lock::{ClaimState, ElectionValueView, LockSetState, LockSummary, LockView, Waiter};
@@ -32,7 +34,11 @@ use crate::{FencingToken, LockName, LogTime, NamespaceName, NodeId, Revision, Se
 
 /// Reads over tables at one moment.
 #[derive(Debug)]
-pub struct View<'a, T: Tables>(&'a T);
+pub struct View<'a, T: Tables>(
+    &'a T,
+    /// The metadata during apply, when its row lags behind.
+    Option<&'a Meta>,
+);
 
 // A derive would require `T: Copy`.
 impl<T: Tables> Clone for View<'_, T> {
@@ -157,7 +163,12 @@ fn queued_wait(claim_ref: ClaimRef, claim: Claim, enqueued: Revision) -> Result<
 impl<'a, T: Tables> View<'a, T> {
     /// A view of these tables.
     pub const fn new(tables: &'a T) -> Self {
-        Self(tables)
+        Self(tables, None)
+    }
+
+    /// A view of the tables of an unfinished batch, which lack its metadata.
+    pub(super) const fn with_meta(tables: &'a T, meta: &'a Meta) -> Self {
+        Self(tables, Some(meta))
     }
 
     pub(super) const fn tables(&self) -> &'a T {
@@ -169,7 +180,15 @@ impl<'a, T: Tables> View<'a, T> {
     /// # Errors
     /// [`Fault`] when the tables cannot be read, as for every other read.
     pub fn meta(&self) -> Result<Meta, Fault> {
-        Ok(record::read(self.0, Table::Meta, key::META)?.unwrap_or_default())
+        self.current_meta().map(Cow::into_owned)
+    }
+
+    /// Like [`View::meta`], without a copy during apply.
+    pub(super) fn current_meta(&self) -> Result<Cow<'a, Meta>, Fault> {
+        Ok(match self.1 {
+            Some(meta) => Cow::Borrowed(meta),
+            None => Cow::Owned(record::read(self.0, Table::Meta, key::META)?.unwrap_or_default()),
+        })
     }
 
     /// Whether a node was a member and was removed.

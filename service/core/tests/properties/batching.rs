@@ -59,13 +59,21 @@ fn equal(
 }
 
 pub(crate) fn boundaries_change_nothing(seed: u64, log: &History) -> Result<(), String> {
+    boundaries_change_nothing_for(Replica::new, seed, log)
+}
+
+pub(crate) fn boundaries_change_nothing_for(
+    replica: fn() -> Replica,
+    seed: u64,
+    log: &History,
+) -> Result<(), String> {
     let steps = steps(seed, log);
-    let mut singly = Replica::new();
+    let mut singly = replica();
     let singly_answers = run(&mut singly, &steps, &[1])?;
     let mut random = Random::new(seed);
     let random_lengths: Vec<_> = (0..17).map(|_| 1 + random.index(12)).collect();
     for lengths in [&[usize::MAX][..], &[2], &random_lengths] {
-        let mut batched = Replica::new();
+        let mut batched = replica();
         let answers = run(&mut batched, &steps, lengths)?;
         equal(&format!("batches of {lengths:?}"), (&singly, &singly_answers), (&batched, &answers))?;
     }

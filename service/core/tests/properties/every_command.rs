@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use holdfast_core::domain::Rejection;
 use holdfast_core::testing::{COMMAND_KINDS, command_kind, history_with_every_command};
 
-use crate::batching::boundaries_change_nothing;
+use crate::batching::{boundaries_change_nothing, boundaries_change_nothing_for};
 use crate::cases::{HISTORY_LENGTH, History, cases, for_each_of};
 use crate::comparison::rows_stay_sound;
 use crate::hashes::the_kept_hash_is_that_of_the_rows;
@@ -18,6 +18,16 @@ fn history(seed: u64) -> History {
 #[test]
 fn no_result_of_any_command_depends_on_batch_boundaries() {
     for_each_of(cases() / 4, history, boundaries_change_nothing);
+}
+
+#[test]
+fn checks_that_read_the_metadata_of_the_last_batch_are_found() {
+    let seeded = || {
+        let mut replica = Replica::new();
+        replica.machine.seed_stale_meta();
+        replica
+    };
+    assert!((0..3).all(|seed| boundaries_change_nothing_for(seeded, seed, &history(seed)).is_err()));
 }
 
 #[test]

@@ -14,13 +14,12 @@ use std::sync::Arc;
 
 use holdfast_core::Revision;
 use holdfast_core::access::{Actor, Denial, Need, Policy, Requester, authorize};
-use holdfast_core::domain::{Command, EtcdCommand, Rejection, TxnOp};
+use holdfast_core::domain::{Command, Rejection};
 
 use crate::audit::{Event, Outcome};
 use crate::auth::Identity;
 use crate::config::AuditLevel;
 use crate::service::request::AccessRequest;
-use crate::service::write::is_release;
 use crate::service::{Account, Caller, Result, Revised, Service, ServiceError};
 
 /// A request whose outcome goes to the audit log. If it is dropped first, as when the client disconnects, the outcome is unknown.
@@ -60,7 +59,7 @@ impl Service {
         let audited = AuditedRequest { service: self, caller, request, is_finished: false };
         let allowed = async {
             if let AccessRequest::Write(command) = audited.request {
-                caller.permit.charge_write(written_bytes(command), is_release(command)).await?;
+                self.charge_write(caller, command).await?;
             }
             self.check(caller, &audited.request, false).await?;
             if audited.request.action().1 == AuditLevel::Admin {
@@ -194,28 +193,6 @@ fn event<'a>(caller: &'a Caller, request: &'a AccessRequest<'_>) -> Event<'a> {
         action: request.action().0,
         resource: request,
     }
-}
-
-/// Returns the bytes of keys, values and message that a command sends.
-#[expect(clippy::wildcard_enum_match_arm, reason = "no other command carries a value")]
-fn written_bytes(command: &Command) -> usize {
-    let of_op = |op: &TxnOp| {
-        if let TxnOp::Put { key, value, .. } = op { key.as_bytes().len() + value.len() } else { 0 }
-    };
-    let message = command.annotation().map_or(0, |annotation| annotation.message.len());
-    message
-        + match command.inner() {
-            Command::WriteBatch(batch) => batch.bytes(),
-            Command::SetSchema(set) => set.document.as_ref().map_or(0, |document| document.len()),
-            Command::PutConfig(put) => put.key.as_bytes().len() + put.value.len(),
-            Command::Txn(txn) => txn.success.iter().chain(&txn.failure).map(of_op).sum(),
-            Command::Etcd(EtcdCommand::Txn { txn, .. }) => txn
-                .puts()
-                .map(|put| put.key.as_bytes().len() + put.value.as_ref().map_or(0, |value| value.len()))
-                .sum(),
-            Command::Proclaim(proclaim) => proclaim.value.len(),
-            _ => 0,
-        }
 }
 
 impl AuditedRequest<'_> {

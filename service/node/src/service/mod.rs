@@ -32,6 +32,7 @@ mod sessions;
 mod status;
 mod watch;
 mod write;
+mod write_cost;
 
 use std::sync::{Arc, Weak};
 

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use holdfast_core::domain::{Command, EtcdCommand, Proposal};
+use holdfast_core::domain::Proposal;
 use openraft::storage::EntryResponder;
 
 use crate::hash_tracker::is_comparison_index;
@@ -26,24 +26,17 @@ impl DecodedEntry {
         Ok(Self { entry, proposal })
     }
 
-    pub(super) fn writes_many_keys(&self) -> bool {
-        match self.proposal.as_ref().map(|proposal| proposal.command.inner()) {
-            Some(
-                Command::WriteBatch(_)
-                | Command::RollbackPrefix(_)
-                | Command::Etcd(EtcdCommand::RevokeLease { .. }),
-            ) => true,
-            Some(Command::Etcd(EtcdCommand::Txn { txn, .. })) => txn.has_long_apply(),
-            Some(Command::EndSession { id }) => id.as_lease().is_some(),
-            Some(Command::Expire(expire)) => {
-                expire.sessions.iter().any(|session| session.id.as_lease().is_some())
-            }
-            Some(_) | None => false,
-        }
+    /// Returns the size of the encoded proposal.
+    pub(super) fn bytes(&self) -> usize {
+        if let Payload::Normal(bytes) = &self.entry.0.payload { bytes.0.len() } else { 0 }
     }
 
-    /// A batch is held in memory until it is written, so it has at most one write of many keys.
+    pub(super) fn has_long_apply(&self) -> bool {
+        self.proposal.as_ref().is_some_and(|proposal| proposal.command.has_long_apply())
+    }
+
+    /// A long entry ends its batch, so that later ones are applied on an async worker again.
     pub(super) fn ends_batch(&self) -> bool {
-        self.writes_many_keys() || is_comparison_index(self.entry.0.log_id.index())
+        self.has_long_apply() || is_comparison_index(self.entry.0.log_id.index())
     }
 }

@@ -63,7 +63,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         if !is_checked || self.bugs().no_check_in_apply {
             return Ok(None);
         }
-        let checked = check::run(View::new(&*self.rows), self.policy, requester, |check| {
+        let checked = check::run(self.view(), self.policy, requester, |check| {
             check.ignoring_owners(self.bugs().no_owner_check).command(command)
         });
         Ok(checked?.err().map(Rejection::from))
@@ -77,31 +77,30 @@ impl<T: Tables> Entry<'_, '_, T> {
         command: &Command,
         replay: Option<&ReplayKey>,
     ) -> Result<Outcome, Fault> {
-        // The checks of a rollback, and the quota of an etcd command, read the meta row, which a batch otherwise writes only at its end. Their result must
-        // not depend on where this node's batch began.
-        let reads_meta = matches!(command.inner(), Command::RollbackConfig(_) | Command::RollbackPrefix(_))
-            || (matches!(command.inner(), Command::Etcd(_)) && command.requester().is_some());
-        if self.has_access_tables() && reads_meta {
-            self.rows.put_meta(self.meta);
-        }
-        if !self.is_validated(command)? {
+        let plan = self.view().plan(command)?;
+        let stale =
+            self.stale_meta.map(|meta| View::with_meta(&*self.rows, meta).plan(command)).transpose()?;
+        let checked = stale.as_ref().unwrap_or(&plan).as_ref();
+        if let Some(plan) = checked
+            && !self.is_validated(plan, command)?
+        {
             return Ok(Err(Rejection::NotValidated));
         }
         let requester = command.requester();
         let limits = requester.and_then(|requester| self.policy.account_limits(requester));
         if let Some(limits) = &limits
-            && let Some(exceeded) = View::new(&*self.rows).exceeded_quota(self.policy, limits, command)?
+            && let Some(exceeded) = self.view().exceeded_quota(self.policy, limits, command, checked)?
         {
             return Ok(Err(Rejection::QuotaExceeded(Box::new(exceeded))));
         }
-        let mut outcome = self.execute(leader, command)?;
+        let mut outcome = self.execute(leader, command, plan)?;
         if let Some(requester) = requester {
             self.record_owners(requester)?;
             outcome = outcome.map_err(|rejection| self.hide_unreadable_waits(requester, rejection));
         }
         if outcome.is_ok() {
             self.record_note(command);
-            self.count_older_keys(command.inner())?;
+            self.count_older_keys(command)?;
         }
         self.settle_locks()?;
         if let Some(replay) = replay {

@@ -69,7 +69,7 @@ impl<T: Tables> Entry<'_, '_, T> {
     }
 
     fn owner(&self, id: &SessionId) -> Result<Option<Subject>, Fault> {
-        if self.has_access_tables() { View::new(&*self.rows).session_owner(id) } else { Ok(None) }
+        if self.has_access_tables() { self.view().session_owner(id) } else { Ok(None) }
     }
 
     /// Removes a session that ends from the live sessions of its owner.

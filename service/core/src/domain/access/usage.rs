@@ -13,12 +13,10 @@ use crate::access::{
 use crate::domain::config::ConfigHead;
 use crate::domain::entry::Entry;
 use crate::domain::key::{KeyRange, KeyReader};
-use crate::domain::prefix::{PlanError, WritePlan, split_fault};
+use crate::domain::key_write::{KeyWrite, WritePlan};
 use crate::domain::replay::Replay;
-use crate::domain::txn::conditions_hold;
 use crate::domain::{
-    ClaimOwner, ClaimRef, Command, ConfigAt, EtcdCommand, EtcdTxn, Fault, PutConfig, ReadBudget,
-    RollbackConfig, RollbackPrefix, Table, Tables, Txn, TxnOp, View, WriteBatch, claim, key, record,
+    ClaimOwner, ClaimRef, Command, EtcdCommand, Fault, Table, Tables, View, claim, key, record,
 };
 use crate::limits::{
     ACCOUNT_REPLAY_BYTES_MAX, ACCOUNT_REPLAY_RECORDS_MAX, COUNTED_KEYS_PER_ENTRY_MAX, DROPPED_PER_ENTRY_MAX,
@@ -110,18 +108,20 @@ impl<T: Tables> View<'_, T> {
         command: &Command,
     ) -> Result<Option<QuotaExceeded>, Fault> {
         let Some(limits) = policy.account_limits_if_enforced(requester) else { return Ok(None) };
-        self.exceeded_quota(policy, &limits, command)
+        self.exceeded_quota(policy, &limits, command, self.plan(command)?.as_ref())
     }
 
+    /// `plan` is that of a write of keys.
     pub(super) fn exceeded_quota(
         &self,
         policy: &Policy,
         limits: &AccountLimits,
         command: &Command,
+        plan: Option<&WritePlan<'_>>,
     ) -> Result<Option<QuotaExceeded>, Fault> {
         match command {
             Command::As { command, .. } | Command::Annotated { command, .. } => {
-                self.exceeded_quota(policy, limits, command)
+                self.exceeded_quota(policy, limits, command, plan)
             }
             Command::CreateSession { id, spec: _ } if self.session(id)?.is_some() => Ok(None),
             Command::CreateSession { .. } => self.exceeded_by_session(limits),
@@ -142,29 +142,13 @@ impl<T: Tables> View<'_, T> {
                 // The set is a claim of its own, beside its parts.
                 self.exceeded_by_claims(policy, &set.namespace, set.locks.len() as u64 + 1)
             }
-            Command::PutConfig(put) => {
-                self.exceeded_by_writes(policy, &put.namespace, [(&put.key, Some(put.value.len()))])
-            }
-            Command::RollbackConfig(RollbackConfig { namespace, key, to, .. }) => {
-                let meta = self.meta()?;
-                if meta.revision < *to {
-                    return Ok(None);
-                }
-                let ConfigAt::Item(item) = self.config_at(namespace, key, *to, meta.compacted_revision)?
-                else {
-                    return Ok(None);
-                };
-                self.exceeded_by_writes(policy, namespace, [(key, Some(item.value.len()))])
-            }
-            Command::Txn(txn) => self.exceeded_by_txn(policy, txn),
-            Command::WriteBatch(batch) => {
-                self.exceeded_by_plan(policy, &batch.namespace, || self.plan_batch(batch))
-            }
-            Command::RollbackPrefix(rollback) if self.meta()?.check_complete(rollback.to).is_ok() => {
-                self.exceeded_by_plan(policy, &rollback.namespace, || self.plan_rollback(rollback))
-            }
-            Command::Etcd(EtcdCommand::Txn { namespace, txn }) => {
-                self.exceeded_by_etcd(policy, namespace, txn)
+            Command::PutConfig(_)
+            | Command::RollbackConfig(_)
+            | Command::Txn(_)
+            | Command::WriteBatch(_)
+            | Command::RollbackPrefix(_)
+            | Command::Etcd(EtcdCommand::Txn { .. }) => {
+                plan.map_or(Ok(None), |plan| self.exceeded_by_plan(policy, plan))
             }
             Command::Etcd(EtcdCommand::GrantLease { .. }) => self.exceeded_by_session(limits),
             Command::Etcd(_)
@@ -180,7 +164,6 @@ impl<T: Tables> View<'_, T> {
             | Command::Expire(_)
             | Command::Compact(_)
             | Command::Proclaim(_)
-            | Command::RollbackPrefix(_)
             | Command::SetSchema(_)
             | Command::Access(_) => Ok(None),
         }
@@ -204,72 +187,20 @@ impl<T: Tables> View<'_, T> {
         Ok(exceeded(name.as_str(), QuotaKind::Claims, used, claims, limits.claims))
     }
 
-    /// Only the branch that runs counts. The conditions are evaluated only if a branch would exceed a quota.
-    fn exceeded_by_txn(&self, policy: &Policy, txn: &Txn) -> Result<Option<QuotaExceeded>, Fault> {
-        let by_branch = |ops: &[TxnOp]| {
-            let writes = ops.iter().filter_map(|op| match op {
-                TxnOp::Put { key, value, .. } => Some((key, Some(value.len()))),
-                TxnOp::Delete { key } => Some((key, None)),
-                TxnOp::Get { .. } => None,
-            });
-            self.exceeded_by_writes(policy, &txn.namespace, writes)
-        };
-        match (by_branch(&txn.success)?, by_branch(&txn.failure)?) {
-            (None, None) => Ok(None),
-            (success, failure) => Ok(if conditions_hold(self.tables(), txn)? { success } else { failure }),
-        }
-    }
-
-    fn exceeded_by_etcd(
-        &self,
-        policy: &Policy,
-        name: &NamespaceName,
-        txn: &EtcdTxn,
-    ) -> Result<Option<QuotaExceeded>, Fault> {
-        if policy.namespace_limits(name).is_none() || txn.puts().next().is_none() {
-            return Ok(None);
-        }
-        let plan = self.plan_etcd(name, txn, &self.meta()?, &mut ReadBudget::entry());
-        let Ok(plan) = split_fault(plan)? else { return Ok(None) };
-        let writes = plan.changes.iter().filter_map(|(key, (_, put))| match put {
-            Some(put) => put.value.as_ref().map(|value| (key, Some(value.len()))),
-            None => Some((key, None)),
-        });
-        self.exceeded_by_writes(policy, name, writes)
-    }
-
-    /// A command that is rejected for another reason exceeds no quota.
+    /// Only the planned changes count: not the other branch of a transaction, nor a write that its plan rejects.
     fn exceeded_by_plan(
         &self,
         policy: &Policy,
-        name: &NamespaceName,
-        plan: impl FnOnce() -> Result<WritePlan, PlanError>,
+        plan: &WritePlan<'_>,
     ) -> Result<Option<QuotaExceeded>, Fault> {
-        if policy.namespace_limits(name).is_none() {
-            return Ok(None);
-        }
-        let Ok(plan) = split_fault(plan())? else { return Ok(None) };
-        let writes =
-            plan.changes.iter().map(|(key, (_, new))| (key, new.as_ref().map(|new| new.value.len())));
-        self.exceeded_by_writes(policy, name, writes)
-    }
-
-    /// Each write is a key with the size of its new value, or `None` for a delete.
-    fn exceeded_by_writes<'k>(
-        &self,
-        policy: &Policy,
-        name: &NamespaceName,
-        writes: impl IntoIterator<Item = (&'k ConfigKey, Option<usize>)>,
-    ) -> Result<Option<QuotaExceeded>, Fault> {
+        let name = plan.write.namespace();
         let Some(limits) = policy.namespace_limits(name) else { return Ok(None) };
         let (mut added, mut removed) = (NamespaceUsage::default(), NamespaceUsage::default());
-        for (key, new) in writes {
-            let head: Option<ConfigHead> =
-                record::read(self.tables(), Table::ConfigHead, &key::config(name, key))?;
-            removed.keys += u64::from(head.is_some());
-            removed.bytes += key_bytes(key, head.map(|head| head.value_bytes));
-            added.keys += u64::from(new.is_some());
-            added.bytes += key_bytes(key, new.map(|bytes| bytes as u64));
+        for change in &plan.changes {
+            removed.keys += u64::from(change.head.is_some());
+            removed.bytes += key_bytes(&change.key, change.head.as_ref().map(|head| head.value_bytes));
+            added.keys += u64::from(change.new.is_some());
+            added.bytes += key_bytes(&change.key, change.value_bytes());
         }
         let (keys, bytes) =
             (added.keys.saturating_sub(removed.keys), added.bytes.saturating_sub(removed.bytes));
@@ -316,17 +247,13 @@ impl<T: Tables> View<'_, T> {
 }
 
 impl<T: Tables> Entry<'_, '_, T> {
-    /// Counts one more slice of the keys of the namespace that a command wrote to.
+    /// Counts one more slice of the keys of the namespace that a command wrote to. The delete of one key counts none.
     pub(super) fn count_older_keys(&mut self, command: &Command) -> Result<(), Fault> {
         if self.has_access_tables()
-            && let Command::PutConfig(PutConfig { namespace, .. })
-            | Command::RollbackConfig(RollbackConfig { namespace, .. })
-            | Command::WriteBatch(WriteBatch { namespace, .. })
-            | Command::RollbackPrefix(RollbackPrefix { namespace, .. })
-            | Command::Etcd(EtcdCommand::Txn { namespace, .. })
-            | Command::Txn(Txn { namespace, .. }) = command
+            && let Some(write) = command.key_write().filter(|write| !matches!(write, KeyWrite::Delete(_)))
         {
-            let view = View::new(&*self.rows);
+            let namespace = write.namespace();
+            let view = self.view();
             let counted = view.namespace_bytes(namespace)?;
             if counted.as_ref().is_none_or(|counted| counted.counted_to.is_some()) {
                 let counted = view.count_slice(namespace, counted)?;
@@ -347,7 +274,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         if from == to || !self.has_access_tables() {
             return Ok(());
         }
-        let counted = View::new(&*self.rows).namespace_bytes(namespace)?;
+        let counted = self.view().namespace_bytes(namespace)?;
         if let Some(mut counted) = counted.filter(|counted| counted.counts(key)) {
             counted.bytes = counted.bytes + key_bytes(key, to) - key_bytes(key, from);
             self.rows.put(Table::NamespaceBytes, key::namespace(namespace), &counted);
@@ -367,7 +294,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         account: &SubjectPattern,
         change: impl FnOnce(&mut AccountUsage),
     ) -> Result<AccountUsage, Fault> {
-        let mut usage = View::new(&*self.rows).account_usage(account)?;
+        let mut usage = self.view().account_usage(account)?;
         change(&mut usage);
         if usage.sessions == 0 && usage.replay_records == 0 {
             self.rows.delete(Table::AccountUsage, key::account(account));

@@ -2,14 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::domain::config::{ConfigHead, NewValue};
 use crate::domain::entry::Entry;
-use crate::domain::etcd::CONTENT_TYPE;
-use crate::domain::etcd::plan::EtcdPlan;
-use crate::domain::prefix::split_fault;
 use crate::domain::{
-    EtcdCommand, EtcdOutcome, EtcdPut, EtcdTxn, Fault, Level, Outcome, ReadBudget, Rejection, SessionSpec,
-    Success, Table, Tables, View, key,
+    EtcdCommand, Fault, Level, Outcome, Rejection, SessionSpec, Success, Table, Tables, key,
 };
 use crate::{NamespaceName, NodeId, Revision, SessionId};
 
@@ -21,7 +16,7 @@ impl<T: Tables> Entry<'_, '_, T> {
 
     pub(crate) fn etcd(&mut self, command: &EtcdCommand) -> Result<Outcome, Fault> {
         match command {
-            EtcdCommand::Txn { namespace, txn } => self.etcd_txn(namespace, txn),
+            EtcdCommand::Txn { .. } => unreachable!("a write of keys has a plan"),
             EtcdCommand::GrantLease { id, ttl_ms } => self.grant_lease(&SessionId::lease(*id), *ttl_ms),
             EtcdCommand::RevokeLease { id } => {
                 let id = SessionId::lease(*id);
@@ -36,55 +31,6 @@ impl<T: Tables> Entry<'_, '_, T> {
                 Ok(Ok(Success::Ticked))
             }
         }
-    }
-
-    fn etcd_txn(&mut self, namespace: &NamespaceName, txn: &EtcdTxn) -> Result<Outcome, Fault> {
-        let plan = View::new(&*self.rows).plan_etcd(namespace, txn, self.meta, &mut ReadBudget::entry());
-        let EtcdPlan { branches, deleted, changes } = match split_fault(plan)? {
-            Ok(plan) => plan,
-            Err(rejection) => return Ok(Err(rejection)),
-        };
-        let before = self.meta.revision;
-        let revision = if changes.is_empty() { before } else { self.take_revision() };
-        for (key, change) in changes {
-            match change {
-                (head, Some(put)) => self.etcd_put(namespace, put, head, revision)?,
-                (Some(head), None) => {
-                    self.change_owner(namespace, &key, head.session.as_ref(), None)?;
-                    self.remove_value(namespace, &key, &head, revision, false)?;
-                }
-                (None, None) => {}
-            }
-        }
-        Ok(Ok(Success::EtcdTxn(EtcdOutcome { before, revision, branches, deleted })))
-    }
-
-    fn etcd_put(
-        &mut self,
-        namespace: &NamespaceName,
-        put: &EtcdPut,
-        head: Option<ConfigHead>,
-        revision: Revision,
-    ) -> Result<(), Fault> {
-        let (value, content_type) = match &put.value {
-            Some(value) => (value.clone(), CONTENT_TYPE.to_owned()),
-            None => {
-                let kept = View::new(&*self.rows).config_get(namespace, &put.key)?;
-                kept.map(|item| (item.value, item.content_type)).unwrap_or_default()
-            }
-        };
-        let session = match put.lease {
-            Some(0) => None,
-            Some(lease) => Some(SessionId::lease(lease)),
-            None => head.as_ref().and_then(|head| head.session.clone()),
-        };
-        let new = NewValue {
-            value: &value,
-            content_type: &content_type,
-            session: session.as_ref(),
-            managed_by: "",
-        };
-        self.write_value(namespace, &put.key, head, &new, revision).map(drop)
     }
 
     fn grant_lease(&mut self, id: &SessionId, ttl_ms: u64) -> Result<Outcome, Fault> {
@@ -105,8 +51,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         if self.namespace(namespace)?.is_none() {
             return Ok(Err(Rejection::NamespaceNotFound));
         }
-        if let Some(oldest) = View::new(&*self.rows).etcd_floor(namespace)?.filter(|oldest| floor <= *oldest)
-        {
+        if let Some(oldest) = self.view().etcd_floor(namespace)?.filter(|oldest| floor <= *oldest) {
             return Ok(Err(Rejection::RevisionCompacted { oldest }));
         }
         if self.meta.revision < floor {

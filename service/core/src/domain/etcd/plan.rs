@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::domain::config::ConfigHead;
+use crate::domain::config::{ConfigHead, NewValue};
+use crate::domain::etcd::CONTENT_TYPE;
+use crate::domain::key_write::{KeyChange, WritePlan};
 use crate::domain::prefix::PlanError;
 use crate::domain::session::Session;
 use crate::domain::{
@@ -18,7 +20,7 @@ pub(crate) struct EtcdPlan<'t> {
     pub(super) branches: Vec<bool>,
     pub(super) deleted: Vec<u64>,
     /// Each key with its head and the put that replaces it. At least one of the two exists.
-    pub(crate) changes: BTreeMap<ConfigKey, (Option<ConfigHead>, Option<&'t EtcdPut>)>,
+    changes: BTreeMap<ConfigKey, (Option<ConfigHead>, Option<&'t EtcdPut>)>,
 }
 
 /// A revision or a version, as etcd's signed numbers have it.
@@ -27,7 +29,29 @@ pub(super) fn signed(number: u64) -> i64 {
 }
 
 impl<T: Tables> View<'_, T> {
-    /// Plans a transaction. `meta` is the current metadata, which the tables lack during a batch.
+    /// Plans a transaction as a write of keys.
+    pub(crate) fn plan_etcd_write(&self, txn: &EtcdTxn, plan: &mut WritePlan<'_>) -> Result<(), PlanError> {
+        let EtcdPlan { branches, deleted, changes } =
+            self.plan_etcd(plan.write.namespace(), txn, &*self.current_meta()?, &mut ReadBudget::entry())?;
+        (plan.branches, plan.deleted) = (branches, deleted);
+        let changes = changes.into_iter().map(|(key, (head, put))| {
+            let new = put.map(|put| NewValue {
+                value: put.value.clone().unwrap_or_default(),
+                content_type: CONTENT_TYPE.to_owned(),
+                session: match put.lease {
+                    Some(0) => None,
+                    Some(lease) => Some(SessionId::lease(lease)),
+                    None => head.as_ref().and_then(|head| head.session.clone()),
+                },
+                managed_by: String::new(),
+            });
+            KeyChange { key, head, new, keeps_value: put.is_some_and(|put| put.value.is_none()) }
+        });
+        plan.changes = changes.collect();
+        Ok(())
+    }
+
+    /// Plans a transaction, which need not write.
     pub(crate) fn plan_etcd<'t>(
         &self,
         namespace: &NamespaceName,

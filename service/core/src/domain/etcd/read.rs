@@ -360,7 +360,7 @@ impl<T: Tables> View<'_, T> {
     }
 
     /// Visits the keys of a span in order.
-    pub(super) fn each_head(
+    pub(crate) fn each_head(
         &self,
         namespace: &NamespaceName,
         span: &KeySpan,

@@ -125,15 +125,7 @@ fn a_response_that_is_too_large_is_not_stored() {
     let tables = store.tables.clone();
     let mut batch = store.machine.batch(&tables);
     {
-        let mut entry = crate::domain::entry::Entry {
-            rows: &mut batch.rows,
-            meta: &mut batch.meta,
-            policy: &mut batch.policy,
-            oldest: &mut batch.oldest,
-            events: Vec::new(),
-            unsettled: std::collections::BTreeSet::new(),
-            bugs: crate::domain::SeededBugs::default(),
-        };
+        let mut entry = batch.entry();
         let large = Err(Rejection::LockHeld { holders: vec![holder], queued: 0, delay_remaining_ms: 0 });
         entry.remember(&scope(1), &large).unwrap();
     }

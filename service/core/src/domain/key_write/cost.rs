@@ -1,0 +1,191 @@
+//! The work that a command causes on every member. A small command can copy large values, delete many keys, or compare them.
+//!
+//! A node checks the cost before it proposes the command. Apply does not, because its results are frozen.
+
+use crate::domain::access::usage::key_bytes;
+use crate::domain::key_write::KeyWrite;
+use crate::domain::prefix::{PlanError, split_fault};
+use crate::domain::session::Session;
+use crate::domain::{
+    Command, Compare, EtcdCommand, EtcdOp, EtcdPut, EtcdTarget, EtcdTxn, Fault, KeyTest, ReadBudget,
+    Rejection, Table, Tables, Txn, TxnOp, View, key, record,
+};
+use crate::limits::{LEASE_LONG_KEY_BYTES, SESSION_OWNED_MAX};
+use crate::{ConfigKey, NamespaceName, SessionId};
+
+/// Reading this many bytes costs as much as writing one.
+const READ_BYTES_PER_WRITTEN: u64 = 16;
+/// The bytes that reading a row counts for, besides its key.
+const ROW_BYTES: u64 = 256;
+/// A transaction that reads more stored values than this may take long to apply.
+const VALUE_READS_MAX: usize = 4;
+
+/// An upper bound of the work of a write in one state, whichever branch it takes.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct WriteCost {
+    /// Bytes of the keys and values that it puts, and of the keys that it deletes.
+    pub written: u64,
+    /// Bytes of the rows and values that its conditions read.
+    pub read: u64,
+}
+
+impl WriteCost {
+    /// Returns the bytes that count against a write rate.
+    #[must_use]
+    pub const fn charged_bytes(self) -> u64 {
+        self.written + self.read / READ_BYTES_PER_WRITTEN
+    }
+}
+
+impl Command {
+    /// Returns the bytes of the keys, values and message that the command carries.
+    #[must_use]
+    pub fn sent_bytes(&self) -> usize {
+        let carried = match (self.key_write(), self.inner()) {
+            (Some(KeyWrite::Batch(batch)), _) => batch.bytes(),
+            (Some(write), _) => {
+                write.sent_values().iter().map(|(key, value, _)| key.as_bytes().len() + value.len()).sum()
+            }
+            (None, Self::SetSchema(set)) => set.document.as_ref().map_or(0, |document| document.len()),
+            (None, Self::Proclaim(proclaim)) => proclaim.value.len(),
+            (None, _) => 0,
+        };
+        carried + self.annotation().map_or(0, |annotation| annotation.message.len())
+    }
+
+    /// Returns whether only [`View::write_cost`] knows its cost, which [`Command::sent_bytes`] does not bound.
+    #[must_use]
+    pub fn has_stored_cost(&self) -> bool {
+        self.key_write().is_some_and(|write| match write {
+            KeyWrite::Put(_) | KeyWrite::Delete(_) => false,
+            KeyWrite::Rollback(_) | KeyWrite::RollbackPrefix(_) => true,
+            KeyWrite::Batch(batch) => batch.prune || batch.unchanged_since.is_some(),
+            KeyWrite::Txn(txn) => compared_values(txn).next().is_some(),
+            KeyWrite::Etcd(_, txn) => {
+                txn.has_long_apply()
+                    || 0 < value_reads(txn)
+                    || txn.puts().any(|put| long_key_lease(put).is_some())
+            }
+        })
+    }
+
+    /// Returns whether it may read or write many keys, so that applying it can take longer than a heartbeat interval.
+    #[must_use]
+    pub fn has_long_apply(&self) -> bool {
+        let is_lease = |id: &SessionId| id.as_lease().is_some();
+        match (self.key_write(), self.inner()) {
+            (Some(KeyWrite::Put(_) | KeyWrite::Delete(_) | KeyWrite::Rollback(_)), _) => false,
+            (Some(KeyWrite::Batch(_) | KeyWrite::RollbackPrefix(_)), _)
+            | (None, Self::Etcd(EtcdCommand::RevokeLease { .. })) => true,
+            (Some(KeyWrite::Txn(txn)), _) => VALUE_READS_MAX < compared_values(txn).count(),
+            (Some(KeyWrite::Etcd(_, txn)), _) => txn.has_long_apply() || VALUE_READS_MAX < value_reads(txn),
+            (None, Self::EndSession { id }) => is_lease(id),
+            (None, Self::Expire(expire)) => expire.sessions.iter().any(|session| is_lease(&session.id)),
+            (None, _) => false,
+        }
+    }
+}
+
+fn compared_values(txn: &Txn) -> impl Iterator<Item = &ConfigKey> {
+    txn.compare.iter().filter_map(|compare| match compare {
+        Compare::Key { key, test: KeyTest::Value(..) } => Some(key),
+        Compare::Key { .. } | Compare::Lock { .. } => None,
+    })
+}
+
+/// Returns the number of its conditions and puts that read a stored value.
+fn value_reads(txn: &EtcdTxn) -> usize {
+    txn.compares().filter(|compare| matches!(compare.target, EtcdTarget::Value(_))).count()
+        + txn.puts().filter(|put| put.value.is_none()).count()
+}
+
+/// Returns the lease to which a put attaches a long key.
+fn long_key_lease(put: &EtcdPut) -> Option<SessionId> {
+    put.lease
+        .filter(|lease| *lease != 0 && LEASE_LONG_KEY_BYTES < put.key.as_bytes().len())
+        .map(SessionId::lease)
+}
+
+impl<T: Tables> View<'_, T> {
+    /// Returns the cost of a command in this state. It is rejected if its branches together examine too many keys, or if it
+    /// would make the end of a lease too costly, which cannot be refused later.
+    ///
+    /// # Errors
+    /// As [`View::meta`].
+    pub fn write_cost(&self, command: &Command) -> Result<Result<WriteCost, Rejection>, Fault> {
+        let mut cost = WriteCost { written: command.sent_bytes() as u64, read: 0 };
+        match command.key_write() {
+            None | Some(KeyWrite::Put(_) | KeyWrite::Delete(_)) => {}
+            Some(KeyWrite::Rollback(_) | KeyWrite::Batch(_) | KeyWrite::RollbackPrefix(_)) => {
+                if let Some(plan) = self.plan(command)? {
+                    let changed =
+                        plan.changes.iter().map(|it| key_bytes(&it.key, it.value_bytes().or(Some(0))));
+                    cost.written = cost.written.max(changed.sum());
+                    cost.read = plan.rows_scanned * ROW_BYTES;
+                    cost.read += plan.restored.iter().map(|old| old.value.len() as u64).sum::<u64>();
+                }
+            }
+            Some(KeyWrite::Txn(txn)) => {
+                let gets =
+                    txn.success.iter().chain(&txn.failure).filter(|op| matches!(op, TxnOp::Get { .. }));
+                for key in compared_values(txn).chain(gets.map(TxnOp::key)) {
+                    cost.read += self.head(&txn.namespace, key)?.map_or(0, |head| head.value_bytes);
+                }
+            }
+            Some(KeyWrite::Etcd(namespace, txn)) => {
+                if self.overfills_lease(namespace, txn)? {
+                    return Ok(Err(Rejection::SessionOwnsTooMuch { max: SESSION_OWNED_MAX }));
+                }
+                return Ok(split_fault(self.add_etcd_cost(namespace, txn, &mut cost))?.map(|()| cost));
+            }
+        }
+        Ok(Ok(cost))
+    }
+
+    fn overfills_lease(&self, namespace: &NamespaceName, txn: &EtcdTxn) -> Result<bool, Fault> {
+        let mut added = 0;
+        for (put, id) in txn.puts().filter_map(|put| Some((put, long_key_lease(put)?))) {
+            if self.head(namespace, &put.key)?.is_some_and(|head| head.session.as_ref() == Some(&id)) {
+                continue;
+            }
+            added += 1;
+            let lease: Option<Session> = record::read(self.tables(), Table::Session, &key::session(&id))?;
+            if lease.is_some_and(|lease| SESSION_OWNED_MAX < lease.owned + added) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Counts every branch, because another write can change the path before this one is applied.
+    fn add_etcd_cost(
+        &self,
+        namespace: &NamespaceName,
+        txn: &EtcdTxn,
+        cost: &mut WriteCost,
+    ) -> Result<(), PlanError> {
+        let budget = &mut ReadBudget::entry();
+        for compare in txn.compares() {
+            let reads_values = matches!(compare.target, EtcdTarget::Value(_));
+            self.each_head(namespace, &compare.span, budget, |key, head, _| {
+                cost.read +=
+                    ROW_BYTES + key_bytes(&key, Some(if reads_values { head.value_bytes } else { 0 }));
+                Ok(())
+            })?;
+        }
+        for op in txn.ops() {
+            match op {
+                EtcdOp::Put(EtcdPut { key, value: None, .. }) => {
+                    cost.written += key_bytes(key, self.head(namespace, key)?.map(|head| head.value_bytes));
+                }
+                EtcdOp::Delete { span, .. } => self.each_head(namespace, span, budget, |key, _, _| {
+                    cost.written += key.as_bytes().len() as u64;
+                    Ok(())
+                })?,
+                EtcdOp::Put(_) | EtcdOp::Range(_) | EtcdOp::Txn(_) => {}
+            }
+        }
+        Ok(())
+    }
+}
