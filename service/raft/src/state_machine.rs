@@ -7,6 +7,8 @@
 mod decoded;
 mod replacement;
 mod seeded;
+#[cfg(test)]
+pub(crate) mod state_machine_test;
 
 use std::collections::BTreeSet;
 use std::io;
@@ -49,6 +51,8 @@ const APPLIED_KEY: [u8; 2] = [RAFT_ROWS, b'a'];
 const BATCH_ENTRIES_MAX: usize = 256;
 /// A batch ends once its entries, or the rows that they read and write, reach this size. It is in memory until it is written.
 const APPLY_BYTES_MAX: usize = 4 << 20;
+/// One entry can make a batch much larger. From this size on, it is written without further copies in memory.
+const INGEST_BYTES_MIN: usize = 48 << 20;
 
 /// Reads the last applied log id and membership of a state.
 pub(super) fn applied_row(
@@ -322,9 +326,17 @@ impl StateMachine {
         lose_row(SeededBug::RowUnwritten, &self.data, &mut changes);
         let applied =
             SnapshotMeta { last_log_id: self.last_applied, last_membership: self.membership.clone() };
-        let own = [(APPLIED_KEY, codec::encode(&APPLIED_KEY, &applied)), (HASH_KEY, codec::encode(&HASH_KEY, &self.hash))];
+        let own = [
+            (APPLIED_KEY, codec::encode(&APPLIED_KEY, &applied)),
+            (HASH_KEY, codec::encode(&HASH_KEY, &self.hash)),
+        ];
         self.publish_policy();
-        state.write(tables::rows(changes).chain(own.map(|(key, value)| (key.to_vec(), Some(value.into())))))?;
+        let rows = tables::rows(changes).chain(own.map(|(key, value)| (key.to_vec(), Some(value.into()))));
+        if bytes < INGEST_BYTES_MIN {
+            state.write(rows)?;
+        } else {
+            state.ingest(rows)?;
+        }
         self.counters.applied(begun.elapsed(), hashed);
         if let Some(last) = self.last_applied {
             self.hash_tracker.record(last.index(), self.hash);

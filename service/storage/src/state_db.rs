@@ -4,6 +4,7 @@
 //! entries because there is one column family, and the Raft log replays the rest. An entry is applied only after it
 //! is durable in the log, so the state on disk is never ahead of the log on disk.
 
+mod ingest;
 mod row_cache;
 
 use std::ops::ControlFlow;

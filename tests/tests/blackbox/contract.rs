@@ -21,6 +21,7 @@ mod api;
 mod durable;
 mod guard;
 mod queue;
+mod quiet;
 mod replays;
 mod runner;
 mod sessions;

@@ -9,6 +9,7 @@ mod gateway;
 mod generator;
 mod one_store;
 mod patroni;
+mod write_cost;
 
 use std::path::PathBuf;
 use std::time::Duration;

@@ -16,9 +16,17 @@ use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 const RELEASES: [&str; 2] = ["7091c85", "eb45051"];
-/// Response fields that depend on the time of the request, or that are prose.
-const UNSTABLE: [&str; 7] =
-    ["held_ms", "waiting_ms", "remaining_ms", "delay_remaining_ms", "age_ms", "title", "detail"];
+/// Response fields that depend on the request or its time, or that are prose.
+const UNSTABLE: [&str; 8] = [
+    "held_ms",
+    "waiting_ms",
+    "remaining_ms",
+    "delay_remaining_ms",
+    "age_ms",
+    "title",
+    "detail",
+    "request_id",
+];
 /// Timeout for a comparison of the state hashes, which members make every two seconds.
 const CONSISTENCY_TIMEOUT: Duration = Duration::from_secs(60);
 

@@ -29,7 +29,9 @@ impl Service {
             self.decide(requester, &AccessRequest::Write(command))??;
         }
         let mut cost = self.checked_cost(caller, command).await;
-        if !requester.is_enforced && matches!(cost, Err(ServiceError::TooLarge(_) | ServiceError::Rejected(_))) {
+        if !requester.is_enforced
+            && matches!(cost, Err(ServiceError::TooLarge(_) | ServiceError::Rejected(_)))
+        {
             self.catch_up(caller).await?;
             cost = self.checked_cost(caller, command).await;
         }
