@@ -387,7 +387,8 @@ pub fn data_refused(error: &OpenError) -> Fatal {
         OpenError::Older { .. } => ExitReason::DataOlder,
         OpenError::Damaged { .. } | OpenError::Missing { .. } => ExitReason::DataDamaged,
     };
-    Fatal::new(exit, format!("{error}; the data directory was not changed"))
+    let advice = if exit == ExitReason::DataDamaged { format!("; {REPLACE_ADVICE}") } else { String::new() };
+    Fatal::new(exit, format!("{error}; the data directory was not changed{advice}"))
 }
 
 fn start_failed(config: &NodeConfig, error: &StartError) -> Fatal {

@@ -11,7 +11,7 @@
 //! Resending the entries would not be safe: the node may also have lost votes, which no peer can restore (Ongaro,
 //! "Consensus: Bridging Theory and Practice", section 3.8). The leader must never receive a conflict for such an entry,
 //! because openraft treats that as impossible. A loss goes undetected after a leader change, because a new leader does
-//! not know what was acknowledged to its predecessor.
+//! not know what was acknowledged to its predecessor. See `leader_regression` for what can follow.
 
 use holdfast_storage::sticky_error::StorageError;
 use tokio::sync::watch;
@@ -65,8 +65,12 @@ impl LogRegressionCheck {
 }
 
 impl Handle {
-    /// Returns the error if the log was found to lack an acknowledged entry.
+    /// Returns the error if the log was found to lack an acknowledged entry, or one of its files.
     pub fn log_regression(&self) -> Option<&StorageError> {
-        self.inner.log.sticky_error().error().filter(|error| matches!(error, StorageError::Reverted { .. }))
+        self.inner
+            .log
+            .sticky_error()
+            .error()
+            .filter(|error| matches!(error, StorageError::Reverted { .. } | StorageError::Damaged { .. }))
     }
 }

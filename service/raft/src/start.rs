@@ -14,6 +14,7 @@ use holdfast_storage::state_db::{StateDb, StateHandle};
 use holdfast_storage::sticky_error::StorageError;
 use openraft::async_runtime::Instant as _;
 use openraft::async_runtime::watch::WatchReceiver;
+use openraft::storage::RaftLogStorage as _;
 use openraft::{Config, RaftMetrics, ServerState, SnapshotPolicy};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
@@ -34,10 +35,10 @@ use crate::membership::log_id_text;
 use crate::network::ConnectionFactory;
 use crate::read_index::{self, ReadIndexBatcher};
 use crate::rebuild::Rebuilds;
-use crate::snapshot::SnapshotSource;
-use crate::state_machine::{StateMachine, StateMachineParts};
+use crate::snapshot::{SnapshotSource, meta_of};
+use crate::state_machine::{StateMachine, StateMachineParts, applied_row};
 use crate::status::{Membership, Role, Status};
-use crate::types::{LogId, StoredMembership, TypeConfig, Vote};
+use crate::types::{LogId, SnapshotMeta, StoredMembership, TypeConfig, Vote};
 use crate::{HoldfastRaft, ReadError, codec, heartbeats};
 
 /// How long a follower may take to install a snapshot, in milliseconds.
@@ -156,7 +157,7 @@ pub async fn start(
         let data = Arc::clone(&data);
         move || open(&data)
     });
-    let OpenedStores { log, state, snapshots } =
+    let OpenedStores { mut log, state, snapshots } =
         opened.await.map_err(|error| StartError::Consensus(error.to_string()))??;
     counters.attach_log(log.stats());
     let (applied, applied_watch) = watch::channel(AppliedPosition::default());
@@ -188,7 +189,14 @@ pub async fn start(
     let node = data.identity().node_id;
     let consensus = |error: &dyn std::fmt::Display| StartError::Consensus(error.to_string());
     let config = consensus_config(settings).validate().map_err(|error| consensus(&error))?;
-    let voted = log.vote().map_err(|error| consensus(&error))?;
+    let mut voted = log.vote().map_err(|error| consensus(&error))?;
+    // After `holdfast repair` the state can be ahead of the log, and the node must not campaign for a term that it has seen.
+    let applied_leader = applied_watch.borrow().leader;
+    if let Some(leader) = applied_leader
+        && voted.map_or(0, |voted| voted.leader_id.term) < leader.term.0
+    {
+        log.save_vote(voted.insert(Vote::new(leader.term.0, leader.node))).await.map_err(StartError::Load)?;
+    }
     let (urgent_commit, urgent_commit_watch) = watch::channel(UrgentCommits::default());
     let network = ConnectionFactory::new(pool.clone(), node, catch_up_tracker, urgent_commit_watch);
     let starting = HoldfastRaft::new(node, Arc::new(config), network, log.clone(), state_machine);
@@ -270,12 +278,34 @@ fn open(data: &DataDir) -> Result<OpenedStores, StartError> {
         }
         LogOpenError::Absent { .. } | LogOpenError::Files(_) | LogOpenError::Rows(_) => error.into(),
     })?;
-    let state = StateHandle::new(StateDb::open(&data.current_state_dir()?)?);
+    let bounds = log.db().bounds();
+    if bounds.last.or(bounds.purged).is_some() {
+        data.check_has_cluster()?;
+    }
+    let state = StateDb::open(&data.current_state_dir()?)?;
     let (snapshots, unreadable) = SnapshotStore::open(&data.snapshots_dir())?;
     for error in unreadable {
         tracing::warn!(%error, "ignoring unreadable snapshot");
     }
-    Ok(OpenedStores { log, state, snapshots: Arc::new(snapshots) })
+    if let Some(purged) = bounds.purged {
+        check_reaches_log(&state, &snapshots, purged)?;
+    }
+    Ok(OpenedStores { log, state: StateHandle::new(state), snapshots: Arc::new(snapshots) })
+}
+
+/// Checks that the state or an intact snapshot contains the entries up to `purged`, which the log no longer has.
+fn check_reaches_log(state: &StateDb, snapshots: &SnapshotStore, purged: u64) -> Result<(), StorageError> {
+    let reaches = |meta: SnapshotMeta| meta.last_log_id.is_some_and(|last| purged <= last.index());
+    if reaches(applied_row(|key| state.get(key))?)
+        || snapshots.newest_valid().0.is_some_and(|snapshot| meta_of(snapshot.meta()).is_ok_and(reaches))
+    {
+        return Ok(());
+    }
+    let detail = format!(
+        "the state in {} ends before log entry {purged}, which was purged, and no intact snapshot contains that entry",
+        state.path().display()
+    );
+    Err(StorageError::Damaged { detail })
 }
 
 /// The part of openraft's metrics whose changes are published immediately, because tasks wait for them.

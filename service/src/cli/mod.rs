@@ -151,11 +151,11 @@ enum Command {
     /// directories and add them with `holdfast cluster add --wait`.
     #[command(verbatim_doc_comment)]
     Restore(RestoreArgs),
-    /// Cut off an incomplete write that keeps a stopped node from starting
+    /// Give up an incomplete or lost end of the log that keeps a stopped node from starting
     ///
     /// After a power failure, a node cuts off an incomplete last write by itself. If it cannot
-    /// rule out that the write was acknowledged, it exits with code 14 instead. This command
-    /// reports what the cut would lose, and makes it only with --force.
+    /// rule out that the write was acknowledged, or if synced writes are missing, it exits with
+    /// code 14 instead. This command reports what would be lost, and accepts that only with --force.
     ///
     /// A repair can lose acknowledged writes. If the other members have a quorum, replace the
     /// member instead.

@@ -1,4 +1,5 @@
-//! `holdfast repair`: cuts off the invalid end of a stopped node's write-ahead log or MANIFEST.
+//! `holdfast repair`: cuts off the invalid end of a stopped node's write-ahead log or MANIFEST, and gives up writes that are
+//! missing from the end of its log.
 
 use std::io::ErrorKind;
 use std::path::PathBuf;
@@ -15,7 +16,11 @@ risk      If the node had acknowledged these entries or votes, it forgets them. 
           lose acknowledged writes, grant a lock twice, or elect two leaders in one term. A leader
           that remembers the acknowledgement stops this node with code 14 again.
 instead   If the other members have a quorum, remove this member and add a new node on an empty
-          data directory. That loses nothing.";
+          data directory. That loses nothing. If a file was only moved away, put it back.";
+
+const AFTER_LOSS: &str = "\
+then      Keep clients away until you have backed up the cluster and restored it. A restore ends all
+          sessions, and makes sure that no fencing token is issued twice.";
 
 const MANIFEST_LOSS: &str = "\
 RocksDB's latest changes to its list of files, and no data: the node recovers from its
@@ -30,8 +35,8 @@ pub(super) struct RepairArgs {
     /// Data directory of the stopped node
     #[arg(long, value_name = "PATH")]
     data_dir: PathBuf,
-    /// Make the cuts, after copying what they remove to PATH/repair. Without this flag, only
-    /// report them
+    /// Make the cuts, after copying what they remove to PATH/repair, and give up missing writes.
+    /// Without this flag, only report them
     #[arg(long)]
     force: bool,
 }
@@ -42,13 +47,16 @@ pub(super) struct RepairArgs {
 /// [`Fatal`] when cuts are needed but not forced, or cannot repair the directory.
 pub(super) fn run(RepairArgs { data_dir, force }: &RepairArgs) -> Result<(), Fatal> {
     let repair = Repair::plan(data_dir).map_err(failed)?;
-    if repair.tails().is_empty() {
+    if repair.tails().is_empty() && repair.missing().is_none() {
         return output::line(
             "nothing to cut off: the write-ahead logs and MANIFEST files are valid (other files were not checked)",
         );
     }
     let mut report: Vec<String> = repair.tails().iter().map(describe).collect();
-    if repair.tails().iter().any(|tail| tail.loss.is_some() && tail.damage.is_some()) {
+    report.extend(repair.missing().map(|missing| format!("missing   {missing}")));
+    let is_risky = repair.missing().is_some()
+        || repair.tails().iter().any(|tail| tail.loss.is_some() && tail.damage.is_some());
+    if is_risky {
         report.push(LOG_RISK.to_owned());
     }
     // A closed standard output must not make a repair that was not done look successful.
@@ -56,21 +64,22 @@ pub(super) fn run(RepairArgs { data_dir, force }: &RepairArgs) -> Result<(), Fat
     if !force {
         return Err(Fatal::new(
             ExitReason::Conflict,
-            "nothing was changed; repeat with --force to make these cuts",
+            "nothing was changed; repeat with --force to accept these losses",
         ));
     }
     let copies: Vec<PathBuf> =
         repair.tails().iter().map(|tail| repair.cut(tail)).collect::<Result<_, _>>().map_err(failed)?;
+    repair.accept_missing().map_err(failed)?;
     for copy in copies {
         output::line(&format!("kept      {} (the bytes that were cut off)", copy.display()))?;
     }
-    output::line("next      start the node")
+    output::line("next      start the node")?;
+    if is_risky { output::line(AFTER_LOSS) } else { Ok(()) }
 }
 
 fn describe(tail: &InvalidTail) -> String {
     let InvalidTail { path, offset, bytes, damage, loss } = tail;
-    let problem =
-        damage.map_or("an incomplete last write, which the node cuts off by itself", |(_, why)| why);
+    let problem = damage.map_or("an incomplete last write", |(_, why)| why);
     let loss = loss.map_or_else(|| MANIFEST_LOSS.to_owned(), |loss| loss.to_string());
     format!(
         "file      {}\nproblem   {problem}\ncut       the last {} bytes, from offset {offset}\nloses     {loss}",

@@ -286,6 +286,17 @@ impl DataDir {
         }
     }
 
+    /// Checks that the node belongs to a cluster, as it must once its log has an entry.
+    ///
+    /// # Errors
+    /// [`OpenError::Damaged`]: the identity is a copy from before the node entered its cluster.
+    pub fn check_has_cluster(&self) -> Result<(), OpenError> {
+        let reason = "it names no cluster, so it is older than the Raft log";
+        self.cluster_id()
+            .map(drop)
+            .ok_or_else(|| OpenError::Damaged { path: self.root.join(IDENTITY), reason })
+    }
+
     /// The directory of the Raft log.
     pub fn log_dir(&self) -> PathBuf {
         self.root.join(LOG)

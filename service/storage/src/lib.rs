@@ -4,7 +4,8 @@
 //! the record kinds and metadata. It guarantees:
 //!
 //! - A row reported as flushed survives a power cut; a failed flush is final ([`sticky_error`]), never retried.
-//! - Damage is reported with its file or index. Only a torn last write is truncated ([`wal_check`]).
+//! - Damage is reported with its file or index. Only a torn last write is truncated, and a log that lacks
+//!   synced writes does not open ([`wal_check`]).
 //! - The state on disk is a prefix of what was applied, and is replaced as a whole or not at all.
 //!
 //! ```text
@@ -17,6 +18,7 @@
 //! ├── reserve         space set aside for essential operations on a full disk
 //! ├── repair/         only after `holdfast repair`: copies of what it cut off
 //! ├── log/            RocksDB: the Raft log, the vote
+//! ├── log.synced      the watermark: how far the log was synced
 //! ├── state/<number>/ RocksDB: the applied state
 //! └── snapshots/
 //!     ├── <number>/{manifest, db/}
@@ -38,6 +40,7 @@ pub mod sticky_error;
 #[cfg(test)]
 pub mod testing;
 pub mod wal_check;
+mod watermark;
 
 /// RocksDB's format of table files. Snapshots are sent to other members as these files, so an upgrade of RocksDB must not
 /// change it: a member of an older release could not read them.

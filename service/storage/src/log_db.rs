@@ -8,8 +8,10 @@
 //! 1. The entries are contiguous, from the one after the purge position to the last.
 //! 2. The flushed index never counts an entry that is not durable, truncations included.
 //! 3. A write-ahead log is synced as a whole before the next one is started (see [`crate::wal_check`]).
+//! 4. The watermark is never ahead of the synced writes, and never behind those reported as durable.
 
 mod disk_usage;
+mod file_check;
 mod sizes;
 
 use std::collections::VecDeque;
@@ -26,12 +28,14 @@ use rocksdb::{
 };
 use tokio::sync::watch;
 
+use crate::log_db::file_check::SeenWal;
 use crate::log_db::sizes::EntrySizes;
 use crate::log_sync::{FlushCallback, LogSync, SyncRequest, SyncStats, Wal};
 use crate::maintenance::{Compactions, MANIFEST_BYTES_MAX, MANIFEST_STEP_BYTES, RECLAIM_BYTES_MIN};
 use crate::record::{FailureKind, RecordError, RecordKind};
 use crate::sticky_error::{StickyError, StorageError};
-use crate::wal_check::{self, Database, WalError};
+use crate::wal_check::{self, Database, MissingWrites, WalError};
+use crate::watermark::Watermark;
 
 /// RocksDB would switch to another memtable, and with it to another write-ahead log, at this size. It never comes to that.
 const MEMTABLE_BYTES_MAX: usize = 128 << 20;
@@ -156,6 +160,8 @@ struct SharedLog {
     /// At this size of the memtable the sync thread switches.
     switch_bytes: AtomicU64,
     compactions: Mutex<Compactions>,
+    watermark: Mutex<Watermark>,
+    seen_wal: Mutex<SeenWal>,
 }
 
 /// The state that depends on the order of writes. A writer holds its lock until the write is queued for the sync
@@ -189,8 +195,8 @@ impl LogDb {
     /// Opens the log in `path` and checks every record of its write-ahead log and every entry. `entries` is the kind of
     /// the entries' rows.
     ///
-    /// A torn last write is truncated. Everything in the opened log is durable: RocksDB writes the recovered rows to
-    /// a synced file before it returns.
+    /// A torn last write is truncated, and the loss of a synced write is an error. Everything in the opened log is
+    /// durable: RocksDB writes the recovered rows to a synced file before it returns.
     ///
     /// # Errors
     /// [`LogOpenError`], which names the damaged file or entry.
@@ -198,10 +204,19 @@ impl LogDb {
         if !path.join("CURRENT").exists() {
             return Err(LogOpenError::Absent { path: path.to_owned() });
         }
-        wal_check::check_and_cut(path, Database::Log)?;
+        let torn = wal_check::find_torn(path, Database::Log)?;
+        if let Some(missing) = MissingWrites::find(path, &torn)? {
+            let detail = format!("{missing} (without a quorum, see `holdfast repair`)");
+            return Err(StorageError::Damaged { detail }.into());
+        }
+        wal_check::cut_torn(&torn)?;
         let db = DB::open(&options(), path)
             .map_err(|error| StorageError::failed("open the Raft log", path, &error))?;
         let (bounds, sizes) = check_rows(&db, path, entries)?;
+        let watermark = Watermark::create(path, db.latest_sequence_number())
+            .map_err(|error| StorageError::failed("write the watermark of the Raft log", path, &error))?;
+        let mut seen_wal = SeenWal::default();
+        seen_wal.follow(path);
         let sticky_error = StickyError::default();
         let end = bounds.last.or(bounds.purged).map_or(0, |last| last + 1);
         let log = Arc::new(SharedLog {
@@ -214,6 +229,8 @@ impl LogDb {
             flushed: watch::Sender::new(bounds.last.or(bounds.purged)),
             switch_bytes: AtomicU64::new(MEMTABLE_BYTES_SWITCH),
             compactions: Mutex::new(Compactions::Undecided),
+            watermark: Mutex::new(watermark),
+            seen_wal: Mutex::new(seen_wal),
         });
         let sync = LogSync::start(Arc::clone(&log), sticky_error, path)?;
         Ok(Self { sync, log })
@@ -401,6 +418,10 @@ impl SharedLog {
         self.sizes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    fn watermark(&self) -> MutexGuard<'_, Watermark> {
+        self.watermark.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn fail(&self, action: &'static str, error: &rocksdb::Error) -> StorageError {
         self.sticky_error.fail(StorageError::failed(action, &self.path, error))
     }
@@ -490,9 +511,18 @@ impl SharedLog {
     }
 
     fn flush_wal(&self) -> Result<(), StorageError> {
+        // Read first, because the sync may miss a write that begins during it.
+        let sequence = self.db.latest_sequence_number();
         self.db
             .flush_wal(true)
-            .map_err(|error| StorageError::failed("flush the Raft log", &self.path, &error))
+            .map_err(|error| StorageError::failed("flush the Raft log", &self.path, &error))?;
+        // The watermark would expose this bug before the checker that it is meant for.
+        if active(SeededBug::VoteNotFsynced) {
+            return Ok(());
+        }
+        let raised = self.watermark().raise(sequence);
+        raised
+            .map_err(|error| StorageError::failed("write the watermark of the Raft log", &self.path, &error))
     }
 
     /// Begins the next memtable and write-ahead log. Everything in the old one must be synced (invariant 3).

@@ -9,12 +9,16 @@
 //! | Torn | Cut off, with a warning | Damage |
 //! | Anything else | Damage that `holdfast repair` cuts off on request | Damage |
 //!
-//! Older write-ahead logs cannot be torn, because each is synced before the next one is started.
+//! Older write-ahead logs cannot be torn, because each is synced before the next one is started. Nothing is cut off if the
+//! log would then lack a write that is known to have been synced ([`MissingWrites`]).
+
+mod missing;
 
 use std::fs::{self, OpenOptions};
 use std::path::{Path, PathBuf};
 use std::{fmt, io};
 
+pub use missing::MissingWrites;
 use rocksdb::{WriteBatch, WriteBatchIterator};
 
 use crate::durable;
@@ -26,6 +30,12 @@ use crate::sticky_error::StorageError;
 const WAL: WriterGuarantees =
     WriterGuarantees { ends_nonzero: true, is_passive: |record| WalRows::of([record]).is_commit_index() };
 const MANIFEST: WriterGuarantees = WriterGuarantees { ends_nonzero: false, is_passive: |_| false };
+
+/// Tags of the fields of a MANIFEST edit (`db/version_edit.h` of RocksDB).
+const NEXT_FILE_NUMBER: u32 = 3;
+const LAST_SEQUENCE: u32 = 4;
+/// The other fields that can precede those two: three numbers of write-ahead logs, and that of the last column family.
+const OTHER_NUMBERS: [u32; 4] = [2, 9, 10, 203];
 
 const REPAIR_ADVICE: &str = "; after a power failure this can be an incomplete write, and `holdfast repair` \
                              shows what cutting it off would lose";
@@ -188,13 +198,25 @@ impl WriteBatchIterator for WalRows {
 /// # Errors
 /// [`WalError::Damaged`] with file and offset; [`WalError::Io`].
 pub(crate) fn check_and_cut(dir: &Path, database: Database) -> Result<Vec<InvalidTail>, WalError> {
+    let tails = find_torn(dir, database)?;
+    cut_torn(&tails)?;
+    Ok(tails)
+}
+
+/// Finds the torn writes of the closed database in `dir`, and fails on any other invalid record. Changes nothing.
+pub(crate) fn find_torn(dir: &Path, database: Database) -> Result<Vec<InvalidTail>, WalError> {
     let tails = find_tails(dir, database)?;
     for tail in &tails {
         if let Some((offset, reason)) = tail.damage {
             return Err(WalError::Damaged { path: tail.path.clone(), offset, reason, is_repairable: true });
         }
     }
-    for tail in &tails {
+    Ok(tails)
+}
+
+/// Cuts off what [`find_torn`] found.
+pub(crate) fn cut_torn(tails: &[InvalidTail]) -> Result<(), WalError> {
+    for tail in tails {
         tail.cut()?;
         tracing::warn!(
             path = %tail.path.display(),
@@ -204,7 +226,7 @@ pub(crate) fn check_and_cut(dir: &Path, database: Database) -> Result<Vec<Invali
             "cut off an incomplete last write"
         );
     }
-    Ok(tails)
+    Ok(())
 }
 
 /// Finds what would have to be cut off for the closed database in `dir` to open. Changes nothing.
@@ -212,14 +234,7 @@ pub(crate) fn check_and_cut(dir: &Path, database: Database) -> Result<Vec<Invali
 /// # Errors
 /// [`WalError::Damaged`] for damage that no cut repairs; [`WalError::Io`].
 pub(super) fn find_tails(dir: &Path, database: Database) -> Result<Vec<InvalidTail>, WalError> {
-    let mut logs = Vec::new();
-    if database == Database::Log {
-        for name in durable::names_in(dir).map_err(|source| io_error("list", dir, source))? {
-            let number = name.strip_suffix(".log").and_then(|stem| stem.parse::<u64>().ok());
-            logs.extend(number.map(|number| (number, dir.join(&name))));
-        }
-    }
-    logs.sort_unstable();
+    let logs = if database == Database::Log { write_ahead_logs(dir)? } else { Vec::new() };
     let mut tails = Vec::from_iter(manifest_tail(dir, logs.first().map(|(number, _)| *number))?);
     let newest = logs.last().map(|(number, _)| *number);
     for (number, path) in logs {
@@ -237,9 +252,17 @@ pub(super) fn find_tails(dir: &Path, database: Database) -> Result<Vec<InvalidTa
     Ok(tails)
 }
 
-/// RocksDB deletes a write-ahead log only after the edit that replaces it is synced. So if the valid edits are older than
-/// even the oldest write-ahead log, a synced edit is missing, and with it the entries of a deleted log.
-fn manifest_tail(dir: &Path, oldest_log: Option<u64>) -> Result<Option<InvalidTail>, WalError> {
+/// Returns the write-ahead logs in `dir` with their numbers, oldest first.
+pub(crate) fn write_ahead_logs(dir: &Path) -> Result<Vec<(u64, PathBuf)>, WalError> {
+    let names = durable::names_in(dir).map_err(|source| io_error("list", dir, source))?;
+    let numbered = |name: &String| Some((name.strip_suffix(".log")?.parse().ok()?, dir.join(name)));
+    let mut logs: Vec<_> = names.iter().filter_map(numbered).collect();
+    logs.sort_unstable();
+    Ok(logs)
+}
+
+/// Returns the MANIFEST that the database in `dir` uses.
+pub(crate) fn manifest_path(dir: &Path) -> Result<PathBuf, WalError> {
     let current = dir.join("CURRENT");
     let name = String::from_utf8_lossy(&read(&current)?).into_owned();
     let named = name.strip_suffix('\n').filter(|name| name.starts_with("MANIFEST-") && !name.contains('/'));
@@ -247,31 +270,36 @@ fn manifest_tail(dir: &Path, oldest_log: Option<u64>) -> Result<Option<InvalidTa
         let reason = "invalid MANIFEST file name";
         return Err(WalError::Damaged { path: current, offset: 0, reason, is_repairable: false });
     };
-    let path = dir.join(name);
+    Ok(dir.join(name))
+}
+
+/// RocksDB deletes a write-ahead log only after the edit that replaces it is synced. So if the valid edits are older than
+/// even the oldest write-ahead log, a synced edit is missing, and with it the entries of a deleted log.
+fn manifest_tail(dir: &Path, oldest_log: Option<u64>) -> Result<Option<InvalidTail>, WalError> {
+    let path = manifest_path(dir)?;
     let bytes = read(&path)?;
     let Some(invalid) = RecordFile(&bytes).first_invalid(MANIFEST) else { return Ok(None) };
-    let edits = RecordFile(&bytes[..invalid.valid_len]).records(0);
-    if edits.filter_map(|edit| next_file_number(&edit.payload)).max() <= oldest_log {
+    if highest_in_manifest(&bytes[..invalid.valid_len], NEXT_FILE_NUMBER) <= oldest_log {
         return Err(damaged(path, invalid, "a record that had been synced is incomplete"));
     }
     Ok(Some(InvalidTail::new(path, &bytes, invalid, None)))
 }
 
-/// The first unused file number when a MANIFEST edit was written. An edit is a series of tagged fields
-/// (`db/version_edit.cc` of RocksDB), and in that of a flush or compaction only two log numbers precede this one.
-fn next_file_number(mut edit: &[u8]) -> Option<u64> {
-    const LOG_NUMBER: u8 = 2;
-    const NEXT_FILE_NUMBER: u8 = 3;
-    const PREVIOUS_LOG_NUMBER: u8 = 9;
-    loop {
+/// Returns the highest value that the edits of a MANIFEST have for the field `wanted`. An edit is a series of tagged fields
+/// (`db/version_edit.cc` of RocksDB), and that of a flush or compaction begins with the numbers.
+fn highest_in_manifest(manifest: &[u8], wanted: u32) -> Option<u64> {
+    let field = |mut edit: &[u8]| loop {
         // RocksDB and postcard encode variable-length integers alike.
-        let ((tag, number), rest) = postcard::take_from_bytes::<(u8, u64)>(edit).ok()?;
-        match tag {
-            NEXT_FILE_NUMBER => return Some(number),
-            LOG_NUMBER | PREVIOUS_LOG_NUMBER => edit = rest,
-            _ => return None,
+        let ((tag, number), rest) = postcard::take_from_bytes::<(u32, u64)>(edit).ok()?;
+        if tag == wanted {
+            return Some(number);
         }
-    }
+        if tag != NEXT_FILE_NUMBER && !OTHER_NUMBERS.contains(&tag) {
+            return None;
+        }
+        edit = rest;
+    };
+    RecordFile(manifest).records(0).filter_map(|edit| field(&edit.payload)).max()
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, WalError> {
@@ -292,5 +320,7 @@ fn io_error(action: &'static str, path: &Path, source: io::Error) -> WalError {
     WalError::Io { action, path: path.to_owned(), source }
 }
 
+#[cfg(test)]
+mod missing_test;
 #[cfg(test)]
 mod wal_check_test;

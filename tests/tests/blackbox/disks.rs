@@ -4,5 +4,6 @@ mod early_ack;
 mod failing;
 mod full;
 mod log_bytes;
+mod lost_files;
 mod slow;
 mod torn;

@@ -178,11 +178,16 @@ pub(crate) fn job_state(job: &Job) -> JobState {
 mod tests {
     use std::collections::BTreeMap;
 
+    use holdfast_runtime::exit::ExitReason;
+    use jiff::SignedDuration;
     use k8s_openapi::api::core::v1::Pod;
     use serde_json::{Value, from_value, json};
 
     use super::{JobState, KubeNodeState, VolumeState, job_state, pod, pvc, stateful_set};
     use crate::cluster::desired::SpecHash;
+    use crate::cluster::observed::Slot;
+    use crate::cluster::plan::model::ClusterModel;
+    use crate::cluster::plan::{Decision, Step, plan};
 
     fn pod_with(container: &Value) -> Pod {
         from_value(json!({
@@ -228,6 +233,28 @@ mod tests {
             (end.exit_code, end.ending.as_deref(), end.message.as_str()),
             (14, Some("data-damaged"), "entry 7")
         );
+    }
+
+    #[test]
+    fn only_a_member_that_refuses_its_data_is_replaced() {
+        let mut model = ClusterModel::bootstrapped(3);
+        model.damage_disk(1);
+        model.remember_members();
+        model.now += SignedDuration::from_secs(i64::from(model.desired.repair.grace_seconds));
+        for (exit, message, is_replaced) in [
+            (ExitReason::DataDamaged, "the write-ahead log /data/log/*.log is missing", true),
+            (ExitReason::StorageFailed, "another program deleted its write-ahead log", false),
+            (ExitReason::ConsensusStopped, "Raft stopped unexpectedly", false),
+        ] {
+            let line = json!({"level": "FATAL", "ending": exit.name(), "exit_code": exit.code(), "message": message});
+            let state = json!({"terminated": {"exitCode": exit.code(), "message": format!("{line}\n")}});
+            let mut observed = model.observe();
+            let crashing = observed.slots.get_mut(&Slot(1)).unwrap().pod.as_mut().unwrap();
+            crashing.last_end = pod(&pod_with(&container(&state)), &BTreeMap::new()).last_end;
+            let decision = plan(&model.desired, &observed, model.now).decision;
+            let deletes = matches!(decision, Decision::Step(Step::DeleteClaim { slot: Slot(1), .. }));
+            assert_eq!(deletes, is_replaced, "{exit:?}: {decision:?}");
+        }
     }
 
     #[test]

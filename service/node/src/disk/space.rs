@@ -218,6 +218,7 @@ impl SpaceMonitor {
     /// Checks the disk once, acts on the result, and returns the interval until the next check.
     /// Blocks for microseconds, or longer when something changes.
     fn check(&mut self, log: &LogDb, state: &StateDb) -> Duration {
+        log.check_files();
         let disk = match DiskSize::of(self.data.root()) {
             Ok(disk) => disk,
             Err(error) => {

@@ -1,4 +1,5 @@
-//! Cuts off, on request, the invalid end of a file that a starting node rejects as possible damage.
+//! Cuts off, on request, the invalid end of a file that a starting node rejects as possible damage, and gives up writes
+//! that are missing from the end of the log.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -7,7 +8,7 @@ use super::{
     DirLock, IDENTITY, LOG, OpenError, STATE, io_error, lock, names_in, read_identity, read_pointer,
 };
 use crate::durable;
-use crate::wal_check::{self, Database, InvalidTail, WalError};
+use crate::wal_check::{self, Database, InvalidTail, MissingWrites, WalError};
 
 /// The directory that keeps what was cut off, in one numbered directory for each cut.
 const REPAIR: &str = "repair";
@@ -30,6 +31,7 @@ pub enum RepairError {
 pub struct Repair {
     root: PathBuf,
     tails: Vec<InvalidTail>,
+    missing: Option<MissingWrites>,
     _lock: DirLock,
 }
 
@@ -46,13 +48,27 @@ impl Repair {
         // Rejects a format that this build does not know.
         read_identity(root)?;
         let mut tails = wal_check::find_tails(&root.join(LOG), Database::Log)?;
+        let missing = MissingWrites::find(&root.join(LOG), &tails)?;
         tails.extend(wal_check::find_tails(&root.join(STATE).join(read_pointer(root)?), Database::State)?);
-        Ok(Self { root: root.to_owned(), tails, _lock: lock })
+        Ok(Self { root: root.to_owned(), tails, missing, _lock: lock })
     }
 
     /// What has to be cut off.
     pub fn tails(&self) -> &[InvalidTail] {
         &self.tails
+    }
+
+    /// The synced writes that the log lacks once the tails are cut off.
+    pub const fn missing(&self) -> Option<&MissingWrites> {
+        self.missing.as_ref()
+    }
+
+    /// Lets the node start without the [`Self::missing`] writes.
+    ///
+    /// # Errors
+    /// When the data directory cannot be written.
+    pub fn accept_missing(&self) -> Result<(), RepairError> {
+        Ok(self.missing.iter().try_for_each(MissingWrites::accept)?)
     }
 
     /// Makes a durable copy of one of the [`Self::tails`], then cuts it off. Returns the path of the copy.

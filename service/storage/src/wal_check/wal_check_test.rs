@@ -14,10 +14,11 @@ use crate::record::{FailureKind, RecordKind};
 use crate::record_file::{BLOCK, SECTOR};
 use crate::state_db::StateDb;
 use crate::testing::copy_dir;
+use crate::watermark::Watermark;
 
 const ROW: RecordKind = RecordKind { what: "log entry", version: 1 };
 
-/// A log as a crash leaves it, and what was in it.
+/// A log as a crash leaves it, and what was in it. It has no watermark, so any of its writes may have been unsynced.
 struct CrashedLog {
     dir: TempDir,
     wal: PathBuf,
@@ -81,6 +82,7 @@ impl CrashedLog {
         copy_dir(&self.path(), &copy);
         let rows = LogDb::open(&copy, ROW).ok().map(|db| db.read(0, u64::MAX, usize::MAX).unwrap());
         fs::remove_dir_all(&copy).unwrap();
+        fs::remove_file(Watermark::path(&copy)).ok();
         rows.map(|rows| rows.into_iter().map(|(_, row)| row).collect())
     }
 

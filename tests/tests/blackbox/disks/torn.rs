@@ -14,12 +14,16 @@ const CONFLICT: i32 = 4;
 const DATA_IN_USE: i32 = 10;
 const DATA_DAMAGED: i32 = 14;
 
-/// Writes `keys`, kills the node, and zeroes a page in the value of the first. Returns the write-ahead log and its content.
+/// Writes `keys`, and leaves the files as a power failure during their sync would: a page in the value of the first is zero,
+/// and the watermark does not count them. Returns the write-ahead log and its content.
 fn tear(cluster: &mut Cluster, shell: &Shell, keys: &[&str]) -> Result<(PathBuf, Vec<u8>)> {
+    let watermark = cluster.nodes()[0].data_dir().join("log.synced");
+    let synced = std::fs::read(&watermark)?;
     for key in keys {
         shell.text(&["config", "put", key, &"x".repeat(VALUE_BYTES)])?;
     }
     cluster.node_mut(0).kill()?;
+    std::fs::write(watermark, synced)?;
     let files =
         std::fs::read_dir(cluster.nodes()[0].data_dir().join("log"))?.flatten().map(|file| file.path());
     let wal = files.filter(|path| path.extension().is_some_and(|extension| extension == "log")).max();
