@@ -21,6 +21,7 @@ use tokio::time::Instant;
 
 use crate::Handle;
 use crate::hash_tracker::{HashReport, HashTracker};
+use crate::leader_regression::RefusedLeader;
 use crate::network::decode_response;
 use crate::rebuild::Rebuilds;
 use crate::status::{Role, Status};
@@ -42,12 +43,13 @@ const LEADERLESS_LEASES: u64 = 5;
 pub(super) struct ConsistencyCheck {
     pub(super) hash_tracker: Arc<HashTracker>,
     pub(super) rebuilds: Rebuilds,
+    pub(super) refused_leader: RefusedLeader,
     results: Mutex<BTreeMap<NodeId, Standing>>,
 }
 
 impl ConsistencyCheck {
     pub(super) fn new(hash_tracker: Arc<HashTracker>, rebuilds: Rebuilds) -> Self {
-        Self { hash_tracker, rebuilds, results: Mutex::default() }
+        Self { hash_tracker, rebuilds, refused_leader: RefusedLeader::default(), results: Mutex::default() }
     }
 
     fn results(&self) -> MutexGuard<'_, BTreeMap<NodeId, Standing>> {
@@ -114,7 +116,7 @@ impl Handle {
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;
             let status = self.status();
-            if status.membership.members.contains_key(&status.node) {
+            if status.membership.members.contains_key(&status.node) && self.check_same_history().is_ok() {
                 self.check_once(&status, &peers).await;
             }
         }
@@ -136,8 +138,10 @@ impl Handle {
         reports.insert(status.node, own.testimony);
         let found = judge(&status.membership.voter_sets, &reports);
         let differs = found.get(&status.node) == Some(&Standing::Differs);
+        // The logs may differ too. Until the next check, the leader's first entries show whether it has regressed.
+        let is_certain = self.matches_leader() || self.consistency_of(status.node) == Some(Standing::Differs);
         self.consistency().record_results(status, found);
-        if differs && !self.is_withdrawn() {
+        if differs && is_certain && !self.is_withdrawn() {
             self.withdraw(generation).await;
         }
     }

@@ -464,7 +464,8 @@ impl Handle {
 
     /// Waits at most `timeout` until this node has applied an entry. Returns whether it has.
     pub async fn wait_applied_for(&self, index: u64, timeout: Duration) -> bool {
-        let is_applied = || Some(index) <= self.applied().index;
+        // In another history than the leader's, the index names another entry.
+        let is_applied = || Some(index) <= self.applied().index && self.check_same_history().is_ok();
         // The wait also ends when Raft stops.
         is_applied()
             || (tokio::time::timeout(timeout, self.wait_applied(index)).await.is_ok() && is_applied())

@@ -28,6 +28,7 @@ mod hash_tracker;
 mod heartbeats;
 mod integrity_scan;
 mod leader_contact;
+mod leader_regression;
 mod level;
 mod locations;
 mod log_regression;

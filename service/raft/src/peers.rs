@@ -73,9 +73,13 @@ impl RaftPeers {
         if let (KIND_FORWARD, Some(handler)) = (kind, &self.forwarded) {
             return Ok(forward::serve(handler, payload).await);
         }
+        if matches!(kind, KIND_HASH_REPORT | KIND_REBUILD) {
+            self.handle.check_same_history()?;
+        }
         Ok(match kind {
             KIND_APPEND => {
                 let request = codec::decode_append(payload)?;
+                self.handle.check_not_refused(request.vote).await?;
                 self.handle.record_leader_contact(request.vote);
                 // Empty appends also arrive on the append channel, where a response promises that all earlier entries
                 // are durable.
@@ -90,6 +94,9 @@ impl RaftPeers {
                     tokio::time::sleep(FULL_BACKOFF).await;
                     return Ok(encode_error(&"the Raft log is at its size limit"));
                 }
+                let ids =
+                    request.prev_log_id.into_iter().chain(request.entries.iter().map(|entry| entry.log_id));
+                self.handle.check_leader_log(request.vote, ids).await?;
                 let response = self.raft().append_entries(request).await?;
                 self.log_regression.append(&response).await;
                 encode_response(&response)
@@ -159,6 +166,7 @@ impl RaftPeers {
         let SnapshotHeader { vote, manifest: _ } = codec::decode(&[], header)?;
         let (incoming, permit) = self.snapshot_receiver.take_verified().await?;
         let meta = meta_of(incoming.meta())?;
+        self.handle.check_leader_log(vote, meta.last_log_id).await?;
         let last = meta.last_log_id.map_or(0, |id| id.index());
         let is_for_rebuild = self.handle.is_for_rebuild(last);
         if is_for_rebuild && self.handle.status().leading.is_some() {

@@ -10,7 +10,9 @@ use tempfile::TempDir;
 use crate::RaftConfig;
 use crate::network::{KIND_APPEND, KIND_PRE_VOTE, decode_response};
 use crate::peers::RaftPeers;
-use crate::types::{AppendEntriesRequest, AppendEntriesResponse, Vote, VoteRequest, VoteResponse, log_id};
+use crate::types::{
+    AppendEntriesRequest, AppendEntriesResponse, Entry, Payload, Vote, VoteRequest, VoteResponse, log_id,
+};
 use crate::{Handle, RaftCounters, codec, start};
 
 fn heartbeat(term: u64, matching: Option<u64>) -> AppendEntriesRequest {
@@ -102,6 +104,39 @@ async fn a_conflict_is_reported_after_a_heartbeat_rules_out_a_regression() {
     );
     assert_eq!(responses, (Ok(AppendEntriesResponse::Conflict), Ok(AppendEntriesResponse::Success)));
     assert_eq!(handle.log_regression(), None);
+    handle.shutdown().await;
+}
+
+#[tokio::test]
+async fn a_leader_that_lacks_a_committed_entry_is_refused_and_the_log_does_not_fail() {
+    let dir = TempDir::new().unwrap();
+    let (peers, handle) = follower(&dir).await;
+    let id = |(term, index)| log_id(term, NodeId::new(7).unwrap(), index);
+    let append = async |term, prev: Option<(u64, u64)>, entries: &[(u64, u64)]| {
+        let entries = entries.iter().map(|entry| Entry { log_id: id(*entry), payload: Payload::Blank });
+        let request = AppendEntriesRequest {
+            prev_log_id: prev.map(id),
+            entries: entries.collect(),
+            leader_commit: Some(id((3, 2))),
+            ..heartbeat(term, None)
+        };
+        send_append(&peers, CallChannel::Append, request).await
+    };
+    append(3, None, &[(1, 0), (3, 1), (3, 2), (3, 3)]).await.unwrap();
+    handle.wait_applied(2).await;
+    let deposed = append(2, Some((1, 0)), &[(2, 1)]).await;
+    assert!(matches!(deposed, Ok(AppendEntriesResponse::HigherVote(_))), "{deposed:?}");
+    let replaces_uncommitted = append(4, Some((1, 0)), &[(3, 1), (3, 2), (4, 3)]).await;
+    assert_eq!(replaces_uncommitted, Ok(AppendEntriesResponse::Success));
+
+    let (newer, older) = tokio::join!(append(5, Some((3, 1)), &[(5, 2)]), append(6, Some((1, 1)), &[]));
+    let longer = append(7, Some((1, 9)), &[(7, 10)]).await;
+    let heartbeat = send_append(&peers, CallChannel::Control, heartbeat(7, None)).await;
+    for refusal in [newer, older, longer, heartbeat].map(Result::unwrap_err) {
+        assert!(refusal.contains("lacks log entry 2, which is committed"), "{refusal}");
+    }
+    assert_eq!((handle.log_regression(), handle.storage_failure()), (None, None));
+    assert!(!handle.wait_applied_for(2, std::time::Duration::ZERO).await, "a read index would be served");
     handle.shutdown().await;
 }
 

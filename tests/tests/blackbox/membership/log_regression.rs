@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use holdfast_tests::harness::openapi::send;
-use holdfast_tests::harness::{Cluster, Node, Scratch};
+use holdfast_tests::harness::{Cluster, Node, Polled, Scratch, Shell, poll};
 
 use crate::membership::admin::{MembershipAdmin, TargetRole};
 use crate::membership::scaling::wait_responding;
@@ -69,6 +69,72 @@ async fn revert_one(cluster: &mut Cluster) -> Result<()> {
         ensure!(read.status.is_success(), "{key} reads as {}: {}", read.status, read.text());
     }
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_intact_node_blames_the_quorum_that_lost_its_entries_and_can_be_backed_up() -> Result<()> {
+    let mut cluster = Cluster::start(3).await?;
+    let result = revert_unnoticed(&mut cluster).await;
+    result.map_err(|error| cluster.explain(error))
+}
+
+async fn revert_unnoticed(cluster: &mut Cluster) -> Result<()> {
+    let intact = cluster.wait_leader().await?;
+    let (reverted, third) = ((intact + 1) % 3, (intact + 2) % 3);
+    let scratch = Scratch::new()?;
+    let older = scratch.path().join("older");
+    cluster.node_mut(third).kill()?;
+    let node = cluster.node_mut(reverted);
+    node.pause()?;
+    copy(node.data_dir(), &older)?;
+    node.resume()?;
+    // The later writes make the commit index of the first durable, and this log longer than the next leader's.
+    for key in ["promised", "a", "b", "c", "d", "e"] {
+        retry("a write", async || write(cluster, intact, key).await).await?;
+    }
+
+    // The only node that knows what the other acknowledged is down when that one returns.
+    cluster.node_mut(intact).kill()?;
+    let node = cluster.node_mut(reverted);
+    node.kill()?;
+    node.wipe()?;
+    copy(&older, node.data_dir())?;
+    node.start()?;
+    cluster.node_mut(third).start()?;
+    retry("a write without the intact node", async || write(cluster, third, "diverged").await).await?;
+
+    cluster.node_mut(intact).start()?;
+    let blamed = retry("the cause to be logged", async || {
+        let log = std::fs::read_to_string(cluster.nodes()[intact].log())?;
+        ensure!(log.contains("or one that voted for it, was rolled back"), "no such line");
+        ensure!(log.contains("this node's data is intact") && !log.contains("panicked"), "another cause");
+        Ok(())
+    });
+    blamed.await?;
+    let promised = url(cluster, intact, "promised");
+    let read = send(cluster.http().get(&promised)).await?.status;
+    ensure!(!read.is_success(), "a linearizable read was served from another history than the leader's");
+    let unready = retry("the node to be unready", async || {
+        let probe = cluster.http().get(format!("{}/readyz", cluster.nodes()[intact].ops_url()));
+        let status = probe.send().await?.status();
+        ensure!(status == 503, "the probe returned {status}");
+        Ok(())
+    });
+    unready.await?;
+    let kept = send(cluster.http().get(format!("{promised}?consistency=stale"))).await?;
+    ensure!(kept.status.is_success(), "the committed key reads as {}", kept.status);
+    let rebuild = ["cluster", "rebuild", cluster.nodes()[intact].name()];
+    let refused = Shell::at(&[cluster.nodes()[third].api_url()])?.run(&rebuild)?;
+    let message = String::from_utf8(refused.stderr)?;
+    ensure!(!refused.status.success() && message.contains("was rolled back"), "a rebuild returned {message}");
+    let backup = scratch.path().join("backup").display().to_string();
+    Shell::at(&[cluster.nodes()[intact].api_url()])?.text(&["backup", "--stale", &backup]).map(drop)
+}
+
+async fn retry(what: &str, attempt: impl AsyncFn() -> Result<()>) -> Result<()> {
+    let attempt =
+        async || attempt().await.map_or_else(|error| Polled::NotYet(format!("{error:#}")), Polled::Ready);
+    poll(what, END_TIMEOUT, attempt).await
 }
 
 /// Starts a node, which must exit by itself and log the cause and the remedy.
