@@ -10,7 +10,6 @@ use holdfast_api::config::{ConfigItem, ETag};
 use holdfast_api::terminal::printable;
 use holdfast_runtime::exit::{ExitReason, Fatal};
 use tempfile::{NamedTempFile, TempPath};
-use tokio::signal::unix::{SignalKind, signal};
 
 use crate::config::item::{describe_key, find, print_written};
 use crate::config::{AnyKeyArg, MessageArg, any_key, value};
@@ -151,7 +150,7 @@ fn temp_file_error(what: &str, error: &std::io::Error) -> Fatal {
     Fatal::new(ExitReason::Refused, format!("cannot {what}: temporary file error: {error}"))
 }
 
-/// Runs the editor until it exits; false if SIGTERM ended it first, together with all that it started.
+/// Runs the editor until it exits; false if a signal ended it first, together with all that it started.
 ///
 /// An editor that exits by itself may leave a window or a server running.
 async fn open_editor(what: &str, path: &Path) -> Result<bool, Fatal> {
@@ -161,17 +160,19 @@ async fn open_editor(what: &str, path: &Path) -> Result<bool, Fatal> {
     let editor = editor.unwrap_or_else(|| EDITOR_DEFAULT.to_owned());
     let mut words = editor.split_whitespace();
     let program = words.next().unwrap_or(EDITOR_DEFAULT);
-    // Ctrl-C is meant for the editor. It must not end this program and leave the file behind.
-    let _signals = StopSignal::catch()?;
+    let mut stop = StopSignal::catch_all()?;
     let status = async {
-        let (descendants, mut terminate) = (Descendants::adopt()?, signal(SignalKind::terminate())?);
+        let descendants = Descendants::adopt()?;
         let mut child = tokio::process::Command::new(program).args(words).arg(path).spawn()?;
         tokio::select! {
-            status = child.wait() => status.map(Some),
-            _ = terminate.recv() => {
+            // A hangup also reaches the editor, whose failure must not discard the text.
+            biased;
+            // Ctrl-C is meant for the editor.
+            () = stop.received_except_interrupt() => {
                 descendants.terminate(GRACE_DEFAULT).await;
                 Ok(None)
             }
+            status = child.wait() => status.map(Some),
         }
     };
     match status.await {

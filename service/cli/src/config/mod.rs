@@ -284,10 +284,10 @@ pub async fn run(args: ConfigArgs, target: &ClientTarget) -> Result<ExitCode, Fa
         Command::Diff(args) => return history::diff(args, target).await,
         Command::Rollback(args) => history::rollback(args, target).await?,
         Command::Schema(args) => schema::run(args, target).await?,
-        Command::Watch(args) => watch::watch(args, target).await?,
+        Command::Watch(args) => return watch::watch(args, target).await,
         Command::Export(args) => export::export(args, target).await?,
         Command::Import(args) => Box::pin(import::import(args, target)).await?,
-        Command::Sync(args) => Box::pin(sync::sync(args, target)).await?,
+        Command::Sync(args) => return Box::pin(sync::sync(args, target)).await,
         Command::Exec(args) => return exec::exec(args, target).await,
     }
     Ok(ExitCode::SUCCESS)

@@ -1,6 +1,6 @@
 //! `holdfast config watch`: changes as they happen, on standard output or as input of a command.
 
-use std::process::Stdio;
+use std::process::{ExitCode, Stdio};
 use std::time::Duration;
 
 use clap::Args;
@@ -57,7 +57,7 @@ pub(super) struct WatchArgs {
 }
 
 /// `holdfast config watch`.
-pub(super) async fn watch(args: WatchArgs, target: &ClientTarget) -> Result<(), Fatal> {
+pub(super) async fn watch(args: WatchArgs, target: &ClientTarget) -> Result<ExitCode, Fatal> {
     let WatchArgs { prefix, key, from, initial, exec: _, exit_on_error, kill_after, keep_daemons, command } =
         args;
     for prefix in prefix.iter().chain(&key) {
@@ -74,13 +74,14 @@ pub(super) async fn watch(args: WatchArgs, target: &ClientTarget) -> Result<(), 
         None => client
             .watch_config(namespace, &WatchQuery { prefix, from_revision: from, initial, consistency: None }),
     };
-    let mut stop = StopSignal::catch()?;
     if command.is_empty() {
+        let mut stop = StopSignal::catch()?;
         while let Some(item) = next(&mut watch, &mut stop, target).await? {
             print(target, item)?;
         }
-        return Ok(());
+        return Ok(ExitCode::SUCCESS);
     }
+    let mut stop = StopSignal::catch_all()?;
     let mut descendants = Descendants::adopt()
         .map_err(|error| Fatal::new(ExitReason::Refused, format!("cannot track child processes: {error}")))?;
     let handler = ChangeHandler { namespace: target.namespace.clone(), command, exit_on_error };
@@ -102,7 +103,7 @@ pub(super) async fn watch(args: WatchArgs, target: &ClientTarget) -> Result<(), 
     if outcome.is_ok() || !descendants.wait(grace).await {
         descendants.terminate(grace).await;
     }
-    outcome
+    outcome.map(|()| stop.exit_code())
 }
 
 /// Returns the next item, or `None` after a stop signal. Warns if the stream is disconnected for long.

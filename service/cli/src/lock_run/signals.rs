@@ -8,6 +8,8 @@ use rustix::process::Signal as RawSignal;
 use serde::{Deserialize, Serialize};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
+use crate::signal::IgnoredSignals;
+
 /// A signal that is sent to `holdfast` but meant for the command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -72,11 +74,11 @@ impl Signals {
     /// # Errors
     /// When a signal cannot be caught.
     pub(super) fn catch() -> io::Result<Self> {
-        let ignored = ignored_signals();
+        let ignored = IgnoredSignals::read();
         let mut caught = Vec::with_capacity(ForwardedSignal::ALL.len());
         for forwarded in ForwardedSignal::ALL {
             let number = forwarded.raw().as_raw();
-            if ignored >> (number - 1) & 1 == 0 {
+            if !ignored.contains(number) {
                 caught.push((forwarded, signal(SignalKind::from_raw(number))?));
             }
         }
@@ -97,27 +99,9 @@ impl Signals {
     }
 }
 
-/// Returns the mask of ignored signals, with bit n-1 for signal n, or 0 if it cannot be read.
-fn ignored_signals() -> u64 {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    mask_of(&status, "SigIgn:").unwrap_or(0)
-}
-
-fn mask_of(status: &str, field: &str) -> Option<u64> {
-    let line = status.lines().find_map(|line| line.strip_prefix(field))?;
-    u64::from_str_radix(line.trim(), 16).ok()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn the_ignored_signals_are_read_from_the_status_of_the_process() {
-        let status = "Name:\tx\nSigBlk:\t0000000000000000\nSigIgn:\t0000000000001001\nSigCgt:\t0\n";
-        assert_eq!(mask_of(status, "SigIgn:"), Some(0x1001));
-        assert_eq!(mask_of("Name:\tx\n", "SigIgn:"), None);
-    }
 
     #[test]
     fn every_signal_has_a_number_of_its_own() {

@@ -10,6 +10,7 @@ mod mirror;
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
+use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
@@ -73,8 +74,8 @@ enum ReloadSignal {
 }
 
 /// `holdfast config sync`.
-pub(super) async fn sync(args: SyncArgs, target: &ClientTarget) -> Result<(), Fatal> {
-    let mut stop = StopSignal::catch()?;
+pub(super) async fn sync(args: SyncArgs, target: &ClientTarget) -> Result<ExitCode, Fatal> {
+    let mut stop = if args.exec { StopSignal::catch_all() } else { StopSignal::catch() }?;
     let mirror = Mirror::open(&args.directory).map_err(|error| cannot_write(&args, &error))?;
     let descendants = args.exec.then(Descendants::adopt).transpose();
     let descendants = descendants
@@ -96,7 +97,7 @@ pub(super) async fn sync(args: SyncArgs, target: &ClientTarget) -> Result<(), Fa
     if let Some(descendants) = descendants {
         descendants.terminate(GRACE_DEFAULT).await;
     }
-    outcome
+    outcome.map(|()| stop.exit_code())
 }
 
 fn cannot_write(args: &SyncArgs, error: &std::io::Error) -> Fatal {

@@ -89,16 +89,19 @@ async fn a_conflicting_edit_is_kept_in_a_file() -> Result<()> {
 }
 
 #[tokio::test]
-async fn sigterm_ends_the_editor_and_its_children_and_keeps_the_text() -> Result<()> {
+async fn a_signal_ends_the_editor_and_its_children_and_keeps_the_text() -> Result<()> {
     let (_cluster, shell) = node().await?;
-    let scratch = Scratch::new()?;
     put(&shell, "app/color", "blue")?;
-    let editor = "setsid sleep 1000 & printf $! > \"$1\"; kill $PPID; wait";
-    let stderr = editing(&shell, &scratch, editor)?.refusal(FAILED, &["config", "edit", "app/color"])?;
-    ensure!(shell.text(&["config", "get", "app/color"])? == "blue");
-    let kept = drafts(&scratch)?;
-    ensure!(kept.len() == 1 && stderr.contains(text(&kept[0])?), "{kept:?}: {stderr}");
-    let child = format!("/proc/{}", std::fs::read_to_string(&kept[0])?);
-    ensure!(!std::fs::exists(&child)?, "{child} outlives the edit");
+    for signal in ["TERM", "USR1", "ALRM"] {
+        let scratch = Scratch::new()?;
+        let editor =
+            format!("exec >&- 2>&-; setsid sleep 100 & printf $! > \"$1\"; kill -{signal} $PPID; wait");
+        let stderr = editing(&shell, &scratch, &editor)?.refusal(FAILED, &["config", "edit", "app/color"])?;
+        ensure!(shell.text(&["config", "get", "app/color"])? == "blue");
+        let kept = drafts(&scratch)?;
+        ensure!(kept.len() == 1 && stderr.contains(text(&kept[0])?), "{kept:?}: {stderr}");
+        let child = format!("/proc/{}", std::fs::read_to_string(&kept[0])?);
+        ensure!(!std::fs::exists(&child)?, "{child} outlives the edit after {signal}");
+    }
     Ok(())
 }

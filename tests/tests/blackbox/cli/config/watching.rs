@@ -1,7 +1,7 @@
 //! `config watch`.
 
 use std::io::{BufRead, BufReader};
-use std::process::{Child, Stdio};
+use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
@@ -151,6 +151,45 @@ async fn descendants_of_a_command_get_sigterm_and_then_sigkill_when_the_watch_en
     ensure!(watching.line()? == "got TERM");
     watching.stop(Signal::TERM)?;
     ensure!(!std::fs::exists(&process)?, "{process} outlives the watch");
+    Ok(())
+}
+
+#[tokio::test]
+async fn every_signal_that_ends_a_watch_or_a_sync_ends_its_command() -> Result<()> {
+    let (_cluster, shell) = node().await?;
+    put(&shell, "app/a", "1")?;
+    let scratch = Scratch::new()?;
+    let (watch, sync) = (["watch", "app/", "--initial"], ["sync", "app/", text(scratch.path())?]);
+    // `env` decides which signals the process starts with as ignored, whatever this test has inherited.
+    let run = |dispositions: &str, args: [&str; 3], signals: &str| {
+        let script = format!(
+            "setsid sleep 100 >/dev/null 2>&1 & echo $!; for s in {signals}; do kill -$s $PPID; done; wait"
+        );
+        let holdfast =
+            shell.command(&[&["config"], &args[..], &["--exec", "--", "sh", "-c", &script]].concat());
+        let mut command = Command::new("env");
+        command
+            .args(["--default-signal", dispositions])
+            .arg(holdfast.get_program())
+            .args(holdfast.get_args());
+        command.envs(holdfast.get_envs().filter_map(|(name, value)| Some((name, value?))));
+        let mut child = command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
+        let mut id = String::new();
+        BufReader::new(child.stdout.take().context("the output is piped")?).read_line(&mut id)?;
+        let (id, status) = (Pid::from_raw(id.trim().parse()?).context("a process id")?, child.wait()?);
+        ensure!(kill_process(id, Signal::KILL).is_err(), "a process outlives {args:?} after {signals}");
+        Ok(status.code())
+    };
+    for args in [watch, sync] {
+        for signal in [Signal::HUP, Signal::QUIT, Signal::USR1, Signal::ALARM]
+            .map(Signal::as_raw)
+            .into_iter()
+            .chain([40])
+        {
+            assert_eq!(run("--", args, &signal.to_string())?, Some(128 + signal));
+        }
+        assert_eq!(run("--ignore-signal=HUP", args, "HUP USR2")?, Some(128 + Signal::USR2.as_raw()));
+    }
     Ok(())
 }
 
