@@ -2,8 +2,14 @@
 //!
 //! A process that adopts its descendants (`PR_SET_CHILD_SUBREAPER`) inherits their orphans, so the whole tree stays below it
 //! in `/proc`, where it can be found and signalled.
+//!
+//! A kill must be prompt on a host with many processes. So it begins with the descendants that the last scan found, and a
+//! scan reads only the processes that it has not ruled out before.
 
+use std::collections::HashMap;
 use std::io;
+use std::os::unix::fs::DirEntryExt;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use rustix::process::{
@@ -28,6 +34,16 @@ pub(crate) struct Descendants {
     leader: Option<Pid>,
     /// Whether processes in other sessions are left alone.
     keeps_daemons: bool,
+    last_scan: Mutex<LastScan>,
+}
+
+/// The result of the last scan of `/proc`.
+#[derive(Debug, Default)]
+struct LastScan {
+    descendants: Vec<Process>,
+    /// Processes outside this one's tree, which they can never join, with the inode of their directory. A process that
+    /// reuses an id gets another inode.
+    unrelated: HashMap<Pid, u64>,
 }
 
 impl Descendants {
@@ -37,8 +53,11 @@ impl Descendants {
     /// When the kernel refuses, or `/proc` cannot be read.
     pub(crate) fn adopt() -> io::Result<Self> {
         set_child_subreaper(Some(getpid()))?;
-        let children = processes()?.into_iter().filter(Process::is_child);
-        Ok(Self { inherited: children.map(|child| child.id).collect(), leader: None, keeps_daemons: false })
+        let mut all =
+            Self { inherited: Vec::new(), leader: None, keeps_daemons: false, last_scan: Mutex::default() };
+        all.inherited = all.scan()?.into_iter().filter(Process::is_child).map(|child| child.id).collect();
+        all.last_scan().descendants.clear();
+        Ok(all)
     }
 
     /// Names the descendant that leads the command's process group.
@@ -47,8 +66,9 @@ impl Descendants {
     }
 
     /// From now on, ignores the processes that have started a session of their own, as daemons do.
-    pub(crate) const fn keep_daemons(&mut self) {
+    pub(crate) fn keep_daemons(&mut self) {
         self.keeps_daemons = true;
+        self.last_scan().descendants.clear();
     }
 
     /// Sends a signal to the leader's process group.
@@ -74,7 +94,20 @@ impl Descendants {
     pub(crate) fn kill_below_children(&self) {
         self.signal_group(Signal::KILL);
         for process in self.scan().unwrap_or_default().iter().filter(|process| !process.is_child()) {
-            let _: rustix::io::Result<()> = kill_process(process.id, Signal::KILL);
+            process.kill();
+        }
+    }
+
+    /// Sends SIGKILL to the leader's group and to the descendants that the last scan found.
+    fn kill_known(&self) {
+        self.signal_group(Signal::KILL);
+        let last = self.last_scan();
+        let others = last.descendants.iter().filter(|it| self.leader.is_none() || it.group != self.leader);
+        for known in others {
+            // The start time shows that the id has not been reused.
+            if let Some(process) = Process::read(known.id).filter(|it| it.started == known.started) {
+                process.kill();
+            }
         }
     }
 
@@ -113,9 +146,9 @@ impl Descendants {
     /// Kills all and waits until they are gone; false if some survive.
     pub(crate) async fn kill(&self) -> bool {
         let gone = async {
-            self.signal_group(Signal::KILL);
+            self.kill_known();
             while !self.reap() {
-                self.signal(Signal::KILL);
+                self.kill_known();
                 tokio::time::sleep(KILL_PERIOD).await;
             }
         };
@@ -132,7 +165,20 @@ impl Descendants {
 
     /// The descendants, parents before their children.
     fn scan(&self) -> io::Result<Vec<Process>> {
-        let mut others = processes()?;
+        let mut last = self.last_scan();
+        let (mut others, mut unrelated) = (Vec::new(), HashMap::new());
+        for (id, inode) in listed()? {
+            if last.unrelated.get(&id) == Some(&inode) {
+                unrelated.insert(id, inode);
+            } else if let Some(process) = Process::read(id) {
+                // A process whose parent has just exited, or is listed later, is read again by the next scan.
+                if id != getpid() && process.parent.is_none_or(|parent| unrelated.contains_key(&parent)) {
+                    unrelated.insert(id, inode);
+                } else {
+                    others.push(process);
+                }
+            }
+        }
         let session = others.iter().find(|process| process.id == getpid()).and_then(|own| own.session);
         others.retain(|process| {
             !self.inherited.contains(&process.id) && (!self.keeps_daemons || process.session == session)
@@ -143,31 +189,51 @@ impl Descendants {
             found.extend(others.extract_if(.., |process| process.parent == Some(parent)));
             next += 1;
         }
+        *last = LastScan { descendants: found.clone(), unrelated };
         Ok(found)
+    }
+
+    fn last_scan(&self) -> MutexGuard<'_, LastScan> {
+        self.last_scan.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// The part of `/proc/PID/stat` that matters here. An id from outside the PID namespace is `None`.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 struct Process {
     id: Pid,
     parent: Option<Pid>,
     group: Option<Pid>,
     session: Option<Pid>,
+    /// In clock ticks since the boot.
+    started: u64,
     has_exited: bool,
 }
 
 impl Process {
+    fn read(id: Pid) -> Option<Self> {
+        // The process may be gone by now, and its name need not be UTF-8.
+        let stat = std::fs::read(format!("/proc/{}/stat", id.as_raw_pid())).ok()?;
+        Self::parse(&String::from_utf8_lossy(&stat))
+    }
+
     fn parse(stat: &str) -> Option<Self> {
-        let pid =
-            |text: &str| text.parse().ok().filter(|raw: &i32| raw.is_positive()).and_then(Pid::from_raw);
         // The name, in parentheses, may itself contain spaces and parentheses.
         let (id, rest) = (stat.split_once(' ')?.0, stat.rsplit_once(") ")?.1);
         let fields: Vec<&str> = rest.split(' ').collect();
         let [state, parent, group, session, ..] = fields[..] else { return None };
         // A process whose main thread has exited shows as a zombie while its other threads run.
         let has_exited = matches!(state, "Z" | "X" | "x") && matches!(*fields.get(17)?, "0" | "1");
-        Some(Self { id: pid(id)?, parent: pid(parent), group: pid(group), session: pid(session), has_exited })
+        let [id, parent, group, session] = [id, parent, group, session].map(parse_id);
+        Some(Self { id: id?, parent, group, session, started: fields.get(19)?.parse().ok()?, has_exited })
+    }
+
+    /// Sends SIGKILL to the process and to the group that it leads, which has the children that no scan has seen yet.
+    fn kill(&self) {
+        let _: rustix::io::Result<()> = kill_process(self.id, Signal::KILL);
+        if self.group == Some(self.id) {
+            let _: rustix::io::Result<()> = kill_process_group(self.id, Signal::KILL);
+        }
     }
 
     fn is_child(&self) -> bool {
@@ -181,23 +247,54 @@ pub(crate) fn named(name: &str) -> io::Result<Vec<Pid>> {
     let wanted = [&name.as_bytes()[..name.len().min(15)], b"\n"].concat();
     let has_name =
         |id: Pid| std::fs::read(format!("/proc/{}/comm", id.as_raw_pid())).is_ok_and(|it| it == wanted);
-    let others = processes()?.into_iter().filter(|process| !process.has_exited && process.id != getpid());
+    let others = listed()?
+        .filter_map(|(id, _)| Process::read(id))
+        .filter(|process| !process.has_exited && process.id != getpid());
     Ok(others.filter(|it| has_name(it.id) && !it.parent.is_some_and(has_name)).map(|it| it.id).collect())
 }
 
-/// All visible processes.
-fn processes() -> io::Result<Vec<Process>> {
+/// Lists the visible processes by ascending id, each with the inode of its directory.
+fn listed() -> io::Result<impl Iterator<Item = (Pid, u64)>> {
     let entries = std::fs::read_dir("/proc")?.flatten();
-    let numbered =
-        entries.filter(|entry| entry.file_name().as_encoded_bytes().iter().all(u8::is_ascii_digit));
-    // A process may be gone by now, and its name need not be UTF-8.
-    let stats = numbered.filter_map(|entry| std::fs::read(entry.path().join("stat")).ok());
-    Ok(stats.filter_map(|stat| Process::parse(&String::from_utf8_lossy(&stat))).collect())
+    Ok(entries.filter_map(|entry| Some((parse_id(entry.file_name().to_str()?)?, entry.ino()))))
+}
+
+fn parse_id(text: &str) -> Option<Pid> {
+    text.parse().ok().filter(|raw: &i32| raw.is_positive()).and_then(Pid::from_raw)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Pid, Process};
+    use std::os::unix::process::{CommandExt, ExitStatusExt};
+    use std::process::{Command, Stdio};
+
+    use super::{Descendants, Mutex, Pid, Process, Signal, kill_process};
+
+    #[test]
+    fn known_descendants_are_killed_without_a_scan_unless_their_id_was_reused() {
+        let start = || Command::new("cat").process_group(0).stdin(Stdio::piped()).spawn().unwrap();
+        let all = Descendants {
+            inherited: Vec::new(),
+            leader: None,
+            keeps_daemons: false,
+            last_scan: Mutex::default(),
+        };
+        let mut children = [start(), start(), start()];
+        let ids = children.each_ref().map(Pid::from_child);
+        let found = all.scan().unwrap();
+        assert!(ids.iter().all(|id| found.iter().any(|process| process.id == *id)));
+        {
+            let mut last = all.last_scan();
+            assert!(!last.unrelated.is_empty() && ids.iter().all(|id| !last.unrelated.contains_key(id)));
+            // Other tests have children too. The second child stands for a reused id, and the third for a new process.
+            last.descendants.retain(|process| ids[..2].contains(&process.id));
+            last.descendants.iter_mut().find(|process| process.id == ids[1]).unwrap().started -= 1;
+        }
+        all.kill_known();
+        ids.iter().for_each(|id| kill_process(*id, Signal::TERM).unwrap());
+        let signals = children.each_mut().map(|child| child.wait().unwrap().signal());
+        assert_eq!(signals, [Signal::KILL, Signal::TERM, Signal::TERM].map(|signal| Some(signal.as_raw())));
+    }
 
     fn stat(state: &str, threads: u32) -> Option<Process> {
         Process::parse(&format!("12 (a) b) {state} 1 77 0 0 -1 0 0 0 0 0 0 0 0 0 20 0 {threads} 0 5"))
@@ -206,7 +303,10 @@ mod tests {
     #[test]
     fn a_process_has_exited_when_all_its_threads_have() {
         let (id, parent, group) = (Pid::from_raw(12).unwrap(), Pid::from_raw(1), Pid::from_raw(77));
-        assert_eq!(stat("S", 1), Some(Process { id, parent, group, session: None, has_exited: false }));
+        assert_eq!(
+            stat("S", 1),
+            Some(Process { id, parent, group, session: None, started: 5, has_exited: false })
+        );
         assert!(stat("Z", 1).unwrap().has_exited);
         assert!(!stat("Z", 2).unwrap().has_exited);
         assert_eq!(Process::parse(""), None);

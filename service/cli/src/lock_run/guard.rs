@@ -222,7 +222,11 @@ impl CommandGuard {
                     let _: io::Result<()> = send_descriptor(&gate, stdin);
                 }
             }
-            GuardRequest::Lease { end_ms } => self.countdown.renew(end_ms),
+            GuardRequest::Lease { end_ms } => {
+                self.countdown.renew(end_ms);
+                // The deadlines are far away now, so this is the time to find the descendants that a kill begins with.
+                self.descendants.reap();
+            }
             GuardRequest::Signal { signal } => {
                 self.leftovers.keep_daemons &=
                     !matches!(signal, ForwardedSignal::Term | ForwardedSignal::Int | ForwardedSignal::Quit);

@@ -31,6 +31,7 @@ use clap::Args;
 use holdfast_api::claims::{ClaimMode, ContestKind};
 use holdfast_api::client::{Lost, Session};
 use holdfast_api::duration;
+use holdfast_core::limits::LOCK_DELAY_MS_MAX;
 use holdfast_runtime::exit::{ExitReason, Fatal};
 pub use reexec::run_hidden;
 
@@ -70,7 +71,8 @@ pub struct RunArgs {
     /// Name of the lock or election
     #[arg(value_name = "NAME", value_parser = crate::names::lock)]
     name: String,
-    /// Session TTL, from 1s to 1h. If this process dies, the next holder waits up to this long
+    /// Session TTL, from 1s to 1h. If this process dies, the next holder waits up to this long,
+    /// plus --lock-delay
     #[arg(long, value_name = "TIME", default_value = "15s", value_parser = duration::parse)]
     ttl: Duration,
     /// How long to wait in the queue: a duration such as 500ms, 30s or 10m, 0 to try once, or
@@ -82,6 +84,10 @@ pub struct RunArgs {
     /// [default: 5s, or a third of --ttl if that is less]
     #[arg(long, value_name = "TIME", value_parser = duration::parse)]
     kill_after: Option<Duration>,
+    /// How long the lock is not granted again after it has expired or was force-released, up to 1h.
+    /// It covers processes that are killed late, as on an overloaded host. A normal release has no delay
+    #[arg(long, value_name = "TIME", default_value = "1s", value_parser = lock_delay)]
+    lock_delay: Duration,
     /// If CMD exits by itself, leave the daemons running that it has started (processes in a
     /// session of their own). They then run without the lock
     #[arg(long)]
@@ -133,6 +139,13 @@ fn wait(text: &str) -> Result<WaitLimit, duration::DurationError> {
         "forever" => Ok(WaitLimit::Forever),
         time => duration::parse(time).map(WaitLimit::For),
     }
+}
+
+fn lock_delay(text: &str) -> Result<Duration, String> {
+    let delay =
+        if text == "0" { Duration::ZERO } else { duration::parse(text).map_err(|it| it.to_string())? };
+    let longest = Duration::from_millis(LOCK_DELAY_MS_MAX);
+    if longest < delay { Err(format!("the limit is {}", brief(longest))) } else { Ok(delay) }
 }
 
 /// Returns the environment variable that gives the command the name of its lock or election.
@@ -211,6 +224,7 @@ struct LockRun<'a> {
     kind: ContestKind,
     name: String,
     timing: Timing,
+    lock_delay: Duration,
     wait: WaitLimit,
     keep_daemons: bool,
     label: Option<String>,
@@ -246,10 +260,10 @@ pub async fn run(
     kind: ContestKind,
     target: &ClientTarget,
 ) -> Result<ExitCode, Fatal> {
-    let RunArgs { name, ttl, wait, kill_after, keep_daemons, label, command } = args;
+    let RunArgs { name, ttl, wait, kill_after, lock_delay, keep_daemons, label, command } = args;
     let timing =
         Timing::new(ttl, kill_after).map_err(|error| Fatal::new(ExitReason::Usage, error.to_string()))?;
-    let run = LockRun { target, kind, name, timing, wait, keep_daemons, label, share, command };
+    let run = LockRun { target, kind, name, timing, lock_delay, wait, keep_daemons, label, share, command };
     Ok(exit_code(Box::pin(execute(&run)).await))
 }
 

@@ -89,8 +89,9 @@ fn handle(text: &str) -> Result<LockHandle, &'static str> {
 pub(crate) async fn acquire(args: AcquireArgs, target: &ClientTarget) -> Result<ExitCode, Fatal> {
     let AcquireArgs { name, ttl, wait, label, share } = args;
     let timing = Timing::new(ttl, None).map_err(|error| Fatal::new(ExitReason::Usage, error.to_string()))?;
-    let (kind, command) = (ContestKind::Lock, Vec::new());
-    let run = LockRun { target, kind, name, timing, wait, keep_daemons: false, label, share, command };
+    let (kind, command, lock_delay) = (ContestKind::Lock, Vec::new(), Duration::ZERO);
+    let run =
+        LockRun { target, kind, name, timing, lock_delay, wait, keep_daemons: false, label, share, command };
     Ok(exit_code(Box::pin(acquire_and_print(&run)).await))
 }
 

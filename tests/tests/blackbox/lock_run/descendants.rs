@@ -1,6 +1,9 @@
 //! Processes that the command starts: they get time to finish, and none outlives the lock.
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
+use holdfast_api::client::Client;
+use holdfast_api::locks::ForceReleaseRequest;
+use holdfast_tests::harness::Shell;
 use rustix::process::Signal;
 
 use crate::lock_run::process_watch::WatchedProcess;
@@ -67,5 +70,33 @@ async fn sigterm_reaches_other_process_groups_and_none_survives() -> Result<()> 
         ensure!(run.line().await? == "got TERM", "{wrapper}");
         ensure!(run.exit_code().await? == 143 && !is_running(&worker)?, "{wrapper}");
     }
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_lock_that_was_lost_is_not_granted_again_during_its_lock_delay() -> Result<()> {
+    let (cluster, program) = one_node().await?;
+    let client = Client::new(cluster.endpoints())?;
+    let script = "echo $HOLDFAST_SESSION $HOLDFAST_FENCING_TOKEN; sleep 1000";
+    let mut run = program.start(["default", "--", "sh", "-c", script])?;
+    let line = run.line().await?;
+    let session = Shell::at(&cluster.endpoints())?.json(&[
+        "session",
+        "get",
+        line.split(' ').next().context("a word")?,
+    ])?;
+    ensure!(session["lock_delay_ms"] == 1000, "{session}");
+
+    let free = ["delayed", "--wait", "0", "--lock-delay", "1h", "--", "true"];
+    ensure!(program.output(free).await?.status.success());
+    let mut run = program.start([&free[..6], &["sh", "-c", script]].concat())?;
+    let fencing_token = run.line().await?.split_once(' ').context("two words")?.1.parse()?;
+    let request = ForceReleaseRequest { fencing_token, reason: "test".to_owned() };
+    client.force_release("default", "delayed", &request).await?;
+    let output = program.output(free).await?;
+    ensure!(output.status.code() == Some(120) && texts(&output).1.contains("lock delay"), "{output:?}");
+
+    let output = program.output(["delayed", "--lock-delay", "61m", "--", "true"]).await?;
+    ensure!(output.status.code() == Some(2) && texts(&output).1.contains("the limit is 1h"), "{output:?}");
     Ok(())
 }
