@@ -7,7 +7,7 @@ use std::time::Duration;
 use holdfast_api::text;
 use holdfast_runtime::exit::{ExitReason, Fatal};
 use holdfast_runtime::pki;
-use object_store::aws::{AmazonS3, AmazonS3Builder};
+use object_store::aws::{AmazonS3, AmazonS3Builder, Checksum};
 use object_store::client::{HttpClient, HttpConnector};
 use object_store::{ClientConfigKey, ClientOptions, RetryConfig};
 use reqwest::Url;
@@ -32,9 +32,13 @@ const CREDENTIAL_VARIABLES: [&str; 4] = [
 ];
 
 /// Creates the client for a bucket, and obtains its credentials.
-pub(crate) async fn connect(bucket: &str) -> Result<AmazonS3, Fatal> {
+///
+/// Unless the variables choose a checksum header, it also returns a client that sends one with each part. A bucket with
+/// Object Lock requires that header, and some stores reject it.
+pub(crate) async fn connect(bucket: &str) -> Result<(AmazonS3, Option<AmazonS3>), Fatal> {
     let variables = variables().map_err(usage)?;
-    let mut builder = AmazonS3Builder::new();
+    // Backups are deleted one at a time, and not every store has DeleteObjects.
+    let mut builder = AmazonS3Builder::new().with_disable_bulk_delete(true);
     for (name, value) in &variables {
         let name = name.replace("AWS_EC2_METADATA_SERVICE_ENDPOINT", "AWS_METADATA_ENDPOINT");
         if let Ok(key) = name.to_ascii_lowercase().parse() {
@@ -51,17 +55,23 @@ pub(crate) async fn connect(bucket: &str) -> Result<AmazonS3, Fatal> {
     {
         return Err(no_credentials(""));
     }
-    let client = builder
+    let builder = builder
         .with_bucket_name(bucket)
         // An `http://` endpoint is always the user's choice. Requests for web identity tokens stay on HTTPS.
         .with_allow_http(true)
         .with_retry(RetryConfig { max_retries: RETRIES, ..RetryConfig::default() })
-        .with_http_connector(Connector(tls(variables.get("AWS_CA_BUNDLE")).map_err(usage)?))
-        .build()
-        .map_err(|error| usage(format!("invalid AWS_* variables: {}", cause(&error).1)))?;
+        .with_http_connector(Connector(tls(variables.get("AWS_CA_BUNDLE")).map_err(usage)?));
+    let invalid = |error| usage(format!("invalid AWS_* variables: {}", cause(&error).1));
+    let client = builder.clone().build().map_err(invalid)?;
+    let with_checksums = (!variables.contains_key("AWS_CHECKSUM_ALGORITHM")).then(|| {
+        builder
+            .with_credentials(client.credentials().clone())
+            .with_checksum_algorithm(Checksum::SHA256)
+            .build()
+    });
     let source = if has_source { "the identity provider" } else { "the instance metadata service" };
     match client.credentials().get_credential().await {
-        Ok(_) => Ok(client),
+        Ok(_) => Ok((client, with_checksums.transpose().map_err(invalid)?)),
         Err(error) => Err(no_credentials(&format!(" from {source} ({})", cause(&error).1))),
     }
 }

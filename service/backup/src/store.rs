@@ -17,6 +17,8 @@ use crate::location::{BackupName, Location};
 #[derive(Clone)]
 pub struct Store {
     pub(crate) client: AmazonS3,
+    /// The client for a bucket that requires checksum headers, unless `client` sends them.
+    pub(crate) with_checksums: Option<AmazonS3>,
     pub(crate) location: Location,
 }
 
@@ -37,7 +39,8 @@ impl Store {
     /// # Errors
     /// [`Fatal`] if a variable is invalid or there are no credentials.
     pub async fn open(location: Location) -> Result<Self, Fatal> {
-        Ok(Self { client: connect(&location.bucket).await?, location })
+        let (client, with_checksums) = connect(&location.bucket).await?;
+        Ok(Self { client, with_checksums, location })
     }
 
     /// Starts downloading the object, and returns its size too. The reader blocks, so it must be used outside the
@@ -91,8 +94,12 @@ impl Store {
         let names = folder.map_err(|error| store_error(&error))?.objects.iter().filter_map(name_of).collect();
         for name in verified.expired(names, keep) {
             let path = self.path_of(&name);
-            self.client.delete(&path).await.map_err(|error| store_error(&error))?;
-            deleted(self.location.object(path));
+            match self.client.delete(&path).await {
+                Ok(()) => deleted(self.location.object(path)),
+                // A concurrent run has deleted it. Amazon S3 reports success then, but other stores do not.
+                Err(object_store::Error::NotFound { .. }) => {}
+                Err(error) => return Err(store_error(&error)),
+            }
         }
         Ok(())
     }

@@ -1,11 +1,12 @@
 //! Writes a backup to a bucket, and reads it back.
 //!
 //! The object appears, or replaces another, only when its multipart upload is completed. Each part is signed with
-//! its SHA-256, so the store rejects one that was damaged on the way.
+//! its SHA-256, so the store rejects one that was damaged on the way. If the store rejects the first part as a bad
+//! request, as a bucket with Object Lock does, the upload starts again with checksum headers.
 
 use std::time::Duration;
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use futures_util::StreamExt;
 use holdfast_runtime::exit::{ExitReason, Fatal};
 use object_store::{MultipartUpload, ObjectStoreExt};
@@ -13,7 +14,7 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use crate::checksum::Checksum;
-use crate::error::store_error;
+use crate::error::{cause, store_error};
 use crate::location::{BackupName, Location};
 use crate::store::Store;
 
@@ -33,6 +34,10 @@ pub struct Upload {
     buffer: BytesMut,
     parts: Option<Box<dyn MultipartUpload>>,
     sending: Option<JoinHandle<object_store::Result<()>>>,
+    /// The first part, until the store has accepted it.
+    first_part: Option<Bytes>,
+    /// Whether `parts` must be replaced by a new upload.
+    must_restart: bool,
 }
 
 impl Upload {
@@ -44,7 +49,15 @@ impl Upload {
         if !store.location.is_folder() {
             Self::check_free(&store, replace).await?;
         }
-        Ok(Self { store, replace, buffer: BytesMut::new(), parts: None, sending: None })
+        Ok(Self {
+            store,
+            replace,
+            buffer: BytesMut::new(),
+            parts: None,
+            sending: None,
+            first_part: None,
+            must_restart: false,
+        })
     }
 
     /// Names the object, if the destination is a folder. Must precede the first part.
@@ -98,7 +111,7 @@ impl Upload {
     /// # Errors
     /// [`Fatal`] if it differs or cannot be read.
     pub async fn verify(&self, written: &Checksum) -> Result<(), Fatal> {
-        let Store { client, location } = &self.store;
+        let Store { client, location, .. } = &self.store;
         let object = client.get(&location.path).await.map_err(|error| store_error(&error))?;
         let (mut chunks, mut stored) = (object.into_stream(), Checksum::default());
         while let Some(chunk) = chunks.next().await {
@@ -137,14 +150,18 @@ impl Upload {
     }
 
     async fn send_part(&mut self) -> Result<(), Fatal> {
+        if std::mem::take(&mut self.must_restart) {
+            self.abort().await;
+        }
+        let part = self.buffer.split_to(PART_BYTES.min(self.buffer.len())).freeze();
         let parts = match &mut self.parts {
             Some(parts) => parts,
             none => {
+                self.first_part = Some(part.clone());
                 let created = self.store.client.put_multipart(&self.store.location.path).await;
                 none.insert(created.map_err(|error| store_error(&error))?)
             }
         };
-        let part = self.buffer.split_to(PART_BYTES.min(self.buffer.len())).freeze();
         self.sending = Some(tokio::spawn(parts.put_part(part.into())));
         Ok(())
     }
@@ -154,6 +171,14 @@ impl Upload {
         let Some(sending) = &mut self.sending else { return Ok(()) };
         let sent = sending.await.unwrap_or_else(|panic| Err(panic.into()));
         self.sending = None;
+        if let Some(part) = self.first_part.take()
+            && sent.as_ref().is_err_and(|error| cause(error).0 == Some(400))
+            && let Some(client) = self.store.with_checksums.take()
+        {
+            self.buffer = BytesMut::from(&[&part[..], &self.buffer].concat()[..]);
+            (self.store.client, self.must_restart) = (client, true);
+            return Ok(());
+        }
         sent.map_err(|error| store_error(&error))
     }
 }

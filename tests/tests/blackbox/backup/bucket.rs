@@ -8,7 +8,7 @@ use holdfast_tests::harness::{Binary, Cluster, Shell};
 use sha2::{Digest, Sha256};
 
 use super::restored::RestoredCluster;
-use super::s3_server::{Fault, S3Server, SECRET, installed, proxy};
+use super::s3_server::{Fault, S3Server, SECRET, installed, proxy, strict_proxy};
 
 /// Exit codes.
 const FAILED: i32 = 1;
@@ -36,7 +36,8 @@ async fn backups_in_a_bucket_are_whole_or_absent() -> Result<()> {
     test.encryption().context("encryption")?;
     test.access().context("access")?;
     test.retention().context("retention")?;
-    Box::pin(test.interruptions()).await.context("interruptions")
+    Box::pin(test.interruptions()).await.context("interruptions")?;
+    Box::pin(test.dialects()).await.context("dialects")
 }
 
 fn rejects(shell: &Shell, code: i32, args: &[&str], cause: &str) -> Result<()> {
@@ -183,6 +184,25 @@ impl Fixture {
     }
 
     /// Uses a backup of two parts.
+    /// Backups of two parts, in stores that lack or require a feature of Amazon S3.
+    async fn dialects(&self) -> Result<()> {
+        let needs_checksums: fn(&str) -> bool =
+            |head| head.starts_with("put ") && !head.contains("\nx-amz-checksum-sha256:");
+        let has_only_basics = |head: &str| head.contains("\nx-amz-checksum-") || head.contains("?delete");
+        let args = ["backup", "s3://backups/dialects/", "--keep", "1"];
+        for is_rejected in [needs_checksums, has_only_basics] {
+            self.put("app/changed", 1)?;
+            let (url, _proxy) = strict_proxy(self.server.http(), is_rejected).await?;
+            self.with("AWS_ENDPOINT_URL", &url).text(&args)?;
+            ensure!(self.list(args[1])?.len() == 1, "an old backup was kept");
+        }
+        let (url, _proxy) = strict_proxy(self.server.http(), |head| head.starts_with("put ")).await?;
+        rejects(&self.with("AWS_ENDPOINT_URL", &url), FAILED, &args, "400 Bad Request")?;
+        let uploads = String::from_utf8(self.server.request("GET", "?uploads=", &[])?)?;
+        ensure!(!uploads.contains("<Upload>"), "parts were left: {uploads}");
+        Ok(())
+    }
+
     async fn interruptions(&self) -> Result<()> {
         let (named, folder) = ("s3://backups/named", "s3://backups/kept/");
         self.back_up(&[named])?;

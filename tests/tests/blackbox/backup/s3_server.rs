@@ -1,4 +1,4 @@
-//! A real S3 server on loopback, SeaweedFS, and a proxy that damages connections.
+//! A real S3 server on loopback, SeaweedFS, and proxies that damage connections or reject requests.
 
 use std::fs;
 use std::net::SocketAddr;
@@ -11,7 +11,7 @@ use holdfast_runtime::pki::{CertificateSpec, create_ca, issue};
 use holdfast_tests::harness::{Binary, Polled, PortReservation, Scratch, Shell, in_checkout, poll_every};
 use jiff::Timestamp;
 use serde_json::json;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
@@ -198,4 +198,40 @@ async fn forward(
         to.write_all(&buffer[..count]).await?;
         offset += count;
     }
+}
+
+/// Starts a proxy that responds with 400 to each request whose head, in lower case, `is_rejected`.
+pub(super) async fn strict_proxy(
+    to: SocketAddr,
+    is_rejected: fn(&str) -> bool,
+) -> Result<(String, JoinSet<()>)> {
+    let (listener, mut task) = (TcpListener::bind("127.0.0.1:0").await?, JoinSet::new());
+    let url = format!("http://{}", listener.local_addr()?);
+    task.spawn(async move {
+        let mut connections = JoinSet::new();
+        while let Ok((near, _)) = listener.accept().await {
+            connections.spawn(serve_strictly(near, to, is_rejected));
+        }
+    });
+    Ok((url, task))
+}
+
+/// Serves one request.
+async fn serve_strictly(near: TcpStream, to: SocketAddr, is_rejected: fn(&str) -> bool) -> Result<()> {
+    let (mut near, mut head) = (BufReader::new(near), String::new());
+    while !head.ends_with("\r\n\r\n") {
+        ensure!(0 < near.read_line(&mut head).await?);
+    }
+    let lower = head.to_lowercase();
+    let length = lower.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
+    let mut body = vec![0; length.unwrap_or(0)];
+    near.read_exact(&mut body).await?;
+    if is_rejected(&lower) {
+        near.write_all(b"HTTP/1.1 400 Bad Request\r\nContent-Length: 0\r\nConnection: close\r\n\r\n").await?;
+        return Ok(());
+    }
+    let mut far = TcpStream::connect(to).await?;
+    far.write_all(&[head.trim_end().as_bytes(), b"\r\nConnection: close\r\n\r\n", &body].concat()).await?;
+    tokio::io::copy(&mut far, &mut near).await?;
+    Ok(())
 }
