@@ -5,6 +5,7 @@
 
 mod force_release;
 mod output;
+mod policy_change;
 mod queue;
 
 use std::fmt;
@@ -20,6 +21,7 @@ use serde::Serialize;
 
 pub(crate) use self::force_release::ForceRelease;
 use self::output::Output;
+pub(crate) use self::policy_change::PolicyChange;
 use self::queue::Queue;
 use crate::auth::Authenticated;
 pub use crate::config::AuditLevel;
@@ -108,10 +110,19 @@ impl Audit {
     /// [`ServiceError::Overloaded`] if the line cannot be written. The admin token goes ahead regardless, because it may be
     /// needed to repair the cluster.
     pub async fn begin(&self, event: &Event<'_>) -> Result<(), ServiceError> {
+        self.begin_change(event, None).await
+    }
+
+    /// Like [`Self::begin`], with the records if the action changes the policy.
+    pub(crate) async fn begin_change(
+        &self,
+        event: &Event<'_>,
+        change: Option<&PolicyChange>,
+    ) -> Result<(), ServiceError> {
         if self.level.is_none() {
             return Ok(());
         }
-        let is_written = self.queue.push_admin(&self.entry(event, "started")).await;
+        let is_written = self.queue.push_admin(&self.entry(event, change, "started")).await;
         if is_written || event.caller.requester.actor == Actor::AdminToken {
             return Ok(());
         }
@@ -126,6 +137,17 @@ impl Audit {
 
     /// Logs the outcome of a request without waiting. Denials are logged whatever their class.
     pub fn record(&self, class: AuditLevel, event: &Event<'_>, outcome: Outcome<'_>) {
+        self.record_change(class, event, None, outcome);
+    }
+
+    /// Like [`Self::record`], with the records if the request changes the policy.
+    pub(crate) fn record_change(
+        &self,
+        class: AuditLevel,
+        event: &Event<'_>,
+        change: Option<&PolicyChange>,
+        outcome: Outcome<'_>,
+    ) {
         let (outcome, revision, reason) = match outcome {
             Outcome::Ok(revision) => ("ok", revision.map(Revision::as_u64), None),
             Outcome::Failed => ("failed", None, None),
@@ -136,7 +158,7 @@ impl Audit {
         if !self.logs(if reason.is_some() { AuditLevel::Admin } else { class }) {
             return;
         }
-        let entry = Entry { revision, reason: reason.map(shorten), ..self.entry(event, outcome) };
+        let entry = Entry { revision, reason: reason.map(shorten), ..self.entry(event, change, outcome) };
         if reason.is_some() {
             let caller = match (&event.caller.requester.actor, entry.address) {
                 (Actor::Anonymous, Some(address)) => format!("{outcome} {}", address.ip()),
@@ -161,7 +183,7 @@ impl Audit {
         Arc::clone(&self.counters)
     }
 
-    fn entry(&self, event: &Event<'_>, outcome: &'static str) -> Entry {
+    fn entry(&self, event: &Event<'_>, change: Option<&PolicyChange>, outcome: &'static str) -> Entry {
         Entry {
             time: format!("{:.3}", Timestamp::now()),
             node: self.node.clone(),
@@ -171,6 +193,7 @@ impl Audit {
             address: event.caller.address,
             action: event.action.to_owned(),
             resource: shorten(event.resource),
+            change: change.cloned(),
             outcome,
             ..Entry::default()
         }
@@ -201,6 +224,8 @@ struct Entry {
     action: String,
     #[serde(skip_serializing_if = "String::is_empty")]
     resource: String,
+    #[serde(flatten)]
+    change: Option<PolicyChange>,
     outcome: &'static str,
     #[serde(skip_serializing_if = "Option::is_none")]
     revision: Option<u64>,

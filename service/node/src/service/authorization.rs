@@ -16,7 +16,7 @@ use holdfast_core::Revision;
 use holdfast_core::access::{Actor, Denial, Need, Policy, Requester, authorize};
 use holdfast_core::domain::{Command, EtcdCommand, Rejection, TxnOp};
 
-use crate::audit::{Event, Outcome};
+use crate::audit::{Event, Outcome, PolicyChange};
 use crate::auth::Identity;
 use crate::config::AuditLevel;
 use crate::service::request::AccessRequest;
@@ -29,6 +29,7 @@ pub(super) struct AuditedRequest<'a> {
     service: &'a Service,
     caller: &'a Caller,
     request: AccessRequest<'a>,
+    change: Option<Box<PolicyChange>>,
     is_finished: bool,
 }
 
@@ -57,14 +58,20 @@ impl Service {
         caller: &'a Caller,
         request: AccessRequest<'a>,
     ) -> Result<AuditedRequest<'a>> {
-        let audited = AuditedRequest { service: self, caller, request, is_finished: false };
+        let change = if let AccessRequest::Write(Command::Access(change)) = request {
+            Some(Box::new(PolicyChange::new(change, &self.policy())))
+        } else {
+            None
+        };
+        let audited = AuditedRequest { service: self, caller, request, change, is_finished: false };
         let allowed = async {
             if let AccessRequest::Write(command) = audited.request {
                 caller.permit.charge_write(written_bytes(command), is_release(command)).await?;
             }
             self.check(caller, &audited.request, false).await?;
             if audited.request.action().1 == AuditLevel::Admin {
-                Box::pin(self.audit.begin(&event(caller, &audited.request))).await?;
+                let event = event(caller, &audited.request);
+                Box::pin(self.audit.begin_change(&event, audited.change.as_deref())).await?;
             }
             Ok(())
         };
@@ -77,7 +84,7 @@ impl Service {
     /// Begins a request that is decided where it is executed.
     pub(super) fn begin<'a>(&'a self, caller: &'a Caller, request: AccessRequest<'a>) -> AuditedRequest<'a> {
         self.report_if_denied(caller, &request);
-        AuditedRequest { service: self, caller, request, is_finished: false }
+        AuditedRequest { service: self, caller, request, change: None, is_finished: false }
     }
 
     /// Checks a right ahead of the operation that needs it, and audits only a denial.
@@ -239,7 +246,8 @@ impl AuditedRequest<'_> {
     }
 
     fn record(&self, outcome: Outcome<'_>) {
-        self.service.audit.record(self.request.action().1, &event(self.caller, &self.request), outcome);
+        let (class, event) = (self.request.action().1, event(self.caller, &self.request));
+        self.service.audit.record_change(class, &event, self.change.as_deref(), outcome);
     }
 }
 

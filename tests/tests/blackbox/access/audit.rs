@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Result;
-use holdfast_api::access::Revocation;
+use holdfast_api::access::{Binding, Revocation};
 use holdfast_api::{header, path};
 use holdfast_tests::harness::issuer::MockIssuer;
 use holdfast_tests::harness::{AccessMode, Binary, Cluster, NodeOptions, Polled, Security, poll};
@@ -84,6 +84,50 @@ async fn the_audit_log_names_callers_and_sums_denials() -> Result<()> {
     let denials: Vec<_> = lines(&file).into_iter().filter(|line| line["subject"] == "sa:shop/web").collect();
     assert_eq!(denials.iter().map(|line| line["count"].as_u64().unwrap_or(1)).sum::<u64>(), 40);
     assert!(denials.len() < 40 && denials.iter().all(|line| line["outcome"] == "denied"), "{denials:?}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_change_of_the_policy_is_logged_with_the_record_before_and_after() -> Result<()> {
+    let security = Security::generate()?;
+    let file = security.dir().join("audit.log");
+    let mut cluster =
+        start(&security, AccessMode::Enforced, vec![format!("--audit-file={}", file.display())]).await?;
+    let url = |record: &str| format!("{}/v1/access/{record}", cluster.nodes()[0].api_url());
+    let (viewer, owner) = (
+        json!({ "role": "viewer", "subjects": ["sa:shop/*", "token:ci"], "namespace": "default" }),
+        json!({ "role": "owner", "subjects": ["token:ci"], "namespace": "*" }),
+    );
+    let digest = "ab".repeat(32);
+    for (record, body) in [
+        ("bindings/team", viewer.clone()),
+        ("bindings/team", owner.clone()),
+        ("roles/deploy", json!({ "rules": [{ "verb": "write", "resource": "keys", "name": "app/*" }] })),
+        ("tokens/ci", json!({ "sha256": digest, "expires_at": 4_000_000_000_u64 })),
+        ("quotas/small", json!({ "namespace": "default", "keys": 5 })),
+    ] {
+        let (status, problem) = send(cluster.http().put(url(record)).json(&body)).await?;
+        assert!(status < 300, "{record}: {problem}");
+    }
+    cluster.admin()?.delete_record::<Binding>("team").await?;
+    cluster.node_mut(0).stop().await?;
+
+    let expected = json!([
+        ["bindings/team", viewer, null],
+        ["bindings/team", owner, viewer],
+        ["roles/deploy", { "rules": ["write keys/app/*"] }, null],
+        ["tokens/ci", { "subject": "token:ci", "expires_at": 4_000_000_000_u64 }, null],
+        ["quotas/small", { "namespace": "default", "keys": 5, "unlimited": false }, null],
+        ["bindings/team", null, owner],
+    ]);
+    for outcome in ["started", "ok"] {
+        let is_change = |line: &Value| line["action"] == "put-policy" || line["action"] == "delete-policy";
+        let changes = lines(&file).into_iter().filter(|line| is_change(line) && line["outcome"] == outcome);
+        let changes: Value =
+            changes.map(|line| json!([line["resource"], line["record"], line["previous"]])).collect();
+        assert_eq!(changes, expected, "{outcome}");
+    }
+    assert!(!std::fs::read_to_string(&file)?.contains(&digest));
     Ok(())
 }
 
