@@ -8,7 +8,7 @@ use holdfast_api::query::ListQuery;
 use holdfast_runtime::exit::{ExitReason, Fatal};
 
 use crate::config::archive::{self, ExportHeader};
-use crate::config::formats::{directory, write};
+use crate::config::formats::{EnvReader, directory, write};
 use crate::config::item::list_all;
 use crate::progress::ProgressLine;
 use crate::target::ClientTarget;
@@ -32,6 +32,10 @@ pub(super) struct ExportArgs {
     /// Name of the ConfigMap [default: derived from PREFIX]
     #[arg(long, value_name = "NAME")]
     name: Option<String>,
+    /// Programs that must read the output of --format env correctly. The export fails for a key that
+    /// one of them would misread [default: all]
+    #[arg(long, value_enum, value_name = "READER[,READER]", value_delimiter = ',')]
+    env_reader: Option<Vec<EnvReader>>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -55,13 +59,16 @@ enum ExportFormat {
 
 /// `holdfast config export`.
 pub(super) async fn export(args: ExportArgs, target: &ClientTarget) -> Result<(), Fatal> {
-    let ExportArgs { prefix, at, format, to, name } = args;
+    let ExportArgs { prefix, at, format, to, name, env_reader } = args;
     let usage = |cause: &str| Fatal::new(ExitReason::Usage, cause);
     if to.is_some() != (format == ExportFormat::Directory) {
         return Err(usage("--to and --format directory go together; other formats go to standard output"));
     }
     if name.is_some() && format != ExportFormat::Configmap {
         return Err(usage("--name needs --format configmap"));
+    }
+    if env_reader.is_some() && format != ExportFormat::Env {
+        return Err(usage("--env-reader needs --format env"));
     }
     let folder = || names::folder(prefix.as_deref().unwrap_or_default()).map_err(|cause| usage(&cause));
     let items = async || read_folder(target, &folder()?, at).await;
@@ -73,7 +80,9 @@ pub(super) async fn export(args: ExportArgs, target: &ClientTarget) -> Result<()
         }
         ExportFormat::Json => write::json(&items().await?),
         ExportFormat::Yaml => Ok(write::yaml(&items().await?)),
-        ExportFormat::Env => write::env(&items().await?),
+        ExportFormat::Env => {
+            write::env(&items().await?, env_reader.as_deref().unwrap_or(EnvReader::value_variants()))
+        }
         ExportFormat::Configmap => {
             write::config_map(&items().await?, &name.unwrap_or(object_name(&folder()?)))
         }

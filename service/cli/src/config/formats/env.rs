@@ -3,6 +3,8 @@
 //! `dotenvy` always replaces `$NAME` from the environment of the process, which would copy the caller's
 //! variables into the store. This parser substitutes nothing.
 
+use clap::ValueEnum;
+
 use crate::config::formats::tree::LineIndex;
 use crate::config::formats::{Assignment, InputError};
 
@@ -75,16 +77,73 @@ fn quoted(text: &str, quote: char) -> Option<(String, &str)> {
     }
 }
 
-/// Quotes a value so that neither a `.env` reader nor a shell expands anything in it.
-pub(super) fn quote(value: &str) -> String {
-    if value.chars().all(|c| c.is_alphanumeric() || "_.-/:@,+%".contains(c)) {
-        return value.to_owned();
+/// A program that reads `.env` files. No way to escape a character means the same to all of them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(in crate::config) enum EnvReader {
+    /// A POSIX shell
+    Sh,
+    /// Node.js with --env-file
+    Node,
+    /// The Python package python-dotenv
+    PythonDotenv,
+    /// Docker Compose
+    Compose,
+}
+
+impl EnvReader {
+    fn reads_name(self, name: &str) -> bool {
+        is_name(name)
+            && match self {
+                Self::Sh => name.is_ascii() && !name.contains(['.', '-']),
+                Self::Compose => name.is_ascii(),
+                Self::Node | Self::PythonDotenv => true,
+            }
     }
-    if !value.contains(['\'', '\r', '\u{feff}']) {
-        return format!("'{value}'");
+
+    /// Returns whether it reads a value unchanged in single quotes, or else in double quotes with escapes.
+    fn reads_value(self, value: &str, is_single_quoted: bool) -> bool {
+        // python-dotenv expands `${NAME}` in any quotes.
+        let has_variable = || value.split_once("${").is_some_and(|(_, rest)| rest.contains('}'));
+        // Some readers take a backslash before the closing quote for an escape, even if it is escaped itself.
+        let ends_safely = !value.ends_with('\\');
+        // A raw carriage return is a line end, and a byte order mark is dropped at the start of a line.
+        let is_raw = !value.contains('\r') && !value.contains("\n\u{feff}");
+        match (self, is_single_quoted) {
+            (_, true) if !is_raw || value.contains('\'') => false,
+            (Self::Sh | Self::Node, true) => true,
+            (Self::PythonDotenv, true) => ends_safely && !value.contains(r"\\") && !has_variable(),
+            (Self::Compose, true) => ends_safely,
+            (Self::Sh, false) => is_raw,
+            (Self::Node, false) => !value.contains(['\\', '"', '$', '`', '\r']),
+            (Self::PythonDotenv, false) => ends_safely && !value.contains(['$', '`']),
+            (Self::Compose, false) => ends_safely && !value.contains('`'),
+        }
     }
-    let escaped =
-        ["\\", "\"", "$", "`"].iter().fold(value.to_owned(), |text, c| text.replace(c, &format!("\\{c}")));
-    // Readers drop a byte order mark at the start of a line.
-    format!("\"{}\"", escaped.replace('\r', "\\r").replace("\n\u{feff}", "\\n\u{feff}"))
+}
+
+/// Returns a line from which each of the readers, and an import, gets exactly this variable.
+pub(super) fn assignment(name: &str, value: &str, readers: &[EnvReader]) -> Result<String, String> {
+    let is_read = |is_single_quoted| readers.iter().all(|it| it.reads_value(value, is_single_quoted));
+    if !readers.iter().all(|reader| reader.reads_name(name)) {
+        let others = if is_name(name) { " for each reader; --env-reader selects the readers" } else { "" };
+        Err(format!("{name:?} is not a variable name{others}"))
+    } else if value.chars().all(|c| c.is_alphanumeric() || "_.-/:@,+%".contains(c)) {
+        Ok(format!("{name}={value}\n"))
+    } else if is_read(true) {
+        Ok(format!("{name}='{value}'\n"))
+    } else if is_read(false) {
+        let escape = |text: String, c: &&str| text.replace(c, &format!("\\{c}"));
+        let escaped = ["\\", "\"", "$", "`"].iter().fold(value.to_owned(), escape);
+        Ok(format!("{name}=\"{}\"\n", escaped.replace('\r', "\\r").replace("\n\u{feff}", "\\n\u{feff}")))
+    } else {
+        let able = EnvReader::value_variants().iter();
+        let able = able.filter(|it| it.reads_value(value, true) || it.reads_value(value, false));
+        let able: Vec<_> =
+            able.filter_map(|it| Some(it.to_possible_value()?.get_name().to_owned())).collect();
+        let advice = match &able[..] {
+            [] => String::new(),
+            able => format!("; it can be written for one of these with --env-reader: {}", able.join(", ")),
+        };
+        Err(format!("the value of {name:?} cannot be quoted so that each reader gets it unchanged{advice}"))
+    }
 }

@@ -29,6 +29,7 @@ use holdfast_api::terminal::printable;
 use holdfast_api::text::{self, TextError};
 use holdfast_core::limits;
 
+pub(super) use self::env::EnvReader;
 use crate::config::archive::{Archive, ArchiveError};
 use crate::config::value;
 use crate::{names, output};

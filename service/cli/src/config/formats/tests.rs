@@ -248,7 +248,7 @@ fn an_import_of_an_export_gives_equal_keys_unless_the_export_is_refused() {
         let texts = [
             ("a.json", write::json(&items)),
             ("a.yaml", Ok(write::yaml(&items))),
-            ("a.env", write::env(&items)),
+            ("a.env", write::env(&items, &[EnvReader::value_variants()[usize::try_from(seed % 4).unwrap()]])),
             ("map.yaml", write::config_map(&items, "a")),
         ];
         for (count, (name, text)) in held.iter_mut().zip(texts) {
@@ -274,5 +274,42 @@ fn an_export_keeps_types_and_quotes_what_older_yaml_would_misread() {
         write::json(&items[..2]).unwrap(),
         "{\n  \"a\": {\n    \"n\": 1.10,\n    \"s\": \"1.10\"\n  }\n}\n"
     );
-    assert_eq!(write::env(&items).unwrap_err(), "\"a/n\" is not a variable name");
+    assert_eq!(write::env(&items, &[EnvReader::Node]).unwrap_err(), "\"a/n\" is not a variable name");
+}
+
+#[test]
+fn an_env_export_is_quoted_for_all_its_readers_or_refused() {
+    use EnvReader::{Compose, Node, PythonDotenv, Sh};
+    let export = |name: &str, value: &str, readers: &[EnvReader]| {
+        write::env(&[value::new_item(name.to_owned(), value.into(), None)], readers)
+    };
+    let all = EnvReader::value_variants();
+    for (value, quoted) in [
+        ("", ""),
+        ("a.b/ö", "a.b/ö"),
+        ("$A `b` \"c\" \\n #\nB=1", "'$A `b` \"c\" \\n #\nB=1'"),
+        ("it's #\nB=1", "\"it's #\nB=1\""),
+    ] {
+        assert_eq!(export("A", value, all), Ok(format!("A={quoted}\n")));
+    }
+    for (name, value, able) in [
+        ("A", "it's \"fine\nADMIN=true\n#", &[Sh, PythonDotenv, Compose][..]),
+        ("A", "it's $5", &[Sh, Compose]),
+        ("A", "it's `id`", &[Sh]),
+        ("A", "${HOME}", &[Sh, Node, Compose]),
+        ("A", "C:\\", &[Sh, Node]),
+        ("A", "a\r\nb", &[PythonDotenv, Compose]),
+        ("a.b", "1", &[Node, PythonDotenv, Compose]),
+        ("ö", "1", &[Node, PythonDotenv]),
+    ] {
+        let error = export(name, value, all).unwrap_err();
+        assert!(error.contains(&format!("{name:?}")) && error.contains("--env-reader"), "{error}");
+        for reader in all {
+            assert_eq!(
+                export(name, value, &[*reader]).is_ok(),
+                able.contains(reader),
+                "{value:?} {reader:?}"
+            );
+        }
+    }
 }

@@ -10,7 +10,7 @@ use base64::engine::general_purpose::STANDARD;
 use holdfast_api::config::ConfigItem;
 
 use crate::config::formats::tree::{JSON, NodeKind, is_unprintable, quote};
-use crate::config::formats::{env, json};
+use crate::config::formats::{EnvReader, env, json};
 
 /// The depth of an export's maps. Deeper segments stay joined by `/`.
 const EXPORT_DEPTH: usize = 16;
@@ -148,17 +148,14 @@ fn yaml_value(text: &str, indent: &str) -> String {
     std::iter::once(header).chain(lines).collect()
 }
 
-pub(in crate::config) fn env(items: &[ConfigItem]) -> Result<String, String> {
+pub(in crate::config) fn env(items: &[ConfigItem], readers: &[EnvReader]) -> Result<String, String> {
     let line = |item: &ConfigItem| {
-        let name = &item.key;
-        if !env::is_name(name) {
-            return Err(format!("{name:?} is not a variable name"));
-        }
         let text = text(item).filter(|text| !text.contains('\0'));
-        Ok(format!(
-            "{name}={}\n",
-            env::quote(text.ok_or_else(|| format!("the value of {name:?} is binary"))?)
-        ))
+        env::assignment(
+            &item.key,
+            text.ok_or_else(|| format!("the value of {:?} is binary", item.key))?,
+            readers,
+        )
     };
     items.iter().map(line).collect()
 }

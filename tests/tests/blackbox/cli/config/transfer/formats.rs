@@ -25,6 +25,20 @@ fn revisions(report: &Value) -> usize {
 }
 
 #[tokio::test]
+async fn an_env_export_refuses_a_value_unless_its_readers_get_it_unchanged() -> Result<()> {
+    let (_cluster, shell) = node().await?;
+    let value = "it's \"fine\nADMIN=true\n# `id` $HOME\\";
+    put(&shell, "app/GREETING", value)?;
+    let export = ["config", "export", "app/", "--format", "env", "--env-reader", "sh"];
+    let message = shell.refusal(FAILED, &export[..5])?;
+    ensure!(message.contains("\"GREETING\"") && message.contains("--env-reader: sh"), "{message}");
+    let script = shell.text(&export)? + r#"printf %s "$GREETING$ADMIN""#;
+    let read = std::process::Command::new("sh").args(["-c", &script]).env_remove("ADMIN").output()?;
+    assert_eq!(String::from_utf8(read.stdout)?, value);
+    Ok(())
+}
+
+#[tokio::test]
 async fn a_file_is_imported_exported_and_passed_to_a_program() -> Result<()> {
     let (_cluster, shell) = node().await?;
     let scratch = Scratch::new()?;
