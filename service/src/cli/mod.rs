@@ -234,7 +234,7 @@ const BLOCKING_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 /// Runs the command that the arguments name.
 #[must_use]
 pub fn run() -> ExitCode {
-    if let Some(exit) = lock_run::run_hidden() {
+    if let Some(exit) = lock_run::run_hidden().or_else(holdfast_node::service::run_schema_worker) {
         return exit;
     }
     let command = command();

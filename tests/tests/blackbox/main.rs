@@ -32,5 +32,6 @@ mod recipes;
 mod rejections;
 mod released;
 mod rest;
+mod schema_cost;
 mod upgrade;
 mod watch;

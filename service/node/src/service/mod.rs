@@ -70,8 +70,8 @@ pub use self::prefix::{DiffPrefix, GetPrefixHistory};
 pub use self::read::{PageRequest, Query, ReadMode};
 pub(crate) use self::report::DenialLog;
 pub use self::report::{Report, ReportRow};
-use self::schema::ValidatorCache;
-pub use self::schema::{GetSchema, ListSchemas, SchemaBound, Violation};
+use self::schema::ValidatorPool;
+pub use self::schema::{GetSchema, ListSchemas, SchemaBound, Violation, run_schema_worker};
 pub use self::sessions::{GetSession, ListSessions, SessionInfo};
 pub use self::watch::{InitialState, OpenWatch, WatchFrom};
 use crate::audit::Audit;
@@ -116,7 +116,7 @@ pub struct Service {
     pub(crate) denials: DenialLog,
     pub(crate) admission: Arc<Admission>,
     pub(crate) forwarder: Forwarder,
-    pub(crate) validators: ValidatorCache,
+    pub(crate) validators: ValidatorPool,
     pub(crate) leader_changed: Notify,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) gossip: Receiver<Arc<GossipSnapshot>>,

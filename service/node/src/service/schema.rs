@@ -1,8 +1,9 @@
 //! JSON Schemas on key prefixes: binding and reading them, and the leader's validation of writes.
 
-mod cache;
 mod cost;
+mod pool;
 mod validator;
+mod worker;
 
 use std::fmt;
 
@@ -10,13 +11,15 @@ use bytes::Bytes;
 use holdfast_core::access::{Requester, Resource};
 use holdfast_core::domain::{
     Annotation, Command, ConfigQuery, Rejection, ReplayKey, Schema, SchemaRevisions, SetSchema, Success,
+    WrittenValue,
 };
 use holdfast_core::limits::PAGE_ROWS_MAX;
 use holdfast_core::{ConfigKey, NamespaceName, Revision};
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::cache::ValidatorCache;
-use self::validator::Validator;
+pub(crate) use self::pool::ValidatorPool;
+use self::worker::Document;
+pub use self::worker::run_schema_worker;
 use crate::service::read::StateAt;
 use crate::service::request::AccessRequest;
 use crate::service::route::Effect;
@@ -95,20 +98,20 @@ impl Service {
         };
         let write = Propose::new(Command::SetSchema(set), replay);
         let audited = self.authorize(caller, AccessRequest::Write(&write.command)).await?;
+        let schema = Document { prefix, json: document };
         let bind = async {
-            let validator =
-                self.validators.run(&namespace, move |_| Validator::compile(prefix, &document)).await?;
-            Ok((validator, self.write_on_leader(caller, &write).await?))
+            let schema = schema.clone();
+            self.validators.run(&namespace, move |workers| workers.compile(schema)).await?;
+            self.write_on_leader(caller, &write).await
         };
-        let (validator, Revised { value, revision }) =
-            audited.finish_with(bind.await, |(_, applied)| Some(applied.revision))?;
+        let Revised { value, revision } = audited.finish(bind.await)?;
         let Success::SchemaSet { revision: Some(bound_at), existed } = value else {
             return Err(ServiceError::unexpected(&value));
         };
         let mut violations = Vec::new();
         // The schema is bound, so a failed check only makes the report incomplete.
         let is_complete = self.reach(revision).await.is_ok()
-            && self.check_existing(&namespace, validator, &mut violations).await.unwrap_or(false);
+            && self.check_existing(&namespace, &schema, &mut violations).await.unwrap_or(false);
         let value = SchemaBound { revision: bound_at, created: !existed, violations, is_complete };
         Ok(Revised { value, revision })
     }
@@ -135,14 +138,14 @@ impl Service {
     async fn check_existing(
         &self,
         namespace: &NamespaceName,
-        validator: Validator,
+        schema: &Document,
         violations: &mut Vec<Violation>,
     ) -> Result<bool> {
         let mut after = None;
         for _ in 0..CHECKED_PAGES_MAX {
-            let (raft, name, validator) = (self.raft.clone(), namespace.clone(), validator.clone());
-            let checked = self.validators.run(namespace, move |_| {
-                let (namespace, prefix, after) = (&name, validator.prefix(), after.as_ref());
+            let (raft, name, schema) = (self.raft.clone(), namespace.clone(), schema.clone());
+            let checked = self.validators.run(namespace, move |workers| {
+                let (namespace, prefix, after) = (&name, schema.prefix.as_str(), after.as_ref());
                 let query = ConfigQuery {
                     namespace,
                     prefix,
@@ -152,10 +155,10 @@ impl Service {
                     with_values: true,
                 };
                 let page = raft.read(|view| view.config_list(&query))?;
-                let found = page.items.iter().filter_map(|item| {
-                    validator.validate(&item.key, item.value.as_deref()?, &item.content_type).err()
+                let values = page.items.into_iter().filter_map(|item| {
+                    Some(WrittenValue { key: item.key, value: item.value?, content_type: item.content_type })
                 });
-                Ok((found.take(VIOLATIONS_MAX + 1).collect::<Vec<_>>(), page.next))
+                Ok((workers.validate(vec![schema], values, VIOLATIONS_MAX + 1)?, page.next))
             });
             let (found, next) = checked.await?;
             violations.extend(found);
@@ -230,29 +233,26 @@ impl Service {
 
     async fn validate(&self, namespace: &NamespaceName, command: Command) -> Result<Validation> {
         let (raft, name) = (self.raft.clone(), namespace.clone());
-        let validation = self.validators.run(namespace, move |compiled| {
-            let (revision, schemas, uncompiled, values) = raft.read(|view| {
+        let validation = self.validators.run(namespace, move |workers| {
+            let (revision, schemas, mut applying, values) = raft.read(|view| {
                 let (schemas, values) = (view.schema_revisions(&name)?, view.written_values(&command)?);
-                compiled.retain(|revision, _| schemas.values().any(|current| current == revision));
-                let mut uncompiled = Vec::new();
-                for (prefix, revision) in &schemas {
-                    let applies = || values.iter().any(|value| value.key.has_prefix(prefix));
-                    if !compiled.contains_key(revision) && applies() {
-                        uncompiled.extend(view.schema(&name, prefix)?);
+                let mut applying = Vec::new();
+                for prefix in schemas.keys() {
+                    if values.iter().any(|value| value.key.has_prefix(prefix)) {
+                        applying.extend(view.schema(&name, prefix)?);
                     }
                 }
-                Ok((view.meta()?.revision, schemas, uncompiled, values))
+                Ok((view.meta()?.revision, schemas, applying, values))
             })?;
-            for Schema { prefix, revision, document } in uncompiled {
-                compiled.insert(revision, Validator::compile(prefix, &document)?);
-            }
-            let violation = values.iter().find_map(|value| {
-                let mut applying = compiled.values().filter(|schema| value.key.has_prefix(schema.prefix()));
-                applying
-                    .find_map(|schema| schema.validate(&value.key, &value.value, &value.content_type).err())
-            });
             // Without values, as when this state rejects a rollback, nothing counts as validated.
-            Ok(Validation { schemas, at: (!values.is_empty()).then_some(revision), violation })
+            let at = (!values.is_empty()).then_some(revision);
+            applying.sort_by_key(|schema| schema.revision);
+            let documents = applying.into_iter().map(|it| Document { prefix: it.prefix, json: it.document });
+            let violation = match workers.validate(documents.collect(), values, 1) {
+                Err(ServiceError::SchemaViolation(too_expensive)) => Some(*too_expensive),
+                violations => violations?.pop(),
+            };
+            Ok(Validation { schemas, at, violation })
         });
         validation.await
     }

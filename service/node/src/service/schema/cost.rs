@@ -1,4 +1,4 @@
-//! Bounds the cost of a schema before it is compiled. The validator has no limits of its own, and cannot be interrupted.
+//! Refuses a schema whose references multiply its cost, before it is compiled.
 
 use serde_json::Value;
 

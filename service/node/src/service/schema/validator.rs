@@ -8,7 +8,6 @@ use jsonschema::{PatternOptions, ValidationError};
 use serde_json::Value;
 
 use crate::service::schema::{Violation, cost};
-use crate::service::{Result, ServiceError};
 
 /// The product of a schema's largest union and a value's size, up to which the mistake in the value is located. For a union
 /// that does not match, the validator collects every error of every branch.
@@ -27,9 +26,8 @@ pub(super) struct Validator {
 }
 
 impl Validator {
-    pub(super) fn compile(prefix: String, document: &[u8]) -> Result<Self> {
-        let (schema, largest_union) =
-            compile(document).map_err(|why| ServiceError::InvalidSchema(printable(&why)))?;
+    pub(super) fn compile(prefix: String, document: &[u8]) -> Result<Self, String> {
+        let (schema, largest_union) = compile(document).map_err(|why| printable(&why))?;
         Ok(Self { prefix, schema: Arc::new(schema), largest_union })
     }
 
@@ -44,7 +42,7 @@ impl Validator {
         key: &ConfigKey,
         value: &[u8],
         content_type: &str,
-    ) -> std::result::Result<(), Violation> {
+    ) -> Result<(), Violation> {
         let Self { prefix, schema, largest_union } = self;
         let violation = |pointer: &str, message: String| Violation {
             key: key.clone(),
@@ -113,7 +111,7 @@ fn printable(text: &str) -> String {
     if chars.next().is_some() { shown + "…" } else { shown }
 }
 
-fn compile(document: &[u8]) -> std::result::Result<(jsonschema::Validator, usize), String> {
+fn compile(document: &[u8]) -> Result<(jsonschema::Validator, usize), String> {
     if SCHEMA_BYTES_MAX < document.len() {
         return Err(format!("the schema has {} bytes; the limit is {SCHEMA_BYTES_MAX}", document.len()));
     }
@@ -133,20 +131,24 @@ fn compile(document: &[u8]) -> std::result::Result<(jsonschema::Validator, usize
 
 #[cfg(test)]
 mod tests {
-    use holdfast_core::{ConfigKey, NamespaceName};
+    use holdfast_core::ConfigKey;
+    use holdfast_core::domain::WrittenValue;
     use serde_json::{Map, Value, json};
 
-    use super::{SCHEMA_BYTES_MAX, Validator, compile};
-    use crate::service::schema::ValidatorCache;
+    use super::{SCHEMA_BYTES_MAX, compile};
+    use crate::service::schema::pool::Workers;
+    use crate::service::schema::worker::Document;
 
     const TEXT: &str = "text/plain";
     const JSON: &str = "Application/JSON; charset=utf-8";
 
     /// Returns the pointer and the message of a violation, or `ok`.
     fn check(schema: &Value, value: &[u8], content_type: &str) -> String {
-        let validator = Validator::compile(String::new(), schema.to_string().as_bytes()).unwrap();
-        let validated = validator.validate(&ConfigKey::new("k").unwrap(), value, content_type);
-        validated.map_or_else(|found| format!("{}: {}", found.pointer, found.message), |()| "ok".to_owned())
+        let schema = Document { prefix: String::new(), json: schema.to_string().into() };
+        let (key, value) = (ConfigKey::new("k").unwrap(), value.to_vec().into());
+        let value = WrittenValue { key, value, content_type: content_type.to_owned() };
+        let found = Workers::default().validate(vec![schema], [value], 1).unwrap().pop();
+        found.map_or_else(|| "ok".to_owned(), |found| format!("{}: {}", found.pointer, found.message))
     }
 
     #[test]
@@ -192,28 +194,23 @@ mod tests {
         (0..levels).fold(innermost, |inner, _| wrap(inner))
     }
 
-    #[tokio::test]
-    async fn recursive_schemas_finish_on_the_deepest_values_within_the_stack() {
-        let (cache, namespace) = (ValidatorCache::default(), NamespaceName::default_namespace());
-        let checks = cache.run(&namespace, |_| {
-            let [fitting, other] =
-                [json!([]), json!(1)].map(|leaf| nested(125, leaf, |inner| json!([inner])).to_string());
-            let (array, again) = (json!({"type": "array", "items": {"$ref": "#"}}), json!({"$ref": "#"}));
-            for cycle in [again.clone(), json!({"allOf": [again]})] {
-                assert_eq!(check(&cycle, other.as_bytes(), JSON), "ok");
-            }
-            for (schema, mistake) in [
-                (nested(60, array.clone(), |inner| json!({"allOf": [inner]})), "/0/0/0"),
-                (json!({"allOf": [array, array]}), "/0/0/0"),
-                (json!({"anyOf": [array, array]}), "too complex to locate"),
-                (json!({"oneOf": [array, {"minItems": 2, "allOf": [array]}]}), "too complex to locate"),
-            ] {
-                assert_eq!(check(&schema, fitting.as_bytes(), JSON), "ok");
-                assert!(check(&schema, other.as_bytes(), JSON).contains(mistake), "{schema}");
-            }
-            Ok(())
-        });
-        checks.await.unwrap();
+    #[test]
+    fn recursive_schemas_finish_on_the_deepest_values_within_the_stack() {
+        let [fitting, other] =
+            [json!([]), json!(1)].map(|leaf| nested(125, leaf, |inner| json!([inner])).to_string());
+        let (array, again) = (json!({"type": "array", "items": {"$ref": "#"}}), json!({"$ref": "#"}));
+        for cycle in [again.clone(), json!({"allOf": [again]})] {
+            assert_eq!(check(&cycle, other.as_bytes(), JSON), "ok");
+        }
+        for (schema, mistake) in [
+            (nested(60, array.clone(), |inner| json!({"allOf": [inner]})), "/0/0/0"),
+            (json!({"allOf": [array, array]}), "/0/0/0"),
+            (json!({"anyOf": [array, array]}), "too complex to locate"),
+            (json!({"oneOf": [array, {"minItems": 2, "allOf": [array]}]}), "too complex to locate"),
+        ] {
+            assert_eq!(check(&schema, fitting.as_bytes(), JSON), "ok");
+            assert!(check(&schema, other.as_bytes(), JSON).contains(mistake), "{schema}");
+        }
     }
 
     #[test]

@@ -1,0 +1,247 @@
+//! A process that compiles schemas and validates values for a node.
+//!
+//! The validator and its regular expressions cannot be interrupted, and a small schema can cost them minutes and gigabytes.
+//! So they run in a second process of the node's program, which watches its own memory and CPU time, and exits at a limit.
+
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+use std::fmt;
+use std::io::{self, ErrorKind, Read, Write};
+use std::os::fd::{AsFd, OwnedFd};
+use std::os::unix::net::UnixStream;
+use std::os::unix::process::CommandExt;
+use std::process::{Child, Command, ExitCode, Stdio};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, mpsc};
+use std::time::Duration;
+
+use bytes::Bytes;
+use holdfast_core::ConfigKey;
+use rustix::net::{RecvFlags, recv};
+use rustix::time::{ClockId, clock_gettime};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::lock;
+use crate::service::schema::Violation;
+use crate::service::schema::validator::Validator;
+
+/// The memory of a worker, without the code that it shares with the node.
+const WORKER_BYTES_MAX: u64 = 128 << 20;
+/// The CPU time of one request.
+const CPU_TIME_MAX: Duration = Duration::from_secs(5);
+/// The interval at which a busy worker checks these limits.
+const CHECK_PERIOD: Duration = Duration::from_millis(5);
+/// The time without a request after which a worker frees its memory.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
+/// The time after which a node gives up on a worker that does not run.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
+/// Compiled schemas that a worker keeps. Above this, it drops them all.
+const CACHED_SCHEMAS_MAX: usize = 1024;
+/// The validator recurses over the schema for each level of the value. Only the pages that it touches use memory.
+const STACK_BYTES: usize = 128 << 20;
+/// The hidden subcommand of a worker.
+const SUBCOMMAND: &str = "__schema-worker";
+
+/// Whether this program has called [`run_schema_worker`], and so understands [`SUBCOMMAND`].
+static HAS_SUBCOMMAND: AtomicBool = AtomicBool::new(false);
+
+/// A schema and the prefix that it is bound to.
+#[derive(Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(super) struct Document {
+    pub(super) prefix: String,
+    pub(super) json: Bytes,
+}
+
+/// Values to validate. Without any, the schemas are only compiled.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Request {
+    pub(super) schemas: Vec<Document>,
+    /// Each with its key and its media type.
+    pub(super) values: Vec<(ConfigKey, Bytes, String)>,
+    pub(super) violations_max: usize,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) enum Response {
+    Checked(Vec<Violation>),
+    /// A schema does not compile, for this reason.
+    Invalid(String),
+    /// The worker reached a limit at the value and the schema with these indexes, and exits.
+    Stopped {
+        limit: Limit,
+        value: usize,
+        schema: usize,
+    },
+}
+
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub(super) enum Limit {
+    Memory,
+    CpuTime,
+}
+
+impl fmt::Display for Limit {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Memory => write!(f, "{} MiB of memory", WORKER_BYTES_MAX >> 20),
+            Self::CpuTime => write!(f, "{} s of CPU time", CPU_TIME_MAX.as_secs()),
+        }
+    }
+}
+
+/// The node's end of a worker. Dropping it ends the worker.
+pub(super) struct Worker {
+    socket: UnixStream,
+    process: Option<Child>,
+}
+
+impl Worker {
+    pub(super) fn start() -> io::Result<Self> {
+        let (socket, theirs) = UnixStream::pair()?;
+        socket.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
+        socket.set_write_timeout(Some(RESPONSE_TIMEOUT))?;
+        let process = if HAS_SUBCOMMAND.load(Ordering::Relaxed) {
+            Some(command().stdin(OwnedFd::from(theirs)).stdout(Stdio::null()).spawn()?)
+        } else {
+            std::thread::Builder::new().spawn(move || serve(&theirs, false))?;
+            None
+        };
+        Ok(Self { socket, process })
+    }
+
+    pub(super) fn call(&mut self, request: &Request) -> io::Result<Response> {
+        send(&self.socket, request)?;
+        receive(&self.socket)
+    }
+}
+
+impl Drop for Worker {
+    fn drop(&mut self) {
+        if let Some(process) = &mut self.process {
+            // Either fails only if the process is gone.
+            let _ = (process.kill(), process.wait());
+        }
+    }
+}
+
+/// Runs this process as a worker that validates schemas, if a node has started it as one, and returns its exit code.
+///
+/// A program that runs a node calls this before anything else. Otherwise its nodes validate on threads, without a limit on
+/// memory or CPU time.
+pub fn run_schema_worker() -> Option<ExitCode> {
+    HAS_SUBCOMMAND.store(true, Ordering::Relaxed);
+    std::env::args_os().nth(1).filter(|argument| argument == SUBCOMMAND)?;
+    let socket = io::stdin().as_fd().try_clone_to_owned();
+    if socket.and_then(|socket| serve(&socket.into(), true)).is_ok() {
+        // A new image returns all memory to the system, and keeps the socket.
+        let _: io::Error = command().exec();
+    }
+    Some(ExitCode::FAILURE)
+}
+
+fn command() -> Command {
+    // This path stays valid when the program's file is replaced.
+    let mut command = Command::new("/proc/self/exe");
+    command.arg0("holdfast").arg(SUBCOMMAND);
+    command
+}
+
+/// Serves requests until the socket fails, or until the process should free its memory.
+fn serve(socket: &UnixStream, is_process: bool) -> io::Result<()> {
+    let mut compiled = HashMap::new();
+    loop {
+        socket.set_read_timeout(None)?;
+        let request: Request = receive(socket)?;
+        let (started, position) = (cpu_time(), Mutex::new((0, 0)));
+        let response = std::thread::scope(|scope| {
+            let ((sender, finished), request, compiled, position) =
+                (mpsc::channel(), &request, &mut compiled, &position);
+            let thread = std::thread::Builder::new().stack_size(STACK_BYTES);
+            thread.spawn_scoped(scope, move || drop(sender.send(execute(request, compiled, position))))?;
+            loop {
+                match finished.recv_timeout(CHECK_PERIOD) {
+                    Err(mpsc::RecvTimeoutError::Timeout) => {}
+                    response => return response.map_err(io::Error::other),
+                }
+                if is_process && let Some(limit) = exceeded(started) {
+                    let (value, schema) = *lock(position);
+                    let sent = send(socket, &Response::Stopped { limit, value, schema });
+                    std::process::exit(i32::from(sent.is_err()));
+                }
+            }
+        })?;
+        send(socket, &response.map_or_else(Response::Invalid, Response::Checked))?;
+        if is_process && (WORKER_BYTES_MAX < memory() || stays_idle(socket)?) {
+            return Ok(());
+        }
+    }
+}
+
+/// Executes a request, and keeps the indexes of the current value and schema in `position`.
+fn execute(
+    request: &Request,
+    compiled: &mut HashMap<Document, Validator>,
+    position: &Mutex<(usize, usize)>,
+) -> Result<Vec<Violation>, String> {
+    if CACHED_SCHEMAS_MAX < compiled.len() {
+        compiled.clear();
+    }
+    let mut validators = Vec::new();
+    for (index, schema) in request.schemas.iter().enumerate() {
+        let first_value = request.values.iter().position(|(key, ..)| key.has_prefix(&schema.prefix));
+        *lock(position) = (first_value.unwrap_or(0), index);
+        validators.push(match compiled.entry(schema.clone()) {
+            Entry::Occupied(entry) => entry.get().clone(),
+            Entry::Vacant(entry) => {
+                entry.insert(Validator::compile(schema.prefix.clone(), &schema.json)?).clone()
+            }
+        });
+    }
+    let violations = request.values.iter().enumerate().filter_map(|(index, (key, value, content_type))| {
+        let mut applying = validators.iter().enumerate().filter(|(_, it)| key.has_prefix(it.prefix()));
+        applying.find_map(|(schema, validator)| {
+            *lock(position) = (index, schema);
+            validator.validate(key, value, content_type).err()
+        })
+    });
+    Ok(violations.take(request.violations_max).collect())
+}
+
+fn exceeded(started: Duration) -> Option<Limit> {
+    if WORKER_BYTES_MAX < memory() {
+        return Some(Limit::Memory);
+    }
+    (started + CPU_TIME_MAX < cpu_time()).then_some(Limit::CpuTime)
+}
+
+/// Returns the resident memory of this process that is not backed by a file. Some sandboxes report only the total.
+fn memory() -> u64 {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let kib = |field| status.split_once(field)?.1.split_whitespace().next()?.parse::<u64>().ok();
+    kib("\nRssAnon:").or_else(|| kib("\nVmRSS:")).unwrap_or(0) << 10
+}
+
+fn cpu_time() -> Duration {
+    clock_gettime(ClockId::ProcessCPUTime).try_into().unwrap_or_default()
+}
+
+/// Waits for the next request without reading it, and returns whether none came in time.
+fn stays_idle(socket: &UnixStream) -> io::Result<bool> {
+    socket.set_read_timeout(Some(IDLE_TIMEOUT))?;
+    Ok(recv(socket, &mut [0; 1], RecvFlags::PEEK).is_err_and(|error| error.kind() == ErrorKind::WouldBlock))
+}
+
+fn send(mut socket: &UnixStream, message: &impl Serialize) -> io::Result<()> {
+    let bytes = postcard::to_stdvec(message).map_err(io::Error::other)?;
+    socket.write_all(&bytes.len().to_ne_bytes())?;
+    socket.write_all(&bytes)
+}
+
+fn receive<T: DeserializeOwned>(mut socket: &UnixStream) -> io::Result<T> {
+    let mut length = [0; size_of::<usize>()];
+    socket.read_exact(&mut length)?;
+    let mut bytes = vec![0; usize::from_ne_bytes(length)];
+    socket.read_exact(&mut bytes)?;
+    postcard::from_bytes(&bytes).map_err(io::Error::other)
+}
