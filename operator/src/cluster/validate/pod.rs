@@ -41,13 +41,16 @@ const VOLUMES: [&str; 6] = ["backup", "client-ca", "data", "keys", "kubernetes",
 /// The directories in which those volumes are mounted.
 const MOUNT_PATHS: [&str; 3] = ["/backup", "/etc/holdfast", "/var/lib/holdfast"];
 /// The `HOLDFAST_` variables that may be set, by the start of the rest of their names.
-const SETTINGS: [&str; 9] = [
+const SETTINGS: [&str; 12] = [
     "AUDIT_",
     "COMPACTION_",
     "CONSOLE",
     "DISK_RESERVE_",
     "FOUND_",
+    "JWT_LIFETIME_HOURS",
     "KUBERNETES_API_URL",
+    "KUBERNETES_ISSUER",
+    "OIDC_CLIENTS",
     "RAFT_KEEP_",
     "RAFT_SNAPSHOT_",
     "STREAMS_MAX",

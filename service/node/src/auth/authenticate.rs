@@ -103,11 +103,7 @@ impl Service {
         identity: &Identity,
     ) -> Result<Verified, CredentialError> {
         let policy = self.policy();
-        let verifier = Verifier {
-            policy: &policy,
-            kubernetes: self.config.access.kubernetes.as_ref(),
-            now_ms: now_ms(),
-        };
+        let verifier = Verifier { policy: &policy, config: &self.config.access, now_ms: now_ms() };
         match (credentials.bearer, identity, credentials.certificate) {
             (None, _, None) => Err(CredentialError::Missing),
             _ if !credentials.is_tls => Err(CredentialError::NotTls),
@@ -128,7 +124,7 @@ impl Service {
             return Err(Rejected { error: first_error, is_certain: false });
         }
         let (mut result, mut is_certain) = (self.verify(credentials, identity), true);
-        if let Err(CredentialError::NoKeys(source) | CredentialError::UnknownKey(source)) = &result {
+        if let Some(source) = result.as_ref().err().and_then(CredentialError::stale_keys) {
             let round = self.try_sync(Some(source.clone()), REFRESH_TIMEOUT);
             is_certain = self.auth.source(source).refresh.join(round).await;
             result = self.verify(credentials, identity);

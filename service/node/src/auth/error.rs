@@ -33,8 +33,25 @@ pub(super) enum CredentialError {
          or for ServiceAccount tokens set --kubernetes-audience on the nodes"
     )]
     UnknownIssuer,
+    #[error(
+        "the JWT has the audience of ServiceAccount tokens, but an issuer that this cluster does not trust; if the \
+         API server has several issuers, list them in --kubernetes-issuers on the nodes"
+    )]
+    UnknownKubernetesIssuer,
     #[error("the JWT is meant for another audience; request a token with the audience {0:?}")]
     WrongAudience(String),
+    #[error(
+        "the JWT has the audience {0:?} only in `azp`, which names the client; have the issuer add it to `aud` \
+         (Keycloak: an audience mapper), or send the ID token"
+    )]
+    AudienceOnlyInAzp(String),
+    #[error("the JWT was issued to a client (`azp`) that is not in the nodes' --oidc-clients")]
+    WrongClient,
+    #[error(
+        "the JWT's lifetime is longer than {0} hours; request a shorter one, or raise --jwt-lifetime-hours on the \
+         nodes"
+    )]
+    LifetimeTooLong(u64),
     #[error(
         "the cluster has not yet been able to fetch the signing keys of the JWT's issuer; the leader's log has \
          the cause"
@@ -61,7 +78,10 @@ impl CredentialError {
             | Self::StaticTokenExpired
             | Self::Revoked(_)
             | Self::UnknownIssuer
+            | Self::UnknownKubernetesIssuer
             | Self::WrongAudience(_)
+            | Self::AudienceOnlyInAzp(_)
+            | Self::WrongClient
             | Self::NoKeys(_)
             | Self::UnknownKey(_)
             | Self::JwtExpired(KeySource::Kubernetes) => true,
@@ -71,9 +91,21 @@ impl CredentialError {
             | Self::ExpiredInUse
             | Self::InvalidJwt(_)
             | Self::InvalidClaim(_)
+            | Self::LifetimeTooLong(_)
             | Self::JwtExpired(_)
             | Self::Certificate(_)
             | Self::CertificateExpired => false,
+        }
+    }
+
+    /// Returns the issuer whose current keys might accept the credential.
+    pub(super) const fn stale_keys(&self) -> Option<&KeySource> {
+        if let Self::NoKeys(source) | Self::UnknownKey(source) = self {
+            Some(source)
+        } else if matches!(self, Self::UnknownKubernetesIssuer) {
+            Some(&KeySource::Kubernetes)
+        } else {
+            None
         }
     }
 
@@ -95,6 +127,10 @@ impl CredentialError {
             | Self::WrongAudience(_)
             | Self::NoKeys(_)
             | Self::UnknownKey(_)
+            | Self::UnknownKubernetesIssuer
+            | Self::AudienceOnlyInAzp(_)
+            | Self::WrongClient
+            | Self::LifetimeTooLong(_)
             | Self::Certificate(_) => "invalid",
         }
     }

@@ -1,12 +1,14 @@
 //! Fetches signing keys over HTTPS, from the Kubernetes API server or from an OIDC issuer. Redirects and proxies are not used.
 
+use std::collections::BTreeSet;
 use std::error::Error;
 use std::fs::File;
 use std::path::Path;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use holdfast_api::text;
-use holdfast_core::access::{Issuer, KeySet};
+use holdfast_core::access::{Issuer, KeySet, SigningKey};
 use holdfast_runtime::pki;
 use reqwest::header::{ACCEPT, AUTHORIZATION, HeaderMap, HeaderValue};
 use reqwest::{Client, Response, StatusCode, Url};
@@ -61,9 +63,13 @@ pub fn check_issuer(url: &str, ca_pem: Option<&str>) -> Result<(), String> {
     ca_pem.map(roots_of).transpose().map(drop)
 }
 
-/// Fetches the keys of ServiceAccount tokens. They always come from the API server itself: its `jwks_uri` may be an address
-/// that pods cannot reach, and must not get this node's token.
-pub(super) async fn kubernetes(config: &KubernetesConfig) -> Fetched {
+/// Fetches the keys of ServiceAccount tokens. They come from the API server itself: its `jwks_uri` may be an address that
+/// pods cannot reach. `lacks_key` says that a token was signed with none of the `stored` keys.
+pub(super) async fn kubernetes(
+    config: &KubernetesConfig,
+    stored: Option<&KeySet>,
+    lacks_key: bool,
+) -> Fetched {
     let base = config.api_url.trim_end_matches('/');
     let files = config.clone();
     let client = match blocking(move || kubernetes_client(&files)).await {
@@ -79,45 +85,101 @@ pub(super) async fn kubernetes(config: &KubernetesConfig) -> Fetched {
     };
     // A server without its database still serves the keys from memory, but cannot issue tokens.
     let readyz = format!("{base}/readyz");
-    let (keys, ready) = tokio::join!(keys, get(&client, &readyz));
+    let (mut keys, ready) = tokio::join!(keys, get(&client, &readyz));
+    if config.issuer_discovery
+        && let Ok(listed) = &mut keys
+    {
+        let unlisted = unlisted_keys(config, listed, stored, lacks_key).await;
+        listed.keys.extend(unlisted);
+    }
     let is_down = keys.as_ref().is_err_and(|error| error.is_down) || ready.is_err_and(|error| error.is_down);
     Fetched { keys: keys.map_err(|error| error.message), is_down }
 }
 
-/// Fetches the keys of an OIDC issuer through its discovery document.
-pub(super) async fn oidc(issuer: &Issuer) -> Fetched {
-    let keys = async {
-        let ca_pem = issuer.ca_pem.clone();
-        let client = blocking(move || {
-            client(ca_pem.as_deref().map_or_else(system_roots, roots_of)?, HeaderMap::new())
-        })
-        .await?;
-        let discovery =
-            get_json(&client, &format!("{}{DISCOVERY_PATH}", issuer.url.trim_end_matches('/'))).await?;
-        if discovery["issuer"] != issuer.url {
-            let named: String = discovery["issuer"].to_string().chars().take(URL_BYTES_MAX).collect();
-            return Err(format!(
-                "the discovery document names the issuer {named}; the URL must match exactly"
-            )
-            .into());
-        }
-        let url = discovery["jwks_uri"].as_str().and_then(|url| Url::parse(url).ok());
-        let url = url
-            .filter(|url| url.scheme() == "https" && url.username().is_empty() && url.password().is_none());
-        let url = url.ok_or_else(|| "the discovery document has no https `jwks_uri`".to_owned())?;
-        get_keys(&client, &issuer.url, url.as_str()).await
+/// Returns the keys that the API server's issuers publish, but it does not list. An issuer is asked only if a key is missing,
+/// or to keep the keys current that came from it. It never gets this node's token.
+async fn unlisted_keys(
+    config: &KubernetesConfig,
+    listed: &KeySet,
+    stored: Option<&KeySet>,
+    lacks_key: bool,
+) -> Vec<SigningKey> {
+    // A new key or issuer of the API server is the likely one.
+    let is_news = |stored: &KeySet| {
+        stored.issuer != listed.issuer || listed.keys.iter().any(|key| !stored.keys.contains(key))
     };
-    Fetched { keys: keys.await.map_err(|error: FetchError| error.message), is_down: false }
+    let lacks_key = lacks_key && !stored.is_some_and(is_news);
+    let issuers: BTreeSet<_> = config.other_issuers.iter().chain([&listed.issuer]).collect();
+    let fetches = issuers.into_iter().map(async |issuer| {
+        let is_known = |key: &&SigningKey| key.retired_ms.is_none() && jwks::scoped_id(issuer, key).is_some();
+        let known: Vec<_> = stored.iter().flat_map(|stored| &stored.keys).filter(is_known).cloned().collect();
+        let is_other_server = issuer.trim_end_matches('/') != config.api_url.trim_end_matches('/');
+        if !is_other_server || check_issuer(issuer, None).is_err() || (!lacks_key && known.is_empty()) {
+            return known;
+        }
+        let files = config.clone();
+        let roots = move || {
+            let mut roots = kubernetes_roots(&files)?;
+            roots.extend(system_roots().map(|system| system.roots).unwrap_or_default());
+            Ok(roots)
+        };
+        match discover(issuer, roots).await {
+            Ok(published) => {
+                let unlisted = published.keys.iter().filter(|key| !listed.keys.contains(key));
+                unlisted.map(|key| jwks::scoped(issuer, key)).collect()
+            }
+            Err(FetchError { message: error, .. }) => {
+                tracing::warn!(
+                    issuer,
+                    error,
+                    "cannot fetch the signing keys that the API server does not list"
+                );
+                known
+            }
+        }
+    });
+    join_all(fetches).await.concat()
+}
+
+/// Fetches the keys of an OIDC issuer.
+pub(super) async fn oidc(issuer: &Issuer) -> Fetched {
+    let ca_pem = issuer.ca_pem.clone();
+    let keys = discover(&issuer.url, move || ca_pem.as_deref().map_or_else(system_roots, roots_of)).await;
+    Fetched { keys: keys.map_err(|error| error.message), is_down: false }
+}
+
+/// Fetches the keys of an issuer through its discovery document, without a credential.
+async fn discover(
+    issuer: &str,
+    roots: impl FnOnce() -> Result<RootCertStore, String> + Send + 'static,
+) -> Result<KeySet, FetchError> {
+    let client = blocking(move || client(roots()?, HeaderMap::new())).await?;
+    let discovery = get_json(&client, &format!("{}{DISCOVERY_PATH}", issuer.trim_end_matches('/'))).await?;
+    if discovery["issuer"] != issuer {
+        let named: String = discovery["issuer"].to_string().chars().take(URL_BYTES_MAX).collect();
+        return Err(
+            format!("the discovery document names the issuer {named}; the URL must match exactly").into()
+        );
+    }
+    let url = discovery["jwks_uri"].as_str().and_then(|url| Url::parse(url).ok());
+    let url =
+        url.filter(|url| url.scheme() == "https" && url.username().is_empty() && url.password().is_none());
+    let url = url.ok_or_else(|| "the discovery document has no https `jwks_uri`".to_owned())?;
+    get_keys(&client, issuer, url.as_str()).await
 }
 
 async fn blocking(build: impl FnOnce() -> Result<Client, String> + Send + 'static) -> Result<Client, String> {
     tokio::task::spawn_blocking(build).await.map_err(|error| error.to_string())?
 }
 
-fn kubernetes_client(config: &KubernetesConfig) -> Result<Client, String> {
-    let roots = read_file("kubernetes-ca-file", &config.ca_file, |file| {
+fn kubernetes_roots(config: &KubernetesConfig) -> Result<RootCertStore, String> {
+    read_file("kubernetes-ca-file", &config.ca_file, |file| {
         roots_of(&text::read(file, CA_BYTES_MAX).map_err(|error| error.to_string())?)
-    })?;
+    })
+}
+
+fn kubernetes_client(config: &KubernetesConfig) -> Result<Client, String> {
+    let roots = kubernetes_roots(config)?;
     let mut token = read_file("kubernetes-token-file", &config.token_file, |file| {
         let token = text::first_entry(file).map_err(|error| error.to_string())?.ok_or("the file is empty")?;
         Ok(HeaderValue::try_from(format!("Bearer {token}"))

@@ -1,4 +1,7 @@
 //! Reads an issuer's JSON Web Key Set (RFC 7517), and computes the next replicated key set from it.
+//!
+//! A key set names one issuer. The API server's can also have keys that are *scoped* to an issuer, with the id `ISSUER KID`:
+//! those of its previous issuer, and those that only an issuer's own discovery document lists.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -53,15 +56,38 @@ pub(super) fn is_accepted(retired_ms: Option<u64>, now_ms: u64) -> bool {
     retired_ms.is_none_or(|retired| now_ms < retired.saturating_add(RETIRED_KEY_MS))
 }
 
-/// Returns the fetched keys, followed by the stored ones that were retired recently.
+/// Returns a key that verifies only the tokens of one issuer.
+pub(super) fn scoped(issuer: &str, key: &SigningKey) -> SigningKey {
+    SigningKey { id: format!("{issuer} {}", key.id), ..key.clone() }
+}
+
+/// Returns the `kid` of a key that is scoped to this issuer.
+pub(super) fn scoped_id<'a>(issuer: &str, key: &'a SigningKey) -> Option<&'a str> {
+    key.id.strip_prefix(issuer)?.strip_prefix(' ')
+}
+
+/// Returns the keys that verify an issuer's tokens, each with its `kid`. An alias shares the keys of the set's own issuer.
+pub(super) fn keys_of<'a>(
+    set: &'a KeySet,
+    issuer: &str,
+    is_alias: bool,
+) -> impl Iterator<Item = (&'a str, &'a SigningKey)> {
+    let has_all = is_alias || set.issuer == issuer;
+    set.keys.iter().filter_map(move |key| Some((scoped_id(issuer, key).or(has_all.then_some(&key.id))?, key)))
+}
+
+/// Returns the fetched keys, followed by the stored ones that were retired recently. If the issuer has changed, its keys are
+/// retired under the previous name, so that pods keep working until their tokens are renewed.
 pub(super) fn merge(stored: Option<&KeySet>, mut fetched: KeySet, now_ms: u64) -> KeySet {
-    let Some(stored) = stored.filter(|stored| stored.issuer == fetched.issuer) else { return fetched };
-    let is_listed = |old: &SigningKey| fetched.keys.iter().any(|key| key.id == old.id && key.key == old.key);
-    let retired: Vec<_> = (stored.keys.iter())
-        .filter(|old| !is_listed(old) && is_accepted(old.retired_ms, now_ms))
-        .map(|old| SigningKey { retired_ms: old.retired_ms.or(Some(now_ms)), ..old.clone() })
-        .collect();
-    fetched.keys.extend(retired);
+    let Some(stored) = stored else { return fetched };
+    for old in stored.keys.iter().filter(|old| is_accepted(old.retired_ms, now_ms)) {
+        // The API server's own ids are hashes, so an id with a space is scoped already.
+        let is_renamed = stored.issuer != fetched.issuer && !old.id.contains(' ');
+        let old = if is_renamed { scoped(&stored.issuer, old) } else { old.clone() };
+        if !fetched.keys.iter().any(|key| key.id == old.id && key.key == old.key) {
+            fetched.keys.push(SigningKey { retired_ms: old.retired_ms.or(Some(now_ms)), ..old });
+        }
+    }
     fetched.keys.truncate(ISSUER_KEYS_MAX);
     fetched
 }
@@ -89,7 +115,7 @@ mod tests {
     use holdfast_core::access::{KeySet, Outage, PublicKey};
     use serde_json::{Value, json};
 
-    use super::{RECOVERY_MS, RETIRED_KEY_MS, merge, next_outage, parse};
+    use super::{RECOVERY_MS, RETIRED_KEY_MS, keys_of, merge, next_outage, parse};
 
     fn jwk(id: &str) -> Value {
         json!({ "kty": "EC", "crv": "P-256", "kid": id, "x": "A".repeat(43), "y": "A".repeat(43) })
@@ -128,8 +154,29 @@ mod tests {
         assert_eq!(merge(Some(&rotated), listed(&["b"]), 4 + RETIRED_KEY_MS), rotated);
         assert_eq!(merge(Some(&rotated), listed(&["b"]), 5 + RETIRED_KEY_MS), listed(&["b"]));
         assert_eq!(merge(Some(&rotated), listed(&["a", "b"]), 6), first);
-        let moved = KeySet { issuer: "https://other.test".to_owned(), ..listed(&["c"]) };
-        assert_eq!(merge(Some(&first), moved.clone(), 5), moved);
+    }
+
+    #[test]
+    fn the_previous_issuer_keeps_its_own_keys_for_an_hour() {
+        fn keys<'a>(set: &'a KeySet, issuer: &str) -> Vec<(&'a str, Option<u64>)> {
+            keys_of(set, issuer, false)
+                .filter(|(id, _)| !id.contains(' '))
+                .map(|(id, key)| (id, key.retired_ms))
+                .collect()
+        }
+        let (first, moved) =
+            (listed(&["a"]), KeySet { issuer: "https://other.test".to_owned(), ..listed(&["b"]) });
+        let changed = merge(Some(&first), moved.clone(), 5);
+        assert_eq!(keys(&changed, &first.issuer), [("a", Some(5))]);
+        assert_eq!(keys(&changed, &moved.issuer), [("b", None)]);
+        assert_eq!(keys(&changed, "https://issuer"), []);
+        assert_eq!(merge(Some(&changed), moved.clone(), 4 + RETIRED_KEY_MS), changed);
+        assert_eq!(merge(Some(&changed), moved.clone(), 5 + RETIRED_KEY_MS), moved);
+
+        // API servers that are restarted one by one name the two issuers in turn.
+        let again = merge(Some(&merge(Some(&changed), first.clone(), 6)), moved, 7);
+        assert_eq!(keys(&again, &first.issuer), [("a", Some(7))]);
+        assert_eq!(again.keys.len(), 3);
     }
 
     #[test]

@@ -80,9 +80,9 @@ impl<'a> Jwt<'a> {
             .ok_or(InvalidClaim(name))
     }
 
-    /// Returns the strings of a claim that is one string or a list.
+    /// Returns the strings of a claim that is one string or a list. Dots in the name may lead into nested objects.
     pub(super) fn texts(&self, name: &str) -> impl Iterator<Item = &str> {
-        let claim = self.claims.get(name);
+        let claim = find_claim(&self.claims, name);
         let values = claim.map(|claim| claim.as_array().map_or(std::slice::from_ref(claim), Vec::as_slice));
         values.into_iter().flatten().filter_map(Value::as_str)
     }
@@ -94,6 +94,14 @@ impl<'a> Jwt<'a> {
             seconds.filter(|seconds| (0.0..=UNIX_SECONDS_MAX).contains(seconds)).ok_or(InvalidClaim(name))?;
         Ok(crate::auth::millis(std::time::Duration::from_secs_f64(seconds)))
     }
+}
+
+/// Finds a claim by its path. A name may itself contain dots, as a URL does.
+fn find_claim<'a>(claims: &'a Map<String, Value>, path: &str) -> Option<&'a Value> {
+    claims.get(path).or_else(|| {
+        let mut dots = path.match_indices('.');
+        dots.find_map(|(at, _)| find_claim(claims.get(&path[..at])?.as_object()?, &path[at + 1..]))
+    })
 }
 
 /// Returns the only algorithm that a key may be used with.

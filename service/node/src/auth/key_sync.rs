@@ -150,7 +150,10 @@ impl Service {
         loop {
             let started = Instant::now();
             let fetched = match &server {
-                KeyServer::Kubernetes(config) => Box::pin(fetch::kubernetes(config)).await,
+                KeyServer::Kubernetes(config) => {
+                    let lacks_key = lock(&state.requested).is_some_and(|at| at.elapsed() < REFETCH_PERIOD);
+                    Box::pin(fetch::kubernetes(config, self.policy().keys(&source), lacks_key)).await
+                }
                 KeyServer::Oidc(issuer) => Box::pin(fetch::oidc(issuer)).await,
             };
             let (is_down, fetch_error) = (fetched.is_down, fetched.keys.as_ref().err().cloned());

@@ -3,21 +3,19 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, Weak};
 
-use holdfast_core::access::{self, GROUPS_MAX, KeySet, KeySource, Outage, Policy, Principal, Subject};
+use holdfast_core::access::{self, GROUPS_MAX, KeySource, Outage, Policy, Principal, SigningKey, Subject};
 use holdfast_runtime::tls::ClientCertificate;
 use jiff::Timestamp;
 
 use crate::auth::error::CredentialError::{self, InvalidClaim, InvalidJwt};
-use crate::auth::jwks::is_accepted;
+use crate::auth::jwks::{is_accepted, keys_of};
 use crate::auth::jwt::Jwt;
 use crate::auth::{TokenDigest, millis};
-use crate::config::KubernetesConfig;
+use crate::config::AccessConfig;
 use crate::lock;
 
 /// How far the clocks of an issuer and a node may differ.
 const CLOCK_SKEW_MS: u64 = 60_000;
-/// The longest time between a JWT's `iat` and `exp`.
-const JWT_LIFETIME_MS_MAX: u64 = 86_400_000;
 /// How long the kubelets have to renew their tokens after an outage of the API server.
 pub(super) const RECOVERY_MS: u64 = 600_000;
 /// Verified JWTs that a node remembers.
@@ -73,7 +71,7 @@ impl JwtCache {
 
 pub(super) struct Verifier<'a> {
     pub(super) policy: &'a Arc<Policy>,
-    pub(super) kubernetes: Option<&'a KubernetesConfig>,
+    pub(super) config: &'a AccessConfig,
     pub(super) now_ms: u64,
 }
 
@@ -113,7 +111,7 @@ impl Verifier<'_> {
         }
         // Only the API server's key set ever has an outage.
         let outage = self.policy.keys(&jwt.source).and_then(|keys| keys.outage.as_ref());
-        let grace_ms = self.kubernetes.map_or(0, |config| millis(config.outage_grace));
+        let grace_ms = self.config.kubernetes.as_ref().map_or(0, |config| millis(config.outage_grace));
         let expires_ms = accepted_until_ms(jwt.expires_ms, outage, grace_ms, self.now_ms);
         if expires_ms <= self.now_ms {
             return Err(CredentialError::JwtExpired(jwt.source.clone()));
@@ -158,13 +156,18 @@ impl Verifier<'_> {
     fn check_jwt(&self, jwt: &Jwt<'_>) -> Result<SignedJwt, CredentialError> {
         let (source, groups_claim) = self.find_issuer(jwt)?;
         let keys = self.policy.keys(&source).ok_or_else(|| CredentialError::NoKeys(source.clone()))?;
-        let key_retired_ms = check_signature(jwt, keys, &source)?;
+        let url = jwt.text("iss")?;
+        let is_listed =
+            self.config.kubernetes.iter().flat_map(|it| &it.other_issuers).any(|other| other == url);
+        let keys: Vec<_> = keys_of(keys, url, is_listed).collect();
+        let key_retired_ms = check_signature(jwt, &keys, &source)?;
         let (issued_ms, expires_ms) = (jwt.time_ms("iat")?, jwt.time_ms("exp")?);
         if expires_ms < issued_ms {
             return Err(InvalidJwt("it expires before it was issued"));
         }
-        if JWT_LIFETIME_MS_MAX < expires_ms - issued_ms {
-            return Err(InvalidJwt("its lifetime is longer than 24 hours; request a shorter one"));
+        let lifetime_hours = self.config.jwt.lifetime_hours;
+        if lifetime_hours * 3_600_000 < expires_ms - issued_ms {
+            return Err(CredentialError::LifetimeTooLong(lifetime_hours));
         }
         let not_before_ms =
             if jwt.claims.contains_key("nbf") { jwt.time_ms("nbf")? } else { 0 }.max(issued_ms);
@@ -180,6 +183,7 @@ impl Verifier<'_> {
                 (format!("sa:{namespace}/{name}"), Vec::new(), pod.map(str::to_owned))
             }
             KeySource::Oidc(issuer) => {
+                self.check_client(issuer, jwt)?;
                 let groups = groups_claim.map(|claim| self.groups(issuer, jwt.texts(claim)));
                 (format!("oidc:{issuer}/{name}"), groups.unwrap_or_default(), None)
             }
@@ -197,8 +201,11 @@ impl Verifier<'_> {
             return Err(InvalidClaim("aud"));
         }
         let is_for = |audience: &str| jwt.texts("aud").any(|given| given == audience);
-        let kubernetes_url = self.policy.keys(&KeySource::Kubernetes).map(|keys| keys.issuer.as_str());
-        let kubernetes = self.kubernetes.filter(|_| kubernetes_url == Some(url));
+        let (config, keys) = (self.config.kubernetes.as_ref(), self.policy.keys(&KeySource::Kubernetes));
+        let kubernetes = config.filter(|config| {
+            let is_listed = config.other_issuers.iter().any(|other| other == url);
+            keys.is_some_and(|keys| keys_of(keys, url, is_listed).next().is_some())
+        });
         if kubernetes.is_some_and(|config| is_for(&config.audience)) {
             return Ok((KeySource::Kubernetes, None));
         }
@@ -206,11 +213,31 @@ impl Verifier<'_> {
         if let Some((name, issuer)) = oidc().find(|(_, issuer)| is_for(&issuer.audience)) {
             return Ok((KeySource::Oidc(name.to_owned()), issuer.groups_claim.as_deref()));
         }
-        if kubernetes_url.is_none() && self.kubernetes.is_some_and(|config| is_for(&config.audience)) {
-            return Err(CredentialError::NoKeys(KeySource::Kubernetes));
+        let is_for_kubernetes = config.is_some_and(|config| is_for(&config.audience));
+        let client = oidc().find(|(_, issuer)| jwt.text("azp") == Ok(&issuer.audience));
+        if let Some((_, issuer)) = client {
+            return Err(CredentialError::AudienceOnlyInAzp(issuer.audience.clone()));
         }
         let audience = kubernetes.map(|config| &config.audience).or_else(|| Some(&oidc().next()?.1.audience));
-        Err(audience.cloned().map_or(CredentialError::UnknownIssuer, CredentialError::WrongAudience))
+        Err(match audience.cloned() {
+            _ if is_for_kubernetes && keys.is_none() => CredentialError::NoKeys(KeySource::Kubernetes),
+            Some(audience) => CredentialError::WrongAudience(audience),
+            None if is_for_kubernetes => CredentialError::UnknownKubernetesIssuer,
+            None => CredentialError::UnknownIssuer,
+        })
+    }
+
+    /// Checks the client that a token was issued to, if the issuer has a list of them. As in OpenID Connect, a token
+    /// without `azp` was issued to its only audience.
+    fn check_client(&self, issuer: &str, jwt: &Jwt<'_>) -> Result<(), CredentialError> {
+        let only_audience = || jwt.texts("aud").next().filter(|_| jwt.texts("aud").count() == 1);
+        let client = if jwt.claims.contains_key("azp") { jwt.text("azp").ok() } else { only_audience() };
+        let mut allowed = self.config.jwt.clients.iter().filter(|(name, _)| name == issuer).peekable();
+        if allowed.peek().is_none() || allowed.any(|(_, allowed)| client == Some(allowed)) {
+            Ok(())
+        } else {
+            Err(CredentialError::WrongClient)
+        }
     }
 
     /// Returns the groups that count, those with bindings first. The others fill the rest, because this node may not have
@@ -235,12 +262,16 @@ fn accepted_until_ms(expires_ms: u64, outage: Option<&Outage>, grace_ms: u64, no
 }
 
 /// Checks the signature, and returns when the issuer stopped listing its key.
-fn check_signature(jwt: &Jwt<'_>, keys: &KeySet, source: &KeySource) -> Result<Option<u64>, CredentialError> {
+fn check_signature(
+    jwt: &Jwt<'_>,
+    keys: &[(&str, &SigningKey)],
+    source: &KeySource,
+) -> Result<Option<u64>, CredentialError> {
     // An issuer with a single key need not name it, and may give the same id to the next one.
-    let is_single = keys.keys.iter().filter(|key| key.retired_ms.is_none()).count() == 1;
-    let named = || keys.keys.iter().filter(|key| jwt.key_id.as_ref().map_or(is_single, |id| *id == key.id));
-    match named().take(2).find(|key| jwt.is_signed_by(&key.key)) {
-        Some(key) => Ok(key.retired_ms),
+    let is_single = keys.iter().filter(|(_, key)| key.retired_ms.is_none()).count() == 1;
+    let named = || keys.iter().filter(|(id, _)| jwt.key_id.as_ref().map_or(is_single, |given| given == id));
+    match named().take(2).find(|(_, key)| jwt.is_signed_by(&key.key)) {
+        Some((_, key)) => Ok(key.retired_ms),
         None if jwt.key_id.is_none() && !is_single => {
             Err(InvalidJwt("its issuer has several keys, and its header has no `kid`"))
         }
@@ -259,7 +290,7 @@ mod tests {
     use holdfast_runtime::pki::CertificateInfo;
     use jiff::Timestamp;
 
-    use super::{CredentialError, JwtCache, SignedJwt, Verifier, accepted_until_ms};
+    use super::{AccessConfig, CredentialError, JwtCache, SignedJwt, Verifier, accepted_until_ms};
     use crate::auth::Identity;
 
     const MINUTE: u64 = 60_000;
@@ -295,7 +326,7 @@ mod tests {
             key_retired_ms,
         };
         let error = |policy, minute: u64| {
-            Verifier { policy, kubernetes: None, now_ms: minute * MINUTE }
+            Verifier { policy, config: &AccessConfig::default(), now_ms: minute * MINUTE }
                 .bearer(b"cached", &digest, &cache)
                 .err()
         };
@@ -321,7 +352,9 @@ mod tests {
             pem: String::new(),
         });
         let error = |now_ms| {
-            Verifier { policy: &Arc::default(), kubernetes: None, now_ms }.certificate(&certificate).err()
+            Verifier { policy: &Arc::default(), config: &AccessConfig::default(), now_ms }
+                .certificate(&certificate)
+                .err()
         };
         assert_eq!((error(999), error(1000)), (None, Some(CredentialError::CertificateExpired)));
     }

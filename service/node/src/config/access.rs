@@ -1,4 +1,4 @@
-//! Settings for ServiceAccount tokens and the audit log.
+//! Settings for JWTs and the audit log.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -14,6 +14,10 @@ const SERVICE_ACCOUNT_DIR: &str = "/var/run/secrets/kubernetes.io/serviceaccount
 const OUTAGE_GRACE_HOURS_DEFAULT: u64 = 24;
 /// One week.
 const OUTAGE_GRACE_HOURS_MAX: u64 = 168;
+/// A day, and a margin for issuers that backdate `iat`.
+const JWT_LIFETIME_HOURS_DEFAULT: u64 = 25;
+/// One year.
+const JWT_LIFETIME_HOURS_MAX: u64 = 8784;
 
 /// The events that the audit log records. Each level includes those before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
@@ -31,10 +35,28 @@ pub enum AuditLevel {
 pub struct AccessConfig {
     /// `None` if ServiceAccount tokens are not accepted.
     pub kubernetes: Option<KubernetesConfig>,
+    /// The rules for the JWTs of all issuers.
+    pub jwt: JwtConfig,
     /// `None` if there is no audit log.
     pub audit_level: Option<AuditLevel>,
     /// `None` for standard output.
     pub audit_file: Option<PathBuf>,
+}
+
+/// The rules for JWTs that are not part of the policy.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct JwtConfig {
+    /// The longest time between `iat` and `exp`.
+    pub lifetime_hours: u64,
+    /// Names of OIDC issuers, each with a client that it may name in `azp`. An issuer that is not listed may name any.
+    pub clients: Vec<(String, String)>,
+}
+
+impl Default for JwtConfig {
+    fn default() -> Self {
+        Self { lifetime_hours: JWT_LIFETIME_HOURS_DEFAULT, clients: Vec::new() }
+    }
 }
 
 /// How ServiceAccount tokens are verified.
@@ -50,6 +72,10 @@ pub struct KubernetesConfig {
     pub ca_file: PathBuf,
     /// How long past its expiry a token may be accepted during an outage.
     pub outage_grace: Duration,
+    /// Issuers that are trusted besides the one that the API server names.
+    pub other_issuers: Vec<String>,
+    /// Whether keys that the API server does not list are fetched from the issuers.
+    pub issuer_discovery: bool,
 }
 
 impl AccessArgs {
@@ -63,6 +89,12 @@ impl AccessArgs {
             kubernetes_api_url: self.kubernetes_api_url.or(file.kubernetes_api_url),
             kubernetes_token_file: self.kubernetes_token_file.or(file.kubernetes_token_file),
             kubernetes_ca_file: self.kubernetes_ca_file.or(file.kubernetes_ca_file),
+            kubernetes_issuers: self.kubernetes_issuers.or(file.kubernetes_issuers),
+            kubernetes_issuer_discovery: self
+                .kubernetes_issuer_discovery
+                .or(file.kubernetes_issuer_discovery),
+            jwt_lifetime_hours: self.jwt_lifetime_hours.or(file.jwt_lifetime_hours),
+            oidc_clients: self.oidc_clients.or(file.oidc_clients),
             outage_grace_hours: self.outage_grace_hours.or(file.outage_grace_hours),
             audit_file: self.audit_file.or(file.audit_file),
             audit_level: self.audit_level.or(file.audit_level),
@@ -71,8 +103,32 @@ impl AccessArgs {
         Ok(AccessConfig {
             audit_level: merged.audit_level.or(is_audited.then_some(AuditLevel::Admin)),
             audit_file: merged.audit_file.clone(),
+            jwt: merged.jwt()?,
             kubernetes: merged.kubernetes(mode)?,
         })
+    }
+
+    fn jwt(&self) -> Result<JwtConfig, ConfigError> {
+        let lifetime_hours = self.jwt_lifetime_hours.unwrap_or(JWT_LIFETIME_HOURS_DEFAULT);
+        if !(1..=JWT_LIFETIME_HOURS_MAX).contains(&lifetime_hours) {
+            let why = format!("it must be from 1 to {JWT_LIFETIME_HOURS_MAX}");
+            return Err(ConfigError::invalid("jwt-lifetime-hours", lifetime_hours, why));
+        }
+        let clients = entries(self.oidc_clients.as_deref()).map(|entry| {
+            let pair = entry.split_once('=').map(|(issuer, client)| (issuer.trim(), client.trim()));
+            // A URL in place of the name would match no issuer, and so restrict nothing.
+            let is_name = |issuer: &str| !issuer.is_empty() && !issuer.contains('/');
+            let (issuer, client) =
+                pair.filter(|(issuer, client)| is_name(issuer) && !client.is_empty()).ok_or_else(|| {
+                    ConfigError::invalid(
+                        "oidc-clients",
+                        entry,
+                        "it must be ISSUER=CLIENT, with the issuer's name in the policy",
+                    )
+                })?;
+            Ok((issuer.to_owned(), client.to_owned()))
+        });
+        Ok(JwtConfig { lifetime_hours, clients: clients.collect::<Result<_, ConfigError>>()? })
     }
 
     fn kubernetes(self, mode: AccessMode) -> Result<Option<KubernetesConfig>, ConfigError> {
@@ -82,6 +138,8 @@ impl AccessArgs {
                 ("kubernetes-api-url", self.kubernetes_api_url),
                 ("kubernetes-token-file", self.kubernetes_token_file.map(path)),
                 ("kubernetes-ca-file", self.kubernetes_ca_file.map(path)),
+                ("kubernetes-issuers", self.kubernetes_issuers.map(|issuers| issuers.join(","))),
+                ("kubernetes-issuer-discovery", self.kubernetes_issuer_discovery.map(|on| on.to_string())),
                 ("outage-grace-hours", self.outage_grace_hours.map(|hours| hours.to_string())),
             ];
             return match dependent.into_iter().find_map(|(flag, value)| Some((flag, value?))) {
@@ -115,8 +173,15 @@ impl AccessArgs {
             token_file: self.kubernetes_token_file.unwrap_or_else(|| mounted("token")),
             ca_file: self.kubernetes_ca_file.unwrap_or_else(|| mounted("ca.crt")),
             outage_grace: Duration::from_secs(hours * 3600),
+            other_issuers: entries(self.kubernetes_issuers.as_deref()).map(str::to_owned).collect(),
+            issuer_discovery: self.kubernetes_issuer_discovery.unwrap_or(true),
         }))
     }
+}
+
+/// Returns the entries of a list that are not blank.
+fn entries(list: Option<&[String]>) -> impl Iterator<Item = &str> {
+    list.into_iter().flatten().map(|entry| entry.trim()).filter(|entry| !entry.is_empty())
 }
 
 /// Returns the address of the API server that Kubernetes gives to every pod.
@@ -153,6 +218,8 @@ mod tests {
             ..AccessArgs::default()
         };
         assert!(AccessArgs::default().resolve(valid.clone(), Enforced).unwrap().kubernetes.is_some());
+        let with_clients =
+            |entry: &str| AccessArgs { oidc_clients: Some(vec![entry.into()]), ..valid.clone() };
         let with_url = |url: &str| AccessArgs { kubernetes_api_url: Some(url.into()), ..valid.clone() };
         for (args, mode, expected) in [
             (valid.clone(), Open, "requires --access"),
@@ -162,6 +229,9 @@ mod tests {
                 "requires --kubernetes-audience",
             ),
             (AccessArgs { outage_grace_hours: Some(169), ..valid.clone() }, Enforced, "from 0 to 168"),
+            (AccessArgs { jwt_lifetime_hours: Some(0), ..valid.clone() }, Enforced, "from 1 to 8784"),
+            (with_clients("corp"), Enforced, "ISSUER=CLIENT"),
+            (with_clients("https://login.test=cli"), Enforced, "the issuer's name"),
             (with_url("http://127.0.0.1:1"), Enforced, "https://"),
             (with_url("https://me:hunter2@127.0.0.1:1"), Enforced, "--kubernetes-api-url"),
         ] {

@@ -15,7 +15,7 @@ mod raft;
 mod security_args;
 mod tls;
 
-pub use access::{AccessConfig, AuditLevel, KubernetesConfig};
+pub use access::{AccessConfig, AuditLevel, JwtConfig, KubernetesConfig};
 pub use args::{LogFormat, ServeArgs};
 pub use bootstrap::BootstrapArgs;
 pub use etcd::{EtcdArgs, EtcdConfig};

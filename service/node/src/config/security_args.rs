@@ -58,6 +58,28 @@ pub struct AccessArgs {
     /// [default: /var/run/secrets/kubernetes.io/serviceaccount/ca.crt]
     #[arg(long, env = "HOLDFAST_KUBERNETES_CA_FILE", value_name = "PATH")]
     pub kubernetes_ca_file: Option<PathBuf>,
+    /// Further issuers of ServiceAccount tokens: the other values of the API server's
+    /// --service-account-issuer [default: the issuer that the API server names, and its previous
+    /// one for an hour]
+    #[arg(long, env = "HOLDFAST_KUBERNETES_ISSUERS", value_name = "URL[,URL]", value_delimiter = ',')]
+    pub kubernetes_issuers: Option<Vec<String>>,
+    /// Whether a key that the API server does not list is fetched from the issuer's own URL, as
+    /// Amazon EKS can require. Set it to false if that URL is not under your or your provider's
+    /// control [default: true]
+    #[arg(long, env = "HOLDFAST_KUBERNETES_ISSUER_DISCOVERY", value_name = "BOOL")]
+    pub kubernetes_issuer_discovery: Option<bool>,
+    /// Longest time between the `iat` and the `exp` of a JWT, in hours (1 to 8784) [default: 25]
+    #[arg(long, env = "HOLDFAST_JWT_LIFETIME_HOURS", value_name = "HOURS")]
+    pub jwt_lifetime_hours: Option<u64>,
+    /// OIDC clients whose tokens are accepted. ISSUER is a name in the policy. Its tokens must have one
+    /// of its CLIENTs as `azp`, besides the audience [default: any client]
+    #[arg(
+        long,
+        env = "HOLDFAST_OIDC_CLIENTS",
+        value_name = "ISSUER=CLIENT[,ISSUER=CLIENT]",
+        value_delimiter = ','
+    )]
+    pub oidc_clients: Option<Vec<String>>,
     /// How long after its expiry a ServiceAccount token is still accepted while the API server
     /// is down and cannot renew it, in hours (0 to 168). 0 turns this off [default: 24]
     #[arg(long, env = "HOLDFAST_OUTAGE_GRACE_HOURS", value_name = "HOURS")]

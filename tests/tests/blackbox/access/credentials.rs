@@ -2,6 +2,7 @@
 
 mod issuers;
 mod lifetime;
+mod providers;
 mod replication;
 
 use std::time::Duration;

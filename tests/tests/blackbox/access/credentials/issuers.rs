@@ -26,7 +26,8 @@ async fn service_account_tokens_are_verified_strictly() -> Result<()> {
         changed(json!({ "aud": claims["aud"][0], "nbf": null })),
         changed(json!({ "iat": now + 30, "nbf": now + 30 })),
         changed(json!({ "iat": now - 600, "exp": now - 10 })),
-        changed(json!({ "iat": now, "exp": now + 86_400 })),
+        changed(json!({ "iat": now - 300, "exp": now + 86_400 })),
+        changed(json!({ "iat": now, "exp": now + 90_000 })),
     ] {
         assert_eq!(accepted(whoami(&cluster, 0, &token), "sa:billing/worker").await?["pod"], "worker-0");
     }
@@ -46,7 +47,10 @@ async fn service_account_tokens_are_verified_strictly() -> Result<()> {
         (changed(json!({ "iat": now - 600, "exp": now - 61 })), "has expired"),
         (changed(json!({ "nbf": now + 300 })), "not valid yet"),
         (changed(json!({ "iat": now + 300, "nbf": null })), "not valid yet"),
-        (changed(json!({ "iat": now, "exp": now + 86_401 })), "24 hours"),
+        (
+            changed(json!({ "iat": now, "exp": now + 90_001 })),
+            "25 hours; request a shorter one, or raise --jwt-lifetime-hours",
+        ),
         (changed(json!({ "sub": "system:node:worker" })), "not a ServiceAccount"),
         (changed(json!({ "padding": "x".repeat(12_300) })), "16 KiB"),
         (with_header(json!({ "alg": "none", "kid": "first" })), "algorithm"),
