@@ -2,6 +2,7 @@
 //! learner and is promoted when it has caught up.
 
 mod distant;
+mod relayed;
 mod secure;
 
 use std::time::Duration;
@@ -12,6 +13,7 @@ use reqwest::StatusCode;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+pub use self::relayed::Relays;
 use crate::harness::binary::Binary;
 use crate::harness::cpu;
 use crate::harness::http::http_builder;

@@ -44,6 +44,13 @@ impl NodeOptions {
         self.args.extend(["--etcd-listen", ETCD_ADDRESS].map(str::to_owned));
         self
     }
+
+    /// Gives the node several Tokio workers, as on a large host. With two CPUs it has one, and its tasks never run in parallel.
+    #[must_use]
+    pub fn with_workers(mut self) -> Self {
+        self.env.push(("TOKIO_WORKER_THREADS".to_owned(), "4".to_owned()));
+        self
+    }
 }
 
 /// The listen addresses of a node.

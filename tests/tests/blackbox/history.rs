@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use holdfast_tests::harness::{
-    Cluster, FaultMix, Nemesis, OperationCounts, Schedule, Workload, WorkloadOptions, cpu, save_recording,
-    soak,
+    Cluster, FaultMix, Nemesis, NodeOptions, OperationCounts, Schedule, Workload, WorkloadOptions, cpu,
+    save_recording, soak,
 };
 use holdfast_tests::history::{
     Budget, Call, CallRejection, CallResult, Condition, Header, History, Ledger, Recording, check,
@@ -37,7 +37,7 @@ fn operations_min() -> usize {
 async fn histories_under_kills_and_pauses_are_linearizable_and_keep_the_lock_contract() -> Result<()> {
     let _cpu = cpu::all().await;
     let seed = soak::seed(SEED_DEFAULT)?;
-    let mut cluster = Cluster::start(3).await?;
+    let mut cluster = Cluster::start_with(3, &NodeOptions::default().with_workers()).await?;
     let run = run(&mut cluster, seed).await;
     let (history, nemesis) = run.map_err(|error| cluster.explain(error))?;
     let header = Header {

@@ -111,7 +111,8 @@ pub(super) fn run_scenario(
         let scratch = Scratch::new()?;
         let key = scratch.path().join("gossip.key");
         std::fs::write(&key, KEY)?;
-        let recording = record(about, network, &Binary::locate()?, &with_key(&key)?, scenario).await?;
+        let recording =
+            record(about, network, &Binary::locate()?, &with_key(&key)?.with_workers(), scenario).await?;
         check_recording(&recording).with_context(|| match save_recording(&recording) {
             Ok(path) => format!("{about}; recording kept as {}", path.display()),
             Err(unwritten) => format!("{about}; the recording was not kept: {unwritten:#}"),

@@ -1,0 +1,54 @@
+/* A preloaded library that makes the syncs of a process hang, and changes its clocks. A test controls it through the file
+ * $HOST_FAULTS_DIR/PID, which holds a `struct faults`. */
+
+#define _GNU_SOURCE
+#include <fcntl.h>
+#include <stdatomic.h>
+#include <stdint.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <sys/mman.h>
+#include <sys/syscall.h>
+#include <time.h>
+#include <unistd.h>
+
+#define NS_PER_S 1000000000
+
+struct faults {
+    int64_t syncs_hang, wall_offset_s, drift_percent;
+};
+
+static struct faults none;
+static volatile struct faults *faults = &none;
+static _Atomic int64_t drift_since_ns;
+
+__attribute__((constructor)) static void map_faults(void) {
+    char path[4096];
+    snprintf(path, sizeof path, "%s/%d", getenv("HOST_FAULTS_DIR"), getpid());
+    int fd = open(path, O_RDWR | O_CREAT, 0600);
+    if (fd < 0 || ftruncate(fd, sizeof none) != 0) abort();
+    faults = mmap(NULL, sizeof none, PROT_READ, MAP_SHARED, fd, 0);
+    if (faults == MAP_FAILED) abort();
+    close(fd);
+}
+
+static int sync_or_hang(long call, int fd) {
+    while (faults->syncs_hang) usleep(10000);
+    return (int)syscall(call, fd);
+}
+
+int fsync(int fd) { return sync_or_hang(SYS_fsync, fd); }
+
+int fdatasync(int fd) { return sync_or_hang(SYS_fdatasync, fd); }
+
+int clock_gettime(clockid_t clock, struct timespec *time) {
+    int result = (int)syscall(SYS_clock_gettime, clock, time);
+    if (clock == CLOCK_REALTIME) time->tv_sec += faults->wall_offset_s;
+    if (clock == CLOCK_MONOTONIC && faults->drift_percent) {
+        int64_t ns = time->tv_sec * NS_PER_S + time->tv_nsec, unset = 0;
+        atomic_compare_exchange_strong(&drift_since_ns, &unset, ns);
+        ns += (ns - drift_since_ns) * faults->drift_percent / 100;
+        *time = (struct timespec){.tv_sec = ns / NS_PER_S, .tv_nsec = ns % NS_PER_S};
+    }
+    return result;
+}
