@@ -59,9 +59,7 @@ pub(crate) use limits::{CALL_BYTES_MAX, CALLS_IN_FLIGHT_MAX, IN_FLIGHT_BYTES_MAX
 #[cfg(test)]
 pub(crate) use metrics::ChannelMetrics;
 pub use metrics::PeerMetrics;
-#[cfg(test)]
-pub(crate) use pool::DialError;
-pub use pool::{Peer, PeerIdentity, PeerPool};
+pub use pool::{DialError, Peer, PeerIdentity, PeerPool};
 #[cfg(test)]
 pub(crate) use rpc_channel::PendingCall;
 pub use rpc_channel::{CallError, NoResponse, NotSent};

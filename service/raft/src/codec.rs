@@ -92,11 +92,11 @@ impl PayloadReader {
         self.0.try_get_u32_le().map_err(|_| Malformed)
     }
 
-    fn u64(&mut self) -> Result<u64, Malformed> {
+    pub(super) fn u64(&mut self) -> Result<u64, Malformed> {
         self.0.try_get_u64_le().map_err(|_| Malformed)
     }
 
-    fn bool(&mut self) -> Result<bool, Malformed> {
+    pub(super) fn bool(&mut self) -> Result<bool, Malformed> {
         match self.u8()? {
             0 => Ok(false),
             1 => Ok(true),

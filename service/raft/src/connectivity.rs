@@ -104,8 +104,12 @@ impl Handle {
         join_all(self.peers_among(&voters).into_iter().map(ask)).await.into_iter().flatten().collect()
     }
 
-    /// Returns those of `nodes` that respond to this node on both connections that a leader needs.
+    /// Returns those of `nodes` that respond to this node on both connections that a leader needs. A node that waits for
+    /// its disk or its state machine reports none, which excludes it as a successor.
     pub(super) async fn reachable(&self, nodes: NodeSet) -> NodeSet {
+        if self.inner.health.is_slow() {
+            return NodeSet(BTreeSet::new());
+        }
         let ping = |(node, peer): (NodeId, Peer)| async move {
             peer.reset_backoff();
             // Every version serves this call, and from memory.

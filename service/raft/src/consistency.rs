@@ -159,7 +159,7 @@ impl Handle {
 
     /// Whether this node may campaign.
     pub(super) fn may_lead(&self) -> bool {
-        !self.is_withdrawn() && !self.is_removed()
+        !self.is_withdrawn() && !self.is_removed() && !self.inner.health.is_slow()
     }
 
     /// Returns `members` with the inconsistent ones marked as not live, which excludes them as successors.

@@ -52,31 +52,43 @@ impl SuspendedLease {
 }
 
 impl Handle {
-    /// Rejects a vote or pre-vote while a leader whose lease was suspended is sending heartbeats.
+    /// Rejects a vote or pre-vote while a leader whose lease was suspended is sending heartbeats, unless it is unfit.
     pub(super) fn reject_under_lease(&self, request: &VoteRequest) -> Option<VoteResponse> {
         let (vote, renewed) = (*self.inner.suspended_lease.lock())?;
         let lease = Duration::from_millis(self.raft.config().election_timeout_max);
         let is_valid = renewed?.elapsed() < lease && self.raft.metrics().borrow_watched().vote == vote;
-        (is_valid && !request.leadership_transfer).then(|| VoteResponse::new(vote, None, false))
+        let is_unfit = self.inner.health.is_replacing(vote.leader_id.node_id);
+        (is_valid && !is_unfit && !request.leadership_transfer).then(|| VoteResponse::new(vote, None, false))
     }
 
     /// Campaigns because the leader `gone` seems to have failed. Does nothing if another node leads.
     pub(super) async fn start_fast_failover(&self, gone: NodeId, reason: &str) {
-        let led_by = |handle: &Self| {
-            let metrics = handle.raft.metrics();
-            let metrics = metrics.borrow_watched();
-            (metrics.current_leader == Some(gone)).then_some(metrics.vote)
-        };
-        let Some(vote) = led_by(self) else { return };
+        if let Some(vote) = self.suspend_lease(gone).await {
+            tracing::info!(leader = %gone, "{reason}; starting fast failover");
+            self.campaign_against(vote).await;
+        }
+    }
+
+    /// Returns this node's vote, if it follows `leader`.
+    fn vote_for(&self, leader: NodeId) -> Option<Vote> {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        (metrics.current_leader == Some(leader)).then_some(metrics.vote)
+    }
+
+    /// Suspends the lease of `leader`, and returns its leadership. Does nothing if another node leads.
+    pub(super) async fn suspend_lease(&self, leader: NodeId) -> Option<Vote> {
+        let vote = self.vote_for(leader)?;
         *self.inner.suspended_lease.lock() = Some((vote, None));
         // openraft disables the lease when it handles a transfer to another node.
-        let forget_lease = TransferLeaderRequest::new(vote, gone, None);
-        if self.raft.handle_transfer_leader(forget_lease).await.is_err() {
-            return;
-        }
-        tracing::info!(leader = %gone, "{reason}; starting fast failover");
+        let forget_lease = TransferLeaderRequest::new(vote, leader, None);
+        self.raft.handle_transfer_leader(forget_lease).await.is_ok().then_some(vote)
+    }
+
+    /// Starts a pre-vote after a random delay, unless the leadership has changed by then.
+    pub(super) async fn campaign_against(&self, leadership: Vote) {
         tokio::time::sleep(Duration::from_millis(rand::random_range(0..=ELECTION_JITTER_MS_MAX))).await;
-        if led_by(self) == Some(vote) && self.may_lead() {
+        if self.vote_for(leadership.leader_id.node_id) == Some(leadership) && self.may_lead() {
             // Fails only during shutdown.
             let _ = self.raft.trigger().elect(true).await;
         }

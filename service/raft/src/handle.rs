@@ -23,6 +23,7 @@ use crate::consistency::ConsistencyCheck;
 use crate::counters::{IncomingBytes, RaftCounters};
 use crate::disk::DiskState;
 use crate::fast_failover::SuspendedLease;
+use crate::health::Health;
 use crate::leader_contact::LeaderContact;
 use crate::level::{LevelUnsupported, Levels, level_of};
 use crate::log_store::LogStore;
@@ -43,6 +44,11 @@ const PROPOSE_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a read waits for the revision that it asks for.
 const REVISION_TIMEOUT: Duration = Duration::from_secs(5);
+
+tokio::task_local! {
+    /// The argument of [`Handle::only_in_term`].
+    static PROPOSAL_TERM: u64;
+}
 
 /// The reason why a proposal has no outcome.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -185,6 +191,7 @@ pub(super) struct Inner {
     pub(super) log: LogStore,
     pub(super) state: StateHandle,
     pub(super) disks: DiskState,
+    pub(super) health: Health,
     status: watch::Receiver<Arc<Status>>,
     applied: watch::Receiver<AppliedPosition>,
     policy: watch::Receiver<Arc<Policy>>,
@@ -263,6 +270,7 @@ impl Handle {
                 log,
                 state,
                 disks: DiskState::default(),
+                health: Health::default(),
                 status,
                 applied,
                 policy,
@@ -361,6 +369,12 @@ impl Handle {
         }
     }
 
+    /// Runs `work` so that its proposals fail with [`ProposeError::NotLeading`] in any other term. Tasks that it spawns are
+    /// not restricted.
+    pub fn only_in_term<F: Future>(term: u64, work: F) -> impl Future<Output = F::Output> {
+        PROPOSAL_TERM.scope(term, work)
+    }
+
     /// Appends a command to the log, and waits until it is committed and applied on this node. First raises the cluster
     /// level, if the command needs a higher one.
     ///
@@ -399,7 +413,8 @@ impl Handle {
         if priority == ProposalPriority::Normal && !self.log_admits(bytes.len()) {
             return Err(ProposeError::Overloaded);
         }
-        let mut proposed = self.inner.proposer.propose(&self.raft, bytes, priority);
+        let term = PROPOSAL_TERM.try_with(|term| *term).unwrap_or(leader.term.0);
+        let mut proposed = self.inner.proposer.propose(&self.raft, bytes, priority, term);
         // Checked after queueing, so that a concurrent quorum loss either rejects this proposal or is seen here.
         if self.has_lost_quorum() && proposed.cancel() {
             return Err(ProposeError::NoQuorum);

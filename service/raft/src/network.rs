@@ -142,6 +142,17 @@ impl RaftConnection {
     }
 }
 
+/// Removes a commit index of a later leadership than the one that sends the request.
+///
+/// openraft 0.10.0-alpha.37 checks the leadership of a replication stream before it reads the commit index (its issue 2245).
+/// If the thread is descheduled in between while the node is elected again, a follower would commit entries of the old
+/// leadership that were replaced meanwhile. A leader commits only up to an entry of its own, so the index gives this away.
+pub(super) fn without_later_commit(mut request: AppendEntriesRequest) -> AppendEntriesRequest {
+    let sender = request.vote.leader_id;
+    request.leader_commit.take_if(|committed| sender < *committed.committed_leader_id());
+    request
+}
+
 /// Joins the chunks of a request into one frame.
 fn join(chunks: &[Bytes]) -> Bytes {
     if let [only] = chunks {
@@ -166,6 +177,7 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
             CallChannel::Append => APPEND_TIMEOUT,
             CallChannel::Control => option.hard_ttl(),
         };
+        let request = without_later_commit(request);
         let frame = join(&codec::encode_append(&request));
         let call = self.call(self.appends, KIND_APPEND, frame, timeout, RPCTypes::AppendEntries);
         let response: AppendEntriesResponse =

@@ -21,12 +21,13 @@ use crate::connectivity::KIND_CONNECTIVITY;
 use crate::consistency::KIND_HASH_REPORT;
 use crate::disk::FULL_BACKOFF;
 use crate::forward::{self, ForwardHandler, KIND_FORWARD};
+use crate::health::KIND_HEALTH;
 use crate::level::{KIND_LEVEL, supported_level};
 use crate::locations::KIND_LOCATIONS;
 use crate::log_regression::LogRegressionCheck;
 use crate::network::{
     KIND_APPEND, KIND_DISK, KIND_PRE_VOTE, KIND_TRANSFER, KIND_VOTE, SnapshotHeader, encode_error,
-    encode_response,
+    encode_response, without_later_commit,
 };
 use crate::rebuild::KIND_REBUILD;
 use crate::snapshot::{SnapshotFiles, meta_of};
@@ -75,8 +76,10 @@ impl RaftPeers {
         }
         Ok(match kind {
             KIND_APPEND => {
-                let request = codec::decode_append(payload)?;
+                // The leader may run a release that does not check this.
+                let request = without_later_commit(codec::decode_append(payload)?);
                 self.handle.record_leader_contact(request.vote);
+                self.handle.inner.health.record_leader_commit(request.leader_commit.map_or(0, |id| id.index));
                 // Empty appends also arrive on the append channel, where a response promises that all earlier entries
                 // are durable.
                 if channel == CallChannel::Control && request.entries.is_empty() {
@@ -110,6 +113,7 @@ impl RaftPeers {
             KIND_LOCATIONS => encode_response(&self.handle.exchange_locations(codec::decode(&[], payload)?)),
             KIND_ADVERTISED => encode_response(&self.handle.advertised()),
             KIND_LEVEL => encode_response(&supported_level()),
+            KIND_HEALTH => encode_response(&self.handle.health_report()),
             KIND_DISK => encode_response(&self.handle.disk_report()),
             KIND_HASH_REPORT => encode_response(&self.handle.consistency().hash_tracker.report().1),
             KIND_REBUILD if self.handle.status().leading.is_some() => {

@@ -1,8 +1,9 @@
-//! Tests of a follower's responses to heartbeats and to conflicting appends.
+//! Tests of one node's handling of heartbeats, conflicting appends, and messages of an earlier leadership.
 
 use std::sync::Arc;
 
-use holdfast_core::NodeId;
+use holdfast_core::domain::Command;
+use holdfast_core::{Member, NodeId};
 use holdfast_peer::{CallChannel, PeerIdentity, PeerMetrics, PeerPool, PeerService as _};
 use holdfast_storage::data_dir::{DataDir, ExpectedIdentity};
 use tempfile::TempDir;
@@ -10,8 +11,10 @@ use tempfile::TempDir;
 use crate::RaftConfig;
 use crate::network::{KIND_APPEND, KIND_PRE_VOTE, decode_response};
 use crate::peers::RaftPeers;
-use crate::types::{AppendEntriesRequest, AppendEntriesResponse, Vote, VoteRequest, VoteResponse, log_id};
-use crate::{Handle, RaftCounters, codec, start};
+use crate::types::{
+    AppendEntriesRequest, AppendEntriesResponse, Entry, Payload, Vote, VoteRequest, VoteResponse, log_id,
+};
+use crate::{Handle, ProposeError, RaftCounters, codec, start};
 
 fn heartbeat(term: u64, matching: Option<u64>) -> AppendEntriesRequest {
     let leader = NodeId::new(7).unwrap();
@@ -117,5 +120,42 @@ async fn a_regressed_log_fails_and_reports_no_conflict() {
     };
     assert!(refusal.contains("log entry 5 is missing although this node acknowledged it"), "{refusal}");
     assert!(handle.log_regression().is_some());
+    handle.shutdown().await;
+}
+
+#[tokio::test]
+async fn a_commit_index_of_a_later_leadership_commits_nothing() {
+    let dir = TempDir::new().unwrap();
+    let (peers, handle) = follower(&dir).await;
+    let [leader, rival] = [7, 8].map(|id| NodeId::new(id).unwrap());
+    let entries = (0..3).map(|index| Entry { log_id: log_id(3, leader, index), payload: Payload::Blank });
+    let append = AppendEntriesRequest { entries: entries.collect(), ..heartbeat(3, None) };
+    send_append(&peers, CallChannel::Append, append).await.unwrap();
+    // Several nodes can lead in one term, in the order of their ids.
+    for (leader_commit, expected) in
+        [(log_id(5, leader, 9), None), (log_id(3, rival, 9), None), (log_id(3, leader, 1), Some(1))]
+    {
+        for channel in [CallChannel::Append, CallChannel::Control] {
+            let request =
+                AppendEntriesRequest { leader_commit: Some(leader_commit), ..heartbeat(3, Some(2)) };
+            assert_eq!(send_append(&peers, channel, request).await, Ok(AppendEntriesResponse::Success));
+            let committed = handle.raft.with_raft_state(|state| state.local_committed().map(|id| id.index));
+            assert_eq!(committed.await.unwrap(), expected, "{leader_commit}");
+        }
+    }
+    handle.shutdown().await;
+}
+
+#[tokio::test]
+async fn a_proposal_of_another_term_is_not_appended() {
+    let dir = TempDir::new().unwrap();
+    let (_peers, handle) = follower(&dir).await;
+    handle.initialize(Member::default()).await.unwrap();
+    let term = handle.watch_status().wait_for(|now| now.leading.is_some()).await.unwrap().term;
+    let before = handle.applied().index.unwrap();
+    let propose_in = |term| Handle::only_in_term(term, handle.propose(Command::Tick, None));
+    let (stale, current) = tokio::join!(propose_in(term - 1), propose_in(term));
+    assert_eq!((stale.map(drop), current.map(drop)), (Err(ProposeError::NotLeading), Ok(())));
+    assert_eq!(handle.applied().index, Some(before + 1));
     handle.shutdown().await;
 }

@@ -17,6 +17,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 use futures_util::StreamExt;
 use holdfast_core::domain::Applied;
+use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::errors::{ClientWriteError, Fatal};
 use openraft::raft::WriteResult;
 use tokio::sync::{Notify, oneshot};
@@ -84,6 +85,8 @@ impl ProposalQueue {
 struct QueuedProposal {
     ticket: u64,
     proposal: Bytes,
+    /// The only term in which it may be appended.
+    term: u64,
     response: oneshot::Sender<Result<Applied, ProposeError>>,
 }
 
@@ -102,6 +105,7 @@ impl Proposer {
         raft: &HoldfastRaft,
         proposal: Bytes,
         priority: ProposalPriority,
+        term: u64,
     ) -> PendingProposal<'_> {
         let (sender, response) = oneshot::channel();
         let mut queue = self.queue();
@@ -112,7 +116,7 @@ impl Proposer {
             ProposalPriority::Normal => &mut queue.normal,
         };
         let bytes = proposal.len();
-        lane.push_back(QueuedProposal { ticket, proposal, response: sender });
+        lane.push_back(QueuedProposal { ticket, proposal, term, response: sender });
         queue.bytes += bytes;
         let begins_group = queue.may_begin(queue.groups);
         queue.groups += usize::from(begins_group);
@@ -210,7 +214,16 @@ impl Drop for PendingProposal<'_> {
 async fn write_groups(proposer: Arc<Proposer>, raft: HoldfastRaft) {
     loop {
         proposer.gather().await;
-        let Some(group) = proposer.next_group() else { return };
+        let Some(mut group) = proposer.next_group() else { return };
+        // The sender of a proposal from an earlier term may have retried it since, and reported a rejection.
+        let term = raft.metrics().borrow_watched().current_term;
+        for stale in group.extract_if(.., |waiting| waiting.term != term) {
+            // The caller may have gone.
+            let _ = stale.response.send(Err(ProposeError::NotLeading));
+        }
+        if group.is_empty() {
+            continue;
+        }
         let (responses, proposals): (Vec<_>, Vec<_>) =
             group.into_iter().map(|waiting| (waiting.response, ProposalBytes(waiting.proposal))).unzip();
         let written = raft.client_write_many(proposals).await;
@@ -266,7 +279,8 @@ mod tests {
 
     fn wait(proposer: &Proposer, ticket: u64, bytes: usize, frees: bool) -> PendingProposal<'_> {
         let (sender, response) = oneshot::channel();
-        let waiting = QueuedProposal { ticket, proposal: Bytes::from(vec![0; bytes]), response: sender };
+        let waiting =
+            QueuedProposal { ticket, proposal: Bytes::from(vec![0; bytes]), term: 1, response: sender };
         let mut queue = proposer.queue();
         queue.bytes += bytes;
         if frees {

@@ -1,0 +1,262 @@
+//! Health as progress: a node is a fit leader, and ready, only while it syncs, commits and applies.
+//!
+//! ```text
+//!   own log and state ── progress ──▶ stall ──┬─▶ not ready, watches end
+//!                                             └─▶ this node's report
+//!   the members' reports ── members ──────────┬─▶ followers replace a leader that is stalled or unreachable
+//!                                             └─▶ problems, for the log and the cluster status
+//! ```
+//!
+//! The followers replace an unfit leader, because the leader may be unable to do anything but send heartbeats. Each acts on
+//! its own observation and only while it is fit itself, and an election needs a quorum of them. A stall of a disk that all
+//! nodes share, or one follower's broken link, therefore causes no election.
+//!
+//! All waits are counted in checks, not read from a clock. A process that gets little CPU time runs fewer checks, and does
+//! not mistake its own pauses for a stall.
+
+mod clock;
+mod members;
+mod progress;
+
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
+use holdfast_core::NodeId;
+use holdfast_runtime::scheduling::next_tick;
+use holdfast_storage::space::Fullness;
+use tokio::sync::watch;
+
+pub(crate) use self::members::KIND_HEALTH;
+use self::members::{MemberReports, ProcessClock};
+use self::progress::{LogPositions, Progress, Wait};
+use crate::{Handle, Role, Status};
+
+/// The interval between two checks.
+const CHECK_PERIOD: Duration = Duration::from_millis(100);
+/// The time without progress that counts as a stall, unless three leader leases are longer.
+const STALL_TIMEOUT_MIN: Duration = Duration::from_millis(2_400);
+/// The interval at which an idle node syncs its log. It has nothing to write then.
+const IDLE_SYNC_PERIOD: Duration = Duration::from_secs(1);
+/// The interval between the pre-votes of a follower whose leader is unfit.
+const CAMPAIGN_PERIOD: Duration = Duration::from_millis(500);
+
+/// A fault of one member.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct HealthProblem {
+    /// The member.
+    pub node: NodeId,
+    /// One word: `disk`, `apply`, `commit`, `replication`, `certificate` or `clock`.
+    pub cause: String,
+    /// A description that follows the member's name.
+    pub detail: String,
+}
+
+/// The results of the checks.
+#[derive(Debug, Default)]
+pub(super) struct Health {
+    /// The highest commit index that a leader has sent.
+    leader_commit: AtomicU64,
+    /// Whether this node has waited for its own disk or state machine for half of the stall timeout.
+    is_slow: AtomicBool,
+    /// The stall that this node reports to the others.
+    reported_stall: Mutex<Option<HealthProblem>>,
+    /// The stall that keeps this node from serving.
+    stall: watch::Sender<Option<HealthProblem>>,
+    /// The leader that this node tries to replace.
+    unfit_leader: watch::Sender<Option<NodeId>>,
+    /// Whether the leader has been unfit for so long that it should have been replaced.
+    lacks_fit_leader: AtomicBool,
+    members: Mutex<MemberReports>,
+    clock: ProcessClock,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn publish<T: PartialEq>(sender: &watch::Sender<T>, value: T) {
+    sender.send_if_modified(|current| std::mem::replace(current, value) != *current);
+}
+
+impl Health {
+    /// Records the commit index in a leader's message.
+    pub(super) fn record_leader_commit(&self, index: u64) {
+        self.leader_commit.fetch_max(index, Ordering::Relaxed);
+    }
+
+    /// Whether this node should not become the leader now.
+    pub(super) fn is_slow(&self) -> bool {
+        self.is_slow.load(Ordering::Relaxed)
+    }
+
+    /// Whether this node tries to replace `leader`.
+    pub(super) fn is_replacing(&self, leader: NodeId) -> bool {
+        *self.unfit_leader.borrow() == Some(leader)
+    }
+}
+
+/// The state that one check leaves to the next.
+#[derive(Default)]
+struct Checks {
+    progress: Progress,
+    /// The time for which this node has been able to take over.
+    fit: Wait<()>,
+    /// The time without a response from the leader, while its heartbeats arrive.
+    leader_unreachable: Wait<(u64, u64)>,
+    leader_unfit: Wait<u64>,
+    /// The leadership at the last check.
+    leadership: (u64, Option<NodeId>),
+    logged: BTreeSet<(NodeId, String)>,
+}
+
+impl Handle {
+    /// Returns the stall that keeps this node from applying the log, if there is one.
+    pub fn stall(&self) -> Option<HealthProblem> {
+        self.inner.health.stall.borrow().clone()
+    }
+
+    /// Waits until this node has a [stall](Handle::stall).
+    pub async fn stalled(&self) {
+        // The channel cannot close, because this handle has its sender.
+        drop(self.inner.health.stall.subscribe().wait_for(Option::is_some).await);
+    }
+
+    /// Whether this node's leader is stalled or unreachable, and has not been replaced in time.
+    pub fn lacks_fit_leader(&self) -> bool {
+        self.inner.health.lacks_fit_leader.load(Ordering::Relaxed)
+    }
+
+    /// Returns the problems of this node, and those that it knows of the other members.
+    pub fn problems(&self) -> Vec<HealthProblem> {
+        let health = &self.inner.health;
+        let own = lock(&health.reported_stall).clone();
+        own.into_iter().chain(lock(&health.members).problems()).collect()
+    }
+
+    /// Returns how far the median of the voters' wall clocks is ahead of this node's, in milliseconds. Small offsets count as
+    /// zero.
+    pub fn median_clock_offset_ms(&self) -> i64 {
+        lock(&self.inner.health.members).median_clock_offset_ms(&self.status())
+    }
+
+    /// Checks the progress of this node and of its leader. Runs for the life of the node.
+    pub async fn monitor_health(self) {
+        tokio::join!(self.run_checks(), self.replace_unfit_leaders());
+    }
+
+    fn stall_timeout(&self) -> Duration {
+        STALL_TIMEOUT_MIN.max(3 * Duration::from_millis(self.raft.config().election_timeout_max))
+    }
+
+    async fn run_checks(&self) {
+        let (mut checks, mut idle, stats) = (Checks::default(), Wait::default(), self.syncs());
+        let (mut syncs, mut polls) = (FuturesUnordered::new(), FuturesUnordered::new());
+        loop {
+            let due = next_tick(CHECK_PERIOD);
+            loop {
+                tokio::select! {
+                    biased;
+                    // A failed sync stops the node.
+                    Some(_) = syncs.next() => {}
+                    Some(()) = polls.next() => {}
+                    () = tokio::time::sleep_until(due) => break,
+                }
+            }
+            let status = self.status();
+            self.check(&mut checks, &status, !syncs.is_empty());
+            let has_log = status.last_log_index.is_some();
+            if IDLE_SYNC_PERIOD <= idle.count(has_log && syncs.is_empty(), stats.syncs()) + CHECK_PERIOD {
+                syncs.push(self.inner.log.wait_synced());
+            }
+            let is_member = status.membership.members.contains_key(&status.node) && !self.is_removed();
+            let members = lock(&self.inner.health.members).take_due(&status, is_member);
+            polls.extend(members.into_iter().map(|(node, address)| self.poll_member(node, address)));
+        }
+    }
+
+    fn check(&self, checks: &mut Checks, status: &Status, is_syncing: bool) {
+        let (health, timeout) = (&self.inner.health, self.stall_timeout());
+        let is_recent = |silence: Option<Duration>| silence.is_some_and(|silence| silence < timeout / 2);
+        let leads = status.role == Role::Leader;
+        let hears_leader = !leads && is_recent(self.leader_silence());
+        let is_member = status.membership.members.contains_key(&status.node);
+        let is_full = Fullness::Spent <= self.inner.data.space().fullness || self.is_log_full();
+        checks.progress.check(&LogPositions {
+            syncs: self.syncs().syncs(),
+            is_syncing,
+            last: status.last_log_index,
+            flushed: *self.inner.log.flushed().borrow(),
+            committed: status.committed_index,
+            applied: self.applied().index,
+            leader_commit: (hears_leader && is_member).then(|| health.leader_commit.load(Ordering::Relaxed)),
+            leads_quorum: leads && is_recent(status.quorum_ack_ms().map(Duration::from_millis)),
+            awaits_snapshot: self.incoming_snapshot().is_some(),
+            is_full,
+        });
+        let is_slow = checks.progress.is_slow(timeout);
+        health.is_slow.store(is_slow, Ordering::Relaxed);
+        let stall = checks.progress.stall(timeout);
+        *lock(&health.reported_stall) = stall.map(|stall| stall.problem(status.node));
+        let blocking = checks.progress.blocking_stall(timeout);
+        publish(&health.stall, blocking.map(|stall| stall.problem(status.node)));
+        // The last report of the leader may date from a stall that this node shared or caused.
+        let is_fit = timeout / 2 <= checks.fit.count(!is_slow && !is_full, ());
+        self.check_leader(checks, status, hears_leader, is_fit);
+        self.log_problems(&mut checks.logged, status);
+    }
+
+    fn check_leader(&self, checks: &mut Checks, status: &Status, hears_leader: bool, is_fit: bool) {
+        let (health, timeout) = (&self.inner.health, self.stall_timeout());
+        let mut members = lock(&health.members);
+        let leadership = (status.term, status.leader);
+        if std::mem::replace(&mut checks.leadership, leadership) != leadership {
+            members.forget_stall(status.leader);
+        }
+        // A silent leader is replaced anyway.
+        let leader = status.leader.filter(|_| hears_leader).and_then(|leader| members.get(leader));
+        let silence = checks.leader_unreachable.count(
+            leader.is_some_and(|leader| leader.is_response_due),
+            (status.term, leader.map_or(0, |leader| leader.responses)),
+        );
+        // A third longer than a stall, which leaves time to connect again after a short outage.
+        let is_unfit = timeout * 4 / 3 <= silence || leader.is_some_and(|leader| leader.stall.is_some());
+        let unfit_for = checks.leader_unfit.count(is_unfit, status.term);
+        health.lacks_fit_leader.store(timeout <= unfit_for, Ordering::Relaxed);
+        let can_do_better = is_unfit && is_fit && members.reaches_quorum(status);
+        publish(&health.unfit_leader, status.leader.filter(|_| can_do_better));
+    }
+
+    /// Logs each problem when it begins and when it ends.
+    fn log_problems(&self, logged: &mut BTreeSet<(NodeId, String)>, status: &Status) {
+        let name = |node| status.membership.members.get(&node).map_or("unknown", |member| &member.name);
+        let mut ended = std::mem::take(logged);
+        for HealthProblem { node, cause, detail } in self.problems() {
+            let key = (node, cause);
+            if !ended.remove(&key) {
+                tracing::warn!(%node, cause = key.1, "member {} {detail}", name(node));
+            }
+            logged.insert(key);
+        }
+        for (node, cause) in ended {
+            tracing::info!(%node, cause, "a problem of member {} is no longer reported", name(node));
+        }
+    }
+
+    async fn replace_unfit_leaders(&self) {
+        let mut unfit = self.inner.health.unfit_leader.subscribe();
+        while let Ok(Some(leader)) = unfit.wait_for(Option::is_some).await.map(|leader| *leader) {
+            tracing::warn!(%leader, "leader is stalled or does not accept calls; trying to replace it");
+            while self.inner.health.is_replacing(leader) {
+                if let Some(vote) = self.suspend_lease(leader).await {
+                    self.campaign_against(vote).await;
+                }
+                tokio::time::sleep(CAMPAIGN_PERIOD).await;
+            }
+        }
+    }
+}

@@ -1,0 +1,222 @@
+//! Polls the other members for their stalls and their clocks.
+//!
+//! The calls use the append connections, so they also test the path of entries and of forwarded requests while there are none.
+
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+use bytes::{BufMut as _, Bytes};
+use holdfast_core::NodeId;
+use holdfast_peer::{CallChannel, CallError, DialError, NotSent};
+use holdfast_storage::record::RecordKind;
+
+use crate::codec::{Encoded, Malformed, PayloadReader, put_text};
+use crate::health::clock::{ClockComparison, ClockReading, ClockSample};
+use crate::health::{CHECK_PERIOD, HealthProblem, lock};
+use crate::network::decode_response;
+use crate::{Handle, Status};
+
+/// The request for a node's [`HealthReport`].
+pub(crate) const KIND_HEALTH: u8 = 0x60;
+
+/// The interval at which a node polls each member. It polls the leader twice as often.
+const POLL_PERIOD: Duration = Duration::from_secs(1);
+
+/// The clocks of this process.
+#[derive(Debug)]
+pub(super) struct ProcessClock {
+    process: u64,
+    started: Instant,
+}
+
+impl Default for ProcessClock {
+    fn default() -> Self {
+        Self { process: rand::random(), started: Instant::now() }
+    }
+}
+
+impl ProcessClock {
+    fn read(&self) -> ClockReading {
+        let wall = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        ClockReading { process: self.process, monotonic: self.started.elapsed(), wall }
+    }
+}
+
+/// A node's clocks, and the cause and description of its stall.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct HealthReport {
+    clock: ClockReading,
+    stall: Option<(String, String)>,
+}
+
+impl Encoded for HealthReport {
+    const KIND: RecordKind = RecordKind { what: "health report", version: 1 };
+
+    fn write(&self, out: &mut Vec<u8>) {
+        out.put_u64_le(self.clock.process);
+        for time in [self.clock.monotonic, self.clock.wall] {
+            out.put_u64_le(u64::try_from(time.as_nanos()).unwrap_or(u64::MAX));
+        }
+        out.put_u8(self.stall.is_some().into());
+        if let Some((cause, detail)) = &self.stall {
+            put_text(out, cause);
+            put_text(out, detail);
+        }
+    }
+
+    fn read(input: &mut PayloadReader) -> Result<Self, Malformed> {
+        let process = input.u64()?;
+        let (monotonic, wall) = (Duration::from_nanos(input.u64()?), Duration::from_nanos(input.u64()?));
+        let stall = if input.bool()? { Some((input.text()?, input.text()?)) } else { None };
+        Ok(Self { clock: ClockReading { process, monotonic, wall }, stall })
+    }
+}
+
+/// The results of polling one member.
+#[derive(Debug, Default)]
+pub(super) struct PolledMember {
+    /// The time since the last call began.
+    since_poll: Duration,
+    is_polling: bool,
+    /// Whether a call is in flight, or the last one failed.
+    pub(super) is_response_due: bool,
+    pub(super) responses: u64,
+    /// Whether the last completed call had a response.
+    is_reachable: bool,
+    pub(super) stall: Option<(String, String)>,
+    /// The TLS error of the last call.
+    tls_error: Option<String>,
+    clock: ClockComparison,
+}
+
+/// The results of polling all other members.
+#[derive(Debug, Default)]
+pub(super) struct MemberReports(BTreeMap<NodeId, PolledMember>);
+
+impl MemberReports {
+    pub(super) fn get(&self, node: NodeId) -> Option<&PolledMember> {
+        self.0.get(&node)
+    }
+
+    /// Forgets a stall from before the member became the leader.
+    pub(super) fn forget_stall(&mut self, leader: Option<NodeId>) {
+        if let Some(member) = leader.and_then(|leader| self.0.get_mut(&leader)) {
+            member.stall = None;
+        }
+    }
+
+    /// Counts one check, and returns the members to poll now with their addresses.
+    pub(super) fn take_due(&mut self, status: &Status, is_member: bool) -> Vec<(NodeId, String)> {
+        let members = &status.membership.members;
+        self.0.retain(|node, _| is_member && members.contains_key(node));
+        let mut due = Vec::new();
+        for (node, member) in members.iter().filter(|(node, _)| is_member && **node != status.node) {
+            let polled = self.0.entry(*node).or_default();
+            polled.since_poll += CHECK_PERIOD;
+            let period = if status.leader == Some(*node) { POLL_PERIOD / 2 } else { POLL_PERIOD };
+            if period <= polled.since_poll && !polled.is_polling {
+                (polled.since_poll, polled.is_polling, polled.is_response_due) = (Duration::ZERO, true, true);
+                due.push((*node, member.peer.clone()));
+            }
+        }
+        due
+    }
+
+    /// Whether this node is a voter, and a quorum would accept its entries.
+    pub(super) fn reaches_quorum(&self, status: &Status) -> bool {
+        let reaches = |voter: &&NodeId| {
+            **voter == status.node || self.0.get(voter).is_some_and(|member| member.is_reachable)
+        };
+        let mut sets = status.membership.voter_sets.iter();
+        status.membership.is_voter(status.node)
+            && sets.all(|voters| voters.len() / 2 < voters.iter().filter(reaches).count())
+    }
+
+    pub(super) fn problems(&self) -> impl Iterator<Item = HealthProblem> {
+        self.0.iter().flat_map(|(node, member)| {
+            let certificate = member.tls_error.as_ref().map(|error| {
+                let detail = format!(
+                    "fails the TLS handshake with this node: {error}; check the certificates, CAs and clocks of both"
+                );
+                ("certificate".to_owned(), detail)
+            });
+            let clock = member.clock.describe().map(|detail| ("clock".to_owned(), detail));
+            let all = [member.stall.clone(), certificate, clock].into_iter().flatten();
+            all.map(|(cause, detail)| HealthProblem { node: *node, cause, detail })
+        })
+    }
+
+    #[expect(clippy::cast_possible_truncation, reason = "the cast saturates, and fractions do not matter")]
+    pub(super) fn median_clock_offset_ms(&self, status: &Status) -> i64 {
+        let offset_ms = |voter: NodeId| {
+            let member = self.0.get(&voter).filter(|member| member.is_reachable);
+            let seconds = member.map(|member| member.clock.offset_seconds().unwrap_or(0.0));
+            seconds.or((voter == status.node).then_some(0.0)).map(|seconds| (1e3 * seconds).ceil() as i64)
+        };
+        let mut offsets: Vec<_> = status.membership.voters().into_iter().filter_map(offset_ms).collect();
+        offsets.sort_unstable();
+        offsets.get(offsets.len() / 2).copied().unwrap_or(0)
+    }
+}
+
+/// Returns the error of TLS itself. A peer that has no TLS, or exits, only closes the connection.
+fn tls_error(error: &CallError) -> Option<String> {
+    let CallError::NotSent(NotSent::Unreachable(DialError::Tls { cause, .. })) = error else { return None };
+    (cause.kind() == ErrorKind::InvalidData).then(|| cause.to_string())
+}
+
+impl Handle {
+    /// Returns this node's report. It waits for neither Raft nor the disk.
+    pub(crate) fn health_report(&self) -> HealthReport {
+        let health = &self.inner.health;
+        let stall = lock(&health.reported_stall).clone().map(|problem| (problem.cause, problem.detail));
+        HealthReport { clock: health.clock.read(), stall }
+    }
+
+    pub(super) async fn poll_member(&self, node: NodeId, address: String) {
+        let (pool, health) = (&self.inner.pool, &self.inner.health);
+        // The pool may know a newer address than the membership does.
+        let peer = pool.latest(node).unwrap_or_else(|| pool.peer(node, &address));
+        let sent = health.clock.read();
+        let result =
+            peer.call(CallChannel::Append, KIND_HEALTH, Bytes::new(), 2 * self.stall_timeout()).await;
+        let received = health.clock.read();
+        let mut members = lock(&health.members);
+        let Some(member) = members.0.get_mut(&node) else { return };
+        member.is_polling = false;
+        // A full window shows only that the connection is busy.
+        member.is_reachable = matches!(result, Ok(_) | Err(CallError::NotSent(NotSent::WindowFull)));
+        member.is_response_due = !member.is_reachable;
+        member.responses += u64::from(member.is_reachable);
+        member.tls_error = result.as_ref().err().and_then(tls_error);
+        // Earlier releases refuse this kind of call.
+        match result.ok().and_then(|response| decode_response(&response).ok()) {
+            Some(HealthReport { clock, stall }) => {
+                member.stall = stall;
+                member.clock.record(ClockSample { sent, remote: clock, received });
+            }
+            None => (member.stall, member.clock) = Default::default(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{ClockReading, Duration, HealthReport};
+    use crate::codec;
+
+    #[test]
+    fn golden_bytes_of_a_report() {
+        let clock =
+            ClockReading { process: 1, monotonic: Duration::from_nanos(2), wall: Duration::from_nanos(3) };
+        let clocks = [1_u64, 2, 3].map(u64::to_le_bytes).concat();
+        let stall = ("a".to_owned(), "bc".to_owned());
+        for (stall, bytes) in [(None, &b"\0"[..]), (Some(stall), b"\x01\x01\0\0\0a\x02\0\0\0bc")] {
+            let report = HealthReport { clock, stall };
+            let record = codec::encode(&[], &report);
+            assert_eq!((record[0], &record[5..]), (1, &[&clocks[..], bytes].concat()[..]));
+            assert_eq!(codec::decode(&[], &record), Ok(report));
+        }
+    }
+}

@@ -1,0 +1,203 @@
+//! Finds out whether this node is stalled: whether work waits at one stage of its log, and that stage does not advance.
+//!
+//! A backlog that shrinks, however slowly, is no stall.
+
+use std::time::Duration;
+
+use holdfast_core::NodeId;
+
+use crate::health::{CHECK_PERIOD, HealthProblem};
+
+/// The stall timeouts for which one batch may be applied before the node stops serving. Unlike the other stages, apply can
+/// be slow only for lack of CPU time.
+const APPLY_TIMEOUTS: u32 = 4;
+
+/// The time for which something has waited at one position.
+#[derive(Debug, Default)]
+pub(super) struct Wait<P> {
+    position: Option<P>,
+    time: Duration,
+}
+
+impl<P: PartialEq> Wait<P> {
+    /// Counts one check, and returns the time since the first of those that found it waiting at this position.
+    pub(super) fn count(&mut self, is_waiting: bool, position: P) -> Duration {
+        let position = is_waiting.then_some(position);
+        self.time =
+            if is_waiting && self.position == position { self.time + CHECK_PERIOD } else { Duration::ZERO };
+        self.position = position;
+        self.time
+    }
+}
+
+/// The state of a node's log at one check.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct LogPositions {
+    /// The number of completed syncs.
+    pub(super) syncs: u64,
+    /// Whether the sync of an idle log is pending.
+    pub(super) is_syncing: bool,
+    pub(super) last: Option<u64>,
+    pub(super) flushed: Option<u64>,
+    pub(super) committed: Option<u64>,
+    pub(super) applied: Option<u64>,
+    /// On a member that hears a leader: the leader's commit index.
+    pub(super) leader_commit: Option<u64>,
+    /// Whether this node leads, and a quorum acknowledges its heartbeats.
+    pub(super) leads_quorum: bool,
+    /// Whether it receives or installs a snapshot.
+    pub(super) awaits_snapshot: bool,
+    /// Whether it rejects entries for lack of space.
+    pub(super) is_full: bool,
+}
+
+/// The stage that does not advance.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Stall {
+    Sync,
+    Space,
+    Commit,
+    Replication,
+    Apply,
+}
+
+impl Stall {
+    pub(super) fn problem(self, node: NodeId) -> HealthProblem {
+        let (cause, detail) = match self {
+            Self::Sync => ("disk", "is stalled: a sync of its Raft log does not complete; check its disk"),
+            Self::Space => ("disk", "is stalled: it has no disk space for more entries in its Raft log"),
+            Self::Commit => (
+                "commit",
+                "is stalled: it leads, but no quorum stores its entries; check the other voters, and the connections \
+                 to them",
+            ),
+            Self::Replication => (
+                "replication",
+                "is stalled: it receives the leader's heartbeats, but not the committed entries; it needs a snapshot, \
+                 or the leader's connection to it fails",
+            ),
+            Self::Apply => {
+                ("apply", "is stalled: it does not apply committed entries; check its disk and CPU")
+            }
+        };
+        HealthProblem { node, cause: cause.to_owned(), detail: detail.to_owned() }
+    }
+}
+
+/// The waits at all stages.
+#[derive(Debug, Default)]
+pub(super) struct Progress {
+    sync: Wait<u64>,
+    commit: Wait<Option<u64>>,
+    replication: Wait<(Option<u64>, Option<u64>)>,
+    apply: Wait<Option<u64>>,
+    is_full: bool,
+}
+
+impl Progress {
+    pub(super) fn check(&mut self, log: &LogPositions) {
+        self.sync.count(log.is_syncing || log.flushed < log.last, log.syncs);
+        self.commit.count(log.leads_quorum && log.committed < log.last, log.committed);
+        let known = log.committed.max(log.applied);
+        self.replication.count(known < log.leader_commit, (known, log.last));
+        self.apply.count(log.applied < log.committed.min(log.flushed) && !log.awaits_snapshot, log.applied);
+        self.is_full = log.is_full;
+    }
+
+    /// Whether this node has waited for its own disk or state machine for half of the timeout.
+    pub(super) fn is_slow(&self, timeout: Duration) -> bool {
+        timeout / 2 <= self.sync.time.max(self.apply.time)
+    }
+
+    /// Returns the stall that makes this node unfit to lead.
+    pub(super) fn stall(&self, timeout: Duration) -> Option<Stall> {
+        self.blocking_stall(timeout).or((timeout <= self.apply.time).then_some(Stall::Apply))
+    }
+
+    /// Returns the stall that keeps this node from serving. One stage holds up the later ones, so the first is the cause.
+    pub(super) fn blocking_stall(&self, timeout: Duration) -> Option<Stall> {
+        let stages = [
+            (Stall::Sync, self.sync.time),
+            (Stall::Commit, self.commit.time),
+            (if self.is_full { Stall::Space } else { Stall::Replication }, self.replication.time),
+            (Stall::Apply, self.apply.time / APPLY_TIMEOUTS),
+        ];
+        stages.into_iter().find(|(_, waited)| timeout <= *waited).map(|(stall, _)| stall)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{APPLY_TIMEOUTS, CHECK_PERIOD, Duration, LogPositions, Progress, Stall};
+
+    const CHECKS: u32 = 24;
+    const TIMEOUT: Duration = CHECK_PERIOD.saturating_mul(CHECKS);
+
+    /// A log whose stages are all at one index.
+    fn idle(index: u64) -> LogPositions {
+        let at = Some(index);
+        LogPositions { syncs: index, last: at, flushed: at, committed: at, applied: at, ..Default::default() }
+    }
+
+    /// For each stall, a log in which entries wait for that stage.
+    fn backlogs(index: u64) -> [(Stall, LogPositions); 6] {
+        let (log, ahead) = (idle(index), Some(index + 5_000));
+        [
+            (Stall::Sync, LogPositions { is_syncing: true, ..log }),
+            (Stall::Sync, LogPositions { last: ahead, leads_quorum: true, ..log }),
+            (Stall::Commit, LogPositions { last: ahead, flushed: ahead, leads_quorum: true, ..log }),
+            (Stall::Replication, LogPositions { leader_commit: ahead, ..log }),
+            (Stall::Space, LogPositions { leader_commit: ahead, is_full: true, ..log }),
+            (Stall::Apply, LogPositions { applied: Some(index), ..idle(index + 5_000) }),
+        ]
+    }
+
+    fn repeat(progress: &mut Progress, log: &LogPositions, checks: u32) {
+        (0..checks).for_each(|_| progress.check(log));
+    }
+
+    #[test]
+    fn a_stage_that_does_not_advance_is_a_stall_until_it_does() {
+        for (stall, log) in backlogs(7) {
+            let mut progress = Progress::default();
+            repeat(&mut progress, &log, CHECKS);
+            assert_eq!(progress.stall(TIMEOUT), None, "{log:?}");
+            assert_eq!(progress.is_slow(TIMEOUT), matches!(stall, Stall::Sync | Stall::Apply), "{log:?}");
+            progress.check(&log);
+            assert_eq!(progress.stall(TIMEOUT), Some(stall));
+            assert_eq!(progress.blocking_stall(TIMEOUT), Some(stall).filter(|stall| *stall != Stall::Apply));
+            repeat(&mut progress, &log, CHECKS * (APPLY_TIMEOUTS - 1));
+            assert_eq!(progress.blocking_stall(TIMEOUT), Some(stall));
+            progress.check(&idle(8));
+            assert!(progress.stall(TIMEOUT).is_none() && !progress.is_slow(TIMEOUT));
+        }
+    }
+
+    #[test]
+    fn a_backlog_that_advances_slowly_is_no_stall() {
+        for stage in 0..backlogs(0).len() {
+            let mut progress = Progress::default();
+            for index in 0..10 {
+                repeat(&mut progress, &backlogs(index)[stage].1, CHECKS);
+                assert_eq!(progress.stall(TIMEOUT), None, "stage {stage}");
+            }
+        }
+    }
+
+    #[test]
+    fn waiting_for_nothing_a_quorum_or_a_snapshot_is_no_stall() {
+        let uncommitted = LogPositions { last: Some(9), flushed: Some(9), ..idle(7) };
+        for log in [
+            LogPositions::default(),
+            LogPositions { leads_quorum: true, ..idle(7) },
+            LogPositions { leader_commit: Some(7), is_full: true, ..idle(7) },
+            LogPositions { leader_commit: Some(7), ..uncommitted },
+            uncommitted,
+            LogPositions { applied: Some(3), awaits_snapshot: true, ..idle(7) },
+        ] {
+            let mut progress = Progress::default();
+            repeat(&mut progress, &log, 10 * CHECKS);
+            assert!(progress.stall(TIMEOUT).is_none() && !progress.is_slow(TIMEOUT), "{log:?}");
+        }
+    }
+}
