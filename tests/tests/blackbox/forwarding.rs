@@ -1,5 +1,7 @@
 //! Requests to a node that is not the leader: it forwards them on the peer port, and serves reads and lock waits itself.
 
+mod late;
+
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;

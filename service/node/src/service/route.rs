@@ -4,13 +4,18 @@
 //! nothing, and after a lost response only if the operation is idempotent, by its id or by an idempotency key. When it has
 //! no contact with a leader, it tries once the one that gossip names.
 //!
+//! A rejection says that no attempt was applied. After a lost response, it is therefore passed on only if the earlier attempt
+//! can no longer execute: that one was bound to its term, and the rejection is from a later one.
+//!
 //! An isolated node keeps no request: it ends those in flight and does not wait for a leader, so that the client can try
 //! another node.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use holdfast_core::access::Requester;
+use holdfast_core::domain::Rejection;
 use holdfast_core::{LeaderId, NodeId};
 use holdfast_raft::{ProposeError, ReadError, Status};
 use tokio::time::Instant;
@@ -58,11 +63,28 @@ pub(super) enum Executor {
     /// Another node.
     Remote {
         node: NodeId,
-        /// This node's term when the attempt began.
+        /// The term in which it leads.
         term: u64,
         /// Whether this node receives its log. If not, only gossip named it.
         replicates: bool,
     },
+}
+
+impl Executor {
+    const fn term(self) -> u64 {
+        match self {
+            Self::Local(leader) => leader.term.0,
+            Self::Remote { term, .. } => term,
+        }
+    }
+}
+
+/// Returns whether an attempt that executes later gets the same error, or the error is no rejection at all.
+fn is_permanent(error: &ServiceError) -> bool {
+    if let ServiceError::Rejected(rejection) = error {
+        return matches!(**rejection, Rejection::ClaimEnded { .. } | Rejection::SessionExpired { .. });
+    }
+    matches!(error, ServiceError::RejectedUnderKey(_) | ServiceError::WaitTimeout | ServiceError::Relayed)
 }
 
 impl Service {
@@ -88,6 +110,13 @@ impl Service {
         let base = if let Effect::WaitsUntil(until) = effect { until } else { Instant::now() };
         // An earlier attempt may have been applied, whatever a later one returns.
         let mut lost_response = None;
+        // The last term in which such an attempt can still execute.
+        let mut pending_until = 0;
+        let last_term = AtomicU64::new(0);
+        let attempt = |executor: Executor| {
+            last_term.store(executor.term(), Ordering::Relaxed);
+            attempt(executor)
+        };
         let mut pause = PAUSE_MIN;
         let mut may_use_gossip = true;
         loop {
@@ -110,6 +139,7 @@ impl Service {
                 Err(error) if !caller.is_relayed => error,
                 result => return result,
             };
+            let term = last_term.load(Ordering::Relaxed);
             let timeout = if let ServiceError::NoLeader(_)
             | ServiceError::ShuttingDown(_)
             | ServiceError::Unsupported = error
@@ -120,14 +150,18 @@ impl Service {
                     return Err(lost_response.unwrap_or(error));
                 }
                 lost_response = Some(ServiceError::unknown(detail, true));
+                pending_until =
+                    pending_until.max(if self.forwarder.is_bound_to(term) { term } else { u64::MAX });
                 REPLAY_TIMEOUT
             } else if lost_response.is_some() && error.is_lack_of_capacity() {
                 REPLAY_TIMEOUT
             } else {
                 // A denial comes before the replay lookup, so it says nothing about an earlier attempt either.
                 let is_undecided =
-                    |_: &ServiceError| effect != Effect::ReadOnly && error.denial_reason().is_some();
-                return Err(lost_response.filter(is_undecided).unwrap_or(error));
+                    error.denial_reason().is_some() || (term <= pending_until && !is_permanent(&error));
+                return Err(lost_response
+                    .filter(|_| is_undecided && effect != Effect::ReadOnly)
+                    .unwrap_or(error));
             };
             let may_retry = || Instant::now() < base + timeout;
             // The pause is limited, because the cause of the error may also have been a broken connection.
@@ -197,8 +231,8 @@ impl Service {
         repeats: bool,
         attempt: &impl Fn(Executor) -> Fut,
     ) -> Result<T> {
-        let (node, replicates) = self.find_leader(status, may_use_gossip).await?;
-        let term = status.term;
+        let (node, gossiped_term) = self.find_leader(status, may_use_gossip).await?;
+        let (term, replicates) = (gossiped_term.unwrap_or(status.term), gossiped_term.is_none());
         let until = if let Effect::WaitsUntil(until) = effect { Some(until) } else { None };
         let attempt = async {
             match attempt(Executor::Remote { node, term, replicates }).await {
@@ -235,7 +269,7 @@ impl Service {
         Err(ServiceError::unknown(detail, effect != Effect::Once))
     }
 
-    /// Returns another node that leads, and whether this node receives its log.
+    /// Returns another node that leads, and its term if only gossip names it.
     ///
     /// Nothing is sent to a silent leader, because the outcome would be unknown. For the same reason, the one that gossip
     /// names must first confirm that it leads.
@@ -243,22 +277,22 @@ impl Service {
         &self,
         status: &Status,
         may_use_gossip: &mut bool,
-    ) -> Result<(NodeId, bool)> {
+    ) -> Result<(NodeId, Option<u64>)> {
         let is_other_member =
             |node: &NodeId| *node != self.node_id && status.membership.members.contains_key(node);
         if let Some(leader) = self.readiness(status).leader().filter(is_other_member) {
-            return Ok((leader, true));
+            return Ok((leader, None));
         }
         let named = self.gossip_snapshot().leader.filter(|leader| status.term <= leader.term.0);
-        if let Some(node) = named.map(|leader| leader.node).filter(is_other_member)
+        if let Some(LeaderId { node, term }) = named.filter(|leader| is_other_member(&leader.node))
             && std::mem::take(may_use_gossip)
             && let Ok((Ok(()) | Err(ServiceError::Unsupported), _)) = tokio::time::timeout(
                 PING_TIMEOUT,
-                self.forward(node, status.term, &Ping, &Requester::ANONYMOUS, None),
+                self.forward(node, term.0, &Ping, &Requester::ANONYMOUS, None),
             )
             .await
         {
-            return Ok((node, false));
+            return Ok((node, Some(term.0)));
         }
         Err(if status.membership.members.is_empty() {
             ServiceError::NotBootstrapped

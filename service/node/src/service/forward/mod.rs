@@ -11,12 +11,16 @@
 //!
 //! The node that received the request has authenticated it, and sends the requester ahead of the operation unless that is
 //! [`Requester::ANONYMOUS`]. The leader trusts its peers, as Raft does.
+//!
+//! An operation that changes something is preceded by the term that it is sent in, and is valid only in that term. Otherwise
+//! one that was delayed could execute after its retry was rejected, once the same node leads again.
 
 mod batching;
 mod serve;
 #[cfg(test)]
 mod wire_test;
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
@@ -41,6 +45,8 @@ pub(super) const NO_RESPONSE: &str = "the request was forwarded to the leader, b
 
 /// The tag of a requester, which an operation follows.
 const REQUESTER_TAG: u8 = 0;
+/// The tag of a term, which a requester or an operation follows.
+const TERM_TAG: u8 = 0xff;
 
 /// A type that has a tag on the wire. Only this module can assign one.
 pub trait Tagged: Serialize + DeserializeOwned + Send + Sync {
@@ -73,8 +79,9 @@ macro_rules! operations {
 
         /// Executes an encoded operation, and returns its encoded result.
         fn dispatch<'a>(leader: &'a Service, request: &'a [u8]) -> BoxFuture<'a, Bytes> {
+            let (term, request) = split_term(request);
             match split_requester(request) {
-                $(Some((requester, [$tag, body @ ..])) => Box::pin(serve::execute::<$operation>(leader, requester, body)),)*
+                $(Some((requester, [$tag, body @ ..])) => Box::pin(serve::execute::<$operation>(leader, term, requester, body)),)*
                 _ => Box::pin(async { encode(&Result::<()>::Err(ServiceError::Unsupported)) }),
             }
         }
@@ -190,6 +197,16 @@ fn encode_request<O: Tagged>(requester: &Requester, operation: &O) -> Bytes {
     encode(&(REQUESTER_TAG, requester, O::TAG, operation))
 }
 
+fn with_term(term: u64, request: &[u8]) -> Bytes {
+    [&encode(&(TERM_TAG, term)), request].concat().into()
+}
+
+/// Splits the term off a request. A damaged one stays, and makes the request invalid.
+fn split_term(request: &[u8]) -> (Option<u64>, &[u8]) {
+    let split = request.strip_prefix(&[TERM_TAG]).and_then(|rest| postcard::take_from_bytes(rest).ok());
+    split.map_or((None, request), |(term, rest)| (Some(term), rest))
+}
+
 /// Splits a request into its requester and its encoded operation. Returns `None` if the requester cannot be decoded.
 fn split_requester(request: &[u8]) -> Option<(Requester, &[u8])> {
     match request {
@@ -224,6 +241,15 @@ pub(crate) struct Forwarder {
     /// to its successor.
     link: Mutex<Option<Arc<LeaderLink>>>,
     remainders: Remainders,
+    /// The latest term whose leader runs a release that does not accept a term with an operation.
+    unchecked_term: AtomicU64,
+}
+
+impl Forwarder {
+    /// Returns whether an operation that was sent in this term cannot execute in a later one.
+    pub(super) fn is_bound_to(&self, term: u64) -> bool {
+        self.unchecked_term.load(Ordering::SeqCst) < term
+    }
 }
 
 impl Service {
@@ -254,8 +280,20 @@ impl Service {
         requester: &Requester,
         request_id: Option<String>,
     ) -> (Result<O::Output>, Option<Revision>) {
-        let request = encode_request(requester, operation);
-        decode_result(operation, self.link(leader, term).call(operation.lane(), request, request_id).await)
+        loop {
+            let is_bound = operation.effect() != Effect::ReadOnly && self.forwarder.is_bound_to(term);
+            let mut request = encode_request(requester, operation);
+            if is_bound {
+                request = with_term(term, &request);
+            }
+            let response = self.link(leader, term).call(operation.lane(), request, request_id.clone()).await;
+            match decode_result(operation, response) {
+                (Err(ServiceError::Unsupported), _) if is_bound => {
+                    self.forwarder.unchecked_term.fetch_max(term, Ordering::SeqCst);
+                }
+                result => return result,
+            }
+        }
     }
 
     /// Sends an operation that needs no leader to another member, once.

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesOrdered;
 use holdfast_core::access::Requester;
-use holdfast_raft::ForwardHandler;
+use holdfast_raft::{ForwardHandler, Handle};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::lock;
@@ -80,7 +80,14 @@ impl Service {
 }
 
 /// Decodes and executes one operation, and encodes its result. A forwarded operation is never forwarded again.
-pub(super) async fn execute<O: Operation>(leader: &Service, requester: Requester, body: &[u8]) -> Bytes {
+///
+/// It executes only in the term that it was sent in, or else in the one in which it arrived.
+pub(super) async fn execute<O: Operation>(
+    leader: &Service,
+    sent_in: Option<u64>,
+    requester: Requester,
+    body: &[u8],
+) -> Bytes {
     let result: Result<O::Output> = async {
         let operation: O = postcard::from_bytes(body).map_err(|_| ServiceError::Unsupported)?;
         if !O::NEEDS_LEADER {
@@ -92,10 +99,11 @@ pub(super) async fn execute<O: Operation>(leader: &Service, requester: Requester
         if let Some(error) = leader.hopeless() {
             return Err(error);
         }
-        if leader.raft.status().leading.is_none() {
-            return Err(ServiceError::not_leading());
-        }
-        leader.until_isolated(operation.effect(), operation.execute(leader, &requester)).await
+        let term = leader.raft.status().leading.map(|leadership| leadership.term.0);
+        let term = term.filter(|term| sent_in.is_none_or(|sent_in| sent_in == *term));
+        let term = term.ok_or_else(ServiceError::not_leading)?;
+        let executing = Handle::only_in_term(term, operation.execute(leader, &requester));
+        leader.until_isolated(operation.effect(), executing).await
     }
     .await;
     encode(&result)

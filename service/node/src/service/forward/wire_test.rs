@@ -8,6 +8,7 @@ use holdfast_core::{ConfigKey, NamespaceName, Revision, SessionId};
 use super::serve::Remainders;
 use super::{
     BatchResults, ForwardedCall, ResponseChunk, encode, encode_operation, encode_request, split_requester,
+    split_term, with_term,
 };
 use crate::service::read::ReadIndex;
 use crate::service::write::Propose;
@@ -38,6 +39,15 @@ fn a_requester_precedes_its_operation_and_a_damaged_one_is_not_anonymous() {
     let request = encode_request(&requester, &ReadIndex);
     assert_eq!(split_requester(&request), Some((requester, &b"\x02"[..])));
     assert_eq!(split_requester(&request[..4]), None);
+}
+
+#[test]
+fn a_term_precedes_the_requester_and_a_damaged_one_is_not_ignored() {
+    let request = with_term(300, b"\x02");
+    assert_eq!(request, b"\xff\xac\x02\x02"[..]);
+    assert_eq!(split_term(&request), (Some(300), &b"\x02"[..]));
+    assert_eq!(split_term(b"\x02"), (None, &b"\x02"[..]));
+    assert_eq!(split_term(&request[..2]), (None, &request[..2]));
 }
 
 #[test]
