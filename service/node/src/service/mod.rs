@@ -24,6 +24,7 @@ mod prefix;
 mod read;
 mod report;
 mod request;
+mod revocation;
 mod route;
 mod schema;
 #[cfg(test)]

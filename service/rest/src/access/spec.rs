@@ -23,6 +23,11 @@ pub(super) trait RecordJson: api::Record + Send + Sync + 'static {
 
     fn into_record(self, name: String) -> Result<Record, ApiError>;
 
+    /// Whether the record gets the current time.
+    fn is_dated_now(&self) -> bool {
+        false
+    }
+
     /// Returns `None` for a record of another kind.
     fn from_record(record: &Record) -> Option<Self>;
 }
@@ -87,6 +92,10 @@ impl RecordJson for api::Binding {
 impl RecordJson for api::Token {
     const STORED_KIND: Kind = Kind::Token;
 
+    fn is_dated_now(&self) -> bool {
+        self.issued_at.is_none_or(|seconds| now_ms() < seconds.saturating_mul(1_000))
+    }
+
     fn into_record(self, name: String) -> Result<Record, ApiError> {
         let Self { name: _, subject, sha256, issued_at, expires_at } = self;
         let subject = subject.unwrap_or_else(|| format!("token:{name}"));
@@ -145,6 +154,10 @@ impl RecordJson for api::Issuer {
 
 impl RecordJson for api::Revocation {
     const STORED_KIND: Kind = Kind::Revocation;
+
+    fn is_dated_now(&self) -> bool {
+        self.revoked_at.is_none()
+    }
 
     fn into_record(self, name: String) -> Result<Record, ApiError> {
         // A given second is included up to its end.
