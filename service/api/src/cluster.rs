@@ -108,8 +108,8 @@ pub enum Phase {
     Waiting,
     /// The node knows of no leader.
     Electing,
-    /// The node is a new leader that has not yet applied its first entry, is lagging behind the leader, or
-    /// has failed the consistency check.
+    /// The node is a new leader that has not yet applied its first entry, is lagging behind the leader, is
+    /// stalled, or has failed the consistency check.
     Synchronizing,
     /// The node is serving requests.
     Serving,
@@ -182,6 +182,48 @@ pub enum Health {
     Unreachable,
     /// The member's state hash differs from that of a quorum. It is out of service until it is rebuilt.
     StateDiffers,
+}
+
+/// A problem of a member, as the responding node sees it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub struct MemberProblem {
+    /// Node id of the member.
+    pub id: NodeId,
+    /// `disk`, `apply`, `commit` or `replication` for a stalled member; `certificate` for a failed TLS
+    /// handshake; `clock` for a clock that differs from the responding node's. Later versions may add causes.
+    pub cause: String,
+    /// Human-readable description that follows the member's name.
+    pub detail: String,
+}
+
+impl MemberProblem {
+    /// Creates a problem from its fields.
+    #[must_use]
+    pub const fn new(id: NodeId, cause: String, detail: String) -> Self {
+        Self { id, cause, detail }
+    }
+}
+
+/// The complete response of `GET /v1/cluster`: a status, and the problems of the members.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ClusterHealth {
+    /// The status of the cluster.
+    #[serde(flatten)]
+    pub status: crate::access::ClusterStatus,
+    /// The problems that the responding node knows of.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub problems: Vec<MemberProblem>,
+}
+
+impl ClusterHealth {
+    /// Creates a response from its fields.
+    #[must_use]
+    pub const fn new(status: crate::access::ClusterStatus, problems: Vec<MemberProblem>) -> Self {
+        Self { status, problems }
+    }
 }
 
 /// The identity and addresses of a node. Each address is `host:port`.

@@ -57,10 +57,11 @@ enum Command {
     ///
     /// Prints one of these results, followed by the problems found:
     ///   healthy      exit code 0  a quorum confirmed the leader, and all members are healthy
-    ///   degraded     exit code 1  there is a quorum, but a member is unreachable, lagging or
-    ///                             diverged, or the responding node's disk is nearly full
+    ///   degraded     exit code 1  there is a quorum, but a member is unreachable, lagging, stalled
+    ///                             or diverged, or the responding node's disk is nearly full
     ///   unavailable  exit code 5  no endpoint could confirm a quorum within --timeout
     ///
+    /// Clocks that differ between members are listed as warnings, and do not change the result.
     /// If the leader's own address cannot be reached, as behind a proxy, members are judged by
     /// gossip, which shows only whether they respond.
     #[command(

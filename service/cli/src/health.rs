@@ -1,7 +1,9 @@
 //! `holdfast cluster health`, and the quorum check that `holdfast cluster status` shares with it.
 
 use holdfast_api::client::ClientError;
-use holdfast_api::cluster::{ClusterView, DiskRoom, Health, MemberRole, MemberView, Phase};
+use holdfast_api::cluster::{
+    ClusterHealth, ClusterView, DiskRoom, Health, MemberProblem, MemberRole, MemberView, Phase,
+};
 use holdfast_api::gossip::{GossipNode, NodeStatus};
 use holdfast_api::query::ReadQuery;
 use holdfast_api::terminal::printable;
@@ -18,6 +20,9 @@ struct HealthOutput {
     /// `healthy`, `degraded` or `unavailable`.
     status: &'static str,
     problems: Vec<String>,
+    /// Differences between clocks, which do not change the status.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<String>,
 }
 
 /// Runs `holdfast cluster health`.
@@ -25,24 +30,44 @@ struct HealthOutput {
 /// # Errors
 /// [`Fatal`] unless the cluster is healthy.
 pub(crate) async fn run(cluster: &ClusterClient, format: Format) -> Result<(), Fatal> {
-    let (report, outcome) = match problems(cluster).await {
-        Ok(problems) if problems.is_empty() => (HealthOutput { status: "healthy", problems }, Ok(())),
+    // A node reports the causes even without a quorum.
+    let client = cluster.status_client();
+    let (found, reported) = tokio::join!(problems(cluster), client.cluster_health());
+    let (causes, warnings) = reported.map(|reported| describe(&reported.value)).unwrap_or_default();
+    let (status, mut problems, outcome) = match found {
+        Ok(problems) if problems.is_empty() && causes.is_empty() => ("healthy", problems, Ok(())),
         Ok(problems) => {
             let reason = "the cluster has a quorum but is degraded\n  \
                           next:  `holdfast cluster status` and `holdfast cluster gossip` show each member";
-            (HealthOutput { status: "degraded", problems }, Err(Fatal::new(ExitReason::Refused, reason)))
+            ("degraded", problems, Err(Fatal::new(ExitReason::Refused, reason)))
         }
         Err(fatal) => {
             let problems = fatal.reason.lines().take(1).map(str::to_owned).collect();
-            (HealthOutput { status: "unavailable", problems }, Err(fatal))
+            ("unavailable", problems, Err(fatal))
         }
     };
-    let printed = output::result(format, &report, |report| {
+    problems.extend(causes);
+    let printed = output::result(format, &HealthOutput { status, problems, warnings }, |report| {
         output::line(report.status)?;
-        report.problems.iter().try_for_each(|problem| output::line(&format!("  {}", printable(problem))))
+        let warnings = report.warnings.iter().map(|warning| format!("warning: {warning}"));
+        let mut lines = report.problems.iter().cloned().chain(warnings);
+        lines.try_for_each(|line| output::line(&format!("  {}", printable(&line))))
     });
     // A closed standard output ends a command with 0, which must not hide an unhealthy cluster.
     outcome.and(printed)
+}
+
+/// Returns the problems that one node reports, and separately those of clocks.
+fn describe(health: &ClusterHealth) -> (Vec<String>, Vec<String>) {
+    let view = &health.status.cluster;
+    let line = |MemberProblem { id, detail, .. }: &MemberProblem| {
+        let name = view.members.iter().find(|member| member.id == *id).map_or("node", |member| &member.name);
+        format!("{name} ({id}) {detail} (reported by {})", view.name)
+    };
+    let lines = |of_clocks: bool| {
+        health.problems.iter().filter(|problem| (problem.cause == "clock") == of_clocks).map(line).collect()
+    };
+    (lines(false), lines(true))
 }
 
 /// Lists the problems of a cluster that has a quorum.

@@ -42,7 +42,16 @@ pub(crate) fn watch(call: Arc<Call>, requests: Requests) -> Reply {
         next_id: 0,
         ready: VecDeque::new(),
     };
-    call.stream(stream::unfold(state, |mut state| async move { Some((state.next().await, state)) }))
+    let responses = stream::unfold(state, |mut state| async move { Some((state.next().await, state)) });
+    // After this status, clients resume their watches on another member.
+    let stalled = stream::once({
+        let call = Arc::clone(&call);
+        async move {
+            call.service().stalled().await;
+            Err(Status::STOPPED)
+        }
+    });
+    call.stream(stream::select(responses, stalled))
 }
 
 /// Returns the next request, and never returns after the last.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use holdfast_api::cluster::Phase;
 use holdfast_core::NodeId;
-use holdfast_raft::{Handle, Role, Status};
+use holdfast_raft::{Handle, HealthProblem, Role, Status};
 use holdfast_runtime::drain::Drain;
 use holdfast_runtime::scheduling::next_tick;
 use tokio::sync::watch;
@@ -24,7 +24,8 @@ const ISOLATION_CHECK_PERIOD: Duration = Duration::from_millis(100);
 /// Keeps `isolated` up to date, for the life of the node.
 ///
 /// A leader is isolated while it cannot reach a quorum. Any other member is isolated after three leases
-/// without a leader, which leaves time for an election with one split vote.
+/// without a leader, which leaves time for an election with one split vote. A stalled node counts as isolated too,
+/// because it falls behind in the same way.
 pub(crate) async fn detect_isolation(handle: Handle, election_ms_max: u64, isolated: watch::Sender<bool>) {
     let limit = Duration::from_millis(3 * election_ms_max);
     let mut changes = handle.watch_status();
@@ -39,7 +40,7 @@ pub(crate) async fn detect_isolation(handle: Handle, election_ms_max: u64, isola
         } else {
             (silence + ISOLATION_CHECK_PERIOD).min(handle.leader_silence().unwrap_or(limit))
         };
-        let is_isolated = limit <= silence;
+        let is_isolated = limit <= silence || handle.stall().is_some();
         isolated.send_if_modified(|was| std::mem::replace(was, is_isolated) != is_isolated);
         tokio::select! {
             () = tokio::time::sleep_until(next_tick(ISOLATION_CHECK_PERIOD)) => {}
@@ -58,6 +59,8 @@ pub(crate) struct Readiness<'a> {
     silence_max: Duration,
     has_lost_quorum: bool,
     is_removed: bool,
+    stall: Option<HealthProblem>,
+    lacks_fit_leader: bool,
 }
 
 impl<'a> Readiness<'a> {
@@ -70,6 +73,8 @@ impl<'a> Readiness<'a> {
             silence_max: silence_max(election_ms_max),
             has_lost_quorum: handle.has_lost_quorum(),
             is_removed: handle.is_removed(),
+            stall: handle.stall(),
+            lacks_fit_leader: handle.lacks_fit_leader(),
         }
     }
 
@@ -92,6 +97,9 @@ impl<'a> Readiness<'a> {
         match (status.role, self.leader()) {
             (Role::Leader, _) if status.leading.is_none() => Phase::Synchronizing,
             (Role::Leader, _) if self.has_lost_quorum => Phase::NoQuorum,
+            (Role::Leader, _) | (Role::Follower | Role::Learner, Some(_)) if self.stall.is_some() => {
+                Phase::Synchronizing
+            }
             (Role::Leader, _) => Phase::Serving,
             (Role::Follower | Role::Learner, Some(_)) if LAG_MAX < self.lag() => Phase::Synchronizing,
             (Role::Follower | Role::Learner, Some(_)) => Phase::Serving,
@@ -119,6 +127,10 @@ impl<'a> Readiness<'a> {
         if let Some(fatal) = &self.status.fatal {
             reasons.push(format!("Raft has stopped: {fatal}"));
         }
+        reasons.extend(self.stall.as_ref().map(|stall| format!("the node {}", stall.detail)));
+        if self.lacks_fit_leader {
+            reasons.push("the leader is stalled, or does not accept this node's calls".to_owned());
+        }
         match self.phase() {
             Phase::Serving => {}
             Phase::Waiting => reasons.push("the node has not joined a cluster yet".to_owned()),
@@ -126,6 +138,7 @@ impl<'a> Readiness<'a> {
             Phase::Synchronizing if self.is_withdrawn => reasons.push(
                 "the node's state differs from that of a quorum; run `holdfast cluster rebuild`".to_owned(),
             ),
+            Phase::Synchronizing if self.stall.is_some() => {}
             Phase::Synchronizing => {
                 reasons.push("the node has not applied all committed entries yet".to_owned())
             }
@@ -171,6 +184,8 @@ mod tests {
             silence_max,
             has_lost_quorum,
             is_removed: false,
+            stall: None,
+            lacks_fit_leader: false,
         }
         .phase()
     }

@@ -6,8 +6,8 @@ use axum::extract::{Path, Request, State};
 use axum::response::Response;
 use holdfast_api::ErrorCode;
 use holdfast_api::cluster::{
-    AddMemberRequest, BootstrapRequest, JoinRole, NodeId as ApiNodeId, PromoteRequest, RaiseLevelRequest,
-    RebuildView, SetAddressRequest, TransferRequest,
+    AddMemberRequest, BootstrapRequest, ClusterHealth, JoinRole, NodeId as ApiNodeId, PromoteRequest,
+    RaiseLevelRequest, RebuildView, SetAddressRequest, TransferRequest,
 };
 use holdfast_core::domain::Level;
 use holdfast_core::{Member, NodeId, Suffrage};
@@ -30,7 +30,8 @@ fn node_id(id: ApiNodeId, pointer: &str) -> Result<NodeId, ApiError> {
 /// `GET /v1/cluster`: this node's view, also while it waits or has no quorum.
 pub(crate) async fn status(State(app): State<Arc<App>>, request: Request) -> Result<Response, ApiError> {
     let (context, _) = Context::without_query(request)?;
-    Ok(ok(&app.service.cluster_status(&context.caller).await?))
+    let Revised { value: status, revision } = app.service.cluster_status(&context.caller).await?;
+    Ok(respond::json(StatusCode::OK, &ClusterHealth::new(status, app.service.member_problems()), revision))
 }
 
 /// `GET /v1/cluster/gossip`: the health of all nodes, as far as this one knows it.

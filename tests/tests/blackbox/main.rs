@@ -28,6 +28,7 @@ mod monitoring;
 mod openapi;
 mod overload;
 mod partitions;
+mod progress;
 mod recipes;
 mod rejections;
 mod released;

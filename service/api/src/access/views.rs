@@ -153,7 +153,7 @@ pub struct RecordName {
     pub name: String,
 }
 
-/// The complete response of `GET /v1/cluster`.
+/// The response of `GET /v1/cluster`, with the access state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterStatus {
     /// The status of the cluster.

@@ -7,6 +7,7 @@ use crate::{
         AccessReport, CheckRequest, CheckView, ClusterStatus, Record, RecordList, RecordWrite, SelfView,
     },
     client::{Answer, Call, Client, ClientError, Replay},
+    cluster::ClusterHealth,
     path,
 };
 
@@ -41,6 +42,14 @@ impl Client {
     /// # Errors
     /// Any [`ClientError`].
     pub async fn cluster_status(&self) -> Result<Answer<ClusterStatus>, ClientError> {
+        self.json(Call::get(path::CLUSTER.to_owned())).await
+    }
+
+    /// Like [`cluster_status`](Self::cluster_status), with the problems of the members.
+    ///
+    /// # Errors
+    /// Any [`ClientError`].
+    pub async fn cluster_health(&self) -> Result<Answer<ClusterHealth>, ClientError> {
         self.json(Call::get(path::CLUSTER.to_owned())).await
     }
 

@@ -6,6 +6,7 @@
 //! | only the reserve is left | writes that add data are rejected, other requests are served; a leader transfers leadership to a voter with free space |
 //! | almost no space is left | a follower stops accepting log entries; finally the node exits, before a database write fails |
 //! | slow for several seconds | a leader transfers leadership to a voter with a much faster disk |
+//! | an fsync hangs | the node is not ready, and the followers replace it as leader; see `holdfast_raft::Handle::stall` |
 //! | a write or an fsync fails | the node exits without retrying; see `holdfast_storage::sticky_error` |
 
 mod leadership;

@@ -4,8 +4,8 @@ use std::time::UNIX_EPOCH;
 
 use holdfast_api::access::{AccessMode, AccessStatus, ClusterStatus, IssuerStatus};
 use holdfast_api::cluster::{
-    AccessPolicy, ClusterView, DiskRoom, DiskView, Health, MemberRole, MemberView, MembershipView,
-    NodeId as ApiNodeId, NodeView, SnapshotProgress,
+    AccessPolicy, ClusterView, DiskRoom, DiskView, Health, MemberProblem, MemberRole, MemberView,
+    MembershipView, NodeId as ApiNodeId, NodeView, SnapshotProgress,
 };
 use holdfast_api::gossip::GossipView;
 use holdfast_core::agreement::Standing;
@@ -45,6 +45,20 @@ impl Service {
     pub async fn cluster_status(&self, caller: &Caller) -> Result<Revised<ClusterStatus>> {
         let audited = self.authorize(caller, AccessRequest::Monitor).await?;
         audited.finish(self.status())
+    }
+
+    /// Returns the problems of the members, as far as this node knows them. They belong to the cluster's status, so the caller
+    /// must have been authorized to read that.
+    pub fn member_problems(&self) -> Vec<MemberProblem> {
+        let problems = self.raft.problems().into_iter();
+        problems
+            .map(|problem| MemberProblem::new(api_id(problem.node), problem.cause, problem.detail))
+            .collect()
+    }
+
+    /// Waits until this node stops applying the log although its cluster may go on, for instance because its disk hangs.
+    pub async fn stalled(&self) {
+        self.raft.stalled().await;
     }
 
     fn status(&self) -> Result<Revised<ClusterStatus>> {

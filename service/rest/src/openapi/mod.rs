@@ -25,6 +25,7 @@ use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 use holdfast_api::access::AccessStatus;
+use holdfast_api::cluster::MemberProblem;
 use holdfast_api::{ErrorCode, Problem, header};
 pub(super) use page::{file, index, show, to_page};
 use serde_json::{Map, Value, json};
@@ -115,11 +116,17 @@ fn document(groups: Vec<RouteGroup>) -> Value {
 /// Returns the schemas by name, with the store's limits.
 fn described(mut schemas: Schemas) -> Map<String, Value> {
     let access = reference::<AccessStatus>(&mut schemas);
+    let problem = reference::<MemberProblem>(&mut schemas);
     let value = |schema| serde_json::to_value(schema).expect("a schema is plain data");
     let mut schemas: Map<String, Value> =
         schemas.into_iter().map(|(name, schema)| (name, value(schema))).collect();
-    // The response is a `ClusterStatus`, but generated clients know it by this name.
+    // The response is a `ClusterHealth`, but generated clients know it by this name.
     schemas["ClusterView"]["properties"]["access"] = access;
+    schemas["ClusterView"]["properties"]["problems"] = json!({
+        "type": "array",
+        "description": "Problems of the members that the responding node knows of. Absent if there are none.",
+        "items": problem,
+    });
     // The same holds for the versions in a history, which come with a `ChangeNote`.
     let note = schemas["ChangeNote"]["properties"].clone();
     bounds::narrow(&mut schemas["DeletedVersion"]["properties"], &note);

@@ -1,0 +1,72 @@
+//! Syncs that hang, in a cluster without writes.
+
+use anyhow::{Result, ensure};
+use holdfast_etcd_wire::{WatchCreateRequest, WatchRequest, WatchResponse};
+use holdfast_tests::harness::{Cluster, GrpcClient, HostFaults, Shell};
+
+use super::{TIMEOUT, expect_end, open_watch, wait_health, wait_logged, wait_readyz, wait_write};
+
+const HANGS: &str = "a sync of its Raft log does not complete";
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_whose_syncs_hang_is_not_ready_and_does_not_lead() -> Result<()> {
+    let faults = HostFaults::compile()?;
+    let cluster = Cluster::start_with(3, &faults.options().with_etcd().with_workers()).await?;
+    let result = async {
+        cluster.wait_etcd().await?;
+        hang_everywhere(&cluster, &faults).await?;
+        hang_on_leader(&cluster, &faults).await
+    };
+    result.await.map_err(|error| cluster.explain(error))
+}
+
+/// No node can do better than the leader, which stays. The node whose disk recovers last is no successor.
+async fn hang_everywhere(cluster: &Cluster, faults: &HostFaults) -> Result<()> {
+    let leader = cluster.wait_leader().await?;
+    let (other, last) = ((leader + 1) % 3, (leader + 2) % 3);
+    let term = cluster.status(leader).await?.term;
+    let watch = open_watch(cluster, last).await?;
+    let create = WatchCreateRequest { key: "key".into(), ..WatchCreateRequest::default() };
+    let request = WatchRequest { create_request: Some(create), ..WatchRequest::default() };
+    let etcd = GrpcClient::plain(cluster.nodes()[last].etcd_address())?;
+    let mut etcd_watch = etcd.stream::<_, WatchResponse>("/etcdserverpb.Watch/Watch", request).await?;
+    ensure!(etcd_watch.next().await?.created);
+
+    cluster.nodes().iter().try_for_each(|node| faults.hang_syncs(node, true))?;
+    for node in 0..3 {
+        wait_readyz(cluster, node, HANGS).await?;
+    }
+    expect_end(watch).await?;
+    let ended = tokio::time::timeout(TIMEOUT, etcd_watch.next()).await?;
+    ensure!(format!("{ended:?}").contains("server stopped"), "{ended:?}");
+    let shell = Shell::at(&[cluster.nodes()[other].api_url()])?;
+    wait_health(&shell, "degraded", leader, HANGS).await?;
+
+    for node in [leader, other] {
+        faults.hang_syncs(&cluster.nodes()[node], false)?;
+    }
+    wait_readyz(cluster, leader, "ok").await?;
+    wait_write(cluster, other).await?;
+    let transfer =
+        shell.run(&["cluster", "transfer", "--to", cluster.nodes()[last].name(), "--timeout", "500ms"])?;
+    ensure!(!transfer.status.success(), "{transfer:?}");
+    faults.hang_syncs(&cluster.nodes()[last], false)?;
+    cluster.wait_serving().await?;
+    ensure!(cluster.status(leader).await?.term == term, "there was an election");
+    Ok(())
+}
+
+async fn hang_on_leader(cluster: &Cluster, faults: &HostFaults) -> Result<()> {
+    let leader = cluster.wait_leader().await?;
+    let follower = (leader + 1) % 3;
+    faults.hang_syncs(&cluster.nodes()[leader], true)?;
+    wait_readyz(cluster, leader, HANGS).await?;
+    ensure!(cluster.wait_leader().await? != leader);
+    wait_write(cluster, follower).await?;
+    wait_health(&Shell::at(&[cluster.nodes()[follower].api_url()])?, "degraded", leader, HANGS).await?;
+    wait_logged(cluster, leader, "disk").await?;
+
+    faults.hang_syncs(&cluster.nodes()[leader], false)?;
+    wait_readyz(cluster, leader, "ok").await?;
+    wait_write(cluster, leader).await
+}
