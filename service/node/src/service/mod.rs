@@ -71,6 +71,7 @@ pub use self::prefix::{DiffPrefix, GetPrefixHistory};
 pub use self::read::{PageRequest, Query, ReadMode};
 pub(crate) use self::report::DenialLog;
 pub use self::report::{Report, ReportRow};
+pub use self::revocation::record_time_now_ms;
 use self::schema::ValidatorCache;
 pub use self::schema::{GetSchema, ListSchemas, SchemaBound, Violation};
 pub use self::sessions::{GetSession, ListSessions, SessionInfo};

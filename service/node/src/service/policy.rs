@@ -14,7 +14,7 @@ use holdfast_raft::ProposeError;
 
 use crate::service::request::AccessRequest;
 use crate::service::write::Propose;
-use crate::service::{Caller, Result, Revised, Service, ServiceError, revocation};
+use crate::service::{Caller, Result, Revised, Service, ServiceError};
 
 /// The pause after a failed attempt to raise the cluster level.
 const RAISE_PAUSE: Duration = Duration::from_secs(1);
@@ -161,22 +161,6 @@ impl AccessAdmin<'_> {
     pub async fn put(self, record: Record, replay: Option<ReplayKey>) -> Result<Revised<RecordChange>> {
         record.validate().map_err(Rejection::InvalidAccess)?;
         self.change(AccessChange::Put(record), replay).await
-    }
-
-    /// Like [`Self::put`], for a token or a revocation that has this node's current time. It takes effect after all that were
-    /// acknowledged before this call, whatever the clocks of the nodes that wrote them.
-    ///
-    /// # Errors
-    /// See [`ServiceError`].
-    pub async fn put_now(
-        self,
-        mut record: Record,
-        replay: Option<ReplayKey>,
-    ) -> Result<Revised<RecordChange>> {
-        let Self { service, caller } = self;
-        service.catch_up(caller).await?;
-        revocation::date(&mut record, &service.policy(), service.raft.median_clock_offset_ms());
-        self.put(record, replay).await
     }
 
     /// Deletes a record, if it exists.

@@ -1,36 +1,24 @@
 //! Gives revocations and static tokens times that follow the order of their writes.
 //!
 //! The policy compares a credential's time of issue with that of a revocation, and the two may come from nodes whose clocks
-//! differ. Like a hybrid logical clock, each record is therefore dated after those of its subject with an earlier revision.
+//! differ. Like a hybrid logical clock, the leader therefore dates each record after the earlier ones of its subject.
+//!
+//! A time that an administrator chose is kept. The API has whole seconds, so such a time is the first millisecond of a second
+//! in a token and the last one in a revocation. [`record_time_now_ms`] is neither.
 
-use holdfast_core::access::{Kind, Policy, Record, Revocation, Spec};
+use holdfast_core::access::{AccessChange, Kind, Policy, Record, Revocation, Spec};
+use holdfast_core::domain::Command;
 
-/// Whether an administrator chose this time. A chosen time is the end of a second, and [`date`] never sets one.
-const fn is_chosen(revocation: Revocation) -> bool {
-    revocation.issued_until_ms % 1_000 == 999
+use crate::service::Service;
+
+/// Returns the Unix time for a token or a revocation whose request has none.
+pub fn record_time_now_ms() -> u64 {
+    let now_ms = u64::try_from(jiff::Timestamp::now().as_millisecond()).unwrap_or(0);
+    now_ms - now_ms % 1_000 + (now_ms % 1_000).clamp(1, 998)
 }
 
-/// Corrects the time of a token or revocation that has this node's current time. `offset_ms` is how far the other nodes'
-/// clocks are ahead.
-pub(super) fn date(record: &mut Record, policy: &Policy, offset_ms: i64) {
-    match &mut record.spec {
-        Spec::Token(token) => {
-            let revoked = revoked_until_ms(policy, token.subject.as_str(), token.created_ms);
-            token.created_ms = token.created_ms.max(revoked.map_or(0, |until_ms| until_ms + 1));
-        }
-        Spec::Revocation(revocation) => {
-            // JWTs and certificates have no revision, so the best available clock must decide for them.
-            let now_ms = revocation.issued_until_ms.saturating_add_signed(offset_ms);
-            let tokens = policy.records(Kind::Token).filter_map(|stored| {
-                let Spec::Token(token) = &stored.record.spec else { return None };
-                (token.subject.as_str() == record.name).then_some(token.created_ms)
-            });
-            let earlier = tokens.chain(revoked_until_ms(policy, &record.name, now_ms));
-            revocation.issued_until_ms = earlier.fold(now_ms, u64::max);
-            revocation.issued_until_ms += u64::from(is_chosen(*revocation));
-        }
-        Spec::Role(_) | Spec::Binding(_) | Spec::Issuer(_) | Spec::Quota(_) => {}
-    }
+const fn is_chosen(revocation: Revocation) -> bool {
+    revocation.issued_until_ms % 1_000 == 999
 }
 
 /// Returns the time of a subject's revocation, unless it was set in the future on purpose.
@@ -39,4 +27,35 @@ fn revoked_until_ms(policy: &Policy, subject: &str, now_ms: u64) -> Option<u64> 
         return None;
     };
     Some(revocation.issued_until_ms).filter(|until_ms| !is_chosen(revocation) || *until_ms < now_ms)
+}
+
+impl Service {
+    /// On the leader, dates the token or revocation that a command writes. The leader's policy has every acknowledged change.
+    pub(super) fn date_record(&self, command: &mut Command) {
+        let Command::Access(AccessChange::Put(Record { name, spec, .. })) = command else { return };
+        // JWTs and certificates have no revision, so the best available clock must decide for them.
+        let now_ms = record_time_now_ms().saturating_add_signed(self.raft.median_clock_offset_ms());
+        let policy = self.policy();
+        match spec {
+            Spec::Token(token) if token.created_ms % 1_000 != 0 => {
+                let revoked = revoked_until_ms(&policy, token.subject.as_str(), now_ms);
+                token.created_ms = token.created_ms.max(revoked.map_or(0, |until_ms| until_ms + 1));
+            }
+            Spec::Revocation(revocation) if !is_chosen(*revocation) => {
+                let tokens = policy.records(Kind::Token).filter_map(|stored| {
+                    let Spec::Token(token) = &stored.record.spec else { return None };
+                    (token.subject.as_str() == name).then_some(token.created_ms)
+                });
+                let earlier = tokens.chain(revoked_until_ms(&policy, name, now_ms));
+                revocation.issued_until_ms = earlier.fold(now_ms, u64::max);
+                revocation.issued_until_ms += u64::from(is_chosen(*revocation));
+            }
+            Spec::Token(_)
+            | Spec::Revocation(_)
+            | Spec::Role(_)
+            | Spec::Binding(_)
+            | Spec::Issuer(_)
+            | Spec::Quota(_) => {}
+        }
+    }
 }

@@ -34,6 +34,7 @@ impl Propose {
     /// Returns the command for the log, before its validation.
     async fn prepare(&self, leader: &Service) -> Result<Command> {
         let mut command = self.command.clone();
+        leader.date_record(&mut command);
         if !self.one_of.is_empty() {
             Box::pin(leader.select_precondition(command.inner_mut(), &self.one_of)).await?;
         }

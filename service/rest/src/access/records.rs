@@ -55,13 +55,10 @@ async fn put<T: RecordJson>(
     if !json.name().is_empty() && json.name() != name {
         return Err(invalid_field("/name", format!("name must be absent or match the path, {name:?}")));
     }
-    let is_dated_now = json.is_dated_now();
     let record = json.into_record(name)?;
     record.validate().map_err(|invalid| ApiError::new(ErrorCode::InvalidField, invalid.to_string()))?;
     let replay = context.replay_key("", &sent)?;
-    let change =
-        if is_dated_now { admin.put_now(record, replay).await } else { admin.put(record, replay).await };
-    Ok(written(&change?))
+    Ok(written(&admin.put(record, replay).await?))
 }
 
 async fn delete<T: RecordJson>(

@@ -6,6 +6,7 @@ use holdfast_core::access::{
     SubjectPattern, Token, TokenDigest,
 };
 use holdfast_node::auth::check_issuer;
+use holdfast_node::service::record_time_now_ms;
 
 use super::rights::{self, ALL_NAMESPACES};
 use crate::error::ApiError;
@@ -23,11 +24,6 @@ pub(super) trait RecordJson: api::Record + Send + Sync + 'static {
 
     fn into_record(self, name: String) -> Result<Record, ApiError>;
 
-    /// Whether the record gets the current time.
-    fn is_dated_now(&self) -> bool {
-        false
-    }
-
     /// Returns `None` for a record of another kind.
     fn from_record(record: &Record) -> Option<Self>;
 }
@@ -38,10 +34,6 @@ fn record(name: String, managed_by: Option<String>, spec: Spec) -> Record {
 
 fn invalid_at(pointer: &str) -> impl Fn(InvalidAccess) -> ApiError {
     move |invalid| invalid_field(pointer, invalid.to_string())
-}
-
-fn now_ms() -> u64 {
-    u64::try_from(jiff::Timestamp::now().as_millisecond()).unwrap_or(0)
 }
 
 /// Converts optional Unix seconds to milliseconds.
@@ -92,10 +84,6 @@ impl RecordJson for api::Binding {
 impl RecordJson for api::Token {
     const STORED_KIND: Kind = Kind::Token;
 
-    fn is_dated_now(&self) -> bool {
-        self.issued_at.is_none_or(|seconds| now_ms() < seconds.saturating_mul(1_000))
-    }
-
     fn into_record(self, name: String) -> Result<Record, ApiError> {
         let Self { name: _, subject, sha256, issued_at, expires_at } = self;
         let subject = subject.unwrap_or_else(|| format!("token:{name}"));
@@ -104,7 +92,7 @@ impl RecordJson for api::Token {
         let why = "sha256 must be the SHA-256 of the token, as 64 hex digits";
         let digest = digest(&sha256).ok_or_else(|| invalid_field("/sha256", why))?;
         // A time in the future would put the token beyond a revocation.
-        let now_ms = now_ms();
+        let now_ms = record_time_now_ms();
         let created_ms = time_ms("/issued_at", issued_at)?.map_or(now_ms, |issued_ms| issued_ms.min(now_ms));
         let expires_ms = time_ms("/expires_at", expires_at)?.or(Some(created_ms + TOKEN_LIFETIME_MS));
         Ok(record(name, None, Spec::Token(Token { subject, digest, created_ms, expires_ms })))
@@ -155,13 +143,10 @@ impl RecordJson for api::Issuer {
 impl RecordJson for api::Revocation {
     const STORED_KIND: Kind = Kind::Revocation;
 
-    fn is_dated_now(&self) -> bool {
-        self.revoked_at.is_none()
-    }
-
     fn into_record(self, name: String) -> Result<Record, ApiError> {
         // A given second is included up to its end.
-        let issued_until_ms = time_ms("/revoked_at", self.revoked_at)?.map_or_else(now_ms, |ms| ms + 999);
+        let issued_until_ms =
+            time_ms("/revoked_at", self.revoked_at)?.map_or_else(record_time_now_ms, |ms| ms + 999);
         Ok(record(name, None, Spec::Revocation(Revocation { issued_until_ms })))
     }
 

@@ -39,12 +39,15 @@ async fn wrong_clocks_are_reported_and_do_not_defeat_a_revocation() -> Result<()
         wait_logged(&cluster, RIGHT, "clock").await?;
         let jwt = issuer.service_account_token("billing", "worker");
         expect_status(&cluster, &jwt, 200).await?;
+        let leader = cluster.nodes()[BEHIND].name();
+        right.text(&["cluster", "transfer", "--to", leader])?;
         revoke(&cluster, BEHIND, "sa:billing/worker", None).await?;
         expect_status(&cluster, &jwt, 401).await?;
 
         faults.speed_up_monotonic_clock(&cluster.nodes()[AHEAD], 10)?;
         wait_health(&right, "healthy", AHEAD, "% faster").await?;
 
+        right.text(&["cluster", "transfer", "--to", cluster.nodes()[AHEAD].name()])?;
         // No certificate is valid yet for this node, so a node that restarts cannot connect to it.
         faults.offset_wall_clock(&cluster.nodes()[BEHIND], -365 * 86_400)?;
         cluster.node_mut(RIGHT).restart()?;
