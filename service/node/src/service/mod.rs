@@ -24,6 +24,7 @@ mod prefix;
 mod read;
 mod report;
 mod request;
+mod revocation;
 mod route;
 mod schema;
 #[cfg(test)]
@@ -71,6 +72,7 @@ pub use self::prefix::{DiffPrefix, GetPrefixHistory};
 pub use self::read::{PageRequest, Query, ReadMode};
 pub(crate) use self::report::DenialLog;
 pub use self::report::{Report, ReportRow};
+pub use self::revocation::record_time_now_ms;
 use self::schema::ValidatorPool;
 pub use self::schema::{GetSchema, ListSchemas, SchemaBound, Violation, run_schema_worker};
 pub use self::sessions::{GetSession, ListSessions, SessionInfo};
