@@ -8,18 +8,19 @@
 //! ```
 //!
 //! Keepalives and releases need no permit, so no other request can get them rejected. They buffer nothing, and the number of
-//! connections bounds theirs. Administrative requests have their own permits, which other work never takes.
+//! connections bounds theirs. Other lock and session requests, and administrative requests, each have their own permits,
+//! which other work never takes.
 //!
-//! A request that finds no capacity queues briefly and is then rejected, with nothing done. The delay also slows clients
-//! that retry at once: rejecting them as fast as they ask would cost more than their work.
-//!
-//! A request that only waits returns its work permit, so that others can work.
+//! A request that finds no capacity queues until its deadline and is then rejected, with nothing done. A request that only
+//! waits returns its work permit, so that others can work.
 //!
 //! A request of an [`Account`] first takes from the account's share of each pool, and so queues behind that account's own
 //! requests only.
 
 mod account;
 mod permit;
+mod pool;
+mod rate;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -30,6 +31,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 pub use self::account::{Account, Share};
 use self::account::{Accounts, Counted};
 pub use self::permit::Permit;
+pub use self::pool::Charge;
+use self::pool::{Pool, Pools};
 use crate::service::{Result, ServiceError};
 
 /// Concurrent requests of normal priority. The log takes all waiting proposals in one write, so more of them would only
@@ -37,22 +40,39 @@ use crate::service::{Result, ServiceError};
 const WORK_MAX: usize = 512;
 /// Concurrent administrative requests.
 const ADMIN_MAX: usize = 512;
-/// Requests that only wait: for a lock, for the rest of their body, or for a leader. Each costs little more than its connection.
+/// Concurrent lock and session requests.
+const LOCK_WORK_MAX: usize = 512;
+/// Lock and session requests that only wait. Each costs little more than its connection.
 const WAITING_MAX: usize = 10_000;
-/// Concurrent lists and diffs: each can use a CPU for some hundred milliseconds.
-const SCANS_MAX: usize = 1;
+/// Other requests that only wait: for capacity, for the rest of their body, or for a leader. A large body that is not
+/// counted yet stays with its client.
+const QUEUED_MAX: usize = 20_000;
+/// Concurrent lists and diffs, each of another account: one can use a CPU for some hundred milliseconds.
+const SCANS_MAX: usize = 4;
 /// Concurrent backups: each reads the whole state, and keeps the rows that are deleted meanwhile.
 const BACKUPS_MAX: usize = 2;
 /// Bytes of the request bodies being received or processed. A value is copied for the log, the state and each follower.
 const BODIES_BYTES_MAX: usize = 32 << 20;
+/// Bytes of the bodies of lock and session requests, in addition.
+const LOCK_BODIES_BYTES_MAX: usize = 4 << 20;
+/// A larger body of a lock or session request counts as an ordinary one.
+const LOCK_BODY_BYTES_MAX: usize = 64 << 10;
+/// Bytes that the requests being processed take once they are decoded.
+const DECODED_BYTES_MAX: usize = 64 << 20;
 /// Bytes of the responses that clients have not read yet.
 const RESPONSES_BYTES_MAX: usize = 64 << 20;
 /// Bodies and responses up to this size are not counted, because their number is bounded.
 pub const SMALL_BYTES_MAX: usize = 8 << 10;
-/// How long a new request queues for capacity.
-const QUEUE_TIMEOUT: Duration = Duration::from_millis(200);
-/// How long an admitted request queues for a work permit after a wait, or for a scan.
+/// How long a request without a deadline of its own queues for admission and for its account's write rates. The clients
+/// wait 5 s for a response, so they learn that nothing was changed.
+const QUEUE_TIMEOUT: Duration = Duration::from_secs(4);
+/// How long a request with a later deadline queues.
+const QUEUE_TIMEOUT_MAX: Duration = Duration::from_secs(30);
+/// The least time for which an admitted request queues for a work permit after a wait, for memory, or for a scan.
 const RESUME_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a request that cannot queue is held before it is rejected. Rejecting clients as fast as they retry would cost
+/// more than their work.
+const REJECTION_DELAY: Duration = Duration::from_millis(200);
 
 /// An admission limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -126,102 +146,30 @@ pub enum Priority {
     Normal,
 }
 
-/// A resource of which a request takes some units.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Pool {
-    Work,
-    Admin,
-    Waits,
-    Scans,
-    Bodies,
-    Responses,
+/// What a front end knows about a request before it reads the body.
+#[derive(Debug, Clone, Copy)]
+#[must_use]
+pub struct Demand {
+    priority: Priority,
+    is_for_locks: bool,
+    body_bytes: usize,
+    timeout: Duration,
 }
 
-impl Pool {
-    const ALL: [Self; 6] = [Self::Work, Self::Admin, Self::Waits, Self::Scans, Self::Bodies, Self::Responses];
-
-    const fn of(priority: Priority) -> Option<Self> {
-        match priority {
-            Priority::Exempt => None,
-            Priority::Admin => Some(Self::Admin),
-            Priority::Normal => Some(Self::Work),
-        }
+impl Demand {
+    /// Returns the demand of a request that will buffer a body of `body_bytes`.
+    pub const fn new(priority: Priority, body_bytes: usize) -> Self {
+        Self { priority, is_for_locks: false, body_bytes, timeout: QUEUE_TIMEOUT }
     }
 
-    /// Returns its size on a node, and the limit that it counts as.
-    const fn limit(self) -> (usize, Limit) {
-        match self {
-            Self::Work => (WORK_MAX, Limit::Work),
-            Self::Admin => (ADMIN_MAX, Limit::Work),
-            Self::Waits => (WAITING_MAX, Limit::Waits),
-            Self::Scans => (SCANS_MAX, Limit::Work),
-            Self::Bodies => (BODIES_BYTES_MAX, Limit::Bodies),
-            Self::Responses => (RESPONSES_BYTES_MAX, Limit::Responses),
-        }
-    }
-}
-
-/// The pools of a node, or one account's share of them.
-#[derive(Debug)]
-struct Pools {
-    semaphores: [Arc<Semaphore>; Pool::ALL.len()],
-    shares: usize,
-}
-
-impl Pools {
-    fn new(shares: usize) -> Self {
-        Self {
-            semaphores: Pool::ALL.map(|pool| Arc::new(Semaphore::new(pool.limit().0.div_ceil(shares)))),
-            shares,
-        }
+    /// Sets whether the request acts on one lock, election or session. If so, it uses the capacity reserved for those.
+    pub const fn for_locks(self, is_for_locks: bool) -> Self {
+        Self { is_for_locks, ..self }
     }
 
-    fn used(&self, pool: Pool) -> usize {
-        pool.limit().0.div_ceil(self.shares) - self.semaphores[pool as usize].available_permits()
-    }
-
-    fn is_unused(&self) -> bool {
-        Pool::ALL.iter().all(|pool| self.used(*pool) == 0)
-    }
-
-    /// Returns the permits that `units` cost. What fits the node's pool also fits an unused share of it.
-    fn permits(&self, pool: Pool, units: usize) -> u32 {
-        let units = if self.shares == 1 { units } else { units.min(pool.limit().0.div_ceil(self.shares)) };
-        u32::try_from(units).unwrap_or(u32::MAX)
-    }
-
-    fn try_take(&self, pool: Pool, units: usize) -> Option<OwnedSemaphorePermit> {
-        Arc::clone(&self.semaphores[pool as usize]).try_acquire_many_owned(self.permits(pool, units)).ok()
-    }
-
-    /// Takes permits, first come first served.
-    async fn take(&self, pool: Pool, units: usize, timeout: Duration) -> Option<OwnedSemaphorePermit> {
-        if let Some(taken) = self.try_take(pool, units) {
-            return Some(taken);
-        }
-        let queued =
-            Arc::clone(&self.semaphores[pool as usize]).acquire_many_owned(self.permits(pool, units));
-        Box::pin(tokio::time::timeout(timeout, queued)).await.ok()?.ok()
-    }
-}
-
-/// Units of one pool, which return to it when this is dropped.
-#[derive(Debug)]
-pub struct Charge {
-    node: OwnedSemaphorePermit,
-    account: Option<OwnedSemaphorePermit>,
-}
-
-impl Charge {
-    fn units(&self) -> usize {
-        self.node.num_permits()
-    }
-
-    fn merge(&mut self, more: Self) {
-        self.node.merge(more.node);
-        if let (Some(account), Some(more)) = (&mut self.account, more.account) {
-            account.merge(more);
-        }
+    /// Lets the request queue for as long as its client waits, up to the node's limit.
+    pub fn within(self, timeout: Duration) -> Self {
+        Self { timeout: timeout.min(QUEUE_TIMEOUT_MAX), ..self }
     }
 }
 
@@ -237,7 +185,7 @@ pub struct Admission {
 impl Default for Admission {
     fn default() -> Self {
         Self {
-            pools: Pools::new(1),
+            pools: Pools::of_node(),
             backups: Arc::new(Semaphore::new(BACKUPS_MAX)),
             accounts: Accounts::default(),
             rejected: Default::default(),
@@ -264,8 +212,15 @@ impl Admission {
         priority: Priority,
         body_bytes: usize,
     ) -> Result<Permit> {
-        let account = account.map(|account| (account.clone(), self.accounts.usage(account)));
-        Permit::admit(Arc::clone(self), account, priority, body_bytes).await
+        self.admit_demand(account, Demand::new(priority, body_bytes)).await
+    }
+
+    /// Like [`Self::admit_for`], for a request with a deadline or for a lock.
+    ///
+    /// # Errors
+    /// [`ServiceError::Overloaded`] if no capacity becomes free in time.
+    pub async fn admit_demand(self: &Arc<Self>, account: Option<&Account>, demand: Demand) -> Result<Permit> {
+        Permit::new(self, account, demand).admit().await
     }
 
     /// Counts a connection of an account, on a port that accepts `connections_max` in all.
@@ -273,7 +228,7 @@ impl Admission {
     /// # Errors
     /// [`ServiceError::Overloaded`] if the account has its share.
     pub fn share_connection(&self, account: &Account, connections_max: usize) -> Result<Share> {
-        let share = self.accounts.usage(account).count(Counted::Connection, connections_max);
+        let share = self.accounts.usage(Some(account)).count(Counted::Connection, connections_max);
         share.ok_or_else(|| self.reject_account(account, "its share of this node's connections"))
     }
 
@@ -293,7 +248,7 @@ impl Admission {
 
     /// Returns the bytes of the large request bodies that are being received or processed.
     pub fn body_bytes(&self) -> usize {
-        self.pools.used(Pool::Bodies)
+        self.pools.used(Pool::Bodies) + self.pools.used(Pool::LockBodies)
     }
 
     /// Returns the bytes of the large responses that clients have not read yet.
@@ -306,7 +261,7 @@ impl Admission {
     }
 
     pub(crate) fn waiting(&self) -> usize {
-        self.pools.used(Pool::Waits)
+        self.pools.used(Pool::Waits) + self.pools.used(Pool::Queue)
     }
 
     /// Returns the permit to make a backup.
@@ -314,13 +269,9 @@ impl Admission {
         Arc::clone(&self.backups).try_acquire_owned().map_err(|_| self.reject(Limit::Backups))
     }
 
-    /// Like [`Permit::scan`], for a request that another node admitted.
-    pub(super) async fn scan<T: Send + 'static>(
-        &self,
-        work: impl FnOnce() -> T + Send + 'static,
-    ) -> Result<T> {
-        let permit = self.pools.take(Pool::Scans, 1, RESUME_TIMEOUT).await;
-        run_holding(permit.ok_or_else(|| self.reject(Limit::Work))?, work).await
+    /// Returns the permit of a request that another node admitted, for its scan and its result.
+    pub(super) fn forwarded(self: &Arc<Self>, account: Option<&Account>) -> Permit {
+        Permit::new(self, account, Demand::new(Priority::Exempt, 0))
     }
 }
 

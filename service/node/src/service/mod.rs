@@ -48,7 +48,9 @@ use tokio::sync::watch::Receiver;
 
 pub use self::acquire::{Acquired, Acquisition, Positions, Tokens};
 pub(crate) use self::admission::run_holding;
-pub use self::admission::{Account, Admission, Charge, Limit, Permit, Priority, SMALL_BYTES_MAX, Share};
+pub use self::admission::{
+    Account, Admission, Charge, Demand, Limit, Permit, Priority, SMALL_BYTES_MAX, Share,
+};
 pub use self::backup::{Backup, BackupReader};
 pub use self::browse::{
     BrowseConfig, BrowseLocks, BrowseSessions, ClaimEvent, ContendedLocks, InspectLock, InspectSession,

@@ -107,7 +107,8 @@ impl<Q: Query> Operation for Q {
         if !Q::IS_SCAN {
             return leader.run_query(requester, None, self);
         }
-        leader.admission.scan(leader.deferred_query(requester, None, self)).await?
+        let permit = leader.admission.forwarded(leader.account(requester).as_ref());
+        permit.scan(leader.deferred_query(requester, None, self)).await?
     }
 }
 
