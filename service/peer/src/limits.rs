@@ -99,6 +99,13 @@ pub(super) const BACKOFF_MAX: Duration = Duration::from_secs(1);
 /// with 3 connections each, doubled while they reconnect, plus headroom.
 pub(super) const CONNECTIONS_PER_REMOTE_MAX: usize = 64;
 
+/// Maximum number of accepted connections that are still in their handshake. A new one replaces the oldest, so that clients
+/// of another protocol can neither keep a peer out nor use up the file descriptors.
+pub(super) const HANDSHAKES_MAX: usize = 32;
+
+/// Time before a handshake can be replaced.
+pub(super) const HANDSHAKE_GRACE: Duration = Duration::from_millis(100);
+
 /// Maximum total number of connections.
 pub(super) const CONNECTIONS_MAX: usize = 512;
 

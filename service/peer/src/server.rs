@@ -1,6 +1,6 @@
 //! The server side of the transport: accepts connections and dispatches them to a [`PeerService`].
 
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::future::poll_fn;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
@@ -16,13 +16,14 @@ use holdfast_runtime::tls::{ChannelBinding, HANDSHAKE_RECORD, Tls};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::oneshot;
 use tokio::task::{JoinError, JoinHandle, JoinSet};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::frame::{Frame, FrameError, FrameType, FramedStream};
 use crate::handshake::{self, CallChannel, Channel, HandshakeRejection, Hello};
 use crate::limits::{
-    ACCEPT_PAUSE, CALLS_IN_FLIGHT_MAX, CONNECTIONS_MAX, CONNECTIONS_PER_REMOTE_MAX, REPLACE_TIMEOUT,
-    TRANSFER_IDLE, WRITE_STALL,
+    ACCEPT_PAUSE, CALLS_IN_FLIGHT_MAX, CONNECTIONS_MAX, CONNECTIONS_PER_REMOTE_MAX, HANDSHAKE_GRACE,
+    HANDSHAKES_MAX, REPLACE_TIMEOUT, TRANSFER_IDLE, WRITE_STALL,
 };
 use crate::metrics::PeerMetrics;
 use crate::proof::Proof;
@@ -73,12 +74,19 @@ struct ConnectionTokens {
 impl<P: PeerService> PeerServer<P> {
     async fn run(self: Arc<Self>, listener: TcpListener) {
         let mut connections = JoinSet::new();
+        // When each handshake began, and a token that ends it or that its end cancels.
+        let mut handshakes: VecDeque<(Instant, CancellationToken)> = VecDeque::new();
         loop {
             tokio::select! {
                 () = self.shutdown.cancelled() => break,
                 Some(ended) = connections.join_next(), if !connections.is_empty() => log_panic(ended),
                 accepted = listener.accept() => match accepted {
-                    Ok((socket, remote)) => self.accept(&mut connections, socket, remote),
+                    Ok((socket, remote)) => {
+                        make_room(&mut handshakes).await;
+                        let handshake = self.shutdown.child_token();
+                        handshakes.push_back((Instant::now(), handshake.clone()));
+                        self.accept(&mut connections, socket, remote, handshake);
+                    }
                     Err(error) => {
                         tracing::warn!(%error, "failed to accept peer connection");
                         tokio::time::sleep(ACCEPT_PAUSE).await;
@@ -92,23 +100,35 @@ impl<P: PeerService> PeerServer<P> {
         }
     }
 
-    fn accept(self: &Arc<Self>, connections: &mut JoinSet<()>, socket: TcpStream, remote: SocketAddr) {
+    fn accept(
+        self: &Arc<Self>,
+        connections: &mut JoinSet<()>,
+        socket: TcpStream,
+        remote: SocketAddr,
+        handshake: CancellationToken,
+    ) {
+        let ended = handshake.clone().drop_guard();
         let Some(permit) = ConnectionPermit::take(self, remote.ip()) else {
             tracing::warn!(%remote, "peer connection limit reached; closing the new connection");
             return;
         };
         connections.spawn(async move {
             let server = Arc::clone(&permit.server);
-            if let Err(error) = server.connection(socket, remote).await {
+            if let Err(error) = server.connection(socket, remote, &handshake).await {
                 log_end(remote, &error);
             }
-            drop(permit);
+            drop((permit, ended));
         });
     }
 
-    async fn connection(&self, socket: TcpStream, remote: SocketAddr) -> Result<(), ConnectionError> {
+    async fn connection(
+        &self,
+        socket: TcpStream,
+        remote: SocketAddr,
+        handshake: &CancellationToken,
+    ) -> Result<(), ConnectionError> {
         let socket = stream::accepted(socket).map_err(FrameError::Io)?;
-        let secured = self.shutdown.run_until_cancelled(stream::secure(socket, self.tls.as_ref())).await;
+        let secured = handshake.run_until_cancelled(stream::secure(socket, self.tls.as_ref())).await;
         let Some(mut stream) = secured.transpose().map_err(FrameError::Io)? else { return Ok(()) };
         let (proved, key) = oneshot::channel();
         if let (Some(_), Some(keys)) = (&self.tls, &self.keys) {
@@ -116,7 +136,8 @@ impl<P: PeerService> PeerServer<P> {
         }
         let binding = stream.binding();
         let mut link = FramedStream::new(stream, WRITE_STALL);
-        let handshaken = self.shutdown.run_until_cancelled(self.handshake(&mut link, binding, proved)).await;
+        let handshaken = handshake.run_until_cancelled(self.handshake(&mut link, binding, proved)).await;
+        handshake.cancel();
         let Some((hello, registration)) = handshaken.transpose()? else { return Ok(()) };
         let Hello { from, to: _, channel, cluster_id: _, software } = hello;
         tracing::debug!(peer = %from, channel = channel.name(), software, "peer connected");
@@ -218,6 +239,17 @@ impl<P: PeerService> PeerServer<P> {
         let tokens = ConnectionTokens { stop: self.shutdown.child_token(), ended: CancellationToken::new() };
         open.by_peer.insert(key, tokens.clone());
         Ok(Registration { open: &self.open, key, tokens })
+    }
+}
+
+/// Ends the oldest handshake if there are too many.
+async fn make_room(handshakes: &mut VecDeque<(Instant, CancellationToken)>) {
+    handshakes.retain(|(_, handshake)| !handshake.is_cancelled());
+    if HANDSHAKES_MAX <= handshakes.len()
+        && let Some((began, oldest)) = handshakes.pop_front()
+    {
+        oldest.run_until_cancelled(tokio::time::sleep_until(began + HANDSHAKE_GRACE)).await;
+        oldest.cancel();
     }
 }
 

@@ -140,6 +140,17 @@ async fn connections_from_one_address_are_bounded() {
 }
 
 #[tokio::test]
+async fn silent_connections_from_the_address_of_a_peer_do_not_keep_it_out() {
+    let node = TestNode::start(id(2)).await;
+    let mut silent = Vec::new();
+    for _ in 0..2 * CONNECTIONS_PER_REMOTE_MAX {
+        silent.push(TcpStream::connect(node.address).await.unwrap());
+    }
+    assert_serves(&node).await;
+    node.stop().await;
+}
+
+#[tokio::test]
 async fn a_peer_that_connects_again_replaces_its_earlier_connection() {
     let node = TestNode::start(id(2)).await;
     let mut first = connect_raw(node.address, &hello(id(1), id(2), Channel::Append)).await;

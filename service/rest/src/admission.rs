@@ -10,7 +10,7 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use holdfast_api::{header, path};
 use holdfast_node::front_end::{ClientConnection, OverflowConnection};
-use holdfast_node::service::{Admission, Limit, Permit, Priority, SMALL_BYTES_MAX, ServiceError};
+use holdfast_node::service::{Admission, Demand, Limit, Permit, Priority, SMALL_BYTES_MAX, ServiceError};
 use http::Method;
 
 use crate::authentication::{Identified, closing, is_public};
@@ -34,6 +34,14 @@ fn priority(method: &Method, route: &str) -> Priority {
             Priority::Admin
         }
         _ => Priority::Normal,
+    }
+}
+
+/// Returns whether a route acts on one lock, election, lock set or session, with little work and a small body.
+fn is_for_locks(route: &str) -> bool {
+    match route.strip_prefix("/v1/namespaces/{namespace}/") {
+        Some(rest) => ["locks/", "elections/", "lock-sets/"].iter().any(|kind| rest.starts_with(kind)),
+        None => route.starts_with("/v1/sessions/"),
     }
 }
 
@@ -75,7 +83,20 @@ pub(super) async fn admit(
         let error = shared.err().unwrap_or_else(|| admission.reject(Limit::Connections));
         return closing(ApiError::from(error).into_response());
     }
-    let response = handle(app, identified, request, priority, is_excess, next).await.into_response();
+    // Sessions are also created by a `POST` to their list.
+    let is_for_locks = is_for_locks(route) || (route == "/v1/sessions" && request.method() == Method::POST);
+    if is_overflow && route.ends_with("/keepalive") && request.body().is_end_stream() {
+        connection.activity().protect();
+    }
+    let may_hold = is_for_locks && !request.method().is_safe();
+    let response =
+        handle(app, identified, request, (priority, is_for_locks), is_excess, next).await.into_response();
+    if response.status().is_success() && (route.ends_with("/watch") || route.ends_with("/events")) {
+        connection.activity().mark_streaming();
+    }
+    if may_hold && response.status().is_success() {
+        connection.activity().protect();
+    }
     if is_excess { closing(response) } else { response }
 }
 
@@ -100,12 +121,13 @@ async fn handle(
     app: &App,
     Identified { caller, account }: Identified,
     mut request: Request,
-    priority: Priority,
+    (priority, is_for_locks): (Priority, bool),
     is_excess: bool,
     next: Next,
 ) -> Result<Response, ApiError> {
     let (admission, body_bytes) = (app.service.admission(), body_bytes(&request, priority));
-    let permit = Arc::new(admission.admit_for(account.as_ref(), priority, body_bytes.unwrap_or(0)).await?);
+    let demand = Demand::new(priority, body_bytes.unwrap_or(0)).for_locks(is_for_locks);
+    let permit = Arc::new(admission.admit_demand(account.as_ref(), demand).await?);
     let only_reads = request.method().is_safe();
     let admitted = Admitted::new(&request, caller, Arc::clone(&permit));
     request.extensions_mut().insert(admitted.clone());
@@ -125,11 +147,11 @@ async fn handle(
         response.headers_mut().insert(header::SERVED_BY, node_header(leader));
         response.headers_mut().entry(header::REVISION).or_insert_with(|| revision.as_u64().into());
     }
-    count_response(admission, &permit, response, only_reads)
+    count_response(admission, &permit, response, only_reads).await
 }
 
-/// Counts a large response until its client has read it. That of a read is rejected if there is no capacity.
-fn count_response(
+/// Counts a large response until its client has read it. Without capacity, it is dropped if its request changed nothing.
+async fn count_response(
     admission: &Admission,
     permit: &Permit,
     response: Response,
@@ -137,12 +159,20 @@ fn count_response(
 ) -> Result<Response, ApiError> {
     let bytes = response.body().size_hint().exact().and_then(|bytes| usize::try_from(bytes).ok());
     let Some(bytes) = bytes.filter(|bytes| SMALL_BYTES_MAX < *bytes) else { return Ok(response) };
-    match permit.charge_response(bytes) {
-        Some(charge) => Ok(response.map(|whole| body::sliced(whole, charge))),
-        None if only_reads => Err(admission.reject(Limit::Responses).into()),
+    let charge = match permit.charge_response(bytes) {
+        Some(charge) => Some(charge),
+        // An account has one scan at a time, so few responses can wait like this.
+        None if permit.has_scan() => Some(Box::pin(permit.take_response(bytes)).await?),
+        None if only_reads || response.status().is_client_error() => {
+            return Err(admission.reject(Limit::Responses).into());
+        }
         // The client must learn the result of a write.
-        None => Ok(response),
-    }
+        None => permit.take_reserved_response(),
+    };
+    Ok(match charge {
+        Some(charge) => response.map(|whole| body::sliced(whole, charge)),
+        None => response,
+    })
 }
 
 #[cfg(test)]

@@ -68,11 +68,7 @@ pub(crate) async fn identify(
     }
     if is_public(route) {
         // All readers of the documentation together get the share of one account.
-        let account = mode.is_enforced().then(|| Account {
-            name: "anonymous".to_owned(),
-            writes_per_second: 0,
-            write_bytes_per_second: 0,
-        });
+        let account = mode.is_enforced().then(Account::anonymous);
         return Ok(Identified { caller: Authenticated::anonymous(), account });
     }
     if headers.contains_key(AUTHORIZATION) {

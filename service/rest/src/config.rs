@@ -9,7 +9,7 @@ use holdfast_api::config::{ConfigList, ETag};
 use holdfast_api::query::ReadQuery;
 use holdfast_core::domain::{self, DeleteConfig, PutConfig};
 use holdfast_core::{ConfigKey, NamespaceName, Revision, SessionId};
-use holdfast_node::service::{GetConfig, ListConfig, Revised};
+use holdfast_node::service::{GetConfig, ListConfig, Revised, SMALL_BYTES_MAX};
 use http::{HeaderValue, StatusCode};
 use serde::Deserialize;
 
@@ -86,7 +86,18 @@ pub(crate) async fn get(
     let mode = read::mode_of(query.consistency, query.min_revision)?;
     let at = query.at_revision.map(Revision::new);
     let condition = ReadCondition::of(&context)?;
-    let read = app.service.read(&context.caller, mode, GetConfig { namespace, key, at }).await?;
+    let (query, permit) = (GetConfig { namespace, key, at }, context.caller.permit());
+    let mut read = app.service.read(&context.caller, mode, query.clone()).await?;
+    let bytes = read.value.value.len();
+    if SMALL_BYTES_MAX < bytes
+        && condition.needs_value(read.value.mod_revision)?
+        && !permit.try_reserve_response(bytes)
+    {
+        // A request that waits for memory holds none.
+        drop(read);
+        Box::pin(permit.reserve_response(bytes)).await?;
+        read = app.service.read(&context.caller, mode, query).await?;
+    }
     value(&condition, read.value, read.revision)
 }
 
@@ -127,5 +138,5 @@ pub(crate) async fn list(
     let at = page.at.unwrap_or(revision);
     let items = value.items.into_iter().map(item::of_entry).collect();
     let list = ConfigList { items, revision: at.as_u64(), next_cursor: read::next_cursor(value.next, at) };
-    Ok(respond::json(StatusCode::OK, &list, revision))
+    respond::page(&context, list, revision).await
 }

@@ -16,12 +16,13 @@ use std::convert::Infallible;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use axum::body::Body;
 use bytes::Bytes;
+use holdfast_node::front_end::{Activity, Exchange};
 use http::{Request, header};
 use hyper::body::{Frame, Incoming, SizeHint};
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -56,20 +57,22 @@ impl ConnectionTimeouts {
     pub(super) const OVERFLOW: Self = Self { idle: OVERFLOW_TIMEOUT, head: OVERFLOW_TIMEOUT };
 }
 
-/// Serves a connection until the client closes it or times out, or until `stop` fires and the request in
-/// flight has ended. `exchanges` lets the server see whether it is idle.
+/// Serves a connection until the client closes it or times out, or until it is asked to close and the request in flight
+/// has ended. `on_streaming` is called when it first carries an event stream.
 pub(super) async fn serve<S>(
     mut stream: S,
     handler: impl HttpService,
     timeouts: ConnectionTimeouts,
-    exchanges: ExchangeCounter,
-    stop: CancellationToken,
+    activity: Activity,
+    on_streaming: fn(&S),
 ) where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
+    let stop = activity.close().clone();
     let timed = HeadTimeoutStream {
         stream: &mut stream,
-        exchanges: exchanges.clone(),
+        activity: activity.clone(),
+        on_streaming: Some(on_streaming),
         head_timeout: timeouts.head,
         head: None,
         timer: None,
@@ -77,7 +80,7 @@ pub(super) async fn serve<S>(
     let announced_close = Arc::new(AtomicBool::new(false));
     let closes = Arc::clone(&announced_close);
     let service = hyper::service::service_fn(move |request: Request<Incoming>| {
-        let exchange = exchanges.begin_exchange();
+        let exchange = activity.begin_exchange();
         let responding = handler.clone().oneshot(request);
         let closes = Arc::clone(&closes);
         async move {
@@ -132,45 +135,10 @@ async fn linger(
     }
 }
 
-/// Counts the starts and ends of request-response exchanges. The count is odd during an exchange.
-#[derive(Debug, Clone, Default)]
-pub(super) struct ExchangeCounter(Arc<AtomicU64>);
-
-impl ExchangeCounter {
-    /// Records the start of an exchange.
-    pub(super) fn begin_exchange(&self) -> ExchangeGuard {
-        self.0.fetch_add(1, Ordering::Relaxed);
-        ExchangeGuard { exchanges: self.clone() }
-    }
-
-    /// Returns the count, or `None` during an exchange.
-    pub(super) fn idle_count(&self) -> Option<u64> {
-        let count = self.0.load(Ordering::Relaxed);
-        count.is_multiple_of(2).then_some(count)
-    }
-
-    /// Returns whether the connection is closed, which is when no other clone exists.
-    pub(super) fn is_closed(&self) -> bool {
-        Arc::strong_count(&self.0) == 1
-    }
-}
-
-/// Records the end of an exchange when it is dropped.
-#[derive(Debug)]
-pub(super) struct ExchangeGuard {
-    exchanges: ExchangeCounter,
-}
-
-impl Drop for ExchangeGuard {
-    fn drop(&mut self) {
-        self.exchanges.0.fetch_add(1, Ordering::Relaxed);
-    }
-}
-
 /// A response body that keeps its exchange open until it is dropped.
 struct ResponseBody {
     body: Body,
-    _exchange: ExchangeGuard,
+    _exchange: Exchange,
 }
 
 impl hyper::body::Body for ResponseBody {
@@ -194,9 +162,10 @@ impl hyper::body::Body for ResponseBody {
 }
 
 /// A stream that fails if a request head arrives too slowly.
-struct HeadTimeoutStream<S> {
-    stream: S,
-    exchanges: ExchangeCounter,
+struct HeadTimeoutStream<'a, S> {
+    stream: &'a mut S,
+    activity: Activity,
+    on_streaming: Option<fn(&S)>,
     head_timeout: Duration,
     /// The exchange count at which the current head started, and its deadline.
     head: Option<(u64, Instant)>,
@@ -204,7 +173,7 @@ struct HeadTimeoutStream<S> {
     timer: Option<Pin<Box<Sleep>>>,
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for HeadTimeoutStream<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for HeadTimeoutStream<'_, S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -214,7 +183,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for HeadTimeoutStream<S> {
         let before = buffer.filled().len();
         let read = Pin::new(&mut this.stream).poll_read(cx, buffer);
         // Input during an exchange is a body or a pipelined request.
-        let Some(count) = this.exchanges.idle_count() else { return read };
+        let Some(count) = this.activity.idle_count() else { return read };
         let begun = this.head.filter(|(began, _)| *began == count);
         if read.is_ready() {
             if begun.is_none() && before < buffer.filled().len() {
@@ -230,7 +199,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for HeadTimeoutStream<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for HeadTimeoutStream<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for HeadTimeoutStream<'_, S> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.stream).poll_write(cx, bytes)
     }
@@ -248,6 +217,11 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for HeadTimeoutStream<S> {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if self.activity.is_streaming()
+            && let Some(on_streaming) = self.on_streaming.take()
+        {
+            on_streaming(self.stream);
+        }
         Pin::new(&mut self.stream).poll_flush(cx)
     }
 
@@ -265,7 +239,7 @@ mod tests {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
     use tokio_util::sync::CancellationToken;
 
-    use super::{ConnectionTimeouts, ExchangeCounter, LINGER_BYTES_MAX, linger, serve};
+    use super::{Activity, ConnectionTimeouts, LINGER_BYTES_MAX, linger, serve};
 
     const GET_REQUEST: &[u8] = b"GET / HTTP/1.1\r\nHost: a\r\n\r\n";
     /// Shorter than the pauses that the tests make where a timeout must not apply.
@@ -283,7 +257,7 @@ mod tests {
         let repeated = post(async |body: String| body);
         let router = Router::new().route("/", get("ok")).route("/slow", slowly).route("/repeat", repeated);
         let (client, server) = tokio::io::duplex(1 << 16);
-        tokio::spawn(serve(server, router, timeouts, ExchangeCounter::default(), CancellationToken::new()));
+        tokio::spawn(serve(server, router, timeouts, Activity::default(), |_| ()));
         client
     }
 

@@ -27,6 +27,8 @@ use crate::{App, admission, browser};
 
 /// The largest form. It fits a quarter of the largest value, at six bytes for each line break.
 const FORM_BYTES_MAX: usize = 2 * limits::VALUE_BYTES_MAX;
+/// The most fields of a form and its query. Each takes far more memory than its text.
+const FORM_FIELDS_MAX: usize = 64;
 /// A route as which the requests of users who are not signed in are admitted.
 const PUBLIC_ROUTE: &str = "/docs";
 
@@ -136,6 +138,11 @@ async fn prepare(request: Request, next: Next) -> Result<Response, ApiError> {
     let bytes_max =
         if is_locked_out(context.caller.requester()) { 8 * SMALL_BYTES_MAX } else { FORM_BYTES_MAX };
     let body = request::body(&context, body, bytes_max).await?;
+    let query = parts.uri.query().unwrap_or_default().as_bytes();
+    if query.iter().chain(&body).filter(|byte| **byte == b'&').nth(FORM_FIELDS_MAX).is_some() {
+        let detail = format!("the form has more than {FORM_FIELDS_MAX} fields; nothing was changed");
+        return Err(ApiError::new(ErrorCode::TooLarge, detail));
+    }
     let caller = Caller::new(context.caller.authenticated().clone(), Arc::clone(context.caller.permit()));
     parts
         .extensions

@@ -14,7 +14,7 @@ use holdfast_node::service::{ConfigVersions, GetHistory, KeyHistory, KeyWrite, R
 use http::StatusCode;
 
 use crate::config::{etag, parse_path};
-use crate::error::{self, ApiError};
+use crate::error::ApiError;
 use crate::request::conditions::{self, MessageQuery};
 use crate::request::{self, Context};
 use crate::text_diff::{self, DiffSide};
@@ -45,7 +45,7 @@ pub(crate) async fn list(
         revision: revision.as_u64(),
         next_cursor: value.next.map(|before| before.to_string()),
     };
-    Ok(respond::json(StatusCode::OK, &history, revision))
+    respond::page(&context, history, revision).await
 }
 
 fn version(version: ConfigVersionView) -> ConfigVersion {
@@ -74,14 +74,7 @@ pub(crate) async fn diff(
     let Revised { value: [old, new], revision } = app.service.read(&context.caller, mode, query).await?;
     let (from, to) = (DiffSide { at: from, value: old }, DiffSide { at: to.unwrap_or(revision), value: new });
     // A diff of large texts would block the runtime.
-    let diff = tokio::task::spawn_blocking(move || text_diff::compare(key.into(), &from, &to))
-        .await
-        .map_err(|_| {
-            error::outcome_unknown(
-                "failed to compute the diff; the request is read-only and safe to retry",
-                true,
-            )
-        })?;
+    let diff = context.caller.permit().scan(move || text_diff::compare(key.into(), &from, &to)).await?;
     Ok(respond::json(StatusCode::OK, &diff, revision))
 }
 

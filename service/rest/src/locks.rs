@@ -85,7 +85,7 @@ pub(crate) async fn list(
     let Revised { value, revision } = app.service.read(&context.caller, page.mode, query).await?;
     let (items, next_cursor) =
         (value.items.into_iter().map(view).collect(), read::next_cursor(value.next, revision));
-    Ok(respond::json(StatusCode::OK, &LockList { items, revision: revision.as_u64(), next_cursor }, revision))
+    respond::page(&context, LockList { items, revision: revision.as_u64(), next_cursor }, revision).await
 }
 
 fn etcd_view(EtcdLock { prefix, holder, queue }: EtcdLock) -> EtcdLockView {

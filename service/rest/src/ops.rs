@@ -16,7 +16,7 @@ use holdfast_node::config::Hosts;
 use holdfast_node::front_end::ConnectionLimit;
 use tokio::net::TcpListener;
 use tokio::runtime::{Builder, Handle};
-use tokio::sync::oneshot;
+use tokio::sync::{Mutex, oneshot};
 use tokio_util::sync::CancellationToken;
 
 use crate::App;
@@ -42,6 +42,8 @@ struct OpsState {
     node_runtime: Handle,
     /// The `Host` headers that the port accepts.
     hosts: Hosts,
+    /// Held while the metrics are encoded. A scrape that waits for it ends with its client.
+    encoding: Arc<Mutex<()>>,
 }
 
 impl OpsPort {
@@ -52,7 +54,12 @@ impl OpsPort {
     pub fn open(listener: TcpListener, hosts: Hosts, stop: CancellationToken) -> io::Result<Self> {
         let listener = listener.into_std()?;
         let app = Arc::<OnceLock<Arc<App>>>::default();
-        let state = OpsState { app: Arc::clone(&app), node_runtime: Handle::current(), hosts };
+        let state = OpsState {
+            app: Arc::clone(&app),
+            node_runtime: Handle::current(),
+            hosts,
+            encoding: Arc::default(),
+        };
         let (serving, ended) = oneshot::channel::<()>();
         std::thread::Builder::new().name("ops".to_owned()).spawn(move || {
             if let Err(error) = serve_on_this_thread(listener, state, stop) {
@@ -129,7 +136,11 @@ async fn readyz(State(state): State<OpsState>) -> Response {
 async fn metrics(State(state): State<OpsState>) -> Response {
     let Some(app) = state.app.get().cloned() else { return starting() };
     // Some metrics are read from the state. A concurrent liveness probe must not wait for the disk.
-    let observed = tokio::task::spawn_blocking(move || app.service.encode_metrics(app.connections.open()));
+    let turn = state.encoding.lock_owned().await;
+    let observed = tokio::task::spawn_blocking(move || {
+        let _turn = turn;
+        app.service.encode_metrics(app.connections.open())
+    });
     match observed.await {
         Ok(text) => {
             let content_type = "application/openmetrics-text; version=1.0.0; charset=utf-8";

@@ -34,6 +34,7 @@ pub(crate) async fn batch(
     let MessageQuery { message } = read::query(&context)?;
     let text = request::json_text(&context, body, request::BATCH_BODY_BYTES_MAX).await?;
     let caller = Arc::clone(&context.caller);
+    caller.permit().reserve_decoded(request::parsed_bytes(text.len())).await?;
     // Parsing and hashing megabytes would block the runtime.
     let parsed = tokio::task::spawn_blocking(move || {
         let (sent, text) = request::parse_json(text)?;
@@ -42,6 +43,8 @@ pub(crate) async fn batch(
     });
     let failed = |_| error::overloaded("failed to parse the batch; nothing was changed");
     let (batch, options) = parsed.await.map_err(failed)??;
+    // What is left counts as the body.
+    caller.permit().reserve_decoded(0).await?;
     Ok(result(app.service.write_batch(&caller, batch, options).await?))
 }
 
@@ -178,7 +181,7 @@ pub(crate) async fn diff(
     let (changes, next_cursor) =
         (value.items.into_iter().map(change).collect(), read::next_cursor(value.next, to));
     let diff = PrefixDiff { prefix: page.prefix, from, to: to.as_u64(), changes, next_cursor };
-    Ok(respond::json(StatusCode::OK, &diff, revision))
+    respond::page(&context, diff, revision).await
 }
 
 /// `GET …/prefix/history?prefix=`: the revisions that are kept, the newest first.

@@ -18,7 +18,7 @@ use holdfast_node::auth::Authenticated;
 use holdfast_node::service::{Caller, Permit};
 use http::header::CONTENT_ENCODING;
 use http::{HeaderMap, HeaderValue, Method, Uri};
-pub(crate) use json::{json, json_text, json_up_to, parse_json};
+pub(crate) use json::{json, json_text, json_up_to, parse_json, parsed_bytes};
 use serde_json::{Map, Value};
 use sha2::{Digest, Sha256};
 use tokio::time::Instant;

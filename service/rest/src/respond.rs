@@ -20,6 +20,15 @@ pub(crate) fn json(status: StatusCode, value: &impl Serialize, revision: Revisio
     with_revision(response, revision)
 }
 
+/// Returns the result of a scan as JSON. It is rendered as part of the scan, because that can take as long as reading it.
+pub(crate) async fn page(
+    context: &Context,
+    value: impl Serialize + Send + 'static,
+    revision: Revision,
+) -> Result<Response, ApiError> {
+    Ok(context.caller.permit().scan(move || json(StatusCode::OK, &value, revision)).await?)
+}
+
 /// Returns a 204.
 pub(crate) fn no_content(revision: Revision) -> Response {
     empty(StatusCode::NO_CONTENT, revision)

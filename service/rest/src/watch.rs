@@ -148,13 +148,13 @@ async fn open(
     });
     let request_id = context.header(holdfast_api::header::REQUEST_ID).ok().flatten().map(str::to_owned);
     let frames = stream::unfold(stream, |mut stream| async move { Some((stream.next().await?, stream)) })
-        .map(move |frame| sse::frame(&frame, history, form, request_id.as_deref()));
+        .flat_map(move |frame| stream::iter(sse::frame(frame, history, form, request_id.as_deref())));
     let preamble = stream::once(std::future::ready(Bytes::from(preamble)));
     let body = Body::from_stream(preamble.chain(frames).map(Ok::<Bytes, Infallible>));
     let mut response = Response::new(body);
     *response.status_mut() = StatusCode::OK;
     let headers = response.headers_mut();
-    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("text/event-stream"));
+    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("text/event-stream; charset=utf-8"));
     headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
     // A buffering proxy would delay the events.
     headers.insert("x-accel-buffering", HeaderValue::from_static("no"));

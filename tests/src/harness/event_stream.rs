@@ -89,7 +89,10 @@ impl EventStream {
         }
         sent.validate_response(status, &headers, None);
         let content_type = response.headers().get("content-type").map(|value| value.as_bytes().to_vec());
-        ensure!(content_type.as_deref() == Some(b"text/event-stream"), "{url} returned {content_type:?}");
+        ensure!(
+            content_type.as_deref() == Some(b"text/event-stream; charset=utf-8"),
+            "{url} returned {content_type:?}"
+        );
         Ok(Ok(Self { response, target: sent.target, text: Vec::new(), searched: 0 }))
     }
 

@@ -295,3 +295,34 @@ async fn keepalive_after_early_grant(cluster: &mut Cluster) -> Result<()> {
     }
     bail!("the follower never reported a grant before the leader had applied it")
 }
+
+#[tokio::test]
+async fn locks_and_plain_writes_do_not_wait_for_writes_that_the_leader_holds_back() -> Result<()> {
+    const ROUNDS: usize = 12;
+    let mut cluster = Cluster::start(3).await?;
+    let leader = cluster.wait_leader().await?;
+    let follower = NodeApi::of(&cluster, (leader + 1) % 3);
+    // A message needs a higher cluster level, so the leader waits for this member and then rejects the write.
+    cluster.node_mut((leader + 2) % 3).pause()?;
+    let (rejected, mut rejections) = tokio::sync::mpsc::unbounded_channel();
+    let mut writers = tokio::task::JoinSet::new();
+    for number in 0..3 {
+        let (api, rejected) = (follower.clone(), rejected.clone());
+        writers.spawn(async move {
+            for _ in 0..ROUNDS {
+                let put = api.http.put(format!("{}{CONFIG}/annotated?message=why", api.url)).body("1");
+                rejected.send(send(put).await?.status)?;
+            }
+            anyhow::Ok(())
+        });
+        // The next writer does not share a batch with this one.
+        follower.write("plain", &number.to_string()).await?;
+    }
+    for round in 0..ROUNDS {
+        follower.hold(&format!("lock-{round}")).await?;
+        follower.write("plain", "1").await?;
+        ensure!(rejections.len() < ROUNDS, "after {round} rounds, {ROUNDS} slow writes have ended");
+    }
+    ensure!(rejections.recv().await.is_some_and(|status| status == 409));
+    Ok(())
+}

@@ -2,6 +2,7 @@
 
 mod connections;
 mod flood;
+mod memory;
 mod sessions;
 mod shedding;
 mod starvation;

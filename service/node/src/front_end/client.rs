@@ -10,11 +10,15 @@ use std::time::Duration;
 
 use holdfast_runtime::tls::{ClientCertificate, Stream, TLS_HANDSHAKE_TIMEOUT, Tls, starts_with_tls};
 use tokio::net::TcpStream;
+use tokio::time::Instant;
 
+use crate::front_end::Activity;
 use crate::service::Share;
 
 /// In the enforced mode, the most connections from one IP address that have not authenticated yet.
 const UNIDENTIFIED_PER_ADDRESS_MAX: usize = 256;
+/// The idle timeout of such a connection.
+const UNIDENTIFIED_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The request extension that describes the connection of a request. Cheap to clone.
 #[derive(Clone)]
@@ -26,6 +30,7 @@ struct ClientState {
     certificate: Option<ClientCertificate>,
     unidentified: Option<UnidentifiedSlot>,
     share: OnceLock<Share>,
+    activity: Activity,
 }
 
 impl ClientConnection {
@@ -55,6 +60,32 @@ impl ClientConnection {
     pub fn share(&self) -> &OnceLock<Share> {
         &self.0.share
     }
+
+    /// Returns what the connection is doing.
+    pub fn activity(&self) -> &Activity {
+        &self.0.activity
+    }
+
+    /// Awaits the future that serves the connection, and asks that to close once it is idle without having authenticated.
+    pub async fn close_if_anonymous<T>(&self, serving: impl Future<Output = T>) -> T {
+        let watching = async {
+            while self.0.unidentified.as_ref().is_some_and(|slot| slot.is_held.load(Ordering::Relaxed)) {
+                let (activity, now) = (self.activity(), Instant::now());
+                let until = activity.idle_since().unwrap_or(now) + UNIDENTIFIED_IDLE_TIMEOUT;
+                if until <= now {
+                    activity.close().cancel();
+                    break;
+                }
+                tokio::time::sleep_until(until).await;
+            }
+            std::future::pending().await
+        };
+        tokio::select! {
+            biased;
+            output = serving => output,
+            output = watching => output,
+        }
+    }
 }
 
 impl Default for ClientConnection {
@@ -65,8 +96,15 @@ impl Default for ClientConnection {
 }
 
 impl ClientState {
-    const fn plain(address: SocketAddr, unidentified: Option<UnidentifiedSlot>) -> Self {
-        Self { address, is_tls: false, certificate: None, unidentified, share: OnceLock::new() }
+    fn plain(address: SocketAddr, unidentified: Option<UnidentifiedSlot>) -> Self {
+        Self {
+            address,
+            is_tls: false,
+            certificate: None,
+            unidentified,
+            share: OnceLock::new(),
+            activity: Activity::default(),
+        }
     }
 }
 
@@ -106,15 +144,21 @@ impl Acceptor {
                 return None;
             }
         }
-        Some(PendingConnection {
-            tls: self.tls.clone(),
-            offers_http2: self.offers_http2,
-            client: ClientState::plain(address, slot),
-        })
+        Some(self.pending(address, slot))
+    }
+
+    pub(super) fn pending(&self, address: SocketAddr, slot: Option<UnidentifiedSlot>) -> PendingConnection {
+        let client = ClientState::plain(address, slot);
+        PendingConnection { tls: self.tls.clone(), offers_http2: self.offers_http2, client }
     }
 }
 
 impl PendingConnection {
+    pub(super) fn with_activity(mut self, activity: &Activity) -> Self {
+        self.client.activity = activity.clone();
+        self
+    }
+
     /// Performs the TLS handshake if the client starts one. Returns `None` if it fails, or if the
     /// client is silent for too long. `idle` is the connection's idle timeout.
     pub async fn establish(self, socket: TcpStream, idle: Duration) -> Option<(Stream, ClientConnection)> {
@@ -159,7 +203,7 @@ impl UnidentifiedCounts {
 }
 
 /// Counts one connection until it is released or dropped.
-struct UnidentifiedSlot {
+pub(super) struct UnidentifiedSlot {
     counts: Arc<UnidentifiedCounts>,
     address: IpAddr,
     is_held: AtomicBool,

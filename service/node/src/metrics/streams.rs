@@ -42,8 +42,8 @@ impl StreamGauges {
         registry.register(
             "ends",
             "Number of watch streams that this node has closed since process start. `reason` is `over` (the \
-             watched object has ended or its namespace was deleted), `slow_reader` (the client read too \
-             slowly), `shutting_down` (the node is stopping), `no_leader` (the node has lost contact with \
+             watched object has ended or its namespace was deleted), `slow_reader` (slow clients held the \
+             memory to catch up), `shutting_down` (the node is stopping), `no_leader` (the node has lost contact with \
              the quorum), `compacted` (a required revision was \
              compacted), `history_changed` (the store has a different history, as after a restore), \
              `failed` (the state could not be read) or `denied` (the credential expired or the right was revoked)",

@@ -56,7 +56,7 @@ impl Collector for TlsMetrics {
             }
         }
 
-        let help = "Number of API connections closed since process start because their IP address had too many \
+        let help = "Number of API connections limited since process start because their IP address had too many \
                     that were not authenticated yet. Reported only in the secure modes.";
         let rejected = encoder.encode_descriptor(
             "unidentified_connections_rejected",

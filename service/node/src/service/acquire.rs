@@ -186,7 +186,24 @@ impl Service {
         let (until, acquisition) = (Instant::now() + wait, &acquisition);
         let attempt = |executor| self.acquire_and_wait(caller, executor, acquisition, until);
         let waited: BoxFuture<'_, _> = Box::pin(self.route(caller, Effect::WaitsUntil(until), attempt));
-        waited.await
+        tokio::select! {
+            biased;
+            result = waited => result,
+            // The client keeps its position if it repeats the request with a new credential.
+            reason = self.end_of_credential(caller), if caller.requester().is_enforced => {
+                Err(ServiceError::unknown(format!("{reason}; the claim stays queued"), true))
+            }
+        }
+    }
+
+    /// Resolves within a renewal period after the caller's credential has expired or was removed, with the reason.
+    async fn end_of_credential(&self, caller: &Caller) -> String {
+        loop {
+            tokio::time::sleep(RENEW_PERIOD).await;
+            if let Err(error) = self.recheck(&caller.authenticated) {
+                return error.denial_reason().unwrap_or_default();
+            }
+        }
     }
 
     async fn acquire_and_wait(

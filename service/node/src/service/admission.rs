@@ -21,6 +21,7 @@ mod account;
 mod permit;
 mod pool;
 mod rate;
+mod scan_time;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -33,6 +34,7 @@ use self::account::{Accounts, Counted};
 pub use self::permit::Permit;
 pub use self::pool::Charge;
 use self::pool::{Pool, Pools};
+use self::scan_time::Sharing;
 use crate::service::{Result, ServiceError};
 
 /// Concurrent requests of normal priority. The log takes all waiting proposals in one write, so more of them would only
@@ -61,6 +63,8 @@ const LOCK_BODY_BYTES_MAX: usize = 64 << 10;
 const DECODED_BYTES_MAX: usize = 64 << 20;
 /// Bytes of the responses that clients have not read yet.
 const RESPONSES_BYTES_MAX: usize = 64 << 20;
+/// Bytes of the pages of state and history that REST watches have read and not sent yet.
+const PAGES_BYTES_MAX: usize = 64 << 20;
 /// Bodies and responses up to this size are not counted, because their number is bounded.
 pub const SMALL_BYTES_MAX: usize = 8 << 10;
 /// How long a request without a deadline of its own queues for admission and for its account's write rates. The clients
@@ -179,6 +183,7 @@ pub struct Admission {
     pools: Pools,
     backups: Arc<Semaphore>,
     accounts: Accounts,
+    sharing: Sharing,
     rejected: [AtomicU64; Limit::ALL.len()],
 }
 
@@ -188,6 +193,7 @@ impl Default for Admission {
             pools: Pools::of_node(),
             backups: Arc::new(Semaphore::new(BACKUPS_MAX)),
             accounts: Accounts::default(),
+            sharing: Sharing::default(),
             rejected: Default::default(),
         }
     }
@@ -269,7 +275,7 @@ impl Admission {
         Arc::clone(&self.backups).try_acquire_owned().map_err(|_| self.reject(Limit::Backups))
     }
 
-    /// Returns the permit of a request that another node admitted, for its scan and its result.
+    /// Returns the permit of work that needs no admission here: a watch, or a request that another node admitted.
     pub(super) fn forwarded(self: &Arc<Self>, account: Option<&Account>) -> Permit {
         Permit::new(self, account, Demand::new(Priority::Exempt, 0))
     }

@@ -9,7 +9,7 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream};
-use holdfast_core::access::Need;
+use holdfast_core::access::{Need, authorize};
 use holdfast_core::{NodeId, Revision};
 use holdfast_raft::{Handle, ReadError};
 use holdfast_runtime::drain::Drain;
@@ -79,8 +79,16 @@ impl BackupReader<'_> {
             let _permit = permit;
             pack(&raft, &drain, node, stale, begin, &parts)
         });
+        let (this, reader) = (service.shared()?, caller.authenticated.clone());
+        let check = move || {
+            this.recheck(&reader)?;
+            if reader.requester.is_enforced {
+                authorize(&this.policy(), &reader.requester, &[Need::Backup])?;
+            }
+            Ok(())
+        };
         match begun.await {
-            Ok(manifest) => Ok(Backup { manifest, parts: receive(ready, packing) }),
+            Ok(manifest) => Ok(Backup { manifest, parts: receive(ready, packing, check) }),
             Err(_) => Err(match packing.await {
                 Ok(Ok(())) => ServiceError::NotBootstrapped,
                 Ok(Err(error)) => error.into(),
@@ -131,14 +139,21 @@ fn pack(
     })
 }
 
+/// Passes the parts on, each after `check` has confirmed that the caller may still have it.
 fn receive(
     ready: mpsc::Receiver<Bytes>,
     packing: JoinHandle<std::result::Result<(), ReadError>>,
+    check: impl Fn() -> Result<()> + Send + 'static,
 ) -> BoxStream<'static, io::Result<Bytes>> {
-    Box::pin(stream::unfold(Some((ready, packing)), |left| async move {
-        let (mut ready, packing) = left?;
+    Box::pin(stream::unfold(Some((ready, packing, check)), |left| async move {
+        let (mut ready, packing, check) = left?;
         if let Some(part) = ready.recv().await {
-            return Some((Ok(part), Some((ready, packing))));
+            if let Err(denial) = check() {
+                let reason = denial.denial_reason().unwrap_or_default();
+                tracing::warn!(reason, "backup cancelled: its caller may no longer read it");
+                return Some((Err(io::Error::new(io::ErrorKind::PermissionDenied, reason)), None));
+            }
+            return Some((Ok(part), Some((ready, packing, check))));
         }
         let failure = match packing.await {
             Ok(Ok(())) => return None,

@@ -126,6 +126,7 @@ impl Service {
         let start = start(subject, from, confirmed, &state)?;
         let (history, after) = (start.target.history, start.after);
         let stream = WatchStream::new(&self.feed, permit, self.raft.clone(), self.drain.clone(), start);
+        let stream = stream.with_memory(self.admission.forwarded(self.account(requester).as_ref()));
         Ok(OpenWatch { history, after, initial: state.initial, stream: stream.with_check(check) })
     }
 

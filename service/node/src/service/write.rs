@@ -73,6 +73,10 @@ impl Operation for Propose {
         if is_release(&self.command) { Lane::Release } else { Lane::Write }
     }
 
+    fn needs_preparation(&self, node: &Service) -> bool {
+        node.raft.cluster_level() < self.command.level() || node.may_have_schema(&self.command) != Ok(false)
+    }
+
     async fn execute(&self, leader: &Service, requester: &Requester) -> Result<Revised<Success>> {
         if !leader.may_have_schema(&self.command)? {
             match leader.propose(requester, self.prepare(leader).await?, self.replay, self.effect()).await {

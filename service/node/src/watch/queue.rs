@@ -59,11 +59,19 @@ impl Delivery {
 
     /// The changes, in order.
     pub fn changes(&self) -> impl Iterator<Item = &SharedChange> {
-        let changes = match &self.selection {
+        self.selected().iter().map(Arc::as_ref)
+    }
+
+    /// The change at a position in that order.
+    pub fn change(&self, position: usize) -> Option<&SharedChange> {
+        self.selected().get(position).map(Arc::as_ref)
+    }
+
+    fn selected(&self) -> &[Arc<SharedChange>] {
+        match &self.selection {
             Selection::All(commit) => &commit.changes,
             Selection::Some(changes) => changes,
-        };
-        changes.iter().map(Arc::as_ref)
+        }
     }
 
     /// The locks that the changes are about.

@@ -1,16 +1,15 @@
 //! One watch stream: a cursor over all revisions, and a bounded queue of undelivered changes.
 //!
 //! ```text
-//!   Listing ──▶ CatchingUp ◀──────────── a burst while the reader kept up
-//!                   │ at the head  ▲          │
-//!                   └────────▶ Live ──────────┴──▶ SlowReader: the queue, then an error, then nothing
+//!   Listing ──▶ CatchingUp ◀──── the queue is full
+//!                   │ at the head      │
+//!                   └────────▶ Live ───┘
 //! ```
 //!
 //! While a stream catches up, the reader sets the speed: nothing is read ahead, and there is no
 //! time limit. At the head the stream becomes live, and each pull moves all new changes into the
-//! queue. If they overflow it, the reader gets a resume position and the stream ends. This is
-//! decided at the reader's next pull. Until then nothing is buffered for it, and the server closes
-//! a connection that reads nothing at all.
+//! queue. If they overflow it, the stream catches up again. Live streams share their changes; what a
+//! stream reads from the state is its own, and counts against its account's memory until it is sent.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +20,7 @@ use holdfast_runtime::drain::Drain;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::service::ServiceError;
+use crate::service::{Charge, Permit, SMALL_BYTES_MAX, ServiceError};
 use crate::watch::commit::CommittedRevision;
 use crate::watch::counters::{EndKind, FrameKind};
 use crate::watch::feed::{Feed, RingRead, StreamPermit};
@@ -31,25 +30,19 @@ use crate::watch::subject::FinalChange;
 
 /// The longest time without a frame.
 const PROGRESS_PERIOD: Duration = Duration::from_secs(1);
-/// A queue that overflows while its reader was away for less than this indicates a burst of writes,
-/// not a slow reader.
-const READER_AWAY_MIN: Duration = Duration::from_millis(100);
+/// A page is in memory as values, as their text, and partly as a copy of that.
+const PAGE_COPIES: usize = 3;
 
 /// The time and size limits of a stream.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct StreamLimits {
     pub(super) progress_period: Duration,
-    pub(super) reader_away_min: Duration,
     pub(super) queue: QueueLimits,
 }
 
 impl Default for StreamLimits {
     fn default() -> Self {
-        Self {
-            progress_period: PROGRESS_PERIOD,
-            reader_away_min: READER_AWAY_MIN,
-            queue: QueueLimits::default(),
-        }
+        Self { progress_period: PROGRESS_PERIOD, queue: QueueLimits::default() }
     }
 }
 
@@ -81,7 +74,7 @@ pub enum WatchFrame {
 /// The reason why a stream ends with an error.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum WatchEndReason {
-    /// Its reader fell too far behind.
+    /// It has fallen behind, and slow readers hold the memory that it needs to catch up.
     SlowReader,
     /// The node shuts down.
     ShuttingDown,
@@ -168,10 +161,9 @@ pub struct WatchStream<P> {
     /// The feed's replacement count from before the last read of the state.
     replaced: u64,
     last_frame: Instant,
-    /// The time at which the last pull returned. `away` sums the time between pulls since the queue
-    /// was last empty.
-    last_handoff: Instant,
-    away: Duration,
+    memory: Option<Permit>,
+    /// The memory of the last page, until the reader asks for the frame after it.
+    page_charge: Option<Charge>,
     check: Option<FrameCheck>,
     _permit: StreamPermit,
 }
@@ -225,8 +217,8 @@ impl<P: HistorySource> WatchStream<P> {
             pending_end: None,
             is_done: false,
             last_frame: now,
-            last_handoff: now,
-            away: Duration::ZERO,
+            memory: None,
+            page_charge: None,
             check: None,
             _permit: permit,
         }
@@ -237,14 +229,15 @@ impl<P: HistorySource> WatchStream<P> {
         Self { check, ..self }
     }
 
+    /// Counts the pages that the stream reads against the memory of this permit's account.
+    pub(crate) fn with_memory(self, permit: Permit) -> Self {
+        Self { memory: Some(permit), ..self }
+    }
+
     /// Returns the next frame, or `None` at the end. Cancel safe.
     pub async fn next(&mut self) -> Option<WatchFrame> {
-        let now = Instant::now();
-        self.away += now.duration_since(std::mem::replace(&mut self.last_handoff, now));
         let position = self.listing.is_none().then_some(self.delivered);
-        let frame = self.pull().await;
-        self.last_handoff = Instant::now();
-        let mut frame = frame?;
+        let mut frame = self.pull().await?;
         if let Some(check) = &mut self.check
             && !self.is_done
             && let Err(error) = check(&frame)
@@ -254,12 +247,15 @@ impl<P: HistorySource> WatchStream<P> {
             frame = WatchFrame::End { reason: WatchEndReason::Denied(Box::new(error)), resume: position };
         }
         self.feed.counters().count_frame(frame.kind());
-        self.last_frame = self.last_handoff;
+        self.last_frame = Instant::now();
         Some(frame)
     }
 
     async fn pull(&mut self) -> Option<WatchFrame> {
         loop {
+            if self.queue.is_empty() {
+                self.page_charge = None;
+            }
             if self.is_done {
                 return None;
             }
@@ -294,7 +290,6 @@ impl<P: HistorySource> WatchStream<P> {
             let due = self.last_frame + self.limits.progress_period;
             if at_head {
                 self.mode = StreamMode::Live;
-                self.away = Duration::ZERO;
                 tokio::select! {
                     // The channel closes only when the node stops, which also closes the drain.
                     _ = self.head.changed() => continue,
@@ -323,14 +318,10 @@ impl<P: HistorySource> WatchStream<P> {
                 FetchResult::AtHead => return true,
                 FetchResult::More if self.mode == StreamMode::CatchingUp => return false,
                 FetchResult::More => {}
-                FetchResult::Full if self.mode == StreamMode::CatchingUp => return false,
-                FetchResult::Full if self.away < self.limits.reader_away_min => {
-                    self.mode = StreamMode::CatchingUp
+                FetchResult::Full => {
+                    self.mode = StreamMode::CatchingUp;
+                    return false;
                 }
-                FetchResult::Full => self.end_after_queue(PendingEnd::Error(WatchEndReason::SlowReader)),
-            }
-            if self.mode == StreamMode::CatchingUp {
-                return false;
             }
         }
         false
@@ -349,6 +340,11 @@ impl<P: HistorySource> WatchStream<P> {
             }
             RingRead::Behind { replaced } => replaced,
         };
+        // A page is read only into an empty queue, so that a stream holds one at a time.
+        self.mode = StreamMode::CatchingUp;
+        if !self.queue.is_empty() {
+            return FetchResult::Full;
+        }
         match self.page().await {
             Ok(HistoryPage { commits, scanned_to, is_gone }) => {
                 if self.offer(commits.iter(), scanned_to) == Err(QueueFull) {
@@ -361,7 +357,7 @@ impl<P: HistorySource> WatchStream<P> {
                     self.end_after_queue(PendingEnd::Error(WatchEndReason::NamespaceGone));
                 }
             }
-            Err(error) => self.end_after_queue(PendingEnd::Error(error.into())),
+            Err(reason) => self.end_after_queue(PendingEnd::Error(reason)),
         }
         FetchResult::More
     }
@@ -391,28 +387,53 @@ impl<P: HistorySource> WatchStream<P> {
         Ok(())
     }
 
-    async fn page(&self) -> Result<HistoryPage, HistoryError> {
+    async fn page(&mut self) -> Result<HistoryPage, WatchEndReason> {
         self.feed.counters().count_page();
         let after = self.cursor;
-        self.read(move |source, target| source.page(target, after)).await
+        let bytes = |page: &HistoryPage| page.commits.iter().map(|commit| commit.bytes).sum();
+        self.read_counted(move |source, target| source.page(target, after), bytes).await
     }
 
     /// Reads the next page of the listing. Returns `None` for an empty page that is not the last.
     async fn list(&mut self, listing: Listing) -> Option<WatchFrame> {
         let revision = listing.revision();
-        let read = self.read(move |source, target| source.list(target, &listing)).await;
+        let of_item = |item: &ConfigEntry| {
+            size_of::<ConfigEntry>()
+                + item.key.as_bytes().len()
+                + item.value.as_ref().map_or(0, |value| value.len())
+        };
+        let bytes = |page: &ListPage| page.items.iter().map(of_item).sum();
+        let read = self.read_counted(move |source, target| source.list(target, &listing), bytes).await;
         match read {
             Ok(ListPage { items, next }) => {
                 let more = next.is_some();
                 self.listing = next;
                 (!more || !items.is_empty()).then_some(WatchFrame::State { revision, items, more })
             }
-            Err(error) => {
-                let reason = WatchEndReason::from(error);
+            Err(reason) => {
                 self.count_end(reason.kind());
                 Some(self.end(reason))
             }
         }
+    }
+
+    /// Reads a page and counts its memory. If there is none, it drops the page, waits, and reads it again.
+    async fn read_counted<T: Send + 'static>(
+        &mut self,
+        read: impl FnOnce(&P, &WatchTarget) -> Result<T, HistoryError> + Clone + Send + 'static,
+        bytes: impl Fn(&T) -> usize,
+    ) -> Result<T, WatchEndReason> {
+        let page = self.read(read.clone()).await?;
+        let bytes = bytes(&page);
+        let Some(memory) = self.memory.as_ref().filter(|_| SMALL_BYTES_MAX < bytes) else { return Ok(page) };
+        self.page_charge = memory.charge_page(PAGE_COPIES * bytes);
+        if self.page_charge.is_some() {
+            return Ok(page);
+        }
+        drop(page);
+        let waited = Box::pin(memory.take_page(PAGE_COPIES * bytes)).await;
+        self.page_charge = Some(waited.map_err(|_| WatchEndReason::SlowReader)?);
+        Ok(self.read(read).await?)
     }
 
     /// Reads the state on a blocking thread. Only a few streams do so at a time.

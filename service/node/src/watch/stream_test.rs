@@ -72,7 +72,6 @@ struct Simulation {
 struct CaseCounts {
     pages: u64,
     changes: u64,
-    slow: usize,
     compacted: usize,
     gone: usize,
     over: usize,
@@ -87,9 +86,9 @@ async fn every_reader_receives_every_change_once_and_in_order_in_random_historie
         let simulation = Simulation::new(seed, std::mem::take(&mut cases));
         cases = simulation.run(seed).await;
     }
-    let CaseCounts { pages, changes, slow, compacted, gone, over, replaced, lists } = cases;
+    let CaseCounts { pages, changes, compacted, gone, over, replaced, lists } = cases;
     assert!(1_000 < pages && 1_000 < changes, "{cases:?}");
-    assert!(20 < slow && 20 < compacted && 20 < gone && 20 < over, "{cases:?}");
+    assert!(20 < compacted && 20 < gone && 20 < over, "{cases:?}");
     assert!(100 < replaced && 50 < lists, "{cases:?}");
 }
 
@@ -101,7 +100,6 @@ impl Simulation {
         let limits = StreamLimits {
             // A reader at the head gets a progress frame immediately.
             progress_period: Duration::ZERO,
-            reader_away_min: if random.percent(50) { Duration::ZERO } else { Duration::MAX },
             queue: QueueLimits { frames_max: 1 + random.index(6), bytes_max: usize::MAX },
         };
         Self {
@@ -138,7 +136,6 @@ impl Simulation {
         self.cases.pages += counters.pages();
         self.cases.changes += counters.frames(FrameKind::Change);
         let ended = |kind| usize::try_from(counters.ends(kind)).unwrap();
-        self.cases.slow += ended(EndKind::SlowReader);
         self.cases.compacted += ended(EndKind::Compacted);
         self.cases
     }
@@ -307,7 +304,7 @@ impl Simulation {
                 reader.last = revision;
                 self.check_complete(at, revision);
             }
-            Some(WatchFrame::End { reason, resume }) => self.ended(at, &reason, resume),
+            Some(WatchFrame::End { reason, .. }) => self.ended(at, &reason),
             None => {
                 self.cases.over += 1;
                 let reader = &mut self.readers[at];
@@ -335,17 +332,9 @@ impl Simulation {
         assert_eq!(reader.received, all, "{:?} since {} up to {revision}", reader.subject, reader.since);
     }
 
-    fn ended(&mut self, at: usize, reason: &WatchEndReason, resume: Option<Revision>) {
+    fn ended(&mut self, at: usize, reason: &WatchEndReason) {
         let reader = &mut self.readers[at];
         match reason {
-            WatchEndReason::SlowReader => {
-                let resume = resume.expect("a slow reader can resume");
-                // Revisions of other subjects may lie in between.
-                assert!(reader.last <= resume, "a slow reader resumes after what it has");
-                let subject = reader.subject.clone();
-                self.check_complete(at, resume);
-                self.reopen(at, subject, resume);
-            }
             WatchEndReason::NamespaceGone => {
                 self.cases.gone += 1;
                 reader.is_over = true;
@@ -361,7 +350,8 @@ impl Simulation {
                     assert!(reader.last.next() < *oldest, "{oldest} is compacted, not {}", reader.last);
                 }
             }
-            WatchEndReason::ShuttingDown
+            WatchEndReason::SlowReader
+            | WatchEndReason::ShuttingDown
             | WatchEndReason::Isolated
             | WatchEndReason::HistoryChanged
             | WatchEndReason::Failed { .. }
@@ -480,11 +470,6 @@ impl WatchFixture {
     }
 }
 
-/// Returns limits under which a reader counts as slow as soon as its queue is full.
-fn without_grace() -> StreamLimits {
-    StreamLimits { reader_away_min: Duration::ZERO, ..StreamLimits::default() }
-}
-
 async fn next_change(stream: &mut WatchStream<MemoryStore>) -> u64 {
     match stream.next().await {
         Some(WatchFrame::Change(delivery)) => delivery.revision().as_u64(),
@@ -498,50 +483,15 @@ fn wait_at_head(stream: &mut WatchStream<MemoryStore>) {
 }
 
 #[tokio::test]
-async fn a_reader_that_overflows_its_queue_gets_a_resume_position() {
+async fn a_reader_that_overflows_its_queue_in_events_or_in_bytes_catches_up() {
     let node = WatchFixture::new();
-    let mut stream = node.watch("", without_grace());
-    wait_at_head(&mut stream);
-    let first = node.write("a", 1);
-    assert_eq!(next_change(&mut stream).await, first);
-    let missed: Vec<u64> = (0..1_025).map(|_| node.write("a", 1)).collect();
-    for revision in &missed[..1_024] {
-        assert_eq!(next_change(&mut stream).await, *revision);
-    }
-    let end = stream.next().await;
-    let Some(WatchFrame::End { reason: WatchEndReason::SlowReader, resume: Some(resume) }) = end else {
-        panic!("{end:?}")
-    };
-    assert_eq!(resume.as_u64(), missed[1_023]);
-    assert!(stream.next().await.is_none());
-}
-
-#[tokio::test]
-async fn bytes_are_bounded_as_well_but_one_large_change_always_passes() {
-    let node = WatchFixture::new();
-    let mut stream = node.watch("", without_grace());
-    wait_at_head(&mut stream);
-    let large = node.write("a", 1 << 20);
-    assert_eq!(next_change(&mut stream).await, large);
-    let second = node.write("a", 1 << 20);
-    assert_eq!(next_change(&mut stream).await, second);
-    let kept = node.write("a", 1 << 20);
-    node.write("a", 1);
-    assert_eq!(next_change(&mut stream).await, kept);
-    let end = stream.next().await;
-    assert!(matches!(end, Some(WatchFrame::End { reason: WatchEndReason::SlowReader, .. })), "{end:?}");
-}
-
-#[tokio::test]
-async fn a_burst_does_not_disconnect_a_reader_that_keeps_up() {
-    let node = WatchFixture::new();
-    // The burst takes time to write, which must not count as time that the reader was away.
-    let limits = StreamLimits { reader_away_min: Duration::from_secs(3_600), ..StreamLimits::default() };
-    let mut stream = node.watch("", limits);
-    wait_at_head(&mut stream);
-    let burst: Vec<u64> = (0..5_000).map(|_| node.write("a", 1)).collect();
-    for revision in burst {
-        assert_eq!(next_change(&mut stream).await, revision);
+    let mut stream = node.watch("", StreamLimits::default());
+    for (writes, bytes) in [(5_000, 1), (3, 1 << 20)] {
+        wait_at_head(&mut stream);
+        let missed: Vec<u64> = (0..writes).map(|_| node.write("a", bytes)).collect();
+        for revision in missed {
+            assert_eq!(next_change(&mut stream).await, revision);
+        }
     }
     wait_at_head(&mut stream);
 }
@@ -549,7 +499,7 @@ async fn a_burst_does_not_disconnect_a_reader_that_keeps_up() {
 #[tokio::test]
 async fn changes_of_other_keys_do_not_fill_the_queue() {
     let node = WatchFixture::new();
-    let mut stream = node.watch("b", without_grace());
+    let mut stream = node.watch("b", StreamLimits::default());
     wait_at_head(&mut stream);
     for _ in 0..3_000 {
         node.write("a", 1);
@@ -702,8 +652,7 @@ async fn a_revision_with_thousands_of_changes_is_one_frame_from_the_ring_and_fro
         unchanged_since: None,
         guard: None,
     };
-    // The time that this test spends on its writes must not count as that of a slow reader.
-    let limits = StreamLimits { reader_away_min: Duration::MAX, ..StreamLimits::default() };
+    let limits = StreamLimits::default();
     let [mut live, mut behind] = [(); 2].map(|()| node.watch("a/", limits));
     wait_at_head(&mut live);
     node.feed.push(node.store.run(Command::WriteBatch(batch)), node.store.revision());

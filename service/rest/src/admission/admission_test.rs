@@ -12,7 +12,7 @@ use http::Method;
 use http_body_util::BodyExt as _;
 
 use super::body::{self, SLICE_BYTES};
-use super::{TXN_BODY_BYTES_MAX, body_bytes, count_response, priority};
+use super::{TXN_BODY_BYTES_MAX, body_bytes, count_response, is_for_locks, priority};
 
 #[test]
 fn keepalives_and_releases_are_exempt_and_administration_has_its_own_priority() {
@@ -45,6 +45,15 @@ fn keepalives_and_releases_are_exempt_and_administration_has_its_own_priority() 
         ("GET", "unmatched"),
     ] {
         assert_eq!(priority_of(method, route), Priority::Normal, "{method} {route}");
+    }
+}
+
+#[test]
+fn the_reserve_for_locks_is_for_the_routes_of_one_lock_election_lock_set_or_session() {
+    for (route, _) in crate::router::routes() {
+        let names_one =
+            ["{lock}", "{election}", "{claim}", "{session}"].iter().any(|name| route.contains(name));
+        assert_eq!(is_for_locks(&route), names_one, "{route}");
     }
 }
 
@@ -83,7 +92,7 @@ async fn a_large_response_counts_until_it_is_read_and_arrives_whole() {
     let permit = admission.admit(Priority::Normal, 0).await.unwrap();
     let value: Vec<u8> = (0..=u8::MAX).cycle().take(3 * SLICE_BYTES + 5).collect();
     let response =
-        count_response(&admission, &permit, Response::new(Body::from(value.clone())), true).unwrap();
+        count_response(&admission, &permit, Response::new(Body::from(value.clone())), true).await.unwrap();
     drop(permit);
     assert_eq!(admission.response_bytes(), value.len());
     let mut body = response.into_body();
@@ -101,6 +110,23 @@ async fn without_capacity_for_responses_reads_are_rejected_and_writes_respond() 
     let _all: Vec<_> = std::iter::from_fn(|| permit.charge_response(1 << 20)).collect();
     let send =
         |only_reads| count_response(&admission, &permit, Response::new(vec![1; 1 << 20].into()), only_reads);
-    assert_eq!(send(true).unwrap_err().code(), ErrorCode::Overloaded);
-    assert!(send(false).is_ok());
+    assert_eq!(send(true).await.unwrap_err().code(), ErrorCode::Overloaded);
+    assert!(send(false).await.is_ok());
+}
+
+#[tokio::test]
+async fn the_result_of_a_scan_waits_for_capacity_and_that_of_a_write_keeps_its_reservation() {
+    let admission = Arc::new(Admission::default());
+    let admit = async || admission.admit(Priority::Normal, 0).await.unwrap();
+    let (list, write) = (admit().await, admit().await);
+    write.reserve_response(1 << 20).await.unwrap();
+    let mut others: Vec<_> = std::iter::from_fn(|| list.charge_response(1 << 20)).collect();
+    let large = |bytes| Response::new(vec![1; bytes].into());
+    let _unread = count_response(&admission, &write, large(2 << 20), false).await.unwrap();
+    drop(write);
+    list.scan(|| ()).await.unwrap();
+    let mut listed = Box::pin(count_response(&admission, &list, large(1 << 20), true));
+    assert!(futures_util::poll!(listed.as_mut()).is_pending());
+    drop(others.pop());
+    listed.await.unwrap();
 }

@@ -36,7 +36,7 @@ pub(crate) async fn index() -> Result<Response, ApiError> {
 /// `GET /docs/{file}`.
 pub(crate) async fn file(Path(name): Path<String>) -> Result<Response, ApiError> {
     if name == "swagger-initializer.js" {
-        return Ok(([(header::CONTENT_TYPE, "text/javascript")], INITIALIZER).into_response());
+        return Ok(([(header::CONTENT_TYPE, "text/javascript; charset=utf-8")], INITIALIZER).into_response());
     }
     asset(&name)
 }
@@ -46,7 +46,9 @@ fn asset(name: &str) -> Result<Response, ApiError> {
     let absent =
         || ApiError::new(ErrorCode::RouteNotFound, format!("the API documentation has no file {name:?}"));
     let found = found.ok_or_else(absent)?;
-    let media_type = HeaderValue::from_str(&found.content_type).expect("a media type is ASCII");
+    let charset = if found.content_type.starts_with("text/") { "; charset=utf-8" } else { "" };
+    let media_type =
+        HeaderValue::from_str(&format!("{}{charset}", found.content_type)).expect("a media type is ASCII");
     let mut response = found.bytes.into_owned().into_response();
     let headers = response.headers_mut();
     headers.insert(header::CONTENT_TYPE, media_type);

@@ -15,6 +15,18 @@ const BOM: &[u8] = b"\xEF\xBB\xBF";
 /// 2^53. From here on, a float does not identify one integer.
 const EXACT_FLOAT_LIMIT: f64 = 9_007_199_254_740_992.0;
 
+/// The most values in a body. A batch at its limits has a third of that.
+const JSON_VALUES_MAX: usize = 200_000;
+/// The memory that a parsed value takes at most, besides its text.
+const PARSED_VALUE_BYTES: usize = 64;
+/// The longest text of a parser error, which may repeat a name or a value of the request.
+const QUOTED_BYTES_MAX: usize = 4 << 10;
+
+/// Returns the memory that parsing a body of this size can take.
+pub(crate) fn parsed_bytes(bytes: usize) -> usize {
+    2 * bytes + JSON_VALUES_MAX.min(bytes / 2) * PARSED_VALUE_BYTES
+}
+
 /// A JSON body. An empty one is `{}` where every field has a default.
 pub(crate) async fn json<T: DeserializeOwned>(context: &Context, raw: Body) -> Result<(T, Bytes), ApiError> {
     json_up_to(context, raw, JSON_BYTES_MAX).await
@@ -45,7 +57,9 @@ pub(crate) fn parse_json<T: DeserializeOwned>(bytes: Bytes) -> Result<(T, Bytes)
         let detail = format!("the body must be encoded as UTF-8: {invalid}");
         return Err(ApiError::new(ErrorCode::InvalidJson, detail));
     }
-    let bytes = with_plain_integers(bytes);
+    let bytes = with_plain_integers(bytes).ok_or_else(|| {
+        ApiError::new(ErrorCode::TooLarge, format!("the body has more than {JSON_VALUES_MAX} JSON values"))
+    })?;
     let text: &[u8] = if bytes.is_empty() { b"{}" } else { &bytes };
     let mut deserializer = serde_json::Deserializer::from_slice(text);
     let value = serde_path_to_error::deserialize(&mut deserializer).map_err(|error| {
@@ -62,16 +76,19 @@ pub(crate) fn parse_json<T: DeserializeOwned>(bytes: Bytes) -> Result<(T, Bytes)
 
 /// Rewrites whole numbers such as `30000.0` and `3e4` as integers, which they are in JSON Schema.
 ///
-/// It works on the text, because `serde_json::Value` would hide duplicate fields and the positions of errors.
-fn with_plain_integers(text: Bytes) -> Bytes {
-    let mut rewritten = Vec::new();
+/// It works on the text, because `serde_json::Value` would hide duplicate fields and the positions of errors. Returns
+/// `None` if the text has too many values to be parsed.
+fn with_plain_integers(text: Bytes) -> Option<Bytes> {
+    let (mut rewritten, mut values) = (Vec::new(), 0);
     let (mut at, mut copied, mut in_string) = (0, 0, false);
     while let Some(byte) = text.get(at) {
         let mut length = 1;
         match byte {
             b'"' => in_string = !in_string,
             b'\\' => length = 2,
+            b',' | b'[' | b'{' if !in_string => values += 1,
             b'-' | b'0'..=b'9' if !in_string => {
+                values += 1;
                 length = text[at..].iter().take_while(|byte| b"0123456789+-.eE".contains(byte)).count();
                 if let Some(number) = whole_float(&text[at..at + length]) {
                     rewritten.extend_from_slice(&text[copied..at]);
@@ -81,13 +98,16 @@ fn with_plain_integers(text: Bytes) -> Bytes {
             }
             _ => {}
         }
+        if JSON_VALUES_MAX < values {
+            return None;
+        }
         at += length;
     }
     if rewritten.is_empty() {
-        return text;
+        return Some(text);
     }
     rewritten.extend_from_slice(&text[copied..]);
-    rewritten.into()
+    Some(rewritten.into())
 }
 
 /// Returns the value of a JSON number that is written as a float and is a non-negative integer.
@@ -98,10 +118,17 @@ fn whole_float(token: &[u8]) -> Option<f64> {
     (number.is_sign_positive() && number < EXACT_FLOAT_LIMIT && number.fract() == 0.0).then_some(number)
 }
 
+fn shortened(mut text: String) -> String {
+    text.truncate((0..=QUOTED_BYTES_MAX).rfind(|end| text.is_char_boundary(*end)).unwrap_or_default());
+    text
+}
+
 fn invalid_json(error: &serde_json::Error, pointer: String) -> ApiError {
     match error.classify() {
         serde_json::error::Category::Data => {
-            Problem::new(ErrorCode::InvalidField, error.to_string()).with_pointer(pointer).into()
+            Problem::new(ErrorCode::InvalidField, shortened(error.to_string()))
+                .with_pointer(shortened(pointer))
+                .into()
         }
         serde_json::error::Category::Syntax
         | serde_json::error::Category::Eof
@@ -149,7 +176,8 @@ fn require_json(context: &Context, body: &[u8]) -> Result<(), ApiError> {
 /// Returns a `curl` command that sends the same request as JSON, if a shell can express it. All of it is
 /// untrusted input, so all of it is quoted.
 fn corrected_command(context: &Context, body: &[u8]) -> Option<String> {
-    let body = std::str::from_utf8(body).ok().filter(|body| !body.contains('\0'))?;
+    let body =
+        std::str::from_utf8(body).ok().filter(|body| body.len() <= JSON_BYTES_MAX && !body.contains('\0'))?;
     let host = context.header("host").ok().flatten().unwrap_or_default();
     let plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | ':' | '-' | '[' | ']');
     let host = if !host.is_empty() && host.chars().all(plain) { host } else { "127.0.0.1:7700" };
@@ -185,7 +213,7 @@ mod tests {
     use super::with_plain_integers;
 
     fn rewritten(text: &'static str) -> String {
-        String::from_utf8(with_plain_integers(text.into()).into()).unwrap()
+        String::from_utf8(with_plain_integers(text.into()).unwrap().into()).unwrap()
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! Frames as server-sent events, and the problems that end a stream.
 
 use std::fmt::Write as _;
+use std::iter::once;
 
 use bytes::Bytes;
 use holdfast_api::claims::ContestName;
@@ -15,7 +16,7 @@ use holdfast_api::{ErrorCode, Problem};
 use holdfast_core::domain::{Change, ClaimRef, Rejection};
 use holdfast_core::{FencingToken, Revision};
 use holdfast_node::service::ServiceError;
-use holdfast_node::watch::{Delivery, EventForm, SharedChange, WatchEndReason, WatchFrame};
+use holdfast_node::watch::{Delivery, EventForm, WatchEndReason, WatchFrame};
 use serde::Serialize;
 
 use crate::error::{self, ApiError};
@@ -25,26 +26,34 @@ use crate::lock_names::{api_mode, api_name};
 /// The first line of a stream: the reconnect delay for clients, in milliseconds.
 pub(super) const RETRY: &[u8] = b"retry: 1000\n\n";
 
-/// The text of a frame.
-pub(super) fn frame(frame: &WatchFrame, history: u64, form: EventForm, request_id: Option<&str>) -> Bytes {
+/// A change up to this size is copied into one buffer for each watch.
+const COPIED_BYTES_MAX: usize = 16 << 10;
+
+/// The text of a frame, in parts.
+pub(super) fn frame(
+    frame: WatchFrame,
+    history: u64,
+    form: EventForm,
+    request_id: Option<&str>,
+) -> Box<dyn Iterator<Item = Bytes> + Send> {
     let id = |revision: Revision| Some(EventId { history_id: history, revision: revision.as_u64() });
-    match frame {
+    Box::new(once(match frame {
         WatchFrame::State { revision, items, more } => {
-            let items = items.iter().cloned().map(item::of_entry).collect();
-            let state = StateEvent { revision: revision.as_u64(), items, more: *more };
-            event(id(*revision).filter(|_| !*more), EventKind::State, &state)
+            let items = items.into_iter().map(item::of_entry).collect();
+            let state = StateEvent { revision: revision.as_u64(), items, more };
+            event(id(revision).filter(|_| !more), EventKind::State, &state)
         }
-        WatchFrame::Change(delivery) => change(delivery, history, form),
+        WatchFrame::Change(delivery) => return Box::new(change(delivery, history, form)),
         WatchFrame::Progress(revision) => {
-            event(id(*revision), EventKind::Progress, &Progress { revision: revision.as_u64() })
+            event(id(revision), EventKind::Progress, &Progress { revision: revision.as_u64() })
         }
         WatchFrame::End { reason, resume } => {
-            let mut problem = problem(reason);
+            let mut problem = problem(&reason);
             problem.resume = resume.and_then(id);
             problem.request_id = request_id.map(str::to_owned);
             event(None, EventKind::Error, &problem)
         }
-    }
+    }))
 }
 
 /// The first frame of a lock's stream that begins with the state.
@@ -77,25 +86,35 @@ fn head(text: &mut Vec<u8>, id: Option<EventId>, kind: EventKind) {
     text.extend_from_slice(head.as_bytes());
 }
 
-/// Encodes one revision. The JSON of each change is built once and shared by all watches.
-fn change(delivery: &Delivery, history_id: u64, form: EventForm) -> Bytes {
+/// Encodes one revision, part by part as the client reads. The JSON of each change is built once and shared by all
+/// watches, so a large revision costs each of them only one small buffer.
+fn change(delivery: Delivery, history_id: u64, form: EventForm) -> impl Iterator<Item = Bytes> {
     let revision = delivery.revision();
-    let changes: Vec<&Bytes> = delivery
-        .changes()
-        .map(|shared: &SharedChange| shared.text(form, |c| json(c, form, revision)))
-        .collect();
-    let bytes: usize = changes.iter().map(|text| text.len() + 1).sum();
-    let mut text = Vec::with_capacity(128 + bytes);
+    let mut text = Vec::with_capacity(512);
     head(&mut text, Some(EventId { history_id, revision: revision.as_u64() }), EventKind::Change);
     text.extend_from_slice(format!("{{\"revision\":{revision},\"changes\":[").as_bytes());
-    for (index, change) in changes.into_iter().enumerate() {
-        if index != 0 {
-            text.push(b',');
+    let (mut next, mut large, mut is_done) = (0, None, false);
+    std::iter::from_fn(move || {
+        if is_done || large.is_some() {
+            return large.take();
         }
-        text.extend_from_slice(change);
-    }
-    text.extend_from_slice(b"]}\n\n");
-    text.into()
+        while text.len() < COPIED_BYTES_MAX && large.is_none() {
+            let Some(shared) = delivery.change(next) else {
+                text.extend_from_slice(b"]}\n\n");
+                is_done = true;
+                break;
+            };
+            if next != 0 {
+                text.push(b',');
+            }
+            next += 1;
+            match shared.text(form, |change| json(change, form, revision)) {
+                small if small.len() <= COPIED_BYTES_MAX => text.extend_from_slice(small),
+                shared => large = Some(shared.clone()),
+            }
+        }
+        Some(std::mem::take(&mut text).into())
+    })
 }
 
 /// Encodes a change as JSON. The result is empty for a change that no stream reports.
@@ -226,7 +245,7 @@ fn names(claim: &ClaimRef) -> (String, ContestName, String) {
 fn problem(reason: &WatchEndReason) -> Problem {
     let problem = match reason {
         WatchEndReason::SlowReader => error::overloaded(
-            "slow reader: the event buffer of this watch is full; no events are lost, resume from the \
+            "the memory for watches that catch up is in use by slow readers; no events are lost, resume from the \
              last event received",
         ),
         WatchEndReason::ShuttingDown => ServiceError::shutting_down().into(),

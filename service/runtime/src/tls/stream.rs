@@ -50,6 +50,14 @@ impl Stream {
         matches!(self.transport, Transport::Tls(_))
     }
 
+    /// Returns the socket, to change its options.
+    pub fn socket(&self) -> &TcpStream {
+        match &self.transport {
+            Transport::Plain(socket) => socket,
+            Transport::Tls(stream) => stream.get_ref().0.get_ref(),
+        }
+    }
+
     /// Returns the channel binding of a TLS connection between peers.
     pub const fn binding(&self) -> Option<ChannelBinding> {
         self.binding

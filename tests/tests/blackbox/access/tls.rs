@@ -85,13 +85,19 @@ async fn silent_handshake_ends() -> Result<()> {
         silent.extend([connect(address).await, connect(address).await]);
         silent.last_mut().context("a connection")?.write_all(&[0x16, 3, 1, 2, 0]).await?;
     }
-    for _ in 2..=UNIDENTIFIED_MAX {
+    let anonymous = connect_tls(security, api).await?;
+    for _ in 3..=UNIDENTIFIED_MAX {
         silent.push(connect(api).await);
     }
     wait_metric(node, "holdfast_unidentified_connections_rejected_total", &[], 1.0).await?;
+    // Beyond the limit of its address, a client can still send an urgent request.
+    let mut urgent = connect_tls(security, api).await?;
+    urgent.write_all(&status).await?;
+    read_response(&mut urgent).await?.expect(200);
     for connection in silent {
         closed(connection).await?;
     }
+    closed(anonymous).await?;
     for port in ["api", "peer"] {
         wait_metric(node, FAILURES, &[("port", port)], 1.0).await?;
     }

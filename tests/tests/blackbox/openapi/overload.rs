@@ -1,4 +1,4 @@
-//! Every route fails fast when a node is overloaded.
+//! Every route is rejected at its deadline when a node is overloaded.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -12,9 +12,10 @@ use tokio::task::JoinSet;
 use super::{all_rejected, request, routes_with_error};
 use crate::rest::wire::{connect, exchange, raw_request};
 
-/// A node's permits for new work, and for administrative requests.
+/// A node's permits for new work, for administrative requests, and for lock and session requests.
 const WORK_PERMITS: usize = 512;
 const URGENT_PERMITS: usize = 512;
+const LOCK_PERMITS: usize = 512;
 /// Extra requests of each kind, so that a permit that is released after a timeout is acquired again at once.
 const SPARE: usize = 128;
 
@@ -61,10 +62,12 @@ async fn a_node_without_free_permits_rejects_everything_but_keepalives_and_relea
         String::from_utf8(bytes).expect("it is text").replace("Connection: close\r\n", "").into_bytes()
     };
     let (writes, releases) = (WORK_PERMITS + SPARE, URGENT_PERMITS + SPARE);
-    let mut connections = Vec::with_capacity(writes + releases);
-    for number in 0..writes + releases {
+    let mut connections = Vec::new();
+    for number in 0..writes + releases + LOCK_PERMITS + SPARE {
         let request = if number < writes {
             raw_request("PUT", format!("/v1/namespaces/default/config/flood-{number}")).body("x")
+        } else if writes + releases <= number {
+            raw_request("PUT", format!("/v1/sessions/flood-{number}")).json(&serde_json::json!({}))
         } else {
             raw_request("POST", "/v1/namespaces/default/locks/flood/force-release")
                 .json(&serde_json::json!({ "fencing_token": 1, "reason": "flood" }))
@@ -78,7 +81,8 @@ async fn a_node_without_free_permits_rejects_everything_but_keepalives_and_relea
         flood.spawn(repeat_forever(connection, request));
     }
     let (http, ops) = (cluster.http().clone(), cluster.nodes()[leader].ops_url());
-    let permits = f64::from(u32::try_from(WORK_PERMITS + URGENT_PERMITS).expect("they are few"));
+    let permits =
+        f64::from(u32::try_from(WORK_PERMITS + URGENT_PERMITS + LOCK_PERMITS).expect("they are few"));
     let full = poll("all permits to be in use", Duration::from_secs(30), async || {
         match Metrics::scrape(&http, &ops).await {
             Ok(metrics) => match metrics.value("holdfast_raft_proposals_pending", &[]) {

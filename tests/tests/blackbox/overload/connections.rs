@@ -4,12 +4,12 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use holdfast_tests::harness::{Binary, Cluster, NodeOptions, Polled, Scratch, poll};
+use holdfast_tests::harness::{Binary, Cluster, NodeOptions, Polled, Scratch, poll, raise_open_files};
 use serde_json::json;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-use crate::rest::wire::{connect, exchange, raw_request};
+use crate::rest::wire::{connect, exchange, raw_request, read_response};
 
 /// Files that the node may open.
 const FILES: usize = 400;
@@ -80,6 +80,46 @@ async fn idle_connections_are_closed_to_admit_active_clients() -> Result<()> {
     }
     wait_served(api).await.map_err(|error| cluster.explain(error))?;
     drop(silent);
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_holder_keeps_its_session_whatever_a_client_leaks_on_any_port() -> Result<()> {
+    raise_open_files();
+    let scratch = Scratch::new()?;
+    let binary = Binary::locate()?.prepared(scratch.path(), "ulimit -n 256")?;
+    let mut cluster = Cluster::start_binary(&binary, 1, &NodeOptions::default()).await?;
+    let addresses = cluster.nodes()[0].addresses();
+    let (api, lock) = (addresses.api, "/v1/namespaces/default/locks/job");
+    let persistent = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).replace("Connection: close\r\n", "");
+    let session = raw_request("PUT", "/v1/sessions/holder").json(&json!({ "ttl_ms": 5_000 }));
+    let mut holder = connect(api).await;
+    holder.write_all(persistent(session.bytes()).as_bytes()).await?;
+    read_response(&mut holder).await?.expect(201);
+
+    let keepalive = raw_request("POST", "/v1/sessions/holder/keepalive");
+    let mut leaked = Vec::new();
+    for (address, sent) in [
+        (api, persistent(raw_request("GET", lock).bytes())),
+        (api, persistent(raw_request("GET", format!("{lock}/events")).bytes())),
+        (api, String::new()),
+        (api, persistent(keepalive.clone().header("Content-Length", "2").head())),
+        (addresses.ops, String::new()),
+        (addresses.peer, String::new()),
+    ] {
+        for _ in 0..300 {
+            let mut stream = connect(address).await;
+            // The node may have closed it already.
+            let _ = stream.write_all(sent.as_bytes()).await;
+            leaked.push(stream);
+        }
+        exchange(api, &keepalive.bytes()).await?.expect(200);
+        holder.write_all(persistent(keepalive.bytes()).as_bytes()).await?;
+        read_response(&mut holder).await?.expect(200);
+    }
+    ensure!(cluster.node_mut(0).is_running()?);
+    let log = std::fs::read_to_string(cluster.nodes()[0].log())?;
+    ensure!(!log.contains("Too many open files"), "{}", cluster.nodes()[0].log_tail());
     Ok(())
 }
 

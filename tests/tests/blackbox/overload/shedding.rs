@@ -105,11 +105,10 @@ const LARGE_WRITES: usize = 3;
 /// Sends large writes, all of which must be rejected.
 async fn large_writes(endpoint: &str) -> Result<()> {
     let http = http_builder().timeout(Duration::from_secs(30)).build()?;
-    for number in 0..LARGE_WRITES {
-        let written =
-            flood::put(&http, endpoint, &format!("large/{number}"), vec![b'x'; LARGE_BYTES]).await?;
-        ensure!(!written, "a node takes more bytes than it may");
-    }
+    let keys: Vec<_> = (0..LARGE_WRITES).map(|number| format!("large/{number}")).collect();
+    let writes = keys.iter().map(|key| flood::put(&http, endpoint, key, vec![b'x'; LARGE_BYTES]));
+    let written = futures_util::future::try_join_all(writes).await?;
+    ensure!(!written.contains(&true), "a large value was written although the memory for bodies is in use");
     Ok(())
 }
 

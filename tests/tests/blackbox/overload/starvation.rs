@@ -69,10 +69,13 @@ async fn waiters_and_slow_uploads_do_not_block_keepalives_releases_or_small_writ
         wait_metric(&cluster, node, "holdfast_http_request_bytes", u32::try_from(HALF_SENT * LARGE_BYTES)?)
             .await?;
     }
+    // Each queues until its deadline.
+    let large = [write(LARGE_BYTES), chunked(write(LARGE_BYTES))];
+    let sent = apis.iter().flat_map(|api| large.iter().map(|large| send_all_then_read(*api, large)));
+    for response in futures_util::future::try_join_all(sent).await? {
+        response.rejected(429, "overloaded");
+    }
     for (node, api) in apis.iter().enumerate() {
-        for large in [write(LARGE_BYTES), chunked(write(LARGE_BYTES))] {
-            send_all_then_read(*api, &large).await?.rejected(429, "overloaded");
-        }
         send(*api, write(100)).await?.expect(200);
         send(*api, raw_request("POST", "/v1/sessions/holder/keepalive")).await?.expect(200);
         send(*api, raw_request("DELETE", claim(node))).await?.expect(204);

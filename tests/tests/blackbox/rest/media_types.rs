@@ -103,3 +103,26 @@ async fn the_json_media_type_is_accepted_in_any_spelling() {
         }
     }
 }
+
+#[tokio::test]
+async fn every_text_of_the_node_names_its_charset() -> anyhow::Result<()> {
+    let cluster = holdfast_tests::harness::Cluster::start(1).await?;
+    let node = &cluster.nodes()[0];
+    let of_api = [
+        "/v1/namespaces/default/watch",
+        "/v1/namespaces/default/locks/a/events",
+        "/docs/",
+        "/docs/swagger-ui.css",
+        "/docs/swagger-ui-bundle.js",
+        "/docs/swagger-initializer.js",
+        "/errors/overloaded",
+        "/console/",
+    ];
+    let of_ops = ["/livez", "/readyz", "/metrics"].map(|path| node.ops_url() + path);
+    for url in of_api.map(|path| node.api_url() + path).into_iter().chain(of_ops) {
+        let response = cluster.http().get(&url).send().await?.error_for_status()?;
+        let media_type = response.headers()["content-type"].to_str()?;
+        assert!(media_type.ends_with("; charset=utf-8"), "{url} has {media_type}");
+    }
+    Ok(())
+}

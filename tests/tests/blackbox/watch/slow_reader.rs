@@ -1,31 +1,31 @@
-//! A reader that does not keep up is disconnected with a resume position, and does not slow down writers.
+//! A reader that does not keep up catches up on the same stream, and does not slow down writers.
 
 use std::io::Write as _;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use holdfast_tests::harness::{Metrics, SentEvent, cpu};
+use holdfast_tests::harness::{SentEvent, cpu, soak};
 use serde_json::Value;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpSocket, TcpStream};
 
-use crate::watch::fixture::{EVENT_TIMEOUT, WatchFixture, data, id_of};
+use crate::watch::fixture::{EVENT_TIMEOUT, WatchFixture, id_of};
 
 const WATCH: &str = "/v1/namespaces/default/watch";
+/// The key of the change after which the reader stops.
+const LAST_KEY: &str = "the-last-key";
 /// Bytes of one value.
 const VALUE_BYTES: usize = 64 << 10;
 /// Writes with and without the slow reader: together far more than the sockets and the queue hold.
 const WRITES: usize = 200;
 /// Bytes per read while the reader is slow.
 const SLOW_READ_BYTES: usize = 4 << 10;
-/// The pause before each read. The node attributes a pause below 100 ms to a burst of writes, and lets the reader catch
-/// up.
+/// The pause before each read.
 const SLOW_READ_PAUSE: Duration = Duration::from_millis(250);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_slow_reader_is_disconnected_with_a_resume_position_and_does_not_slow_writers() -> Result<()> {
-    // A stream that is starved of CPU falls behind, and only a stream that has caught up is ever ended as slow.
+async fn a_slow_reader_catches_up_and_does_not_slow_writers() -> Result<()> {
     let _cpu = cpu::all().await;
     let nodes = WatchFixture::start(1, &[]).await?;
     let (_, without) = write(&nodes).await?;
@@ -33,51 +33,24 @@ async fn a_slow_reader_is_disconnected_with_a_resume_position_and_does_not_slow_
     let (stop, stopped) = tokio::sync::oneshot::channel();
     let (stream, start) = connect(address).await?;
     let reader = tokio::spawn(read_slowly(stream, start, stopped));
-    let (written, with) = write(&nodes).await?;
-    // On a slow machine the reader has already reached the end.
+    let (mut written, with) = write(&nodes).await?;
+    written.push(nodes.put(LAST_KEY, "1").await?);
+    // A reader that has failed reports why below.
     let _ = stop.send(());
-    let sent = reader.await??;
-    // It is disconnected when it next reads from the node, which the socket buffers may delay until it speeds up.
-    let (events, cut) = (events(&sent)?, slow_reader_disconnects(&nodes).await?);
+    let events = events(&reader.await??)?;
+    let changes = events.iter().filter(|event| event.kind == "change");
+    let seen = changes.map(|event| Ok(id_of(event)?.revision)).collect::<Result<Vec<_>>>()?;
+    ensure!(seen == written, "it received {seen:?} of {written:?}");
 
-    let (last, changes) = events.split_last().context("no events")?;
-    let problem = data(last, "error")?;
-    ensure!(problem["code"] == "overloaded" && last.id.is_none(), "the stream ends with {last:?}");
-    let mut seen = Vec::new();
-    for event in changes.iter().filter(|event| event.kind == "change") {
-        seen.push(id_of(event)?.revision);
-    }
-    ensure!(
-        !seen.is_empty() && seen.len() < written.len(),
-        "{} of {} were received",
-        seen.len(),
-        written.len()
-    );
-    ensure!(seen == written[..seen.len()], "a gap: {seen:?} of {written:?}");
-    let resume = problem["resume"].as_str().context("it cannot resume")?;
-    ensure!(
-        changes.last().and_then(|event| event.id.as_deref()) == Some(resume),
-        "{resume} is not the last one"
-    );
-    let mut resumed = nodes.open_after(0, WATCH, Some(resume)).await?;
-    for revision in &written[seen.len()..] {
-        ensure!(
-            id_of(&resumed.next_non_progress(EVENT_TIMEOUT).await?)?.revision == *revision,
-            "{revision} is missing"
-        );
-    }
-
-    ensure!((cut - 1.0).abs() < 0.5, "{cut} slow readers were disconnected");
     // Not through `println!`, which the test runner captures.
     writeln!(
         std::io::stdout(),
         "slow reader: {WRITES} writes of {VALUE_BYTES} bytes took {} µs in the median without it and {} µs with it, {} µs and \
-         {} µs at worst; it received {} of them before it was disconnected, and the rest when it resumed",
+         {} µs at worst",
         without.median.as_micros(),
         with.median.as_micros(),
         without.worst.as_micros(),
         with.worst.as_micros(),
-        seen.len(),
     )?;
     // A loose bound that only detects a real slowdown, because the machine may be busy.
     ensure!(with.median < 5 * without.median + Duration::from_millis(50), "{with:?}, without {without:?}");
@@ -103,11 +76,6 @@ async fn write(nodes: &WatchFixture) -> Result<(Vec<u64>, WriteLatency)> {
     Ok((revisions, WriteLatency { median: took[WRITES / 2], worst: took[WRITES - 1] }))
 }
 
-async fn slow_reader_disconnects(nodes: &WatchFixture) -> Result<f64> {
-    let metrics = Metrics::scrape(nodes.cluster.http(), &nodes.cluster.nodes()[0].ops_url()).await?;
-    metrics.value("holdfast_watch_ends", &[("reason", "slow_reader")]).context("no such metric")
-}
-
 /// Opens a watch with a small receive buffer. Returns it with the bytes up to its first progress event.
 async fn connect(address: SocketAddr) -> Result<(TcpStream, Vec<u8>)> {
     let socket = TcpSocket::new_v4()?;
@@ -125,7 +93,7 @@ async fn connect(address: SocketAddr) -> Result<(TcpStream, Vec<u8>)> {
     Ok((stream, sent))
 }
 
-/// Reads slowly until it is signalled, then reads the rest at full speed. Returns all bytes received.
+/// Reads slowly until it is signalled, then reads up to the last key at full speed. Returns all bytes received.
 async fn read_slowly(
     mut stream: TcpStream,
     mut sent: Vec<u8>,
@@ -141,9 +109,19 @@ async fn read_slowly(
             bytes => sent.extend_from_slice(&buffer[..bytes]),
         }
     }
-    tokio::time::timeout(EVENT_TIMEOUT, stream.read_to_end(&mut sent))
-        .await
-        .context("the stream does not end")??;
+    // At full size, it stands still for longer than the reader of any other response may.
+    tokio::time::sleep(Duration::from_secs(soak::amount(0, 15))).await;
+    let is_complete = |sent: &[u8]| {
+        let tail = String::from_utf8_lossy(&sent[sent.len().saturating_sub(1 << 10)..]);
+        tail.contains(LAST_KEY) && tail.ends_with("\n\n\r\n")
+    };
+    while !is_complete(&sent) {
+        ensure!(
+            tokio::time::timeout(EVENT_TIMEOUT, stream.read_buf(&mut sent)).await?? > 0,
+            "the watch ended"
+        );
+    }
+    sent.extend_from_slice(b"0\r\n\r\n");
     Ok(sent)
 }
 

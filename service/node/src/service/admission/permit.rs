@@ -60,6 +60,9 @@ impl Permit {
 
     pub(super) async fn admit(self) -> Result<Self> {
         let (mut held, body_bytes) = (Held::default(), self.demand.body_bytes);
+        if self.demand.priority == Priority::Normal {
+            self.admission.sharing.record(Arc::as_ptr(&self.usage).addr(), Instant::now());
+        }
         // Bytes first, so that no request holds a work permit while it queues for them.
         if SMALL_BYTES_MAX < body_bytes {
             let is_reserved = self.demand.is_for_locks && body_bytes <= LOCK_BODY_BYTES_MAX;
@@ -70,6 +73,10 @@ impl Permit {
             held.work = Some(self.take_first(pool, 1).await?);
         }
         Ok(Self { held: Mutex::new(held), ..self })
+    }
+
+    pub(in crate::service) const fn is_for_locks(&self) -> bool {
+        self.demand.is_for_locks
     }
 
     const fn work_pool(&self) -> Option<Pool> {
@@ -120,6 +127,11 @@ impl Permit {
                 |account| self.admission.reject_account(account, "its share of this node's capacity");
             return Err(self.account.as_ref().map_or_else(exhausted, over_share));
         };
+        let pause =
+            if pool == Pool::Scans { self.usage.scan_time.pause(Instant::now()) } else { Duration::ZERO };
+        if !pause.is_zero() {
+            tokio::time::sleep(pause).await;
+        }
         Ok(Charge {
             node: self.admission.pools.take(pool, units, until).await.ok_or_else(exhausted)?,
             account,
@@ -281,7 +293,21 @@ impl Permit {
         self.held().scan = Some(Arc::clone(&permit));
         let cancelled = CancellationToken::new();
         let _on_drop = cancelled.clone().drop_guard();
-        run_holding(permit, move || work(&cancelled)).await
+        let is_charged = self.account.is_some() && self.admission.sharing.is_shared(Instant::now());
+        let charged = is_charged.then(|| Arc::clone(&self.usage));
+        run_holding(permit, move || {
+            let (began, output) = (Instant::now(), work(&cancelled));
+            if let Some(usage) = charged {
+                usage.scan_time.charge(began, Instant::now());
+            }
+            output
+        })
+        .await
+    }
+
+    /// Returns whether the request has a scan permit.
+    pub fn has_scan(&self) -> bool {
+        self.held().scan.is_some()
     }
 
     /// Returns the scan permit, so that a request with several reads does not hold it between them.
@@ -291,7 +317,10 @@ impl Permit {
 
     /// Waits for a scan permit. An account has at most one, so a long scan delays only the scans of its own account.
     pub(in crate::service) async fn take_scan(&self) -> Result<Charge> {
-        self.take_more(Pool::Scans, 1).await
+        if self.usage.scan_time.pause(Instant::now()).is_zero() {
+            return self.take_more(Pool::Scans, 1).await;
+        }
+        Box::pin(self.while_waiting(self.take(Pool::Scans, 1, self.resume_deadline()))).await?
     }
 
     /// Keeps a scan permit that was taken for this request.
@@ -313,6 +342,13 @@ impl Permit {
         Ok(())
     }
 
+    /// Like [`Self::reserve_response`], but does not wait. Returns whether there was capacity.
+    pub fn try_reserve_response(&self, bytes: usize) -> bool {
+        let Some(reserved) = self.charge_response(bytes) else { return false };
+        self.held().response = Some(reserved);
+        true
+    }
+
     /// Waits for the memory of a response or a message that is yet to be made, and counts it until the result is dropped.
     ///
     /// # Errors
@@ -325,8 +361,8 @@ impl Permit {
     /// there is no capacity. It never waits, so a scan can call it as its result grows.
     pub fn charge_response(&self, bytes: usize) -> Option<Charge> {
         let bytes = bytes.min(Pool::Responses.limit().0 / 2);
-        let reserved = self.held().response.take();
-        let Some(mut reserved) = reserved else { return self.try_take(Pool::Responses, bytes) };
+        let mut held = self.held();
+        let Some(reserved) = &mut held.response else { return self.try_take(Pool::Responses, bytes) };
         if reserved.units() < bytes {
             // A charge that is larger than the account's share takes all of that, and no more.
             let share = self.usage.pools.size(Pool::Responses);
@@ -336,6 +372,21 @@ impl Permit {
             reserved.merge(Charge { node, account });
         }
         reserved.shrink_to(bytes);
-        Some(reserved)
+        held.response.take()
+    }
+
+    /// Returns the reservation, for a response that must be sent although it has outgrown the capacity.
+    pub fn take_reserved_response(&self) -> Option<Charge> {
+        self.held().response.take()
+    }
+
+    /// Counts a page that a watch has read. Returns `None` if there is no capacity.
+    pub(crate) fn charge_page(&self, bytes: usize) -> Option<Charge> {
+        self.try_take(Pool::Pages, bytes.min(Pool::Pages.limit().0 / 2))
+    }
+
+    /// Waits for the capacity that [`Self::charge_page`] lacked.
+    pub(crate) async fn take_page(&self, bytes: usize) -> Result<Charge> {
+        self.take_bytes(Pool::Pages, bytes).await
     }
 }

@@ -6,8 +6,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
 use crate::service::admission::{
-    ADMIN_MAX, BODIES_BYTES_MAX, DECODED_BYTES_MAX, LOCK_BODIES_BYTES_MAX, LOCK_WORK_MAX, Limit, QUEUED_MAX,
-    RESPONSES_BYTES_MAX, SCANS_MAX, WAITING_MAX, WORK_MAX,
+    ADMIN_MAX, BODIES_BYTES_MAX, DECODED_BYTES_MAX, LOCK_BODIES_BYTES_MAX, LOCK_WORK_MAX, Limit,
+    PAGES_BYTES_MAX, QUEUED_MAX, RESPONSES_BYTES_MAX, SCANS_MAX, WAITING_MAX, WORK_MAX,
 };
 
 /// One resource.
@@ -23,10 +23,11 @@ pub(super) enum Pool {
     LockBodies,
     Decoded,
     Responses,
+    Pages,
 }
 
 impl Pool {
-    pub(super) const ALL: [Self; 10] = [
+    pub(super) const ALL: [Self; 11] = [
         Self::Work,
         Self::Admin,
         Self::LockWork,
@@ -37,6 +38,7 @@ impl Pool {
         Self::LockBodies,
         Self::Decoded,
         Self::Responses,
+        Self::Pages,
     ];
 
     /// Returns its size on a node, and the limit that it counts as.
@@ -52,6 +54,7 @@ impl Pool {
             Self::LockBodies => (LOCK_BODIES_BYTES_MAX, Limit::Bodies),
             Self::Decoded => (DECODED_BYTES_MAX, Limit::Bodies),
             Self::Responses => (RESPONSES_BYTES_MAX, Limit::Responses),
+            Self::Pages => (PAGES_BYTES_MAX, Limit::Responses),
         }
     }
 }

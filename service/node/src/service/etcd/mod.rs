@@ -52,6 +52,10 @@ impl Operation for ProposeForFollower {
         self.propose.lane()
     }
 
+    fn needs_preparation(&self, node: &Service) -> bool {
+        self.propose.needs_preparation(node)
+    }
+
     async fn execute(&self, leader: &Service, requester: &Requester) -> Result<Self::Output> {
         let applied_index = || leader.raft.applied().index.unwrap_or(0);
         // If the entry is the next one, the follower applies it at the same time as the leader.

@@ -1,7 +1,7 @@
 //! The follower's side of forwarding: operations that wait are sent to the leader as one batch.
 //!
 //! A batch has one response, so it takes as long as its slowest operation. Each kind of work therefore has its own lane,
-//! and a keepalive never waits for a write.
+//! and lock and session traffic never waits for another kind of request.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use holdfast_core::{NodeId, Revision};
 use holdfast_raft::{ForwardError, Handle};
-use tokio::sync::oneshot;
+use tokio::sync::{Semaphore, oneshot};
 use tokio::time::Instant;
 
 use crate::lock;
@@ -22,6 +22,10 @@ use crate::service::route::ATTEMPT_TIMEOUT;
 const BATCH_OPERATIONS_MAX: usize = 256;
 /// A batch takes no further operation once it has this many bytes.
 const BATCH_BYTES_MAX: usize = 1 << 20;
+/// A larger operation shares no batch with small writes.
+const SMALL_OPERATION_BYTES_MAX: usize = 64 << 10;
+/// Bytes in flight of such operations. The small ones have the rest of the peer connection's window.
+const BULK_BYTES_MAX: usize = 4 << 20;
 /// How often a batch yields to the requests that are ready to join it.
 const GATHER_YIELDS_MAX: usize = 16;
 /// How long a leader without forwarding is not asked again. It may be upgraded and lead again in the same term.
@@ -36,9 +40,15 @@ pub(in crate::service) enum Lane {
     Lease,
     /// Writes that free something, which the leader prefers under overload.
     Release,
-    /// Other writes.
+    /// Other writes to locks and sessions.
+    Lock,
+    /// Other writes that only wait for their commit.
     Write,
-    /// Reads on the leader, whose results can be large. They are not batched.
+    /// Writes that are large, or that the leader must first validate or raise the cluster level for.
+    Bulk,
+    /// Reads of one lock or session on the leader. They are not batched.
+    LockQuery,
+    /// Other reads on the leader, whose results can be large. They are not batched.
     Query,
     /// Cluster administration, which can be slow. It is not batched.
     Admin,
@@ -53,9 +63,26 @@ impl Lane {
         match self {
             Self::ReadIndex => (1, usize::MAX),
             Self::Lease => (8, BATCH_OPERATIONS_MAX),
-            Self::Release | Self::Write => (2, BATCH_OPERATIONS_MAX),
-            Self::Query => (32, 1),
+            Self::Release | Self::Lock | Self::Write => (2, BATCH_OPERATIONS_MAX),
+            Self::Bulk => (4, BATCH_OPERATIONS_MAX),
+            Self::LockQuery => (12, 1),
+            Self::Query => (24, 1),
             Self::Admin => (8, 1),
+        }
+    }
+
+    /// Returns the lane that an operation of this lane takes for a lock or session request.
+    pub(super) const fn for_locks(self) -> Self {
+        match self {
+            Self::Write => Self::Lock,
+            Self::Query => Self::LockQuery,
+            Self::ReadIndex
+            | Self::Lease
+            | Self::Release
+            | Self::Lock
+            | Self::Bulk
+            | Self::LockQuery
+            | Self::Admin => self,
         }
     }
 }
@@ -82,12 +109,20 @@ pub(super) struct LeaderLink {
     pub(super) term: u64,
     /// Not bounded here: each operation belongs to an admitted request.
     lanes: [Mutex<LaneQueue>; Lane::COUNT],
+    bulk_bytes: Semaphore,
     unsupported_until: Mutex<Option<Instant>>,
 }
 
 impl LeaderLink {
     pub(super) fn new(raft: Handle, leader: NodeId, term: u64) -> Self {
-        Self { raft, leader, term, lanes: Default::default(), unsupported_until: Mutex::default() }
+        Self {
+            raft,
+            leader,
+            term,
+            lanes: Default::default(),
+            bulk_bytes: Semaphore::new(BULK_BYTES_MAX),
+            unsupported_until: Mutex::default(),
+        }
     }
 
     /// Sends an operation in a batch that starts after this call. If the future is dropped before that, nothing is sent.
@@ -100,8 +135,15 @@ impl LeaderLink {
         if lock(&self.unsupported_until).is_some_and(|until| Instant::now() < until) {
             return Err(ForwardError::Unsupported);
         }
+        let is_large = SMALL_OPERATION_BYTES_MAX < operation.len();
+        let lane = if is_large && matches!(lane, Lane::Lock | Lane::Write) { Lane::Bulk } else { lane };
+        let mut _window = None;
+        if is_large {
+            let bytes = u32::try_from(operation.len().min(BULK_BYTES_MAX)).unwrap_or(u32::MAX);
+            _window = self.bulk_bytes.acquire_many(bytes).await.ok();
+        }
         let (sender, result) = oneshot::channel();
-        self.enqueue(lane, (operation, request_id, Some(sender)));
+        Arc::clone(&self).enqueue(lane, (operation, request_id, Some(sender)));
         result.await.unwrap_or(Err(ForwardError::NoResponse))
     }
 

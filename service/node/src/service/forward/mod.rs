@@ -58,6 +58,11 @@ pub(super) trait Operation: Tagged {
 
     fn lane(&self) -> Lane;
 
+    /// Returns whether the leader has work to do before it can propose it, as far as this node can tell.
+    fn needs_preparation(&self, _node: &Service) -> bool {
+        false
+    }
+
     fn execute(
         &self,
         leader: &Service,
@@ -237,8 +242,15 @@ impl Service {
         match executor {
             Executor::Local(_) => operation.execute(self, caller.requester()).await,
             Executor::Remote { node, term, .. } => {
+                let mut lane = operation.lane();
+                if lane == Lane::Write && operation.needs_preparation(self) {
+                    lane = Lane::Bulk;
+                } else if caller.permit.is_for_locks() {
+                    lane = lane.for_locks();
+                }
+                let (requester, request_id) = (caller.requester(), caller.request_id.clone());
                 let (result, revision) =
-                    self.forward(node, term, operation, caller.requester(), caller.request_id.clone()).await;
+                    self.forward_in(lane, node, term, operation, requester, request_id).await;
                 *caller.server() = revision.map(|revision| (node, revision));
                 result
             }
@@ -254,8 +266,20 @@ impl Service {
         requester: &Requester,
         request_id: Option<String>,
     ) -> (Result<O::Output>, Option<Revision>) {
+        self.forward_in(operation.lane(), leader, term, operation, requester, request_id).await
+    }
+
+    async fn forward_in<O: Operation>(
+        &self,
+        lane: Lane,
+        leader: NodeId,
+        term: u64,
+        operation: &O,
+        requester: &Requester,
+        request_id: Option<String>,
+    ) -> (Result<O::Output>, Option<Revision>) {
         let request = encode_request(requester, operation);
-        decode_result(operation, self.link(leader, term).call(operation.lane(), request, request_id).await)
+        decode_result(operation, self.link(leader, term).call(lane, request, request_id).await)
     }
 
     /// Sends an operation that needs no leader to another member, once.

@@ -102,6 +102,49 @@ async fn watch_resumes_after_expiry() -> Result<()> {
 }
 
 #[tokio::test]
+async fn a_lock_wait_ends_with_its_credential_and_keeps_its_position_for_the_next() -> Result<()> {
+    let issuer = MockIssuer::start().await?;
+    let cluster = start(1, &issuer, &[]).await?;
+    cluster.bind("sa:billing/*", "user", Some("default")).await?;
+    let claims = issuer.service_account_claims("billing", "worker");
+    let valid = issuer.sign(&claims);
+    let url =
+        |claim| format!("{}/v1/namespaces/default/locks/job/claims/{claim}", cluster.nodes()[0].api_url());
+    let acquire = |claim, token: &str| {
+        let body = json!({ "ttl_ms": 600_000, "wait_ms": 600_000 });
+        send(cluster.http().put(url(claim)).bearer_auth(token).json(&body))
+    };
+    assert_eq!(acquire("holder", &valid).await?.0, 201);
+
+    // With the allowance for clock skew, the token has three seconds left.
+    let expiring = issuer.sign(&with(&claims, &json!({ "iat": now() - 600, "exp": now() - 57 })));
+    let (status, problem) = acquire("waiter", &expiring).await?;
+    assert!(status == 504 && problem["detail"].to_string().contains("expired"), "{status}: {problem}");
+    assert_eq!(send(cluster.http().delete(url("holder"))).await?.0, 204);
+    assert_eq!(acquire("waiter", &valid).await?.0, 200);
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_backup_ends_when_its_reader_is_revoked() -> Result<()> {
+    let issuer = MockIssuer::start().await?;
+    let cluster = start(1, &issuer, &[]).await?;
+    let endpoint = cluster.nodes()[0].api_url();
+    // More than all buffers between the node and the reader hold.
+    let value: Vec<u8> = (0..1 << 20).map(|_| rand::random()).collect();
+    for number in 0..32 {
+        let url = endpoint.clone() + &path::config_key("default", &number.to_string());
+        assert_eq!(send(cluster.http().put(url).body(value.clone())).await?.0, 201);
+    }
+    let token = cluster.token_with_role("nightly", "backup", None).await?;
+    let download = cluster.http().get(endpoint + path::CLUSTER_SNAPSHOT).bearer_auth(token);
+    let download = download.send().await?.error_for_status()?;
+    cluster.admin()?.delete_record::<Token>("nightly").await?;
+    assert!(download.bytes().await.is_err(), "the backup is complete");
+    Ok(())
+}
+
+#[tokio::test]
 async fn no_credential_in_log_disk_or_backup() -> Result<()> {
     let issuer = MockIssuer::start().await?;
     let node_token = issuer.rotate_node_token()?;
