@@ -160,7 +160,9 @@ impl<'a, T: Tables> View<'a, T> {
         Self(tables)
     }
 
-    pub(super) const fn tables(&self) -> &'a T {
+    /// Returns the tables that it reads.
+    #[must_use]
+    pub const fn tables(&self) -> &'a T {
         self.0
     }
 

@@ -2,10 +2,11 @@
 //!
 //! Rights are checked before owners, so a denial does not reveal the claims of a lock that the requester may not use.
 
-use crate::access::{Checked, Denial, Need, Policy, Principal, Requester, Resource, Verb};
+use crate::access::{Checked, Denial, NamePattern, Need, Policy, Principal, Requester, Resource, Verb};
 use crate::domain::claim::{self, ClaimTarget, KnownClaim};
+use crate::domain::key::{KeyRange, KeyReader};
 use crate::domain::lock::holder_with_token;
-use crate::domain::session::{Session, keys_of};
+use crate::domain::session::Session;
 use crate::domain::{
     Acquire, AcquireSet, ClaimOwner, ClaimRef, Command, Compare, DeleteConfig, EtcdCommand, EtcdOp, EtcdTxn,
     Fault, Guard, Proclaim, PutConfig, RollbackConfig, RollbackPrefix, SetSchema, Table, Tables, Txn, TxnOp,
@@ -323,16 +324,49 @@ impl<T: Tables> Check<'_, T> {
         let Some(session) = self.live_session(id)? else { return Ok(()) };
         let tables = self.view.tables();
         let claims = session.claims.all(tables, id)?;
-        let keys = if session.claims.count() < session.owned { keys_of(tables, id)? } else { Vec::new() };
+        let denied_key = if session.claims.count() < session.owned { self.denied_key(id)? } else { None };
         // The parts of a lock set stand for the set.
         let locks = claims.iter().map(|claim| &claim.lock).filter(|lock| !lock.lock.is_lock_sets());
-        let mut needs = locks
-            .map(|lock| Need::lock(Verb::Acquire, lock))
-            .chain(keys.iter().map(|(namespace, key)| Need::key(namespace, Verb::Write, key)));
+        let mut needs = locks.map(|lock| Need::lock(Verb::Acquire, lock)).chain(denied_key);
         let Some(need) = needs.find(|need| self.policy.granted_by(self.principal, need).is_none()) else {
             return Ok(());
         };
         Err(Denial::Renewal { subject: self.principal.subject.clone(), session: id.clone(), need }.into())
+    }
+
+    /// Returns the right to the first key of a session that the principal may not write. It skips all keys under a granted
+    /// prefix, so its cost follows the number of rules and not that of keys.
+    fn denied_key(&self, id: &SessionId) -> Result<Option<Need>, Fault> {
+        let is_granted = |need: &Need| self.policy.granted_by(self.principal, need).is_some();
+        let mut range = KeyRange::prefix(key::session_prefix(id));
+        while let Some((row, _)) = record::rows(self.view.tables(), Table::SessionKey, &range, 1)?.pop() {
+            let mut reader = KeyReader::new(Table::SessionKey, &row);
+            reader.session()?;
+            let (namespace, key) = reader.last_config()?;
+            let need = Need::key(&namespace, Verb::Write, &key);
+            if !is_granted(&need) {
+                return Ok(Some(need));
+            }
+            let rules = self.policy.grants(self.principal).flat_map(|grant| grant.rules);
+            let prefixes = rules.filter_map(|rule| match &rule.name {
+                // Only a text without an escape is also a prefix of the key's bytes.
+                NamePattern::Prefix(prefix) if !prefix.contains(ConfigKey::ESCAPE) => Some(prefix.as_str()),
+                NamePattern::Prefix(_) | NamePattern::Exact(_) => None,
+            });
+            let granted = std::iter::once("").chain(prefixes).find(|prefix| {
+                key.as_str().starts_with(prefix)
+                    && is_granted(&Need::prefix(&namespace, Verb::Write, Resource::Keys, prefix))
+            });
+            let end = granted.and_then(|prefix| {
+                let rows = [key::session_prefix(id), key::config_prefix(&namespace, prefix.as_bytes())];
+                key::prefix_end(&rows.concat())
+            });
+            range = match end {
+                Some(end) => range.not_before(&end),
+                None => range.after(row),
+            };
+        }
+        Ok(None)
     }
 
     /// Checks the id of a claim that is being acquired. Repeating a live one renews its implicit session.

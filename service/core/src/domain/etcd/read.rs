@@ -18,8 +18,12 @@ use crate::limits::{ETCD_KEYS_MAX, ETCD_RESPONSE_BYTES_MAX, PAGE_ROWS_MAX};
 use crate::name::LEASE_PREFIX;
 use crate::{ConfigKey, NamespaceName, NodeId, Revision, SessionId};
 
-/// The estimated size of an item besides its key and value.
-const ITEM_BYTES: u64 = 64;
+/// The memory of an item besides its key and value.
+const ITEM_BYTES: u64 = 256;
+/// The results of one transaction share each value of at least this size.
+const SHARED_VALUE_BYTES_MIN: usize = 1 << 10;
+/// The part of a result that a front end may have encoded and not yet sent.
+const ENCODED_BYTES: u64 = 1 << 20;
 
 /// The work that one request may still do. Beyond it, the request is rejected with an [`EtcdLimit`].
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -47,6 +51,11 @@ impl ReadBudget {
         Ok(())
     }
 
+    /// Checks that these bytes could be taken.
+    fn check_bytes(&self, bytes: u64) -> Result<(), EtcdLimit> {
+        if bytes <= self.bytes { Ok(()) } else { Err(EtcdLimit::Bytes) }
+    }
+
     pub(super) fn take_bytes(&mut self, bytes: u64) -> Result<(), EtcdLimit> {
         self.bytes = self.bytes.checked_sub(bytes).ok_or(EtcdLimit::Bytes)?;
         Ok(())
@@ -64,6 +73,36 @@ pub enum EtcdResult {
     Delete(Revision, u64, Vec<ConfigItem>),
     /// Whether the conditions held, and the results of that branch.
     Txn(bool, Vec<Self>),
+}
+
+impl EtcdResult {
+    /// Returns the memory that it takes while it is sent. Beyond what is encoded at a time, a shared value counts once.
+    #[must_use]
+    pub fn memory_bytes(&self) -> usize {
+        let mut bytes = 0;
+        self.add_bytes(&mut bytes, &mut BTreeSet::new());
+        usize::try_from(bytes).unwrap_or(usize::MAX)
+    }
+
+    fn add_bytes(&self, bytes: &mut u64, counted: &mut BTreeSet<usize>) {
+        let items = match self {
+            Self::Range(_, RangeResult { items, .. }) | Self::Delete(_, _, items) => items.as_slice(),
+            Self::Put(_, replaced) => replaced.as_slice(),
+            Self::Txn(_, results) => {
+                *bytes += ITEM_BYTES * results.len() as u64;
+                return results.iter().for_each(|result| result.add_bytes(bytes, counted));
+            }
+        };
+        for ConfigItem { key, value, .. } in items {
+            let is_new = value.len() < SHARED_VALUE_BYTES_MIN || counted.insert(value.as_ptr().addr());
+            *bytes += item_bytes(key) + if is_new || *bytes < ENCODED_BYTES { value.len() as u64 } else { 0 };
+        }
+    }
+}
+
+/// Returns the memory of an item without its value.
+fn item_bytes(key: &ConfigKey) -> u64 {
+    ITEM_BYTES + key.as_bytes().len() as u64
 }
 
 /// The result of a range.
@@ -112,9 +151,24 @@ struct ResultReader<'r, T: Tables> {
     branches: std::slice::Iter<'r, bool>,
     deleted: std::slice::Iter<'r, u64>,
     budget: ReadBudget,
+    /// The large values that were read, if several operations may return them.
+    values: Option<BTreeMap<(Revision, ConfigKey), Bytes>>,
 }
 
 impl<T: Tables> ResultReader<'_, T> {
+    fn value(&mut self, item: &ConfigItem) -> Result<Bytes, Fault> {
+        let version = || (item.mod_revision, item.key.clone());
+        if let Some(value) = self.values.as_ref().and_then(|values| values.get(&version())) {
+            return Ok(value.clone());
+        }
+        let stored = self.view.config_version(self.namespace, &item.key, item.mod_revision)?;
+        let value = stored.map(|stored| stored.value).unwrap_or_default();
+        if let Some(values) = self.values.as_mut().filter(|_| SHARED_VALUE_BYTES_MIN <= value.len()) {
+            values.insert(version(), value.clone());
+        }
+        Ok(value)
+    }
+
     fn txn(&mut self, txn: &EtcdTxn, now: &mut Moment) -> Result<EtcdResult, PlanError> {
         let succeeded = self.branches.next().copied().unwrap_or_default();
         let results = txn.branch(succeeded).iter().map(|op| self.op(op, now)).collect::<Result<_, _>>()?;
@@ -151,14 +205,14 @@ impl<T: Tables> ResultReader<'_, T> {
         self.meta.check_complete(at.before)?;
         let (view, namespace) = (self.view, self.namespace);
         let limit = usize::try_from(range.limit).ok().filter(|limit| *limit != 0).unwrap_or(usize::MAX);
-        let mut selection = Selection { range, limit, items: Vec::new(), matched: 0, count: 0 };
+        let mut selection = Selection { range, limit, items: Vec::new(), bytes: 0, matched: 0, count: 0 };
         // The heads are right for all keys but those that changed since.
         let changed = self.changed_keys(&range.span, at.before)?;
-        view.each_head(namespace, &range.span, &mut self.budget, |key, head, _| {
+        view.each_head(namespace, &range.span, &mut self.budget, |key, head, budget| {
             if !changed.contains(&key) {
                 selection.add(without_value(key, head));
             }
-            Ok(())
+            Ok(budget.check_bytes(selection.bytes)?)
         })?;
         for key in &changed {
             let Some(item) = view.item_at(namespace, key, at.revision_of(key), self.created)? else {
@@ -173,15 +227,15 @@ impl<T: Tables> ResultReader<'_, T> {
         }
         for item in &mut selection.items {
             if by_value || !range.keys_only {
-                let version = view.config_version(namespace, &item.key, item.mod_revision)?;
-                item.value = version.map(|version| version.value).unwrap_or_default();
+                item.value = self.value(item)?;
             }
-            self.budget.take_bytes(ITEM_BYTES + (item.key.as_bytes().len() + item.value.len()) as u64)?;
+            self.budget.take_bytes(item_bytes(&item.key) + item.value.len() as u64)?;
         }
         if by_value {
             selection.cut();
-            selection.items.iter_mut().filter(|_| range.keys_only).for_each(|item| item.value.clear());
+            selection.items.iter_mut().filter(|_| range.keys_only).for_each(|item| item.value = Bytes::new());
         }
+        selection.items.shrink_to_fit();
         Ok(RangeResult { items: selection.items, more: limit < selection.matched, count: selection.count })
     }
 
@@ -195,15 +249,16 @@ impl<T: Tables> ResultReader<'_, T> {
             return Ok(ConfigKey::from_bytes(&span.key).into_iter().collect());
         }
         let rows = KeyRange::at_or_after(key::revision_prefix(since.next()));
-        let namespace = self.namespace;
-        self.view.each_row(Table::ConfigChange, rows, &mut self.budget, |row, _, _| {
+        let (namespace, mut bytes) = (self.namespace, 0);
+        self.view.each_row(Table::ConfigChange, rows, &mut self.budget, |row, _, budget| {
             let mut reader = KeyReader::new(Table::ConfigChange, row);
             reader.revision()?;
             let (of, key) = reader.last_config()?;
             if of == *namespace && span.contains(key.as_bytes()) {
-                changed.insert(key);
+                let size = item_bytes(&key);
+                bytes += if changed.insert(key) { size } else { 0 };
             }
-            Ok(())
+            Ok(budget.check_bytes(bytes)?)
         })?;
         Ok(changed)
     }
@@ -214,6 +269,8 @@ struct Selection<'r> {
     range: &'r EtcdRange,
     limit: usize,
     items: Vec<ConfigItem>,
+    /// The memory of the items without their values.
+    bytes: u64,
     /// The number of keys that passed the filters.
     matched: usize,
     count: u64,
@@ -232,6 +289,7 @@ impl Selection<'_> {
             && within(item.create_revision, create_revisions)
         {
             self.matched += 1;
+            self.bytes += item_bytes(&item.key);
             self.items.push(item);
             if sort_by != SortTarget::Value
                 && self.limit.saturating_mul(2).max(PAGE_ROWS_MAX) <= self.items.len()
@@ -254,6 +312,7 @@ impl Selection<'_> {
             (if descending { order.reverse() } else { order }).then_with(|| a.key.cmp(&b.key))
         });
         self.items.truncate(self.limit);
+        self.bytes = self.items.iter().map(|item| item_bytes(&item.key)).sum();
     }
 }
 
@@ -297,8 +356,9 @@ impl<T: Tables> View<'_, T> {
             };
             let created = self.namespace(namespace)?.ok_or(Rejection::NamespaceNotFound)?.create_revision;
             let (branches, deleted) = (outcome.branches.iter(), outcome.deleted.iter());
+            let values = (1 < txn.ops().len()).then(BTreeMap::new);
             let mut reader =
-                ResultReader { view: *self, namespace, created, meta, branches, deleted, budget };
+                ResultReader { view: *self, namespace, created, meta, branches, deleted, budget, values };
             let mut now = Moment { after: outcome.revision, ..Moment::at(outcome.before) };
             Ok((outcome.revision, reader.txn(txn, &mut now)?))
         };
