@@ -7,12 +7,12 @@ use bytes::Bytes;
 use futures_util::stream::{self, Stream, StreamExt as _};
 use holdfast_core::Revision;
 use holdfast_core::access::Actor;
-use holdfast_etcd_wire::{AuthenticateRequest, Message, ResponseHeader};
+use holdfast_etcd_wire::{AuthenticateRequest, ResponseHeader};
 use holdfast_node::auth::{Authenticated, Credentials};
-use holdfast_node::front_end::ClientConnection;
 use holdfast_node::metrics::RequestLabels;
 use holdfast_node::service::{
-    Account, Caller, Charge, Limit, Permit, SMALL_BYTES_MAX, Service, ServiceError,
+    Account, Allowance, AllowanceKind, Caller, Demand, Limit, Permit, Priority, SMALL_BYTES_MAX, Service,
+    ServiceError,
 };
 use http::header::{AUTHORIZATION, CONTENT_TYPE, ORIGIN};
 use http::{HeaderMap, Request};
@@ -20,20 +20,25 @@ use hyper::body::Incoming;
 use serde_json::json;
 use tokio::time::Instant;
 
+use crate::connection::Connection;
+use crate::encode::Encode;
 use crate::error::{Code, Result, Status};
-use crate::format::{Format, Reply, Requests, Response, json_value};
-use crate::limits::BODY_TIMEOUT;
-use crate::method::{self, AUTHENTICATE, Handler, Method};
-use crate::{ETCD_VERSION, EtcdApi};
+use crate::format::{Format, Reply, Response, json_value};
+use crate::limits::WINDOW_BYTES;
+use crate::method::{self, AUTHENTICATE, Handler, Method, TXN};
+use crate::request::Requests;
+use crate::send::{StreamWindow, Unsent, guarded};
+use crate::{ETCD_VERSION, EtcdApi, cost};
 
-/// A response counts against the node's memory for responses up to this size, so that one of any size can be sent.
-const CHARGED_BYTES_MAX: usize = 32 << 20;
+/// The memory of an open call besides its request and its response.
+pub(crate) const CALL_BYTES: usize = 4 << 10;
 
 /// An admitted call.
 pub(crate) struct Call {
     pub(crate) api: Arc<EtcdApi>,
     pub(crate) caller: Caller,
     pub(crate) format: Format,
+    connection: Arc<Connection>,
     /// Whether the client prefers an error to a node without a leader.
     requires_leader: bool,
     deadline: Option<Instant>,
@@ -60,6 +65,7 @@ impl Call {
         tokio::select! {
             biased;
             () = drain.closing() => Status::STOPPED,
+            error = self.service().credential_ended(&self.caller) => error.into(),
             () = drain.isolated(), if self.requires_leader => Status::NO_LEADER,
             () = tokio::time::sleep_until(self.deadline.unwrap_or_else(Instant::now)), if self.deadline.is_some() => {
                 Status::DEADLINE_EXCEEDED
@@ -67,26 +73,55 @@ impl Call {
         }
     }
 
-    /// Returns a reply that lasts until its messages end, or the call is interrupted.
-    pub(crate) fn stream<M: Message>(
+    /// Returns an empty allowance of the caller's account.
+    pub(crate) fn allowance(&self, kind: AllowanceKind) -> Allowance {
+        self.service().admission().allowance(self.service().account(self.caller.requester()).as_ref(), kind)
+    }
+
+    /// Takes over the charge for the last result, if that was large.
+    fn unsent(&self) -> Option<Unsent> {
+        self.caller.permit().take_result().map(|charge| Unsent::new(&self.connection, charge))
+    }
+
+    /// Returns the reply with one response.
+    pub(crate) fn reply(&self, response: impl Encode) -> Reply {
+        let Some(unsent) = self.unsent() else { return Reply::One(self.format.encode(&response, false)) };
+        let chunks = response.into_pieces(self.format).into_chunks(false);
+        Reply::Many(stream::iter(chunks.map(move |chunk| Ok(guarded(chunk, unsent.clone())))).boxed())
+    }
+
+    /// Returns a reply that lasts until its results end, or the call is interrupted. A result has one or more messages.
+    pub(crate) fn stream<M: Encode>(
         self: Arc<Self>,
-        messages: impl Stream<Item = Result<M>> + Send + 'static,
+        results: impl Stream<Item = Result<Vec<M>>> + Send + 'static,
     ) -> Reply {
-        let format = self.format;
-        let interrupted = Box::pin(async move { self.interrupted().await });
-        let encoded =
-            stream::unfold(Box::pin(messages).take_until(interrupted), move |mut messages| async move {
-                let next = messages.next().await.or_else(|| messages.take_result().map(Err))?;
-                Some((next.map(|message| format.encode(&message)), messages))
-            });
-        Reply::Many(encoded.boxed())
+        let (call, format, window) = (Arc::clone(&self), self.format, Arc::new(StreamWindow::new()));
+        let interrupted = Box::pin(async move { call.interrupted().await });
+        let results = stream::unfold(Box::pin(results).take_until(interrupted), |mut results| async move {
+            Some((results.next().await.or_else(|| results.take_result().map(Err))?, results))
+        });
+        let chunks = results.flat_map(move |result| match (result, self.unsent()) {
+            (Ok(messages), Some(unsent)) => {
+                let chunks = messages
+                    .into_iter()
+                    .flat_map(move |message| message.into_pieces(format).into_chunks(true));
+                stream::iter(chunks.map(move |chunk| Ok(guarded(chunk, unsent.clone())))).boxed()
+            }
+            (Ok(messages), None) => {
+                let window = Arc::clone(&window);
+                let encoded = stream::iter(messages).map(move |message| format.encode(&message, true));
+                encoded.then(move |message| Arc::clone(&window).admit(message)).map(Ok).boxed()
+            }
+            (Err(error), _) => stream::iter([Err(error)]).boxed(),
+        });
+        Reply::Many(chunks.boxed())
     }
 }
 
 /// Handles one HTTP request.
 pub(crate) async fn handle(
     api: Arc<EtcdApi>,
-    client: ClientConnection,
+    connection: Arc<Connection>,
     request: Request<Incoming>,
 ) -> Response {
     let content_type = request.headers().get(CONTENT_TYPE).map(http::HeaderValue::as_bytes);
@@ -111,7 +146,7 @@ pub(crate) async fn handle(
     let (began, metrics) = (Instant::now(), api.service.metrics());
     let _in_flight = metrics.request_began();
     let deadline = grpc_timeout(request.headers()).and_then(|timeout| began.checked_add(timeout));
-    let executed = execute(&api, &client, method, format, deadline, request);
+    let executed = execute(&api, connection, method, format, deadline, request);
     let reply = match deadline {
         Some(deadline) => {
             tokio::time::timeout_at(deadline, executed).await.unwrap_or(Err(Status::DEADLINE_EXCEEDED))
@@ -157,69 +192,145 @@ fn grpc_timeout(headers: &HeaderMap) -> Option<Duration> {
 
 async fn execute(
     api: &Arc<EtcdApi>,
-    client: &ClientConnection,
+    connection: Arc<Connection>,
     method: &Method,
     format: Format,
     deadline: Option<Instant>,
     request: Request<Incoming>,
 ) -> Result<Reply> {
-    let (service, (head, body)) = (&api.service, request.into_parts());
+    let service = &api.service;
+    let requires_leader = check_available(service, &connection, request.headers())?;
+    if connection.is_overflow && !method.is_for_locks && method.priority != Priority::Admin {
+        service.admission().reject(Limit::Connections);
+        return Err(Status::new(
+            Code::Unavailable,
+            "this node is at its connection limit; nothing was changed",
+        ));
+    }
+    let authenticating = authenticate(api, &connection, method.path == AUTHENTICATE, format, request);
+    let (authenticated, account, body) = connection.authenticate(service, authenticating).await?;
+    if method.is_for_locks {
+        connection.client.activity().protect();
+    }
+    let kind = if method.is_for_locks { AllowanceKind::LockCall } else { AllowanceKind::Call };
+    let mut slot = service.admission().allowance(account.as_ref(), kind);
+    slot.resize(CALL_BYTES)?;
+    let admit = |bytes| {
+        // A large request is ordinary work, whatever its method.
+        let is_small = bytes <= SMALL_BYTES_MAX;
+        let demand = Demand::new(if is_small { method.priority } else { Priority::Normal }, bytes);
+        // Clients of etcd do not retry a rejected call.
+        let timeout =
+            deadline.map_or(Duration::MAX, |deadline| deadline.saturating_duration_since(Instant::now()));
+        service
+            .admission()
+            .admit_demand(account.as_ref(), demand.for_locks(is_small && method.is_for_locks).within(timeout))
+    };
+    let call = |permit| {
+        let caller = Caller::new(authenticated, Arc::new(permit));
+        Arc::new(Call { api: Arc::clone(api), caller, format, connection, requires_leader, deadline })
+    };
+    let reply = match (&method.handler, body) {
+        (Handler::Many(handler), Body::Unread(body)) => {
+            let requests = Requests::new(format, body, true, Some(slot.another())).into_stream();
+            handler(call(admit(0).await?), requests)?
+        }
+        (Handler::Many(_), Body::Login(_)) => {
+            return Err(Status::new(Code::Internal, "a login is no stream"));
+        }
+        (Handler::One(handler), body) => {
+            let mut memory = slot.of_kind(AllowanceKind::Call);
+            let (permit, request) = match body {
+                Body::Login(request) => {
+                    memory.resize(request.len())?;
+                    (admit(request.len()).await?, request)
+                }
+                Body::Unread(body) => {
+                    receive(Requests::new(format, body, false, Some(memory)), admit).await?
+                }
+            };
+            permit.reserve_decoded(cost::decoded_bytes(format, method.path == TXN, &request)?).await?;
+            handler(call(permit), request).await?
+        }
+    };
+    Ok(match reply {
+        Reply::One(response) => Reply::One(guarded(response, slot)),
+        Reply::Many(chunks) if method.is_for_locks => Reply::Many(
+            chunks
+                .inspect(move |_| {
+                    let _counted = &slot;
+                })
+                .boxed(),
+        ),
+        // A large response has its own charge, and the other streams count as watches.
+        many @ Reply::Many(_) => many,
+    })
+}
+
+/// Checks that this node can serve a call. Returns whether the call requires a leader.
+fn check_available(service: &Service, connection: &Connection, headers: &HeaderMap) -> Result<bool> {
     service.check_open()?;
-    if service.config().access_mode.is_enforced() && !client.is_tls() {
+    if service.config().access_mode.is_enforced() && !connection.client.is_tls() {
         return Err(Status::new(
             Code::FailedPrecondition,
             "this node requires TLS; use an https:// endpoint",
         ));
     }
-    let metadata = |name| head.headers.get(name).map(http::HeaderValue::as_bytes);
-    let requires_leader =
-        metadata("hasleader").or_else(|| metadata("grpc-metadata-hasleader")) == Some(b"true");
+    let requires_leader = headers.get("hasleader").or_else(|| headers.get("grpc-metadata-hasleader"));
+    let requires_leader = requires_leader.is_some_and(|value| value == "true");
     if requires_leader && !service.has_leader() {
         return Err(Status::NO_LEADER);
     }
     if !service.is_etcd_ready() {
         return Err(if service.has_leader() { Status::NOT_CAPABLE } else { Status::NO_LEADER });
     }
-    // The credential of `Authenticate` is in its request, which is therefore read first, within the limit of a stream's.
-    let is_login = method.path == AUTHENTICATE;
-    let mut requests = Requests::new(format, body, is_login || matches!(method.handler, Handler::Many(_)));
-    let (mut received, mut password) = (None, None);
-    if is_login {
-        let request = receive(&mut requests).await?;
-        password = Some(format.decode::<AuthenticateRequest>(request.clone())?.password);
-        received = Some(request);
+    Ok(requires_leader)
+}
+
+/// Receives and admits the only request of a call. It holds no work permit while it arrives.
+async fn receive<F: Future<Output = std::result::Result<Permit, ServiceError>>>(
+    mut requests: Requests,
+    admit: impl FnOnce(usize) -> F,
+) -> Result<(Permit, Bytes)> {
+    let size = requests.size().await?;
+    if size <= WINDOW_BYTES {
+        let (request, _counted) = requests.receive().await?;
+        return Ok((admit(size).await?, request));
     }
-    let token = metadata("token").or_else(|| metadata(AUTHORIZATION.as_str())).map(without_scheme);
-    let (authenticated, account) =
-        match identify(api, client, password.as_deref().map(str::as_bytes).or(token)).await {
-            Err(error) if is_login && error == Status::INVALID_TOKEN => return Err(Status::AUTH_FAILED),
-            identified => identified?,
-        };
-    let admit = |bytes| service.admission().admit_for(account.as_ref(), method.priority, bytes);
-    let call = |permit| {
-        let caller = Caller::new(authenticated, Arc::new(permit));
-        Arc::new(Call { api: Arc::clone(api), caller, format, requires_leader, deadline })
-    };
-    let handler = match method.handler {
-        Handler::Many(handler) => return Ok(handler(call(admit(0).await?), requests)),
-        Handler::One(handler) => handler,
-    };
-    let size = if is_login { 0 } else { within_timeout(requests.next_size()).await? };
-    // A request holds no work permit while it arrives, and a large one is counted before it is buffered.
-    if received.is_none() && size <= SMALL_BYTES_MAX {
-        received = Some(receive(&mut requests).await?);
-    }
+    requests.pause()?;
     let permit = admit(size).await?;
-    let request = match received {
-        Some(request) => request,
-        None => permit.while_waiting(receive(&mut requests)).await??,
-    };
-    let call = call(permit);
-    match handler(Arc::clone(&call), request).await? {
-        Reply::One(response) => {
-            counted(service, call.caller.permit(), response, method.path.ends_with("/Range"))
-        }
-        many @ Reply::Many(_) => Ok(many),
+    let (request, _) = permit.while_waiting(requests.admitted().receive()).await??;
+    Ok((permit, request))
+}
+
+/// The body of an authenticated call.
+enum Body {
+    Unread(Incoming),
+    /// The request of `Authenticate`.
+    Login(Bytes),
+}
+
+/// Authenticates a call, and drops its headers.
+async fn authenticate(
+    api: &EtcdApi,
+    connection: &Connection,
+    is_login: bool,
+    format: Format,
+    request: Request<Incoming>,
+) -> Result<(Authenticated, Option<Account>, Body)> {
+    let (head, body) = request.into_parts();
+    if !is_login {
+        let token = head.headers.get("token").or_else(|| head.headers.get(AUTHORIZATION));
+        let (caller, account) =
+            identify(api, connection, token.map(|token| without_scheme(token.as_bytes()))).await?;
+        return Ok((caller, account, Body::Unread(body)));
+    }
+    // The credential is in the request, which is therefore read first, within the limit of a stream's.
+    let (request, _) = Requests::new(format, body, true, None).receive().await?;
+    let password = format.decode::<AuthenticateRequest>(request.clone())?.password;
+    match identify(api, connection, Some(password.as_bytes())).await {
+        Ok((caller, account)) => Ok((caller, account, Body::Login(request))),
+        Err(error) => Err(if error == Status::INVALID_TOKEN { Status::AUTH_FAILED } else { error }),
     }
 }
 
@@ -228,24 +339,14 @@ fn without_scheme(token: &[u8]) -> &[u8] {
     bearer.map_or(token, |(_, token)| token).trim_ascii()
 }
 
-async fn within_timeout<T>(reading: impl Future<Output = Result<T>>) -> Result<T> {
-    let slow = |_| Status::new(Code::DeadlineExceeded, "timed out receiving the request");
-    tokio::time::timeout(BODY_TIMEOUT, reading).await.map_err(slow)?
-}
-
-async fn receive(requests: &mut Requests) -> Result<Bytes> {
-    within_timeout(requests.next())
-        .await?
-        .ok_or_else(|| Status::new(Code::Internal, "the call has no request"))
-}
-
 /// Authenticates the client, and counts its connection against its account.
 async fn identify(
     api: &EtcdApi,
-    client: &ClientConnection,
+    connection: &Connection,
     bearer: Option<&[u8]>,
 ) -> Result<(Authenticated, Option<Account>)> {
-    let (service, certificate) = (&api.service, client.certificate());
+    let (service, client) = (&api.service, &connection.client);
+    let certificate = client.certificate();
     let credentials =
         Credentials { bearer, certificate, is_tls: client.is_tls(), address: Some(client.address()) };
     let caller = match service.authenticate(credentials, None).await {
@@ -255,7 +356,7 @@ async fn identify(
         caller => caller?,
     };
     if caller.requester.actor != Actor::Anonymous {
-        client.mark_identified();
+        connection.mark_identified();
     }
     let account = service.account(&caller.requester);
     if let Some(account) = account.as_ref().filter(|_| client.share().get().is_none()) {
@@ -263,28 +364,4 @@ async fn identify(
         client.share().get_or_init(|| share);
     }
     Ok((caller, account))
-}
-
-/// A response that counts against the node's memory until it is sent.
-struct CountedResponse {
-    bytes: Bytes,
-    _charge: Charge,
-}
-
-impl AsRef<[u8]> for CountedResponse {
-    fn as_ref(&self) -> &[u8] {
-        &self.bytes
-    }
-}
-
-/// Counts a large response. That of a read is rejected if there is no capacity; a client must learn the result of a write.
-fn counted(service: &Service, permit: &Permit, bytes: Bytes, only_reads: bool) -> Result<Reply> {
-    if bytes.len() <= SMALL_BYTES_MAX {
-        return Ok(Reply::One(bytes));
-    }
-    match permit.charge_response(bytes.len().min(CHARGED_BYTES_MAX)) {
-        Some(charge) => Ok(Reply::One(Bytes::from_owner(CountedResponse { bytes, _charge: charge }))),
-        None if only_reads => Err(service.admission().reject(Limit::Responses).into()),
-        None => Ok(Reply::One(bytes)),
-    }
 }

@@ -20,6 +20,7 @@ use holdfast_node::watch::{EtcdUpdate, EtcdWatch, EtcdWatchers};
 use crate::call::Call;
 use crate::error::{Code, Result, Status};
 use crate::format::Reply;
+use crate::watch::shortened;
 use crate::{kv, lease, revision_of, signed};
 
 /// The TTL in seconds of the lease that a candidate without one gets.
@@ -139,8 +140,9 @@ async fn acquire(
         lease = lease::grant(call, LeaseGrantRequest { ttl: DEFAULT_TTL, id: 0 }).await?.id;
     }
     let key = [&name, contender_suffix(lease).as_bytes()].concat().into();
-    let mut own = LeaderKey { key, name, rev: 0, lease };
-    let first = get(first_candidate(&own.name));
+    let mut own = LeaderKey { key, name: shortened(&name), rev: 0, lease };
+    drop(name);
+    let first = get(RangeRequest { keys_only: true, ..first_candidate(&own.name) });
     let success = vec![put(&own, value.clone().unwrap_or_default()), first.clone()];
     let joined =
         txn(call, TxnRequest { compare: is_created(&own), success, failure: vec![get_own(&own), first] })
@@ -153,6 +155,7 @@ async fn acquire(
     if found(&joined, 1).is_some_and(|first| first.create_revision == own.rev) {
         return Ok((joined.header, own));
     }
+    drop(joined);
     let mut waiting = Waiting { call, own: Some(own.clone()) };
     // The newest of the earlier candidates, so that one release wakes one waiter.
     let previous = RangeRequest {
@@ -180,7 +183,7 @@ async fn acquire(
                 error = call.interrupted() => Err(error),
             }
         };
-        call.caller.permit().end_scan();
+        call.caller.permit().release_memory();
         call.caller.permit().while_waiting(deleted).await??;
     }
 }
@@ -216,19 +219,22 @@ struct Observer {
     watchers: EtcdWatchers,
     /// The revisions at which the leader is yet to be read.
     changes: VecDeque<Revision>,
-    last: Option<KeyValue>,
+    /// The key and the last write of the leader that was reported last.
+    last: Option<(Bytes, i64)>,
 }
 
 /// Reports the current leader, and each later leader or value.
 pub(crate) fn observe(call: Arc<Call>, request: Bytes) -> BoxFuture<'static, Result<Reply>> {
     Box::pin(async move {
-        let LeaderRequest { name } = call.format.decode(request)?;
-        let header = kv::range(&call, first_candidate(&name)).await?.header;
+        let name = shortened(&call.format.decode::<LeaderRequest>(request)?.name);
+        let header =
+            kv::range(&call, RangeRequest { count_only: true, ..first_candidate(&name) }).await?.header;
+        call.caller.permit().release_memory();
         let watchers = watch(&call, candidates(&name), header.as_ref(), true).await?;
         let changes = revision_of(revision(header.as_ref())).into_iter().collect();
         let observer = Observer { call: Arc::clone(&call), name, watchers, changes, last: None };
         Ok(call.stream(stream::unfold(observer, |mut observer| async move {
-            Some((observer.next().await, observer))
+            Some((observer.next().await.map(|response| vec![response]), observer))
         })))
     })
 }
@@ -243,13 +249,13 @@ impl Observer {
                     ..first_candidate(&self.name)
                 };
                 let kv = kv::range(&self.call, read).await?.kvs.pop();
-                // The stream outlives its read.
-                self.call.caller.permit().end_scan();
-                if kv.is_some() && kv != self.last {
-                    self.last.clone_from(&kv);
+                let leader = kv.as_ref().map(|kv| (kv.key.clone(), kv.mod_revision));
+                if leader.is_some() && leader != self.last {
+                    self.last = leader;
                     return Ok(LeaderResponse { header: self.call.header(at), kv });
                 }
             }
+            self.call.caller.permit().release_memory();
             match next_update(&mut self.watchers).await {
                 EtcdUpdate::Events(_, _, events) => {
                     self.changes = events

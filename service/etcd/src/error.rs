@@ -96,6 +96,15 @@ impl Status {
     pub(crate) fn new(code: Code, message: impl fmt::Display) -> Self {
         Self { code, message: format!("holdfast: {message}").into() }
     }
+
+    /// Returns the error of a read, which is too large by its result and not by its request.
+    pub(crate) fn of_read(error: ServiceError) -> Self {
+        if let ServiceError::TooLarge(limit) = error {
+            Self::new(Code::ResourceExhausted, limit)
+        } else {
+            error.into()
+        }
+    }
 }
 
 /// The form in which Go's gRPC prints a status, which etcd's client looks for in the reason of a canceled watch.

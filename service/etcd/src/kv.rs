@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use holdfast_core::domain::{
     Comparison, ConfigItem, EtcdCompare, EtcdOp, EtcdPut, EtcdRange, EtcdResult, EtcdTarget, EtcdTxn,
-    KeySpan, SortTarget,
+    KeySpan, RangeResult, SortTarget,
 };
 use holdfast_core::limits::TXN_OPS_MAX;
 use holdfast_core::{ConfigKey, Revision, SessionId};
@@ -20,6 +20,9 @@ use crate::call::Call;
 use crate::error::{Code, Result, Status};
 use crate::limits::WRITE_BYTES_MAX;
 use crate::{revision_of, signed};
+
+/// The most items of a result that are converted on an async worker.
+const INLINE_ITEMS_MAX: usize = 10_000;
 
 pub(crate) async fn range(call: &Call, request: RangeRequest) -> Result<RangeResponse> {
     let (header, op) =
@@ -49,12 +52,27 @@ pub(crate) async fn txn(call: &Call, request: TxnRequest) -> Result<TxnResponse>
     let txn = parse_txn(request, TXN_OPS_MAX)?;
     written_keys(&txn.success)?;
     written_keys(&txn.failure)?;
-    if is_large && !txn.is_read_only() {
+    let is_read_only = txn.is_read_only();
+    if is_large && !is_read_only {
         return Err(Status::TOO_LARGE);
     }
+    let result = call.service().etcd_txn(&call.caller, &call.api.namespace, txn, mode).await;
     let Revised { value, revision } =
-        call.service().etcd_txn(&call.caller, &call.api.namespace, txn, mode).await?;
-    Ok(TxnResponse { header: call.header(revision), ..response(value).response_txn.unwrap_or_default() })
+        result.map_err(if is_read_only { Status::of_read } else { Status::from })?;
+    let op = if items(&value) <= INLINE_ITEMS_MAX {
+        response(value)
+    } else {
+        tokio::task::spawn_blocking(|| response(value)).await.map_err(|_| Status::TIMED_OUT)?
+    };
+    Ok(TxnResponse { header: call.header(revision), ..op.response_txn.unwrap_or_default() })
+}
+
+fn items(result: &EtcdResult) -> usize {
+    match result {
+        EtcdResult::Range(_, RangeResult { items, .. }) | EtcdResult::Delete(_, _, items) => items.len(),
+        EtcdResult::Put(..) => 1,
+        EtcdResult::Txn(_, results) => results.iter().map(items).sum(),
+    }
 }
 
 /// A transaction is serializable if it consists of ranges that all are.
@@ -207,7 +225,7 @@ fn response(result: EtcdResult) -> ResponseOp {
     let header = |revision: Revision| {
         Some(ResponseHeader { revision: signed(revision.as_u64()), ..ResponseHeader::default() })
     };
-    let key_values = |items: Vec<ConfigItem>| items.iter().map(key_value).collect();
+    let key_values = |items: Vec<ConfigItem>| items.into_iter().map(|item| key_value(&item)).collect();
     let mut op = ResponseOp::default();
     match result {
         EtcdResult::Range(revision, found) => {

@@ -4,13 +4,18 @@
 
 mod call;
 mod cluster;
+mod connection;
+mod cost;
 mod election;
+mod encode;
 mod error;
 mod format;
 mod kv;
 mod lease;
 mod limits;
 mod method;
+mod request;
+mod send;
 mod server;
 mod watch;
 

@@ -8,8 +8,22 @@ pub(crate) const WRITE_BYTES_MAX: usize = 1_536 << 10;
 pub(crate) const MESSAGE_BYTES_MAX: usize = 2 << 20;
 /// Any request in JSON, where bytes are in base64.
 pub(crate) const JSON_BYTES_MAX: usize = 3 << 20;
-/// A request on a watch or keepalive stream. It is not counted against the memory for request bodies.
+/// A request on a watch or keepalive stream, or for `Authenticate`.
 pub(crate) const STREAMED_BYTES_MAX: usize = 64 << 10;
+/// The compares and operations of one transaction, at all depths together.
+pub(crate) const TXN_ITEMS_MAX: usize = 16_384;
+/// The largest head of a request. A token of a few kilobytes fits.
+pub(crate) const HEAD_BYTES_MAX: u16 = u16::MAX;
+/// The data that a client can send for one call of HTTP/2 before the node reads it. A request up to this size is received
+/// before it is admitted.
+pub(crate) const WINDOW_BYTES: usize = 128 << 10;
+/// The time for which a client may read none of its large responses while other requests wait for their memory.
+pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(3);
+/// In the enforced mode, the time after which a connection without a valid credential is asked to close. After the same
+/// time again, it is closed.
+pub(crate) const ANONYMOUS_TIMEOUT: Duration = Duration::from_secs(5);
+/// The calls that such a connection may make.
+pub(crate) const ANONYMOUS_CALLS_MAX: usize = 128;
 /// The time to receive a request.
 pub(crate) const BODY_TIMEOUT: Duration = Duration::from_secs(20);
 /// The shortest TTL of a lease. A shorter one is raised to it.

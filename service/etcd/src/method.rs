@@ -8,7 +8,8 @@ use holdfast_node::service::Priority::{self, Admin, Exempt, Normal};
 
 use crate::call::Call;
 use crate::error::{Code, Result, Status};
-use crate::format::{Format, Reply, Requests};
+use crate::format::{Format, Reply};
+use crate::request::RequestStream;
 use crate::{cluster, election, kv, lease, watch};
 
 /// A method of the API.
@@ -18,6 +19,8 @@ pub(crate) struct Method {
     /// Its path in the gateway, after the version.
     gateway_path: &'static str,
     pub(crate) priority: Priority,
+    /// Whether it may use the capacity that is reserved for locks and sessions.
+    pub(crate) is_for_locks: bool,
     pub(crate) handler: Handler,
 }
 
@@ -26,7 +29,7 @@ pub(crate) enum Handler {
     /// With one request.
     One(fn(Arc<Call>, Bytes) -> BoxFuture<'static, Result<Reply>>),
     /// With a stream of requests.
-    Many(fn(Arc<Call>, Requests) -> Reply),
+    Many(fn(Arc<Call>, RequestStream) -> Result<Reply>),
 }
 
 /// The handler of a function from a request to a response.
@@ -35,7 +38,7 @@ macro_rules! unary {
         Handler::One(|call, request| {
             Box::pin(async move {
                 let response = $function(&call, call.format.decode(request)?).await?;
-                Ok(Reply::One(call.format.encode(&response)))
+                Ok(call.reply(response))
             })
         })
     };
@@ -47,9 +50,19 @@ const fn method(
     priority: Priority,
     handler: Handler,
 ) -> Method {
-    Method { path, gateway_path, priority, handler }
+    Method { path, gateway_path, priority, is_for_locks: false, handler }
 }
 
+const fn for_locks(
+    path: &'static str,
+    gateway_path: &'static str,
+    priority: Priority,
+    handler: Handler,
+) -> Method {
+    Method { path, gateway_path, priority, is_for_locks: true, handler }
+}
+
+pub(crate) const TXN: &str = "/etcdserverpb.KV/Txn";
 pub(crate) const AUTHENTICATE: &str = "/etcdserverpb.Auth/Authenticate";
 
 /// Streams are exempt from admission: a watcher counts as a watch, and a keepalive must not be rejected.
@@ -58,21 +71,21 @@ static METHODS: [Method; 27] = [
     method("/etcdserverpb.KV/Range", "kv/range", Normal, unary!(kv::range)),
     method("/etcdserverpb.KV/Put", "kv/put", Normal, unary!(kv::put)),
     method("/etcdserverpb.KV/DeleteRange", "kv/deleterange", Normal, unary!(kv::delete_range)),
-    method("/etcdserverpb.KV/Txn", "kv/txn", Normal, unary!(kv::txn)),
+    method(TXN, "kv/txn", Normal, unary!(kv::txn)),
     method("/etcdserverpb.KV/Compact", "kv/compaction", Normal, unary!(kv::compact)),
     method("/etcdserverpb.Watch/Watch", "watch", Exempt, Handler::Many(watch::watch)),
-    method("/etcdserverpb.Lease/LeaseGrant", "lease/grant", Normal, unary!(lease::grant)),
-    method("/etcdserverpb.Lease/LeaseRevoke", "lease/revoke", Exempt, unary!(lease::revoke)),
-    method("/etcdserverpb.Lease/LeaseKeepAlive", "lease/keepalive", Exempt, Handler::Many(lease::keep_alive)),
+    for_locks("/etcdserverpb.Lease/LeaseGrant", "lease/grant", Normal, unary!(lease::grant)),
+    for_locks("/etcdserverpb.Lease/LeaseRevoke", "lease/revoke", Exempt, unary!(lease::revoke)),
+    for_locks("/etcdserverpb.Lease/LeaseKeepAlive", "lease/keepalive", Exempt, Handler::Many(lease::keep_alive)),
     method("/etcdserverpb.Lease/LeaseTimeToLive", "lease/timetolive", Normal, unary!(lease::time_to_live)),
     method("/etcdserverpb.Lease/LeaseLeases", "lease/leases", Normal, unary!(lease::leases)),
-    method("/v3lockpb.Lock/Lock", "lock/lock", Normal, unary!(election::lock)),
-    method("/v3lockpb.Lock/Unlock", "lock/unlock", Exempt, unary!(election::unlock)),
-    method("/v3electionpb.Election/Campaign", "election/campaign", Normal, unary!(election::campaign)),
-    method("/v3electionpb.Election/Proclaim", "election/proclaim", Normal, unary!(election::proclaim)),
+    for_locks("/v3lockpb.Lock/Lock", "lock/lock", Normal, unary!(election::lock)),
+    for_locks("/v3lockpb.Lock/Unlock", "lock/unlock", Exempt, unary!(election::unlock)),
+    for_locks("/v3electionpb.Election/Campaign", "election/campaign", Normal, unary!(election::campaign)),
+    for_locks("/v3electionpb.Election/Proclaim", "election/proclaim", Normal, unary!(election::proclaim)),
     method("/v3electionpb.Election/Leader", "election/leader", Normal, unary!(election::leader)),
     method("/v3electionpb.Election/Observe", "election/observe", Exempt, Handler::One(election::observe)),
-    method("/v3electionpb.Election/Resign", "election/resign", Exempt, unary!(election::resign)),
+    for_locks("/v3electionpb.Election/Resign", "election/resign", Exempt, unary!(election::resign)),
     method("/etcdserverpb.Cluster/MemberList", "cluster/member/list", Admin, unary!(cluster::member_list)),
     method("/etcdserverpb.Maintenance/Status", "maintenance/status", Admin, unary!(cluster::status)),
     method("/etcdserverpb.Maintenance/Alarm", "maintenance/alarm", Admin, unary!(cluster::alarm)),

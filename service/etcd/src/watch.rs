@@ -1,20 +1,22 @@
 //! The Watch service: one stream carries any number of watchers.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::{FutureExt as _, stream};
 use holdfast_core::domain::KeySpan;
+use holdfast_core::limits::ANY_KEY_BYTES_MAX;
 use holdfast_etcd_wire::{Event, KeyValue, WatchCreateRequest, WatchRequest, WatchResponse};
-use holdfast_node::service::{Revised, ServiceError};
+use holdfast_node::service::{Revised, ServiceError, WatchSlot};
 use holdfast_node::watch::{EtcdEvent, EtcdUpdate, EtcdWatch, EtcdWatchers};
 
 use crate::call::Call;
 use crate::error::{Code, Result, Status};
-use crate::format::{Reply, Requests};
+use crate::format::Reply;
 use crate::kv::key_value;
 use crate::limits::WRITE_BYTES_MAX;
+use crate::request::RequestStream;
 use crate::{revision_of, signed};
 
 /// The id in a response that is not about one watcher.
@@ -25,28 +27,38 @@ const EVENT_BYTES: usize = 128;
 struct WatchStream {
     call: Arc<Call>,
     /// `None` once the client has closed its side, which ends no watcher.
-    requests: Option<Requests>,
+    requests: Option<RequestStream>,
     watchers: EtcdWatchers,
+    /// Counts the stream while it has no watcher.
+    slot: Option<WatchSlot>,
     /// The ids in use, each with whether its revisions may be split.
     fragments: HashMap<i64, bool>,
     next_id: i64,
-    ready: VecDeque<WatchResponse>,
+    is_turn_of_requests: bool,
+    ready: Vec<WatchResponse>,
 }
 
-pub(crate) fn watch(call: Arc<Call>, requests: Requests) -> Reply {
+pub(crate) fn watch(call: Arc<Call>, requests: RequestStream) -> Result<Reply> {
     let state = WatchStream {
         call: Arc::clone(&call),
         requests: Some(requests),
         watchers: call.service().etcd_watchers(),
+        slot: Some(call.service().watch_slot(&call.caller)?),
         fragments: HashMap::new(),
         next_id: 0,
-        ready: VecDeque::new(),
+        is_turn_of_requests: false,
+        ready: Vec::new(),
     };
-    call.stream(stream::unfold(state, |mut state| async move { Some((state.next().await, state)) }))
+    Ok(call.stream(stream::unfold(state, |mut state| async move { Some((state.next().await, state)) })))
+}
+
+/// Copies as much of a bound or a prefix as decides which keys it selects, so that a long wait keeps no large request.
+pub(crate) fn shortened(bound: &[u8]) -> Bytes {
+    Bytes::copy_from_slice(&bound[..bound.len().min(ANY_KEY_BYTES_MAX + 1)])
 }
 
 /// Returns the next request, and never returns after the last.
-async fn next_request(requests: &mut Option<Requests>) -> Result<Bytes> {
+async fn next_request(requests: &mut Option<RequestStream>) -> Result<Bytes> {
     if let Some(open) = requests
         && let Some(request) = open.next().await?
     {
@@ -57,26 +69,29 @@ async fn next_request(requests: &mut Option<Requests>) -> Result<Bytes> {
 }
 
 impl WatchStream {
-    /// Returns the next response. Requests and events take turns.
-    async fn next(&mut self) -> Result<WatchResponse> {
-        loop {
-            if let Some(response) = self.ready.pop_front() {
-                return Ok(response);
-            }
-            let request = match self.watchers.poll().await {
-                Some(update) => {
-                    self.report(update);
-                    next_request(&mut self.requests).now_or_never()
-                }
-                None => tokio::select! {
+    /// Returns the responses to the next request or update. Requests and updates take turns.
+    async fn next(&mut self) -> Result<Vec<WatchResponse>> {
+        while self.ready.is_empty() {
+            let request = if std::mem::take(&mut self.is_turn_of_requests) {
+                next_request(&mut self.requests).now_or_never()
+            } else if let Some(update) = self.watchers.poll().await {
+                self.report(update);
+                self.is_turn_of_requests = true;
+                None
+            } else {
+                tokio::select! {
                     request = next_request(&mut self.requests) => Some(request),
                     () = self.watchers.changed() => None,
-                },
+                }
             };
             if let Some(request) = request {
                 self.handle(self.call.format.decode(request?)?).await?;
             }
+            if self.fragments.is_empty() && self.slot.is_none() {
+                self.slot = Some(self.call.service().watch_slot(&self.call.caller)?);
+            }
         }
+        Ok(std::mem::take(&mut self.ready))
     }
 
     fn response(&self, watch_id: i64) -> WatchResponse {
@@ -88,11 +103,11 @@ impl WatchStream {
             let response = Box::pin(self.create(create)).await?.unwrap_or_else(|cancel_reason| {
                 WatchResponse { created: true, canceled: true, cancel_reason, ..self.response(NO_WATCHER) }
             });
-            self.ready.push_back(response);
+            self.ready.push(response);
         } else if let Some(cancel) = request.cancel_request {
             if self.fragments.remove(&cancel.watch_id).is_some() {
                 self.watchers.remove(cancel.watch_id);
-                self.ready.push_back(WatchResponse { canceled: true, ..self.response(cancel.watch_id) });
+                self.ready.push(WatchResponse { canceled: true, ..self.response(cancel.watch_id) });
             }
         } else if request.progress_request.is_some() {
             Box::pin(self.call.service().apply_own_writes(&self.call.caller)).await?;
@@ -120,13 +135,14 @@ impl WatchStream {
         }
         let watch = EtcdWatch {
             namespace: self.call.api.namespace.clone(),
-            span,
+            span: KeySpan { key: shortened(&span.key), end: shortened(&span.end) },
             start: revision_of(create.start_revision),
             puts: !create.filters.contains(&0),
             deletes: !create.filters.contains(&1),
             prev_kv: create.prev_kv,
             progress_notify: create.progress_notify,
         };
+        self.slot = None;
         let Revised { value: watcher, revision } =
             match self.call.service().etcd_watch(&self.call.caller, watch).await.map_err(Status::from) {
                 Ok(created) => created,
@@ -146,15 +162,13 @@ impl WatchStream {
     fn report(&mut self, update: EtcdUpdate) {
         match update {
             EtcdUpdate::Progress(revision) => {
-                self.ready.push_back(WatchResponse {
-                    header: self.call.header(revision),
-                    ..self.response(NO_WATCHER)
-                });
+                self.ready
+                    .push(WatchResponse { header: self.call.header(revision), ..self.response(NO_WATCHER) });
             }
             EtcdUpdate::Ended(id, error) => {
                 self.fragments.remove(&id);
                 let ended = WatchResponse { canceled: true, ..self.response(id) };
-                self.ready.push_back(if let ServiceError::WatchCompacted(oldest) = error {
+                self.ready.push(if let ServiceError::WatchCompacted(oldest) = error {
                     WatchResponse { compact_revision: signed(oldest.as_u64()), ..ended }
                 } else {
                     WatchResponse { cancel_reason: Status::from(error).to_string(), ..ended }
@@ -180,13 +194,13 @@ impl WatchStream {
                             .map(|kv| kv.key.len() + kv.value.len())
                             .sum::<usize>();
                     if may_split && !taken.is_empty() && WRITE_BYTES_MAX < bytes + size {
-                        self.ready.push_back(part(std::mem::take(&mut taken), true));
+                        self.ready.push(part(std::mem::take(&mut taken), true));
                         bytes = 0;
                     }
                     bytes += size;
                     taken.push(event);
                 }
-                self.ready.push_back(part(taken, false));
+                self.ready.push(part(taken, false));
             }
         }
     }

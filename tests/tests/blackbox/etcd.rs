@@ -1,6 +1,7 @@
 //! The etcd API: compared with etcd itself, under faults, and with real clients.
 
 mod access;
+mod budget;
 mod calls;
 mod clients;
 mod differential;
@@ -9,6 +10,7 @@ mod gateway;
 mod generator;
 mod one_store;
 mod patroni;
+mod streams;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -19,7 +21,9 @@ use holdfast_etcd_wire::{
     Empty, KeyValue, LeaseGrantRequest, LeaseResponse, PutRequest, PutResponse, RangeRequest, RangeResponse,
     ResponseHeader, WatchCreateRequest, WatchRequest, WatchResponse,
 };
-use holdfast_tests::harness::{Cluster, GrpcClient, GrpcStream, NodeOptions, in_checkout};
+use holdfast_tests::harness::{
+    Access, AccessMode, Binary, Cluster, GrpcClient, GrpcStream, NodeOptions, Security, in_checkout,
+};
 use tonic::Status;
 
 const RANGE: &str = "/etcdserverpb.KV/Range";
@@ -33,6 +37,9 @@ const REVOKE: &str = "/etcdserverpb.Lease/LeaseRevoke";
 const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
 const LOCK: &str = "/v3lockpb.Lock/Lock";
 
+/// What a client of HTTP/2 sends first, with its empty settings.
+const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
+
 /// The timeout for everything that is expected to happen.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -42,6 +49,22 @@ async fn start(nodes: usize) -> Result<Cluster> {
     let cluster = Cluster::start_with(nodes, &NodeOptions::default().with_etcd()).await?;
     cluster.wait_etcd().await?;
     Ok(cluster)
+}
+
+/// Starts one node in mode `enforced`.
+async fn start_enforced(args: &[&str]) -> Result<Cluster> {
+    let options = NodeOptions { args: args.iter().map(|arg| (*arg).to_owned()).collect(), env: Vec::new() };
+    let (binary, security) = (Binary::locate()?, Security::generate()?);
+    let cluster =
+        Cluster::start_secured(&binary, 1, AccessMode::Enforced, &security, &options.with_etcd()).await?;
+    cluster.wait_etcd().await?;
+    Ok(cluster)
+}
+
+/// Returns a client of that node.
+fn tenant(cluster: &Cluster, token: &str) -> Result<GrpcClient> {
+    let access = Access::tls(cluster.security(), "h2")?.with_token(token.to_owned());
+    GrpcClient::new(access.to(cluster.nodes()[0].etcd_address()))
 }
 
 async fn follower(cluster: &Cluster) -> Result<usize> {

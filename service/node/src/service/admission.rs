@@ -18,6 +18,7 @@
 //! requests only.
 
 mod account;
+mod allowance;
 mod permit;
 mod pool;
 mod rate;
@@ -31,6 +32,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 pub use self::account::{Account, Share};
 use self::account::{Accounts, Counted};
+pub use self::allowance::{Allowance, AllowanceKind};
 pub use self::permit::Permit;
 pub use self::pool::Charge;
 use self::pool::{Pool, Pools};

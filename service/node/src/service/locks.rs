@@ -171,6 +171,9 @@ impl Query for GetLock {
     }
 }
 
+/// The holders after which a page of locks takes no further lock.
+const LISTED_HOLDERS_MAX: usize = 10_000;
+
 /// Lists the locks that are in use or recently were, by name.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct ListLocks {
@@ -198,11 +201,17 @@ impl Query for ListLocks {
             return Ok(Page { items: Vec::new(), next: None });
         }
         let Page { items, next } = state.view.locks(namespace, prefix, after.as_ref(), *limit)?;
-        let items = items.into_iter().map(|summary| {
+        let (mut listed, mut holders) = (Vec::<LockInfo>::new(), 0);
+        for summary in items {
+            if LISTED_HOLDERS_MAX <= holders {
+                return Ok(Page { next: listed.last().map(|last| last.lock.lock.clone()), items: listed });
+            }
             let lock = LockRef { namespace: namespace.clone(), lock: summary.lock };
-            Ok(LockInfo { state: state.lock(&lock, *queue_max)?, lock, published: None })
-        });
-        Ok(Page { items: items.collect::<Result<_>>()?, next })
+            let state = state.lock(&lock, *queue_max)?;
+            holders += state.holders.len();
+            listed.push(LockInfo { state, lock, published: None });
+        }
+        Ok(Page { items: listed, next })
     }
 }
 

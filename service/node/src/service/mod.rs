@@ -18,6 +18,7 @@ mod forward;
 mod kv;
 mod leadership;
 mod locks;
+mod meter;
 mod namespaces;
 mod policy;
 mod prefix;
@@ -49,7 +50,8 @@ use tokio::sync::watch::Receiver;
 pub use self::acquire::{Acquired, Acquisition, Positions, Tokens};
 pub(crate) use self::admission::run_holding;
 pub use self::admission::{
-    Account, Admission, Charge, Demand, Limit, Permit, Priority, SMALL_BYTES_MAX, Share,
+    Account, Admission, Allowance, AllowanceKind, Charge, Demand, Limit, Permit, Priority, SMALL_BYTES_MAX,
+    Share,
 };
 pub use self::backup::{Backup, BackupReader};
 pub use self::browse::{
@@ -60,12 +62,13 @@ pub use self::caller::{Caller, Relay, RelayTarget};
 pub use self::cluster::{ClusterAdmin, MemberChange};
 pub use self::error::{ClusterRefusal, ServiceError};
 pub(crate) use self::etcd::OwnWrites;
-pub use self::etcd::{EtcdMember, EtcdStatus, GetLease, LeaseInfo, ListEtcdLocks, ListLeases};
+pub use self::etcd::{EtcdMember, EtcdStatus, GetLease, LeaseInfo, ListEtcdLocks, ListLeases, WatchSlot};
 pub(crate) use self::forward::Forwarder;
 pub use self::kv::{
     ConfigVersions, GetConfig, GetHistory, KeyHistory, KeyWrite, ListConfig, TxnOutcome, WriteOptions,
 };
 pub use self::locks::{ForceReleased, GetClaim, GetLock, GetLockSet, ListLocks, LockAdmin, LockInfo};
+pub(crate) use self::meter::{Meter, Metered};
 pub use self::namespaces::{GetNamespace, ListNamespaces};
 pub use self::policy::{AccessAdmin, RecordChange, SelfInfo};
 pub use self::prefix::{DiffPrefix, GetPrefixHistory};

@@ -149,7 +149,7 @@ impl AccessAdmin<'_> {
             service.catch_up(caller).await?;
             // The newer policy may have revoked the caller.
             service.check(caller, &AccessRequest::admin("read", resource), true).await?;
-            service.read_state(None, |state| Ok(service.raft.policy_of(state.view)?))
+            service.read_state(None, |state| Ok(service.raft.policy_of(&state.view.tables().unmetered())?))
         };
         audited.finish(read.await)
     }

@@ -5,6 +5,9 @@
 //!
 //! The leader executes the read itself if the result has the remaining time of a session, which only the leader knows, or if
 //! this node lags.
+//!
+//! Every query has a [`Meter`]. One that exceeds the budget of an async worker starts again as a scan, and a scan ends with
+//! its request.
 
 use std::time::Duration;
 
@@ -12,11 +15,12 @@ use futures_util::future::BoxFuture;
 use holdfast_core::access::{KeySource, Policy, Requester};
 use holdfast_core::domain::{Rejection, View};
 use holdfast_core::{LeaderId, LogTime, NamespaceName, NodeId, Revision, SessionId};
-use holdfast_raft::StateReader;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use tokio_util::sync::CancellationToken;
 
 use crate::service::forward::{Lane, Operation, Tagged};
+use crate::service::meter::{Meter, Metered};
 use crate::service::request::AccessRequest;
 use crate::service::route::{Effect, Executor};
 use crate::service::{Caller, Result, Revised, Service, ServiceError};
@@ -49,7 +53,7 @@ pub struct PageRequest<K> {
 /// This node's state at one moment.
 pub struct StateAt<'a> {
     service: &'a Service,
-    pub(super) view: &'a View<'a, StateReader<'a>>,
+    pub(super) view: &'a View<'a, Metered<'a>>,
     /// The replicated clock.
     pub(super) now: LogTime,
     /// The reader, if the policy is enforced for it.
@@ -57,6 +61,21 @@ pub struct StateAt<'a> {
 }
 
 impl StateAt<'_> {
+    /// Decides a request on this state, and then reads as its requester.
+    pub(super) fn read_as<T>(
+        &self,
+        requester: &Requester,
+        request: &AccessRequest<'_>,
+        read: impl FnOnce(&StateAt<'_>) -> Result<T>,
+    ) -> Result<T> {
+        if !requester.is_enforced {
+            return read(self);
+        }
+        let policy = self.service.policy();
+        request.check(self.view, &policy, requester)??;
+        read(&StateAt { reader: Some((&policy, requester)), ..*self })
+    }
+
     /// Returns the reader, if lists must show it only what it has a right to.
     pub(super) fn restricted_reader(&self) -> Option<(&Policy, &Requester)> {
         self.reader.filter(|(policy, requester)| !policy.is_admin(requester))
@@ -76,8 +95,10 @@ impl StateAt<'_> {
 pub trait Query: Tagged + Clone + 'static {
     /// The result.
     type Output: Serialize + DeserializeOwned + Send;
-    /// Whether it reads many rows, or its result is expensive to render.
+    /// Whether it usually reads many rows, or its result is expensive to render.
     const IS_SCAN: bool = false;
+    /// The bytes that it may read, if it does not limit its result itself.
+    const READ_BYTES_MAX: usize = usize::MAX;
     /// Whether its result has the remaining time of a session.
     const NEEDS_DEADLINES: bool = false;
 
@@ -104,11 +125,11 @@ impl<Q: Query> Operation for Q {
 
     async fn execute(&self, leader: &Service, requester: &Requester) -> Result<Self::Output> {
         leader.raft.confirm_leadership().await?;
-        if !Q::IS_SCAN {
-            return leader.run_query(requester, None, self);
+        if let Some(result) = leader.run_inline(requester, None, self) {
+            return result;
         }
         let permit = leader.admission.forwarded(leader.account(requester).as_ref());
-        permit.scan(leader.deferred_query(requester, None, self)).await?
+        permit.scan_until_cancelled(leader.deferred_query(requester, None, self)).await?
     }
 }
 
@@ -266,10 +287,10 @@ impl Service {
         now: Option<LogTime>,
         query: &Q,
     ) -> Result<Revised<Q::Output>> {
-        if !Q::IS_SCAN {
-            return self.run_query(caller.requester(), now, query);
+        if let Some(result) = self.run_inline(caller.requester(), now, query) {
+            return result;
         }
-        caller.permit.scan(self.deferred_query(caller.requester(), now, query)).await?
+        caller.permit.scan_until_cancelled(self.deferred_query(caller.requester(), now, query)).await?
     }
 
     /// Returns a function that runs the query on another thread.
@@ -278,19 +299,39 @@ impl Service {
         requester: &Requester,
         now: Option<LogTime>,
         query: &Q,
-    ) -> impl FnOnce() -> Result<Revised<Q::Output>> + use<Q> {
+    ) -> impl FnOnce(&CancellationToken) -> Result<Revised<Q::Output>> + use<Q> {
         let (service, requester, query) = (self.this.clone(), requester.clone(), query.clone());
-        move || service.upgrade().ok_or_else(ServiceError::shutting_down)?.run_query(&requester, now, &query)
+        move |cancelled| {
+            let service = service.upgrade().ok_or_else(ServiceError::shutting_down)?;
+            let meter = Meter::new(usize::MAX, Q::READ_BYTES_MAX).until(cancelled);
+            service.run_query(&meter, &requester, now, &query).unwrap_or_else(|| {
+                Err(ServiceError::TooLarge(format!("the result exceeds {} bytes", Q::READ_BYTES_MAX)))
+            })
+        }
     }
 
-    /// Runs a query on this node's state.
-    fn run_query<Q: Query>(
+    /// Runs a query on this thread, unless it is or turns out to be a scan.
+    fn run_inline<Q: Query>(
         &self,
         requester: &Requester,
         now: Option<LogTime>,
         query: &Q,
-    ) -> Result<Revised<Q::Output>> {
-        self.read_as(requester, &query.request(), now, |state| query.run(state))
+    ) -> Option<Result<Revised<Q::Output>>> {
+        if Q::IS_SCAN { None } else { self.run_query(&Meter::inline(), requester, now, query) }
+    }
+
+    /// Runs a query on this node's state. Returns `None` if it exceeds its budget.
+    fn run_query<Q: Query>(
+        &self,
+        meter: &Meter,
+        requester: &Requester,
+        now: Option<LogTime>,
+        query: &Q,
+    ) -> Option<Result<Revised<Q::Output>>> {
+        let request = query.request();
+        let result = self
+            .read_metered(meter, now, |state| state.read_as(requester, &request, |state| query.run(state)));
+        (!meter.is_exceeded()).then_some(result)
     }
 
     /// Like [`Self::read_state`], but first decides the request on that same state.
@@ -301,27 +342,31 @@ impl Service {
         now: Option<LogTime>,
         read: impl FnOnce(&StateAt<'_>) -> Result<T>,
     ) -> Result<Revised<T>> {
-        self.read_state(now, |state| {
-            if !requester.is_enforced {
-                return read(state);
-            }
-            let policy = self.policy();
-            request.check(state.view, &policy, requester)??;
-            read(&StateAt { reader: Some((&policy, requester)), ..*state })
-        })
+        self.read_state(now, |state| state.read_as(requester, request, read))
     }
 
-    /// Reads this node's state at one moment. `now` is the leader's reading of the replicated clock, if it sent one.
+    /// Reads a few rows of this node's state at one moment. `now` is the leader's reading of the replicated clock, if it
+    /// sent one.
     pub(super) fn read_state<T>(
         &self,
+        now: Option<LogTime>,
+        read: impl FnOnce(&StateAt<'_>) -> Result<T>,
+    ) -> Result<Revised<T>> {
+        self.read_metered(&Meter::unlimited(), now, read)
+    }
+
+    /// Like [`Self::read_state`], within a budget.
+    pub(super) fn read_metered<T>(
+        &self,
+        meter: &Meter,
         now: Option<LogTime>,
         read: impl FnOnce(&StateAt<'_>) -> Result<T>,
     ) -> Result<Revised<T>> {
         let now = now.unwrap_or_else(|| self.log_time());
         self.raft.read(|view| {
             let revision = view.meta()?.revision;
-            Ok(read(&StateAt { service: self, view, now, reader: None })
-                .map(|value| Revised { value, revision }))
+            let result = meter.read(view, |view| read(&StateAt { service: self, view, now, reader: None }));
+            Ok(result.map(|value| Revised { value, revision }))
         })?
     }
 

@@ -65,6 +65,8 @@ impl Service {
     /// # Errors
     /// See [`ServiceError`].
     pub async fn keepalive(&self, caller: &Caller, id: SessionId) -> Result<Renewed> {
+        // A stream of keepalives was authenticated when it began.
+        self.recheck(&caller.authenticated)?;
         let id = &id;
         let audited = self.begin(caller, AccessRequest::Renew(id));
         let attempt = |executor| async move {

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use holdfast_core::Revision;
 use holdfast_core::domain::{Change, Event};
 
-/// Estimated size of a change without its value: names and the surrounding structures.
+/// Estimated size of a change without its key and value: names and the surrounding structures.
 const CHANGE_BYTES: usize = 256;
 
 /// The form in which a change is encoded. A claim's change is reported differently to a watcher of
@@ -60,7 +60,7 @@ impl SharedChange {
 
     /// Returns the estimated size in memory or on the wire, in bytes.
     pub(super) fn bytes(&self) -> usize {
-        CHANGE_BYTES + value_bytes(&self.change)
+        CHANGE_BYTES + config_key(&self.change).map_or(0, |(_, key)| key.len()) + value_bytes(&self.change)
     }
 }
 

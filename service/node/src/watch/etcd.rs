@@ -1,19 +1,20 @@
 //! The watchers of one etcd stream. Each is a cursor over the ring and the tables, and they take turns.
 //!
 //! Nothing is buffered: a watcher whose reader is slow falls back to the tables, and ends only when its position is compacted.
+//! A large update counts against the memory for responses, and waits for it.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_core::domain::{Change, ConfigItem, KeySpan, Rejection, Tables, View};
+use holdfast_core::domain::{Change, ConfigItem, EtcdLimit, KeySpan, Rejection, Tables, View};
 use holdfast_core::{ConfigKey, NamespaceName, Revision};
 use holdfast_raft::Handle;
 use holdfast_runtime::seeded_bugs::{self, SeededBug};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::service::ServiceError;
+use crate::service::{Meter, Metered, Permit, ServiceError, run_holding};
 use crate::watch::commit::{CommittedRevision, SharedChange, commits};
 use crate::watch::counters::FrameKind;
 use crate::watch::feed::{Feed, RingRead};
@@ -24,6 +25,8 @@ const UPDATE_BYTES: usize = 1 << 20;
 const PROGRESS_PERIOD: Duration = Duration::from_secs(5);
 /// The most events whose previous items are read on an async worker.
 const INLINE_EVENTS_MAX: usize = 32;
+/// The changes that the watchers of a stream examine before they let other tasks run.
+const EXAMINED_PER_TURN: usize = 20_000;
 
 type Result<T> = std::result::Result<T, ServiceError>;
 /// Decides whether the reader may still get an update.
@@ -82,6 +85,8 @@ pub struct EtcdWatcher {
     replaced: u64,
     last_update: Instant,
     check: UpdateCheck,
+    /// Pays for its updates.
+    permit: Arc<Permit>,
 }
 
 /// The events up to a revision.
@@ -90,6 +95,16 @@ struct EventBatch {
     up_to: Revision,
     /// Whether the namespace is deleted at the next revision.
     is_gone: bool,
+}
+
+impl EventBatch {
+    fn bytes(&self) -> usize {
+        let previous = |item: &ConfigItem| item.key.as_bytes().len() + item.value.len();
+        self.events
+            .iter()
+            .map(|event| event.change.bytes() + event.previous.as_ref().map_or(0, previous))
+            .sum()
+    }
 }
 
 /// The watchers of one stream.
@@ -130,6 +145,7 @@ impl EtcdWatcher {
         watch: EtcdWatch,
         replaced: u64,
         check: UpdateCheck,
+        permit: Arc<Permit>,
     ) -> Result<Self> {
         let meta = view.meta()?;
         let created = view.namespace(&watch.namespace)?.ok_or(Rejection::NamespaceNotFound)?.create_revision;
@@ -144,6 +160,7 @@ impl EtcdWatcher {
             replaced,
             last_update: Instant::now(),
             check,
+            permit,
         })
     }
 
@@ -161,6 +178,7 @@ impl EtcdWatcher {
         feed: &Feed,
         raft: &Handle,
         limit: Option<Revision>,
+        examined: &mut usize,
     ) -> Result<(Vec<EtcdEvent>, bool)> {
         if let Some(oldest) = self.too_old {
             return Err(ServiceError::WatchCompacted(oldest));
@@ -168,35 +186,96 @@ impl EtcdWatcher {
         if limit.is_some_and(|limit| limit <= self.cursor) {
             return Ok((Vec::new(), false));
         }
-        let (watch, cursor, created) = (Arc::clone(&self.watch), self.cursor, self.created);
-        let (batch, has_more) = match feed.after(cursor, self.replaced) {
-            // The ring does not learn of a revision without events, so only the state can lead up to such a limit.
-            RingRead::Commits { commits, up_to, at_head } if limit.is_none() || cursor < up_to => {
-                let batch = select(&watch, &commits, up_to, limit);
-                let batch = if !watch.prev_kv || batch.events.is_empty() {
-                    batch
-                } else if batch.events.len() <= INLINE_EVENTS_MAX {
-                    raft.read(|view| Ok(add_previous(view, &watch, batch)))??
-                } else {
-                    read_state(feed, raft, move |view| add_previous(view, &watch, batch)).await?
-                };
-                let has_more = !at_head || batch.up_to < up_to || limit.is_some();
-                (batch, has_more)
+        let mut budget = self.permit.result_budget();
+        let (batch, has_more, replaced) = loop {
+            let fetched = self.fetch(feed, raft, limit, budget.bytes_max(), examined).await?;
+            if let Some(fetched) = budget.accept(fetched, |(batch, ..)| batch.bytes()) {
+                break fetched;
             }
-            RingRead::Commits { .. } | RingRead::Behind { .. } => {
-                feed.counters().count_page();
-                let replaced = feed.replaced();
-                let batch =
-                    read_state(feed, raft, move |view| page(view, &watch, created, cursor, limit)).await?;
-                self.replaced = replaced;
-                (batch, true)
+            // A watcher has no deadline, so it queues again after a timeout.
+            let fits = loop {
+                if let Ok(fits) = Box::pin(budget.wait()).await {
+                    break fits;
+                }
+            };
+            if !fits {
+                return Err(Rejection::EtcdTooLarge(EtcdLimit::Bytes).into());
             }
         };
         if batch.is_gone && batch.events.is_empty() {
             return Err(Rejection::NamespaceNotFound.into());
         }
-        self.cursor = cursor.max(batch.up_to);
+        (self.cursor, self.replaced) = (self.cursor.max(batch.up_to), replaced);
         Ok((batch.events, has_more))
+    }
+
+    /// Returns the next batch, whether more may follow at once, and the feed's replacement count. Returns `None` if the batch
+    /// exceeds `bytes_max`.
+    async fn fetch(
+        &self,
+        feed: &Feed,
+        raft: &Handle,
+        limit: Option<Revision>,
+        bytes_max: usize,
+        examined: &mut usize,
+    ) -> Result<Option<(EventBatch, bool, u64)>> {
+        let (watch, cursor, created) = (Arc::clone(&self.watch), self.cursor, self.created);
+        let (commits, up_to, at_head) = match feed.after(cursor, self.replaced) {
+            // The ring does not learn of a revision without events, so only the state can lead up to such a limit.
+            RingRead::Commits { commits, up_to, at_head } if limit.is_none() || cursor < up_to => {
+                (commits, up_to, at_head)
+            }
+            RingRead::Commits { .. } | RingRead::Behind { .. } => {
+                feed.counters().count_page();
+                let replaced = feed.replaced();
+                let read = self.read_state(feed, raft, bytes_max, move |view| {
+                    page(view, &watch, created, cursor, limit)
+                });
+                return Ok(Box::pin(read).await?.map(|batch| (batch, true, replaced)));
+            }
+        };
+        *examined += commits.iter().map(|commit| commit.changes.len()).sum::<usize>();
+        let mut batch = select(&watch, &commits, up_to, limit);
+        if watch.prev_kv && !batch.events.is_empty() {
+            let mut completed = None;
+            if batch.events.len() <= INLINE_EVENTS_MAX {
+                let meter = Meter::inline();
+                let read =
+                    raft.read(|view| Ok(meter.read(view, |view| add_previous(view, &watch, batch))))?;
+                completed = if meter.is_exceeded() { None } else { Some(read?) };
+            } else {
+                // No large batch is held while the read queues.
+                drop(batch);
+            }
+            if completed.is_none() {
+                let read = self.read_state(feed, raft, bytes_max, move |view| {
+                    add_previous(view, &watch, select(&watch, &commits, up_to, limit))
+                });
+                completed = Box::pin(read).await?;
+            }
+            let Some(completed) = completed else { return Ok(None) };
+            batch = completed;
+        }
+        let has_more = !at_head || batch.up_to < up_to || limit.is_some();
+        Ok(Some((batch, has_more, self.replaced)))
+    }
+
+    /// Reads the state on a blocking thread. Only a few streams do so at a time, and accounts take turns. Returns `None` if
+    /// the read exceeds `bytes_max`.
+    async fn read_state(
+        &self,
+        feed: &Feed,
+        raft: &Handle,
+        bytes_max: usize,
+        read: impl FnOnce(&View<'_, Metered<'_>>) -> Result<EventBatch> + Send + 'static,
+    ) -> Result<Option<EventBatch>> {
+        let permits = (self.permit.history_turn().await, feed.reads().acquire_owned().await);
+        let (raft, meter) = (raft.clone(), Meter::new(usize::MAX, bytes_max));
+        let reading = run_holding(permits, move || {
+            let batch = raft.read(|view| Ok(meter.read(view, |view| read(view))))?;
+            if meter.is_exceeded() { Ok(None) } else { batch.map(Some) }
+        });
+        reading.await?
     }
 }
 
@@ -287,16 +366,6 @@ fn page(
     if watch.prev_kv { add_previous(view, watch, batch) } else { Ok(batch) }
 }
 
-/// Reads the state on a blocking thread. Only a few streams do so at a time.
-async fn read_state(
-    feed: &Feed,
-    raft: &Handle,
-    read: impl FnOnce(&View<'_, holdfast_raft::StateReader<'_>>) -> Result<EventBatch> + Send + 'static,
-) -> Result<EventBatch> {
-    let (permit, raft) = (feed.reads().acquire_owned().await, raft.clone());
-    crate::service::run_holding(permit, move || raft.read(|view| Ok(read(view)))).await??
-}
-
 impl EtcdWatchers {
     pub(crate) fn new(feed: Feed, raft: Handle) -> Self {
         Self { head: feed.watch_head(), feed, raft, watchers: VecDeque::new(), progress_at: None }
@@ -334,10 +403,16 @@ impl EtcdWatchers {
         } else {
             0
         };
+        let mut examined = 0;
         while idle < self.watchers.len() {
+            if EXAMINED_PER_TURN <= examined {
+                examined = 0;
+                tokio::task::yield_now().await;
+            }
             self.watchers.rotate_left(1);
             let (id, watcher) = self.watchers.back_mut()?;
-            let (id, advanced) = (*id, watcher.advance(&self.feed, &self.raft, self.progress_at).await);
+            let (id, advanced) =
+                (*id, watcher.advance(&self.feed, &self.raft, self.progress_at, &mut examined).await);
             let (events, has_more) = match advanced.and_then(|advanced| (watcher.check)().map(|()| advanced))
             {
                 Ok(advanced) => advanced,

@@ -1,5 +1,7 @@
 //! The capacity that one request holds, from its admission to its response.
 
+pub(super) mod results;
+
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 

@@ -5,6 +5,8 @@ use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
+use crate::service::admission::allowance::{CALLS_BYTES_MAX, LOCK_CALLS_BYTES_MAX, LOGINS_BYTES_MAX};
+use crate::service::admission::permit::results::{HISTORY_READS_MAX, LARGE_RESULTS_BYTES_MAX};
 use crate::service::admission::{
     ADMIN_MAX, BODIES_BYTES_MAX, DECODED_BYTES_MAX, LOCK_BODIES_BYTES_MAX, LOCK_WORK_MAX, Limit,
     PAGES_BYTES_MAX, QUEUED_MAX, RESPONSES_BYTES_MAX, SCANS_MAX, WAITING_MAX, WORK_MAX,
@@ -24,10 +26,15 @@ pub(super) enum Pool {
     Decoded,
     Responses,
     Pages,
+    LargeResults,
+    Calls,
+    LockCalls,
+    Logins,
+    HistoryReads,
 }
 
 impl Pool {
-    pub(super) const ALL: [Self; 11] = [
+    pub(super) const ALL: [Self; 16] = [
         Self::Work,
         Self::Admin,
         Self::LockWork,
@@ -39,6 +46,11 @@ impl Pool {
         Self::Decoded,
         Self::Responses,
         Self::Pages,
+        Self::LargeResults,
+        Self::Calls,
+        Self::LockCalls,
+        Self::Logins,
+        Self::HistoryReads,
     ];
 
     /// Returns its size on a node, and the limit that it counts as.
@@ -55,6 +67,11 @@ impl Pool {
             Self::Decoded => (DECODED_BYTES_MAX, Limit::Bodies),
             Self::Responses => (RESPONSES_BYTES_MAX, Limit::Responses),
             Self::Pages => (PAGES_BYTES_MAX, Limit::Responses),
+            Self::LargeResults => (LARGE_RESULTS_BYTES_MAX, Limit::Responses),
+            Self::Calls => (CALLS_BYTES_MAX, Limit::Waits),
+            Self::LockCalls => (LOCK_CALLS_BYTES_MAX, Limit::Waits),
+            Self::Logins => (LOGINS_BYTES_MAX, Limit::Waits),
+            Self::HistoryReads => (HISTORY_READS_MAX, Limit::Work),
         }
     }
 }
@@ -79,6 +96,10 @@ impl Pools {
 
     pub(super) const fn size(&self, pool: Pool) -> usize {
         self.0[pool as usize].1
+    }
+
+    pub(super) fn semaphore(&self, pool: Pool) -> Arc<Semaphore> {
+        Arc::clone(&self.0[pool as usize].0)
     }
 
     pub(super) fn used(&self, pool: Pool) -> usize {

@@ -1,13 +1,18 @@
 //! etcd's leases. They are renewed like other sessions.
 
 use holdfast_core::access::{Need, Verb, authorize};
-use holdfast_core::domain::{EtcdCommand, SessionState};
+use holdfast_core::domain::{EtcdCommand, EtcdLimit, Rejection, SessionState};
 use holdfast_core::{ConfigKey, NamespaceName, Revision, SessionId};
 use serde::{Deserialize, Serialize};
 
 use crate::service::read::StateAt;
 use crate::service::request::AccessRequest;
-use crate::service::{Caller, Query, Result, Service};
+use crate::service::{Caller, Query, ReadMode, Result, Revised, Service};
+
+/// The rows of the keys that one read of a lease lists.
+const LISTED_KEYS_BYTES_MAX: usize = 32 << 20;
+/// The memory of a listed key or lease besides its name.
+const LISTED_BYTES: usize = 64;
 
 impl Service {
     /// Grants a lease, and returns the store's revision.
@@ -24,6 +29,44 @@ impl Service {
     /// See [`ServiceError`](crate::service::ServiceError).
     pub async fn revoke_lease(&self, caller: &Caller, id: i64) -> Result<Revision> {
         Ok(self.etcd_write(caller, EtcdCommand::RevokeLease { id }).await?.revision)
+    }
+
+    /// Reads a lease. [`Permit::take_result`](crate::service::Permit::take_result) has the charge for a large result.
+    ///
+    /// # Errors
+    /// See [`ServiceError`](crate::service::ServiceError).
+    pub async fn lease(&self, caller: &Caller, query: GetLease) -> Result<Revised<Option<LeaseInfo>>> {
+        let size = |lease: &Option<LeaseInfo>| {
+            lease.iter().flat_map(|lease| &lease.keys).map(|key| LISTED_BYTES + key.as_bytes().len()).sum()
+        };
+        self.read_counted(caller, query, size).await
+    }
+
+    /// Lists the leases, and counts the result as [`Self::lease`] does.
+    ///
+    /// # Errors
+    /// See [`ServiceError`](crate::service::ServiceError).
+    pub async fn lease_ids(&self, caller: &Caller) -> Result<Revised<Vec<i64>>> {
+        self.read_counted(caller, ListLeases, |ids| size_of_val(ids.as_slice())).await
+    }
+
+    async fn read_counted<Q: Query>(
+        &self,
+        caller: &Caller,
+        query: Q,
+        size: fn(&Q::Output) -> usize,
+    ) -> Result<Revised<Q::Output>> {
+        let mut budget = caller.permit.result_budget();
+        loop {
+            let read = self.read(caller, ReadMode::Linearizable, query.clone()).await?;
+            let found = Some(read).filter(|read| size(&read.value) <= budget.bytes_max());
+            if let Some(read) = budget.accept(found, |read| size(&read.value)) {
+                return Ok(read);
+            }
+            if !budget.wait().await? {
+                return Err(Rejection::EtcdTooLarge(EtcdLimit::Bytes).into());
+            }
+        }
     }
 }
 
@@ -51,6 +94,7 @@ impl Query for GetLease {
     type Output = Option<LeaseInfo>;
     const IS_SCAN: bool = true;
     const NEEDS_DEADLINES: bool = true;
+    const READ_BYTES_MAX: usize = LISTED_KEYS_BYTES_MAX;
 
     fn request(&self) -> AccessRequest<'_> {
         AccessRequest::Session(&self.session)

@@ -9,9 +9,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use holdfast_core::access::Requester;
+use holdfast_core::access::{Requester, authorize};
 use holdfast_core::domain::{
-    Command, EtcdCommand, EtcdOp, EtcdOutcome, EtcdResult, EtcdTxn, ReadBudget, Rejection, Success,
+    Command, EtcdCommand, EtcdLimit, EtcdOp, EtcdOutcome, EtcdResult, EtcdTxn, ReadBudget, Rejection, Success,
 };
 use holdfast_core::{NamespaceName, NodeId, Revision};
 use serde::{Deserialize, Serialize};
@@ -26,13 +26,24 @@ use crate::service::read::StateAt;
 use crate::service::request::AccessRequest;
 use crate::service::route::{Effect, Executor};
 use crate::service::write::{Propose, is_release};
-use crate::service::{Caller, ReadMode, Result, Revised, Service, ServiceError};
-use crate::watch::{EtcdWatch, EtcdWatcher, EtcdWatchers};
+use crate::service::{Caller, Meter, ReadMode, Result, Revised, Service, ServiceError, Share};
+use crate::watch::{EtcdWatch, EtcdWatcher, EtcdWatchers, StreamPermit};
 
 /// The timeout for applying an entry that the leader has applied.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
 /// The work that a read may do on an async worker. A larger one starts again as a scan.
 const INLINE_BUDGET: ReadBudget = ReadBudget { keys: 512, bytes: 2 << 20 };
+/// The rows that the result of several operations may examine, besides two for each key of the namespace. One operation
+/// passes over the store only once.
+const TXN_ROWS_MAX: usize = 1_000_000;
+/// The interval at which a stream or a wait checks its credential.
+const CREDENTIAL_CHECK_PERIOD: Duration = Duration::from_secs(1);
+
+/// A stream without a watcher, which counts as one until this is dropped.
+#[derive(Debug)]
+pub struct WatchSlot {
+    _counted: (StreamPermit, Option<Share>),
+}
 
 /// Proposes a command for another node, and returns a log index that includes it.
 #[derive(Serialize, Deserialize)]
@@ -78,22 +89,64 @@ struct ResultRead {
 }
 
 impl ResultRead {
+    /// Returns `None` if the result exceeds `budget`.
     fn run(
         &self,
         service: &Service,
         requester: &Requester,
+        meter: &Meter,
         budget: ReadBudget,
-    ) -> Result<Revised<EtcdResult>> {
+    ) -> Result<Option<Revised<EtcdResult>>> {
         let Self { namespace, txn, applied } = self;
         let read =
-            |state: &StateAt<'_>| Ok(state.view.etcd_result(namespace, txn, applied.as_ref(), budget)??);
-        let (revision, value) = match applied {
+            |state: &StateAt<'_>| match state.view.etcd_result(namespace, txn, applied.as_ref(), budget)? {
+                Ok((revision, value)) => Ok(Some(Revised { value, revision })),
+                Err(Rejection::EtcdTooLarge(_)) => Ok(None),
+                Err(rejection) => Err(rejection.into()),
+            };
+        let result = service.read_metered(meter, None, |state| match applied {
             // Apply has authorized it.
-            Some(_) => service.read_state(None, read)?.value,
-            None => service.read_as(requester, &AccessRequest::EtcdRead(namespace, txn), None, read)?.value,
-        };
-        Ok(Revised { value, revision })
+            Some(_) => read(state),
+            None => state.read_as(requester, &AccessRequest::EtcdRead(namespace, txn), read),
+        });
+        Ok(result?.value)
     }
+
+    fn rows_max(&self, service: &Service) -> Result<usize> {
+        if self.txn.ops().len() + self.txn.compare.len() <= 1 {
+            return Ok(usize::MAX);
+        }
+        let keys = service.raft.read(|view| view.namespace(&self.namespace))?.map_or(0, |found| found.keys);
+        Ok(usize::try_from(keys * 2).map_or(usize::MAX, |rows| TXN_ROWS_MAX + rows))
+    }
+
+    /// Reads the result on a blocking thread, and returns it with its size. Returns `None` if it exceeds `bytes_max`.
+    async fn scan(
+        self: Arc<Self>,
+        service: Arc<Service>,
+        caller: &Caller,
+        bytes_max: usize,
+    ) -> Result<Option<(Revised<EtcdResult>, usize)>> {
+        let requester = caller.requester().clone();
+        let scanned = caller.permit.scan_until_cancelled(move |cancelled| {
+            let rows_max = self.rows_max(&service)?;
+            let meter = Meter::new(rows_max, usize::MAX).until(cancelled);
+            let budget = ReadBudget { keys: u64::MAX, bytes: bytes_max as u64 };
+            let result = self.run(&service, &requester, &meter, budget);
+            if meter.is_exceeded() {
+                return Err(ServiceError::TooLarge(format!(
+                    "one transaction can examine at most {rows_max} rows; use fewer or smaller ranges"
+                )));
+            }
+            Ok(result?.map(with_size))
+        });
+        scanned.await?
+    }
+}
+
+fn with_size(result: Revised<EtcdResult>) -> (Revised<EtcdResult>, usize) {
+    let bytes = result.value.memory_bytes();
+    (result, bytes)
 }
 
 impl Service {
@@ -114,6 +167,7 @@ impl Service {
             }
             let mut read = ResultRead { namespace: namespace.clone(), txn, applied: None };
             if read.txn.is_read_only() {
+                let read = Arc::new(read);
                 let audited = self.begin(caller, AccessRequest::EtcdRead(namespace, &read.txn));
                 let result = async {
                     if mode == ReadMode::Linearizable {
@@ -132,7 +186,7 @@ impl Service {
             // No error may now suggest that nothing was changed.
             let unread =
                 |_| ServiceError::unknown("the write was applied, but its result cannot be read", false);
-            self.etcd_result(caller, &read).await.map_err(unread)
+            self.etcd_result(caller, &Arc::new(read)).await.map_err(unread)
         })
     }
 
@@ -151,13 +205,43 @@ impl Service {
         Ok(Revised { value: result_of_puts(&outcome, success, failure), revision: outcome.revision })
     }
 
-    async fn etcd_result(&self, caller: &Caller, read: &ResultRead) -> Result<Revised<EtcdResult>> {
-        match read.run(self, caller.requester(), INLINE_BUDGET) {
-            Err(ServiceError::Rejected(rejection)) if matches!(*rejection, Rejection::EtcdTooLarge(_)) => {}
-            result => return result,
+    /// Reads a result once the node has memory for it.
+    async fn etcd_result(&self, caller: &Caller, read: &Arc<ResultRead>) -> Result<Revised<EtcdResult>> {
+        let (mut budget, mut is_scan) = (caller.permit.result_budget(), false);
+        loop {
+            let mut found = None;
+            if !is_scan {
+                let meter = Meter::inline();
+                let inline = read.run(self, caller.requester(), &meter, INLINE_BUDGET);
+                found = if meter.is_exceeded() { None } else { inline?.map(with_size) };
+                is_scan = found.is_none();
+            }
+            if is_scan {
+                found = Arc::clone(read).scan(self.shared()?, caller, budget.bytes_max()).await?;
+                caller.permit.end_scan();
+            }
+            if let Some((result, _)) = budget.accept(found, |(_, bytes)| *bytes) {
+                return Ok(result);
+            }
+            if !Box::pin(budget.wait()).await? {
+                return Err(Rejection::EtcdTooLarge(EtcdLimit::Bytes).into());
+            }
         }
-        let (service, requester, read) = (self.shared()?, caller.requester().clone(), read.clone());
-        caller.permit.scan(move || read.run(&service, &requester, ReadBudget::response())).await?
+    }
+
+    /// Resolves when the credential of a stream or a long wait expires, is revoked, or leaves the admin token file.
+    pub async fn credential_ended(&self, caller: &Caller) -> ServiceError {
+        if !caller.requester().is_enforced {
+            return std::future::pending().await;
+        }
+        loop {
+            tokio::time::sleep(CREDENTIAL_CHECK_PERIOD).await;
+            let checked = self.recheck(&caller.authenticated);
+            if let Err(error) = checked.and_then(|()| Ok(authorize(&self.policy(), caller.requester(), &[])?))
+            {
+                return error;
+            }
+        }
     }
 
     /// Sets the oldest revision at which etcd clients may read a namespace. Returns the store's revision.
@@ -228,6 +312,14 @@ impl Service {
         EtcdWatchers::new(self.feed.clone(), self.raft.clone())
     }
 
+    /// Counts a stream that has no watcher against the limits on watches.
+    ///
+    /// # Errors
+    /// The node or the account has no capacity.
+    pub fn watch_slot(&self, caller: &Caller) -> Result<WatchSlot> {
+        Ok(WatchSlot { _counted: self.admit_watch(caller)? })
+    }
+
     /// Creates a watcher, and returns this node's revision with it.
     ///
     /// # Errors
@@ -251,6 +343,7 @@ impl Service {
         }
         self.apply_own_writes(caller).await?;
         let (permit, share) = self.admit_watch(caller)?;
+        let budget = Arc::clone(&caller.permit);
         let (service, caller, watched) = (Arc::clone(self), caller.authenticated.clone(), watch.clone());
         let mut checked_at = None;
         let check = Box::new(move || {
@@ -264,6 +357,6 @@ impl Service {
             Ok(())
         });
         let replaced = self.feed.replaced();
-        self.read_state(None, |state| EtcdWatcher::new(state.view, watch.clone(), replaced, check))
+        self.read_state(None, |state| EtcdWatcher::new(state.view, watch.clone(), replaced, check, budget))
     }
 }

@@ -1,0 +1,105 @@
+//! What the calls of one connection share, and the limits on a connection whose client has not authenticated.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::time::Duration;
+
+use futures_util::FutureExt as _;
+use holdfast_node::front_end::ClientConnection;
+use holdfast_node::service::{AllowanceKind, Service};
+use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
+
+use crate::error::Result;
+use crate::limits::{ANONYMOUS_CALLS_MAX, HEAD_BYTES_MAX, WINDOW_BYTES};
+
+/// The state of one connection.
+pub(crate) struct Connection {
+    pub(crate) client: ClientConnection,
+    /// Whether it is beyond the connection limit, and so serves only locks, leases and administration.
+    pub(crate) is_overflow: bool,
+    /// Closes the connection at once.
+    pub(crate) closing: CancellationToken,
+    /// The number of parts of large responses that have been sent.
+    pub(crate) sent: AtomicU64,
+    /// Whether the node requires a credential, and no call has had a valid one.
+    is_anonymous: AtomicBool,
+    anonymous_calls: AtomicUsize,
+    /// Lets one call wait for its authentication, whatever other connections do.
+    login: Semaphore,
+}
+
+impl Connection {
+    pub(crate) fn new(client: ClientConnection, is_overflow: bool, requires_credential: bool) -> Arc<Self> {
+        Arc::new(Self {
+            client,
+            is_overflow,
+            closing: CancellationToken::new(),
+            sent: AtomicU64::new(0),
+            is_anonymous: AtomicBool::new(requires_credential),
+            anonymous_calls: AtomicUsize::new(0),
+            login: Semaphore::new(1),
+        })
+    }
+
+    fn is_anonymous(&self) -> bool {
+        self.is_anonymous.load(Ordering::Relaxed)
+    }
+
+    /// Records that a call had a valid credential.
+    pub(crate) fn mark_identified(&self) {
+        self.is_anonymous.store(false, Ordering::Relaxed);
+        self.client.mark_identified();
+    }
+
+    /// Resolves if the client has not authenticated after this time.
+    pub(crate) async fn stays_anonymous(&self, timeout: Duration) {
+        if self.is_anonymous() {
+            tokio::time::sleep(timeout).await;
+        }
+        if !self.is_anonymous() {
+            std::future::pending::<()>().await;
+        }
+    }
+
+    /// Runs the authentication of a call. If that has to wait, the call is charged all that its client can send meanwhile.
+    pub(crate) async fn authenticate<T>(
+        &self,
+        service: &Service,
+        authenticating: impl Future<Output = Result<T>>,
+    ) -> Result<T> {
+        let mut authenticating = pin!(authenticating);
+        if let Some(result) = authenticating.as_mut().now_or_never() {
+            return result;
+        }
+        let (own, mut shared) =
+            (self.login.try_acquire(), service.admission().allowance(None, AllowanceKind::Login));
+        if own.is_err() {
+            shared.resize(usize::from(HEAD_BYTES_MAX) + WINDOW_BYTES)?;
+        }
+        authenticating.await
+    }
+}
+
+/// Starts the calls of an HTTP/2 connection.
+#[derive(Clone)]
+pub(crate) struct CallExecutor(pub(crate) Arc<Connection>);
+
+impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for CallExecutor {
+    /// One read of the socket can bring thousands of calls, so those of an anonymous client are authenticated here, before
+    /// they become tasks.
+    fn execute(&self, call: F) {
+        let Self(connection) = self;
+        if !connection.is_anonymous() {
+            tokio::spawn(call);
+        } else if ANONYMOUS_CALLS_MAX <= connection.anonymous_calls.fetch_add(1, Ordering::Relaxed) {
+            connection.closing.cancel();
+        } else {
+            let mut call = Box::pin(call);
+            if call.as_mut().now_or_never().is_none() {
+                tokio::spawn(call);
+            }
+        }
+    }
+}

@@ -1,0 +1,212 @@
+//! Receives the messages of a call, and counts their memory from the first byte.
+
+use bytes::{Buf as _, Bytes, BytesMut};
+use holdfast_node::service::Allowance;
+use http_body_util::BodyExt as _;
+use hyper::body::{Body as _, Incoming};
+use serde_json::value::RawValue;
+use tokio::sync::mpsc;
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::error::{Code, Result, Status};
+use crate::format::{FRAME_HEAD_BYTES, Format, malformed};
+use crate::limits::{BODY_TIMEOUT, JSON_BYTES_MAX, MESSAGE_BYTES_MAX, STREAMED_BYTES_MAX, WINDOW_BYTES};
+
+/// The bytes of a request that the charge for the call itself covers.
+const COVERED_BYTES: usize = 128;
+/// The requests of a stream that are received ahead of their handler.
+const QUEUED_REQUESTS_MAX: usize = 16;
+
+/// The messages in the body of a request.
+pub(crate) struct Requests {
+    format: Format,
+    body: Incoming,
+    buffer: BytesMut,
+    is_stream: bool,
+    /// Counts the buffer. `None` if something else does.
+    memory: Option<Allowance>,
+}
+
+async fn within_timeout<T>(reading: impl Future<Output = Result<T>>) -> Result<T> {
+    let slow = |_| Status::new(Code::DeadlineExceeded, "timed out receiving the request");
+    tokio::time::timeout(BODY_TIMEOUT, reading).await.map_err(slow)?
+}
+
+impl Requests {
+    pub(crate) fn new(format: Format, body: Incoming, is_stream: bool, memory: Option<Allowance>) -> Self {
+        Self { format, body, buffer: BytesMut::new(), is_stream, memory }
+    }
+
+    fn within_limit(&self, bytes: usize) -> Result<usize> {
+        let max = match self.format {
+            _ if self.is_stream => STREAMED_BYTES_MAX,
+            Format::Grpc => MESSAGE_BYTES_MAX,
+            Format::Json => JSON_BYTES_MAX,
+        };
+        if bytes <= max {
+            return Ok(bytes);
+        }
+        Err(Status::new(
+            Code::ResourceExhausted,
+            format_args!("the request exceeds the limit of {max} bytes"),
+        ))
+    }
+
+    /// Counts the buffer and some more bytes.
+    fn count(&mut self, more: usize) -> Result<()> {
+        let bytes = (self.buffer.len() + more).saturating_sub(COVERED_BYTES);
+        Ok(self.memory.as_mut().map_or(Ok(()), |memory| memory.resize(bytes))?)
+    }
+
+    /// Counts all that the client can send while the body is not read.
+    pub(crate) fn pause(&mut self) -> Result<()> {
+        self.count(WINDOW_BYTES)
+    }
+
+    /// Stops counting, because the request is admitted with its size.
+    pub(crate) fn admitted(self) -> Self {
+        Self { memory: None, ..self }
+    }
+
+    /// Reads more of the body, and returns whether there was more.
+    async fn fill(&mut self) -> Result<bool> {
+        if self.is_stream {
+            // An idle stream keeps no large buffer.
+            if 2 * self.buffer.len() + COVERED_BYTES < self.buffer.capacity() || self.buffer.is_empty() {
+                self.buffer = BytesMut::from(&*self.buffer);
+            }
+            self.count(0)?;
+        }
+        let Some(frame) = self.body.frame().await else { return Ok(false) };
+        let data = frame.map_err(malformed)?.into_data().unwrap_or_default();
+        self.count(data.len())?;
+        self.buffer.extend_from_slice(&data);
+        Ok(true)
+    }
+
+    /// Returns the size of the only message. One of unknown size that is not small counts as the largest.
+    pub(crate) async fn size(&mut self) -> Result<usize> {
+        if self.format == Format::Grpc {
+            return within_timeout(self.frame_size()).await;
+        }
+        if let Some(declared) = self.body.size_hint().exact() {
+            return self.within_limit(usize::try_from(declared).unwrap_or(usize::MAX));
+        }
+        within_timeout(async {
+            while self.buffer.len() <= WINDOW_BYTES {
+                if !self.fill().await? {
+                    return Ok(self.buffer.len());
+                }
+            }
+            Ok(JSON_BYTES_MAX)
+        })
+        .await
+    }
+
+    /// Returns the size of the next gRPC message.
+    async fn frame_size(&mut self) -> Result<usize> {
+        while self.buffer.len() < FRAME_HEAD_BYTES && self.fill().await? {}
+        match self.buffer.first_chunk::<FRAME_HEAD_BYTES>() {
+            Some(&[0, a, b, c, d]) => self.within_limit(u32::from_be_bytes([a, b, c, d]) as usize),
+            Some(_) => Err(Status::new(
+                Code::Unimplemented,
+                "compression is not supported; turn it off in the client",
+            )),
+            None => Ok(0),
+        }
+    }
+
+    /// Returns the only message with what counts it, and discards the rest of the body.
+    pub(crate) async fn receive(mut self) -> Result<(Bytes, Option<Allowance>)> {
+        let request = within_timeout(self.next()).await?;
+        Ok((request.ok_or_else(|| Status::new(Code::Internal, "the call has no request"))?, self.memory))
+    }
+
+    /// Returns the next message, or `None` at the end of the body.
+    async fn next(&mut self) -> Result<Option<Bytes>> {
+        loop {
+            let (skipped, end) = match self.format {
+                Format::Grpc => {
+                    let end = FRAME_HEAD_BYTES + self.frame_size().await?;
+                    (FRAME_HEAD_BYTES, Some(end).filter(|end| *end <= self.buffer.len()))
+                }
+                Format::Json if self.is_stream => (0, self.json_end()?),
+                Format::Json => (0, None),
+            };
+            if let Some(end) = end {
+                self.buffer.advance(skipped);
+                let message = self.buffer.split_to(end - skipped);
+                // A slice would keep the whole buffer.
+                return Ok(Some(if self.is_stream {
+                    Bytes::copy_from_slice(&message)
+                } else {
+                    message.freeze()
+                }));
+            }
+            self.within_limit(self.buffer.len().saturating_sub(skipped))?;
+            if !self.fill().await? {
+                return match self.format {
+                    Format::Json if !self.is_stream => Ok(Some(self.buffer.split().freeze())),
+                    Format::Json if self.buffer.trim_ascii().is_empty() => Ok(None),
+                    Format::Grpc if self.buffer.is_empty() => Ok(None),
+                    Format::Grpc | Format::Json => Err(malformed("it is incomplete")),
+                };
+            }
+        }
+    }
+
+    /// Returns the end of the first JSON value in the buffer, if it is complete.
+    fn json_end(&self) -> Result<Option<usize>> {
+        let mut values = serde_json::Deserializer::from_slice(&self.buffer).into_iter::<&RawValue>();
+        match values.next() {
+            Some(Ok(_)) => Ok(Some(values.byte_offset())),
+            Some(Err(error)) if !error.is_eof() => Err(malformed(error)),
+            Some(Err(_)) | None => Ok(None),
+        }
+    }
+
+    /// Passes the messages on until the body ends.
+    async fn forward(mut self, queue: &mpsc::Sender<Queued>) -> Result<()> {
+        while let Some(request) = self.next().await? {
+            let mut memory = self.memory.as_ref().map(Allowance::another);
+            if let Some(memory) = &mut memory {
+                memory.resize(request.len().saturating_sub(COVERED_BYTES))?;
+            }
+            if queue.capacity() == 0 {
+                self.pause()?;
+            }
+            if queue.send(Ok((request, memory))).await.is_err() {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Receives the messages in a task. The handler does not run while its client reads nothing, and the client could then
+    /// fill the window of HTTP/2 uncounted.
+    pub(crate) fn into_stream(self) -> RequestStream {
+        let (sender, queue) = mpsc::channel(QUEUED_REQUESTS_MAX);
+        let receiving = tokio::spawn(async move {
+            if let Err(error) = self.forward(&sender).await {
+                // The handler may have ended.
+                let _ = sender.send(Err(error)).await;
+            }
+        });
+        RequestStream { queue, _receiving: AbortOnDropHandle::new(receiving) }
+    }
+}
+
+type Queued = Result<(Bytes, Option<Allowance>)>;
+
+/// The requests of a watch or keepalive stream.
+pub(crate) struct RequestStream {
+    queue: mpsc::Receiver<Queued>,
+    _receiving: AbortOnDropHandle<()>,
+}
+
+impl RequestStream {
+    /// Returns the next request, or `None` after the last. Cancel safe.
+    pub(crate) async fn next(&mut self) -> Result<Option<Bytes>> {
+        Ok(self.queue.recv().await.transpose()?.map(|(request, _)| request))
+    }
+}
