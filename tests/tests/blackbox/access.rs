@@ -7,5 +7,5 @@ mod matrix;
 mod migration;
 mod patterns;
 mod quotas;
-mod routes;
+pub(crate) mod routes;
 mod tls;

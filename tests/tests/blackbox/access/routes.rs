@@ -17,7 +17,7 @@ use reqwest::Method;
 use serde_json::json;
 use tokio::io::AsyncWriteExt as _;
 
-pub(super) use self::api::{Api, Reply, sample};
+pub(crate) use self::api::{Api, Reply, sample};
 use crate::rest::wire::{connect, raw_request, read_response};
 
 const TIMEOUT: std::time::Duration = std::time::Duration::from_secs(20);
