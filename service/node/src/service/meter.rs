@@ -8,7 +8,7 @@ use holdfast_raft::StateReader;
 use tokio_util::sync::CancellationToken;
 
 /// The rows that a read may examine on an async worker. A larger one starts again on a blocking thread.
-const INLINE_ROWS_MAX: usize = 4_096;
+const INLINE_ROWS_MAX: usize = 1_280;
 /// The bytes that it may read there.
 const INLINE_BYTES_MAX: usize = 4 << 20;
 /// The memory that a decoded row takes besides its bytes.

@@ -6,6 +6,7 @@ use holdfast_core::domain::{
 };
 use holdfast_core::{Revision, SessionId};
 use serde::{Deserialize, Serialize};
+use tokio::sync::OwnedSemaphorePermit;
 
 use crate::leases::Renewed;
 use crate::service::forward::{Lane, Operation};
@@ -17,6 +18,8 @@ use crate::service::{Caller, PageRequest, Query, Result, Revised, Service, Servi
 
 /// Claims and keys of all sessions on one page. The first session is always listed in full.
 const LISTED_OWNED_MAX: u64 = 10_000;
+/// Claims and keys of a session whose renewals run concurrently.
+const RENEWED_OWNED_MAX: u64 = 256;
 
 /// A live session and what it owns.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -45,6 +48,17 @@ impl StateAt<'_> {
 }
 
 impl Service {
+    /// Makes the renewals of an account's large sessions take turns. Each reads and returns all claims, and those that
+    /// share a confirmation of the leader would otherwise run back to back, between two heartbeats.
+    async fn renewal_turn(&self, caller: &Caller, id: &SessionId) -> Option<OwnedSemaphorePermit> {
+        // A lease has no claims.
+        let session = id.as_lease().is_none().then(|| self.raft.read(|view| view.session(id)))?;
+        if matches!(session, Ok(Some(SessionState::Live(live))) if RENEWED_OWNED_MAX < live.owned) {
+            return Box::pin(caller.permit.renewal_turn()).await;
+        }
+        None
+    }
+
     /// Creates a session, or renews it if it exists with these settings. Also returns whether this call created it.
     ///
     /// # Errors
@@ -55,6 +69,7 @@ impl Service {
         id: SessionId,
         spec: SessionSpec,
     ) -> Result<Revised<(SessionInfo, bool)>> {
+        let _turn = self.renewal_turn(caller, &id).await;
         let command = Command::CreateSession { id: id.clone(), spec: spec.clone() };
         let audited = self.authorize(caller, AccessRequest::Write(&command)).await?;
         audited.finish(self.on_leader(caller, &CreateSession { id, spec }).await)
@@ -65,6 +80,7 @@ impl Service {
     /// # Errors
     /// See [`ServiceError`].
     pub async fn keepalive(&self, caller: &Caller, id: SessionId) -> Result<Renewed> {
+        let _turn = self.renewal_turn(caller, &id).await;
         // A stream of keepalives was authenticated when it began.
         self.recheck(&caller.authenticated)?;
         let id = &id;

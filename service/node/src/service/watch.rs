@@ -11,8 +11,9 @@ use holdfast_core::domain::{Rejection, SessionState};
 use holdfast_raft::Handle;
 use holdfast_runtime::seeded_bugs::{self, SeededBug};
 
+use crate::service::read::StateAt;
 use crate::service::request::AccessRequest;
-use crate::service::{Caller, LockInfo, Result, Service, ServiceError, SessionInfo, Share};
+use crate::service::{Caller, LockInfo, Meter, Result, Service, ServiceError, SessionInfo, Share};
 use crate::watch::{
     FrameCheck, InitialFrame, Listing, StreamPermit, StreamStart, Subject, WatchBounds, WatchFrame,
     WatchStream, WatchTarget,
@@ -107,7 +108,7 @@ impl Service {
                 if let Some(history) = history {
                     // Revisions of different histories cannot be compared.
                     self.reach(newest).await?;
-                    if history != self.subject_state(requester, &subject, from)?.bounds.history {
+                    if history != self.subject_state(caller, &subject, from).await?.bounds.history {
                         return Err(ServiceError::HistoryChanged);
                     }
                 }
@@ -116,11 +117,11 @@ impl Service {
             self.reach(newest).await?;
             confirmed = Some(newest);
         }
-        let mut state = self.subject_state(requester, &subject, from)?;
+        let mut state = self.subject_state(caller, &subject, from).await?;
         if state.is_absent(&subject) && confirmed.is_none() && !stale {
             // Only the leader can confirm that the subject does not exist.
             self.reach(self.confirmed_revision(caller).await?).await?;
-            state = self.subject_state(requester, &subject, from)?;
+            state = self.subject_state(caller, &subject, from).await?;
         }
         let check = requester.is_enforced.then(|| self.frame_check(caller, subject.clone(), &state, share));
         let start = start(subject, from, confirmed, &state)?;
@@ -180,13 +181,36 @@ impl Service {
         })
     }
 
-    fn subject_state(
+    /// Reads the state of a subject, as a scan if it has many claims.
+    async fn subject_state(
+        self: &Arc<Self>,
+        caller: &Caller,
+        subject: &Subject,
+        from: WatchFrom,
+    ) -> Result<SubjectState> {
+        let inline = {
+            let meter = Meter::inline();
+            Some(self.read_subject(&meter, caller.requester(), subject, from))
+                .filter(|_| !meter.is_exceeded())
+        };
+        if let Some(state) = inline {
+            return state;
+        }
+        let (service, requester, subject) = (Arc::clone(self), caller.requester().clone(), subject.clone());
+        let scanned = caller.permit.scan_until_cancelled(move |cancelled| {
+            service.read_subject(&Meter::unlimited().until(cancelled), &requester, &subject, from)
+        });
+        Box::pin(scanned).await?
+    }
+
+    fn read_subject(
         &self,
+        meter: &Meter,
         requester: &Requester,
         subject: &Subject,
         from: WatchFrom,
     ) -> Result<SubjectState> {
-        let read = self.read_as(requester, &AccessRequest::Watch(subject), None, |state| {
+        let read = |state: &StateAt<'_>| {
             let session = if let Subject::Session(id) = subject { state.view.session(id)? } else { None };
             let initial = match (from, subject, &session) {
                 (WatchFrom::State, Subject::Lock(lock), _) => {
@@ -198,8 +222,9 @@ impl Service {
                 _ => None,
             };
             Ok(SubjectState { bounds: WatchBounds::of(state.view, subject)?, session, initial })
-        });
-        Ok(read?.value)
+        };
+        let request = AccessRequest::Watch(subject);
+        Ok(self.read_metered(meter, None, |state| state.read_as(requester, &request, read))?.value)
     }
 }
 

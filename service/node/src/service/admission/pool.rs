@@ -6,7 +6,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
 use crate::service::admission::allowance::{CALLS_BYTES_MAX, LOCK_CALLS_BYTES_MAX, LOGINS_BYTES_MAX};
-use crate::service::admission::permit::results::{HISTORY_READS_MAX, LARGE_RESULTS_BYTES_MAX};
+use crate::service::admission::permit::results::{LARGE_RESULTS_BYTES_MAX, TURNS};
 use crate::service::admission::{
     ADMIN_MAX, BODIES_BYTES_MAX, DECODED_BYTES_MAX, LOCK_BODIES_BYTES_MAX, LOCK_WORK_MAX, Limit,
     PAGES_BYTES_MAX, QUEUED_MAX, RESPONSES_BYTES_MAX, SCANS_MAX, WAITING_MAX, WORK_MAX,
@@ -31,10 +31,11 @@ pub(super) enum Pool {
     LockCalls,
     Logins,
     HistoryReads,
+    LargeRenewals,
 }
 
 impl Pool {
-    pub(super) const ALL: [Self; 16] = [
+    pub(super) const ALL: [Self; 17] = [
         Self::Work,
         Self::Admin,
         Self::LockWork,
@@ -51,6 +52,7 @@ impl Pool {
         Self::LockCalls,
         Self::Logins,
         Self::HistoryReads,
+        Self::LargeRenewals,
     ];
 
     /// Returns its size on a node, and the limit that it counts as.
@@ -71,7 +73,7 @@ impl Pool {
             Self::Calls => (CALLS_BYTES_MAX, Limit::Waits),
             Self::LockCalls => (LOCK_CALLS_BYTES_MAX, Limit::Waits),
             Self::Logins => (LOGINS_BYTES_MAX, Limit::Waits),
-            Self::HistoryReads => (HISTORY_READS_MAX, Limit::Work),
+            Self::HistoryReads | Self::LargeRenewals => (TURNS, Limit::Work),
         }
     }
 }
