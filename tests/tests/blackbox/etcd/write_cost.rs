@@ -98,7 +98,7 @@ async fn copied_restored_deleted_and_compared_bytes_count_against_the_write_rate
             Ok(())
         };
         match name {
-            "copy" => drop(copy(&user, 1).await?),
+            "copy" => copy(&user, 1).await.map(drop)?,
             "compare" => {
                 let compare = vec![Compare { key: bytes("k0"), target: 3, ..Compare::default() }];
                 let request_put = Some(PutRequest { key: bytes("small"), ..PutRequest::default() });
