@@ -13,7 +13,7 @@ pub(crate) const STREAMED_BYTES_MAX: usize = 64 << 10;
 /// The compares and operations of one transaction, at all depths together.
 pub(crate) const TXN_ITEMS_MAX: usize = 16_384;
 /// The largest head of a request. A token of a few kilobytes fits.
-pub(crate) const HEAD_BYTES_MAX: u16 = u16::MAX;
+pub(crate) const HEAD_BYTES_MAX: u16 = 65_535;
 /// The data that a client can send for one call of HTTP/2 before the node reads it. A request up to this size is received
 /// before it is admitted.
 pub(crate) const WINDOW_BYTES: usize = 128 << 10;
