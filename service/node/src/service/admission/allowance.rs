@@ -1,4 +1,4 @@
-//! Memory that a call or a stream holds outside of a [`Permit`]: it is there already, so it cannot be waited for.
+//! Memory that a call or a stream holds outside of a `Permit`: it is there already, so it cannot be waited for.
 //!
 //! One HTTP/2 connection carries thousands of calls, and each brings data before it is admitted. The number of connections
 //! therefore bounds neither.
