@@ -37,6 +37,8 @@ struct Held {
     /// For any other wait.
     queued: Option<Charge>,
     scan: Option<Arc<Charge>>,
+    /// Whether the scan had to queue behind another one of its account.
+    was_scan_queued: bool,
     body: Option<Charge>,
     /// Whether a body of unknown size outgrew the free capacity.
     is_body_rejected: bool,
@@ -294,11 +296,12 @@ impl Permit {
         let cancelled = CancellationToken::new();
         let _on_drop = cancelled.clone().drop_guard();
         let is_charged = self.account.is_some() && self.admission.sharing.is_shared(Instant::now());
-        let charged = is_charged.then(|| Arc::clone(&self.usage));
+        let (charged, was_queued) =
+            (is_charged.then(|| Arc::clone(&self.usage)), self.held().was_scan_queued);
         run_holding(permit, move || {
             let (began, output) = (Instant::now(), work(&cancelled));
             if let Some(usage) = charged {
-                usage.scan_time.charge(began, Instant::now());
+                usage.scan_time.charge(began, Instant::now(), was_queued);
             }
             output
         })
@@ -317,6 +320,7 @@ impl Permit {
 
     /// Waits for a scan permit. An account has at most one, so a long scan delays only the scans of its own account.
     pub(in crate::service) async fn take_scan(&self) -> Result<Charge> {
+        self.held().was_scan_queued = 0 < self.usage.pools.used(Pool::Scans);
         if self.usage.scan_time.pause(Instant::now()).is_zero() {
             return self.take_more(Pool::Scans, 1).await;
         }

@@ -7,10 +7,12 @@ use tokio::time::Instant;
 
 use crate::lock;
 
-/// While others use the node, an account scans for one in this many seconds.
-const SCAN_TIME_SHARES: u32 = 20;
-/// An idle account may use this much of that share at once.
-const SCAN_BURST: Duration = Duration::from_secs(1);
+/// While others use the node, an account that sends one scan at a time, as for an export, scans for one in this many seconds.
+const SCAN_TIME_SHARES: u32 = 4;
+/// The same for scans that queue behind others of their account.
+const QUEUED_SCAN_TIME_SHARES: u32 = 100;
+/// An idle account may use this much of its share at once.
+const SCAN_BURST: Duration = Duration::from_secs(10);
 /// The longest pause after one scan, so that the next one starts before its deadline.
 const SCAN_PAUSE_MAX: Duration = Duration::from_secs(2);
 /// A node counts as shared for this long after requests of two accounts followed each other.
@@ -43,9 +45,10 @@ impl ScanTime {
         Self(Mutex::new(now))
     }
 
-    pub(super) fn charge(&self, began: Instant, ended: Instant) {
+    pub(super) fn charge(&self, began: Instant, ended: Instant, was_queued: bool) {
+        let shares = if was_queued { QUEUED_SCAN_TIME_SHARES } else { SCAN_TIME_SHARES };
         let mut used_until = lock(&self.0);
-        let charged = (*used_until).max(began) + (ended - began) * SCAN_TIME_SHARES;
+        let charged = (*used_until).max(began) + (ended - began) * shares;
         *used_until = charged.min(ended + SCAN_BURST + SCAN_PAUSE_MAX);
     }
 
@@ -63,13 +66,14 @@ mod tests {
     fn scans_beyond_the_burst_are_followed_by_a_limited_pause() {
         let (now, ms) = (Instant::now(), Duration::from_millis);
         let time = ScanTime::new(now);
-        let pause_after = |began, ended| {
-            time.charge(now + ms(began), now + ms(ended));
+        let pause_after = |began, ended, was_queued| {
+            time.charge(now + ms(began), now + ms(ended), was_queued);
             time.pause(now + ms(ended))
         };
-        assert_eq!(pause_after(0, 50), Duration::ZERO);
-        assert_eq!(pause_after(50, 60), ms(60) * SCAN_TIME_SHARES - ms(60) - SCAN_BURST);
-        assert_eq!(pause_after(1_000, 60_000), SCAN_PAUSE_MAX);
+        assert_eq!(pause_after(0, 100, true), Duration::ZERO);
+        assert_eq!(pause_after(100, 110, true), ms(890));
+        assert_eq!(pause_after(1_000, 1_010, false), ms(30));
+        assert_eq!(pause_after(2_000, 60_000, false), SCAN_PAUSE_MAX);
     }
 
     #[test]
