@@ -242,7 +242,7 @@ async fn faults(suite: &Suite, nodes: Option<&NodeControl>) -> Result<()> {
     }
     let grown = images::broken_growth(&cluster);
     suite.step("three voters become five though the image was broken at first", grown).await?;
-    pvcs::run_steps(suite, &cluster, &release).await?;
+    pvcs::run_steps(suite, &cluster, &release, nodes).await?;
     split_brain::run_steps(suite, &release).await?;
     suite.stage("the chart's notes create a cluster and acquire a lock", release.follow_notes()).await?;
     stalls::run_steps(suite, &KubeCluster::named(&suite.kube, tour::CLUSTER), nodes).await?;

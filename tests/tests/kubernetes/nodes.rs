@@ -92,6 +92,13 @@ impl NodeControl {
         Ok(PodProcesses { processes: ids.collect::<Result<_>>()? })
     }
 
+    /// Returns the root of a running pod's file system, as this machine sees it.
+    pub(crate) async fn pod_root(&self, namespace: &str, pod: &str) -> Result<PathBuf> {
+        let found = self.script("processes", &[namespace, pod]).await?;
+        let id = found.split_whitespace().next().with_context(|| format!("{pod} has no process"))?;
+        Ok(format!("/proc/{id}/root").into())
+    }
+
     async fn script(&self, name: &str, args: &[&str]) -> Result<String> {
         let path = self.scripts.join(name);
         run(path.to_str().context("the scripts have a path in UTF-8")?, args, "").await?.text()

@@ -1,4 +1,4 @@
-//! Recovery from manual deletion of PVCs, the StatefulSet and the status.
+//! Recovery from manual deletion of a log file, PVCs, the StatefulSet and the status.
 
 use anyhow::{Context, Result, ensure};
 use holdfast_crds::names;
@@ -8,17 +8,26 @@ use crate::clients::LoadPod;
 use crate::cluster::{KubeCluster, Members, ids, is, is_blocked_by, voters};
 use crate::helm_release::HelmRelease;
 use crate::images::spec;
+use crate::nodes::NodeControl;
 use crate::retry::{TIMEOUT, eventually};
 use crate::suite::Suite;
 
 const KEY: &str = "kept/in-claims";
 
-pub(crate) async fn run_steps(suite: &Suite, cluster: &KubeCluster, release: &HelmRelease) -> Result<()> {
+pub(crate) async fn run_steps(
+    suite: &Suite,
+    cluster: &KubeCluster,
+    release: &HelmRelease,
+    nodes: Option<&NodeControl>,
+) -> Result<()> {
     cluster.put(KEY, "yes").await?;
     suite.step("a deleted StatefulSet is recreated, and no pod restarts", orphaned(cluster)).await?;
     suite
         .step("a voter whose disk is gone is replaced, even after an invalid edit", lost_disk(suite, cluster))
         .await?;
+    if let Some(nodes) = nodes {
+        suite.step("a voter that lost its write-ahead log is replaced", lost_log(cluster, nodes)).await?;
+    }
     suite.step("a terminating PVC replaces only its own member", terminating(cluster)).await?;
     suite
         .step(
@@ -87,6 +96,24 @@ pub(crate) async fn replaced(cluster: &KubeCluster, name: &str, before: &Members
     }
     ensure!(after.len() == before.len(), "{before:?} became {after:?}");
     Ok(())
+}
+
+async fn lost_log(cluster: &KubeCluster, nodes: &NodeControl) -> Result<()> {
+    let before = ids(&cluster.settled().await?);
+    let (namespace, pod) = (cluster.kube.namespace(), names::pod(&cluster.name, 2));
+    let (root, processes) =
+        (nodes.pod_root(namespace, &pod).await?, nodes.pod_processes(namespace, &pod).await?);
+    // A running node would notice, and save the content from its memory.
+    processes.stop()?;
+    for file in std::fs::read_dir(root.join("var/lib/holdfast/data/log"))? {
+        let path = file?.path();
+        if path.extension().is_some_and(|extension| extension == "log") {
+            std::fs::remove_file(path)?;
+        }
+    }
+    processes.kill();
+    replaced(cluster, &pod, &before).await?;
+    kept(cluster).await
 }
 
 async fn lost_disk(suite: &Suite, cluster: &KubeCluster) -> Result<()> {
