@@ -7,8 +7,8 @@ use holdfast_api::cluster::{
 use holdfast_api::gossip::{GossipNode, NodeStatus};
 use holdfast_api::query::ReadQuery;
 use holdfast_api::terminal::printable;
-use holdfast_core::NamespaceName;
 use holdfast_runtime::exit::{ExitReason, Fatal};
+use holdfast_types::NamespaceName;
 use serde::Serialize;
 
 use crate::membership::ClusterClient;

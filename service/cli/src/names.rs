@@ -1,7 +1,7 @@
 //! Checks of the keys, lock names and prefixes on a command line, with errors that say what to type instead.
 
 use holdfast_api::terminal::printable;
-use holdfast_core::{ConfigKey, InvalidName, LockName};
+use holdfast_types::{ConfigKey, InvalidName, LockName};
 
 use crate::output;
 

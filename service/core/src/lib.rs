@@ -18,22 +18,12 @@ pub mod access;
 pub mod agreement;
 pub mod deadlines;
 pub mod domain;
-pub mod gossip;
-pub mod limits;
 pub mod membership;
 #[cfg(feature = "testing")]
 pub mod testing;
 
-mod clock;
-mod config_key;
-mod name;
-mod node;
-mod random;
-mod revision;
-
-pub use clock::LogTime;
-pub use config_key::ConfigKey;
-pub use name::{ClaimId, InvalidName, LockName, NamespaceName, RESERVED_ID_PREFIX, SessionId};
-pub use node::{InvalidNodeId, LeaderId, Member, NodeId, Suffrage, Term};
-pub use random::Random;
-pub use revision::{FencingToken, Revision};
+pub use holdfast_gossip as gossip;
+pub use holdfast_types::{
+    ClaimId, ConfigKey, FencingToken, InvalidName, InvalidNodeId, LeaderId, LockName, LogTime, Member,
+    NamespaceName, NodeId, RESERVED_ID_PREFIX, Random, Revision, SessionId, Suffrage, Term, limits,
+};

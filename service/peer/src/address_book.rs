@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-use holdfast_core::NodeId;
+use holdfast_types::NodeId;
 
 /// Nodes that are remembered. Far more than any cluster has; an arbitrary one is forgotten beyond that.
 const NODES_MAX: usize = 1_024;
@@ -128,7 +128,7 @@ pub fn port_of_name(address: &str) -> Option<u16> {
 mod tests {
     use std::net::SocketAddr;
 
-    use holdfast_core::NodeId;
+    use holdfast_types::NodeId;
 
     use super::{AddressBook, AddressSource};
 

@@ -25,9 +25,9 @@
 use std::ops::RangeInclusive;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use holdfast_core::NodeId;
 use holdfast_runtime::keys::{KeyRing, SecretKey};
 use holdfast_runtime::tls::ChannelBinding;
+use holdfast_types::NodeId;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::frame::{Frame, FrameError, FrameType, FramedStream, PROTOCOL_VERSION};

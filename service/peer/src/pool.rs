@@ -10,9 +10,9 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_core::NodeId;
 use holdfast_runtime::keys::{KeyRing, Secret};
 use holdfast_runtime::tls::Tls;
+use holdfast_types::NodeId;
 use tokio::io::AsyncReadExt;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use holdfast_core::NodeId;
+use holdfast_types::NodeId;
 use tokio_util::sync::CancellationToken;
 
 use crate::handshake::{CallChannel, HandshakeRejection, Hello};

@@ -7,9 +7,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use holdfast_core::Random;
-use holdfast_core::limits::{BATCH_BYTES_MAX, BATCH_KEYS_MAX};
 use holdfast_tests::harness::{Binary, Cluster, Metrics, NodeOptions, Polled, Scratch, Shell, poll};
+use holdfast_types::Random;
+use holdfast_types::limits::{BATCH_BYTES_MAX, BATCH_KEYS_MAX};
 use serde_json::{Value, json};
 
 use crate::rest::wire::{RawRequest, RawResponse, exchange, raw_request, unchecked};

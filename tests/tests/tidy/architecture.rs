@@ -20,9 +20,9 @@ enum Forbidden {
     Modules(&'static [&'static str]),
 }
 
-const RULES: &[ImportRule] = &[
+const fn deterministic(folder: &'static str) -> ImportRule {
     ImportRule {
-        folder: "service/core",
+        folder,
         except: &[],
         names: Forbidden::Words(&[
             "tokio",
@@ -34,7 +34,13 @@ const RULES: &[ImportRule] = &[
             "HashSet",
         ]),
         reason: "core has no runtime, clock, randomness or unordered collection",
-    },
+    }
+}
+
+const RULES: &[ImportRule] = &[
+    deterministic("service/core"),
+    deterministic("service/gossip"),
+    deterministic("service/types"),
     ImportRule {
         folder: "service/node/src/gossip",
         except: &[],

@@ -10,15 +10,17 @@ const MEANINGLESS_SUFFIXES: &[&str] =
 /// Forbidden only as a whole name.
 const MEANINGLESS_NAMES: &[&str] = &["types", "handler2", "lib2"];
 
-/// Files that may have such a name, each with its reason.
-pub(crate) const EXCEPTIONS: &[(&str, &str)] =
-    &[("service/raft/src/types.rs", "it declares the type configuration that openraft is generic over")];
+/// Files and folders that may have such a name, each with its reason.
+pub(crate) const EXCEPTIONS: &[(&str, &str)] = &[
+    ("service/raft/src/types.rs", "it declares the type configuration that openraft is generic over"),
+    ("service/types", "it has the value types that all other crates share"),
+];
 
 /// Files, folders of sources and inline modules with a meaningless name.
 pub(crate) fn violations(files: &[SourceFile]) -> Vec<String> {
     let mut found = Vec::new();
     for file in files.iter().filter(|file| file.is_rust()) {
-        if !EXCEPTIONS.iter().any(|(path, _)| *path == file.path) {
+        if !EXCEPTIONS.iter().any(|(path, _)| *path == file.path || file.is_in(path)) {
             let segments = file.path.trim_end_matches(".rs").split('/');
             found.extend(
                 segments.filter(|name| is_meaningless(name)).map(|name| format!("{}: {name}", file.path)),

@@ -35,13 +35,15 @@ const BANNED_DIRECTLY: &[(&str, &str)] =
 const DIRECTION: &[(&str, &[&str])] = &[
     ("base2histogram", &[]),
     ("holdfast-crds", &[]),
-    ("holdfast-core", &[]),
+    ("holdfast-types", &[]),
+    ("holdfast-gossip", &["holdfast-types"]),
+    ("holdfast-core", &["holdfast-gossip", "holdfast-types"]),
     ("holdfast-api", &[]),
     ("holdfast-etcd-wire", &[]),
     ("holdfast-runtime", &["holdfast-api"]),
     ("holdfast-backup", &["holdfast-api", "holdfast-runtime"]),
     ("holdfast-storage", &["holdfast-core", "holdfast-runtime"]),
-    ("holdfast-peer", &["holdfast-core", "holdfast-runtime"]),
+    ("holdfast-peer", &["holdfast-types", "holdfast-runtime"]),
     ("holdfast-raft", &["holdfast-storage", "holdfast-peer", "holdfast-core", "holdfast-runtime"]),
     (
         "holdfast-node",
@@ -58,7 +60,7 @@ const DIRECTION: &[(&str, &[&str])] = &[
     ("holdfast-rest", &["holdfast-node", "holdfast-api", "holdfast-core", "holdfast-runtime"]),
     ("holdfast-console", &["holdfast-node", "holdfast-api", "holdfast-core", "holdfast-runtime"]),
     ("holdfast-etcd", &["holdfast-node", "holdfast-etcd-wire", "holdfast-core", "holdfast-runtime"]),
-    ("holdfast-cli", &["holdfast-api", "holdfast-core", "holdfast-runtime"]),
+    ("holdfast-cli", &["holdfast-api", "holdfast-gossip", "holdfast-types", "holdfast-runtime"]),
     (
         "holdfast",
         &[
@@ -79,8 +81,9 @@ const DIRECTION: &[(&str, &[&str])] = &[
     ("holdfast-operator", &["holdfast-backup", "holdfast-crds", "holdfast-api", "holdfast-runtime"]),
     (
         "holdfast-tests",
-        &["holdfast-api", "holdfast-etcd-wire", "holdfast-crds", "holdfast-core", "holdfast-runtime"],
+        &["holdfast-api", "holdfast-etcd-wire", "holdfast-crds", "holdfast-types", "holdfast-runtime"],
     ),
+    ("holdfast-test-features", &["holdfast-core"]),
     ("holdfast-bench", &["holdfast-tests", "holdfast-api", "holdfast-etcd-wire"]),
 ];
 

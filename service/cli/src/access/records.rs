@@ -6,8 +6,8 @@ use holdfast_api::access::{
 };
 use holdfast_api::client::ClientError;
 use holdfast_api::terminal::printable;
-use holdfast_core::access::BUILT_IN_ROLES;
 use holdfast_runtime::exit::{ExitReason, Fatal};
+use holdfast_types::BUILT_IN_ROLES;
 
 use crate::access::{date, failed, or_dash};
 use crate::output;

@@ -16,7 +16,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use holdfast_api::config::ConfigItem;
 use holdfast_api::text::{self, TextError};
-use holdfast_core::{ConfigKey, limits};
+use holdfast_types::{ConfigKey, limits};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
@@ -97,9 +97,9 @@ pub(super) enum LineError {
     #[error("invalid base64")]
     Base64(#[from] base64::DecodeError),
     #[error("{0}")]
-    Key(#[from] holdfast_core::InvalidName),
+    Key(#[from] holdfast_types::InvalidName),
     #[error("{0}; add --any-key to import keys that are not paths")]
-    NotAPath(holdfast_core::InvalidName),
+    NotAPath(holdfast_types::InvalidName),
     #[error("the key does not start with the header's prefix {0:?}")]
     OutsidePrefix(String),
     #[error("the key {0:?} occurs twice")]

@@ -11,8 +11,8 @@ use holdfast_api::config::{
 use holdfast_api::duration;
 use holdfast_api::query::{DiffQuery, HistoryQuery};
 use holdfast_api::terminal::printable;
-use holdfast_core::limits;
 use holdfast_runtime::exit::{ExitReason, Fatal};
+use holdfast_types::limits;
 
 use crate::config::item::{GuardArg, describe_key, owner};
 use crate::config::prefix::{self, PrefixWriteArgs, Selection, SelectionArgs};

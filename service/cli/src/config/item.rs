@@ -11,8 +11,8 @@ use holdfast_api::query::{ListQuery, ReadQuery};
 use holdfast_api::sessions::SessionRequest;
 use holdfast_api::terminal::printable;
 use holdfast_api::{Applied, ErrorCode, Problem, duration};
-use holdfast_core::{ConfigKey, limits};
 use holdfast_runtime::exit::{ExitReason, Fatal};
+use holdfast_types::{ConfigKey, limits};
 use serde::Serialize;
 
 use crate::config::prefix::{self, PrefixWriteArgs, Selection, SelectionArgs};

@@ -28,8 +28,8 @@ use std::process::ExitCode;
 pub use archive::VERSION as EXPORT_VERSION;
 use clap::{Args, Subcommand};
 use holdfast_api::client::Client;
-use holdfast_core::limits;
 use holdfast_runtime::exit::Fatal;
+use holdfast_types::limits;
 
 use crate::target::ClientTarget;
 

@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use clap::{Args, Subcommand};
 use holdfast_api::config::{ConfigSchema, SchemaReport};
 use holdfast_api::text;
-use holdfast_core::limits;
 use holdfast_runtime::exit::{ExitReason, Fatal};
+use holdfast_types::limits;
 use serde_json::Value;
 
 use crate::config::formats::json::without_comments;

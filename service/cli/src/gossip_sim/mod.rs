@@ -7,8 +7,8 @@ mod table;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueEnum};
-use holdfast_core::gossip::SyncMode;
-use holdfast_core::gossip::simulation::{HealthCase, Mode, Spread, SpreadCase, observe, spread};
+use holdfast_gossip::SyncMode;
+use holdfast_gossip::simulation::{HealthCase, Mode, Spread, SpreadCase, observe, spread};
 use holdfast_runtime::exit::{ExitReason, Fatal};
 
 use crate::gossip_sim::chart::ChartSeries;

@@ -1,6 +1,6 @@
 //! The result tables, in Markdown so that they can be pasted into documents.
 
-use holdfast_core::gossip::simulation::{HealthCase, HealthReport, Mode, Spread, rounds_at_best};
+use holdfast_gossip::simulation::{HealthCase, HealthReport, Mode, Spread, rounds_at_best};
 
 use crate::gossip_sim::{FAULTS, label, losses};
 
@@ -90,7 +90,7 @@ fn markdown(headings: &[String], rows: impl Iterator<Item = Vec<String>>) -> Str
 
 #[cfg(test)]
 mod tests {
-    use holdfast_core::gossip::simulation::Change;
+    use holdfast_gossip::simulation::Change;
 
     use super::*;
 

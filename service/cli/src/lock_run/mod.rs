@@ -31,8 +31,8 @@ use clap::Args;
 use holdfast_api::claims::{ClaimMode, ContestKind};
 use holdfast_api::client::{Lost, Session};
 use holdfast_api::duration;
-use holdfast_core::limits::LOCK_DELAY_MS_MAX;
 use holdfast_runtime::exit::{ExitReason, Fatal};
+use holdfast_types::limits::LOCK_DELAY_MS_MAX;
 pub use reexec::run_hidden;
 
 use crate::lock_run::hold::{LockHolder, RunOutcome};

@@ -10,7 +10,7 @@
 
 use std::time::Duration;
 
-use holdfast_core::limits;
+use holdfast_types::limits;
 use rustix::time::{ClockId, clock_gettime};
 
 use crate::descendants::GRACE_DEFAULT;

@@ -15,13 +15,14 @@ mod right;
 mod subject;
 
 pub use denial::{Checked, Denial, InvalidAccess};
+pub use holdfast_types::BUILT_IN_ROLES;
 pub use issuer::{Issuer, KeySet, KeySource, Outage, PublicKey, SigningKey};
 pub use policy::{Grant, Policy, authorize};
 pub use quota::{
     AccountLimits, NamespaceLimits, NamespaceUsage, Quota, QuotaExceeded, QuotaKind, QuotaLimits,
 };
 pub use record::{AccessChange, Binding, Kind, Record, Revocation, Role, Spec, StoredRecord, Token};
-pub use right::{BUILT_IN_ROLES, NamePattern, Need, Resource, Rule, Verb, built_in_rules};
+pub use right::{NamePattern, Need, Resource, Rule, Verb, built_in_rules};
 pub use subject::{Actor, Principal, Requester, Subject, SubjectPattern, TokenDigest};
 
 pub use crate::limits::{GROUPS_MAX, ISSUER_KEYS_MAX};

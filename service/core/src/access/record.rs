@@ -4,6 +4,8 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
 
+use holdfast_types::internal::validate_segment;
+
 use crate::access::denial::{check_text, ensure};
 use crate::access::right::{CLUSTER_ROLES, word_enum};
 use crate::access::{
@@ -11,7 +13,6 @@ use crate::access::{
     TokenDigest,
 };
 use crate::limits::{BINDING_SUBJECTS_MAX, MANAGED_BY_BYTES_MAX, POLICY_RECORD_BYTES_MAX, ROLE_RULES_MAX};
-use crate::name::validate_segment;
 use crate::{NamespaceName, Revision};
 
 word_enum!(

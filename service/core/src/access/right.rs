@@ -186,8 +186,6 @@ pub(super) const BACKUP: &str = "backup";
 pub(super) const ADMIN: &str = "admin";
 /// The roles that apply to the whole cluster.
 pub(super) const CLUSTER_ROLES: [&str; 3] = [MONITOR, BACKUP, ADMIN];
-/// The roles that exist without a record.
-pub const BUILT_IN_ROLES: [&str; 6] = ["viewer", "user", OWNER, MONITOR, BACKUP, ADMIN];
 
 const fn everything(keys: Verb, locks: Verb) -> [Rule; 3] {
     [

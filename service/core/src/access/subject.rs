@@ -3,10 +3,11 @@
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
+use holdfast_types::internal::validate_segment;
+
 use crate::access::InvalidAccess;
 use crate::access::denial::{check_text, ensure};
 use crate::limits::SUBJECT_BYTES_MAX;
-use crate::name::validate_segment;
 
 const SUBJECT_FORMS: &str =
     "sa:NAMESPACE/NAME, oidc:ISSUER/SUB, group:ISSUER/NAME, cert:URI, cn:NAME or token:NAME";

@@ -23,13 +23,6 @@ use crate::domain::{EndReason, Fault, Table, Tables, key, record};
 use crate::limits::{EXPIRE_OWNED_MAX, EXPIRE_SESSIONS_MAX, PAGE_ROWS_MAX};
 use crate::{NodeId, Revision};
 
-/// The distance from the backup at which a restored store starts if the clock is behind. It covers
-/// the revisions that the old store issued after the backup.
-const REVISIONS_SKIPPED: u64 = 1_000_000_000;
-/// More revisions than any store issues in a second. Two restores of one backup, a second apart,
-/// start this far apart.
-const REVISIONS_PER_SECOND: u64 = 1 << 20;
-
 /// The identity of a restored store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Lineage {
@@ -41,29 +34,6 @@ pub struct Lineage {
     pub revision: Revision,
     /// The only member of the cluster.
     pub member: NodeId,
-}
-
-impl Revision {
-    /// Returns the first revision of a restored store, chosen so that none of its tokens was issued
-    /// before, by the original store or by an earlier restore of the same backup. `since_2025_ms`
-    /// is the wall clock in milliseconds since the start of 2025. Returns `None` if no revisions
-    /// are left.
-    #[must_use]
-    pub fn of_restore(backup: Self, since_2025_ms: u64, at_least: Self) -> Option<Self> {
-        let (seconds, ms) = (since_2025_ms / 1_000, since_2025_ms % 1_000);
-        let by_clock =
-            seconds.saturating_mul(REVISIONS_PER_SECOND).saturating_add(ms * REVISIONS_PER_SECOND / 1_000);
-        // A clock that is behind the store is wrong. A correct clock decides alone, so that
-        // restores start in chronological order, even from a backup of a store that was just
-        // restored.
-        let first = if backup.as_u64().max(REVISIONS_SKIPPED) < by_clock {
-            by_clock
-        } else {
-            backup.as_u64().saturating_add(REVISIONS_SKIPPED)
-        };
-        let first = Self::new(first).max(at_least);
-        (first < Self::MAX).then_some(first)
-    }
 }
 
 impl<T: Tables> Batch<'_, T> {

@@ -9,7 +9,7 @@
 mod generator;
 mod model;
 
-pub use crate::random::Random;
+pub use crate::Random;
 pub use generator::{
     CLAIMS, COMMAND_KINDS, KEYS, LOCKS, NAMESPACES, Profile, SESSIONS, command_kind, history, history_of,
     history_with_batches, history_with_etcd, history_with_every_command, members,

@@ -7,9 +7,9 @@ use std::net::SocketAddr;
 use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use holdfast_core::NodeId;
 use holdfast_runtime::keys::Secret;
 use holdfast_runtime::tls::{Stream, Tls};
+use holdfast_types::NodeId;
 use tokio_util::sync::CancellationToken;
 
 use crate::address_book::{AddressBook, AddressSource};

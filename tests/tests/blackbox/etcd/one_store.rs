@@ -46,7 +46,7 @@ async fn any_key_has_history_diff_rollback_and_export() -> Result<()> {
     let mut query = holdfast_api::query::ListQuery { limit: Some(1), ..Default::default() };
     for (key, _) in KEYS {
         let page = rest.list_config("default", &query).await?.value;
-        ensure!(holdfast_core::ConfigKey::from_text(&page.items[0].key)?.as_bytes() == key);
+        ensure!(holdfast_types::ConfigKey::from_text(&page.items[0].key)?.as_bytes() == key);
         query.cursor = page.next_cursor;
     }
 

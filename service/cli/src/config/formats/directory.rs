@@ -6,7 +6,7 @@ use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
 use holdfast_api::terminal::printable;
-use holdfast_core::{ConfigKey, limits};
+use holdfast_types::{ConfigKey, limits};
 
 use crate::config::formats::{Entries, InputError, KEYS_MAX};
 

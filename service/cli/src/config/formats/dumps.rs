@@ -2,7 +2,7 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use holdfast_core::ConfigKey;
+use holdfast_types::ConfigKey;
 
 use crate::config::formats::tree::{Member, Node};
 use crate::config::formats::{Entries, InputError, InputFormat};

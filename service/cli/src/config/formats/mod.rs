@@ -27,7 +27,7 @@ use clap::ValueEnum;
 use holdfast_api::config::ConfigItem;
 use holdfast_api::terminal::printable;
 use holdfast_api::text::{self, TextError};
-use holdfast_core::limits;
+use holdfast_types::limits;
 
 pub(super) use self::env::EnvReader;
 use crate::config::archive::{Archive, ArchiveError};

@@ -1,6 +1,6 @@
 //! Tests of all formats, through the entry points that the commands use.
 
-use holdfast_core::Random;
+use holdfast_types::Random;
 
 use super::*;
 

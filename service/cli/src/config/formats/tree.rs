@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::rc::Rc;
 
-use holdfast_core::limits;
+use holdfast_types::limits;
 
 use crate::config::formats::{Entries, InputError};
 

@@ -9,8 +9,8 @@ use holdfast_api::config::{
     TxnRequest,
 };
 use holdfast_api::{ErrorCode, Problem};
-use holdfast_core::limits;
 use holdfast_runtime::exit::Fatal;
+use holdfast_types::limits;
 use http::HeaderValue;
 
 use crate::config::import::plan::{ImportPlan, ImportStep};

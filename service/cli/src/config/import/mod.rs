@@ -155,7 +155,7 @@ fn read(args: &ImportArgs) -> Result<Input, Fatal> {
 fn common_prefix(items: &[ConfigItem]) -> &str {
     let (Some(first), Some(last)) = (items.first(), items.last()) else { return "" };
     let shared = first.key.chars().zip(last.key.chars());
-    let shared = shared.take_while(|(one, other)| one == other && *one != holdfast_core::ConfigKey::ESCAPE);
+    let shared = shared.take_while(|(one, other)| one == other && *one != holdfast_types::ConfigKey::ESCAPE);
     &first.key[..shared.map(|(c, _)| c.len_utf8()).sum()]
 }
 

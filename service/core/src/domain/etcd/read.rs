@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use holdfast_types::internal::LEASE_PREFIX;
 
 use crate::domain::compaction::Superseded;
 use crate::domain::config::ConfigHead;
@@ -15,7 +16,6 @@ use crate::domain::{
     SortTarget, Table, Tables, View, key, record,
 };
 use crate::limits::{ETCD_KEYS_MAX, ETCD_RESPONSE_BYTES_MAX, PAGE_ROWS_MAX};
-use crate::name::LEASE_PREFIX;
 use crate::{ConfigKey, NamespaceName, NodeId, Revision, SessionId};
 
 /// The memory of an item besides its key and value.

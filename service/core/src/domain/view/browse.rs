@@ -2,13 +2,14 @@
 
 use std::ops::Bound;
 
+use holdfast_types::internal::ELECTION_MARK;
+use holdfast_types::internal::unescaped;
+
 use super::{Page, View};
-use crate::config_key::unescaped;
 use crate::domain::event_log::LoggedEvent;
 use crate::domain::key::{KeyRange, KeyReader};
 use crate::domain::{Event, Fault, Table, Tables, key, record};
 use crate::limits::PAGE_ROWS_MAX;
-use crate::name::ELECTION_MARK;
 use crate::{LockName, LogTime, NamespaceName};
 
 /// Keys that one page of a search examines.

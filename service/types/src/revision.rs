@@ -1,0 +1,102 @@
+//! The store's revision counter, and the fencing tokens derived from it.
+
+use serde::{Deserialize, Serialize};
+use std::fmt;
+
+/// The distance from the backup at which a restored store starts if the clock is behind. It covers
+/// the revisions that the old store issued after the backup.
+const REVISIONS_SKIPPED: u64 = 1_000_000_000;
+/// More revisions than any store issues in a second. Two restores of one backup, a second apart,
+/// start this far apart.
+const REVISIONS_PER_SECOND: u64 = 1 << 20;
+
+/// A point in the store's history. It stays below 2^53, so that JSON carries it as a number.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct Revision(u64);
+
+impl Revision {
+    /// Before anything happened.
+    pub const ZERO: Self = Self(0);
+    /// The last revision that JSON numbers carry exactly.
+    pub const MAX: Self = Self((1 << 53) - 1);
+
+    /// A revision from its number.
+    #[must_use]
+    pub const fn new(number: u64) -> Self {
+        Self(number)
+    }
+
+    /// The number itself.
+    #[must_use]
+    pub const fn as_u64(self) -> u64 {
+        self.0
+    }
+
+    /// The revision after this one.
+    ///
+    /// # Panics
+    /// At 2^53: at a million revisions a second that is 285 years away, and going on would hand out tokens that
+    /// clients cannot read exactly.
+    #[must_use]
+    pub const fn next(self) -> Self {
+        assert!(self.0 < Self::MAX.0, "the revision counter is exhausted");
+        Self(self.0 + 1)
+    }
+
+    /// Returns the first revision of a restored store, chosen so that none of its tokens was issued
+    /// before, by the original store or by an earlier restore of the same backup. `since_2025_ms`
+    /// is the wall clock in milliseconds since the start of 2025. Returns `None` if no revisions
+    /// are left.
+    #[must_use]
+    pub fn of_restore(backup: Self, since_2025_ms: u64, at_least: Self) -> Option<Self> {
+        let (seconds, ms) = (since_2025_ms / 1_000, since_2025_ms % 1_000);
+        let by_clock =
+            seconds.saturating_mul(REVISIONS_PER_SECOND).saturating_add(ms * REVISIONS_PER_SECOND / 1_000);
+        // A clock that is behind the store is wrong. A correct clock decides alone, so that
+        // restores start in chronological order, even from a backup of a store that was just
+        // restored.
+        let first = if backup.as_u64().max(REVISIONS_SKIPPED) < by_clock {
+            by_clock
+        } else {
+            backup.as_u64().saturating_add(REVISIONS_SKIPPED)
+        };
+        let first = Self::new(first).max(at_least);
+        (first < Self::MAX).then_some(first)
+    }
+}
+
+impl fmt::Display for Revision {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+/// The revision of one grant. A later grant, of any lock, has a larger token; no two grants share one.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct FencingToken(Revision);
+
+impl FencingToken {
+    /// The token of the grant that took this revision.
+    #[must_use]
+    pub const fn of_grant(revision: Revision) -> Self {
+        Self(revision)
+    }
+
+    /// The revision of the grant.
+    #[must_use]
+    pub const fn revision(self) -> Revision {
+        self.0
+    }
+
+    /// The number that clients see.
+    #[must_use]
+    pub const fn as_u64(self) -> u64 {
+        self.0.0
+    }
+}
+
+impl fmt::Display for FencingToken {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
