@@ -5,6 +5,8 @@ use std::process::Command;
 
 use anyhow::{Context, Result, bail};
 
+use crate::harness::deadline;
+
 /// Overrides the binary under test. The default is the one from the same build as the test.
 const BINARY_ENV: &str = "HOLDFAST_BIN";
 
@@ -67,8 +69,8 @@ impl Binary {
 /// forks briefly inherits every descriptor of this process.
 pub fn write_program(path: &Path, text: &str) -> Result<()> {
     let write = "printf '#!/bin/sh\\n%s\\n' \"$1\" >\"$0\" && chmod +x \"$0\"";
-    let written = Command::new("sh").args(["-c", write]).arg(path).arg(text).status();
-    if !written.context("run a shell")?.success() {
+    let written = deadline::output(Command::new("sh").args(["-c", write]).arg(path).arg(text));
+    if !written.context("run a shell")?.status.success() {
         bail!("{} cannot be written", path.display());
     }
     Ok(())

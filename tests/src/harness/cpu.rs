@@ -7,7 +7,6 @@
 use std::cell::RefCell;
 use std::io::Write as _;
 use std::sync::{Arc, Weak};
-use std::time::Instant;
 
 use tokio::sync::{Semaphore, SemaphorePermit};
 
@@ -30,7 +29,7 @@ pub struct CpuShare {
     _permits: Arc<SemaphorePermit<'static>>,
 }
 
-/// Waits until no other cluster runs.
+/// Waits until no other cluster runs. That stops all other tests, so a comment above the call must give the reason.
 pub async fn all() -> CpuShare {
     take(PERMITS).await
 }
@@ -38,6 +37,11 @@ pub async fn all() -> CpuShare {
 /// Waits for half of the CPUs; for all of them in a full-size run.
 pub async fn half() -> CpuShare {
     take(amount(PERMITS / 2, PERMITS)).await
+}
+
+/// Waits for half of the CPUs at any size. For a test whose full size adds waits for timers, and no load.
+pub async fn half_at_any_size() -> CpuShare {
+    take(PERMITS / 2).await
 }
 
 /// Waits for a sixth of the CPUs, or a quarter in a full-size run, unless the test has a share.
@@ -50,17 +54,24 @@ pub(super) async fn some() -> CpuShare {
 
 async fn take(count: u32) -> CpuShare {
     assert!(HELD.with_borrow(Weak::upgrade).is_none(), "a test takes its share once, before its clusters");
-    let began = Instant::now();
-    let permits = Arc::new(SEMAPHORE.acquire_many(count).await.expect("the semaphore is never closed"));
+    let permits =
+        Arc::new(queued(SEMAPHORE.acquire_many(count)).await.expect("the semaphore is never closed"));
     HELD.set(Arc::downgrade(&permits));
-    let waited = began.elapsed().as_secs_f64();
-    if 0.1 < waited {
-        // `.ci/test-report` subtracts this from the test's time. Not through `println!`, which the test runner captures.
-        let _ = writeln!(
-            std::io::stdout(),
-            "queued {} {waited:.1}",
-            std::thread::current().name().unwrap_or("-")
-        );
-    }
+    report(&format!("{:.3}", f64::from(count) / f64::from(PERMITS)));
     CpuShare { _permits: permits }
+}
+
+/// Waits for something that other tests hold. That time counts neither toward this test's deadline nor toward its budget.
+pub async fn queued<T>(wait: impl Future<Output = T>) -> T {
+    report("waits");
+    let acquired = wait.await;
+    report("runs");
+    acquired
+}
+
+/// Writes a line for `.ci/checks/runner.py`. Not through `println!`, which libtest captures.
+fn report(state: &str) {
+    if std::env::var_os("HOLDFAST_REPORT_CPU").is_some() {
+        let _ = writeln!(std::io::stdout(), "cpu {} {state}", std::thread::current().name().unwrap_or("-"));
+    }
 }

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use futures_util::{StreamExt as _, stream};
+use futures_util::{StreamExt as _, TryFutureExt as _, stream};
 use http::uri::PathAndQuery;
 use tokio::sync::mpsc;
 use tonic::client::Grpc;
@@ -13,6 +13,7 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status, Streaming};
 use tonic_prost::ProstCodec;
 
+use crate::harness::deadline::WAIT_MAX;
 use crate::harness::server::{Access, Server};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -29,6 +30,11 @@ pub struct GrpcClient {
 pub struct GrpcStream<Q, A> {
     requests: mpsc::UnboundedSender<Q>,
     responses: Streaming<A>,
+}
+
+fn in_time<T>(wait: impl Future<Output = T>) -> impl Future<Output = Result<T, Status>> {
+    tokio::time::timeout(*WAIT_MAX, wait)
+        .map_err(|_| Status::deadline_exceeded(format!("the test got no response within {:?}", *WAIT_MAX)))
 }
 
 impl GrpcClient {
@@ -62,7 +68,7 @@ impl GrpcClient {
     async fn prepare<T>(&self, message: T) -> Result<(Grpc<Channel>, Request<T>), Status> {
         let (mut grpc, mut request) = (self.grpc.clone(), Request::new(message));
         *request.metadata_mut() = self.metadata.clone();
-        grpc.ready().await.map_err(|error| Status::unavailable(error.to_string()))?;
+        in_time(grpc.ready()).await?.map_err(|error| Status::unavailable(error.to_string()))?;
         Ok((grpc, request))
     }
 
@@ -73,10 +79,8 @@ impl GrpcClient {
         A: prost::Message + Default + 'static,
     {
         let (mut grpc, request) = self.prepare(request).await?;
-        Ok(grpc
-            .unary(request, PathAndQuery::from_static(path), ProstCodec::<Q, A>::default())
-            .await?
-            .into_inner())
+        let response = grpc.unary(request, PathAndQuery::from_static(path), ProstCodec::<Q, A>::default());
+        Ok(in_time(response).await??.into_inner())
     }
 
     /// Opens a stream with its first request, because etcd sends the response headers only with its first message.
@@ -91,7 +95,7 @@ impl GrpcClient {
         let (mut grpc, request) = self.prepare(stream::iter([first]).chain(later).boxed()).await?;
         let responses =
             grpc.streaming(request, PathAndQuery::from_static(path), ProstCodec::<Q, A>::default());
-        Ok(GrpcStream { requests, responses: responses.await?.into_inner() })
+        Ok(GrpcStream { requests, responses: in_time(responses).await??.into_inner() })
     }
 }
 
@@ -103,6 +107,6 @@ impl<Q, A> GrpcStream<Q, A> {
 
     /// Returns the next response. Cancel safe.
     pub async fn next(&mut self) -> Result<A> {
-        self.responses.message().await?.context("the stream has ended")
+        in_time(self.responses.message()).await??.context("the stream has ended")
     }
 }

@@ -7,7 +7,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 
-use crate::harness::{Node, NodeOptions, Scratch};
+use crate::harness::{Node, NodeOptions, Scratch, deadline};
 
 const LIBRARY: &str = "host_faults.so";
 
@@ -25,7 +25,7 @@ impl HostFaults {
         std::fs::write(&source, include_str!("host_faults.c"))?;
         let mut command = Command::new("cc");
         command.args(["-shared", "-fPIC"]).arg(source).arg("-o").arg(scratch.path().join(LIBRARY));
-        let output = command.output().context("run cc")?;
+        let output = deadline::output(&mut command).context("run cc")?;
         ensure!(output.status.success(), "cc failed: {}", String::from_utf8_lossy(&output.stderr));
         Ok(Self { scratch })
     }

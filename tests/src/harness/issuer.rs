@@ -18,6 +18,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
 use tokio_util::task::AbortOnDropHandle;
 
+use crate::harness::deadline;
 use crate::harness::security::random_token;
 use crate::harness::{Scratch, TestCa};
 
@@ -48,9 +49,7 @@ impl TokenSigner {
     pub fn generate(algorithm: &str, id: &str) -> Result<Self> {
         let random = SystemRandom::new();
         let (pair, mut jwk) = if algorithm == "RS256" {
-            let made = Command::new("openssl")
-                .args(["genpkey", "-algorithm", "RSA"])
-                .output()
+            let made = deadline::output(Command::new("openssl").args(["genpkey", "-algorithm", "RSA"]))
                 .context("run openssl")?;
             let key = pki::private_key(std::str::from_utf8(&made.stdout)?)?;
             let pair = RsaKeyPair::from_pkcs8(key.secret_der()).map_err(|error| anyhow!("{error}"))?;

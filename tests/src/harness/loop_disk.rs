@@ -15,6 +15,7 @@ use anyhow::{Context, Result, bail};
 use rustix::fs::FallocateFlags;
 use rustix::io::Errno;
 
+use crate::harness::deadline;
 use crate::harness::scratch::Scratch;
 
 /// Space that [`LoopDisk::fill`] leaves free: more than is written while a node detects a full disk and releases its
@@ -145,7 +146,7 @@ impl Drop for LoopDisk {
 }
 
 fn run(command: &mut Command) -> Result<()> {
-    let output = command.output().with_context(|| format!("run {command:?}"))?;
+    let output = deadline::output(command).with_context(|| format!("run {command:?}"))?;
     if output.status.success() {
         return Ok(());
     }

@@ -18,6 +18,7 @@ mod checkout;
 mod client;
 mod cluster;
 pub mod cpu;
+mod deadline;
 mod event_stream;
 mod grpc;
 mod host_faults;

@@ -23,6 +23,7 @@ use std::sync::{Arc, OnceLock};
 use anyhow::{Context, Result, bail, ensure};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
+use crate::harness::deadline;
 use crate::harness::node::Addresses;
 
 /// The API, peer, gossip and ops ports. They are fixed because each host runs one node.
@@ -56,7 +57,7 @@ impl NetNamespace {
         let mut child = command.spawn().context("run unshare, which is part of util-linux")?;
         let entered = namespace_of(&mut child);
         // The child exits when its input is closed.
-        let output = child.wait_with_output().context("wait for unshare")?;
+        let output = deadline::finish(child).context("wait for unshare")?;
         let message = String::from_utf8_lossy(&output.stderr);
         let file = entered.with_context(|| format!("make a network namespace: {}", message.trim()))?;
         Ok(Self { file })
@@ -88,7 +89,7 @@ impl NetNamespace {
         let mut input = child.stdin.take().context("a program has an input")?;
         let written = input.write_all(script.as_bytes());
         drop(input);
-        let output = child.wait_with_output().with_context(|| format!("wait for {program}"))?;
+        let output = deadline::finish(child).with_context(|| format!("wait for {program}"))?;
         let message = String::from_utf8_lossy(&output.stderr);
         ensure!(output.status.success(), "{program}: {}: {}\n{script}", output.status, message.trim());
         written.with_context(|| format!("write to the input of {program}"))

@@ -1,11 +1,14 @@
 //! Polls a condition until a deadline, and reports the last observed state on timeout.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use anyhow::{Result, bail};
+use anyhow::{Result, bail, ensure};
+use tokio::time::{Instant, timeout_at};
 
 /// Default pause between two checks.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// The time that a check may run beyond the deadline.
+const LAST_CHECK_MAX: Duration = Duration::from_secs(1);
 
 /// The result of one check of a condition.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,20 +32,30 @@ pub async fn poll_every<T>(
     mut check: impl AsyncFnMut() -> Polled<T>,
 ) -> Result<T> {
     let deadline = Instant::now() + limit;
+    let mut seen = "nothing".to_owned();
     loop {
-        match check().await {
-            Polled::Ready(value) => return Ok(value),
-            Polled::NotYet(seen) if deadline <= Instant::now() => {
-                bail!("waited {limit:?} for {what}; last seen: {seen}")
-            }
-            Polled::NotYet(_) => tokio::time::sleep(pause).await,
+        match timeout_at(deadline + LAST_CHECK_MAX, check()).await {
+            Ok(Polled::Ready(value)) => return Ok(value),
+            Ok(Polled::NotYet(state)) => seen = state,
+            Err(_) => bail!("waited {limit:?} for {what}, and the check hangs; last seen: {seen}"),
         }
+        ensure!(Instant::now() < deadline, "waited {limit:?} for {what}; last seen: {seen}");
+        tokio::time::sleep(pause).await;
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_check_that_hangs_ends_at_the_deadline() {
+        let hung = poll::<()>("a leader", Duration::ZERO, async || std::future::pending().await);
+        assert_eq!(
+            hung.await.unwrap_err().to_string(),
+            "waited 0ns for a leader, and the check hangs; last seen: nothing"
+        );
+    }
 
     #[tokio::test]
     async fn polling_ends_when_the_condition_holds() {

@@ -198,7 +198,7 @@ impl Security {
         Ok(http_builder().tls_backend_preconfigured(self.tls()?.rustls_config()).default_headers(headers))
     }
 
-    /// A client from [`Self::http_builder`], without a timeout.
+    /// A client from [`Self::http_builder`].
     pub fn http(&self, token: Option<&str>) -> Result<reqwest::Client> {
         Ok(self.http_builder(token)?.build()?)
     }

@@ -12,6 +12,7 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tokio_util::either::Either;
 
+use crate::harness::deadline::WAIT_MAX;
 use crate::harness::security::Security;
 
 /// A connection to a node.
@@ -55,6 +56,8 @@ impl Server {
         stream.set_nodelay(true)?;
         let Some(tls) = &self.access.tls else { return Ok(TokioIo::new(Either::Left(stream))) };
         let handshake = TlsConnector::from(Arc::clone(tls)).connect(Security::TLS_NAME.try_into()?, stream);
-        Ok(TokioIo::new(Either::Right(Box::new(Box::pin(handshake).await?))))
+        Ok(TokioIo::new(Either::Right(Box::new(
+            tokio::time::timeout(*WAIT_MAX, Box::pin(handshake)).await??,
+        ))))
     }
 }

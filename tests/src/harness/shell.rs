@@ -7,6 +7,7 @@ use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
 use crate::harness::binary::Binary;
+use crate::harness::deadline;
 
 /// Variables that affect the CLI. They are not inherited, so that only the test sets them.
 const REMOVED_ENV: [&str; 13] = [
@@ -77,7 +78,7 @@ impl Shell {
 
     /// Runs a command to completion.
     pub fn run(&self, args: &[&str]) -> Result<Output> {
-        self.command(args).output().with_context(|| format!("run holdfast {args:?}"))
+        deadline::output(&mut self.command(args)).with_context(|| format!("run holdfast {args:?}"))
     }
 
     /// Runs a command that must succeed, and returns its standard output.
@@ -128,7 +129,7 @@ impl Shell {
             .spawn()
             .context("run script, which is part of util-linux")?;
         let input = child.stdin.take();
-        let output = child.wait_with_output().with_context(|| format!("run holdfast {args:?}"))?;
+        let output = deadline::finish(child).with_context(|| format!("run holdfast {args:?}"))?;
         drop(input);
         let (text, message) = texts(&output);
         ensure!(message.is_empty(), "script: {message}");

@@ -2,8 +2,9 @@
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
-use holdfast_tests::harness::{Addresses, Cluster, NodeOptions};
+use holdfast_tests::harness::{Addresses, Cluster, NodeOptions, Polled, cpu, poll};
 use serde_json::{Value, json};
 use tokio::sync::{Mutex, OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock};
 
@@ -49,14 +50,14 @@ impl RestFixture {
     /// The shared cluster, for a test that changes the store concurrently with others.
     pub(crate) async fn shared() -> Self {
         let shared = shared().await;
-        let guard = Arc::clone(&shared.changes).read_owned().await;
+        let guard = cpu::queued(Arc::clone(&shared.changes).read_owned()).await;
         Self { shared, _changes: StoreAccess::Concurrent { _guard: guard } }
     }
 
     /// The shared cluster, with no other test changing the store.
     pub(crate) async fn alone() -> Self {
         let shared = shared().await;
-        let guard = Arc::clone(&shared.changes).write_owned().await;
+        let guard = cpu::queued(Arc::clone(&shared.changes).write_owned()).await;
         Self { shared, _changes: StoreAccess::Exclusive { _guard: guard } }
     }
 
@@ -70,13 +71,13 @@ impl RestFixture {
     /// All nodes, the leader first.
     pub(crate) async fn nodes(&self) -> Vec<NodeClient> {
         let mut nodes = self.shared.nodes.clone();
-        let leader = loop {
+        let leader = poll("a leader", Duration::from_secs(60), async || {
             let view = nodes[0].send(raw_request("GET", "/v1/cluster")).await.value();
-            if let Some(leader) = view["leader"].as_str() {
-                break leader.to_owned();
-            }
-            tokio::time::sleep(std::time::Duration::from_millis(50)).await;
-        };
+            view["leader"]
+                .as_str()
+                .map_or_else(|| Polled::NotYet(view.to_string()), |id| Polled::Ready(id.to_owned()))
+        });
+        let leader = leader.await.expect("the shared cluster works");
         for node in &mut nodes {
             node.via = if node.node_id == leader { "leader" } else { "follower" };
         }
@@ -116,7 +117,7 @@ impl RestFixture {
 }
 
 async fn shared() -> Arc<SharedCluster> {
-    let mut slot = SHARED.lock().await;
+    let mut slot = cpu::queued(SHARED.lock()).await;
     if let Some(running) = slot.upgrade() {
         return running;
     }

@@ -115,7 +115,10 @@ async fn read_slowly(
         let tail = String::from_utf8_lossy(&sent[sent.len().saturating_sub(1 << 10)..]);
         tail.contains(LAST_KEY) && tail.ends_with("\n\n\r\n")
     };
+    // One deadline for all reads, because progress events never stop.
+    let deadline = tokio::time::Instant::now() + EVENT_TIMEOUT * soak::amount(2, 6);
     while !is_complete(&sent) {
+        ensure!(tokio::time::Instant::now() < deadline, "the last key did not arrive");
         ensure!(
             tokio::time::timeout(EVENT_TIMEOUT, stream.read_buf(&mut sent)).await?? > 0,
             "the watch ended"

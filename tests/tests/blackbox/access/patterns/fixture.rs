@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Result, anyhow, ensure};
 use holdfast_tests::harness::openapi::send;
-use holdfast_tests::harness::{AccessMode, Cluster, EventStream};
+use holdfast_tests::harness::{AccessMode, Cluster, EventStream, cpu};
 use reqwest::RequestBuilder;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
@@ -16,7 +16,7 @@ pub(in crate::access) const TIMEOUT: Duration = Duration::from_secs(20);
 /// Returns the enforced cluster of the running tests. It is dropped with the last of them.
 pub(in crate::access) async fn shared_cluster() -> Result<Arc<Cluster>> {
     static SHARED: Mutex<Weak<Cluster>> = Mutex::const_new(Weak::new());
-    let mut slot = SHARED.lock().await;
+    let mut slot = cpu::queued(SHARED.lock()).await;
     if let Some(running) = slot.upgrade() {
         return Ok(running);
     }
