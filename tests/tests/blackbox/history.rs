@@ -35,6 +35,7 @@ fn operations_min() -> usize {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn histories_under_kills_and_pauses_are_linearizable_and_keep_the_lock_contract() -> Result<()> {
+    // Its clients and the checker saturate the CPUs.
     let _cpu = cpu::all().await;
     let seed = soak::seed(SEED_DEFAULT)?;
     let mut cluster = Cluster::start_with(3, &NodeOptions::default().with_workers()).await?;

@@ -11,8 +11,9 @@ use crate::cluster::{KubeCluster, Members, ids, is, voters};
 use crate::kube::Kube;
 use crate::retry::eventually;
 
-/// Longer than every repair timer: the operator waits ten minutes before it retries a pod.
-const STALL_TIME: Duration = Duration::from_secs(630);
+/// Makes the stall outlast every repair timer: the operator waits ten minutes before it retries a pod. Otherwise it outlasts only
+/// the grace period, and the planner's tests cover the rest with a simulated clock.
+const ALL_TIMERS_ENV: &str = "HOLDFAST_E2E_ALL_TIMERS";
 const KEY: &str = "kept/whatever-happens";
 
 /// Returns a spec whose repairs begin as early as allowed.
@@ -45,11 +46,12 @@ impl StalledCluster {
         Ok(Self { cluster, since: Instant::now(), members, pvcs })
     }
 
-    /// Waits until every timer has passed, checks that nothing was lost, and reverts the edit.
+    /// Waits until the timers have passed, checks that nothing was lost, and reverts the edit.
     pub(crate) async fn end(self) -> Result<()> {
-        eventually("the timers to pass", STALL_TIME, async || {
+        let stall = Duration::from_secs(if std::env::var_os(ALL_TIMERS_ENV).is_some() { 630 } else { 90 });
+        eventually("the timers to pass", stall, async || {
             let passed = self.since.elapsed();
-            ensure!(STALL_TIME <= passed, "{} s of {} s have", passed.as_secs(), STALL_TIME.as_secs());
+            ensure!(stall <= passed, "{} s of {} s have", passed.as_secs(), stall.as_secs());
             Ok(())
         })
         .await?;

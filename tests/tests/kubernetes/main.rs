@@ -225,7 +225,7 @@ async fn lifecycle(suite: &Suite, nodes: Option<&NodeControl>) -> Result<()> {
 }
 
 async fn faults(suite: &Suite, nodes: Option<&NodeControl>) -> Result<()> {
-    const HEALED: &str = "the stalled cluster outlasts all repair timers, and recovers";
+    const HEALED: &str = "the stalled cluster outlasts the repair timers, and recovers";
     let release = HelmRelease::named(&suite.kube, &release_within(&suite.kube));
     let cluster = KubeCluster::named(&suite.kube, "victim");
     let installed = async {

@@ -119,6 +119,19 @@ fn all_four_openraft_crates_are_pinned_to_one_version() {
 }
 
 #[test]
+fn a_test_that_stops_all_others_gives_its_reason() {
+    for file in Repository::open().rust_files().filter(|file| file.is_in("tests/tests/blackbox")) {
+        for (above, line) in file.text.lines().zip(file.text.lines().skip(1)) {
+            assert!(
+                !line.contains("cpu::all()") || above.contains("// "),
+                "{}: no comment above {line}",
+                file.path
+            );
+        }
+    }
+}
+
+#[test]
 fn the_lock_file_is_tracked() {
     assert!(
         Repository::open().files.iter().any(|file| file.path == "Cargo.lock"),

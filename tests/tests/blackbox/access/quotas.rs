@@ -1,7 +1,7 @@
 //! Quotas stop a tenant at its limits, never its renewals and releases, and leave other tenants alone.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use holdfast_api::access::Quota;
@@ -61,12 +61,13 @@ async fn a_tenant_that_floods_a_node_is_rejected_and_nobody_loses_a_lease() -> R
     }
 
     // More requests at once than the share of the account, but fewer connections than one address may open at once.
+    let until = Instant::now() + Duration::from_secs(soak::amount(0, 20));
     let mut flood = JoinSet::new();
     for _ in 0..soak::amount(140, 240) {
         let noisy = noisy.clone();
         flood.spawn(async move {
             let mut statuses = BTreeSet::new();
-            for _ in 0..soak::amount(2, 100) {
+            for _ in (0..).take_while(|sent| *sent < 2 || Instant::now() < until) {
                 statuses.insert(send(noisy.request("PUT", "config/key", json!("x"))).await?.status.as_u16());
             }
             anyhow::Ok(statuses)

@@ -22,7 +22,7 @@ type NodeAction = fn(&mut Node) -> Result<()>;
 
 /// Takes the leader away for longer than the TTL, while the clients hold locks, wait for one and watch.
 async fn without_the_leader(fail: NodeAction, recover: NodeAction) -> Result<()> {
-    let _cpu = cpu::half().await;
+    let _cpu = cpu::half_at_any_size().await;
     let mut cluster = Cluster::start(3).await?;
     let mut endpoints = cluster.endpoints();
     // The clients connect to the first endpoint.

@@ -31,6 +31,7 @@ const LOAD: LoadOptions =
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn killed_leaders_lose_nothing_acknowledged_and_are_replaced_in_time() -> Result<()> {
+    // Its writers saturate the CPUs.
     let _cpu = cpu::all().await;
     let mut cluster = Cluster::start(3).await?;
     let result = kill_leaders(&mut cluster).await;
@@ -110,6 +111,7 @@ async fn acknowledged(http: reqwest::Client, endpoint: String) -> Instant {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_killed_as_a_whole_comes_back_with_everything_acknowledged() -> Result<()> {
+    // Its writers saturate the CPUs.
     let _cpu = cpu::all().await;
     let mut cluster = Cluster::start(3).await?;
     let result = kill_cluster(&mut cluster).await;

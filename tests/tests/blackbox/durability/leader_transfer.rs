@@ -19,6 +19,7 @@ const LOAD: LoadOptions =
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_client_sees_an_error_when_the_leader_gets_sigterm() -> Result<()> {
+    // It allows no failed request under load.
     let _cpu = cpu::all().await;
     let mut cluster = Cluster::start(3).await?;
     let result = stop_leaders(&mut cluster).await;

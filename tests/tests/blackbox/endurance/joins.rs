@@ -90,6 +90,7 @@ fn kill_points(seed: u64, count: u64) -> Vec<KillPoint> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_killed_while_joining_converges_with_the_others() -> Result<()> {
+    // Its writers saturate the CPUs.
     let _cpu = cpu::all().await;
     let seed = soak::seed(SEED_DEFAULT)?;
     let mut cluster = Cluster::start_with(3, &options(amount(1, 20))).await?;
@@ -142,6 +143,7 @@ async fn join_under_kills(cluster: &mut Cluster, seed: u64) -> Result<String> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_endless_series_of_snapshots_is_caught() -> Result<()> {
+    // Its writers saturate the CPUs.
     let _cpu = cpu::all().await;
     let bug = ("HOLDFAST_SEEDED_BUG".to_owned(), "log-dropped-under-join".to_owned());
     let options = NodeOptions { env: vec![bug], ..options(1) };

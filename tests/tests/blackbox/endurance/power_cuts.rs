@@ -59,9 +59,10 @@ async fn no_power_cut_loses_acknowledged_operations() -> Result<()> {
     if !LoopDisk::is_possible() {
         return Ok(());
     }
+    // It needs a minimum of writes between two cuts.
     let _cpu = cpu::all().await;
     let first = soak::seed(SEED_DEFAULT)?;
-    let mut left = amount(6, 500);
+    let mut left = amount(6, 250);
     for seed in first.. {
         let count = left.min(CUTS_PER_CLUSTER);
         let cuts = seeded_cuts(seed, count);

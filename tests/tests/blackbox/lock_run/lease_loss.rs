@@ -136,7 +136,7 @@ async fn run_scenario(
     scenario: &str,
     inject: impl AsyncFn(&mut Cluster, &[LockCase]) -> Result<()>,
 ) -> Result<()> {
-    let _cpu = cpu::half().await;
+    let _cpu = cpu::half_at_any_size().await;
     let mut cluster = Cluster::start_with(3, &logging_grants()).await?;
     let program = LockRunCli::with_endpoints(&cluster.endpoints())?;
     for round in 0..rounds() {
@@ -179,7 +179,7 @@ async fn the_command_is_dead_before_the_next_grant_when_its_guard_is_killed() ->
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_command_is_dead_before_its_lease_ends_when_the_cluster_is_lost() -> Result<()> {
-    let _cpu = cpu::half().await;
+    let _cpu = cpu::half_at_any_size().await;
     let mut cluster = Cluster::start_with(3, &logging_grants()).await?;
     let program = LockRunCli::with_endpoints(&cluster.endpoints())?;
     for round in 0..rounds() {
@@ -203,7 +203,7 @@ async fn the_command_is_dead_before_its_lease_ends_when_the_cluster_is_lost() ->
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_command_is_dead_before_the_next_grant_when_the_network_is_partitioned() -> Result<()> {
-    let _cpu = cpu::half().await;
+    let _cpu = cpu::half_at_any_size().await;
     let cluster = Cluster::start_with(3, &logging_grants()).await?;
     for round in 0..rounds() {
         // Each round uses another node, so that both leaders and followers are covered.
@@ -224,7 +224,7 @@ async fn the_command_is_dead_before_the_next_grant_when_the_network_is_partition
 /// Shows that the measurement can fail, with a guard process that ignores the end of the lease.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_guard_that_ignores_the_end_of_the_lease_is_caught() -> Result<()> {
-    let _cpu = cpu::half().await;
+    let _cpu = cpu::half_at_any_size().await;
     let cluster = Cluster::start_with(3, &logging_grants()).await?;
     let program = LockRunCli::of(Binary::locate_seeded()?, &cluster.endpoints())
         .with_env("HOLDFAST_SEEDED_BUG", "guard-ignores-deadline");

@@ -167,6 +167,7 @@ async fn kill(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn scaling_and_replacement_cause_no_write_gaps_beyond_the_kills() -> Result<()> {
+    // It bounds the gaps between writes.
     let _cpu = cpu::all().await;
     let seed = soak::seed(SEED_DEFAULT)?;
     let cluster = Cluster::launch(NODES, &NodeOptions::default()).await?;
@@ -252,6 +253,7 @@ pub(super) async fn wait_removed(admin: &MembershipAdmin, index: usize) -> Resul
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_change_that_stops_writes_is_noticed_by_the_probe() -> Result<()> {
+    // It bounds the gaps between writes.
     let _cpu = cpu::all().await;
     let env = vec![("HOLDFAST_SEEDED_BUG".to_owned(), "change-stops-writes".to_owned())];
     let options = NodeOptions { args: vec![], env };

@@ -175,6 +175,7 @@ async fn terms(cluster: &Cluster) -> Result<Vec<Option<u64>>> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_request_within_the_limits_costs_a_node_a_leader_or_a_lock() -> Result<()> {
+    // It saturates the CPUs, and allows no election.
     let _cpu = cpu::all().await;
     raise_open_files();
     let seed = soak::seed(37)?;

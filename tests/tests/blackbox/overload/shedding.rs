@@ -27,6 +27,7 @@ const SERVED_WITHIN: Duration = Duration::from_secs(5);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_overloaded_cluster_sheds_work_and_keeps_every_session() -> Result<()> {
+    // It saturates the CPUs.
     let _cpu = cpu::all().await;
     let cluster = Cluster::start(3).await?;
     let result = overload(&cluster).await;

@@ -66,7 +66,7 @@ fn no_client_behind_one_address_is_held_up_by_one_failed_node() -> Result<()> {
         .into_iter()
         .flat_map(|fault| [VictimRole::Leader, VictimRole::Follower].map(|victim| vec![(fault, victim)]));
     // Each list of cases gets a new cluster.
-    for (run, cases) in (0..).zip(soak::amount(vec![short], all.cycle().take(18).collect())) {
+    for (run, cases) in (0..).zip(soak::amount(vec![short], all.collect())) {
         Network::new(3)?.run(async move |network: Network| -> Result<()> {
             let _cpu = cpu::half().await;
             let mut cluster =

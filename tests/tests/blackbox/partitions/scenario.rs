@@ -105,7 +105,7 @@ pub(super) fn run_scenario(
         return Ok(());
     }
     Network::new(nodes)?.run(async move |network: Network| -> Result<()> {
-        let _cpu = cpu::half().await;
+        let _cpu = cpu::half_at_any_size().await;
         // Gossip crosses the partition indirectly, and can name a leader that a node cannot reach. Clients must not be
         // affected.
         let scratch = Scratch::new()?;
@@ -132,7 +132,7 @@ pub(super) fn run_seeded(
         return Ok(());
     }
     Network::new(nodes)?.run(async move |network: Network| -> Result<()> {
-        let _cpu = cpu::half().await;
+        let _cpu = cpu::half_at_any_size().await;
         let binary = Binary::locate_seeded()?;
         let mut recording = record(bug, network, &binary, &options(bug), scenario).await?;
         recording.history.operations.retain(|operation| OWN_CLIENTS <= operation.client.0);

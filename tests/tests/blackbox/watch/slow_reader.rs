@@ -26,6 +26,7 @@ const SLOW_READ_PAUSE: Duration = Duration::from_millis(250);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_slow_reader_catches_up_and_does_not_slow_writers() -> Result<()> {
+    // It compares two measurements of the writers.
     let _cpu = cpu::all().await;
     let nodes = WatchFixture::start(1, &[]).await?;
     let (_, without) = write(&nodes).await?;
