@@ -89,8 +89,12 @@ impl EventStream {
         }
         sent.validate_response(status, &headers, None);
         let content_type = response.headers().get("content-type").map(|value| value.as_bytes().to_vec());
+        // Releases before 21fffc84 name no charset. `rest::media_types` requires it of this build.
         ensure!(
-            content_type.as_deref() == Some(b"text/event-stream; charset=utf-8"),
+            matches!(
+                content_type.as_deref(),
+                Some(b"text/event-stream" | b"text/event-stream; charset=utf-8")
+            ),
             "{url} returned {content_type:?}"
         );
         Ok(Ok(Self { response, target: sent.target, text: Vec::new(), searched: 0 }))

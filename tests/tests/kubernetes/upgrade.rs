@@ -23,7 +23,7 @@ const RELEASE_ENV: &str = "HOLDFAST_RELEASE_DIR";
 /// The image tags.
 const OLD: &str = "released";
 const NEW: &str = TAG;
-/// The cluster level of the last release.
+/// The level of a new cluster of the last release.
 const OLD_LEVEL: u64 = 1;
 
 /// The part of an installation that changes its version.
