@@ -93,6 +93,9 @@ pub(super) struct BenchOptions {
     /// Print every run and the medians as JSON
     #[arg(long)]
     pub(super) json: bool,
+    /// Append each measurement to this file as soon as it ends, as a line of JSON
+    #[arg(long, value_name = "PATH", env = "HOLDFAST_BENCH_SAVE")]
+    pub(super) save: Option<PathBuf>,
     /// The cluster that Holdfast runs as; only `--scaling` changes it.
     #[arg(skip)]
     pub(super) shape: ClusterShape,

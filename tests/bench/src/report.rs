@@ -1,11 +1,12 @@
 //! Prints each measurement to standard error as it completes, and the medians and their ratios, or JSON, to standard output.
 
 use std::fmt::Write as _;
+use std::fs::File;
 use std::io::Write as _;
 use std::path::Path;
 use std::process::Command;
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use serde::Serialize;
 
 use crate::figures::{Figure, Measurement, median_of};
@@ -114,6 +115,14 @@ pub(super) fn print(machine: &HostInfo, runs: &[Measurement], as_json: bool) -> 
         format!("{}\n\n{}", machine.line(), table(&summary))
     };
     output(&text)
+}
+
+/// Appends records to the file of `--save`, if there is one.
+pub(super) fn save(path: Option<&Path>, records: &[impl Serialize]) -> Result<()> {
+    let Some(path) = path else { return Ok(()) };
+    let file = File::options().create(true).append(true).open(path);
+    let mut file = file.with_context(|| format!("open {}", path.display()))?;
+    records.iter().try_for_each(|record| Ok(writeln!(file, "{}", serde_json::to_string(record)?)?))
 }
 
 /// Writes results to standard output.

@@ -58,6 +58,10 @@ async fn run(options: &BenchOptions) -> Result<bool> {
     let binaries = binaries(options)?;
     let machine = HostInfo::detect(Scratch::durable()?.path(), &binaries);
     report::progress(&machine.line());
+    report::save(options.save.as_deref(), &[&machine])?;
+    if let Some(path) = &options.save {
+        report::progress(&format!("saving each measurement in {}", path.display()));
+    }
     let runs = if options.headline {
         headline::run(options, &binaries, &machine).await?
     } else if options.scaling {
@@ -67,7 +71,9 @@ async fn run(options: &BenchOptions) -> Result<bool> {
     };
     let invalid = runs.iter().filter(|run| run.is_invalid()).count();
     if invalid != 0 {
-        report::error(&format!("{invalid} runs are invalid: too many of their requests failed"));
+        report::error(&format!(
+            "{invalid} runs are invalid: they ended with an error, or too many of their requests failed"
+        ));
     }
     Ok(invalid == 0)
 }
@@ -110,11 +116,22 @@ pub(super) async fn measure(
     let mut runs = Vec::new();
     for _ in 0..repeats {
         for &(system, control) in &order {
-            runs.extend(Box::pin(measure_one(scenario, system, control, binaries, options)).await?);
+            let measured = Box::pin(measure_one(scenario, system, control, binaries, options)).await;
+            let measured = measured.unwrap_or_else(|error| vec![aborted(scenario, system, &error)]);
+            measured.iter().for_each(|run| report::progress(&report::run_line(run)));
+            report::save(options.save.as_deref(), &measured)?;
+            runs.extend(measured);
+            tokio::time::sleep(PAUSE).await;
         }
         order.reverse();
     }
     Ok(runs)
+}
+
+/// Returns the invalid measurement that stands for an error, after which the other scenarios still run.
+fn aborted(scenario: Scenario, system: SystemKind, error: &anyhow::Error) -> Measurement {
+    let (case, first_failure) = (format!("{scenario:?}"), Some(format!("{error:#}")));
+    Measurement { case, system, figures: Vec::new(), succeeded: 0, failed: 1, first_failure }
 }
 
 async fn measure_one(
@@ -136,8 +153,6 @@ async fn measure_one(
     if control == AccessControl::Enforced {
         runs.iter_mut().for_each(|run| run.case.push_str(", enforced"));
     }
-    runs.iter().for_each(|run| report::progress(&report::run_line(run)));
-    tokio::time::sleep(PAUSE).await;
     Ok(runs)
 }
 
@@ -151,4 +166,21 @@ fn binaries(options: &BenchOptions) -> Result<Binaries> {
         bail!("no etcd binary at {}", named.display());
     }
     Ok(Binaries { holdfast: Binary::at(holdfast)?, etcd })
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser as _;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn an_error_is_saved_and_the_next_scenario_runs() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let line = "bench put get --systems holdfast --access open --repeats 1 --holdfast Cargo.toml --save";
+        let options = BenchOptions::parse_from(line.split(' ').chain(file.path().to_str()));
+        assert!(!Box::pin(run(&options)).await.unwrap());
+        let saved = std::fs::read_to_string(file.path()).unwrap();
+        assert_eq!(saved.lines().filter(|line| line.contains("start holdfast")).count(), 2, "{saved}");
+    }
 }
