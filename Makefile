@@ -10,37 +10,57 @@ IN_ENV := .ci/in-build-env
 # All commands select the whole workspace: a smaller selection can change the features of shared dependencies, and
 # so compile them again.
 SELECTION := --workspace --locked
-# Whatever is shipped or measured links RocksDB statically.
+# Whatever is shipped, or measured for the documentation, links RocksDB statically.
 IN_RELEASE_ENV := env HOLDFAST_ROCKSDB=source $(IN_ENV)
 
-.PHONY: bench dist e2e e2e-kind help image release-build run schemathesis soak test verify
+.PHONY: bench dist e2e e2e-kind help image release-build run schemathesis soak soak-status test test-ecosystem verify
 
 help:
 	@echo 'make run           Build, and run a three-node cluster on this machine until Ctrl-C.'
-	@echo 'make test          Run the short form of every test, except those on Kubernetes.'
+	@echo 'make test          Run the short form of the tests that need no browser, database or Kubernetes.'
+	@echo '                   TESTS=rest::locks,unit/holdfast_raft runs those whose names start that way.'
+	@echo 'make test-ecosystem'
+	@echo '                   Run the tests with Chromium, the Go and Python clients, Patroni, S3, Prometheus and nginx.'
+	@echo '                   CHANGED=1 skips those that have passed here with the same files.'
 	@echo 'make verify        Check format, lints, documentation, generated files and the chart. Changes nothing;'
 	@echo '                   HOLDFAST_BLESS=1 updates the generated files.'
 	@echo 'make e2e           Run the smoke suite on the Kubernetes of KUBECONFIG, or else on a local one (needs root, Debian 12'
 	@echo '                   and micromamba). SUITES=all runs the other suites; KUBE_VERSION=1.29.4 selects another version.'
 	@echo 'make e2e-kind      The same on kind. This target has not been run yet: it needs a container engine.'
-	@echo 'make soak          Run every test at full size, and all suites on Kubernetes. Takes 95 minutes.'
+	@echo 'make soak          Run the tests at full size and on Kubernetes, in parts of at most 15 minutes; all take 3 hours.'
+	@echo '                   PARTS=raft,etcd runs those parts, and MINUTES=25 the most overdue ones that fit.'
+	@echo 'make soak-status   List the parts with their last results.'
 	@echo 'make image         Pack the image local/holdfast:dev into dist/holdfast.tar, without a container engine.'
 	@echo '                   For production: make image TAG=1.0 PROFILE=release'
 	@echo 'make dist          Build the release archive, the image and the chart into dist/, with checksums.'
 	@echo 'make bench         Benchmark a release build beside etcd. Takes an hour; BENCH="put get --seconds 5" selects'
 	@echo '                   scenarios, and BENCH=--help lists the options. BENCH=--headline and BENCH=--scaling'
-	@echo '                   measure the tables of the documentation.'
+	@echo '                   measure the tables of the documentation. QUICK=1 builds incrementally, to measure a change.'
 	@echo 'make schemathesis  Fuzz the REST API against its OpenAPI document for ten minutes, or for SECONDS=60.'
+	@echo
+	@echo 'After any change, run make verify test. In addition, after a change of'
+	@echo '  Raft or storage                      make soak PARTS=raft,storage'
+	@echo '  a stored format or a peer message    make soak PARTS=upgrade'
+	@echo '  an API, a client or the console      make test-ecosystem CHANGED=1'
+	@echo '  the operator or the chart            make e2e'
+	@echo 'docs/development.md has the whole table.'
 
 run:
 	@$(IN_ENV) .ci/build $(SELECTION) --bin holdfast
 	@.ci/run-holdfast dev --data-dir .holdfast
 
 test:
-	@$(IN_ENV) .ci/run-tests $(SELECTION)
+	@$(IN_ENV) .ci/run-tests test --only='$(TESTS)'
+
+test-ecosystem:
+	@$(IN_ENV) .ci/run-tests ecosystem $(if $(filter 1,$(CHANGED)),--changed)
 
 bench:
+ifeq ($(QUICK),1)
+	@$(IN_ENV) env BENCH_PROFILE=quick .ci/run-bench $(BENCH)
+else
 	@$(IN_RELEASE_ENV) .ci/run-bench $(BENCH)
+endif
 
 image:
 ifeq ($(PROFILE),release)
@@ -69,13 +89,16 @@ e2e-kind:
 	@$(IN_ENV) .ci/run-e2e --kind $(SELECTION)
 
 soak:
-	@.ci/run-soak
+	@$(IN_ENV) .ci/run-tests soak --parts='$(PARTS)' $(if $(MINUTES),--minutes='$(MINUTES)')
+
+soak-status:
+	@.ci/run-tests soak-status
 
 verify:
 	@$(IN_ENV) cargo fmt --all --check
 	@.ci/check-scripts
 	@$(IN_ENV) cargo clippy $(SELECTION) --all-targets -- -D warnings
-	@$(IN_ENV) env RUSTDOCFLAGS='-D warnings' cargo doc $(SELECTION) --no-deps --document-private-items
+	@$(IN_ENV) env RUSTDOCFLAGS='-D warnings' cargo doc -p holdfast-api -p holdfast-crds --all-features --locked --no-deps --document-private-items
 	@$(IN_ENV) .ci/build $(SELECTION) --bins --examples
 	@$(IN_ENV) .ci/check-crds $(SELECTION)
 	@$(IN_ENV) sh -c '"$$(.ci/get-chart-tools)/python" .ci/make-reference "$$CARGO_TARGET_DIR/debug"'

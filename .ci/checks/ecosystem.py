@@ -1,0 +1,64 @@
+"""The checks that drive outside programs, and whether their files have changed since they passed on this machine."""
+
+import hashlib
+import os
+import subprocess
+import tomllib
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from checks import ROOT
+from checks.runner import BUILD_SECONDS, Test
+
+
+@dataclass
+class Group:
+    """An entry of tests/ecosystem.toml."""
+
+    name: str
+    paths: list[str]
+    tests: list[str] = field(default_factory=list)
+    install: list[str] = field(default_factory=list)
+
+    def has(self, test: Test) -> bool:
+        return str(test).startswith(tuple(self.tests))
+
+    def stamp(self, root: Path = ROOT) -> Path:
+        """Returns the file that exists if the group has passed with the present content of its paths."""
+        digest = hashlib.sha256(repr(self).encode())
+        for path in files(self.paths, root):
+            digest.update(f"{path}\0{os.access(root / path, os.X_OK)}".encode())
+            digest.update(hashlib.sha256((root / path).read_bytes()).digest())
+        folder = Path(os.environ["CARGO_TARGET_DIR"], "passed")
+        folder.mkdir(exist_ok=True)
+        return folder / f"{self.name}-{digest.hexdigest()[:32]}"
+
+
+def git(*arguments: str, root: Path = ROOT) -> str:
+    return subprocess.check_output(["git", "-c", "safe.directory=*", *arguments], cwd=root, text=True).strip()
+
+
+def files(paths: Iterable[str], root: Path = ROOT) -> list[str]:
+    listed = git("ls-files", "-z", "--cached", "--others", "--exclude-standard", "--", *paths, root=root)
+    return sorted(path for path in listed.split("\0") if (root / path).is_file())
+
+
+def load_groups() -> dict[str, Group]:
+    table = tomllib.loads((ROOT / "tests/ecosystem.toml").read_text())
+    shared = table.pop("paths")
+    return {name: Group(name, **{**entry, "paths": shared + entry["paths"]}) for name, entry in table.items()}
+
+
+def prepare(command: str) -> str:
+    """Runs a download or a build, and returns its output."""
+    return subprocess.check_output(["bash", "-c", command], cwd=ROOT, text=True, timeout=BUILD_SECONDS).strip()
+
+
+def install_tools(tests: list[Test]) -> None:
+    """Installs the programs that these tests run."""
+    needed = [command for group in load_groups().values() if any(map(group.has, tests)) for command in group.install]
+    if any(test.name.startswith("etcd::differential") for test in tests):
+        needed.append(".ci/get-etcd")
+    for command in dict.fromkeys([".ci/get-test-tools", *needed]):
+        prepare(command)
