@@ -9,13 +9,14 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use holdfast_tests::harness::openapi::send;
 use holdfast_tests::harness::{
-    Addresses, Binary, Cluster, Node, NodeOptions, Polled, Scratch, Shell, in_checkout, poll,
+    AccessMode, Addresses, Binary, Cluster, Node, NodeOptions, Polled, Scratch, Security, Shell, in_checkout,
+    poll,
 };
 use reqwest::Method;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
-const RELEASES: [&str; 2] = ["7091c85", "eb45051"];
+const RELEASES: [&str; 4] = ["7091c85", "eb45051", "eb45051-level-3", "21fffc84"];
 /// Response fields that depend on the request or its time, or that are prose.
 const UNSTABLE: [&str; 8] = [
     "held_ms",
@@ -70,10 +71,16 @@ fn comparable(actual: &Value, expected: &Value, ignored: &[&str]) -> Value {
     }
 }
 
-async fn repeat(cluster: &Cluster, node: usize, exchange: &RecordedExchange, ignored: &[&str]) -> Result<()> {
+async fn repeat(
+    cluster: &Cluster,
+    http: &reqwest::Client,
+    node: usize,
+    exchange: &RecordedExchange,
+    ignored: &[&str],
+) -> Result<()> {
     let RecordedExchange { method, path, headers, body, status, etag, response } = exchange;
     let url = format!("{}{path}", cluster.nodes()[node].api_url());
-    let mut request = cluster.http().request(Method::from_bytes(method.as_bytes())?, url).body(body.clone());
+    let mut request = http.request(Method::from_bytes(method.as_bytes())?, url).body(body.clone());
     for (name, value) in headers {
         request = request.header(name, value);
     }
@@ -119,12 +126,13 @@ async fn the_data_directories_of_a_killed_cluster_give_the_same_responses() -> R
 }
 
 async fn reopen(release: &str) -> Result<()> {
-    let cluster = reopened(release).await?;
-    let exchanges = exchanges(release)?;
+    let mut cluster = reopened(release).await?;
+    let (policy, exchanges): (Vec<_>, Vec<_>) =
+        exchanges(release)?.into_iter().partition(|exchange| exchange.path.starts_with("/v1/access/"));
     ensure!(exchanges.iter().filter(|exchange| exchange.method != "GET").count() == 6, "idempotent requests");
     for node in 0..3 {
         for exchange in &exchanges {
-            repeat(&cluster, node, exchange, &UNSTABLE).await?;
+            repeat(&cluster, cluster.http(), node, exchange, &UNSTABLE).await?;
         }
     }
 
@@ -142,7 +150,25 @@ async fn reopen(release: &str) -> Result<()> {
         let agreed = members.filter(|member| member["state_hash_ok"] == true).count();
         if agreed == 3 { Polled::Ready(()) } else { Polled::NotYet(status.to_string()) }
     })
-    .await
+    .await?;
+    if policy.is_empty() { Ok(()) } else { repeat_in_secure_mode(&mut cluster, policy).await }
+}
+
+/// Only a secure mode serves the policy.
+async fn repeat_in_secure_mode(cluster: &mut Cluster, exchanges: Vec<RecordedExchange>) -> Result<()> {
+    let security = Security::generate()?;
+    cluster.kill_all()?;
+    (0..3).for_each(|node| cluster.node_mut(node).secure(&security, AccessMode::Permissive));
+    cluster.start_all()?;
+    let http = security.http(Some(security.admin_token()))?;
+    for exchange in exchanges {
+        poll("the recorded policy", CONSISTENCY_TIMEOUT, async || {
+            let repeated = repeat(cluster, &http, 0, &exchange, &["revision"]).await;
+            repeated.map_or_else(|error| Polled::NotYet(format!("{error:#}")), Polled::Ready)
+        })
+        .await?;
+    }
+    Ok(())
 }
 
 fn last_revision(exchanges: &[RecordedExchange]) -> Result<u64> {
@@ -172,11 +198,12 @@ async fn restore(release: &str) -> Result<()> {
             if let Some(items) = exchange.response.get_mut("items").and_then(Value::as_array_mut) {
                 items.retain(|item| item["session"].is_null());
             }
-            repeat(&cluster, 0, &exchange, &[&UNSTABLE[..], &["revision"]].concat()).await?;
+            repeat(&cluster, cluster.http(), 0, &exchange, &[&UNSTABLE[..], &["revision"]].concat()).await?;
             compared += 1;
         }
     }
-    ensure!(compared == 7, "{compared} responses were compared");
+    let has_etcd_keys = RELEASES[2..].contains(&release);
+    ensure!(compared == 7 + usize::from(has_etcd_keys), "{compared} responses were compared");
     Ok(())
 }
 
