@@ -100,3 +100,43 @@ impl fmt::Display for FencingToken {
         self.0.fmt(f)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::{REVISIONS_PER_SECOND, REVISIONS_SKIPPED, Revision};
+
+    fn first(backup: u64, since_2025_ms: u64, at_least: u64) -> Option<u64> {
+        let (backup, at_least) = (Revision::new(backup), Revision::new(at_least));
+        Revision::of_restore(backup, since_2025_ms, at_least).map(Revision::as_u64)
+    }
+
+    #[test]
+    fn a_restored_history_begins_above_whichever_is_the_highest() {
+        assert_eq!(first(812, 0, 0), Some(812 + REVISIONS_SKIPPED));
+        assert_eq!(first(812, 60_000_000, 0), Some(60_000 * REVISIONS_PER_SECOND));
+        assert_eq!(first(812, 60_000_000, 1 << 40), Some(1 << 40));
+    }
+
+    #[test]
+    fn a_millisecond_sets_two_restores_of_one_backup_apart() {
+        let at = |ms| first(812, ms, 0).unwrap();
+        assert_eq!(at(60_000_001) - at(60_000_000), REVISIONS_PER_SECOND / 1_000);
+        assert_eq!(at(60_001_000) - at(60_000_000), REVISIONS_PER_SECOND);
+    }
+
+    #[test]
+    fn a_backup_of_a_store_that_was_just_restored_is_no_exception() {
+        let backup = first(812, 60_000_000, 0).unwrap() + 5;
+        let at = |ms| first(backup, ms, 0).unwrap();
+        assert!(backup < at(60_001_000) && at(60_001_000) < at(60_002_000));
+    }
+
+    #[test]
+    fn revisions_that_json_cannot_carry_are_not_given_out() {
+        let max = Revision::MAX.as_u64();
+        assert_eq!(first(812, 60_000_000, max - 1), Some(max - 1));
+        assert_eq!(first(812, 60_000_000, max), None);
+        assert_eq!(first(max, 0, 0), None);
+        assert_eq!(first(812, u64::MAX, 0), None);
+    }
+}
