@@ -25,7 +25,11 @@ async fn a_node_without_a_cluster_returns_not_bootstrapped_on_every_route() {
 
 #[tokio::test]
 async fn every_route_distinguishes_an_unknown_outcome_from_no_leader() {
-    let mut cluster = Cluster::start(3).await.unwrap_or_else(|error| panic!("{error:#}"));
+    // A follower forwards to a paused leader only until its election timeout, so all requests must arrive within that.
+    let args = ["--raft-election-ms-min=2000", "--raft-election-ms-max=2100"].map(str::to_owned).to_vec();
+    let mut cluster = Cluster::start_with(3, &NodeOptions { args, env: vec![] })
+        .await
+        .unwrap_or_else(|error| panic!("{error:#}"));
     let leader = cluster.wait_leader().await.unwrap_or_else(|error| panic!("{error:#}"));
     let (asked, other) = ((leader + 1) % 3, (leader + 2) % 3);
     cluster.node_mut(other).kill().unwrap_or_else(|error| panic!("{error:#}"));
