@@ -97,6 +97,14 @@ tests:
         exp_samples: [{value: 1, labels: 'ALERTS{alertname="HoldfastDiskFilling",alertstate="firing",severity="warning",namespace="a",job="x-nodes",pod="x-0"}'}]
   - interval: 1m
     input_series:
+      - {series: 'holdfast_raft_is_stalled{namespace="a",job="x-nodes",pod="x-0"}', values: '0x9 1x9'}
+    alert_rule_test: [{alertname: HoldfastStalled, eval_time: 9m}, {alertname: HoldfastStalled, eval_time: 11m}]
+    promql_expr_test:
+      - expr: ALERTS{alertname="HoldfastStalled"}
+        eval_time: 12m
+        exp_samples: [{value: 1, labels: 'ALERTS{alertname="HoldfastStalled",alertstate="firing",severity="warning",namespace="a",job="x-nodes",pod="x-0"}'}]
+  - interval: 1m
+    input_series:
       - {series: 'holdfast_state_disputed{namespace="a",job="x-nodes",pod="x-0"}', values: '0x9 1x9'}
     alert_rule_test: [{alertname: HoldfastStateDisputed, eval_time: 9m}, {alertname: HoldfastStateDisputed, eval_time: 10m}]
     promql_expr_test:

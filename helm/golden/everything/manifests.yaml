@@ -819,6 +819,17 @@ spec:
       for: 5m
       labels:
         severity: warning
+    - alert: HoldfastStalled
+      annotations:
+        description: If it leads, or a quorum is stalled, writes time out. `holdfast
+          cluster health` names the cause.
+        runbook_url: https://docs.example.com/holdfast/runbooks.md#holdfaststalled
+        summary: '{{ $labels.namespace }}/{{ $labels.pod }} makes no progress with its
+          Raft log.'
+      expr: holdfast_raft_is_stalled == 1
+      for: 2m
+      labels:
+        severity: warning
     - alert: HoldfastSlowDisk
       annotations:
         description: Writes and grants wait for a quorum of disks. Use a faster storage

@@ -78,6 +78,14 @@ groups:
         annotations:
           summary: "The leader of {{ $labels.namespace }}/{{ $labels.job }} has changed more than eight times in 15 minutes."
           description: "Every change pauses writes. The usual causes are a slow disk, CPU throttling and packet loss."
+      - alert: HoldfastStalled
+        expr: holdfast_raft_is_stalled == 1
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.namespace }}/{{ $labels.pod }} makes no progress with its Raft log."
+          description: "If it leads, or a quorum is stalled, writes time out. `holdfast cluster health` names the cause."
       - alert: HoldfastSlowDisk
         expr: histogram_quantile(0.99, rate(holdfast_raft_log_fsync_duration_seconds_bucket[5m])) > 0.5
         for: 10m

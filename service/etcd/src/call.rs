@@ -66,7 +66,7 @@ impl Call {
             biased;
             () = drain.closing() => Status::STOPPED,
             error = self.service().credential_ended(&self.caller) => error.into(),
-            () = drain.isolated(), if self.requires_leader => Status::NO_LEADER,
+            () = drain.behind(), if self.requires_leader => Status::NO_LEADER,
             () = tokio::time::sleep_until(self.deadline.unwrap_or_else(Instant::now)), if self.deadline.is_some() => {
                 Status::DEADLINE_EXCEEDED
             }

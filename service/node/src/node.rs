@@ -106,9 +106,14 @@ impl Node {
             started.map_err(|error| start_failed(&config, &error))?;
         let (control, drain) = drain();
         let drain = drain.with_withdrawal(handle.watch_withdrawn()).with_removal(handle.watch_removed());
-        let (isolation, isolated) = watch::channel(false);
-        let drain = drain.with_isolation(isolated);
-        loops.spawn(crate::ready::detect_isolation(handle.clone(), config.raft.election_ms_max, isolation));
+        let ((isolation, isolated), (stalls, stalled)) = (watch::channel(false), watch::channel(false));
+        let drain = drain.with_isolation(isolated).with_stalls(stalled);
+        loops.spawn(crate::ready::detect_isolation(
+            handle.clone(),
+            config.raft.election_ms_max,
+            isolation,
+            stalls,
+        ));
         let (leases, waits) = (Leases::default(), Waits::default());
         // The feed begins after the applied revision. Watches read earlier changes from the state.
         let feed = Feed::new(handle.applied().revision);
@@ -441,8 +446,6 @@ fn start_background_tasks(service: &Arc<Service>, loops: &mut JoinSet<()>) {
     loops.spawn(handle.clone().run_integrity_scan());
     loops.spawn(handle.clone().run_consistency_check(peers.clone()));
     loops.spawn(handle.clone().avoid_leading_while_withdrawn(settings.election_ms_max));
-    let slow = Duration::from_millis(settings.election_ms_min / 2);
-    loops.spawn(disk::transfer_on_bad_disk(handle.clone(), peers.clone(), slow));
 }
 
 /// Closes the connections to nodes that are no longer members. Runs for the life of the node.

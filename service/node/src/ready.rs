@@ -21,12 +21,16 @@ pub(crate) const fn silence_max(election_ms_max: u64) -> Duration {
 /// The interval at which a node checks whether it is isolated.
 const ISOLATION_CHECK_PERIOD: Duration = Duration::from_millis(100);
 
-/// Keeps `isolated` up to date, for the life of the node.
+/// Keeps `isolated` and `stalled` up to date, for the life of the node.
 ///
 /// A leader is isolated while it cannot reach a quorum. Any other member is isolated after three leases
-/// without a leader, which leaves time for an election with one split vote. A stalled node counts as isolated too,
-/// because it falls behind in the same way.
-pub(crate) async fn detect_isolation(handle: Handle, election_ms_max: u64, isolated: watch::Sender<bool>) {
+/// without a leader, which leaves time for an election with one split vote.
+pub(crate) async fn detect_isolation(
+    handle: Handle,
+    election_ms_max: u64,
+    isolated: watch::Sender<bool>,
+    stalled: watch::Sender<bool>,
+) {
     let limit = Duration::from_millis(3 * election_ms_max);
     let mut changes = handle.watch_status();
     // Counted in checks, so that a process that was paused reads its connections before it judges.
@@ -40,7 +44,8 @@ pub(crate) async fn detect_isolation(handle: Handle, election_ms_max: u64, isola
         } else {
             (silence + ISOLATION_CHECK_PERIOD).min(handle.leader_silence().unwrap_or(limit))
         };
-        let is_isolated = limit <= silence || handle.stall().is_some();
+        let (is_isolated, is_stalled) = (limit <= silence, handle.stall().is_some());
+        stalled.send_if_modified(|was| std::mem::replace(was, is_stalled) != is_stalled);
         isolated.send_if_modified(|was| std::mem::replace(was, is_isolated) != is_isolated);
         tokio::select! {
             () = tokio::time::sleep_until(next_tick(ISOLATION_CHECK_PERIOD)) => {}
@@ -129,7 +134,7 @@ impl<'a> Readiness<'a> {
         }
         reasons.extend(self.stall.as_ref().map(|stall| format!("the node {}", stall.detail)));
         if self.lacks_fit_leader {
-            reasons.push("the leader is stalled, or does not accept this node's calls".to_owned());
+            reasons.push("the leader does not accept this node's calls".to_owned());
         }
         match self.phase() {
             Phase::Serving => {}

@@ -161,9 +161,9 @@ impl Handle {
         }
     }
 
-    /// Whether this node may campaign.
+    /// Whether this node may campaign before its election timeout.
     pub(super) fn may_lead(&self) -> bool {
-        !self.is_withdrawn() && !self.is_removed() && !self.inner.health.is_slow()
+        self.may_campaign() && !self.inner.health.is_slow()
     }
 
     /// Returns `members` with the inconsistent ones marked as not live, which excludes them as successors.
@@ -193,11 +193,7 @@ impl Handle {
                 // The loop checks again after a change and after a timeout.
                 let _ = tokio::time::timeout(STEP_DOWN_RETRY_INTERVAL, withdrawn.changed()).await;
             }
-            self.raft.runtime_config().elect(true);
-            // Checked after enabling elections: a concurrent removal is either seen here or disables them afterwards.
-            if self.is_removed() {
-                self.raft.runtime_config().elect(false);
-            }
+            self.update_election_timer();
         }
     }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use holdfast_core::domain::{Command, EtcdCommand, Fault, TxnOp, View};
 use holdfast_core::{Member, NodeId};
-use holdfast_peer::{CallChannel, PeerPool};
+use holdfast_peer::{CallChannel, Peer, PeerPool};
 use holdfast_storage::log_db::LogDb;
 use holdfast_storage::log_sync::SyncStats;
 use holdfast_storage::record::RecordKind;
@@ -38,8 +38,7 @@ const PURGE_TIMEOUT: Duration = Duration::from_secs(30);
 pub struct DiskReport {
     /// Whether it has free space for more data.
     pub has_space: bool,
-    /// The log sync latency: the maximum, over the last few seconds, of the fastest sync in each second. `None` if
-    /// there were too few syncs.
+    /// The log sync latency: the time that the next sync may take. Earlier releases report `None` after too few syncs.
     pub sync: Option<Duration>,
 }
 
@@ -75,13 +74,18 @@ pub(super) struct DiskState {
     pub(super) log: LogAdmission,
 }
 
+pub(super) async fn disk_report_of(peer: &Peer) -> Option<DiskReport> {
+    let response = peer.call(CallChannel::Control, KIND_DISK, Bytes::new(), REPORT_TIMEOUT).await;
+    decode_response(&response.ok()?).ok()
+}
+
 impl Handle {
     /// Returns the sync statistics of this node's log.
     pub fn syncs(&self) -> Arc<SyncStats> {
         self.inner.log.stats()
     }
 
-    /// Sets the sync latency that this node reports to the leader.
+    /// Overrides the sync latency that this node measures and reports.
     pub fn set_sync_latency(&self, sync: Option<Duration>) {
         *self.inner.disks.own_sync.lock().unwrap_or_else(PoisonError::into_inner) = sync;
     }
@@ -100,6 +104,7 @@ impl Handle {
     /// Returns this node's disk report.
     pub fn disk_report(&self) -> DiskReport {
         let sync = *self.inner.disks.own_sync.lock().unwrap_or_else(PoisonError::into_inner);
+        let sync = sync.or_else(|| Some(self.syncs().expected()));
         DiskReport { has_space: self.inner.data.space().fullness == Fullness::Ample, sync }
     }
 
@@ -110,9 +115,7 @@ impl Handle {
         node: NodeId,
         member: &Member,
     ) -> Option<DiskReport> {
-        let peer = peers.peer(node, &member.peer);
-        let response = peer.call(CallChannel::Control, KIND_DISK, Bytes::new(), REPORT_TIMEOUT).await;
-        decode_response(&response.ok()?).ok()
+        disk_report_of(&peers.peer(node, &member.peer)).await
     }
 
     /// The databases of this node.

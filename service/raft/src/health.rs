@@ -1,22 +1,23 @@
-//! Health as progress: a node is a fit leader, and ready, only while it syncs, commits and applies.
+//! Health as progress, compared between the members.
 //!
 //! ```text
-//!   own log and state ── progress ──▶ stall ──┬─▶ not ready, watches end
-//!                                             └─▶ this node's report
-//!   the members' reports ── members ──────────┬─▶ followers replace a leader that is stalled or unreachable
-//!                                             └─▶ problems, for the log and the cluster status
+//!   own log and state ── progress ──┐             ┌─▶ not ready, watches end
+//!                                   ├─▶ verdict ──┼─▶ followers replace a leader that is stalled or unreachable
+//!   the members' reports ── members ┘             ├─▶ a leader with a slow or full disk transfers leadership
+//!                                                 └─▶ elections wait for slow disks
 //! ```
 //!
 //! The followers replace an unfit leader, because the leader may be unable to do anything but send heartbeats. Each acts on
-//! its own observation and only while it is fit itself, and an election needs a quorum of them. A stall of a disk that all
-//! nodes share, or one follower's broken link, therefore causes no election.
+//! its own observation, and an election needs a quorum of them, so one follower's broken link causes none.
 //!
 //! All waits are counted in checks, not read from a clock. A process that gets little CPU time runs fewer checks, and does
 //! not mistake its own pauses for a stall.
 
 mod clock;
+mod leadership;
 mod members;
 mod progress;
+mod verdict;
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -31,8 +32,10 @@ use holdfast_storage::space::Fullness;
 use tokio::sync::watch;
 
 pub(crate) use self::members::KIND_HEALTH;
-use self::members::{MemberReports, ProcessClock};
+use self::members::{MemberReports, ProcessClock, condition};
 use self::progress::{LogPositions, Progress, Wait};
+use self::verdict::{Condition, FAST_SYNC_MAX, Impairment, Verdict, judge};
+use crate::runtime::VOTE_TIMEOUT;
 use crate::{Handle, Role, Status};
 
 /// The interval between two checks.
@@ -41,6 +44,10 @@ const CHECK_PERIOD: Duration = Duration::from_millis(100);
 const STALL_TIMEOUT_MIN: Duration = Duration::from_millis(2_400);
 /// The interval at which an idle node syncs its log. It has nothing to write then.
 const IDLE_SYNC_PERIOD: Duration = Duration::from_secs(1);
+/// On a slow disk that interval is this many syncs, so that few writes have to wait behind one.
+const IDLE_SYNCS: u32 = 4;
+/// On slow disks, the election timeout is this many syncs: a vote can wait for one sync before its own.
+const ELECTION_SYNCS: u32 = 3;
 /// The interval between the pre-votes of a follower whose leader is unfit.
 const CAMPAIGN_PERIOD: Duration = Duration::from_millis(500);
 
@@ -69,8 +76,13 @@ pub(super) struct Health {
     stall: watch::Sender<Option<HealthProblem>>,
     /// The leader that this node tries to replace.
     unfit_leader: watch::Sender<Option<NodeId>>,
-    /// Whether the leader has been unfit for so long that it should have been replaced.
+    /// Whether the leader has been unreachable for so long that it should have been replaced.
     lacks_fit_leader: AtomicBool,
+    /// Whether this node's election timeout has passed only because the disks are slow.
+    defers_campaign: AtomicBool,
+    /// The fastest sync of the last seconds, if even that was slow.
+    slow_syncs: Mutex<Option<Duration>>,
+    verdict: Mutex<Verdict>,
     members: Mutex<MemberReports>,
     clock: ProcessClock,
 }
@@ -94,6 +106,12 @@ impl Health {
         self.is_slow.load(Ordering::Relaxed)
     }
 
+    /// Returns the time that slow disks add to a step of an election.
+    pub(super) fn election_delay(&self) -> Duration {
+        let vote_time = lock(&self.verdict).vote_time;
+        if FAST_SYNC_MAX < vote_time { VOTE_TIMEOUT.min(vote_time * ELECTION_SYNCS) } else { Duration::ZERO }
+    }
+
     /// Whether this node tries to replace `leader`.
     pub(super) fn is_replacing(&self, leader: NodeId) -> bool {
         *self.unfit_leader.borrow() == Some(leader)
@@ -108,14 +126,14 @@ struct Checks {
     fit: Wait<()>,
     /// The time without a response from the leader, while its heartbeats arrive.
     leader_unreachable: Wait<(u64, u64)>,
-    leader_unfit: Wait<u64>,
+    term: Wait<u64>,
     /// The leadership at the last check.
     leadership: (u64, Option<NodeId>),
     logged: BTreeSet<(NodeId, String)>,
 }
 
 impl Handle {
-    /// Returns the stall that keeps this node from applying the log, if there is one.
+    /// Returns the stall that keeps this node from applying the log, if other members would serve its clients better.
     pub fn stall(&self) -> Option<HealthProblem> {
         self.inner.health.stall.borrow().clone()
     }
@@ -126,7 +144,7 @@ impl Handle {
         drop(self.inner.health.stall.subscribe().wait_for(Option::is_some).await);
     }
 
-    /// Whether this node's leader is stalled or unreachable, and has not been replaced in time.
+    /// Whether this node's leader is unreachable, and has not been replaced in time.
     pub fn lacks_fit_leader(&self) -> bool {
         self.inner.health.lacks_fit_leader.load(Ordering::Relaxed)
     }
@@ -146,7 +164,40 @@ impl Handle {
 
     /// Checks the progress of this node and of its leader. Runs for the life of the node.
     pub async fn monitor_health(self) {
-        tokio::join!(self.run_checks(), self.replace_unfit_leaders());
+        tokio::join!(self.run_checks(), self.replace_unfit_leaders(), Box::pin(self.transfer_on_bad_disk()));
+    }
+
+    /// Describes the slowest disk, if slow disks hold up the writes of a quorum or of the leader.
+    pub fn slow_disk(&self) -> Option<String> {
+        let (health, status) = (&self.inner.health, self.status());
+        let mut members = lock(&health.members).conditions();
+        members.insert(status.node, condition(None, self.disk_report()));
+        let is_quorum_slow = !health.election_delay().is_zero();
+        members.retain(|node, member| {
+            FAST_SYNC_MAX < member.sync && (is_quorum_slow || status.leader == Some(*node))
+        });
+        let (node, Condition { sync, .. }) = members.into_iter().max_by_key(|(_, member)| member.sync)?;
+        let name = &status.membership.members.get(&node)?.name;
+        Some(format!("the disk of member {name} takes {:.1} s for a sync", sync.as_secs_f64()))
+    }
+
+    /// Whether this node may campaign once its election timeout has passed.
+    pub(super) fn may_campaign(&self) -> bool {
+        !self.is_withdrawn()
+            && !self.is_removed()
+            && !self.inner.health.defers_campaign.load(Ordering::Relaxed)
+    }
+
+    /// Turns openraft's election timer on or off, after a change of [`Self::may_campaign`].
+    pub(super) fn update_election_timer(&self) {
+        loop {
+            let is_on = self.may_campaign();
+            self.raft.runtime_config().elect(is_on);
+            // A concurrent change is either seen here, or sets the timer afterwards.
+            if is_on == self.may_campaign() {
+                return;
+            }
+        }
     }
 
     fn stall_timeout(&self) -> Duration {
@@ -170,7 +221,8 @@ impl Handle {
             let status = self.status();
             self.check(&mut checks, &status, !syncs.is_empty());
             let has_log = status.last_log_index.is_some();
-            if IDLE_SYNC_PERIOD <= idle.count(has_log && syncs.is_empty(), stats.syncs()) + CHECK_PERIOD {
+            let period = (stats.typical() * IDLE_SYNCS).clamp(IDLE_SYNC_PERIOD, VOTE_TIMEOUT);
+            if period <= idle.count(has_log && syncs.is_empty(), stats.syncs()) + CHECK_PERIOD {
                 syncs.push(self.inner.log.wait_synced());
             }
             let is_member = status.membership.members.contains_key(&status.node) && !self.is_removed();
@@ -200,35 +252,86 @@ impl Handle {
         });
         let is_slow = checks.progress.is_slow(timeout);
         health.is_slow.store(is_slow, Ordering::Relaxed);
-        let stall = checks.progress.stall(timeout);
-        *lock(&health.reported_stall) = stall.map(|stall| stall.problem(status.node));
-        let blocking = checks.progress.blocking_stall(timeout);
+        *lock(&health.reported_stall) =
+            checks.progress.stall(timeout).map(|stall| stall.problem(status.node));
+        let silence = self.time_without_response(checks, status, hears_leader);
+        // A third longer than a stall, which leaves time to connect again after a short outage.
+        let unreachable_for = silence.checked_sub(timeout * 4 / 3);
+        health.lacks_fit_leader.store(Some(timeout) <= unreachable_for, Ordering::Relaxed);
+        let (verdict, leader) = self.verdict(status, unreachable_for.is_some());
+
+        let blocking = checks.progress.blocking_stall(timeout).filter(|_| verdict.leaves_service);
         publish(&health.stall, blocking.map(|stall| stall.problem(status.node)));
         // The last report of the leader may date from a stall that this node shared or caused.
         let is_fit = timeout / 2 <= checks.fit.count(!is_slow && !is_full, ());
-        self.check_leader(checks, status, hears_leader, is_fit);
+        // A silent leader is replaced anyway, and a full one transfers its leadership.
+        let is_unfit = hears_leader && leader.is_some_and(|leader| leader.impairment.is_some());
+        let replaces = is_unfit && is_fit && verdict.successors.contains(&status.node);
+        publish(&health.unfit_leader, status.leader.filter(|_| replaces));
+        self.note_quorum_space(leads, verdict.quorum_lacks_space);
+        *lock(&health.verdict) = verdict;
+
+        // An election may still be under way, and a leader whose process runs may be waiting for its disk.
+        let waited = leader
+            .and(self.leader_silence())
+            .unwrap_or(Duration::MAX)
+            .min(checks.term.count(true, status.term));
+        let defers = !replaces && waited < health.election_delay() && 1 < status.membership.voters().len();
+        if health.defers_campaign.swap(defers, Ordering::Relaxed) != defers {
+            self.update_election_timer();
+        }
         self.log_problems(&mut checks.logged, status);
     }
 
-    fn check_leader(&self, checks: &mut Checks, status: &Status, hears_leader: bool, is_fit: bool) {
-        let (health, timeout) = (&self.inner.health, self.stall_timeout());
-        let mut members = lock(&health.members);
+    /// Returns the time for which the leader has sent heartbeats, but responded to no call.
+    fn time_without_response(&self, checks: &mut Checks, status: &Status, hears_leader: bool) -> Duration {
+        let mut members = lock(&self.inner.health.members);
         let leadership = (status.term, status.leader);
         if std::mem::replace(&mut checks.leadership, leadership) != leadership {
             members.forget_stall(status.leader);
         }
-        // A silent leader is replaced anyway.
         let leader = status.leader.filter(|_| hears_leader).and_then(|leader| members.get(leader));
-        let silence = checks.leader_unreachable.count(
+        checks.leader_unreachable.count(
             leader.is_some_and(|leader| leader.is_response_due),
             (status.term, leader.map_or(0, |leader| leader.responses)),
-        );
-        // A third longer than a stall, which leaves time to connect again after a short outage.
-        let is_unfit = timeout * 4 / 3 <= silence || leader.is_some_and(|leader| leader.stall.is_some());
-        let unfit_for = checks.leader_unfit.count(is_unfit, status.term);
-        health.lacks_fit_leader.store(timeout <= unfit_for, Ordering::Relaxed);
-        let can_do_better = is_unfit && is_fit && members.reaches_quorum(status);
-        publish(&health.unfit_leader, status.leader.filter(|_| can_do_better));
+        )
+    }
+
+    /// Returns the verdict on the latest reports, and the condition of the leader unless it is absent.
+    fn verdict(&self, status: &Status, is_leader_unreachable: bool) -> (Verdict, Option<Condition>) {
+        let health = &self.inner.health;
+        let stall = lock(&health.reported_stall).clone();
+        let mut own = condition(stall.as_ref().map(|stall| stall.cause.as_str()), self.disk_report());
+        if status.role == Role::Leader {
+            own.impairment = own.impairment.or(lock(&health.slow_syncs).map(Impairment::Slow));
+        }
+        let mut members = lock(&health.members).conditions();
+        members.insert(status.node, own);
+        if let Some(leader) = status.leader.filter(|_| is_leader_unreachable) {
+            members.insert(
+                leader,
+                Condition {
+                    impairment: Some(Impairment::Unreachable),
+                    sync: Duration::ZERO,
+                    has_space: true,
+                },
+            );
+        }
+        let verdict = judge(status.node, status.leader, &status.membership.voter_sets, &members);
+        (verdict, status.leader.and_then(|leader| members.remove(&leader)))
+    }
+
+    fn note_quorum_space(&self, leads: bool, is_full: bool) {
+        if self.set_others_full(leads && is_full) == is_full || !leads {
+            return;
+        }
+        if is_full {
+            tracing::warn!(
+                "too many voters have full disks to form a quorum; rejecting writes that add data"
+            );
+        } else {
+            tracing::info!("a quorum of voters has free disk space again");
+        }
     }
 
     /// Logs each problem when it begins and when it ends.

@@ -48,6 +48,7 @@ mod rebuild;
 mod removal;
 mod restore;
 mod retention;
+mod runtime;
 mod snapshot;
 mod snapshot_receiver;
 mod start;

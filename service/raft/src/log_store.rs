@@ -275,8 +275,15 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
+        let is_confirmation = vote.committed && self.vote()? == Some(Vote { committed: false, ..*vote });
         let (done, synced) = callback();
         self.db.save_vote(&codec::encode(MetaRow::Vote.key(), vote), done);
+        // This vote is durable already, and no entry was appended since. That it won is no promise: a crash that loses this write
+        // loses the leader's entries too, before they are acknowledged. Waiting would block heartbeats for longer than a lease
+        // on a slow disk.
+        if is_confirmation {
+            return Ok(self.sticky_error().check()?);
+        }
         Ok(synced.await.unwrap_or_else(|_| Err(self.stopped()))?)
     }
 

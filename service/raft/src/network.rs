@@ -22,6 +22,7 @@ use tokio_util::sync::CancellationToken;
 use crate::catch_up_tracker::CatchUpTracker;
 use crate::codec::{self, Encoded, Malformed, PayloadReader};
 use crate::commit_notice::{Holding, UrgentCommits, coalesce};
+use crate::runtime::VOTE_TIMEOUT;
 use crate::snapshot::{OutgoingSnapshot, SnapshotFiles};
 use crate::types::{
     AppendEntriesRequest, AppendEntriesResponse, LogId, SnapshotResponse, StreamAppendResult,
@@ -216,7 +217,14 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
         option: RPCOption,
     ) -> Result<VoteResponse, RPCError<TypeConfig>> {
         let payload = codec::encode(&[], &request);
-        self.call(CallChannel::Control, KIND_VOTE, payload, option.hard_ttl(), RPCTypes::Vote).await
+        self.call(
+            CallChannel::Control,
+            KIND_VOTE,
+            payload,
+            VOTE_TIMEOUT.max(option.hard_ttl()),
+            RPCTypes::Vote,
+        )
+        .await
     }
 
     async fn pre_vote(

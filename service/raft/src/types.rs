@@ -43,7 +43,7 @@ openraft::declare_raft_types!(
         R = ApplyResponse,
         NodeId = holdfast_core::NodeId,
         Node = holdfast_core::Member,
-        AsyncRuntime = openraft::TokioRuntime,
+        AsyncRuntime = crate::runtime::RaftRuntime,
 );
 
 /// (term, node): one leadership.

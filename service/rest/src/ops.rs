@@ -25,6 +25,8 @@ use crate::server::serve;
 
 /// The time in which the node's runtime must run an empty task. A busy node does so within milliseconds.
 const LIVENESS_TIMEOUT: Duration = Duration::from_secs(5);
+/// The same for a node to be ready.
+const READINESS_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 /// The ops port of a starting node. It is served as soon as it is opened.
 #[must_use = "it reports a starting node until the node is attached"]
@@ -125,7 +127,12 @@ async fn livez(State(state): State<OpsState>) -> Response {
 /// The readiness probe: whether this node should get requests.
 async fn readyz(State(state): State<OpsState>) -> Response {
     let Some(app) = state.app.get() else { return starting() };
-    let unready = app.service.unready_reasons();
+    // The checks behind the other reasons run on those threads.
+    let probe = state.node_runtime.spawn(std::future::ready(()));
+    let unready = match tokio::time::timeout(READINESS_TIMEOUT, probe).await {
+        Ok(_) => app.service.unready_reasons(),
+        Err(_) => vec!["all worker threads are unresponsive; check the disk and the CPU limit".to_owned()],
+    };
     if unready.is_empty() {
         return (StatusCode::OK, "ok\n").into_response();
     }

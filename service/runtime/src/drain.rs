@@ -25,6 +25,7 @@ pub struct Drain {
     withdrawn: watch::Receiver<bool>,
     removed: watch::Receiver<bool>,
     isolated: watch::Receiver<bool>,
+    stalled: watch::Receiver<bool>,
 }
 
 /// Advances the shutdown stage.
@@ -36,11 +37,17 @@ pub struct DrainControl {
 /// Creates a drain in the stage [`DrainStage::Serving`], and its control.
 pub fn drain() -> (DrainControl, Drain) {
     let (sender, stage) = watch::channel(DrainStage::Serving);
-    // Without Raft a node is never withdrawn, removed or isolated.
+    // Without Raft a node is never withdrawn, removed, isolated or stalled.
     let never = watch::Sender::new(false).subscribe();
     (
         DrainControl { stage: sender },
-        Drain { stage, withdrawn: never.clone(), removed: never.clone(), isolated: never },
+        Drain {
+            stage,
+            withdrawn: never.clone(),
+            removed: never.clone(),
+            isolated: never.clone(),
+            stalled: never,
+        },
     )
 }
 
@@ -80,6 +87,24 @@ impl Drain {
     /// Waits until the node is isolated.
     pub async fn isolated(&self) {
         wait_until_set(self.isolated.clone()).await;
+    }
+
+    /// Returns this drain with a channel that says whether the node is stalled while others are not.
+    pub fn with_stalls(self, stalled: watch::Receiver<bool>) -> Self {
+        Self { stalled, ..self }
+    }
+
+    /// Whether the node is isolated or stalled, so that its state falls behind that of the others.
+    pub fn is_behind(&self) -> bool {
+        self.is_isolated() || *self.stalled.borrow()
+    }
+
+    /// Waits until the node is [behind](Self::is_behind).
+    pub async fn behind(&self) {
+        tokio::select! {
+            () = self.isolated() => {}
+            () = wait_until_set(self.stalled.clone()) => {}
+        }
     }
 
     /// Whether the node is out of service until its state is replaced.

@@ -539,10 +539,10 @@ impl SharedLog {
 }
 
 impl Wal for SharedLog {
-    fn mark(&self) {
+    fn mark(&self) -> bool {
         let mut writer = self.writer();
         writer.marked = writer.bounds.last.or(writer.bounds.purged);
-        writer.unsynced = false;
+        std::mem::take(&mut writer.unsynced)
     }
 
     fn flush(&self) -> Result<(), StorageError> {

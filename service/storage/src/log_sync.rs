@@ -22,8 +22,8 @@ pub type FlushCallback = Box<dyn FnOnce(Result<(), StorageError>) + Send>;
 
 /// A write-ahead log that the thread flushes.
 pub(super) trait Wal: Send + Sync + 'static {
-    /// Marks the writes so far, which the next flush makes durable.
-    fn mark(&self);
+    /// Marks the writes so far, which the next flush makes durable. Returns whether there are new ones.
+    fn mark(&self) -> bool;
 
     /// Makes everything written so far durable.
     fn flush(&self) -> Result<(), StorageError>;
@@ -49,13 +49,15 @@ pub struct SyncStats {
     recent: Mutex<RecentSyncs>,
 }
 
-/// The syncs since the last [`SyncStats::take_fastest`].
 #[derive(Debug, Default)]
 struct RecentSyncs {
-    /// The fastest sync that made appends durable.
+    /// The fastest sync that made appends durable, since the last [`SyncStats::take_fastest`].
     fastest: Option<Duration>,
     /// The start of the sync in progress.
     begun: Option<Instant>,
+    last_two: [Duration; 2],
+    /// Its duration and its end. A sync with nothing to write can be fast on a slow disk.
+    last_with_writes: Option<(Duration, Instant)>,
 }
 
 impl SyncStats {
@@ -88,17 +90,39 @@ impl SyncStats {
         recent.fastest.take().or(lasting)
     }
 
+    /// Returns the time that the next sync may take: the longest of the latest ones, including the one in progress.
+    pub fn expected(&self) -> Duration {
+        // A quiet node has no further writes that could show that its disk has recovered.
+        const WRITE_AGE_MAX: Duration = Duration::from_secs(5);
+        let recent = self.recent();
+        let lasting = recent.begun.map(|begun| begun.elapsed());
+        let written = recent
+            .last_with_writes
+            .and_then(|(duration, end)| (end.elapsed() < WRITE_AGE_MAX).then_some(duration));
+        recent.last_two.into_iter().chain(lasting).chain(written).max().unwrap_or_default()
+    }
+
+    /// Returns the shorter of the last two syncs, which one spike does not change.
+    pub fn typical(&self) -> Duration {
+        let [last, before] = self.recent().last_two;
+        last.min(before)
+    }
+
     fn recent(&self) -> MutexGuard<'_, RecentSyncs> {
         self.recent.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Times a sync.
-    fn time<T>(&self, sync: impl FnOnce() -> T) -> (T, Duration) {
+    fn time<T>(&self, has_writes: bool, sync: impl FnOnce() -> T) -> (T, Duration) {
         let begun = Instant::now();
         self.recent().begun = Some(begun);
         let result = sync();
-        self.recent().begun = None;
-        (result, begun.elapsed())
+        let (duration, mut recent) = (begun.elapsed(), self.recent());
+        (recent.begun, recent.last_two) = (None, [duration, recent.last_two[0]]);
+        if has_writes {
+            recent.last_with_writes = Some((duration, Instant::now()));
+        }
+        (result, duration)
     }
 
     fn record(&self, appends: u64, duration: Duration) {
@@ -204,12 +228,12 @@ fn run(wal: &impl Wal, sticky_error: &StickyError, requests: &Receiver<SyncReque
 
 fn serve(wal: &impl Wal, sticky_error: &StickyError, group: &mut Vec<SyncRequest>, stats: &SyncStats) {
     let result = sticky_error.check().and_then(|()| {
-        wal.mark();
+        let has_writes = wal.mark();
         if active(SeededBug::AnswerBeforeFsync) {
             complete_appends_early(wal, group);
         }
         let appends = group.iter().filter(|request| request.is_append()).count();
-        let (flushed, duration) = stats.time(|| {
+        let (flushed, duration) = stats.time(has_writes, || {
             if active(SeededBug::SlowDisk) {
                 thread::sleep(SLOW_DISK_SYNC);
             }
@@ -267,7 +291,9 @@ mod tests {
     }
 
     impl Wal for GatedWal {
-        fn mark(&self) {}
+        fn mark(&self) -> bool {
+            true
+        }
 
         fn flush(&self) -> Result<(), StorageError> {
             self.flushing.lock().unwrap().send(()).unwrap();

@@ -1,4 +1,4 @@
-/* A preloaded library that makes the syncs of a process hang, and changes its clocks. A test controls it through the file
+/* A preloaded library that delays the syncs and writes of a process, and changes its clocks. A test controls it through the file
  * $HOST_FAULTS_DIR/PID, which holds a `struct faults`. */
 
 #define _GNU_SOURCE
@@ -8,6 +8,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <sys/mman.h>
+#include <sys/stat.h>
 #include <sys/syscall.h>
 #include <time.h>
 #include <unistd.h>
@@ -15,7 +16,7 @@
 #define NS_PER_S 1000000000
 
 struct faults {
-    int64_t syncs_hang, wall_offset_s, drift_percent;
+    int64_t syncs_hang, wall_offset_s, drift_percent, sync_ms_min, sync_ms_max, writes_hang;
 };
 
 static struct faults none;
@@ -30,11 +31,20 @@ __attribute__((constructor)) static void map_faults(void) {
     faults = mmap(NULL, sizeof none, PROT_READ, MAP_SHARED, fd, 0);
     if (faults == MAP_FAILED) abort();
     close(fd);
+    srandom(getpid());
 }
 
 static int sync_or_hang(long call, int fd) {
     while (faults->syncs_hang) usleep(10000);
+    int64_t min = faults->sync_ms_min, max = faults->sync_ms_max;
+    if (max) usleep(1000 * (min < max ? min + random() % (max - min) : max));
     return (int)syscall(call, fd);
+}
+
+ssize_t write(int fd, const void *data, size_t size) {
+    struct stat file;
+    while (faults->writes_hang && 2 < fd && fstat(fd, &file) == 0 && S_ISREG(file.st_mode)) usleep(10000);
+    return syscall(SYS_write, fd, data, size);
 }
 
 int fsync(int fd) { return sync_or_hang(SYS_fsync, fd); }

@@ -1,4 +1,4 @@
-//! Faults of one node's host: syncs that hang, and wrong clocks. A preloaded library injects them, which needs the C compiler
+//! Faults of one node's host: a disk that is slow or hangs, and wrong clocks. A preloaded library injects them, which needs the C compiler
 //! that the build needs too.
 
 use std::fs::File;
@@ -41,6 +41,17 @@ impl HostFaults {
     /// Makes the node's syncs hang, or lets them continue.
     pub fn hang_syncs(&self, node: &Node, hang: bool) -> Result<()> {
         self.set(node, 0, hang.into())
+    }
+
+    /// Makes each of the node's syncs take a random time between two numbers of milliseconds.
+    pub fn delay_syncs(&self, node: &Node, (min_ms, max_ms): (u16, u16)) -> Result<()> {
+        self.set(node, 3, min_ms.into())?;
+        self.set(node, 4, max_ms.into())
+    }
+
+    /// Makes the node's writes to files hang, as on a frozen file system, or lets them continue.
+    pub fn hang_writes(&self, node: &Node, hang: bool) -> Result<()> {
+        self.set(node, 5, hang.into())
     }
 
     /// Sets the node's wall clock ahead of the real one.

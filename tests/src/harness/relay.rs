@@ -99,15 +99,24 @@ impl Relay {
     /// Sends each connection to a random target, as a Kubernetes Service does. It checks no target's health.
     #[must_use]
     pub fn balance(listener: TcpListener, targets: Vec<SocketAddr>, seed: u64) -> Self {
+        Self::balance_between(listener, watch::channel(targets).1, seed)
+    }
+
+    /// Like [`Self::balance`] with targets that change. Without any, it closes new connections.
+    #[must_use]
+    pub fn balance_between(
+        listener: TcpListener,
+        targets: watch::Receiver<Vec<SocketAddr>>,
+        seed: u64,
+    ) -> Self {
         let mut random = StdRng::seed_from_u64(seed);
         let mut relaying = JoinSet::new();
         let rule = watch::Sender::default();
         let shared_rule = rule.clone();
         relaying.spawn(async move {
             let mut connections = JoinSet::new();
-            while let Ok((near, _)) = listener.accept().await
-                && let Some(&to) = targets.choose(&mut random)
-            {
+            while let Ok((near, _)) = listener.accept().await {
+                let Some(to) = targets.borrow().choose(&mut random).copied() else { continue };
                 // Reap finished connections.
                 while connections.try_join_next().is_some() {}
                 // Errors are ignored, because either side may close at any time.

@@ -1,8 +1,9 @@
-//! A node leads, and is ready, only while it makes progress. Its log and `cluster health` name the cause when it does not.
+//! A node leads, and is ready, only while it makes progress or no other does better. Its log and `cluster health` name the cause when it does not.
 
 mod clocks;
 mod disks;
 mod links;
+mod slow_disks;
 
 use std::time::Duration;
 

@@ -5,11 +5,9 @@
 //! | free space is low | the node takes a snapshot and purges the log that it covers |
 //! | only the reserve is left | writes that add data are rejected, other requests are served; a leader transfers leadership to a voter with free space |
 //! | almost no space is left | a follower stops accepting log entries; finally the node exits, before a database write fails |
-//! | slow for several seconds | a leader transfers leadership to a voter with a much faster disk |
-//! | an fsync hangs | the node is not ready, and the followers replace it as leader; see `holdfast_raft::Handle::stall` |
+//! | slow, or an fsync hangs | the node gives way to healthier members, if there are any; see `holdfast_raft::Handle::monitor_health` |
 //! | a write or an fsync fails | the node exits without retrying; see `holdfast_storage::sticky_error` |
 
-mod leadership;
 mod space;
 
 use std::sync::Arc;
@@ -18,7 +16,6 @@ use std::time::Duration;
 use holdfast_raft::Handle;
 use holdfast_storage::data_dir::DataDir;
 use holdfast_storage::snapshot_store::SnapshotStore;
-pub(crate) use leadership::transfer_on_bad_disk;
 pub(crate) use space::SpaceMonitor;
 
 /// Pause between two attempts to reclaim space, because each takes a snapshot.

@@ -1,4 +1,4 @@
-//! What a node tells of its disk.
+//! Metrics of the disk, and of stalls.
 
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
@@ -13,10 +13,16 @@ pub(super) struct DiskGauges {
     log_bytes: CopiedCounter,
     state_bytes: CopiedCounter,
     is_full: Gauge,
+    is_stalled: Gauge,
 }
 
 impl DiskGauges {
     pub(super) fn register(&self, registry: &mut Registry) {
+        registry.register(
+            "raft_is_stalled",
+            "1 while this node makes no progress in syncing, committing, receiving or applying entries; otherwise 0",
+            self.is_stalled.clone(),
+        );
         let registry = registry.sub_registry_with_prefix("disk");
         registry.register(
             "log_bytes",
@@ -53,6 +59,8 @@ impl DiskGauges {
         self.reserve_bytes.set(space.reserve_bytes);
         self.log_bytes.set(service.raft.log_bytes());
         self.state_bytes.set(service.raft.databases().1.size());
+        self.is_stalled
+            .set(service.raft.problems().iter().any(|problem| problem.node == service.node_id).into());
         self.is_full.set(i64::from(service.raft.is_full()));
     }
 }

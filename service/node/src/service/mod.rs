@@ -207,7 +207,7 @@ impl Service {
 
     /// Returns whether clients should use another node.
     pub fn is_out_of_service(&self) -> bool {
-        self.drain.is_closed() || self.drain.is_isolated()
+        self.drain.is_closed() || self.drain.is_behind()
     }
 
     pub(crate) fn gossip_snapshot(&self) -> Arc<GossipSnapshot> {

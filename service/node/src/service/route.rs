@@ -136,7 +136,7 @@ impl Service {
                     .await
             };
             let error = match result {
-                Err(error) if !caller.is_relayed => error,
+                Err(error) if !caller.is_relayed => self.naming_slow_disk(error),
                 result => return result,
             };
             let term = last_term.load(Ordering::Relaxed);
@@ -146,7 +146,8 @@ impl Service {
             {
                 LEADER_TIMEOUT
             } else if let ServiceError::OutcomeUnknown { detail, .. } = &error {
-                if effect == Effect::Once || self.sends_clients_away() {
+                let waits_in_vain = matches!(effect, Effect::WaitsUntil(_)) && self.raft.stall().is_some();
+                if effect == Effect::Once || waits_in_vain || self.sends_clients_away() {
                     return Err(lost_response.unwrap_or(error));
                 }
                 lost_response = Some(ServiceError::unknown(detail, true));
@@ -176,6 +177,16 @@ impl Service {
             // A new leader is tried at once, and again soon: it may not serve yet.
             pause = if is_new { PAUSE_MIN } else { PAUSE_MAX.min(pause * 2) };
         }
+    }
+
+    /// Puts the cause in front of an error that would otherwise blame the quorum or the leader.
+    fn naming_slow_disk(&self, mut error: ServiceError) -> ServiceError {
+        if let ServiceError::NoLeader(detail) | ServiceError::OutcomeUnknown { detail, .. } = &mut error
+            && let Some(cause) = self.raft.slow_disk()
+        {
+            *detail = format!("{cause}: {detail}");
+        }
+        error
     }
 
     /// Returns whether a client should use another node rather than wait for a retry. The end of an isolation is detected a
@@ -262,6 +273,8 @@ impl Service {
             biased;
             result = attempt => return result,
             () = self.becomes_isolated() => "this node lost contact with the leader during the request",
+            // The grant would not reach this node's state.
+            () = self.raft.stalled(), if until.is_some() => "this node is stalled",
             () = deposed => "the leader changed during the request",
             () = tokio::time::sleep_until(deadline) => NO_RESPONSE,
             () = self.drain.closing(), if until.is_some() => "this node is going out of service",

@@ -96,7 +96,7 @@ impl Service {
         let must_confirm = match from {
             WatchFrom::Now | WatchFrom::State => !stale,
             WatchFrom::After { revision, .. } => {
-                self.revision() < revision || (!stale && self.drain.is_isolated())
+                self.revision() < revision || (!stale && self.drain.is_behind())
             }
         };
         let mut confirmed = None;

@@ -294,7 +294,7 @@ impl<P: HistorySource> WatchStream<P> {
                     // The channel closes only when the node stops, which also closes the drain.
                     _ = self.head.changed() => continue,
                     () = self.drain.closing() => continue,
-                    () = self.drain.isolated() => {
+                    () = self.drain.behind() => {
                         self.end_after_queue(PendingEnd::Error(WatchEndReason::Isolated));
                         continue;
                     }

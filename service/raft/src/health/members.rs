@@ -1,4 +1,4 @@
-//! Polls the other members for their stalls and their clocks.
+//! Polls the other members for their stalls, disks and clocks.
 //!
 //! The calls use the append connections, so they also test the path of entries and of forwarded requests while there are none.
 
@@ -12,10 +12,12 @@ use holdfast_peer::{CallChannel, CallError, DialError, NotSent};
 use holdfast_storage::record::RecordKind;
 
 use crate::codec::{Encoded, Malformed, PayloadReader, put_text};
+use crate::disk::disk_report_of;
 use crate::health::clock::{ClockComparison, ClockReading, ClockSample};
+use crate::health::verdict::{Condition, Conditions, Impairment};
 use crate::health::{CHECK_PERIOD, HealthProblem, lock};
 use crate::network::decode_response;
-use crate::{Handle, Status};
+use crate::{DiskReport, Handle, Status};
 
 /// The request for a node's [`HealthReport`].
 pub(crate) const KIND_HEALTH: u8 = 0x60;
@@ -85,6 +87,7 @@ pub(super) struct PolledMember {
     /// Whether the last completed call had a response.
     is_reachable: bool,
     pub(super) stall: Option<(String, String)>,
+    disk: Option<DiskReport>,
     /// The TLS error of the last call.
     tls_error: Option<String>,
     clock: ClockComparison,
@@ -123,14 +126,15 @@ impl MemberReports {
         due
     }
 
-    /// Whether this node is a voter, and a quorum would accept its entries.
-    pub(super) fn reaches_quorum(&self, status: &Status) -> bool {
-        let reaches = |voter: &&NodeId| {
-            **voter == status.node || self.0.get(voter).is_some_and(|member| member.is_reachable)
-        };
-        let mut sets = status.membership.voter_sets.iter();
-        status.membership.is_voter(status.node)
-            && sets.all(|voters| voters.len() / 2 < voters.iter().filter(reaches).count())
+    /// Returns the conditions of the members that respond.
+    pub(super) fn conditions(&self) -> Conditions {
+        let present = self.0.iter().filter(|(_, member)| member.is_reachable);
+        present
+            .map(|(node, member)| {
+                let disk = member.disk.unwrap_or(DiskReport { has_space: true, sync: None });
+                (*node, condition(member.stall.as_ref().map(|(cause, _)| cause.as_str()), disk))
+            })
+            .collect()
     }
 
     pub(super) fn problems(&self) -> impl Iterator<Item = HealthProblem> {
@@ -160,6 +164,15 @@ impl MemberReports {
     }
 }
 
+/// Returns the condition of a member from the cause of its stall and its disk report.
+pub(super) fn condition(stall: Option<&str>, DiskReport { has_space, sync }: DiskReport) -> Condition {
+    let impairment = stall.map(|cause| match cause {
+        "commit" | "replication" => Impairment::Starved,
+        _ => Impairment::Stalled,
+    });
+    Condition { impairment, sync: sync.unwrap_or_default(), has_space }
+}
+
 /// Returns the error of TLS itself. A peer that has no TLS, or exits, only closes the connection.
 fn tls_error(error: &CallError) -> Option<String> {
     let CallError::NotSent(NotSent::Unreachable(DialError::Tls { cause, .. })) = error else { return None };
@@ -182,9 +195,11 @@ impl Handle {
         let result =
             peer.call(CallChannel::Append, KIND_HEALTH, Bytes::new(), 2 * self.stall_timeout()).await;
         let received = health.clock.read();
+        let disk = if result.is_ok() { disk_report_of(&peer).await } else { None };
         let mut members = lock(&health.members);
         let Some(member) = members.0.get_mut(&node) else { return };
         member.is_polling = false;
+        member.disk = disk.or(member.disk);
         // A full window shows only that the connection is busy.
         member.is_reachable = matches!(result, Ok(_) | Err(CallError::NotSent(NotSent::WindowFull)));
         member.is_response_due = !member.is_reachable;

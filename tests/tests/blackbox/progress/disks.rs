@@ -4,7 +4,7 @@ use anyhow::{Result, ensure};
 use holdfast_etcd_wire::{WatchCreateRequest, WatchRequest, WatchResponse};
 use holdfast_tests::harness::{Cluster, GrpcClient, HostFaults, Shell};
 
-use super::{TIMEOUT, expect_end, open_watch, wait_health, wait_logged, wait_readyz, wait_write};
+use super::{TIMEOUT, expect_end, open_watch, wait_health, wait_logged, wait_readyz, wait_write, write};
 
 const HANGS: &str = "a sync of its Raft log does not complete";
 
@@ -20,7 +20,8 @@ async fn a_node_whose_syncs_hang_is_not_ready_and_does_not_lead() -> Result<()> 
     result.await.map_err(|error| cluster.explain(error))
 }
 
-/// No node can do better than the leader, which stays. The node whose disk recovers last is no successor.
+/// No node can do better than the leader, so it stays, and all are ready. The node whose disk recovers last leaves the Service,
+/// and is no successor.
 async fn hang_everywhere(cluster: &Cluster, faults: &HostFaults) -> Result<()> {
     let leader = cluster.wait_leader().await?;
     let (other, last) = ((leader + 1) % 3, (leader + 2) % 3);
@@ -34,18 +35,21 @@ async fn hang_everywhere(cluster: &Cluster, faults: &HostFaults) -> Result<()> {
 
     cluster.nodes().iter().try_for_each(|node| faults.hang_syncs(node, true))?;
     for node in 0..3 {
-        wait_readyz(cluster, node, HANGS).await?;
+        cluster.wait_metric_above(node, "holdfast_raft_is_stalled", 0.0, TIMEOUT).await?;
     }
-    expect_end(watch).await?;
-    let ended = tokio::time::timeout(TIMEOUT, etcd_watch.next()).await?;
-    ensure!(format!("{ended:?}").contains("server stopped"), "{ended:?}");
+    for node in 0..3 {
+        wait_readyz(cluster, node, "ok").await?;
+    }
     let shell = Shell::at(&[cluster.nodes()[other].api_url()])?;
     wait_health(&shell, "degraded", leader, HANGS).await?;
 
     for node in [leader, other] {
         faults.hang_syncs(&cluster.nodes()[node], false)?;
     }
-    wait_readyz(cluster, leader, "ok").await?;
+    wait_readyz(cluster, last, HANGS).await?;
+    expect_end(watch).await?;
+    let ended = tokio::time::timeout(TIMEOUT, etcd_watch.next()).await?;
+    ensure!(format!("{ended:?}").contains("server stopped"), "{ended:?}");
     wait_write(cluster, other).await?;
     let transfer =
         shell.run(&["cluster", "transfer", "--to", cluster.nodes()[last].name(), "--timeout", "500ms"])?;
@@ -69,4 +73,19 @@ async fn hang_on_leader(cluster: &Cluster, faults: &HostFaults) -> Result<()> {
     faults.hang_syncs(&cluster.nodes()[leader], false)?;
     wait_readyz(cluster, leader, "ok").await?;
     wait_write(cluster, leader).await
+}
+
+#[tokio::test]
+async fn a_node_whose_worker_is_blocked_by_its_file_system_is_not_ready() -> Result<()> {
+    let faults = HostFaults::compile()?;
+    let mut options = faults.options();
+    options.env.push(("TOKIO_WORKER_THREADS".to_owned(), "1".to_owned()));
+    let cluster = Cluster::start_with(3, &options).await?;
+    let leader = cluster.wait_leader().await?;
+    faults.hang_writes(&cluster.nodes()[leader], true)?;
+    ensure!(write(&cluster, leader, "key").await == 0);
+    // For any reason.
+    wait_readyz(&cluster, leader, "").await?;
+    faults.hang_writes(&cluster.nodes()[leader], false)?;
+    wait_readyz(&cluster, leader, "ok").await
 }

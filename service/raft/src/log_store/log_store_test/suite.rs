@@ -45,7 +45,7 @@ openraft::declare_raft_types!(
         R = ApplyResponse,
         NodeId = SuiteId,
         Node = Member,
-        AsyncRuntime = openraft::TokioRuntime,
+        AsyncRuntime = crate::runtime::RaftRuntime,
 );
 
 // === between the suite's ids and ours: id n of the suite is node n + 1 ===

@@ -1,0 +1,109 @@
+//! Transfers leadership from a leader with a full or slow disk, if the [verdict](super::verdict) names successors.
+//!
+//! Each second is represented by its fastest sync, and a disk is slow only if several consecutive seconds are slow: a briefly
+//! busy machine still has an occasional fast one. A cooldown keeps leadership from flapping.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use holdfast_runtime::scheduling::next_tick;
+use tokio::time::Instant;
+
+use crate::Handle;
+use crate::health::lock;
+
+/// Interval at which a node evaluates its disk.
+const PERIOD: Duration = Duration::from_secs(1);
+/// Number of seconds with writes that an evaluation needs.
+const WINDOW_SECONDS: usize = 5;
+/// After this many seconds without writes, earlier measurements are discarded.
+const IDLE_SECONDS_MAX: usize = 10;
+/// Minimum time as leader before a disk can cause a transfer, and the pause after a failed
+/// transfer.
+const TRANSFER_COOLDOWN: Duration = Duration::from_secs(10);
+
+/// The fastest fsync of each of the last seconds with writes.
+#[derive(Debug, Default)]
+struct LatencyWindow {
+    seconds: VecDeque<Duration>,
+    idle: usize,
+}
+
+impl LatencyWindow {
+    /// Records one second, and returns the minimum over the window. Returns `None`
+    /// until the window is full.
+    fn record(&mut self, fastest: Option<Duration>) -> Option<Duration> {
+        match fastest {
+            Some(fastest) => {
+                self.idle = 0;
+                self.seconds.push_back(fastest);
+                if WINDOW_SECONDS < self.seconds.len() {
+                    self.seconds.pop_front();
+                }
+            }
+            None => {
+                self.idle += 1;
+                if IDLE_SECONDS_MAX <= self.idle {
+                    self.seconds.clear();
+                }
+            }
+        }
+        if self.seconds.len() < WINDOW_SECONDS {
+            return None;
+        }
+        self.seconds.iter().min().copied()
+    }
+}
+
+impl Handle {
+    pub(super) async fn transfer_on_bad_disk(&self) {
+        let (health, syncs, mut window) = (&self.inner.health, self.syncs(), LatencyWindow::default());
+        let slow = Duration::from_millis(self.raft.config().election_timeout_min / 2);
+        let (mut leadership, mut since) = (None, Instant::now());
+        loop {
+            tokio::time::sleep_until(next_tick(PERIOD)).await;
+            *lock(&health.slow_syncs) =
+                window.record(syncs.take_fastest(PERIOD)).filter(|fastest| slow < *fastest);
+            if std::mem::replace(&mut leadership, self.status().leading) != leadership {
+                since = Instant::now();
+            }
+            let successors = lock(&health.verdict).successors.clone();
+            // The followers replace a stalled leader.
+            let is_stalled = lock(&health.reported_stall).is_some();
+            if leadership.is_none()
+                || successors.is_empty()
+                || is_stalled
+                || since.elapsed() < TRANSFER_COOLDOWN
+            {
+                continue;
+            }
+            let why =
+                if self.disk_report().has_space { "leader's disk is slow" } else { "leader's disk is full" };
+            tracing::warn!(to = %successors[0], why, "transferring leadership");
+            // All of them, because the one with the best disk may not reach all other members.
+            if let Err(error) = self.transfer_to_one_of(&successors).await {
+                tracing::warn!(%error, "leadership transfer failed");
+            }
+            since = Instant::now();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Duration, IDLE_SECONDS_MAX, LatencyWindow};
+
+    #[test]
+    fn a_disk_is_slow_only_when_no_fsync_in_the_window_was_fast() {
+        let (mut window, ms) = (LatencyWindow::default(), |ms| Some(Duration::from_millis(ms)));
+        let latency = [900, 800, 700, 900, 900, 5].map(|sync| window.record(ms(sync)));
+        assert_eq!(latency, [None, None, None, None, ms(700), ms(5)]);
+        for _ in 0..4 {
+            assert_eq!(window.record(ms(900)), ms(5));
+        }
+        assert_eq!(window.record(None), ms(5), "a second without writes says nothing");
+        assert_eq!(window.record(ms(900)), ms(900));
+        let idle: Vec<_> = (0..IDLE_SECONDS_MAX).map(|_| window.record(None)).collect();
+        assert_eq!((idle[0], idle[IDLE_SECONDS_MAX - 1]), (ms(900), None));
+    }
+}
