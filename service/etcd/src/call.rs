@@ -32,6 +32,8 @@ use crate::{ETCD_VERSION, EtcdApi, cost};
 
 /// The memory of an open call besides its request and its response.
 pub(crate) const CALL_BYTES: usize = 4 << 10;
+/// The part of the memory for calls on leases and locks that only keepalives and releases may use.
+const RENEWAL_BYTES: usize = 4 << 20;
 
 /// An admitted call.
 pub(crate) struct Call {
@@ -214,6 +216,11 @@ async fn execute(
     }
     let kind = if method.is_for_locks { AllowanceKind::LockCall } else { AllowanceKind::Call };
     let mut slot = service.admission().allowance(account.as_ref(), kind);
+    let is_exempt = method.priority == Priority::Exempt;
+    if method.is_for_locks && !is_exempt {
+        // Calls that wait for locks must not take the memory of those that renew and release them.
+        slot.resize(CALL_BYTES + RENEWAL_BYTES)?;
+    }
     slot.resize(CALL_BYTES)?;
     let admit = |bytes| {
         // A large request is ordinary work, whatever its method.
@@ -239,7 +246,7 @@ async fn execute(
             return Err(Status::new(Code::Internal, "a login is no stream"));
         }
         (Handler::One(handler), body) => {
-            let mut memory = slot.of_kind(AllowanceKind::Call);
+            let mut memory = if is_exempt { slot.another() } else { slot.of_kind(AllowanceKind::Call) };
             let (permit, request) = match body {
                 Body::Login(request) => {
                     memory.resize(request.len())?;

@@ -6,9 +6,11 @@
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use holdfast_core::access::{Denial, Requester};
+use holdfast_core::access::Requester;
 use holdfast_core::deadlines::{Deadlines, Renewal};
-use holdfast_core::domain::{Change, ClaimRef, ClaimView, Command, Event, Expire, SessionState, WaitRef};
+use holdfast_core::domain::{
+    Change, ClaimRef, ClaimView, Command, Event, Expire, Rejection, SessionState, WaitRef,
+};
 use holdfast_core::{LeaderId, Revision, SessionId};
 use holdfast_raft::{Handle, Notice, ProposeError, ReadError};
 use holdfast_runtime::scheduling::next_tick;
@@ -19,6 +21,7 @@ use tokio::time::Instant;
 
 use crate::lock;
 use crate::metrics::ActivityMetrics;
+use crate::service::{Service, ServiceError};
 use crate::waits::Waits;
 use crate::watch::Feed;
 
@@ -86,20 +89,24 @@ pub struct Renewed {
     pub revision: Revision,
 }
 
-/// Why a keepalive is not acknowledged.
-pub(crate) enum KeepaliveError {
-    /// The session is over, or was never seen.
-    Gone(Option<SessionState>),
-    /// The requester may not renew the session.
-    Denied(Box<Denial>),
-    /// This node cannot confirm that it is the leader.
-    Read(ReadError),
-}
-
-impl From<ReadError> for KeepaliveError {
-    fn from(error: ReadError) -> Self {
-        Self::Read(error)
-    }
+/// Returns the claims of a live session that the requester may renew, and their revision.
+fn renewable(
+    leader: &Service,
+    requester: &Requester,
+    session: &SessionId,
+) -> Result<(Vec<ClaimView>, Revision), ServiceError> {
+    leader.raft.read(|view| {
+        if requester.is_enforced
+            && let Err(denial) = view.check_renewal(&leader.raft.policy(), requester, session)?
+        {
+            return Ok(Err(denial.into()));
+        }
+        Ok(match view.session(session)? {
+            Some(SessionState::Live(_)) => Ok((view.session_claims(session)?, view.meta()?.revision)),
+            Some(SessionState::Ended { reason, .. }) => Err(Rejection::SessionExpired { reason }.into()),
+            None => Err(Rejection::SessionNotFound.into()),
+        })
+    })?
 }
 
 impl Default for Leases {
@@ -229,15 +236,16 @@ impl Leases {
     /// `may_wait_for_disk` does not allow that.
     ///
     /// # Errors
-    /// [`KeepaliveError`]; the keepalive must not be acknowledged.
+    /// The keepalive must not be acknowledged.
     pub(crate) async fn keepalive(
         &self,
-        handle: &Handle,
+        leader: &Service,
         requester: &Requester,
         session: &SessionId,
         received_at_ms: u64,
         may_wait_for_disk: bool,
-    ) -> Result<Option<Renewed>, KeepaliveError> {
+    ) -> Result<Option<Renewed>, ServiceError> {
+        let handle = &leader.raft;
         loop {
             let mut followed = self.inner.followed.subscribe();
             let settled = followed.borrow_and_update().settled;
@@ -249,18 +257,7 @@ impl Leases {
             };
             // A follower may have applied more than this node, and shown that to a client.
             let is_current = handle.wait_applied_for(committed, APPLY_TIMEOUT).await;
-            let read = handle.read(|view| {
-                if requester.is_enforced
-                    && let Err(denial) = view.check_renewal(&handle.policy(), requester, session)?
-                {
-                    return Ok(Err(KeepaliveError::Denied(Box::new(denial))));
-                }
-                Ok(Ok((view.session(session)?, view.session_claims(session)?, view.meta()?.revision)))
-            });
-            let (state, claims, revision) = read??;
-            if !matches!(state, Some(SessionState::Live(_))) {
-                return Err(KeepaliveError::Gone(state));
-            }
+            let (claims, revision) = leader.read_owned(requester, session, renewable).await?;
             self.wait_followed(handle, revision).await?;
             let renewal = self.current().deadlines.renew(session, received_at_ms);
             match renewal {
@@ -273,7 +270,7 @@ impl Leases {
                     } else {
                         // A client that knows of its grant would take a queued claim for a lost lock.
                         handle.confirm_leadership().await?;
-                        handle.read(|view| Ok((view.session_claims(session)?, view.meta()?.revision)))?
+                        leader.read_owned(requester, session, renewable).await?
                     };
                     let remaining_ms = self.remaining_ms(session).unwrap_or(0);
                     return Ok(Some(Renewed { ttl_ms, remaining_ms, claims, revision }));

@@ -75,7 +75,7 @@ pub(crate) async fn diff(
     let (from, to) = (DiffSide { at: from, value: old }, DiffSide { at: to.unwrap_or(revision), value: new });
     // A diff of large texts would block the runtime.
     let diff = context.caller.permit().scan(move || text_diff::compare(key.into(), &from, &to)).await?;
-    Ok(respond::json(StatusCode::OK, &diff, revision))
+    respond::page(&context, diff, revision).await
 }
 
 /// `POST …/rollback/{key…}`: writes the key's value at an earlier revision as a new version.

@@ -64,11 +64,15 @@ pub(super) async fn show<V: Serialize>(
     app: &App,
     request: Request,
     lock: LockRef,
-    view: impl FnOnce(LockInfo) -> V,
+    view: impl FnOnce(LockInfo) -> V + Send + 'static,
 ) -> Result<Response, ApiError> {
     let (context, _) = Context::split(request);
     let read = app.service.read(&context.caller, read::mode(&context)?, GetLock(lock)).await?;
-    Ok(respond::json(StatusCode::OK, &view(read.value), read.revision))
+    let holders = read.value.state.holders.len();
+    respond::rendered(&context, holders, move || {
+        respond::json(StatusCode::OK, &view(read.value), read.revision)
+    })
+    .await
 }
 
 /// `GET …/locks`: locks that are used or were recently.
@@ -115,7 +119,7 @@ pub(crate) async fn list_etcd(
         revision: revision.as_u64(),
         next_cursor: read::next_cursor(value.next, revision),
     };
-    Ok(respond::json(StatusCode::OK, &list, revision))
+    respond::page(&context, list, revision).await
 }
 
 /// `POST …/locks/{name}/force-release`.

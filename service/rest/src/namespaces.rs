@@ -74,9 +74,5 @@ pub(crate) async fn list(State(app): State<Arc<App>>, request: Request) -> Resul
     let Revised { value, revision } = app.service.read(&context.caller, page.mode, query).await?;
     let (items, next_cursor) =
         (value.items.into_iter().map(view).collect(), read::next_cursor(value.next, revision));
-    Ok(respond::json(
-        StatusCode::OK,
-        &NamespaceList { items, revision: revision.as_u64(), next_cursor },
-        revision,
-    ))
+    respond::page(&context, NamespaceList { items, revision: revision.as_u64(), next_cursor }, revision).await
 }

@@ -204,7 +204,7 @@ pub(crate) async fn history(
         revision: revision.as_u64(),
         next_cursor: value.next.map(|before| before.to_string()),
     };
-    Ok(respond::json(StatusCode::OK, &history, revision))
+    respond::page(&context, history, revision).await
 }
 
 fn revision_view(changes: domain::PrefixRevision) -> PrefixRevision {

@@ -20,13 +20,30 @@ pub(crate) fn json(status: StatusCode, value: &impl Serialize, revision: Revisio
     with_revision(response, revision)
 }
 
-/// Returns the result of a scan as JSON. It is rendered as part of the scan, because that can take as long as reading it.
+/// Returns the result of a read as JSON. That of a scan is rendered as part of it, because that can take as long as reading it.
 pub(crate) async fn page(
     context: &Context,
     value: impl Serialize + Send + 'static,
     revision: Revision,
 ) -> Result<Response, ApiError> {
-    Ok(context.caller.permit().scan(move || json(StatusCode::OK, &value, revision)).await?)
+    rendered(context, 0, move || json(StatusCode::OK, &value, revision)).await
+}
+
+/// Renders a response with a number of items, on a blocking thread if they are many or come from a scan.
+pub(crate) async fn rendered(
+    context: &Context,
+    items: usize,
+    render: impl FnOnce() -> Response + Send + 'static,
+) -> Result<Response, ApiError> {
+    const INLINE_ITEMS_MAX: usize = 128;
+    let permit = context.caller.permit();
+    if permit.has_scan() {
+        Ok(Box::pin(permit.scan(render)).await?)
+    } else if INLINE_ITEMS_MAX < items {
+        Ok(Box::pin(permit.offload(render)).await?)
+    } else {
+        Ok(render())
+    }
 }
 
 /// Returns a 204.

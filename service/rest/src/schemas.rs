@@ -101,7 +101,7 @@ pub(crate) async fn list(
     let query = ListSchemas { namespace: request::namespace(namespace)? };
     let Revised { value, revision } = app.service.read(&context.caller, read::mode(&context)?, query).await?;
     let list = SchemaList { items: value.into_iter().map(view).collect(), revision: revision.as_u64() };
-    Ok(respond::json(StatusCode::OK, &list, revision))
+    respond::page(&context, list, revision).await
 }
 
 fn view(Schema { prefix, revision, document }: Schema) -> ConfigSchema {

@@ -89,7 +89,9 @@ async fn create(app: &App, context: &Context, id: SessionId, body: Body) -> Resu
     let (request, _) = request::json::<SessionRequest>(context, body).await?;
     let Revised { value: (session, created), revision } =
         app.service.create_session(&context.caller, id, spec(request)?).await?;
-    Ok(respond::json(if created { StatusCode::CREATED } else { StatusCode::OK }, &view(session), revision))
+    let status = if created { StatusCode::CREATED } else { StatusCode::OK };
+    respond::rendered(context, session.claims.len(), move || respond::json(status, &view(session), revision))
+        .await
 }
 
 pub(crate) fn view(session: SessionInfo) -> SessionView {
@@ -132,8 +134,11 @@ pub(crate) async fn keepalive(
     }
     let Renewed { ttl_ms, remaining_ms, claims, revision } =
         app.service.keepalive(&context.caller, id).await?;
-    let view = KeepaliveView { ttl_ms, remaining_ms, claims: claims.iter().map(claim_ref).collect() };
-    Ok(respond::json(StatusCode::OK, &view, revision))
+    respond::rendered(&context, claims.len(), move || {
+        let view = KeepaliveView { ttl_ms, remaining_ms, claims: claims.iter().map(claim_ref).collect() };
+        respond::json(StatusCode::OK, &view, revision)
+    })
+    .await
 }
 
 /// `GET /v1/sessions/{id}`.
@@ -145,7 +150,10 @@ pub(crate) async fn get(
     let (context, _) = Context::split(request);
     let id = SessionId::new(id)?;
     let read = app.service.read(&context.caller, read::mode(&context)?, GetSession(id)).await?;
-    Ok(respond::json(StatusCode::OK, &view(read.value), read.revision))
+    respond::rendered(&context, read.value.claims.len(), move || {
+        respond::json(StatusCode::OK, &view(read.value), read.revision)
+    })
+    .await
 }
 
 /// `GET /v1/sessions`: live sessions with their claims, by id.
@@ -154,13 +162,16 @@ pub(crate) async fn list(State(app): State<Arc<App>>, request: Request) -> Resul
     let page = PageParams::of(&context)?;
     let query = ListSessions(page.request(SessionId::new)?);
     let Revised { value, revision } = app.service.read(&context.caller, page.mode, query).await?;
-    let (items, next_cursor) =
-        (value.items.into_iter().map(view).collect(), read::next_cursor(value.next, revision));
-    Ok(respond::json(
-        StatusCode::OK,
-        &SessionList { items, revision: revision.as_u64(), next_cursor },
-        revision,
-    ))
+    respond::rendered(&context, value.items.len(), move || {
+        let (items, next_cursor) =
+            (value.items.into_iter().map(view).collect(), read::next_cursor(value.next, revision));
+        respond::json(
+            StatusCode::OK,
+            &SessionList { items, revision: revision.as_u64(), next_cursor },
+            revision,
+        )
+    })
+    .await
 }
 
 /// `DELETE /v1/sessions/{id}`: end it and release everything.

@@ -39,11 +39,6 @@ pub(crate) async fn post(
         request::json_up_to::<TxnRequest>(&context, body, request::TXN_BODY_BYTES_MAX).await?;
     let txn = validate(namespace, sent, &context)?;
     let options = conditions::options(&context, &txn.namespace, &bytes, message)?;
-    let gets =
-        |ops: &[domain::TxnOp]| ops.iter().filter(|op| matches!(op, domain::TxnOp::Get { .. })).count();
-    // Once it is applied, its response cannot be rejected.
-    let values_max = gets(&txn.success).max(gets(&txn.failure)) * limits::VALUE_BYTES_MAX;
-    context.caller.permit().reserve_response(values_max.min(limits::TXN_ANSWER_BYTES_MAX)).await?;
     let Revised { value, revision } = app.service.txn(&context.caller, txn, options).await?;
     let view = TxnAnswer {
         succeeded: value.succeeded,

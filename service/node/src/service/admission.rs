@@ -22,7 +22,6 @@ mod allowance;
 mod permit;
 mod pool;
 mod rate;
-mod scan_time;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -36,7 +35,6 @@ pub use self::allowance::{Allowance, AllowanceKind};
 pub use self::permit::Permit;
 pub use self::pool::Charge;
 use self::pool::{Pool, Pools};
-use self::scan_time::Sharing;
 use crate::service::{Result, ServiceError};
 
 /// Concurrent requests of normal priority. The log takes all waiting proposals in one write, so more of them would only
@@ -185,7 +183,6 @@ pub struct Admission {
     pools: Pools,
     backups: Arc<Semaphore>,
     accounts: Accounts,
-    sharing: Sharing,
     rejected: [AtomicU64; Limit::ALL.len()],
 }
 
@@ -195,7 +192,6 @@ impl Default for Admission {
             pools: Pools::of_node(),
             backups: Arc::new(Semaphore::new(BACKUPS_MAX)),
             accounts: Accounts::default(),
-            sharing: Sharing::default(),
             rejected: Default::default(),
         }
     }

@@ -1,13 +1,12 @@
 //! The errors of the service layer. Each front end maps them to its own protocol.
 
-use holdfast_core::domain::{Fault, Rejection, SessionState, Success};
+use holdfast_core::domain::{Fault, Rejection, Success};
 use holdfast_core::{Revision, access};
 use holdfast_raft::{ProposeError, ReadError};
 use holdfast_runtime::drain::Drain;
 use serde::{Deserialize, Serialize};
 
 use crate::auth::Denial;
-use crate::leases::KeepaliveError;
 use crate::service::Violation;
 
 pub(super) const REMOVED: &str = "this node was removed from its cluster and no longer serves requests; \
@@ -222,18 +221,5 @@ impl From<ReadError> for ServiceError {
 impl From<Fault> for ServiceError {
     fn from(fault: Fault) -> Self {
         ReadError::from(fault).into()
-    }
-}
-
-impl From<KeepaliveError> for ServiceError {
-    fn from(error: KeepaliveError) -> Self {
-        match error {
-            KeepaliveError::Gone(Some(SessionState::Ended { reason, .. })) => {
-                Rejection::SessionExpired { reason }.into()
-            }
-            KeepaliveError::Gone(Some(SessionState::Live(_)) | None) => Rejection::SessionNotFound.into(),
-            KeepaliveError::Denied(denial) => (*denial).into(),
-            KeepaliveError::Read(error) => error.into(),
-        }
     }
 }

@@ -7,8 +7,9 @@ use holdfast_core::access::Resource;
 use holdfast_core::domain::{
     Annotation, ChangeNote, Command, ConfigAt, ConfigEntry, ConfigHistory, ConfigItem, ConfigQuery,
     ConfigVersionView, DeleteConfig, Meta, Page, PutConfig, Rejection, ReplayKey, RollbackConfig, Success,
-    Txn, TxnResult,
+    Txn, TxnOp, TxnResult,
 };
+use holdfast_core::limits::{TXN_ANSWER_BYTES_MAX, VALUE_BYTES_MAX};
 use holdfast_core::{ConfigKey, NamespaceName, Revision};
 use serde::{Deserialize, Serialize};
 
@@ -109,11 +110,28 @@ impl Service {
     /// # Errors
     /// See [`ServiceError`].
     pub async fn txn(&self, caller: &Caller, txn: Txn, options: WriteOptions) -> Result<Revised<TxnOutcome>> {
+        // Once it is applied, its response cannot be rejected.
+        let bytes = |ops| self.bytes_of_gets(caller, &txn.namespace, ops);
+        caller.permit.reserve_response(bytes(&txn.success)?.max(bytes(&txn.failure)?)).await?;
         let Revised { value, revision } = self.write(caller, options.propose(Command::Txn(txn))).await?;
         let Success::Txn { succeeded, revision: written_at, results } = value else {
             return Err(ServiceError::unexpected(&value));
         };
         Ok(Revised { value: TxnOutcome { succeeded, written_at, results }, revision })
+    }
+
+    /// Estimates the values that operations will return. Writes in flight may enlarge them first.
+    fn bytes_of_gets(&self, caller: &Caller, namespace: &NamespaceName, ops: &[TxnOp]) -> Result<usize> {
+        let (in_flight, mut bytes) = (caller.permit.account_body_bytes().min(VALUE_BYTES_MAX), 0);
+        for op in ops {
+            let TxnOp::Get { key } = op else { continue };
+            let stored = self
+                .raft
+                .read(|view| view.config_entry(namespace, key.clone()))?
+                .map_or(0, |entry| entry.value_bytes);
+            bytes += usize::try_from(stored).unwrap_or(VALUE_BYTES_MAX).max(in_flight);
+        }
+        Ok(bytes.min(TXN_ANSWER_BYTES_MAX))
     }
 }
 

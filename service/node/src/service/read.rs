@@ -102,6 +102,11 @@ pub trait Query: Tagged + Clone + 'static {
     /// Whether its result has the remaining time of a session.
     const NEEDS_DEADLINES: bool = false;
 
+    /// Returns whether it is a scan in the present state of a node.
+    fn is_scan(&self, _node: &Service) -> bool {
+        Self::IS_SCAN
+    }
+
     /// Returns what it reads.
     fn request(&self) -> AccessRequest<'_>;
 
@@ -275,7 +280,7 @@ impl Service {
             }
         }
         // One at a time, which also bounds the memory for results in transit.
-        let scan = if Q::IS_SCAN { Some(caller.permit.take_scan().await?) } else { None };
+        let scan = if query.is_scan(self) { Some(caller.permit.take_scan().await?) } else { None };
         let result = self.call(caller, executor, query).await?;
         caller.permit.keep_scan(scan);
         Ok(result)
@@ -317,7 +322,7 @@ impl Service {
         now: Option<LogTime>,
         query: &Q,
     ) -> Option<Result<Revised<Q::Output>>> {
-        if Q::IS_SCAN { None } else { self.run_query(&Meter::inline(), requester, now, query) }
+        if query.is_scan(self) { None } else { self.run_query(&Meter::inline(), requester, now, query) }
     }
 
     /// Runs a query on this node's state. Returns `None` if it exceeds its budget.

@@ -6,7 +6,6 @@ use holdfast_core::domain::{
 };
 use holdfast_core::{Revision, SessionId};
 use serde::{Deserialize, Serialize};
-use tokio::sync::OwnedSemaphorePermit;
 
 use crate::leases::Renewed;
 use crate::service::forward::{Lane, Operation};
@@ -18,8 +17,8 @@ use crate::service::{Caller, PageRequest, Query, Result, Revised, Service, Servi
 
 /// Claims and keys of all sessions on one page. The first session is always listed in full.
 const LISTED_OWNED_MAX: u64 = 10_000;
-/// Claims and keys of a session whose renewals run concurrently.
-const RENEWED_OWNED_MAX: u64 = 256;
+/// A session that owns more claims and keys than this is not read on an async worker.
+const INLINE_OWNED_MAX: u64 = 128;
 
 /// A live session and what it owns.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -48,15 +47,24 @@ impl StateAt<'_> {
 }
 
 impl Service {
-    /// Makes the renewals of an account's large sessions take turns. Each reads and returns all claims, and those that
-    /// share a confirmation of the leader would otherwise run back to back, between two heartbeats.
-    async fn renewal_turn(&self, caller: &Caller, id: &SessionId) -> Option<OwnedSemaphorePermit> {
-        // A lease has no claims.
-        let session = id.as_lease().is_none().then(|| self.raft.read(|view| view.session(id)))?;
-        if matches!(session, Ok(Some(SessionState::Live(live))) if RENEWED_OWNED_MAX < live.owned) {
-            return Box::pin(caller.permit.renewal_turn()).await;
+    /// Reads what a session owns: on a blocking thread if that is much, but without waiting for the scans of its account.
+    pub(crate) async fn read_owned<T: Send + 'static>(
+        &self,
+        requester: &Requester,
+        id: &SessionId,
+        read: fn(&Self, &Requester, &SessionId) -> Result<T>,
+    ) -> Result<T> {
+        // A lease has no claims, and only an access check looks at its keys.
+        if (id.as_lease().is_some() && !requester.is_enforced) || !self.is_large_session(id) {
+            return read(self, requester, id);
         }
-        None
+        let permit = Box::new(self.admission.forwarded(self.account(requester).as_ref()));
+        let (service, requester, id) = (self.shared()?, requester.clone(), id.clone());
+        Box::pin(permit.offload(move || read(&service, &requester, &id))).await?
+    }
+
+    fn is_large_session(&self, id: &SessionId) -> bool {
+        matches!(self.raft.read(|view| view.session(id)), Ok(Some(SessionState::Live(live))) if INLINE_OWNED_MAX < live.owned)
     }
 
     /// Creates a session, or renews it if it exists with these settings. Also returns whether this call created it.
@@ -69,7 +77,6 @@ impl Service {
         id: SessionId,
         spec: SessionSpec,
     ) -> Result<Revised<(SessionInfo, bool)>> {
-        let _turn = self.renewal_turn(caller, &id).await;
         let command = Command::CreateSession { id: id.clone(), spec: spec.clone() };
         let audited = self.authorize(caller, AccessRequest::Write(&command)).await?;
         audited.finish(self.on_leader(caller, &CreateSession { id, spec }).await)
@@ -80,7 +87,6 @@ impl Service {
     /// # Errors
     /// See [`ServiceError`].
     pub async fn keepalive(&self, caller: &Caller, id: SessionId) -> Result<Renewed> {
-        let _turn = self.renewal_turn(caller, &id).await;
         // A stream of keepalives was authenticated when it began.
         self.recheck(&caller.authenticated)?;
         let id = &id;
@@ -136,12 +142,14 @@ impl Operation for CreateSession {
         let mut existing = None;
         if !created {
             // A client counts its lease from when it sent the request, even a repeated one.
-            leader.leases.keepalive(&leader.raft, requester, &id, received_at_ms, true).await?;
-            let read = leader.read_state(None, |state| match state.view.session(&id)? {
-                Some(SessionState::Live(session)) => state.session_info(session).map(Some),
-                Some(SessionState::Ended { .. }) | None => Ok(None),
+            leader.leases.keepalive(leader, requester, &id, received_at_ms, true).await?;
+            let read = leader.read_owned(requester, &id, |leader, _, id| {
+                leader.read_state(None, |state| match state.view.session(id)? {
+                    Some(SessionState::Live(session)) => state.session_info(session).map(Some),
+                    Some(SessionState::Ended { .. }) | None => Ok(None),
+                })
             });
-            existing = read?.value;
+            existing = read.await?.value;
         }
         let remaining_ms = leader.leases.remaining_ms(&id);
         let new = || SessionInfo { id, spec, create_revision, remaining_ms, claims: Vec::new(), keys: 0 };
@@ -170,10 +178,7 @@ impl Operation for Keepalive {
     async fn execute(&self, leader: &Service, requester: &Requester) -> Result<Option<Renewed>> {
         // The TTL counts from the receipt at the leader, which is no earlier than when the client sent the request.
         let received_at_ms = leader.leases.now_ms();
-        Ok(leader
-            .leases
-            .keepalive(&leader.raft, requester, &self.id, received_at_ms, self.may_wait_for_disk)
-            .await?)
+        leader.leases.keepalive(leader, requester, &self.id, received_at_ms, self.may_wait_for_disk).await
     }
 }
 
@@ -187,6 +192,10 @@ impl Query for GetSession {
 
     fn request(&self) -> AccessRequest<'_> {
         AccessRequest::Session(&self.0)
+    }
+
+    fn is_scan(&self, node: &Service) -> bool {
+        node.is_large_session(&self.0)
     }
 
     fn run(&self, state: &StateAt<'_>) -> Result<SessionInfo> {

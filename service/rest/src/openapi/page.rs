@@ -19,7 +19,10 @@ const INITIALIZER: &str = include_str!("swagger-initializer.js");
 
 /// `GET /openapi.json`.
 pub(crate) async fn show() -> Response {
-    ([(header::CONTENT_TYPE, "application/json")], super::text()).into_response()
+    // Generating it takes a tenth of a second, for which a worker would send no heartbeat.
+    static TEXT: tokio::sync::OnceCell<&str> = tokio::sync::OnceCell::const_new();
+    let generate = async || tokio::task::spawn_blocking(super::text).await.unwrap_or_else(|_| super::text());
+    ([(header::CONTENT_TYPE, "application/json")], *TEXT.get_or_init(generate).await).into_response()
 }
 
 /// `GET /docs`: the page's relative links need the trailing slash. The target is relative, because a proxy

@@ -106,7 +106,7 @@ impl Operation for Enqueue {
             Acquired::Held { session, remaining_ms, .. } if own_ttl_ms.is_some() => {
                 // A client counts its lease from when it sent a request that did not wait, even a repeated one.
                 let renewed =
-                    Box::pin(leader.leases.keepalive(&leader.raft, requester, session, received_at_ms, true))
+                    Box::pin(leader.leases.keepalive(leader, requester, session, received_at_ms, true))
                         .await?;
                 *remaining_ms = renewed.map(|renewed| renewed.remaining_ms);
             }

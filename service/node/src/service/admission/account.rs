@@ -8,7 +8,6 @@ use tokio::time::Instant;
 use crate::lock;
 use crate::service::admission::pool::Pools;
 use crate::service::admission::rate::WriteRates;
-use crate::service::admission::scan_time::ScanTime;
 
 /// An account may use one in this many units of each of the node's limits.
 pub(super) const SHARES: usize = 4;
@@ -37,7 +36,6 @@ pub(super) struct AccountUsage {
     pub(super) pools: Pools,
     counts: Mutex<[usize; 2]>,
     pub(super) rates: WriteRates,
-    pub(super) scan_time: ScanTime,
 }
 
 /// Something that outlives a request, and that a front end limits by itself.
@@ -59,9 +57,11 @@ impl Drop for Share {
 
 impl AccountUsage {
     fn new(shares: usize) -> Arc<Self> {
-        let now = Instant::now();
-        let (rates, scan_time) = (WriteRates::new(now), ScanTime::new(now));
-        Arc::new(Self { pools: Pools::share(shares), counts: Mutex::default(), rates, scan_time })
+        Arc::new(Self {
+            pools: Pools::share(shares),
+            counts: Mutex::default(),
+            rates: WriteRates::new(Instant::now()),
+        })
     }
 
     /// Counts one more, unless the account has its share of `node_max`.

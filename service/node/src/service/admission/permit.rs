@@ -3,7 +3,6 @@
 pub(super) mod results;
 
 use std::sync::{Arc, Mutex, MutexGuard};
-use std::time::Duration;
 
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -39,8 +38,6 @@ struct Held {
     /// For any other wait.
     queued: Option<Charge>,
     scan: Option<Arc<Charge>>,
-    /// Whether the scan had to queue behind another one of its account.
-    was_scan_queued: bool,
     body: Option<Charge>,
     /// Whether a body of unknown size outgrew the free capacity.
     is_body_rejected: bool,
@@ -64,9 +61,6 @@ impl Permit {
 
     pub(super) async fn admit(self) -> Result<Self> {
         let (mut held, body_bytes) = (Held::default(), self.demand.body_bytes);
-        if self.demand.priority == Priority::Normal {
-            self.admission.sharing.record(Arc::as_ptr(&self.usage).addr(), Instant::now());
-        }
         // Bytes first, so that no request holds a work permit while it queues for them.
         if SMALL_BYTES_MAX < body_bytes {
             let is_reserved = self.demand.is_for_locks && body_bytes <= LOCK_BODY_BYTES_MAX;
@@ -131,11 +125,6 @@ impl Permit {
                 |account| self.admission.reject_account(account, "its share of this node's capacity");
             return Err(self.account.as_ref().map_or_else(exhausted, over_share));
         };
-        let pause =
-            if pool == Pool::Scans { self.usage.scan_time.pause(Instant::now()) } else { Duration::ZERO };
-        if !pause.is_zero() {
-            tokio::time::sleep(pause).await;
-        }
         Ok(Charge {
             node: self.admission.pools.take(pool, units, until).await.ok_or_else(exhausted)?,
             account,
@@ -297,17 +286,21 @@ impl Permit {
         self.held().scan = Some(Arc::clone(&permit));
         let cancelled = CancellationToken::new();
         let _on_drop = cancelled.clone().drop_guard();
-        let is_charged = self.account.is_some() && self.admission.sharing.is_shared(Instant::now());
-        let (charged, was_queued) =
-            (is_charged.then(|| Arc::clone(&self.usage)), self.held().was_scan_queued);
-        run_holding(permit, move || {
-            let (began, output) = (Instant::now(), work(&cancelled));
-            if let Some(usage) = charged {
-                usage.scan_time.charge(began, Instant::now(), was_queued);
-            }
-            output
-        })
-        .await
+        run_holding(permit, move || work(&cancelled)).await
+    }
+
+    /// Runs milliseconds of work on a blocking thread, such as encoding a large response. It is never rejected, and waits only
+    /// while other such work of its account runs.
+    ///
+    /// # Errors
+    /// The node is shutting down.
+    pub async fn offload<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Result<T> {
+        run_holding(self.usage.pools.semaphore(Pool::Offloaded).acquire_owned().await, work).await
+    }
+
+    /// Returns the bytes of the large requests that the account has in flight, this one included.
+    pub(in crate::service) fn account_body_bytes(&self) -> usize {
+        self.usage.pools.used(Pool::Bodies)
     }
 
     /// Returns whether the request has a scan permit.
@@ -322,11 +315,7 @@ impl Permit {
 
     /// Waits for a scan permit. An account has at most one, so a long scan delays only the scans of its own account.
     pub(in crate::service) async fn take_scan(&self) -> Result<Charge> {
-        self.held().was_scan_queued = 0 < self.usage.pools.used(Pool::Scans);
-        if self.usage.scan_time.pause(Instant::now()).is_zero() {
-            return self.take_more(Pool::Scans, 1).await;
-        }
-        Box::pin(self.while_waiting(self.take(Pool::Scans, 1, self.resume_deadline()))).await?
+        self.take_more(Pool::Scans, 1).await
     }
 
     /// Keeps a scan permit that was taken for this request.

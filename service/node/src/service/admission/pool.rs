@@ -31,7 +31,7 @@ pub(super) enum Pool {
     LockCalls,
     Logins,
     HistoryReads,
-    LargeRenewals,
+    Offloaded,
 }
 
 impl Pool {
@@ -52,7 +52,7 @@ impl Pool {
         Self::LockCalls,
         Self::Logins,
         Self::HistoryReads,
-        Self::LargeRenewals,
+        Self::Offloaded,
     ];
 
     /// Returns its size on a node, and the limit that it counts as.
@@ -73,7 +73,7 @@ impl Pool {
             Self::Calls => (CALLS_BYTES_MAX, Limit::Waits),
             Self::LockCalls => (LOCK_CALLS_BYTES_MAX, Limit::Waits),
             Self::Logins => (LOGINS_BYTES_MAX, Limit::Waits),
-            Self::HistoryReads | Self::LargeRenewals => (TURNS, Limit::Work),
+            Self::HistoryReads | Self::Offloaded => (TURNS, Limit::Work),
         }
     }
 }

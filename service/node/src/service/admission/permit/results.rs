@@ -14,7 +14,7 @@ use crate::service::admission::{Charge, Permit, SMALL_BYTES_MAX};
 const ORDINARY_BYTES_MAX: usize = 16 << 20;
 /// Bytes of the larger results, in addition.
 pub(in crate::service::admission) const LARGE_RESULTS_BYTES_MAX: usize = 512 << 20;
-/// Concurrent reads of the history by watchers, and separately renewals of large sessions. An account has one of each.
+/// Concurrent reads of the history by watchers, and separately jobs of [`Permit::offload`]. An account has one of each.
 pub(in crate::service::admission) const TURNS: usize = 4;
 /// The budgets of the attempts to read one result.
 const BUDGETS: [usize; 3] = [ORDINARY_BYTES_MAX, LARGE_RESULTS_BYTES_MAX / 4, LARGE_RESULTS_BYTES_MAX];
@@ -80,11 +80,6 @@ impl Permit {
     /// Waits, without a deadline, until it is the turn of a watcher of this account to read the history.
     pub(crate) async fn history_turn(&self) -> Option<OwnedSemaphorePermit> {
         self.usage.pools.semaphore(Pool::HistoryReads).acquire_owned().await.ok()
-    }
-
-    /// Waits, without a deadline, until this account renews no other large session.
-    pub(in crate::service) async fn renewal_turn(&self) -> Option<OwnedSemaphorePermit> {
-        self.usage.pools.semaphore(Pool::LargeRenewals).acquire_owned().await.ok()
     }
 
     /// Hands over the charge for the last large result of an etcd operation, to be held until that is sent.
