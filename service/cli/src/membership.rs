@@ -10,7 +10,7 @@ use holdfast_api::ErrorCode;
 use holdfast_api::access::ClusterStatus;
 use holdfast_api::client::{Client, ClientBuilder, ClientError};
 use holdfast_api::cluster::{
-    AddMemberRequest, ClusterView, JoinRole, MemberRole, MemberView, MembershipView, NodeId, NodeView,
+    AddMemberRequest, ClusterView, JoinRole, MemberRole, MemberView, MembershipView, NodeId, NodeView, Phase,
     PromoteRequest, SnapshotProgress,
 };
 use holdfast_runtime::exit::{ExitReason, Fatal};
@@ -130,7 +130,7 @@ impl ClusterClient {
         self.endpoints.refused(exit_reason, what, why, advice)
     }
 
-    /// Returns the cluster status as seen by the endpoint that responds.
+    /// Returns the cluster status as seen by an endpoint that responds, a member if there is one.
     ///
     /// # Errors
     /// [`Fatal`] if no endpoint responds.
@@ -140,7 +140,20 @@ impl ClusterClient {
 
     async fn status(&self) -> Result<ClusterStatus, Fatal> {
         let response = self.status_client().cluster_status().await;
-        Ok(response.map_err(|error| self.failed("get the cluster status", &error))?.value)
+        let status = response.map_err(|error| self.failed("get the cluster status", &error))?.value;
+        // A node that is not a member, or no longer, responds too.
+        let is_member =
+            |status: &ClusterStatus| !matches!(status.cluster.phase, Phase::Waiting | Phase::Removed);
+        let urls: Vec<_> = self.client().endpoints().collect();
+        if !is_member(&status) && 1 < urls.len() {
+            for url in urls {
+                let response = Self::new(self.endpoints.at_node(url)?).status_client().cluster_status().await;
+                if let Some(other) = response.ok().map(|response| response.value).filter(is_member) {
+                    return Ok(other);
+                }
+            }
+        }
+        Ok(status)
     }
 
     /// Returns the cluster status with the leader's view of the members, if the leader is reachable. Only the

@@ -16,7 +16,6 @@ use holdfast_node::service::{
 };
 use http::header::{AUTHORIZATION, CONTENT_TYPE, ORIGIN};
 use http::{HeaderMap, Request};
-use hyper::body::Incoming;
 use serde_json::json;
 use tokio::time::Instant;
 
@@ -26,7 +25,7 @@ use crate::error::{Code, Result, Status};
 use crate::format::{Format, Reply, Response, json_value};
 use crate::limits::WINDOW_BYTES;
 use crate::method::{self, AUTHENTICATE, Handler, Method, TXN};
-use crate::request::Requests;
+use crate::request::{RequestBody, Requests};
 use crate::send::{StreamWindow, Unsent, guarded};
 use crate::{ETCD_VERSION, EtcdApi, cost};
 
@@ -67,6 +66,7 @@ impl Call {
         tokio::select! {
             biased;
             () = drain.closing() => Status::STOPPED,
+            () = self.connection.expiring.cancelled() => Status::STOPPED,
             error = self.service().credential_ended(&self.caller) => error.into(),
             () = drain.behind(), if self.requires_leader => Status::NO_LEADER,
             () = tokio::time::sleep_until(self.deadline.unwrap_or_else(Instant::now)), if self.deadline.is_some() => {
@@ -124,7 +124,7 @@ impl Call {
 pub(crate) async fn handle(
     api: Arc<EtcdApi>,
     connection: Arc<Connection>,
-    request: Request<Incoming>,
+    request: Request<RequestBody>,
 ) -> Response {
     let content_type = request.headers().get(CONTENT_TYPE).map(http::HeaderValue::as_bytes);
     let format = if content_type.is_some_and(|name| name.starts_with(b"application/grpc")) {
@@ -198,7 +198,7 @@ async fn execute(
     method: &Method,
     format: Format,
     deadline: Option<Instant>,
-    request: Request<Incoming>,
+    request: Request<RequestBody>,
 ) -> Result<Reply> {
     let service = &api.service;
     let requires_leader = check_available(service, &connection, request.headers())?;
@@ -239,7 +239,7 @@ async fn execute(
     };
     let reply = match (&method.handler, body) {
         (Handler::Many(handler), Body::Unread(body)) => {
-            let requests = Requests::new(format, body, true, Some(slot.another())).into_stream();
+            let requests = body.counted(true, slot.another())?.into_stream();
             handler(call(admit(0).await?), requests)?
         }
         (Handler::Many(_), Body::Login(_)) => {
@@ -252,9 +252,7 @@ async fn execute(
                     memory.resize(request.len())?;
                     (admit(request.len()).await?, request)
                 }
-                Body::Unread(body) => {
-                    receive(Requests::new(format, body, false, Some(memory)), admit).await?
-                }
+                Body::Unread(body) => receive(body.counted(false, memory)?, admit).await?,
             };
             permit.reserve_decoded(cost::decoded_bytes(format, method.path == TXN, &request)?).await?;
             handler(call(permit), request).await?
@@ -304,15 +302,14 @@ async fn receive<F: Future<Output = std::result::Result<Permit, ServiceError>>>(
         let (request, _counted) = requests.receive().await?;
         return Ok((admit(size).await?, request));
     }
-    requests.pause()?;
-    let permit = admit(size).await?;
+    let permit = requests.paused(Box::pin(admit(size))).await??;
     let (request, _) = permit.while_waiting(requests.admitted().receive()).await??;
     Ok((permit, request))
 }
 
 /// The body of an authenticated call.
 enum Body {
-    Unread(Incoming),
+    Unread(Requests),
     /// The request of `Authenticate`.
     Login(Bytes),
 }
@@ -323,17 +320,19 @@ async fn authenticate(
     connection: &Connection,
     is_login: bool,
     format: Format,
-    request: Request<Incoming>,
+    request: Request<RequestBody>,
 ) -> Result<(Authenticated, Option<Account>, Body)> {
     let (head, body) = request.into_parts();
+    let mut body = Requests::new(format, body);
     if !is_login {
         let token = head.headers.get("token").or_else(|| head.headers.get(AUTHORIZATION));
-        let (caller, account) =
-            identify(api, connection, token.map(|token| without_scheme(token.as_bytes()))).await?;
+        let identifying =
+            std::pin::pin!(identify(api, connection, token.map(|token| without_scheme(token.as_bytes()))));
+        let (caller, account) = body.paused(identifying).await??;
         return Ok((caller, account, Body::Unread(body)));
     }
     // The credential is in the request, which is therefore read first, within the limit of a stream's.
-    let (request, _) = Requests::new(format, body, true, None).receive().await?;
+    let (request, _) = body.receive().await?;
     let password = format.decode::<AuthenticateRequest>(request.clone())?.password;
     match identify(api, connection, Some(password.as_bytes())).await {
         Ok((caller, account)) => Ok((caller, account, Body::Login(request))),

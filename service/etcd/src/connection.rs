@@ -3,7 +3,7 @@
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use futures_util::FutureExt as _;
 use holdfast_node::front_end::ClientConnection;
@@ -14,6 +14,9 @@ use tokio_util::sync::CancellationToken;
 use crate::error::Result;
 use crate::limits::{ANONYMOUS_CALLS_MAX, HEAD_BYTES_MAX, WINDOW_BYTES};
 
+/// The time before the expiry of its certificate at which a client is made to reconnect.
+const RECONNECT_TIME: Duration = Duration::from_secs(2);
+
 /// The state of one connection.
 pub(crate) struct Connection {
     pub(crate) client: ClientConnection,
@@ -21,6 +24,8 @@ pub(crate) struct Connection {
     pub(crate) is_overflow: bool,
     /// Closes the connection at once.
     pub(crate) closing: CancellationToken,
+    /// Ends the streams and waits, so that the client resumes them with a new certificate.
+    pub(crate) expiring: CancellationToken,
     /// The number of parts of large responses that have been sent.
     pub(crate) sent: AtomicU64,
     /// Whether the node requires a credential, and no call has had a valid one.
@@ -36,6 +41,7 @@ impl Connection {
             client,
             is_overflow,
             closing: CancellationToken::new(),
+            expiring: CancellationToken::new(),
             sent: AtomicU64::new(0),
             is_anonymous: AtomicBool::new(requires_credential),
             anonymous_calls: AtomicUsize::new(0),
@@ -80,21 +86,27 @@ impl Connection {
         }
         authenticating.await
     }
-}
 
-/// Starts the calls of an HTTP/2 connection.
-#[derive(Clone)]
-pub(crate) struct CallExecutor(pub(crate) Arc<Connection>);
+    /// Resolves shortly before the client's certificate expires, or when it does if that is too late. Only a new connection can
+    /// present its successor.
+    pub(crate) async fn certificate_expires(&self) {
+        let Some(Ok(certificate)) = self.client.certificate() else { return std::future::pending().await };
+        let expiry = SystemTime::from(certificate.not_after);
+        let early = expiry - RECONNECT_TIME;
+        let due = if SystemTime::now() < early { early } else { expiry };
+        // The wall clock may jump.
+        while let Ok(left) = due.duration_since(SystemTime::now()) {
+            tokio::time::sleep(left.min(Duration::from_secs(10))).await;
+        }
+    }
 
-impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for CallExecutor {
-    /// One read of the socket can bring thousands of calls, so those of an anonymous client are authenticated here, before
-    /// they become tasks.
-    fn execute(&self, call: F) {
-        let Self(connection) = self;
-        if !connection.is_anonymous() {
+    /// Starts a call of HTTP/2. One read of the socket can bring thousands, so those of an anonymous client are authenticated
+    /// here, before they become tasks.
+    pub(crate) fn start_call(&self, call: impl Future<Output = ()> + Send + 'static) {
+        if !self.is_anonymous() {
             tokio::spawn(call);
-        } else if ANONYMOUS_CALLS_MAX <= connection.anonymous_calls.fetch_add(1, Ordering::Relaxed) {
-            connection.closing.cancel();
+        } else if ANONYMOUS_CALLS_MAX <= self.anonymous_calls.fetch_add(1, Ordering::Relaxed) {
+            self.closing.cancel();
         } else {
             let mut call = Box::pin(call);
             if call.as_mut().now_or_never().is_none() {

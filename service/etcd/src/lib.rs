@@ -10,6 +10,7 @@ mod election;
 mod encode;
 mod error;
 mod format;
+mod http2;
 mod kv;
 mod lease;
 mod limits;

@@ -1,6 +1,7 @@
 //! Receives the messages of a call, and counts their memory from the first byte.
 
 use bytes::{Buf as _, Bytes, BytesMut};
+use h2::RecvStream;
 use holdfast_node::service::Allowance;
 use http_body_util::BodyExt as _;
 use hyper::body::{Body as _, Incoming};
@@ -17,10 +18,18 @@ const COVERED_BYTES: usize = 128;
 /// The requests of a stream that are received ahead of their handler.
 const QUEUED_REQUESTS_MAX: usize = 16;
 
+/// The body of a request.
+pub(crate) enum RequestBody {
+    Http1(Incoming),
+    Http2(RecvStream),
+}
+
 /// The messages in the body of a request.
 pub(crate) struct Requests {
     format: Format,
-    body: Incoming,
+    body: RequestBody,
+    /// The bytes that were received, and for which the window is still closed.
+    withheld: usize,
     buffer: BytesMut,
     is_stream: bool,
     /// Counts the buffer. `None` if something else does.
@@ -33,8 +42,15 @@ async fn within_timeout<T>(reading: impl Future<Output = Result<T>>) -> Result<T
 }
 
 impl Requests {
-    pub(crate) fn new(format: Format, body: Incoming, is_stream: bool, memory: Option<Allowance>) -> Self {
-        Self { format, body, buffer: BytesMut::new(), is_stream, memory }
+    /// Begins to receive, within the limit of a stream's request.
+    pub(crate) fn new(format: Format, body: RequestBody) -> Self {
+        Self { format, body, withheld: 0, buffer: BytesMut::new(), is_stream: true, memory: None }
+    }
+
+    /// Continues as an authenticated call, whose data counts against `memory`.
+    pub(crate) fn counted(self, is_stream: bool, memory: Allowance) -> Result<Self> {
+        let mut counted = Self { is_stream, memory: Some(memory), ..self };
+        counted.count(0).map(|()| counted)
     }
 
     fn within_limit(&self, bytes: usize) -> Result<usize> {
@@ -58,9 +74,26 @@ impl Requests {
         Ok(self.memory.as_mut().map_or(Ok(()), |memory| memory.resize(bytes))?)
     }
 
-    /// Counts all that the client can send while the body is not read.
-    pub(crate) fn pause(&mut self) -> Result<()> {
-        self.count(WINDOW_BYTES)
+    /// Waits for something else, while the client can send no more than its window.
+    pub(crate) async fn paused<T>(&mut self, waiting: impl Future<Output = T>) -> Result<T> {
+        let mut waiting = std::pin::pin!(waiting);
+        while let RequestBody::Http2(body) = &mut self.body {
+            let data = tokio::select! {
+                biased;
+                output = &mut waiting => return Ok(output),
+                data = body.data() => data,
+            };
+            let Some(data) = data.transpose().map_err(malformed)? else { break };
+            self.withheld += data.len();
+            self.push(&data)?;
+        }
+        Ok(waiting.await)
+    }
+
+    fn push(&mut self, data: &[u8]) -> Result<()> {
+        self.count(data.len())?;
+        self.buffer.extend_from_slice(data);
+        Ok(())
     }
 
     /// Stops counting, because the request is admitted with its size.
@@ -77,10 +110,25 @@ impl Requests {
             }
             self.count(0)?;
         }
-        let Some(frame) = self.body.frame().await else { return Ok(false) };
-        let data = frame.map_err(malformed)?.into_data().unwrap_or_default();
-        self.count(data.len())?;
-        self.buffer.extend_from_slice(&data);
+        let data = match &mut self.body {
+            RequestBody::Http1(body) => body
+                .frame()
+                .await
+                .transpose()
+                .map_err(malformed)?
+                .map(|frame| frame.into_data().unwrap_or_default()),
+            RequestBody::Http2(body) => {
+                // The window opens only when more data is wanted.
+                if 0 < self.withheld {
+                    body.flow_control()
+                        .release_capacity(std::mem::take(&mut self.withheld))
+                        .map_err(malformed)?;
+                }
+                body.data().await.transpose().map_err(malformed)?.inspect(|data| self.withheld = data.len())
+            }
+        };
+        let Some(data) = data else { return Ok(false) };
+        self.push(&data)?;
         Ok(true)
     }
 
@@ -89,7 +137,9 @@ impl Requests {
         if self.format == Format::Grpc {
             return within_timeout(self.frame_size()).await;
         }
-        if let Some(declared) = self.body.size_hint().exact() {
+        if let RequestBody::Http1(body) = &self.body
+            && let Some(declared) = body.size_hint().exact()
+        {
             return self.within_limit(usize::try_from(declared).unwrap_or(usize::MAX));
         }
         within_timeout(async {
@@ -172,10 +222,7 @@ impl Requests {
             if let Some(memory) = &mut memory {
                 memory.resize(request.len().saturating_sub(COVERED_BYTES))?;
             }
-            if queue.capacity() == 0 {
-                self.pause()?;
-            }
-            if queue.send(Ok((request, memory))).await.is_err() {
+            if self.paused(queue.send(Ok((request, memory)))).await?.is_err() {
                 break;
             }
         }

@@ -8,29 +8,25 @@ use futures_util::StreamExt as _;
 use holdfast_node::front_end::{Accepted, Acceptor, Activity, PendingConnection};
 use holdfast_runtime::tls::Stream;
 use http_body_util::BodyExt as _;
-use hyper::server::conn::{http1, http2};
+use hyper::server::conn::http1;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use crate::connection::{CallExecutor, Connection};
-use crate::limits::{ANONYMOUS_TIMEOUT, CALLS_PER_CONNECTION_MAX, HEAD_BYTES_MAX, WINDOW_BYTES};
-use crate::{EtcdApi, call};
+use crate::connection::Connection;
+use crate::limits::{ANONYMOUS_TIMEOUT, HEAD_BYTES_MAX};
+use crate::request::RequestBody;
+use crate::{EtcdApi, call, http2};
 
 /// The time that a client may be silent before its first request, and between two requests of HTTP/1.1.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
-/// The window of an HTTP/2 connection. The calls that wait for admission cannot fill it, so they never block the others; each
-/// is charged its own window.
-const CONNECTION_WINDOW_BYTES: u32 = 256 << 20;
 /// The time for which an overflow connection accepts calls, and for which a connection that was asked to close may stay
 /// without a call.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
 /// The time that calls in flight get to finish at shutdown.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
-/// Calls that a client has cancelled before the server saw them. Healthy clients exceed hyper's default.
-const PENDING_RESETS_MAX: usize = 1_000;
 /// The start of the preface of HTTP/2. No method of HTTP/1.1 that this port has starts like that.
 const HTTP2_START: &[u8] = b"PR";
 
@@ -84,15 +80,57 @@ impl EtcdApi {
         stream: Stream,
         connection: &Arc<Connection>,
         stop: &CancellationToken,
-    ) -> hyper::Result<()> {
+    ) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
         // Later reads bypass a buffer this small.
         let mut stream = BufReader::with_capacity(HTTP2_START.len(), stream);
         let start = stop.run_until_cancelled(tokio::time::timeout(IDLE_TIMEOUT, stream.fill_buf()));
         let Some(Ok(Ok(start))) = start.await else { return Ok(()) };
-        let (is_http2, shared) = (start == HTTP2_START, Arc::clone(connection));
-        let service = hyper::service::service_fn(move |request| {
+        let (is_http2, node) = (start == HTTP2_START, Arc::clone(&self.service));
+        // A gRPC client keeps using every connection that it can open, and does not repeat a write elsewhere.
+        if is_http2 && !node.is_open_member() {
+            return Ok(());
+        }
+        let stopping = CancellationToken::new();
+        let closing = async {
+            tokio::select! {
+                () = stop.cancelled() => {}
+                () = connection.stays_anonymous(ANONYMOUS_TIMEOUT) => {}
+                () = tokio::time::sleep(CLOSE_TIMEOUT), if connection.is_overflow => {}
+                () = node.drain().closing(), if is_http2 => {}
+                () = connection.certificate_expires(), if node.config().access_mode.is_enforced() => connection.expiring.cancel(),
+            }
+            stopping.cancel();
+            // HTTP/2 would wait for the client to acknowledge.
+            stays_idle(connection.client.activity()).await;
+        };
+        let serving = async {
+            if is_http2 {
+                Box::pin(http2::serve(self, stream, connection, stopping.cancelled())).await?;
+            } else {
+                Box::pin(self.serve_http1(stream, Arc::clone(connection), &stopping)).await?;
+            }
+            Ok(())
+        };
+        tokio::select! {
+            biased;
+            () = closing => Ok(()),
+            ended = serving => ended,
+        }
+    }
+
+    async fn serve_http1(
+        self: Arc<Self>,
+        stream: BufReader<Stream>,
+        shared: Arc<Connection>,
+        stop: &CancellationToken,
+    ) -> hyper::Result<()> {
+        let service = hyper::service::service_fn(move |request: http::Request<_>| {
             let exchange = shared.client.activity().begin_exchange();
-            let response = Box::pin(call::handle(Arc::clone(&self), Arc::clone(&shared), request));
+            let response = Box::pin(call::handle(
+                Arc::clone(&self),
+                Arc::clone(&shared),
+                request.map(RequestBody::Http1),
+            ));
             async move {
                 // The exchange ends with the body. Unlike a mapping of frames, this keeps its length.
                 let with_exchange = move |never: Infallible| {
@@ -102,43 +140,17 @@ impl EtcdApi {
                 Ok::<_, Infallible>(response.await.map(|body| body.map_err(with_exchange)))
             }
         });
-        // The two kinds of connections have no trait in common.
-        macro_rules! until_stopped {
-            ($builder:expr) => {{
-                let mut serving = std::pin::pin!($builder.serve_connection(TokioIo::new(stream), service));
-                tokio::select! {
-                    biased;
-                    () = stop.cancelled() => {}
-                    () = connection.stays_anonymous(ANONYMOUS_TIMEOUT) => {}
-                    () = tokio::time::sleep(CLOSE_TIMEOUT), if connection.is_overflow => {}
-                    ended = serving.as_mut() => return ended,
-                }
-                serving.as_mut().graceful_shutdown();
-                tokio::select! {
-                    ended = serving => ended,
-                    // HTTP/2 would wait for the client to acknowledge.
-                    () = stays_idle(connection.client.activity()) => Ok(()),
-                }
-            }};
+        let mut builder = http1::Builder::new();
+        builder
+            .timer(TokioTimer::new())
+            .header_read_timeout(IDLE_TIMEOUT)
+            .max_buf_size(HEAD_BYTES_MAX.into());
+        let mut serving = std::pin::pin!(builder.serve_connection(TokioIo::new(stream), service));
+        if let Some(ended) = stop.run_until_cancelled(serving.as_mut()).await {
+            return ended;
         }
-        if is_http2 {
-            let mut builder = http2::Builder::new(CallExecutor(Arc::clone(connection)));
-            builder
-                .max_concurrent_streams(CALLS_PER_CONNECTION_MAX)
-                .max_pending_accept_reset_streams(PENDING_RESETS_MAX)
-                .initial_stream_window_size(u32::try_from(WINDOW_BYTES).ok())
-                .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-                .max_header_list_size(HEAD_BYTES_MAX.into())
-                .auto_date_header(false);
-            until_stopped!(builder)
-        } else {
-            let mut builder = http1::Builder::new();
-            builder
-                .timer(TokioTimer::new())
-                .header_read_timeout(IDLE_TIMEOUT)
-                .max_buf_size(HEAD_BYTES_MAX.into());
-            until_stopped!(builder)
-        }
+        serving.as_mut().graceful_shutdown();
+        serving.await
     }
 }
 

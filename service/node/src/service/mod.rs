@@ -205,6 +205,11 @@ impl Service {
         self.this.upgrade().ok_or_else(ServiceError::shutting_down)
     }
 
+    /// Returns whether this node is a member of a cluster, and accepts requests.
+    pub fn is_open_member(&self) -> bool {
+        !self.drain.is_closed() && self.raft.status().membership.members.contains_key(&self.node_id)
+    }
+
     /// Returns whether clients should use another node.
     pub fn is_out_of_service(&self) -> bool {
         self.drain.is_closed() || self.drain.is_behind()
