@@ -15,14 +15,14 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use futures_util::StreamExt;
 use holdfast_core::domain::Applied;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::errors::{ClientWriteError, Fatal};
+use openraft::impls::ProgressResponder;
 use openraft::raft::WriteResult;
 use tokio::sync::{Notify, oneshot};
 
-use crate::types::{ApplyResponse, ProposalBytes, TypeConfig};
+use crate::types::{ApplyResponse, LeaderId, ProposalBytes, TypeConfig};
 use crate::{HoldfastRaft, ProposeError};
 
 /// The maximum number of groups in flight.
@@ -214,24 +214,20 @@ impl Drop for PendingProposal<'_> {
 async fn write_groups(proposer: Arc<Proposer>, raft: HoldfastRaft) {
     loop {
         proposer.gather().await;
-        let Some(mut group) = proposer.next_group() else { return };
-        // The sender of a proposal from an earlier term may have retried it since, and reported a rejection.
-        let term = raft.metrics().borrow_watched().current_term;
-        for stale in group.extract_if(.., |waiting| waiting.term != term) {
-            // The caller may have gone.
-            let _ = stale.response.send(Err(ProposeError::NotLeading));
+        let Some(group) = proposer.next_group() else { return };
+        let node_id = raft.metrics().borrow_watched().id;
+        let mut pending = Vec::with_capacity(group.len());
+        for QueuedProposal { proposal, term, response, .. } in group {
+            let (responder, result) = ProgressResponder::complete_only();
+            // The sender of a proposal from an earlier term may have retried it since, and reported a rejection. openraft
+            // checks the term together with the append.
+            let write = raft.write(ProposalBytes(proposal)).with_leader(LeaderId { term, node_id }).responder(responder);
+            // Without a yield, so that openraft finds the whole group and merges it. An error drops the responder.
+            let _ = tokio::task::unconstrained(write.into_future()).await;
+            pending.push((response, result));
         }
-        if group.is_empty() {
-            continue;
-        }
-        let (responses, proposals): (Vec<_>, Vec<_>) =
-            group.into_iter().map(|waiting| (waiting.response, ProposalBytes(waiting.proposal))).unzip();
-        let written = raft.client_write_many(proposals).await;
-        // Fused, because the stream ends early when Raft stops and is polled once for each remaining proposal.
-        let mut results =
-            written.unwrap_or_else(|fatal| futures_util::stream::once(async { Err(fatal) }).boxed()).fuse();
-        for response in responses {
-            let result = results.next().await.unwrap_or(Err(Fatal::Stopped));
+        for (response, result) in pending {
+            let result = result.await.map(|written| written.map(Into::into)).map_err(|_| Fatal::Stopped);
             // The caller may have gone.
             let _ = response.send(outcome(result));
         }

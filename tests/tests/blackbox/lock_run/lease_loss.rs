@@ -27,8 +27,8 @@ const STARTED_AT_ONCE: usize = 5;
 const TTL: Duration = Duration::from_secs(5);
 /// The TTL of the waiters, which survive a round without keepalives.
 const WAITER_TTL_MS: u64 = 600_000;
-/// The flags of the runs. The command ignores TERM, so it ends by KILL.
-const FLAGS: [&str; 4] = ["--ttl", "5s", "--kill-after", "500ms"];
+/// The flags of the runs. The command ignores TERM, so it ends by KILL. A lock delay would hide a late kill.
+const FLAGS: [&str; 6] = ["--ttl", "5s", "--lock-delay", "0s", "--kill-after", "500ms"];
 /// Prints its process id and those of a child in its group and one in another session, and keeps running.
 const IGNORES_TERM: &str = "trap '' TERM; sleep 1000 & first=$!; setsid sleep 1000 & echo $$ $first $!; wait";
 
