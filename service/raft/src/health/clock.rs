@@ -49,6 +49,10 @@ impl ClockComparison {
         self.0.push_back(sample);
     }
 
+    pub(super) fn has_sample(&self) -> bool {
+        !self.0.is_empty()
+    }
+
     /// Returns the seconds by which the member's wall clock is ahead, if that is too much in either direction.
     pub(super) fn offset_seconds(&self) -> Option<f64> {
         let ClockSample { sent, remote, received } = self.0.back()?;

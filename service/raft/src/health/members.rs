@@ -154,7 +154,7 @@ impl MemberReports {
     #[expect(clippy::cast_possible_truncation, reason = "the cast saturates, and fractions do not matter")]
     pub(super) fn median_clock_offset_ms(&self, status: &Status) -> i64 {
         let offset_ms = |voter: NodeId| {
-            let member = self.0.get(&voter).filter(|member| member.is_reachable);
+            let member = self.0.get(&voter).filter(|member| member.clock.has_sample());
             let seconds = member.map(|member| member.clock.offset_seconds().unwrap_or(0.0));
             seconds.or((voter == status.node).then_some(0.0)).map(|seconds| (1e3 * seconds).ceil() as i64)
         };
@@ -218,8 +218,27 @@ impl Handle {
 
 #[cfg(test)]
 mod tests {
-    use super::{ClockReading, Duration, HealthReport};
+    use super::*;
     use crate::codec;
+
+    #[test]
+    fn a_member_that_reports_no_clock_does_not_agree_with_this_node() {
+        let [this, ahead, old] = [1, 2, 3].map(|number| NodeId::new(number).unwrap());
+        let mut status = Status::initial(this);
+        status.membership.voter_sets = vec![[this, ahead, old].into()];
+        let reachable = || PolledMember { is_reachable: true, ..PolledMember::default() };
+        let at = |seconds| ClockReading {
+            process: 1,
+            monotonic: Duration::ZERO,
+            wall: Duration::from_secs(seconds),
+        };
+        let mut sampled = reachable();
+        sampled.clock.record(ClockSample { sent: at(0), remote: at(600), received: at(0) });
+        assert_eq!(
+            MemberReports([(ahead, sampled), (old, reachable())].into()).median_clock_offset_ms(&status),
+            600_000
+        );
+    }
 
     #[test]
     fn golden_bytes_of_a_report() {
