@@ -73,7 +73,15 @@ pub(super) fn keys_of<'a>(
     is_alias: bool,
 ) -> impl Iterator<Item = (&'a str, &'a SigningKey)> {
     let has_all = is_alias || set.issuer == issuer;
-    set.keys.iter().filter_map(move |key| Some((scoped_id(issuer, key).or(has_all.then_some(&key.id))?, key)))
+    set.keys.iter().filter_map(move |key| {
+        let own = (has_all && !is_scoped(key)).then_some(key.id.as_str());
+        Some((scoped_id(issuer, key).or(own)?, key))
+    })
+}
+
+/// Returns whether a key is scoped to an issuer that can publish keys. An issuer's own `kid` may have spaces too.
+fn is_scoped(key: &SigningKey) -> bool {
+    key.id.split_once(' ').is_some_and(|(issuer, _)| issuer.contains("://"))
 }
 
 /// Returns the fetched keys, followed by the stored ones that were retired recently. If the issuer has changed, its keys are
@@ -157,12 +165,17 @@ mod tests {
     }
 
     #[test]
+    fn a_key_of_another_issuer_has_no_name_for_this_one() {
+        let set = listed(&["key 1", "https://other.test b"]);
+        let ids = |issuer| keys_of(&set, issuer, false).map(|(id, _)| id).collect::<Vec<_>>();
+        assert_eq!(ids(&set.issuer), ["key 1"]);
+        assert_eq!(ids("https://other.test"), ["b"]);
+    }
+
+    #[test]
     fn the_previous_issuer_keeps_its_own_keys_for_an_hour() {
         fn keys<'a>(set: &'a KeySet, issuer: &str) -> Vec<(&'a str, Option<u64>)> {
-            keys_of(set, issuer, false)
-                .filter(|(id, _)| !id.contains(' '))
-                .map(|(id, key)| (id, key.retired_ms))
-                .collect()
+            keys_of(set, issuer, false).map(|(id, key)| (id, key.retired_ms)).collect()
         }
         let (first, moved) =
             (listed(&["a"]), KeySet { issuer: "https://other.test".to_owned(), ..listed(&["b"]) });
