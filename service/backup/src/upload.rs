@@ -2,7 +2,8 @@
 //!
 //! The object appears, or replaces another, only when its multipart upload is completed. Each part is signed with
 //! its SHA-256, so the store rejects one that was damaged on the way. If the store rejects the first part as a bad
-//! request, as a bucket with Object Lock does, the upload starts again with checksum headers.
+//! request, as a bucket with Object Lock does, or closes the connection before that response can be read, the upload
+//! starts again with checksum headers.
 
 use std::time::Duration;
 
@@ -172,7 +173,7 @@ impl Upload {
         let sent = sending.await.unwrap_or_else(|panic| Err(panic.into()));
         self.sending = None;
         if let Some(part) = self.first_part.take()
-            && sent.as_ref().is_err_and(|error| cause(error).0 == Some(400))
+            && sent.as_ref().is_err_and(|error| matches!(cause(error).0, Some(400) | None))
             && let Some(client) = self.store.with_checksums.take()
         {
             self.buffer = BytesMut::from(&[&part[..], &self.buffer].concat()[..]);

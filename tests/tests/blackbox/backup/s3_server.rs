@@ -225,6 +225,10 @@ async fn serve_strictly(near: TcpStream, to: SocketAddr, is_rejected: fn(&str) -
     let lower = head.to_lowercase();
     let length = lower.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
     let mut body = vec![0; length.unwrap_or(0)];
+    // Some stores reject a part by its headers, and close the connection while it is being sent.
+    if is_rejected(&lower) && lower.starts_with("put ") && !lower.contains("\nx-amz-checksum-") {
+        return Ok(());
+    }
     near.read_exact(&mut body).await?;
     if is_rejected(&lower) {
         near.write_all(b"HTTP/1.1 400 Bad Request\r\nContent-Length: 0\r\nConnection: close\r\n\r\n").await?;
