@@ -33,7 +33,7 @@ pub(super) struct ExportArgs {
     #[arg(long, value_name = "NAME")]
     name: Option<String>,
     /// Programs that must read the output of --format env correctly. The export fails for a key that
-    /// one of them would misread [default: all]
+    /// one of them would misread [default: only a warning, unless a value could define another variable]
     #[arg(long, value_enum, value_name = "READER[,READER]", value_delimiter = ',')]
     env_reader: Option<Vec<EnvReader>>,
 }
@@ -80,9 +80,7 @@ pub(super) async fn export(args: ExportArgs, target: &ClientTarget) -> Result<()
         }
         ExportFormat::Json => write::json(&items().await?),
         ExportFormat::Yaml => Ok(write::yaml(&items().await?)),
-        ExportFormat::Env => {
-            write::env(&items().await?, env_reader.as_deref().unwrap_or(EnvReader::value_variants()))
-        }
+        ExportFormat::Env => write::env(&items().await?, env_reader.as_deref().unwrap_or_default()),
         ExportFormat::Configmap => {
             write::config_map(&items().await?, &name.unwrap_or(object_name(&folder()?)))
         }

@@ -132,18 +132,52 @@ pub(super) fn assignment(name: &str, value: &str, readers: &[EnvReader]) -> Resu
     } else if is_read(true) {
         Ok(format!("{name}='{value}'\n"))
     } else if is_read(false) {
-        let escape = |text: String, c: &&str| text.replace(c, &format!("\\{c}"));
-        let escaped = ["\\", "\"", "$", "`"].iter().fold(value.to_owned(), escape);
-        Ok(format!("{name}=\"{}\"\n", escaped.replace('\r', "\\r").replace("\n\u{feff}", "\\n\u{feff}")))
+        Ok(double_quoted(name, value))
     } else {
         let able = EnvReader::value_variants().iter();
         let able = able.filter(|it| it.reads_value(value, true) || it.reads_value(value, false));
-        let able: Vec<_> =
-            able.filter_map(|it| Some(it.to_possible_value()?.get_name().to_owned())).collect();
-        let advice = match &able[..] {
-            [] => String::new(),
-            able => format!("; it can be written for one of these with --env-reader: {}", able.join(", ")),
+        let advice = match names(able).as_str() {
+            "" => String::new(),
+            able => format!("; it can be written for one of these with --env-reader: {able}"),
         };
         Err(format!("the value of {name:?} cannot be quoted so that each reader gets it unchanged{advice}"))
     }
+}
+
+fn double_quoted(name: &str, value: &str) -> String {
+    let escape = |text: String, c: &&str| text.replace(c, &format!("\\{c}"));
+    let escaped = ["\\", "\"", "$", "`"].iter().fold(value.to_owned(), escape);
+    format!("{name}=\"{}\"\n", escaped.replace('\r', "\\r").replace("\n\u{feff}", "\\n\u{feff}"))
+}
+
+/// Like [`assignment`] for as many readers as possible, with a warning that names the others. Fails only for a name that is none, and
+/// for a value that could define another variable.
+pub(super) fn best_assignment(name: &str, value: &str) -> Result<(String, Option<String>), String> {
+    let all = EnvReader::value_variants();
+    let error = match assignment(name, value, all) {
+        Ok(line) => return Ok((line, None)),
+        Err(error) => error,
+    };
+    let is_single_quoted = EnvReader::Sh.reads_value(value, true);
+    // Node ends a value at an escaped quote, and takes what follows for assignments. After a final backslash, others read on into
+    // the next value.
+    let ends_early =
+        !is_single_quoted && value.split_once('"').is_some_and(|(_, rest)| rest.contains(['=', '\n']));
+    if !is_name(name) || ends_early || value.ends_with('\\') {
+        return Err(error);
+    }
+    let misreading = all.iter().filter(|it| !it.reads_name(name) || !it.reads_value(value, is_single_quoted));
+    let warning = format!("these readers would misread {name:?}: {}", names(misreading));
+    let line = if is_single_quoted {
+        assignment(name, value, &[EnvReader::Node])?
+    } else {
+        double_quoted(name, value)
+    };
+    Ok((line, Some(warning)))
+}
+
+fn names<'a>(readers: impl Iterator<Item = &'a EnvReader>) -> String {
+    let names: Vec<_> =
+        readers.filter_map(|it| Some(it.to_possible_value()?.get_name().to_owned())).collect();
+    names.join(", ")
 }

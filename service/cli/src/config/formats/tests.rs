@@ -313,3 +313,23 @@ fn an_env_export_is_quoted_for_all_its_readers_or_refused() {
         }
     }
 }
+
+#[test]
+fn by_default_an_env_export_refuses_only_what_could_define_another_variable() {
+    for (name, value, expected, readers) in [
+        ("log-level", "info", "log-level=info\n", "sh"),
+        ("db.host", "a b", "db.host='a b'\n", "sh"),
+        ("A", r#"{"msg":"don't"}"#, "A=\"{\\\"msg\\\":\\\"don't\\\"}\"\n", "node"),
+        ("A", "${HOME}", "A='${HOME}'\n", "python-dotenv"),
+    ] {
+        let (line, warning) = super::env::best_assignment(name, value).unwrap();
+        assert_eq!(
+            (line.as_str(), warning),
+            (expected, Some(format!("these readers would misread {name:?}: {readers}")))
+        );
+        assert_eq!(lines(".env", &line), [format!("{name}={value}")]);
+    }
+    for (name, value) in [("A", "it's \"\nB=1"), ("A", "it's \" B=1"), ("A", "C:\\"), ("A B", "1")] {
+        assert!(super::env::best_assignment(name, value).is_err(), "{value:?}");
+    }
+}

@@ -148,14 +148,17 @@ fn yaml_value(text: &str, indent: &str) -> String {
     std::iter::once(header).chain(lines).collect()
 }
 
+/// Fails unless each of the readers gets every variable unchanged. Without readers, it warns instead where that is safe.
 pub(in crate::config) fn env(items: &[ConfigItem], readers: &[EnvReader]) -> Result<String, String> {
     let line = |item: &ConfigItem| {
         let text = text(item).filter(|text| !text.contains('\0'));
-        env::assignment(
-            &item.key,
-            text.ok_or_else(|| format!("the value of {:?} is binary", item.key))?,
-            readers,
-        )
+        let text = text.ok_or_else(|| format!("the value of {:?} is binary", item.key))?;
+        if !readers.is_empty() {
+            return env::assignment(&item.key, text, readers);
+        }
+        let (line, warning) = env::best_assignment(&item.key, text)?;
+        warning.iter().for_each(|warning| crate::output::warning(warning));
+        Ok(line)
     };
     items.iter().map(line).collect()
 }
