@@ -11,7 +11,7 @@ pub(crate) const JSON_BYTES_MAX: usize = 3 << 20;
 /// A request on a watch or keepalive stream, or for `Authenticate`.
 pub(crate) const STREAMED_BYTES_MAX: usize = 64 << 10;
 /// The compares and operations of one transaction, at all depths together.
-pub(crate) const TXN_ITEMS_MAX: usize = 16_384;
+pub(crate) const TXN_ITEMS_MAX: usize = 32_768;
 /// The largest head of a request. A token of a few kilobytes fits.
 pub(crate) const HEAD_BYTES_MAX: u16 = 65_535;
 /// The data that a client can send for one call of HTTP/2 before the node reads it. A request up to this size is received

@@ -161,11 +161,13 @@ pub const ETCD_KEYS_MAX: u64 = 100_000;
 pub const ETCD_RESPONSE_BYTES_MAX: u64 = 512 << 20;
 /// Keys of one etcd lease. A single entry deletes them all.
 pub const LEASE_KEYS_MAX: u64 = 100_000;
-/// A longer key can be attached only to a lease with fewer than `SESSION_OWNED_MAX` keys. That bounds the bytes of the entry
-/// that ends the lease.
+/// A longer key can be attached only to a lease with fewer than `SESSION_OWNED_MAX` keys, or within `LEASE_LONG_KEYS_BYTES_MAX`.
+/// That bounds the bytes of the entry that ends the lease.
 pub const LEASE_LONG_KEY_BYTES: usize = 256;
+/// The length of such a key times the number of keys of its lease.
+pub const LEASE_LONG_KEYS_BYTES_MAX: u64 = 8 << 20;
 /// Keys and values that one request puts, and keys that it deletes. Every member holds several copies of them during apply.
-pub const WRITTEN_BYTES_MAX: u64 = 20 << 20;
+pub const WRITTEN_BYTES_MAX: u64 = 40 << 20;
 /// Default quota of a namespace's current keys and values.
 pub const QUOTA_BYTES_DEFAULT: u64 = 256 << 20;
 /// Default quota of a namespace's keys.

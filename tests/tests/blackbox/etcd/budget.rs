@@ -56,6 +56,8 @@ async fn a_burst_on_one_connection_is_queued() -> Result<()> {
 async fn a_transaction_has_a_budget_of_operations_and_rows() -> Result<()> {
     let cluster = start(1).await?;
     let etcd = client(&cluster, 0)?;
+    let large: TxnResponse = etcd.call(TXN, nested(nested(ranges(range("a", ""), 24), 32), 32)).await?;
+    ensure!(large.responses.len() == 32);
     let too_many = nested(nested(ranges(range("a", ""), 32), 32), 32);
     expect_error(etcd.call::<_, Empty>(TXN, too_many).await, Code::InvalidArgument, "too many operations")?;
     let url = format!("http://{}/v3/kv/range", cluster.nodes()[0].etcd_address());
@@ -70,7 +72,7 @@ async fn a_transaction_has_a_budget_of_operations_and_rows() -> Result<()> {
         counted.responses.iter().all(|op| op.response_range.as_ref().is_some_and(|found| found.count == 300))
     );
     let scans = etcd.call::<_, Empty>(TXN, nested(ranges(count, 64), 64)).await;
-    expect_error(scans, Code::ResourceExhausted, "can examine at most 1000600 rows")
+    expect_error(scans, Code::ResourceExhausted, "can examine at most 1038400 rows")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

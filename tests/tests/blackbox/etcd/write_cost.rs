@@ -30,13 +30,13 @@ async fn a_small_request_that_would_write_too_much_is_refused() -> Result<()> {
     let _cpu = cpu::half().await;
     let cluster = start(3).await?;
     let etcd = client(&cluster, follower(&cluster).await?)?;
-    for key in 0..15 {
+    for key in 0..28 {
         put(&etcd, format!("k{key}"), "v".repeat(1_500_000), 0).await?;
     }
     // The read makes the follower apply the puts.
     get(&etcd, "k0").await?;
-    expect_error(copy(&etcd, 15).await, Code::InvalidArgument, TOO_LARGE)?;
-    copy(&etcd, 5).await?;
+    expect_error(copy(&etcd, 28).await, Code::InvalidArgument, TOO_LARGE)?;
+    copy(&etcd, 15).await?;
     ensure!(get(&etcd, "k0").await?.is_some_and(|kv| kv.version == 2 && kv.value.len() == 1_500_000));
     Ok(())
 }
@@ -49,23 +49,24 @@ async fn long_keys_cannot_make_one_delete_or_the_end_of_a_lease_too_large() -> R
     let lease = grant(&etcd, 600).await?;
     let put_long = |first: usize, lease| {
         let put = move |key| PutRequest {
-            key: bytes(format!("{key:04}{}", "k".repeat(4_000))),
+            key: bytes(format!("{key:05}{}", "k".repeat(4_000))),
             lease,
             ..PutRequest::default()
         };
         puts(&etcd, (first..first + 128).map(put))
     };
-    for first in (0..5_376).step_by(128) {
+    for first in (0..10_496).step_by(128) {
         put_long(first, if first < 4_096 { lease } else { 0 }).await?;
     }
-    expect_error(put_long(9_000, lease).await, Code::ResourceExhausted, "4096")?;
+    expect_error(put_long(90_000, lease).await, Code::ResourceExhausted, "4096")?;
     put_long(0, lease).await?;
+    put(&etcd, "m".repeat(300), "", lease).await?;
     put(&etcd, "short", "", lease).await?;
 
     let all = DeleteRangeRequest { key: bytes("0"), range_end: bytes(":"), prev_kv: false };
     expect_error(etcd.call::<_, Empty>(DELETE, all.clone()).await, Code::InvalidArgument, TOO_LARGE)?;
     etcd.call::<_, Empty>(REVOKE, LeaseId { id: lease }).await?;
-    ensure!(etcd.call::<_, DeleteRangeResponse>(DELETE, all).await?.deleted == 1_280);
+    ensure!(etcd.call::<_, DeleteRangeResponse>(DELETE, all).await?.deleted == 6_400);
     Ok(())
 }
 

@@ -10,7 +10,7 @@ use crate::domain::{
     Command, Compare, EtcdCommand, EtcdOp, EtcdPut, EtcdTarget, EtcdTxn, Fault, KeyTest, ReadBudget,
     Rejection, Table, Tables, Txn, TxnOp, View, key, record,
 };
-use crate::limits::{LEASE_LONG_KEY_BYTES, SESSION_OWNED_MAX};
+use crate::limits::{LEASE_LONG_KEY_BYTES, LEASE_LONG_KEYS_BYTES_MAX, SESSION_OWNED_MAX};
 use crate::{ConfigKey, NamespaceName, SessionId};
 
 /// Reading this many bytes costs as much as writing one.
@@ -134,8 +134,8 @@ impl<T: Tables> View<'_, T> {
                 }
             }
             Some(KeyWrite::Etcd(namespace, txn)) => {
-                if self.overfills_lease(namespace, txn)? {
-                    return Ok(Err(Rejection::SessionOwnsTooMuch { max: SESSION_OWNED_MAX }));
+                if let Some(max) = self.exceeded_lease_limit(namespace, txn)? {
+                    return Ok(Err(Rejection::SessionOwnsTooMuch { max }));
                 }
                 return Ok(split_fault(self.add_etcd_cost(namespace, txn, &mut cost))?.map(|()| cost));
             }
@@ -143,7 +143,7 @@ impl<T: Tables> View<'_, T> {
         Ok(Ok(cost))
     }
 
-    fn overfills_lease(&self, namespace: &NamespaceName, txn: &EtcdTxn) -> Result<bool, Fault> {
+    fn exceeded_lease_limit(&self, namespace: &NamespaceName, txn: &EtcdTxn) -> Result<Option<u64>, Fault> {
         let mut added = 0;
         for (put, id) in txn.puts().filter_map(|put| Some((put, long_key_lease(put)?))) {
             if self.head(namespace, &put.key)?.is_some_and(|head| head.session.as_ref() == Some(&id)) {
@@ -151,11 +151,12 @@ impl<T: Tables> View<'_, T> {
             }
             added += 1;
             let lease: Option<Session> = record::read(self.tables(), Table::Session, &key::session(&id))?;
-            if lease.is_some_and(|lease| SESSION_OWNED_MAX < lease.owned + added) {
-                return Ok(true);
+            let max = SESSION_OWNED_MAX.max(LEASE_LONG_KEYS_BYTES_MAX / put.key.as_bytes().len() as u64);
+            if lease.is_some_and(|lease| max < lease.owned + added) {
+                return Ok(Some(max));
             }
         }
-        Ok(false)
+        Ok(None)
     }
 
     /// Counts every branch, because another write can change the path before this one is applied.

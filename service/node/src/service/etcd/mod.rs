@@ -33,8 +33,8 @@ use crate::watch::{EtcdWatch, EtcdWatcher, EtcdWatchers, StreamPermit};
 const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
 /// The work that a read may do on an async worker. A larger one starts again as a scan.
 const INLINE_BUDGET: ReadBudget = ReadBudget { keys: 512, bytes: 2 << 20 };
-/// The rows that the result of several operations may examine, besides two for each key of the namespace. One operation
-/// passes over the store only once.
+/// The rows that the result of several operations may examine, besides two for each key of the namespace and each operation at
+/// the top. So it limits only nested transactions.
 const TXN_ROWS_MAX: usize = 1_000_000;
 /// The interval at which a stream or a wait checks its credential.
 const CREDENTIAL_CHECK_PERIOD: Duration = Duration::from_secs(1);
@@ -116,8 +116,9 @@ impl ResultRead {
         if self.txn.ops().len() + self.txn.compare.len() <= 1 {
             return Ok(usize::MAX);
         }
+        let ranges = self.txn.compare.len() + self.txn.success.len().max(self.txn.failure.len());
         let keys = service.raft.read(|view| view.namespace(&self.namespace))?.map_or(0, |found| found.keys);
-        Ok(usize::try_from(keys * 2).map_or(usize::MAX, |rows| TXN_ROWS_MAX + rows))
+        Ok(usize::try_from(keys * 2 * ranges as u64).map_or(usize::MAX, |rows| TXN_ROWS_MAX + rows))
     }
 
     /// Reads the result on a blocking thread, and returns it with its size. Returns `None` if it exceeds `bytes_max`.
