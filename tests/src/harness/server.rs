@@ -35,9 +35,13 @@ pub struct Access {
 impl Access {
     /// Returns the access to nodes that serve the certificate of `security` with an application protocol.
     pub fn tls(security: &Security, protocol: &str) -> Result<Self> {
-        let mut config = security.tls()?.rustls_config();
+        Ok(Self::with_config(security.tls()?.rustls_config(), protocol))
+    }
+
+    /// Like [`Self::tls`] with any configuration, such as one with a client certificate.
+    pub fn with_config(mut config: ClientConfig, protocol: &str) -> Self {
         config.alpn_protocols = vec![protocol.into()];
-        Ok(Self { tls: Some(Arc::new(config)), token: None })
+        Self { tls: Some(Arc::new(config)), token: None }
     }
 
     pub fn with_token(&self, token: String) -> Self {

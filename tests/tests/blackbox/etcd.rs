@@ -4,6 +4,7 @@ mod access;
 mod budget;
 mod calls;
 mod clients;
+mod connections;
 mod differential;
 mod faults;
 mod gateway;

@@ -4,6 +4,7 @@ mod connections;
 mod expensive;
 mod flood;
 mod memory;
+mod ordinary;
 mod sessions;
 mod shedding;
 mod starvation;
