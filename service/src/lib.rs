@@ -4,6 +4,7 @@
 
 pub mod cli;
 mod server;
+mod systemd;
 mod telemetry;
 
 #[doc(hidden)]

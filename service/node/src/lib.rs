@@ -16,6 +16,7 @@ mod node;
 mod ready;
 pub mod service;
 mod waits;
+mod warnings;
 pub mod watch;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};

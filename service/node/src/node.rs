@@ -6,6 +6,7 @@
 //! ```
 
 use std::net::SocketAddr;
+use std::os::unix::fs::MetadataExt as _;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -363,7 +364,13 @@ async fn open_data(config: &NodeConfig) -> Result<Arc<DataDir>, Fatal> {
     let expected = ExpectedIdentity { cluster_id: config.cluster_id.clone() };
     let opened = tokio::task::spawn_blocking(move || DataDir::open(&dir, &name, &expected)).await;
     match opened {
-        Ok(Ok(data)) => Ok(Arc::new(data)),
+        Ok(Ok(data)) => {
+            let is_open = |dir: &std::path::Path| dir.metadata().is_ok_and(|found| found.mode() & 0o1 != 0);
+            if is_open(data.root()) && is_open(&data.log_dir()) {
+                tracing::warn!(path = %data.root().display(), "all local users can read the data directory; restrict it with `chmod o=`");
+            }
+            Ok(Arc::new(data))
+        }
         Ok(Err(error)) => Err(data_refused(&error)),
         Err(error) => Err(Fatal::new(ExitReason::StorageFailed, error.to_string())),
     }
@@ -432,6 +439,7 @@ fn start_background_tasks(service: &Arc<Service>, loops: &mut JoinSet<()>) {
     loops.spawn(Arc::clone(service).raise_level_for_policy());
     loops.spawn(Arc::clone(service).fetch_keys());
     loops.spawn(Arc::clone(service).advertise_etcd());
+    loops.spawn(crate::warnings::run(Arc::clone(service)));
 
     let silence_max = silence_max(settings.election_ms_max);
     loops.spawn(handle.clone().watch_quorum(silence_max));

@@ -221,13 +221,19 @@ async fn write_groups(proposer: Arc<Proposer>, raft: HoldfastRaft) {
             let (responder, result) = ProgressResponder::complete_only();
             // The sender of a proposal from an earlier term may have retried it since, and reported a rejection. openraft
             // checks the term together with the append.
-            let write = raft.write(ProposalBytes(proposal)).with_leader(LeaderId { term, node_id }).responder(responder);
+            let write = raft
+                .write(ProposalBytes(proposal))
+                .with_leader(LeaderId { term, node_id })
+                .responder(responder);
             // Without a yield, so that openraft finds the whole group and merges it. An error drops the responder.
             let _ = tokio::task::unconstrained(write.into_future()).await;
             pending.push((response, result));
         }
         for (response, result) in pending {
-            let result = result.await.map(|written| written.map(Into::into)).map_err(|_| Fatal::Stopped);
+            let result = match result.await {
+                Ok(written) => Ok(written.map(Into::into)),
+                Err(_) => Err(Fatal::Stopped),
+            };
             // The caller may have gone.
             let _ = response.send(outcome(result));
         }

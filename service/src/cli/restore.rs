@@ -28,7 +28,7 @@ const MIN_REVISION_MAX: u64 = 8_000_000_000_000_000;
   holdfast restore nightly.backup --data-dir /var/lib/holdfast --force --name n1
   holdfast restore s3://backups/nightly.backup --identity-file key.txt --data-dir data")]
 pub(super) struct RestoreArgs {
-    /// Backup file or s3:// URL
+    /// Backup file, s3:// URL, or - for standard input. A pipe is first copied to TMPDIR
     #[arg(value_name = "FILE")]
     file: PathBuf,
     /// Data directory to create for the first node of the new cluster
@@ -70,7 +70,8 @@ pub(super) fn run(args: RestoreArgs) -> Result<(), Fatal> {
     }
     let revision_min = Revision::new(min_revision.unwrap_or(0));
     let (identities, location) = (source.identities()?, source::location(&file)?);
-    let origin = Source::open(&file, location).map_err(|error| unusable("restore", &file, &error.into()))?;
+    let origin = Source::open_rereadable(&file, location)
+        .map_err(|error| unusable("restore", &file, &error.into()))?;
     let size = Cell::new(None);
     let open = || -> io::Result<Box<dyn Read>> {
         let (stored, bytes) = origin.read()?;

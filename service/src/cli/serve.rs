@@ -1,11 +1,13 @@
 //! `holdfast serve`: runs one node until a stop signal arrives.
 
+use futures_util::FutureExt as _;
 use holdfast_cli::signal::StopSignal;
 use holdfast_node::config::{AccessMode, NodeConfig, ServeArgs};
 use holdfast_runtime::exit::{ExitReason, Fatal};
+use tokio::signal::unix::{SignalKind, signal};
 
 use crate::server::{self, Listeners};
-use crate::telemetry;
+use crate::{systemd, telemetry};
 
 /// The example in the help.
 pub(super) const EXAMPLE: &str = "Example:
@@ -43,6 +45,15 @@ pub(super) async fn run(args: ServeArgs) -> Result<(), Fatal> {
     telemetry::start(&config.log_level, config.log_format);
     let (name, api) = (config.name.clone(), config.api_advertised.clone());
     let mut stop = StopSignal::catch()?;
+    if let Ok(mut hangups) = signal(SignalKind::hangup()) {
+        tokio::spawn(async move {
+            while hangups.recv().await.is_some() {
+                tracing::info!(
+                    "ignoring SIGHUP: the node reloads certificates and keys, and reopens its audit file, by itself"
+                );
+            }
+        });
+    }
     let mut node = server::start(Listeners::bind(&config)?, config).await?;
     let service = node.service();
     match service.config().access_mode {
@@ -64,6 +75,7 @@ pub(super) async fn run(args: ServeArgs) -> Result<(), Fatal> {
     let failed = tokio::select! {
         () = stop.received() => None,
         fatal = node.failed() => Some(fatal),
+        never = systemd::report_ready(service).then(|()| std::future::pending()) => never,
     };
     match failed {
         None => {

@@ -9,6 +9,7 @@ mod restoring;
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind};
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
@@ -368,6 +369,7 @@ fn lock(root: &Path) -> Result<DirLock, OpenError> {
     let is_new = !root.exists();
     fs::create_dir_all(root).map_err(unwritable)?;
     if is_new {
+        make_private(root);
         // Otherwise a power failure could lose the whole directory, including writes that this node has acknowledged.
         let root = fs::canonicalize(root).map_err(|source| io_error("resolve", root, source))?;
         sync_parent(&root)?;
@@ -379,6 +381,22 @@ fn lock(root: &Path) -> Result<DirLock, OpenError> {
         Ok(()) => Ok(DirLock(file)),
         Err(rustix::io::Errno::WOULDBLOCK) => Err(OpenError::InUse { path: root.to_owned() }),
         Err(error) => Err(io_error("lock", &path, error.into())),
+    }
+}
+
+/// Closes a new directory to other users. A group that it inherits, as on a volume of Kubernetes, keeps its access.
+fn make_private(dir: &Path) {
+    const SETGID: u32 = 0o2000;
+    let changed = fs::metadata(dir).and_then(|found| {
+        let mode = found.permissions().mode();
+        fs::set_permissions(
+            dir,
+            fs::Permissions::from_mode(mode & if mode & SETGID == 0 { !0o77 } else { !0o7 }),
+        )
+    });
+    // Some file systems have no modes.
+    if let Err(error) = changed {
+        tracing::warn!(%error, path = %dir.display(), "cannot make the directory private");
     }
 }
 
@@ -421,6 +439,8 @@ fn create_layout(root: &Path) -> Result<String, OpenError> {
     for dir in [&state_root, &root.join(SNAPSHOTS)] {
         fs::create_dir(dir).map_err(|source| io_error("create", dir, source))?;
     }
+    // The directory itself may have existed, with any mode.
+    [LOG, STATE, SNAPSHOTS].iter().for_each(|name| make_private(&root.join(name)));
     StateDb::create(&state_root.join(&state))?;
     durable::sync_dir(&state_root).map_err(|source| io_error("sync", &state_root, source))?;
     Ok(state)

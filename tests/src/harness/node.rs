@@ -300,7 +300,8 @@ impl Node {
         self.start()
     }
 
-    fn signal(&mut self, signal: Signal) -> Result<()> {
+    /// Sends any signal.
+    pub fn signal(&mut self, signal: Signal) -> Result<()> {
         // This check prevents a signal to a reused process id: a child that exits afterwards stays a zombie until it is
         // reaped.
         if !self.is_running()? {

@@ -3,5 +3,6 @@
 
 mod commands;
 mod dev;
+mod hosts;
 mod nginx;
 mod readme;

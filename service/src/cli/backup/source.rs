@@ -55,6 +55,24 @@ impl Source {
         Ok(Self::Object(Box::new((runtime, store))))
     }
 
+    /// Like [`Self::open`] for a backup that is read twice. A pipe, or `-`, is copied to a temporary file without a name.
+    pub(in crate::cli) fn open_rereadable(file: &Path, location: Option<Location>) -> io::Result<Self> {
+        let mut source = if file == Path::new("-") { Self::Input } else { Self::open(file, location)? };
+        let is_pipe = match &mut source {
+            Self::Input => true,
+            Self::File(file) => file.stream_position().is_err(),
+            Self::Object(_) => false,
+        };
+        if !is_pipe {
+            return Ok(source);
+        }
+        let copied = tempfile::tempfile()
+            .and_then(|mut copy| io::copy(&mut source.read()?.0, &mut copy).map(|_| copy));
+        copied
+            .map(Self::File)
+            .map_err(|error| io::Error::other(format!("cannot copy the pipe to TMPDIR: {error}")))
+    }
+
     /// Returns the stored bytes from their start, and their number if it is known.
     pub(in crate::cli) fn read(&self) -> io::Result<(Box<dyn Read>, Option<u64>)> {
         match self {

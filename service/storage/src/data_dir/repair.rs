@@ -78,6 +78,7 @@ impl Repair {
     pub fn cut(&self, tail: &InvalidTail) -> Result<PathBuf, RepairError> {
         let copies = self.root.join(REPAIR);
         fs::create_dir_all(&copies).map_err(|source| io_error("create", &copies, source))?;
+        super::make_private(&copies);
         let last = names_in(&copies)?.iter().filter_map(|name| durable::number_of(name)).max();
         let dir = copies.join(durable::numbered(last.map_or(1, |last| last + 1)));
         let name = format!("{}.from-{}", tail.path.file_name().unwrap_or_default().display(), tail.offset);

@@ -119,6 +119,7 @@ impl NewDirectory {
         let record = RESTORED_RECORD.seal(RESTORED.as_bytes(), |out| out.extend_from_slice(&payload));
         write(&self.root, RESTORED, &record)?;
         complete(&self.root, &self.state, identity)?;
+        self.inherit_access().map_err(|source| io_error("set the mode and owner of", &self.root, source))?;
         let Some(target) = self.replaces.clone() else {
             self.complete = true;
             return Ok(None);
@@ -131,6 +132,30 @@ impl NewDirectory {
         // Data that was moved aside needs no disk reserve. A node that starts on it allocates a new one.
         let _ = fs::remove_file(self.root.join(RESERVE));
         Ok(Some(self.root.clone()))
+    }
+
+    /// Keeps the mode and the owner of the target, so that its user can run the node after a restore by root.
+    fn inherit_access(&self) -> io::Result<()> {
+        let target = fs::metadata(self.replaces.as_ref().unwrap_or(&self.root))?;
+        if rustix::process::geteuid().is_root() && (target.uid() != 0 || self.replaces.is_some()) {
+            let mut paths = vec![self.root.clone()];
+            let mut next = 0;
+            while let Some(path) = paths.get(next).cloned() {
+                next += 1;
+                if fs::symlink_metadata(&path)?.is_dir() {
+                    for entry in fs::read_dir(&path)?
+                        .filter(|entry| !entry.as_ref().is_ok_and(|it| it.file_name() == "lost+found"))
+                    {
+                        paths.push(entry?.path());
+                    }
+                }
+            }
+            // A directory comes after its content, which its new owner could otherwise replace meanwhile.
+            paths.iter().rev().try_for_each(|path| {
+                std::os::unix::fs::lchown(path, Some(target.uid()), Some(target.gid()))
+            })?;
+        }
+        if self.replaces.is_some() { fs::set_permissions(&self.root, target.permissions()) } else { Ok(()) }
     }
 
     /// Removes everything but the directory itself, in an order that a crash may interrupt.

@@ -1,0 +1,42 @@
+//! Logs the mistakes of configuration that appear while a node runs.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_runtime::scheduling::next_tick;
+use jiff::{SignedDuration, Timestamp};
+
+use crate::service::Service;
+
+const CHECK_PERIOD: Duration = Duration::from_secs(1);
+/// The time before the expiry of a certificate from which a node warns, unless a quarter of its lifetime is shorter.
+const EXPIRY_NOTICE: SignedDuration = SignedDuration::from_hours(14 * 24);
+
+/// Logs each warning when it begins to apply. Runs for the life of a node in a secure mode.
+pub(crate) async fn run(service: Arc<Service>) {
+    let mut logged = BTreeSet::new();
+    while let Some(tls) = service.tls() {
+        let (own, now) = (tls.certificate(), Timestamp::now());
+        let notice = EXPIRY_NOTICE.min(own.not_after.duration_since(own.not_before) / 4);
+        let mut warnings = BTreeSet::new();
+        for (flag, expiry) in [("--tls-cert-file", own.not_after), ("--tls-ca-file", tls.issuer_expiry())] {
+            if expiry < now {
+                warnings.insert(format!("the certificate in {flag} expired at {expiry}; no client or peer can connect until it is replaced"));
+            } else if expiry.duration_since(now) < notice {
+                warnings.insert(format!("the certificate in {flag} expires at {expiry}; replace it"));
+            }
+        }
+        for (issuer, _) in &service.config().access.jwt.clients {
+            let policy = service.policy();
+            if policy.issuers().next().is_some() && policy.issuers().all(|(name, _)| name != issuer) {
+                warnings.insert(format!(
+                    "--oidc-clients restricts nothing for {issuer:?}, because no issuer has that name"
+                ));
+            }
+        }
+        warnings.difference(&logged).for_each(|warning| tracing::warn!("{warning}"));
+        logged = warnings;
+        tokio::time::sleep_until(next_tick(CHECK_PERIOD)).await;
+    }
+}
