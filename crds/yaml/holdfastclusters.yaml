@@ -922,6 +922,7 @@ spec:
                   - `MemberDataLost` (True): A voter's data is lost or corrupt.
                   - `MemberDown` (True): A voter is not running.
                   - `MemberSuspect` (True): The health signals for a voter disagree.
+                  - `MemberStalled` (True): A member's disk, apply or replication hangs.
                   - `DiskAlmostFull` (True): A member's volume is full or almost full.
                     Increase `spec.storage.size`.
                   - `QuorumOnOneNode` (True): A quorum of the voters runs on one Kubernetes

@@ -69,6 +69,18 @@ pub(crate) fn of(inputs: ConditionInputs<'_>, now: Timestamp) -> Vec<Condition> 
     all
 }
 
+/// Reports stalled members, unless the cluster is degraded for another reason. They keep serving while no member is healthier.
+pub(crate) fn add_stalls(all: &mut [Condition], earlier: &[Condition], stalls: &[String], now: Timestamp) {
+    let Some(degraded) = all.iter_mut().find(|condition| condition.type_ == "Degraded") else { return };
+    if stalls.is_empty() || degraded.reason != "AsExpected" {
+        return;
+    }
+    let mut stalled = earlier.iter().filter(|condition| condition.type_ == "Degraded").cloned().collect();
+    let value = value(ConditionStatus::True, "MemberStalled", stalls.join("; "));
+    set_condition(&mut stalled, "Degraded", value, degraded.observed_generation, now);
+    *degraded = stalled.remove(0);
+}
+
 /// Sets the conditions of an invalid resource that has no earlier valid spec. The others stay as they were.
 pub(crate) fn invalid(all: &mut Vec<Condition>, message: &str, generation: Option<i64>, now: Timestamp) {
     for (kind, status) in [

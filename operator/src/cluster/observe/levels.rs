@@ -27,10 +27,10 @@ pub(crate) enum LevelResponse {
 
 /// Requests the levels while `status`, the status request to the same member, runs. Gives up when `status`
 /// fails, so that a member that is down costs no additional time.
-pub(crate) async fn with_level(
+pub(crate) async fn with_level<T>(
     client: &Client,
-    status: impl Future<Output = Option<MemberResponse>>,
-) -> Option<(MemberResponse, LevelResponse)> {
+    status: impl Future<Output = Option<T>>,
+) -> Option<(T, LevelResponse)> {
     let level = async {
         Ok(match Box::pin(client.cluster_level()).await {
             Ok(response) => LevelResponse::View(response.value),
@@ -44,11 +44,13 @@ pub(crate) async fn with_level(
     try_join(async { status.await.ok_or(()) }, level).await.ok()
 }
 
-/// The versions and levels that the members of one cluster report.
+/// The versions, levels and stalls that the members of one cluster report.
 #[derive(Debug, Default)]
 pub(crate) struct ClusterLevels {
     /// The highest cluster level that a member reports. A member that lags may still report a lower one.
     pub(crate) level: Option<u32>,
+    /// A description of each stalled member.
+    pub(crate) stalls: Vec<String>,
     versions: BTreeMap<NodeId, String>,
     supported: BTreeMap<NodeId, u32>,
 }

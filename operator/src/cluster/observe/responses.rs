@@ -45,11 +45,11 @@ impl MemberClients {
     pub(crate) async fn query_all(&self, observed: &mut Observed) {
         let requests = self.clients.keys().copied().map(|slot| async move { (slot, self.of(slot).await) });
         for (slot, response) in join_all(requests).await {
-            observed.slots.entry(slot).or_default().answer = response;
+            observed.slots.entry(slot).or_default().answer = response.map(|(response, _)| response);
         }
     }
 
-    /// Like [`Self::query_all`], and also returns the versions and levels.
+    /// Like [`Self::query_all`], and also returns the versions, levels and stalls.
     pub(super) async fn query_all_with_levels(&self, observed: &mut Observed) -> ClusterLevels {
         let requests = self.clients.iter().map(|(slot, client)| async move {
             let client = client.with_attempt_timeout(LEVEL_TIMEOUT).with_deadline(LEVEL_TIMEOUT);
@@ -57,29 +57,43 @@ impl MemberClients {
         });
         let mut levels = ClusterLevels::default();
         for (slot, responses) in join_all(requests).await {
+            let responses = responses.map(|((status, stall), level)| {
+                levels.stalls.extend(stall);
+                (status, level)
+            });
             levels.record(observed, slot, responses);
         }
         levels
     }
 
     /// The response of the pod in a slot, unless another member responds there: pod addresses are reused.
-    async fn of(&self, slot: Slot) -> Option<MemberResponse> {
+    async fn of(&self, slot: Slot) -> Option<(MemberResponse, Option<String>)> {
         let pod = names::pod(&self.cluster, slot.0);
-        let response = query_status(self.client(slot)?, &pod).await?;
+        let (response, stall) = query_health(self.client(slot)?, &pod).await?;
         let host = format!("{pod}.{}.{}.", names::nodes_service(&self.cluster), self.namespace);
         let (name, api) = (&response.cluster.name, &response.cluster.this_node.api);
         if *name != pod || !api.starts_with(&host) {
             debug!(pod, name, api, "a different member responded at the pod's address");
             return None;
         }
-        Some(response)
+        Some((response, stall))
     }
 }
 
 /// Requests a member's cluster view and gossip view. Returns `None` if the cluster view does not arrive in
 /// time.
 pub(crate) async fn query_status(client: &Client, pod: &str) -> Option<MemberResponse> {
-    let (cluster, gossip) = tokio::join!(Box::pin(client.cluster()), Box::pin(client.gossip()));
-    let cluster = cluster.inspect_err(|error| debug!(pod, %error, "member status request failed")).ok()?;
-    Some(MemberResponse { cluster: cluster.value, gossip: gossip.ok().map(|gossip| gossip.value) })
+    Some(query_health(client, pod).await?.0)
+}
+
+/// Like [`query_status`], with a description of the member's own stall.
+async fn query_health(client: &Client, pod: &str) -> Option<(MemberResponse, Option<String>)> {
+    let (health, gossip) = tokio::join!(Box::pin(client.cluster_health()), Box::pin(client.gossip()));
+    let health = health.inspect_err(|error| debug!(pod, %error, "member status request failed")).ok()?.value;
+    let cluster = health.status.cluster;
+    let mut own = health.problems.iter().filter(|problem| problem.id == cluster.node_id);
+    let stall =
+        own.find(|problem| ["disk", "apply", "commit", "replication"].contains(&problem.cause.as_str()));
+    let stall = stall.map(|stall| format!("{pod} {}", stall.detail));
+    Some((MemberResponse { cluster, gossip: gossip.ok().map(|gossip| gossip.value) }, stall))
 }

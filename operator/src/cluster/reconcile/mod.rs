@@ -283,6 +283,12 @@ impl<'a> ClusterReconciler<'a> {
         let reported = self.with_rejection(observed, plan).blocked_by(self.stalls.clone(), describe);
         let evidence = evidence::assess(&self.desired, observed, self.now);
         let mut next = status::next(&self.desired, observed, &evidence, &reported, self.now);
+        crate::cluster::conditions::add_stalls(
+            &mut next.conditions,
+            &earlier.conditions,
+            &levels.stalls,
+            self.now,
+        );
         let pruned_at = self.context.memories.with(&self.reference, |memory| memory.levels_pruned_at);
         if pruned_at.is_none_or(|pruned_at| PRUNED_RETRY < pruned_at.elapsed()) {
             status::add_levels(&mut next, levels);

@@ -6,6 +6,7 @@ use holdfast_crds::cluster::{MemberState, Outcome};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 
 use super::{StatusChange, add_levels, begin, difference, next, of_invalid, versions};
+use crate::cluster::conditions::add_stalls;
 use crate::cluster::evidence::assess;
 use crate::cluster::observe::ClusterLevels;
 use crate::cluster::observed::{Observed, ObservedSlot, Slot};
@@ -279,4 +280,20 @@ fn the_level_is_kept_while_no_member_responds() {
     add_levels(&mut next, &ClusterLevels::default());
 
     assert_eq!((next.level, next.members[0].supported_level), (Some(2), None));
+}
+
+#[test]
+fn a_stalled_member_degrades_the_cluster_from_one_transition_on() {
+    let mut observed = observed(&desired(|_| {}), 3);
+    let mut reconcile = |stalls: &[String], second| {
+        let mut next = status(&observed, &done(), second);
+        add_stalls(&mut next.conditions, &observed.status.conditions, stalls, at(second));
+        observed.status = next.clone();
+        next
+    };
+    let stalls = ["prod-0 waits for its disk".to_owned()];
+    let stalled = reconcile(&stalls, 10);
+    assert_eq!(status_and_reason(&stalled, "Degraded"), ("True", "MemberStalled"));
+    assert_eq!(reconcile(&stalls, 20).conditions, stalled.conditions);
+    assert_eq!(status_and_reason(&reconcile(&[], 30), "Degraded"), ("False", "AsExpected"));
 }
