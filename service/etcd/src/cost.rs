@@ -119,7 +119,8 @@ mod tests {
     #[test]
     fn unknown_json_fields_count_too() {
         for value in ["0,", "[],", r#"{"a":0},"#] {
-            let request = format!(r#"{{"unknown": [{}0]}}"#, value.repeat(300_000));
+            let request =
+                format!(r#"{{"unknown": [{}0]}}"#, value.repeat((TXN_ITEMS_MAX + 1) * VALUES_PER_ITEM));
             assert_eq!(decoded_bytes(Format::Json, false, request.as_bytes()), Err(Status::TOO_LARGE));
         }
     }

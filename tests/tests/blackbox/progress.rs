@@ -10,7 +10,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use holdfast_api::path;
 use holdfast_tests::harness::openapi::send;
-use holdfast_tests::harness::{Cluster, EventStream, Polled, Shell, poll, poll_every};
+use holdfast_tests::harness::{Cluster, EventStream, Polled, Shell, http_client, poll, poll_every};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -70,7 +70,8 @@ async fn wait_logged(cluster: &Cluster, node: usize, cause: &str) -> Result<()> 
 
 async fn open_watch(cluster: &Cluster, node: usize) -> Result<EventStream> {
     let url = cluster.nodes()[node].api_url() + &path::watch("default");
-    EventStream::open(cluster.http(), &url, None).await?.map_err(|rejected| anyhow::anyhow!("{rejected:?}"))
+    // The timeout of the cluster's client would end the stream.
+    EventStream::open(&http_client(), &url, None).await?.map_err(|rejected| anyhow::anyhow!("{rejected:?}"))
 }
 
 async fn expect_end(mut watch: EventStream) -> Result<()> {
