@@ -1,6 +1,7 @@
 //! A database's background work: flushes and compactions. Both need disk space, and both can fail while the database
 //! is idle.
 
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -15,6 +16,8 @@ pub(super) const MANIFEST_STEP_BYTES: usize = 1 << 20;
 
 /// RocksDB starts a new MANIFEST at this size. It only ever appends to one, and every snapshot has a copy.
 pub(super) const MANIFEST_BYTES_MAX: usize = 16 << 20;
+/// The size of the files that a usual compaction writes.
+pub const FILE_BYTES: u64 = 64 << 20;
 /// Less deleted data than this is not worth an extra flush or compaction.
 pub const RECLAIM_BYTES_MIN: u64 = 16 << 20;
 
@@ -82,6 +85,17 @@ impl Maintenance<'_> {
         let files = number(properties::LIVE_SST_FILES_SIZE);
         let live = self.live.map_or(files, |live| live.min(files));
         SpaceDemand { unflushed: number(properties::CUR_SIZE_ALL_MEM_TABLES), files, live }
+    }
+
+    /// Returns the disk space that the running compaction has taken so far, if one runs.
+    pub fn compaction_output(&self) -> Option<u64> {
+        let number = |name: &PropName| self.db.property_int_value(name).ok().flatten();
+        number(properties::NUM_RUNNING_COMPACTIONS).filter(|running| 0 < *running)?;
+        let files = std::fs::read_dir(self.path).into_iter().flatten().flatten();
+        let tables = files.filter(|file| file.path().extension().is_some_and(|kind| kind == "sst"));
+        let allocated: u64 =
+            tables.filter_map(|file| file.metadata().ok()).map(|file| file.blocks() * 512).sum();
+        Some(allocated.saturating_sub(number(properties::TOTAL_SST_FILES_SIZE)?))
     }
 
     fn current(&self) -> MutexGuard<'_, Compactions> {

@@ -18,7 +18,7 @@ use holdfast_raft::Handle;
 use holdfast_runtime::exit::{ExitReason, Fatal};
 use holdfast_storage::data_dir::DataDir;
 use holdfast_storage::log_db::LogDb;
-use holdfast_storage::maintenance::{Compactions, RECLAIM_BYTES_MIN, SpaceDemand};
+use holdfast_storage::maintenance::{Compactions, FILE_BYTES, RECLAIM_BYTES_MIN, SpaceDemand};
 use holdfast_storage::reserve::ReserveFile;
 use holdfast_storage::space::{DiskSize, Fullness, Space};
 use holdfast_storage::state_db::StateDb;
@@ -62,6 +62,8 @@ struct DiskBudget {
     total: u64,
     /// Bytes that the databases hold in memory and will flush.
     unflushed: u64,
+    /// Bytes that the running compactions may still write. They cannot be stopped.
+    compacting: u64,
     /// The target size of the reserve.
     wanted: u64,
 }
@@ -73,11 +75,11 @@ impl DiskBudget {
     }
 
     fn fullness(self, before: Fullness) -> Fullness {
-        let ample = self.wanted + self.need();
+        let ample = self.wanted + self.need() + self.compacting;
         let hysteresis = if before == Fullness::Ample { 0 } else { HYSTERESIS_BYTES };
         if self.total < EXIT_BYTES {
             Fullness::Exhausted
-        } else if self.total < self.unflushed + SPENT_BYTES {
+        } else if self.total < self.unflushed + self.compacting + SPENT_BYTES {
             Fullness::Spent
         } else if self.total < ample + hysteresis {
             Fullness::Reserve
@@ -101,29 +103,35 @@ impl DiskBudget {
     /// Returns the interval until the next check, short enough that the disk cannot fill up in
     /// between.
     fn pause(self) -> Duration {
-        let spare = self.total.saturating_sub(self.wanted + self.need());
+        let spare = self.total.saturating_sub(self.wanted + self.need() + self.compacting);
         Duration::from_millis(spare / FILL_BYTES_PER_MS).clamp(CHECK_PERIOD_MIN, CHECK_PERIOD_MAX)
     }
 }
 
-/// Chooses the compaction mode of a database that has `free` bytes available for compactions.
-fn compactions(SpaceDemand { files, live, .. }: SpaceDemand, before: Compactions, free: u64) -> Compactions {
-    let fits = |bytes: u64, beside: u64| {
-        let bytes = bytes.min(COMPACTION_BYTES_MAX);
-        // RocksDB preallocates files slightly larger than their final size.
-        bytes + bytes / 8 + beside <= free
-    };
+/// Chooses the compaction mode of a database that has `free` bytes available for compactions. Also returns the space that one
+/// compaction may then take.
+fn compactions(
+    SpaceDemand { files, live, unflushed }: SpaceDemand,
+    before: Compactions,
+    free: u64,
+) -> (Compactions, u64) {
+    // RocksDB preallocates each file slightly above its largest size, also a last one that stays almost empty.
+    let output = |bytes: u64, last_file: u64| (bytes.min(COMPACTION_BYTES_MAX) + last_file) / 8 * 9;
+    // A flush starts a compaction before the next check sees its file.
+    let input = files + unflushed;
+    let (usual, eager) =
+        (output(input, if FILE_BYTES < input + SLACK_BYTES { FILE_BYTES } else { 0 }), output(live, 0));
     let hysteresis = match before {
         Compactions::Undecided | Compactions::Usual | Compactions::Reclaiming => 0,
         Compactions::Eager | Compactions::Paused => files.min(COMPACTION_BYTES_MAX) / 4,
     };
-    if fits(files, SLACK_BYTES + hysteresis) {
+    if usual + SLACK_BYTES + hysteresis <= free {
         let is_wasteful = live + live.max(RECLAIM_BYTES_MIN) <= files;
-        if is_wasteful { Compactions::Reclaiming } else { Compactions::Usual }
-    } else if 2 * live <= files && fits(live, SPENT_BYTES) {
-        Compactions::Eager
+        (if is_wasteful { Compactions::Reclaiming } else { Compactions::Usual }, usual)
+    } else if 2 * live <= files && eager + SPENT_BYTES <= free {
+        (Compactions::Eager, eager)
     } else {
-        Compactions::Paused
+        (Compactions::Paused, 0)
     }
 }
 
@@ -139,6 +147,8 @@ pub(crate) struct SpaceMonitor {
     /// `None` if the file cannot be created. Only the free space counts then.
     reserve: Option<ReserveFile>,
     wanted: u64,
+    /// The space that the log and the state were last given for a compaction.
+    granted: [u64; 2],
 }
 
 impl SpaceMonitor {
@@ -177,6 +187,7 @@ impl SpaceMonitor {
         let budget = DiskBudget {
             total: disk.free_bytes + held,
             unflushed: LogDb::bytes_to_open(&data.log_dir()),
+            compacting: 0,
             wanted,
         };
         if budget.total < budget.unflushed + EXIT_BYTES {
@@ -195,7 +206,7 @@ impl SpaceMonitor {
         {
             tracing::warn!(%error, place, "failed to release space from the disk reserve");
         }
-        let monitor = Self { data, reserve, wanted };
+        let monitor = Self { data, reserve, wanted, granted: [0; 2] };
         monitor.publish(budget);
         Ok(monitor)
     }
@@ -226,11 +237,16 @@ impl SpaceMonitor {
                 return CHECK_PERIOD_MAX;
             }
         };
-        let (log_maintenance, state_maintenance) = (log.maintenance(), state.maintenance());
-        let (log_needs, state_needs) = (log_maintenance.space_demand(), state_maintenance.space_demand());
+        let databases = [log.maintenance(), state.maintenance()];
+        let needs = databases.each_ref().map(|database| database.space_demand());
+        let mut claimed = [0, 1].map(|index| {
+            databases[index]
+                .compaction_output()
+                .map_or(0, |written| self.granted[index].saturating_sub(written))
+        });
         let held = self.reserve.as_ref().map_or(0, ReserveFile::bytes);
-        let unflushed = log_needs.unflushed + state_needs.unflushed;
-        let budget = DiskBudget { total: disk.free_bytes + held, unflushed, wanted: self.wanted };
+        let (unflushed, compacting) = (needs[0].unflushed + needs[1].unflushed, claimed.iter().sum());
+        let budget = DiskBudget { total: disk.free_bytes + held, unflushed, compacting, wanted: self.wanted };
         self.resize_reserve(budget.reserve(held));
         let Space { fullness, free_bytes, .. } = self.publish(budget);
         log.limit_memtable(free_bytes / MEMORY_SHARE);
@@ -240,10 +256,15 @@ impl SpaceMonitor {
             // A failure is recorded as a sticky error, and the node exits.
             let _ = state.flush();
         }
-        let free = free_bytes.saturating_sub(unflushed);
-        for (maintenance, needs) in [(log_maintenance, log_needs), (state_maintenance, state_needs)] {
-            let (before, wanted) =
-                (maintenance.compactions(), compactions(needs, maintenance.compactions(), free));
+        // Both can compact at once, so each gets only what the other leaves. The log goes first, because it frees more.
+        for (index, maintenance) in databases.iter().enumerate() {
+            let (before, free) =
+                (maintenance.compactions(), free_bytes.saturating_sub(unflushed + claimed[1 - index]));
+            let (wanted, bytes) = compactions(needs[index], before, free);
+            if wanted != Compactions::Paused && (claimed[index] == 0 || self.granted[index] < bytes) {
+                self.granted[index] = bytes;
+            }
+            claimed[index] = claimed[index].max(bytes);
             // A purge may be recorded only in memory. Without a flush the compaction would copy the
             // purged entries, for which there is no space.
             if wanted == Compactions::Eager && before != wanted {
@@ -252,7 +273,7 @@ impl SpaceMonitor {
             maintenance.set_compactions(wanted);
             maintenance.check_background();
         }
-        budget.pause()
+        DiskBudget { compacting: claimed.iter().sum(), ..budget }.pause()
     }
 
     /// Resizes the reserve, best effort.
@@ -303,7 +324,7 @@ mod tests {
     const MIB: u64 = 1 << 20;
 
     fn budget(total: u64, unflushed: u64) -> DiskBudget {
-        DiskBudget { total: total * MIB, unflushed: unflushed * MIB, wanted: 32 * MIB }
+        DiskBudget { total: total * MIB, unflushed: unflushed * MIB, compacting: 0, wanted: 32 * MIB }
     }
 
     #[test]
@@ -331,6 +352,13 @@ mod tests {
     }
 
     #[test]
+    fn writes_leave_a_running_compaction_its_space() {
+        let beside =
+            |total| DiskBudget { compacting: 100 * MIB, ..budget(total, 0) }.fullness(Fullness::Ample);
+        assert_eq!([148, 147, 107].map(beside), [Fullness::Ample, Fullness::Reserve, Fullness::Spent]);
+    }
+
+    #[test]
     fn writes_resume_only_above_the_hysteresis() {
         for before in [Fullness::Reserve, Fullness::Spent] {
             assert_eq!(budget(63, 0).fullness(before), Fullness::Reserve);
@@ -348,15 +376,18 @@ mod tests {
     #[test]
     fn compactions_run_only_with_free_space_for_their_output() {
         let needs = |files, live| SpaceDemand { unflushed: 0, files: files * MIB, live: live * MIB };
-        let chosen = |files, live, free| compactions(needs(files, live), Compactions::Undecided, free * MIB);
-        assert_eq!(chosen(80, 80, 106), Compactions::Usual);
-        assert_eq!(chosen(80, 40, 106), Compactions::Reclaiming);
-        assert_eq!([chosen(80, 41, 106), chosen(15, 0, 106)], [Compactions::Usual; 2]);
-        assert_eq!(chosen(80, 80, 105), Compactions::Paused);
+        let chosen =
+            |files, live, free| compactions(needs(files, live), Compactions::Undecided, free * MIB).0;
+        assert_eq!(chosen(80, 80, 178), Compactions::Usual);
+        assert_eq!(chosen(80, 40, 178), Compactions::Reclaiming);
+        assert_eq!([chosen(80, 41, 178), chosen(15, 0, 178)], [Compactions::Usual; 2]);
+        assert_eq!(chosen(80, 80, 177), Compactions::Paused);
         assert_eq!(chosen(80, 8, 17), Compactions::Eager, "what is left of them is small");
+        let flushing = SpaceDemand { unflushed: 20 * MIB, ..needs(60, 60) };
+        assert_eq!(compactions(flushing, Compactions::Usual, 177 * MIB), (Compactions::Paused, 0));
         assert_eq!(chosen(80, 8, 16), Compactions::Paused);
         assert_eq!(chosen(100_000, 100_000, 1_000), Compactions::Usual, "not all are merged at once");
-        assert_eq!(compactions(needs(80, 80), Compactions::Paused, 106 * MIB), Compactions::Paused);
-        assert_eq!(compactions(needs(80, 80), Compactions::Paused, 126 * MIB), Compactions::Usual);
+        assert_eq!(compactions(needs(80, 80), Compactions::Paused, 178 * MIB).0, Compactions::Paused);
+        assert_eq!(compactions(needs(80, 80), Compactions::Paused, 198 * MIB).0, Compactions::Usual);
     }
 }

@@ -10,7 +10,7 @@ use holdfast_api::client::{Client, ClientError, WriteOptions};
 use holdfast_api::locks::ForceReleaseRequest;
 use holdfast_api::query::{Consistency, HistoryQuery, ReadQuery};
 use holdfast_api::sessions::SessionRequest;
-use holdfast_tests::harness::{Binary, Cluster, LoopDisk, NodeOptions, Polled, cpu, poll};
+use holdfast_tests::harness::{Binary, Cluster, LoopDisk, NodeOptions, Polled, cpu, poll, soak};
 use rand::rngs::StdRng;
 use rand::{RngCore as _, SeedableRng as _};
 
@@ -48,6 +48,36 @@ async fn full_disks_lose_nothing_and_accept_writes_once_space_is_freed() -> Resu
     let mut cluster = Cluster::start_on_disks(&Binary::locate()?, 3, &options, DISK_BYTES).await?;
     let result = fill_and_recover(&mut cluster).await;
     result.map_err(|error| cluster.explain(error))
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn flushes_and_compactions_of_a_burst_never_take_the_last_space() -> Result<()> {
+    if !LoopDisk::is_possible() {
+        return Ok(());
+    }
+    let _cpu = cpu::half().await;
+    let options =
+        NodeOptions { args: ["--disk-reserve-bytes", RESERVE].map(str::to_owned).to_vec(), env: vec![] };
+    let large: bytes::Bytes = (0..4).flat_map(value).collect();
+    for free_mib in soak::amount(vec![400], (280..480).step_by(20).collect()) {
+        let cluster = Cluster::start_on_disks(&Binary::locate()?, 1, &options, 2 * DISK_BYTES).await?;
+        let (client, disk) = (Client::new(cluster.endpoints())?, cluster.nodes()[0].disk()?);
+        disk.take("others", disk.free_bytes()? - (free_mib << 20))?;
+        let write = async |number| loop {
+            let url = cluster.nodes()[0].api_url() + &holdfast_api::path::config_key(NAMESPACE, &key(number));
+            match cluster.http().put(url).body(large.clone()).send().await?.status().as_u16() {
+                200 | 201 | 429 => {}
+                507 => return Ok(()),
+                other => bail!("status {other} with {free_mib} MiB"),
+            }
+        };
+        futures_util::future::try_join_all((0..16).map(write))
+            .await
+            .map_err(|error| cluster.explain(error))?;
+        let read = client.get_config(NAMESPACE, &key(0), &ReadQuery::default()).await;
+        read.map_err(|error| cluster.explain(error.into()))?;
+    }
+    Ok(())
 }
 
 async fn fill_and_recover(cluster: &mut Cluster) -> Result<()> {
