@@ -82,3 +82,30 @@ async fn a_validation_that_would_take_minutes_is_stopped() -> Result<()> {
     ensure!(put(&cluster, "config/a/next", &json!(1)).await?.0 == 201, "the namespace is blocked");
     Ok(())
 }
+
+#[tokio::test]
+async fn schemas_that_were_accepted_one_by_one_work_together_and_stay_compiled() -> Result<()> {
+    let _cpu = holdfast_tests::harness::cpu::half().await;
+    let cluster = Cluster::start(1).await?;
+    let node = cluster.nodes()[0].process_id().context("the node runs")?;
+    let mut puts = Vec::new();
+    // Until the compiled schemas exceed the memory of one request.
+    while children(node)?.first().and_then(|worker| status(*worker, "RssAnon")) < Some(140 << 10) {
+        let prefix = puts.len();
+        ensure!(prefix < 20, "the worker does not keep the schemas");
+        let patterns: Vec<_> = (0..20)
+            .map(|number| json!({ "pattern": format!(r"^\p{{L}}{{1,15}}({prefix}:{number})?$") }))
+            .collect();
+        ensure!(
+            put(&cluster, &format!("schema?prefix={prefix}/"), &json!({ "allOf": patterns })).await?.0 == 201
+        );
+        puts.insert(0, json!({ "key": format!("{prefix}/name"), "value": "Zoë" }));
+    }
+    let (workers, url) =
+        (children(node)?, cluster.nodes()[0].api_url() + &path::namespace("default") + "/batch");
+    let batch = |puts: &[Value]| cluster.http().post(&url).json(&json!({ "put": puts })).send();
+    ensure!(batch(&puts).await?.status() == 200 && children(node)? == workers);
+    puts[1]["value"] = "no name".into();
+    ensure!(batch(&puts).await?.json::<Value>().await?["violation"]["key"] == puts[1]["key"]);
+    Ok(())
+}

@@ -2,10 +2,9 @@
 //!
 //! A namespace runs one job at a time, so an expensive schema occupies one worker, and never an async thread.
 
-use std::collections::HashMap;
-use std::io;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use holdfast_core::NamespaceName;
 use holdfast_core::domain::WrittenValue;
@@ -13,11 +12,13 @@ use tokio::sync::{Semaphore, oneshot};
 
 use crate::lock;
 use crate::service::schema::Violation;
-use crate::service::schema::worker::{Document, Limit, Request, Response, Worker};
+use crate::service::schema::worker::{Document, Limit, Request, Response, WORKER_BYTES_MAX, Worker};
 use crate::service::{Result, ServiceError};
 
 /// The worker processes of a node.
 const WORKERS_MAX: usize = 3;
+/// The memory of the first worker with its cached schemas. The others have only that of one request.
+const FIRST_WORKER_BYTES_MAX: u64 = 256 << 20;
 /// The time for one job, including its wait for the jobs before it.
 const VALIDATION_TIMEOUT: Duration = Duration::from_secs(8);
 
@@ -64,14 +65,14 @@ impl ValidatorPool {
     }
 }
 
-/// The workers without a job. The one that was used last is used next, because it has the compiled schemas.
+/// The workers, which start on demand. The first free one is used, so that it has the compiled schemas.
 #[derive(Default)]
-pub(super) struct Workers(Mutex<Vec<Worker>>);
+pub(super) struct Workers([Mutex<Option<Worker>>; WORKERS_MAX]);
 
 impl Workers {
     /// Checks that a schema compiles.
     pub(super) fn compile(&self, schema: Document) -> Result<()> {
-        self.call(&Request { schemas: vec![schema], values: Vec::new(), violations_max: 0 }).map(drop)
+        self.call(&Request { schema, values: Vec::new(), violations_max: 0 }).map(drop)
     }
 
     /// Returns the first values that do not fit one of the schemas of their key.
@@ -84,36 +85,54 @@ impl Workers {
         values: impl IntoIterator<Item = WrittenValue>,
         violations_max: usize,
     ) -> Result<Vec<Violation>> {
-        let values: Vec<_> = (values.into_iter())
-            .filter(|value| schemas.iter().any(|schema| value.key.has_prefix(&schema.prefix)))
-            .map(|WrittenValue { key, value, content_type }| (key, value, content_type))
-            .collect();
-        if values.is_empty() {
-            Ok(Vec::new())
-        } else {
-            self.call(&Request { schemas, values, violations_max })
+        let (values, began, mut found) = (Vec::from_iter(values), Instant::now(), BTreeMap::new());
+        // Each has its own limits, so schemas that were accepted one by one also work together.
+        for schema in schemas {
+            let (indexes, values): (Vec<_>, Vec<_>) = (values.iter().enumerate())
+                .filter(|(_, it)| it.key.has_prefix(&schema.prefix))
+                .map(|(index, it)| (index, (it.key.clone(), it.value.clone(), it.content_type.clone())))
+                .unzip();
+            if VALIDATION_TIMEOUT < began.elapsed() {
+                return Err(ServiceError::Overloaded(
+                    "the validation did not finish; nothing was changed".to_owned(),
+                ));
+            }
+            if !values.is_empty() {
+                for (index, violation) in self.call(&Request { schema, values, violations_max })? {
+                    found.entry(indexes[index]).or_insert(violation);
+                }
+            }
         }
+        Ok(found.into_values().take(violations_max).collect())
     }
 
-    fn call(&self, request: &Request) -> Result<Vec<Violation>> {
-        let idle = lock(&self.0).pop();
-        let response = match idle.map(|worker| self.call_on(worker, request)) {
+    fn call(&self, request: &Request) -> Result<Vec<(usize, Violation)>> {
+        let free = self.0.iter().enumerate().find_map(|(index, slot)| Some((index, slot.try_lock().ok()?)));
+        let (index, mut slot) = free.unwrap_or_else(|| (0, lock(&self.0[0])));
+        let (idle, bytes_max) =
+            (slot.take(), if index == 0 { FIRST_WORKER_BYTES_MAX } else { WORKER_BYTES_MAX });
+        let mut call = |mut worker: Worker| {
+            let response = worker.call(request, bytes_max)?;
+            *slot = (!matches!(response, Response::Stopped { .. })).then_some(worker);
+            Ok(response)
+        };
+        let response = match idle.map(&mut call) {
             // An idle worker may have been killed, and the schemas of its earlier jobs count towards its memory.
             None | Some(Err(_) | Ok(Response::Stopped { limit: Limit::Memory, .. })) => {
-                Worker::start().and_then(|worker| self.call_on(worker, request))
+                Worker::start().and_then(call)
             }
             Some(response) => response,
         };
         match response {
             Ok(Response::Checked(violations)) => Ok(violations),
             Ok(Response::Invalid(why)) => Err(ServiceError::InvalidSchema(why)),
-            Ok(Response::Stopped { limit, value, schema }) => Err(match request.values.get(value) {
+            Ok(Response::Stopped { limit, value }) => Err(match request.values.get(value) {
                 None => ServiceError::InvalidSchema(format!(
                     "the schema is too complex: compiling it needs more than {limit}; use fewer or smaller patterns"
                 )),
                 Some((key, ..)) => ServiceError::SchemaViolation(Box::new(Violation {
                     key: key.clone(),
-                    prefix: request.schemas[schema].prefix.clone(),
+                    prefix: request.schema.prefix.clone(),
                     pointer: String::new(),
                     message: format!(
                         "the validation needs more than {limit}; simplify the schema, or write less"
@@ -127,13 +146,5 @@ impl Workers {
                 )))
             }
         }
-    }
-
-    fn call_on(&self, mut worker: Worker, request: &Request) -> io::Result<Response> {
-        let response = worker.call(request)?;
-        if !matches!(response, Response::Stopped { .. }) {
-            lock(&self.0).push(worker);
-        }
-        Ok(response)
     }
 }

@@ -1,7 +1,5 @@
 //! Compiles one JSON Schema within limits, and validates config values against it.
 
-use std::sync::Arc;
-
 use holdfast_core::ConfigKey;
 use holdfast_core::limits::SCHEMA_BYTES_MAX;
 use jsonschema::{PatternOptions, ValidationError};
@@ -18,21 +16,16 @@ const PATTERN_BYTES_MAX: usize = 1 << 20;
 const VIOLATION_CHARS_MAX: usize = 400;
 
 /// A compiled schema with its prefix.
-#[derive(Clone)]
 pub(super) struct Validator {
     prefix: String,
-    schema: Arc<jsonschema::Validator>,
+    schema: jsonschema::Validator,
     largest_union: usize,
 }
 
 impl Validator {
     pub(super) fn compile(prefix: String, document: &[u8]) -> Result<Self, String> {
         let (schema, largest_union) = compile(document).map_err(|why| printable(&why))?;
-        Ok(Self { prefix, schema: Arc::new(schema), largest_union })
-    }
-
-    pub(super) fn prefix(&self) -> &str {
-        &self.prefix
+        Ok(Self { prefix, schema, largest_union })
     }
 
     /// Validates a value as JSON if it is JSON, and else as a string. Unless its media type is JSON, a value such as `8080`

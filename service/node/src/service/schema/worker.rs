@@ -11,8 +11,8 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, ExitCode, Stdio};
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, mpsc};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::mpsc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -22,12 +22,11 @@ use rustix::time::{ClockId, clock_gettime};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::lock;
 use crate::service::schema::Violation;
 use crate::service::schema::validator::Validator;
 
-/// The memory of a worker, without the code that it shares with the node.
-const WORKER_BYTES_MAX: u64 = 128 << 20;
+/// The memory that one request may add to a worker.
+pub(super) const WORKER_BYTES_MAX: u64 = 128 << 20;
 /// The CPU time of one request.
 const CPU_TIME_MAX: Duration = Duration::from_secs(5);
 /// The interval at which a busy worker checks these limits.
@@ -53,10 +52,10 @@ pub(super) struct Document {
     pub(super) json: Bytes,
 }
 
-/// Values to validate. Without any, the schemas are only compiled.
+/// Values to validate. Without any, the schema is only compiled.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Request {
-    pub(super) schemas: Vec<Document>,
+    pub(super) schema: Document,
     /// Each with its key and its media type.
     pub(super) values: Vec<(ConfigKey, Bytes, String)>,
     pub(super) violations_max: usize,
@@ -64,15 +63,12 @@ pub(super) struct Request {
 
 #[derive(Serialize, Deserialize)]
 pub(super) enum Response {
-    Checked(Vec<Violation>),
-    /// A schema does not compile, for this reason.
+    /// Each violation has the index of its value.
+    Checked(Vec<(usize, Violation)>),
+    /// The schema does not compile, for this reason.
     Invalid(String),
-    /// The worker reached a limit at the value and the schema with these indexes, and exits.
-    Stopped {
-        limit: Limit,
-        value: usize,
-        schema: usize,
-    },
+    /// The worker reached a limit at the value with this index, and exits.
+    Stopped { limit: Limit, value: usize },
 }
 
 #[derive(Clone, Copy, Serialize, Deserialize)]
@@ -110,8 +106,9 @@ impl Worker {
         Ok(Self { socket, process })
     }
 
-    pub(super) fn call(&mut self, request: &Request) -> io::Result<Response> {
-        send(&self.socket, request)?;
+    /// Executes a request, within `bytes_max` for it and all cached schemas.
+    pub(super) fn call(&mut self, request: &Request, bytes_max: u64) -> io::Result<Response> {
+        send(&self.socket, &(request, bytes_max))?;
         receive(&self.socket)
     }
 }
@@ -152,8 +149,9 @@ fn serve(socket: &UnixStream, is_process: bool) -> io::Result<()> {
     let mut compiled = HashMap::new();
     loop {
         socket.set_read_timeout(None)?;
-        let request: Request = receive(socket)?;
-        let (started, position) = (cpu_time(), Mutex::new((0, 0)));
+        let (request, bytes_max): (Request, u64) = receive(socket)?;
+        let bytes_max = bytes_max.min(memory() + WORKER_BYTES_MAX);
+        let (started, position) = (cpu_time(), AtomicUsize::new(0));
         let response = std::thread::scope(|scope| {
             let ((sender, finished), request, compiled, position) =
                 (mpsc::channel(), &request, &mut compiled, &position);
@@ -164,52 +162,44 @@ fn serve(socket: &UnixStream, is_process: bool) -> io::Result<()> {
                     Err(mpsc::RecvTimeoutError::Timeout) => {}
                     response => return response.map_err(io::Error::other),
                 }
-                if is_process && let Some(limit) = exceeded(started) {
-                    let (value, schema) = *lock(position);
-                    let sent = send(socket, &Response::Stopped { limit, value, schema });
+                if is_process && let Some(limit) = exceeded(started, bytes_max) {
+                    let value = position.load(Ordering::Relaxed);
+                    let sent = send(socket, &Response::Stopped { limit, value });
                     std::process::exit(i32::from(sent.is_err()));
                 }
             }
         })?;
         send(socket, &response.map_or_else(Response::Invalid, Response::Checked))?;
-        if is_process && (WORKER_BYTES_MAX < memory() || stays_idle(socket)?) {
+        if is_process && (bytes_max < memory() || stays_idle(socket)?) {
             return Ok(());
         }
     }
 }
 
-/// Executes a request, and keeps the indexes of the current value and schema in `position`.
+/// Executes a request, and keeps the index of the current value in `position`.
 fn execute(
     request: &Request,
     compiled: &mut HashMap<Document, Validator>,
-    position: &Mutex<(usize, usize)>,
-) -> Result<Vec<Violation>, String> {
+    position: &AtomicUsize,
+) -> Result<Vec<(usize, Violation)>, String> {
     if CACHED_SCHEMAS_MAX < compiled.len() {
         compiled.clear();
     }
-    let mut validators = Vec::new();
-    for (index, schema) in request.schemas.iter().enumerate() {
-        let first_value = request.values.iter().position(|(key, ..)| key.has_prefix(&schema.prefix));
-        *lock(position) = (first_value.unwrap_or(0), index);
-        validators.push(match compiled.entry(schema.clone()) {
-            Entry::Occupied(entry) => entry.get().clone(),
-            Entry::Vacant(entry) => {
-                entry.insert(Validator::compile(schema.prefix.clone(), &schema.json)?).clone()
-            }
-        });
-    }
+    let validator = match compiled.entry(request.schema.clone()) {
+        Entry::Occupied(entry) => entry.into_mut(),
+        Entry::Vacant(entry) => {
+            entry.insert(Validator::compile(request.schema.prefix.clone(), &request.schema.json)?)
+        }
+    };
     let violations = request.values.iter().enumerate().filter_map(|(index, (key, value, content_type))| {
-        let mut applying = validators.iter().enumerate().filter(|(_, it)| key.has_prefix(it.prefix()));
-        applying.find_map(|(schema, validator)| {
-            *lock(position) = (index, schema);
-            validator.validate(key, value, content_type).err()
-        })
+        position.store(index, Ordering::Relaxed);
+        Some((index, validator.validate(key, value, content_type).err()?))
     });
     Ok(violations.take(request.violations_max).collect())
 }
 
-fn exceeded(started: Duration) -> Option<Limit> {
-    if WORKER_BYTES_MAX < memory() {
+fn exceeded(started: Duration, bytes_max: u64) -> Option<Limit> {
+    if bytes_max < memory() {
         return Some(Limit::Memory);
     }
     (started + CPU_TIME_MAX < cpu_time()).then_some(Limit::CpuTime)
