@@ -13,6 +13,7 @@ pub(super) const FAILED_SHARE_MAX: f64 = 0.001;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Figure {
+    Seconds,
     PerSecond,
     MedianMs,
     P99Ms,
@@ -49,6 +50,7 @@ impl Figure {
     /// Returns the label for the report.
     pub(super) fn label(self) -> &'static str {
         match self {
+            Self::Seconds => "seconds",
             Self::PerSecond => "operations/s",
             Self::MedianMs => "p50 ms",
             Self::P99Ms => "p99 ms",

@@ -36,6 +36,7 @@ impl Default for ClusterShape {
 /// A running cluster.
 pub(super) struct HoldfastCluster {
     pub(super) cluster: Cluster,
+    pub(super) binary: Binary,
     /// The access of the measured clients.
     pub(super) access: Access,
     /// Whether they use the etcd API.
@@ -59,6 +60,7 @@ impl HoldfastCluster {
         };
         Ok(Self {
             cluster,
+            binary: binary.clone(),
             access: Access::default(),
             serves_etcd: false,
             issuer: None,
@@ -73,6 +75,7 @@ impl HoldfastCluster {
         cluster.wait_etcd().await?;
         Ok(Self {
             cluster,
+            binary: binary.clone(),
             access: Access::default(),
             serves_etcd: true,
             issuer: None,
@@ -81,11 +84,18 @@ impl HoldfastCluster {
         })
     }
 
-    pub(super) async fn start_enforced(binary: &Binary) -> Result<Self> {
+    pub(super) async fn start_enforced(binary: &Binary, network_delay: Duration) -> Result<Self> {
         let (security, issuer) = (Security::generate()?, MockIssuer::start().await?);
-        let options = NodeOptions { args: issuer.node_flags(), ..NodeOptions::default() };
-        let cluster =
-            Cluster::start_secured(binary, NODES, AccessMode::Enforced, &security, &options).await?;
+        let options = NodeOptions { args: issuer.node_flags(), ..NodeOptions::default() }.with_etcd();
+        let (cluster, relays) = if network_delay.is_zero() {
+            (
+                Cluster::start_secured(binary, NODES, AccessMode::Enforced, &security, &options).await?,
+                JoinSet::new(),
+            )
+        } else {
+            Box::pin(Cluster::start_distant_with(binary, NODES, Some(&security), &options, network_delay))
+                .await?
+        };
         // The quotas are checked, but never reached.
         let high = Some(1 << 40);
         let quota = Quota {
@@ -103,11 +113,12 @@ impl HoldfastCluster {
         cluster.put_record(&quota).await?;
         let anonymous = Self {
             cluster,
+            binary: binary.clone(),
             access: Access::tls(&security, "http/1.1")?,
             serves_etcd: false,
             issuer: Some(issuer),
             _slow_disk: None,
-            _relays: JoinSet::new(),
+            _relays: relays,
         };
         Ok(Self { access: anonymous.add_tenant(TENANT).await?, ..anonymous })
     }

@@ -61,7 +61,11 @@ impl HoldfastClient {
     pub(super) async fn put_all(&mut self, keys: &[String], value: &str) -> Result<()> {
         let puts: Vec<_> =
             keys.iter().map(|key| serde_json::json!({ "put": { "key": key, "value": value } })).collect();
-        let body = serde_json::to_vec(&serde_json::json!({ "success": puts }))?;
+        self.transact(puts).await
+    }
+
+    pub(super) async fn transact(&mut self, operations: Vec<serde_json::Value>) -> Result<()> {
+        let body = serde_json::to_vec(&serde_json::json!({ "success": operations }))?;
         let path = format!("{NAMESPACE}/txn");
         self.expect(Method::POST, &path, true, body.into(), &[StatusCode::OK]).await.map(drop)
     }

@@ -9,7 +9,7 @@ use crate::holdfast::ClusterShape;
 use crate::scenario::Scenario;
 
 /// The options that `--headline` and `--scaling` set themselves or do not use.
-const FIXED_OPTIONS: [&str; 10] = [
+const FIXED_OPTIONS: [&str; 11] = [
     "clients",
     "contenders",
     "watchers",
@@ -20,6 +20,7 @@ const FIXED_OPTIONS: [&str; 10] = [
     "access",
     "systems",
     "json",
+    "baseline",
 ];
 
 /// Benchmarks Holdfast, and etcd if it is available: three processes on this host, with every write synced to
@@ -78,7 +79,7 @@ pub(super) struct BenchOptions {
     /// `overload` and `join` always use the leader
     #[arg(long, value_enum, value_delimiter = ',', default_values_t = [TargetNodes::All])]
     pub(super) target: Vec<TargetNodes>,
-    /// The clusters to measure; `enforced` applies to put, get, mixed, lock-cycle and flood
+    /// The clusters to measure; `enforced` applies to put, get, mixed, lock-cycle, flood, ordinary and distant
     #[arg(long, value_enum, value_delimiter = ',', default_values_t = [AccessControl::Open, AccessControl::Enforced])]
     pub(super) access: Vec<AccessControl>,
     /// The systems to measure
@@ -87,6 +88,9 @@ pub(super) struct BenchOptions {
     /// The `holdfast` binary [default: the one beside this program]
     #[arg(long, value_name = "PATH")]
     pub(super) holdfast: Option<PathBuf>,
+    /// Another `holdfast` binary, such as an earlier release, to measure in place of etcd
+    #[arg(long, value_name = "PATH", conflicts_with = "systems")]
+    pub(super) baseline: Option<PathBuf>,
     /// The `etcd` binary; without one, only Holdfast is measured [default: the one on the PATH]
     #[arg(long, value_name = "PATH")]
     pub(super) etcd: Option<PathBuf>,
@@ -142,6 +146,9 @@ pub(super) enum SystemKind {
     HoldfastEtcd,
     /// etcd, version 3.
     Etcd,
+    /// The binary of `--baseline`. It takes the column of etcd.
+    #[value(skip)]
+    Baseline,
 }
 
 impl SystemKind {
@@ -150,6 +157,7 @@ impl SystemKind {
             Self::Holdfast => "holdfast",
             Self::HoldfastEtcd => "holdfast-etcd",
             Self::Etcd => "etcd",
+            Self::Baseline => "baseline",
         }
     }
 }

@@ -112,7 +112,8 @@ pub(super) fn print(machine: &HostInfo, runs: &[Measurement], as_json: bool) -> 
         let all = serde_json::json!({ "machine": machine, "medians": summary, "runs": runs });
         format!("{all:#}\n")
     } else {
-        format!("{}\n\n{}", machine.line(), table(&summary))
+        let has_baseline = runs.iter().any(|run| run.system == SystemKind::Baseline);
+        format!("{}\n\n{}", machine.line(), table(&summary, if has_baseline { "baseline" } else { "etcd" }))
     };
     output(&text)
 }
@@ -155,7 +156,7 @@ fn summarize(runs: &[Measurement]) -> Vec<SummaryRow> {
     let summary = |(case, figure): (&str, Figure)| {
         let holdfast =
             of(case, figure, SystemKind::Holdfast).or_else(|| of(case, figure, SystemKind::HoldfastEtcd));
-        let etcd = of(case, figure, SystemKind::Etcd);
+        let etcd = of(case, figure, SystemKind::Etcd).or_else(|| of(case, figure, SystemKind::Baseline));
         let ratio = holdfast.zip(etcd).map(|(holdfast, etcd)| holdfast / etcd);
         SummaryRow { case: case.to_owned(), figure, holdfast, etcd, ratio }
     };
@@ -171,13 +172,13 @@ fn summarize(runs: &[Measurement]) -> Vec<SummaryRow> {
     summaries
 }
 
-fn table(summaries: &[SummaryRow]) -> String {
+fn table(summaries: &[SummaryRow], other: &str) -> String {
     let mut text = String::new();
     let mut case = "";
     for row in summaries {
         if row.case != case {
             case = &row.case;
-            writeln!(text, "{case:<52} {:>12} {:>12} {:>8}", "holdfast", "etcd", "ratio")
+            writeln!(text, "{case:<52} {:>12} {:>12} {:>8}", "holdfast", other, "ratio")
                 .expect("writing to a string cannot fail");
         }
         let cell = |value: Option<f64>| value.map_or_else(|| "-".to_owned(), rounded);
@@ -230,7 +231,7 @@ mod tests {
         let summaries = summarize(&runs);
         let [only] = summaries.as_slice() else { panic!("{summaries:?}") };
         assert_eq!((only.holdfast, only.etcd, only.ratio), (Some(330.0), Some(110.0), Some(3.0)));
-        assert!(table(&summaries).contains("operations/s"), "{}", table(&summaries));
+        assert!(table(&summaries, "etcd").contains("operations/s"), "{}", table(&summaries, "etcd"));
     }
 
     #[test]

@@ -86,7 +86,9 @@ async fn run_scenarios(
 ) -> Result<Vec<Measurement>> {
     let mut options = options.clone();
     options.systems.dedup();
-    if binaries.etcd.is_none() {
+    if options.baseline.is_some() {
+        options.systems = vec![SystemKind::Holdfast, SystemKind::Baseline];
+    } else if binaries.etcd.is_none() {
         options.systems.retain(|system| *system != SystemKind::Etcd);
         report::progress("no etcd found: measuring Holdfast alone");
     }
@@ -141,12 +143,13 @@ async fn measure_one(
     binaries: &Binaries,
     options: &BenchOptions,
 ) -> Result<Vec<Measurement>> {
-    let mut system = Box::pin(System::start(kind, control, options.shape, binaries))
+    let mut system = Box::pin(System::start(kind, control, scenario.shape(options.shape), binaries))
         .await
         .with_context(|| format!("start {}", kind.name()))?;
     let measured = Box::pin(scenario.measure(&mut system, options)).await;
     let mut runs = measured.with_context(|| format!("measure {scenario:?} of {}", kind.name()))?;
     drop(system);
+    runs.iter_mut().for_each(|run| run.system = kind);
     if scenario.uses_only_the_leader() {
         runs.iter_mut().for_each(|run| run.case = TargetNodes::Leader.name_case(&run.case));
     }
@@ -165,7 +168,11 @@ fn binaries(options: &BenchOptions) -> Result<Binaries> {
     if let Some(named) = options.etcd.as_ref().filter(|named| !named.is_file()) {
         bail!("no etcd binary at {}", named.display());
     }
-    Ok(Binaries { holdfast: Binary::at(holdfast)?, etcd })
+    Ok(Binaries {
+        holdfast: Binary::at(holdfast)?,
+        baseline: options.baseline.clone().map(Binary::at).transpose()?,
+        etcd,
+    })
 }
 
 #[cfg(test)]

@@ -22,6 +22,8 @@ pub(super) const NODES: usize = 3;
 pub(super) struct Binaries {
     /// `holdfast`.
     pub(super) holdfast: Binary,
+    /// Another build of it.
+    pub(super) baseline: Option<Binary>,
     /// `etcd`, if it is available.
     pub(super) etcd: Option<PathBuf>,
 }
@@ -64,17 +66,16 @@ impl System {
         binaries: &Binaries,
     ) -> Result<Self> {
         ensure!(
-            shape == ClusterShape::default()
-                || (kind, control) == (SystemKind::Holdfast, AccessControl::Open),
-            "only an open cluster of Holdfast can run as {shape:?}"
+            shape == ClusterShape::default() || matches!(kind, SystemKind::Holdfast | SystemKind::Baseline),
+            "only Holdfast can run as {shape:?}"
         );
+        let binary =
+            binaries.baseline.as_ref().filter(|_| kind == SystemKind::Baseline).unwrap_or(&binaries.holdfast);
         Ok(match kind {
-            SystemKind::Holdfast => Self::Holdfast(Box::new(match control {
-                AccessControl::Open => {
-                    Box::pin(HoldfastCluster::start_open(&binaries.holdfast, shape)).await?
-                }
+            SystemKind::Holdfast | SystemKind::Baseline => Self::Holdfast(Box::new(match control {
+                AccessControl::Open => Box::pin(HoldfastCluster::start_open(binary, shape)).await?,
                 AccessControl::Enforced => {
-                    Box::pin(HoldfastCluster::start_enforced(&binaries.holdfast)).await?
+                    Box::pin(HoldfastCluster::start_enforced(binary, shape.network_delay)).await?
                 }
             })),
             SystemKind::HoldfastEtcd => {

@@ -15,7 +15,7 @@ use crate::system::{NODES, System};
 
 /// The clients of the measured tenant.
 const QUIET_CLIENTS: usize = 3;
-/// The connections of the other tenant: on each node, more than its share of the concurrent requests.
+/// The connections of the other tenant.
 const FLOOD_CLIENTS: usize = 900;
 /// The size of its large values.
 const LARGE_BYTES: usize = 512 << 10;

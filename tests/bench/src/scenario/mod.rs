@@ -8,6 +8,7 @@ mod idle;
 mod join;
 mod lock_cycle;
 mod million;
+mod ordinary;
 mod overload;
 mod requests;
 mod sessions;
@@ -19,6 +20,7 @@ use anyhow::Result;
 use clap::ValueEnum;
 
 use crate::figures::Measurement;
+use crate::holdfast::ClusterShape;
 use crate::options::{AccessControl, BenchOptions, SystemKind};
 use crate::scenario::failover::LeaderFault;
 use crate::scenario::requests::RequestMix;
@@ -63,6 +65,10 @@ pub(super) enum Scenario {
     Hostile,
     /// One tenant's requests while another floods an enforced cluster
     Flood,
+    /// Lists, a rollout and an export of one tenant, beside another that reads a key now and then
+    Ordinary,
+    /// Transactions and large sessions of one tenant, with round trips of 40 ms between the nodes
+    Distant,
     /// Ten times the clients that saturate the cluster, for a minute
     Overload,
     /// A fourth node joins a cluster with half a million keys while clients write
@@ -88,7 +94,9 @@ impl Scenario {
             | Self::Watch
             | Self::WatchLag
             | Self::Hostile
-            | Self::Flood => false,
+            | Self::Flood
+            | Self::Ordinary
+            | Self::Distant => false,
         }
     }
 
@@ -100,15 +108,25 @@ impl Scenario {
     /// Returns whether the scenario applies to a system. The malformed requests and overload errors are specific to the REST
     /// API, etcd has no quotas per tenant, and the benchmark cannot add members to it.
     pub(super) fn is_for(self, system: SystemKind, control: AccessControl) -> bool {
+        let has_tenants = matches!(self, Self::Flood | Self::Ordinary | Self::Distant);
         let has_control = match control {
-            AccessControl::Open => self != Self::Flood,
+            AccessControl::Open => !has_tenants,
             AccessControl::Enforced if system == SystemKind::HoldfastEtcd => false,
             AccessControl::Enforced => {
-                matches!(self, Self::Put | Self::Get | Self::Mixed | Self::LockCycle | Self::Flood)
+                matches!(self, Self::Put | Self::Get | Self::Mixed | Self::LockCycle) || has_tenants
             }
         };
-        let is_general = !matches!(self, Self::Hostile | Self::Flood | Self::Overload | Self::Join);
-        has_control && (is_general || system == SystemKind::Holdfast)
+        let is_general = !has_tenants && !matches!(self, Self::Hostile | Self::Overload | Self::Join);
+        has_control && (is_general || matches!(system, SystemKind::Holdfast | SystemKind::Baseline))
+    }
+
+    /// Returns the cluster that the scenario runs on.
+    pub(super) fn shape(self, usual: ClusterShape) -> ClusterShape {
+        if self == Self::Distant {
+            ClusterShape { network_delay: ordinary::NETWORK_DELAY, ..usual }
+        } else {
+            usual
+        }
     }
 
     /// Measures a fresh cluster.
@@ -132,6 +150,8 @@ impl Scenario {
             Self::Idle => idle::measure(system, options).await,
             Self::Hostile => hostile::measure(system, options).await,
             Self::Flood => flood::measure(system, options).await,
+            Self::Ordinary => ordinary::reads(system).await,
+            Self::Distant => ordinary::distant(system).await,
             Self::Overload => overload::measure(system, options).await,
             Self::Join => join::measure(system, options).await,
         }

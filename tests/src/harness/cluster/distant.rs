@@ -15,6 +15,7 @@ use crate::harness::binary::Binary;
 use crate::harness::cluster::Cluster;
 use crate::harness::node::{Node, NodeOptions};
 use crate::harness::scratch::Scratch;
+use crate::harness::{AccessMode, Security};
 
 /// The host that the nodes advertise and the relays listen on. All of 127.0.0.0/8 is loopback.
 const RELAY_HOST: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 2);
@@ -28,12 +29,32 @@ impl Cluster {
         options: &NodeOptions,
         delay: Duration,
     ) -> Result<(Self, JoinSet<()>)> {
+        Self::start_distant_with(binary, count, None, options, delay).await
+    }
+
+    /// Like [`Self::start_distant`], in mode `enforced` if there is `security`.
+    pub async fn start_distant_with(
+        binary: &Binary,
+        count: usize,
+        security: Option<&Security>,
+        options: &NodeOptions,
+        delay: Duration,
+    ) -> Result<(Self, JoinSet<()>)> {
         let mut options = options.clone();
         options.args.extend(["--advertise-host".to_owned(), RELAY_HOST.to_string()]);
-        let (mut cluster, mut relays) = (Self::empty(Scratch::durable()?).await?, JoinSet::new());
+        let mut cluster = match security {
+            Some(security) => {
+                Self::launch_secured(binary, 0, AccessMode::Enforced, security, &options).await?
+            }
+            None => Self::empty(Scratch::durable()?).await?,
+        };
+        let mut relays = JoinSet::new();
         for index in 0..count {
             let mut node = Node::new(binary, cluster.scratch.path(), &format!("n{index}"), options.clone())?;
             node.gossip_at(RELAY_HOST.into());
+            if let Some(security) = security {
+                node.secure(security, AccessMode::Enforced);
+            }
             cluster.nodes.push(node);
             cluster.first_start(index).await?;
             let addresses = cluster.nodes[index].addresses();
@@ -47,7 +68,11 @@ impl Cluster {
                 });
             }
         }
-        Ok((cluster.formed().await?, relays))
+        let cluster = cluster.formed().await?;
+        if security.is_some() {
+            cluster.wait_policy_ready().await?;
+        }
+        Ok((cluster, relays))
     }
 }
 
