@@ -31,8 +31,6 @@ use crate::{ETCD_VERSION, EtcdApi, cost};
 
 /// The memory of an open call besides its request and its response.
 pub(crate) const CALL_BYTES: usize = 4 << 10;
-/// The part of the memory for calls on leases and locks that only keepalives and releases may use.
-const RENEWAL_BYTES: usize = 4 << 20;
 
 /// An admitted call.
 pub(crate) struct Call {
@@ -214,13 +212,13 @@ async fn execute(
     if method.is_for_locks {
         connection.client.activity().protect();
     }
-    let kind = if method.is_for_locks { AllowanceKind::LockCall } else { AllowanceKind::Call };
-    let mut slot = service.admission().allowance(account.as_ref(), kind);
     let is_exempt = method.priority == Priority::Exempt;
-    if method.is_for_locks && !is_exempt {
-        // Calls that wait for locks must not take the memory of those that renew and release them.
-        slot.resize(CALL_BYTES + RENEWAL_BYTES)?;
-    }
+    let kind = match (method.is_for_locks, is_exempt) {
+        (true, true) => AllowanceKind::Renewal,
+        (true, false) => AllowanceKind::LockCall,
+        (false, _) => AllowanceKind::Call,
+    };
+    let mut slot = service.admission().allowance(account.as_ref(), kind);
     slot.resize(CALL_BYTES)?;
     let admit = |bytes| {
         // A large request is ordinary work, whatever its method.

@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 
 use futures_util::FutureExt as _;
 use holdfast_node::front_end::ClientConnection;
-use holdfast_node::service::{AllowanceKind, Service};
+use holdfast_node::service::{Account, AllowanceKind, Service};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
@@ -79,8 +79,10 @@ impl Connection {
         if let Some(result) = authenticating.as_mut().now_or_never() {
             return result;
         }
-        let (own, mut shared) =
-            (self.login.try_acquire(), service.admission().allowance(None, AllowanceKind::Login));
+        let (own, mut shared) = (
+            self.login.try_acquire(),
+            service.admission().allowance(Some(&Account::anonymous()), AllowanceKind::Login),
+        );
         if own.is_err() {
             shared.resize(usize::from(HEAD_BYTES_MAX) + WINDOW_BYTES)?;
         }

@@ -46,7 +46,7 @@ pub(crate) async fn revoke(call: &Call, LeaseId { id }: LeaseId) -> Result<Heade
 /// Responds in the order of the requests. The stream ends when they do.
 #[expect(clippy::unnecessary_wraps, reason = "it is the type of every handler of a stream")]
 pub(crate) fn keep_alive(call: Arc<Call>, requests: RequestStream) -> Result<Reply> {
-    let memory = call.allowance(AllowanceKind::LockCall);
+    let memory = call.allowance(AllowanceKind::Renewal);
     let state = Keepalives {
         call: Arc::clone(&call),
         requests: Some(requests),

@@ -159,6 +159,7 @@ impl Node {
             audit,
             denials: DenialLog::default(),
             admission: Arc::default(),
+            backups: crate::service::BackupPermits::default(),
             forwarder: Forwarder::default(),
             etcd_writes: OwnWrites::default(),
             validators: Default::default(),

@@ -161,13 +161,13 @@ async fn count_response(
     let Some(bytes) = bytes.filter(|bytes| SMALL_BYTES_MAX < *bytes) else { return Ok(response) };
     let charge = match permit.charge_response(bytes) {
         Some(charge) => Some(charge),
-        // An account has one scan at a time, so few responses can wait like this.
+        // The scan permits bound the responses that wait like this.
         None if permit.has_scan() => Some(Box::pin(permit.take_response(bytes)).await?),
         None if only_reads || response.status().is_client_error() => {
             return Err(admission.reject(Limit::Responses).into());
         }
         // The client must learn the result of a write.
-        None => permit.take_reserved_response(),
+        None => permit.take_result(),
     };
     Ok(match charge {
         Some(charge) => response.map(|whole| body::sliced(whole, charge)),

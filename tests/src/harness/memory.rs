@@ -7,16 +7,24 @@ use std::time::Duration;
 use crate::harness::cluster::Cluster;
 use crate::harness::node::Node;
 
-const SAMPLE_PERIOD: Duration = Duration::from_millis(10);
+const SAMPLE_PERIOD: Duration = Duration::from_millis(20);
 
-/// Samples the anonymous memory of a cluster's running nodes until it is dropped.
+/// Samples the anonymous memory of a cluster's running nodes, with their schema workers, until it is dropped.
 #[derive(Debug)]
 pub struct PeakMemory(Arc<AtomicU64>);
 
 fn anonymous_mib(process: u32) -> Option<u64> {
     let status = std::fs::read_to_string(format!("/proc/{process}/status")).ok()?;
     let kib = status.lines().find_map(|line| line.strip_prefix("RssAnon:"))?.split_whitespace().next()?;
-    kib.parse::<u64>().ok().map(|kib| kib >> 10)
+    let threads = std::fs::read_dir(format!("/proc/{process}/task")).ok()?.flatten();
+    let children: String =
+        threads.filter_map(|thread| std::fs::read_to_string(thread.path().join("children")).ok()).collect();
+    // Until it has started its program, a child shows the memory of its parent.
+    let is_worker = |child: &u32| {
+        std::fs::read(format!("/proc/{child}/cmdline")).is_ok_and(|line| line.ends_with(b"__schema-worker\0"))
+    };
+    let workers = children.split_whitespace().filter_map(|child| child.parse().ok()).filter(is_worker);
+    Some((kib.parse::<u64>().ok()? >> 10) + workers.filter_map(anonymous_mib).sum::<u64>())
 }
 
 impl PeakMemory {

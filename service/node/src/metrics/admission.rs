@@ -29,7 +29,7 @@ impl AdmissionGauges {
         registry.register("connections", "Number of open REST API connections", self.connections.clone());
         registry.register(
             "requests_waiting",
-            "Number of requests that are waiting for a lock, for the rest of their body or for a leader",
+            "Number of requests that are waiting for capacity, for a lock, for the rest of their body or for a leader",
             self.waiting.clone(),
         );
         registry.register(

@@ -1,70 +1,29 @@
-//! Limits on the requests that a node handles at a time, checked before it spends work on them.
-//!
-//! ```text
-//!   headers ─▶ body bytes ─▶ work permit ─▶ operation ─▶ response bytes ─▶ client
-//!                               │  ▲
-//!                               ▼  │
-//!                            wait permit: for a lock, a slow body or a leader
-//! ```
-//!
-//! Keepalives and releases need no permit, so no other request can get them rejected. They buffer nothing, and the number of
-//! connections bounds theirs. Other lock and session requests, and administrative requests, each have their own permits,
-//! which other work never takes.
-//!
-//! A request that finds no capacity queues until its deadline and is then rejected, with nothing done. A request that only
-//! waits returns its work permit, so that others can work.
-//!
-//! A request of an [`Account`] first takes from the account's share of each pool, and so queues behind that account's own
-//! requests only.
+//! Limits on the requests that a node handles at a time. `docs/architecture.md` explains them.
 
 mod account;
-mod allowance;
+mod memory;
 mod permit;
 mod pool;
 mod rate;
 
-use std::sync::Arc;
+use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::Instant;
 
 pub use self::account::{Account, Share};
-use self::account::{Accounts, Counted};
-pub use self::allowance::{Allowance, AllowanceKind};
+pub use self::memory::{Allowance, AllowanceKind};
 pub use self::permit::Permit;
 pub use self::pool::Charge;
-use self::pool::{Pool, Pools};
+use self::{
+    account::Usage,
+    pool::{Pool, Pools},
+};
+pub(crate) use self::{permit::run_holding, pool::Lane};
 use crate::service::{Result, ServiceError};
 
-/// Concurrent requests of normal priority. The log takes all waiting proposals in one write, so more of them would only
-/// wait longer, and delay all others.
-const WORK_MAX: usize = 512;
-/// Concurrent administrative requests.
-const ADMIN_MAX: usize = 512;
-/// Concurrent lock and session requests.
-const LOCK_WORK_MAX: usize = 512;
-/// Lock and session requests that only wait. Each costs little more than its connection.
-const WAITING_MAX: usize = 10_000;
-/// Other requests that only wait: for capacity, for the rest of their body, or for a leader. A large body that is not
-/// counted yet stays with its client.
-const QUEUED_MAX: usize = 20_000;
-/// Concurrent lists and diffs, each of another account: one can use a CPU for some hundred milliseconds.
-const SCANS_MAX: usize = 4;
-/// Concurrent backups: each reads the whole state, and keeps the rows that are deleted meanwhile.
-const BACKUPS_MAX: usize = 2;
-/// Bytes of the request bodies being received or processed. A value is copied for the log, the state and each follower.
-const BODIES_BYTES_MAX: usize = 32 << 20;
-/// Bytes of the bodies of lock and session requests, in addition.
-const LOCK_BODIES_BYTES_MAX: usize = 4 << 20;
-/// A larger body of a lock or session request counts as an ordinary one.
-const LOCK_BODY_BYTES_MAX: usize = 64 << 10;
-/// Bytes that the requests being processed take once they are decoded.
-const DECODED_BYTES_MAX: usize = 64 << 20;
-/// Bytes of the responses that clients have not read yet.
-const RESPONSES_BYTES_MAX: usize = 64 << 20;
-/// Bytes of the pages of state and history that REST watches have read and not sent yet.
-const PAGES_BYTES_MAX: usize = 64 << 20;
 /// Bodies and responses up to this size are not counted, because their number is bounded.
 pub const SMALL_BYTES_MAX: usize = 8 << 10;
 /// How long a request without a deadline of its own queues for admission and for its account's write rates. The clients
@@ -72,11 +31,6 @@ pub const SMALL_BYTES_MAX: usize = 8 << 10;
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(4);
 /// How long a request with a later deadline queues.
 const QUEUE_TIMEOUT_MAX: Duration = Duration::from_secs(30);
-/// The least time for which an admitted request queues for a work permit after a wait, for memory, or for a scan.
-const RESUME_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a request that cannot queue is held before it is rejected. Rejecting clients as fast as they retry would cost
-/// more than their work.
-const REJECTION_DELAY: Duration = Duration::from_millis(200);
 
 /// An admission limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -155,7 +109,7 @@ pub enum Priority {
 #[must_use]
 pub struct Demand {
     priority: Priority,
-    is_for_locks: bool,
+    pub(super) is_for_locks: bool,
     body_bytes: usize,
     timeout: Duration,
 }
@@ -177,39 +131,24 @@ impl Demand {
     }
 }
 
-/// The capacity of one node.
-#[derive(Debug)]
+/// The capacity of one node. A request that is not admitted in time fails with [`ServiceError::Overloaded`].
+#[derive(Debug, Default)]
 pub struct Admission {
     pools: Pools,
-    backups: Arc<Semaphore>,
-    accounts: Accounts,
+    accounts: Mutex<HashMap<String, Arc<Usage>>>,
+    /// Each request that only waits holds a reference.
+    waiting: Arc<()>,
     rejected: [AtomicU64; Limit::ALL.len()],
 }
 
-impl Default for Admission {
-    fn default() -> Self {
-        Self {
-            pools: Pools::of_node(),
-            backups: Arc::new(Semaphore::new(BACKUPS_MAX)),
-            accounts: Accounts::default(),
-            rejected: Default::default(),
-        }
-    }
-}
-
+#[expect(clippy::missing_errors_doc, reason = "see the type")]
 impl Admission {
     /// Admits a request that will buffer a body of `body_bytes`. [`Permit::charge_body`] counts a body of unknown size.
-    ///
-    /// # Errors
-    /// [`ServiceError::Overloaded`] if no capacity becomes free in time.
     pub async fn admit(self: &Arc<Self>, priority: Priority, body_bytes: usize) -> Result<Permit> {
         self.admit_for(None, priority, body_bytes).await
     }
 
-    /// Like [`Self::admit`], within the share of an account.
-    ///
-    /// # Errors
-    /// [`ServiceError::Overloaded`] if no capacity becomes free in time.
+    /// Like [`Self::admit`], for an account.
     pub async fn admit_for(
         self: &Arc<Self>,
         account: Option<&Account>,
@@ -220,20 +159,14 @@ impl Admission {
     }
 
     /// Like [`Self::admit_for`], for a request with a deadline or for a lock.
-    ///
-    /// # Errors
-    /// [`ServiceError::Overloaded`] if no capacity becomes free in time.
     pub async fn admit_demand(self: &Arc<Self>, account: Option<&Account>, demand: Demand) -> Result<Permit> {
-        Permit::new(self, account, demand).admit().await
+        self.permit(account, demand).admit().await
     }
 
-    /// Counts a connection of an account, on a port that accepts `connections_max` in all.
-    ///
-    /// # Errors
-    /// [`ServiceError::Overloaded`] if the account has its share.
-    pub fn share_connection(&self, account: &Account, connections_max: usize) -> Result<Share> {
-        let share = self.accounts.usage(Some(account)).count(Counted::Connection, connections_max);
-        share.ok_or_else(|| self.reject_account(account, "its share of this node's connections"))
+    fn permit(self: &Arc<Self>, account: Option<&Account>, demand: Demand) -> Permit {
+        let (admission, usage) = (Arc::clone(self), self.usage(account, demand.priority));
+        let deadline = Instant::now() + demand.timeout;
+        Permit { admission, account: account.cloned(), usage, demand, deadline, held: Mutex::default() }
     }
 
     /// Counts a request that a limit rejects, and returns its error.
@@ -252,12 +185,12 @@ impl Admission {
 
     /// Returns the bytes of the large request bodies that are being received or processed.
     pub fn body_bytes(&self) -> usize {
-        self.pools.used(Pool::Bodies) + self.pools.used(Pool::LockBodies)
+        crate::lock(&self.pools[Pool::Memory as usize]).units[Lane::Body as usize]
     }
 
     /// Returns the bytes of the large responses that clients have not read yet.
     pub fn response_bytes(&self) -> usize {
-        self.pools.used(Pool::Responses)
+        crate::lock(&self.pools[Pool::Memory as usize]).units[Lane::Response as usize]
     }
 
     pub(crate) fn rejected(&self, limit: Limit) -> u64 {
@@ -265,34 +198,13 @@ impl Admission {
     }
 
     pub(crate) fn waiting(&self) -> usize {
-        self.pools.used(Pool::Waits) + self.pools.used(Pool::Queue)
-    }
-
-    /// Returns the permit to make a backup.
-    pub(super) fn begin_backup(&self) -> Result<OwnedSemaphorePermit> {
-        Arc::clone(&self.backups).try_acquire_owned().map_err(|_| self.reject(Limit::Backups))
+        Arc::strong_count(&self.waiting) - 1
     }
 
     /// Returns the permit of work that needs no admission here: a watch, or a request that another node admitted.
     pub(super) fn forwarded(self: &Arc<Self>, account: Option<&Account>) -> Permit {
-        Permit::new(self, account, Demand::new(Priority::Exempt, 0))
+        self.permit(account, Demand::new(Priority::Exempt, 0))
     }
-}
-
-/// Runs `work` on a blocking thread. The thread owns `permit`, because it goes on when the request is cancelled.
-pub(crate) async fn run_holding<T: Send + 'static>(
-    permit: impl Send + 'static,
-    work: impl FnOnce() -> T + Send + 'static,
-) -> Result<T> {
-    let running = tokio::task::spawn_blocking(move || {
-        let output = work();
-        drop(permit);
-        output
-    });
-    running.await.map_err(|error| match error.try_into_panic() {
-        Ok(panic) => std::panic::resume_unwind(panic),
-        Err(_) => ServiceError::shutting_down(),
-    })
 }
 
 #[cfg(test)]

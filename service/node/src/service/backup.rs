@@ -6,6 +6,7 @@
 
 use std::io;
 use std::ops::ControlFlow;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream};
@@ -19,6 +20,18 @@ use tokio::task::JoinHandle;
 use crate::backup::{Manifest, Packer};
 use crate::service::request::AccessRequest;
 use crate::service::{Caller, Result, Service, ServiceError};
+
+/// Concurrent backups: each reads the whole state, and keeps the rows that are deleted meanwhile.
+const BACKUPS_MAX: usize = 2;
+
+/// The permits to make a backup.
+pub(crate) struct BackupPermits(Arc<tokio::sync::Semaphore>);
+
+impl Default for BackupPermits {
+    fn default() -> Self {
+        Self(Arc::new(tokio::sync::Semaphore::new(BACKUPS_MAX)))
+    }
+}
 
 /// Parts that are packed before the client reads them.
 const PARTS_AHEAD_MAX: usize = 4;
@@ -66,7 +79,9 @@ impl BackupReader<'_> {
     async fn start(self, stale: bool) -> Result<Backup> {
         let Self { service, caller } = self;
         service.check_open()?;
-        let permit = service.admission.begin_backup()?;
+        let permit = Arc::clone(&service.backups.0)
+            .try_acquire_owned()
+            .map_err(|_| service.admission.reject(super::Limit::Backups))?;
         if !stale {
             service.reach(service.confirmed_revision(caller).await?).await?;
             // The newer policy may have revoked the caller.

@@ -50,11 +50,12 @@ use tokio::sync::Notify;
 use tokio::sync::watch::Receiver;
 
 pub use self::acquire::{Acquired, Acquisition, Positions, Tokens};
-pub(crate) use self::admission::run_holding;
 pub use self::admission::{
     Account, Admission, Allowance, AllowanceKind, Charge, Demand, Limit, Permit, Priority, SMALL_BYTES_MAX,
     Share,
 };
+pub(crate) use self::admission::{Lane, run_holding};
+pub(crate) use self::backup::BackupPermits;
 pub use self::backup::{Backup, BackupReader};
 pub use self::browse::{
     BrowseConfig, BrowseLocks, BrowseSessions, ClaimEvent, ContendedLocks, InspectLock, InspectSession,
@@ -123,6 +124,7 @@ pub struct Service {
     pub(crate) audit: Audit,
     pub(crate) denials: DenialLog,
     pub(crate) admission: Arc<Admission>,
+    pub(crate) backups: BackupPermits,
     pub(crate) forwarder: Forwarder,
     pub(crate) validators: ValidatorPool,
     pub(crate) leader_changed: Notify,

@@ -279,11 +279,11 @@ impl Service {
                 return self.read_local(caller, Some(now), query).await;
             }
         }
-        // One at a time, which also bounds the memory for results in transit.
-        let scan = if query.is_scan(self) { Some(caller.permit.take_scan().await?) } else { None };
-        let result = self.call(caller, executor, query).await?;
-        caller.permit.keep_scan(scan);
-        Ok(result)
+        // This also bounds the memory for results in transit.
+        if query.is_scan(self) {
+            caller.permit.begin_scan().await?;
+        }
+        self.call(caller, executor, query).await.inspect_err(|_| caller.permit.end_scan())
     }
 
     async fn read_local<Q: Query>(

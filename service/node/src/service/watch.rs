@@ -133,7 +133,8 @@ impl Service {
 
     /// Counts a watch against the limits of the node and of the caller's account.
     pub(super) fn admit_watch(&self, caller: &Caller) -> Result<(StreamPermit, Option<Share>)> {
-        let share = caller.permit.share_stream(self.config.streams_max)?;
+        let share = |account| self.admission.share_stream(&account, self.config.streams_max);
+        let share = self.account(caller.requester()).map(share).transpose()?;
         let full = || {
             ServiceError::Overloaded("too many watch streams on this node; retry on another node".to_owned())
         };

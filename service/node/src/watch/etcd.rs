@@ -7,14 +7,14 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_core::domain::{Change, ConfigItem, EtcdLimit, KeySpan, Rejection, Tables, View};
+use holdfast_core::domain::{Change, ConfigItem, KeySpan, Rejection, Tables, View};
 use holdfast_core::{ConfigKey, NamespaceName, Revision};
 use holdfast_raft::Handle;
 use holdfast_runtime::seeded_bugs::{self, SeededBug};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::service::{Meter, Metered, Permit, ServiceError, run_holding};
+use crate::service::{Lane, Meter, Metered, Permit, ServiceError, run_holding};
 use crate::watch::commit::{CommittedRevision, SharedChange, commits};
 use crate::watch::counters::FrameKind;
 use crate::watch::feed::{Feed, RingRead};
@@ -186,22 +186,23 @@ impl EtcdWatcher {
         if limit.is_some_and(|limit| limit <= self.cursor) {
             return Ok((Vec::new(), false));
         }
-        let mut budget = self.permit.result_budget();
-        let (batch, has_more, replaced) = loop {
-            let fetched = self.fetch(feed, raft, limit, budget.bytes_max(), examined).await?;
-            if let Some(fetched) = budget.accept(fetched, |(batch, ..)| batch.bytes()) {
-                break fetched;
-            }
-            // A watcher has no deadline, so it queues again after a timeout.
-            let fits = loop {
-                if let Ok(fits) = Box::pin(budget.wait()).await {
-                    break fits;
-                }
-            };
-            if !fits {
-                return Err(Rejection::EtcdTooLarge(EtcdLimit::Bytes).into());
+        let this = &*self;
+        let fetch = |bytes_max| async move {
+            let mut examined = 0;
+            let fetched = this.fetch(feed, raft, limit, bytes_max, &mut examined).await?;
+            Ok(fetched.map(|fetched| {
+                let bytes = fetched.0.bytes();
+                ((fetched, examined), bytes)
+            }))
+        };
+        let ((batch, has_more, replaced), changes) = loop {
+            match self.permit.read_result(fetch).await {
+                // A watcher has no deadline, so it queues again after a timeout.
+                Err(ServiceError::Overloaded(_)) => {}
+                fetched => break fetched?,
             }
         };
+        *examined += changes;
         if batch.is_gone && batch.events.is_empty() {
             return Err(Rejection::NamespaceNotFound.into());
         }
@@ -269,7 +270,7 @@ impl EtcdWatcher {
         bytes_max: usize,
         read: impl FnOnce(&View<'_, Metered<'_>>) -> Result<EventBatch> + Send + 'static,
     ) -> Result<Option<EventBatch>> {
-        let permits = (self.permit.history_turn().await, feed.reads().acquire_owned().await);
+        let permits = (self.permit.take_thread(Lane::Watch).await, feed.reads().acquire_owned().await);
         let (raft, meter) = (raft.clone(), Meter::new(usize::MAX, bytes_max));
         let reading = run_holding(permits, move || {
             let batch = raft.read(|view| Ok(meter.read(view, |view| read(view))))?;

@@ -20,7 +20,7 @@ use holdfast_runtime::drain::Drain;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::service::{Charge, Permit, SMALL_BYTES_MAX, ServiceError};
+use crate::service::{Charge, Lane, Permit, SMALL_BYTES_MAX, ServiceError};
 use crate::watch::commit::CommittedRevision;
 use crate::watch::counters::{EndKind, FrameKind};
 use crate::watch::feed::{Feed, RingRead, StreamPermit};
@@ -426,13 +426,13 @@ impl<P: HistorySource> WatchStream<P> {
         let page = self.read(read.clone()).await?;
         let bytes = bytes(&page);
         let Some(memory) = self.memory.as_ref().filter(|_| SMALL_BYTES_MAX < bytes) else { return Ok(page) };
-        self.page_charge = memory.charge_page(PAGE_COPIES * bytes);
+        self.page_charge = memory.try_take_memory(Lane::Watch, PAGE_COPIES * bytes);
         if self.page_charge.is_some() {
             return Ok(page);
         }
         drop(page);
-        let waited = Box::pin(memory.take_page(PAGE_COPIES * bytes)).await;
-        self.page_charge = Some(waited.map_err(|_| WatchEndReason::SlowReader)?);
+        let waited = memory.take_memory(Lane::Watch, PAGE_COPIES * bytes).await;
+        self.page_charge = waited.map_err(|_| WatchEndReason::SlowReader)?;
         Ok(self.read(read).await?)
     }
 

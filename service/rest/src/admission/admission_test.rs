@@ -82,7 +82,8 @@ async fn a_chunked_body_is_charged_by_its_real_size() {
     let permit = Arc::new(admission.admit(Priority::Normal, 0).await.unwrap());
     body::metered(chunked(&[5_000, 5_000, 1]), Arc::clone(&permit)).collect().await.unwrap();
     assert_eq!(admission.body_bytes(), 10_001);
-    assert!(body::metered(chunked(&[64 << 20]), Arc::clone(&permit)).collect().await.is_err());
+    let _all: Vec<_> = std::iter::from_fn(|| permit.charge_response(1 << 20)).collect();
+    assert!(body::metered(chunked(&[4 << 20]), Arc::clone(&permit)).collect().await.is_err());
     assert!(permit.is_body_rejected());
 }
 

@@ -12,8 +12,8 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tonic::Code;
 
 use super::{
-    DELETE, HTTP2_PREFACE, PUT, RANGE, TIMEOUT, TXN, bytes, client, expect_error, get, next, put, range,
-    start, start_enforced, tenant, watch, watching,
+    DELETE, HTTP2_PREFACE, RANGE, TIMEOUT, TXN, bytes, client, expect_error, get, next, put, range, start,
+    start_enforced, tenant, watch, watching,
 };
 
 fn ranges(range: RangeRequest, count: usize) -> TxnRequest {
@@ -35,7 +35,7 @@ async fn a_burst_on_one_connection_is_queued() -> Result<()> {
     // Twice the memory for bodies. The calls that wait must not keep the others from receiving theirs.
     let value = vec![b'v'; 1 << 20];
     try_join_all((0..64).map(|key| put(&etcd, format!("large/{key}"), &value, 0))).await?;
-    // Twice the memory for responses.
+    // All the memory for responses.
     let read = try_join_all((0..128).map(|_| async {
         Ok::<_, anyhow::Error>(get(&etcd, "large/0").await?.is_some_and(|kv| kv.value == value))
     }));
@@ -86,20 +86,21 @@ async fn unread_responses_take_no_more_than_their_accounts_share() -> Result<()>
     let [reads, watches, writes] = [0, 1, 2].map(|account| tenant(&cluster, &tokens[account]));
     let (reads, watches, writes) = (reads?, watches?, writes?);
     let admin = tenant(&cluster, cluster.security().admin_token())?;
-    try_join_all((0..32).map(|key| put(&admin, format!("old/{key}"), &value, 0))).await?;
     let memory = PeakMemory::watch(&cluster);
     let before = memory.mib();
     let _unread = try_join_all((0..300).map(|_| watch(&watches, watching("large", "", 0)))).await?;
     put(&admin, "large", &value, 0).await?;
     let reading = join_all((0..300).map(|_| reads.stream::<_, Empty>(TXN, ranges(range("large", ""), 1))));
-    let replace =
-        |key| PutRequest { key: bytes(format!("old/{key}")), prev_kv: true, ..PutRequest::default() };
-    let writing = join_all((0..32).map(|key| writes.stream::<_, Empty>(PUT, replace(key))));
+    let mut write = ranges(range("large", ""), 1);
+    let request_put = Some(PutRequest { key: bytes("small"), ..PutRequest::default() });
+    write.success.push(RequestOp { request_put, ..RequestOp::default() });
+    let writing = join_all((0..300).map(|_| writes.stream::<_, Empty>(TXN, write.clone())));
     // The calls that wait for memory end when the node closes their connection.
     let (read, written, other) = tokio::join!(reading, writing, get(&admin, "large"));
     ensure!(other?.is_some_and(|kv| kv.value == value));
     ensure!(read.iter().any(Result::is_err) && written.iter().any(Result::is_err), "all responses were made");
-    ensure!(memory.mib() < before + 200, "{before} to {} MiB", memory.mib());
+    // Of 900 MiB, three accounts may hold 270. With the connections' buffers, that stays within the node's budget.
+    ensure!(memory.mib() < before + 384, "{before} to {} MiB", memory.mib());
     // Each account has its memory back, although its first client still reads nothing.
     for token in &tokens {
         ensure!(get(&tenant(&cluster, token)?, "large").await?.is_some_and(|kv| kv.value == value));

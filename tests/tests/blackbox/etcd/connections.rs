@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use holdfast_etcd_wire::{Empty, LeaseGrantRequest, LeaseId};
 use holdfast_runtime::pki::CertificateSpec;
 use holdfast_tests::harness::{Access, GrpcClient, PeakMemory, Polled, cpu, poll};
 use jiff::Timestamp;
@@ -82,6 +83,34 @@ async fn late_data_of_refused_calls_does_not_close_the_connection() -> Result<()
         )
         .await?;
     }
+    Ok(())
+}
+
+#[tokio::test]
+async fn calls_that_use_up_the_memory_for_calls_leave_room_for_a_release() -> Result<()> {
+    let _cpu = cpu::half().await;
+    let cluster = start(1).await?;
+    let (etcd, mut connections) = (client(&cluster, 0)?, Vec::new());
+    let grant =
+        |id| etcd.call::<_, Empty>("/etcdserverpb.Lease/LeaseGrant", LeaseGrantRequest { ttl: 600, id });
+    grant(1).await?;
+    // No request ever arrives in full.
+    let part = [&[0, 0, 2, 0, 0], &[0; 16_000][..]].concat();
+    for (path, frames) in [(super::PUT, 8), (super::PUT, 0), ("/v3lockpb.Lock/Lock", 0)] {
+        let mut connection = TcpStream::connect(cluster.nodes()[0].etcd_address()).await?;
+        send(&mut connection, HTTP2_PREFACE).await?;
+        send(&mut connection, &frame(SETTINGS, 1, 0, &[])).await?;
+        for stream in (1..4_200).step_by(2) {
+            send(
+                &mut connection,
+                &[call(stream, path)?, frame(DATA, 0, stream, &part).repeat(frames)].concat(),
+            )
+            .await?;
+        }
+        connections.push(connection);
+    }
+    super::expect_error(grant(2).await, Code::ResourceExhausted, "too many requests")?;
+    etcd.call::<_, Empty>("/etcdserverpb.Lease/LeaseRevoke", LeaseId { id: 1 }).await?;
     Ok(())
 }
 

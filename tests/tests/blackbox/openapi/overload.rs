@@ -12,10 +12,12 @@ use tokio::task::JoinSet;
 use super::{all_rejected, request, routes_with_error};
 use crate::rest::wire::{connect, exchange, raw_request};
 
-/// A node's permits for new work, for administrative requests, and for lock and session requests.
+/// The most permits that ordinary, administrative, and lock and session requests each get. The last two share a pool, and leave
+/// each other a part of it.
 const WORK_PERMITS: usize = 512;
 const URGENT_PERMITS: usize = 512;
 const LOCK_PERMITS: usize = 512;
+const SHARED_PERMITS_MIN: usize = 768 * 4 / 5;
 /// Extra requests of each kind, so that a permit that is released after a timeout is acquired again at once.
 const SPARE: usize = 128;
 
@@ -81,12 +83,11 @@ async fn a_node_without_free_permits_rejects_everything_but_keepalives_and_relea
         flood.spawn(repeat_forever(connection, request));
     }
     let (http, ops) = (cluster.http().clone(), cluster.nodes()[leader].ops_url());
-    let permits =
-        f64::from(u32::try_from(WORK_PERMITS + URGENT_PERMITS + LOCK_PERMITS).expect("they are few"));
+    let permits = f64::from(u32::try_from(WORK_PERMITS + SHARED_PERMITS_MIN).expect("they are few"));
     let full = poll("all permits to be in use", Duration::from_secs(30), async || {
         match Metrics::scrape(&http, &ops).await {
             Ok(metrics) => match metrics.value("holdfast_raft_proposals_pending", &[]) {
-                Some(pending) if pending == permits => Polled::Ready(()),
+                Some(pending) if (permits..=1_280.0).contains(&pending) => Polled::Ready(()),
                 pending => Polled::NotYet(format!("{pending:?} of {permits}")),
             },
             Err(error) => Polled::NotYet(format!("{error:#}")),

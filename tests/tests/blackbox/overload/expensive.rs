@@ -1,4 +1,4 @@
-//! Every route and every etcd call gets its most expensive request within the limits, from 50 clients at once that do not
+//! Every route, console page and etcd call gets its most expensive request within the limits, from 50 clients at once that do not
 //! read the responses. No node may exceed the operator's default memory limit or hold an election, and another tenant
 //! keeps its lock.
 //!
@@ -55,9 +55,16 @@ enum Request {
     Grpc(etcd::GrpcRequest),
 }
 
+#[derive(Clone, Copy)]
+enum Port {
+    Api,
+    Gateway,
+    Ops,
+}
+
 #[derive(Clone)]
 struct HttpRequest {
-    is_for_gateway: bool,
+    port: Port,
     method: Method,
     /// The path and the query. Each copy replaces `{n}` with its number.
     target: String,
@@ -78,21 +85,31 @@ struct Response {
 struct Client {
     api: Api,
     gateway: String,
+    ops: String,
     grpc: holdfast_tests::harness::GrpcClient,
 }
 
 impl Client {
     fn new(cluster: &Cluster, node: usize, token: Option<&str>) -> Result<Self> {
         let gateway = format!("https://{}", cluster.nodes()[node].etcd_address());
-        Ok(Self { api: Api::new(cluster, node, token)?, gateway, grpc: etcd::client(cluster, node, token)? })
+        Ok(Self {
+            api: Api::new(cluster, node, token)?,
+            gateway,
+            ops: cluster.nodes()[node].ops_url(),
+            grpc: etcd::client(cluster, node, token)?,
+        })
     }
 
     async fn send(self, request: Request, copy: usize) -> Result<Response> {
-        let HttpRequest { is_for_gateway, method, target, headers, bodies } = match request {
+        let HttpRequest { port, method, target, headers, bodies } = match request {
             Request::Http(request) => request,
             Request::Grpc(request) => return request.send(&self.grpc).await,
         };
-        let base = if is_for_gateway { &self.gateway } else { &self.api.url };
+        let base = match port {
+            Port::Api => &self.api.url,
+            Port::Gateway => &self.gateway,
+            Port::Ops => &self.ops,
+        };
         let mut request =
             self.api.http.request(method, format!("{base}{}", target.replace("{n}", &copy.to_string())));
         for (name, value) in headers {

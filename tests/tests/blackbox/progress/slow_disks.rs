@@ -22,7 +22,10 @@ const SLOW_MEMBERS: [&[usize]; 5] = [&[0], &[1], &[0, 1], &[1, 2], &[0, 1, 2]];
 #[tokio::test]
 async fn a_holder_behind_a_service_keeps_its_lock() -> Result<()> {
     let all = SYNCS.into_iter().flat_map(|sync| SLOW_MEMBERS.map(|slow| (sync, slow))).collect();
-    let cases = soak::amount(vec![(SYNCS[3], SLOW_MEMBERS[0]), (SYNCS[4], SLOW_MEMBERS[4])], all);
+    let cases = soak::amount(
+        vec![(SYNCS[3], SLOW_MEMBERS[0]), (SYNCS[3], SLOW_MEMBERS[4]), (SYNCS[4], SLOW_MEMBERS[4])],
+        all,
+    );
     let _cpu = cpu::half_at_any_size().await;
     let faults = &HostFaults::compile()?;
     let run = |(sync, slow)| async move {

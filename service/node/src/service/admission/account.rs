@@ -1,16 +1,19 @@
-//! The part of a node's capacity that one account may use, so that one tenant cannot starve the others.
+//! What each account uses of a node.
 
-use std::collections::HashMap;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::pool::{ByLane, POOLS, Pools};
+use super::rate::WriteRates;
+use super::{Admission, Priority};
 use crate::lock;
-use crate::service::admission::pool::Pools;
-use crate::service::admission::rate::WriteRates;
+use crate::service::Result;
 
-/// An account may use one in this many units of each of the node's limits.
-pub(super) const SHARES: usize = 4;
+/// An account may have one in this many of the node's connections and watches.
+const SHARES: usize = 4;
 
 /// The callers that share one quota, and their write rates on each node.
 #[derive(Debug, Clone)]
@@ -32,103 +35,71 @@ impl Account {
 
 /// What one account currently uses.
 #[derive(Debug)]
-pub(super) struct AccountUsage {
+pub(super) struct Usage {
+    pub(super) name: Arc<str>,
     pub(super) pools: Pools,
-    counts: Mutex<[usize; 2]>,
+    pub(super) held: [ByLane<AtomicUsize>; POOLS.len()],
     pub(super) rates: WriteRates,
+    /// Its connections and its watches.
+    counts: [AtomicUsize; 2],
+    cost: Mutex<(Duration, Instant)>,
 }
 
-/// Something that outlives a request, and that a front end limits by itself.
-#[derive(Debug, Clone, Copy)]
-pub(super) enum Counted {
-    Connection,
-    Stream,
+impl Usage {
+    /// Adds to the time for which the account has occupied the pools, and returns the sum. That halves every second.
+    pub(super) fn add_cost(&self, more: Duration) -> Duration {
+        let (mut cost, now) = (lock(&self.cost), Instant::now());
+        *cost = (cost.0.mul_f64((-(now - cost.1).as_secs_f64()).exp2()) + more, now);
+        cost.0
+    }
 }
 
 /// One connection or watch of an account. It counts until it is dropped.
 #[derive(Debug)]
-pub struct Share(Arc<AccountUsage>, Counted);
+pub struct Share(Arc<Usage>, usize);
 
 impl Drop for Share {
     fn drop(&mut self) {
-        lock(&self.0.counts)[self.1 as usize] -= 1;
+        self.0.counts[self.1].fetch_sub(1, Relaxed);
     }
 }
 
-impl AccountUsage {
-    fn new(shares: usize) -> Arc<Self> {
-        Arc::new(Self {
-            pools: Pools::share(shares),
-            counts: Mutex::default(),
-            rates: WriteRates::new(Instant::now()),
-        })
+impl Admission {
+    /// Counts a connection of an account, on a port that accepts `connections_max` in all.
+    ///
+    /// # Errors
+    /// The account has its share.
+    pub fn share_connection(&self, account: &Account, connections_max: usize) -> Result<Share> {
+        self.share(account, 0, connections_max, "its share of this node's connections")
     }
 
-    /// Counts one more, unless the account has its share of `node_max`.
-    pub(super) fn count(self: &Arc<Self>, counted: Counted, node_max: usize) -> Option<Share> {
-        let count = &mut lock(&self.counts)[counted as usize];
-        (*count < node_max.div_ceil(SHARES)).then(|| {
-            *count += 1;
-            Share(Arc::clone(self), counted)
-        })
+    pub(in crate::service) fn share_stream(&self, account: &Account, streams_max: usize) -> Result<Share> {
+        self.share(account, 1, streams_max, "its share of this node's watches")
     }
 
-    /// Returns whether it is the same as that of an account that never sent a request.
-    fn is_idle(self: &Arc<Self>, now: Instant) -> bool {
-        Arc::strong_count(self) == 1 && self.pools.is_unused() && self.rates.is_unused(now)
+    fn share(&self, account: &Account, index: usize, node_max: usize, exceeded: &str) -> Result<Share> {
+        let share = Share(self.usage(Some(account), Priority::Normal), index);
+        let fits = share.0.counts[index].fetch_add(1, Relaxed) < node_max.div_ceil(SHARES);
+        if fits { Ok(share) } else { Err(self.reject_account(account, exceeded)) }
     }
-}
 
-/// The usage of all active accounts.
-#[derive(Debug)]
-pub(super) struct Accounts {
-    by_name: Mutex<HashMap<String, Arc<AccountUsage>>>,
-    /// The callers without a quota. They may use the whole node, but queue among themselves first, as an account does.
-    unlimited: Arc<AccountUsage>,
-}
-
-impl Default for Accounts {
-    fn default() -> Self {
-        Self { by_name: Mutex::default(), unlimited: AccountUsage::new(1) }
-    }
-}
-
-impl Accounts {
-    pub(super) fn usage(&self, account: Option<&Account>) -> Arc<AccountUsage> {
-        let Some(account) = account else { return Arc::clone(&self.unlimited) };
-        let mut all = lock(&self.by_name);
-        if let Some(usage) = all.get(&account.name) {
+    /// The callers without a quota count as one account, and their administrative requests as another.
+    pub(super) fn usage(&self, account: Option<&Account>, priority: Priority) -> Arc<Usage> {
+        let unnamed = if priority == Priority::Admin { "(administration)" } else { "(no quota)" };
+        let (name, mut all) = (account.map_or(unnamed, |account| &account.name), lock(&self.accounts));
+        if let Some(usage) = all.get(name) {
             return Arc::clone(usage);
         }
+        let now = Instant::now();
         if all.len() == all.capacity() {
-            let now = Instant::now();
-            all.retain(|_, usage| !usage.is_idle(now));
+            all.retain(|_, usage| 1 < Arc::strong_count(usage) || !usage.rates.is_unused(now));
             // The next scan comes after as many insertions as this one visited accounts.
             let active = all.len();
             all.reserve(active);
         }
-        let usage = AccountUsage::new(SHARES);
-        all.insert(account.name.clone(), Arc::clone(&usage));
-        usage
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_idle_accounts_are_forgotten() {
-        let accounts = Accounts::default();
-        let usage =
-            |name: &str| accounts.usage(Some(&Account { name: name.to_owned(), ..Account::anonymous() }));
-        let share = usage("shop").count(Counted::Stream, SHARES).unwrap();
-        for number in 0..1_000 {
-            usage(&number.to_string());
-        }
-        assert!(accounts.by_name.lock().unwrap().len() < 10);
-        assert!(usage("shop").count(Counted::Stream, SHARES).is_none());
-        drop(share);
-        assert!(usage("shop").count(Counted::Stream, SHARES).is_some());
+        let ((held, counts), cost) = (Default::default(), Mutex::new((Duration::ZERO, now)));
+        let (pools, rates) = (Arc::clone(&self.pools), WriteRates::new(now));
+        let usage = Arc::new(Usage { name: name.into(), pools, held, rates, counts, cost });
+        Arc::clone(all.entry(name.to_owned()).or_insert(usage))
     }
 }

@@ -1,17 +1,25 @@
-//! Which requests are admitted, and that every permit is returned.
+//! Which requests are admitted, in which order, and that every permit is returned.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::FutureExt as _;
+use futures_util::{FutureExt as _, poll};
+use rand::{Rng as _, SeedableRng as _};
 use tokio::time::Instant;
 
 use super::Priority::{Admin, Exempt, Normal};
+use super::pool::MEMORY_BYTES_MAX;
 use super::{
-    ADMIN_MAX, Account, Admission, BODIES_BYTES_MAX, DECODED_BYTES_MAX, Demand, Limit, Permit, Pool,
-    Priority, QUEUED_MAX, RESPONSES_BYTES_MAX, SMALL_BYTES_MAX, WAITING_MAX, WORK_MAX,
+    Account, Admission, AllowanceKind, Charge, Demand, Lane, Limit, Permit, Pool, Priority, SMALL_BYTES_MAX,
 };
 use crate::service::ServiceError;
+
+/// What one account gets of an idle node.
+const WORK_MAX: usize = 512;
+const WAITING_MAX: usize = 10_000;
+const BODIES_BYTES_MAX: usize = 32 << 20;
+const LANES: [Lane; 7] =
+    [Lane::Body, Lane::Decoded, Lane::Response, Lane::Watch, Lane::Ordinary, Lane::Lock, Lane::Renewal];
 
 async fn admit_many(
     admission: &Arc<Admission>,
@@ -44,18 +52,10 @@ async fn a_body_of_unknown_size_is_charged_as_it_arrives_until_the_request_waits
     assert_eq!(admission.body_bytes(), 10_001);
     waiter.reserve_wait().unwrap();
     assert_eq!(admission.body_bytes(), 0);
-    let _all = admission.admit(Normal, BODIES_BYTES_MAX).await.unwrap();
+    let _all = admit_many(&admission, Normal, 1 << 20, BODIES_BYTES_MAX >> 20).await;
     let other = admission.admit(Normal, 0).await.unwrap();
     assert!(other.charge_body(SMALL_BYTES_MAX) && !other.is_body_rejected());
     assert!(!other.charge_body(SMALL_BYTES_MAX + 1) && other.is_body_rejected());
-}
-
-#[tokio::test]
-async fn keepalives_and_releases_are_admitted_when_every_budget_is_exhausted() {
-    let admission = Arc::new(Admission::default());
-    let _all = Pool::ALL.map(|pool| admission.pools.try_take(pool, pool.limit().0).unwrap());
-    let permits = admit_many(&admission, Exempt, 0, WAITING_MAX + 1).await;
-    permits[WAITING_MAX].while_waiting(async {}).await.unwrap();
 }
 
 #[tokio::test]
@@ -65,7 +65,7 @@ async fn normal_work_never_takes_the_permits_of_administrators() {
     let began = Instant::now();
     assert_eq!(rejection(&admission, Normal, 0).await, error(Limit::Work));
     assert!(DEADLINE <= began.elapsed(), "it is rejected only at its deadline");
-    let admins = admit_many(&admission, Admin, 0, ADMIN_MAX).await;
+    let admins = admit_many(&admission, Admin, 0, WORK_MAX).await;
     assert_eq!(rejection(&admission, Admin, 0).await, error(Limit::Work));
     drop((admins, permits.pop()));
     drop(admission.admit(Normal, 0).await.unwrap());
@@ -76,7 +76,7 @@ async fn a_free_permit_goes_to_the_request_that_came_first() {
     let admission = Arc::new(Admission::default());
     let mut permits = admit_many(&admission, Normal, 0, WORK_MAX).await;
     let mut first = Box::pin(admission.admit(Normal, 0));
-    assert!(futures_util::poll!(first.as_mut()).is_pending());
+    assert!(poll!(first.as_mut()).is_pending());
     drop(permits.pop());
     assert_eq!(rejection(&admission, Normal, 0).await, error(Limit::Work));
     drop(first.await.unwrap());
@@ -128,82 +128,20 @@ async fn a_request_that_will_wait_is_rejected_before_it_does_anything() {
 }
 
 #[tokio::test]
-async fn reserved_response_bytes_belong_to_their_request() {
-    let admission = Arc::new(Admission::default());
-    let permits = admit_many(&admission, Normal, 0, 2).await;
-    permits[0].reserve_response(RESPONSES_BYTES_MAX / 2).await.unwrap();
-    let _rest = permits[0].take_response(usize::MAX).await.unwrap();
-    assert!(permits[1].reserve_response(1 << 20).now_or_never().is_none());
-    assert!(permits[1].charge_response(1 << 20).is_none());
-    let _charge = permits[0].charge_response(1 << 20).unwrap();
-    assert_eq!(admission.response_bytes(), RESPONSES_BYTES_MAX / 2 + (1 << 20));
-}
-
-#[tokio::test]
-async fn the_scans_of_one_account_run_one_at_a_time() {
-    let admission = Arc::new(Admission::default());
-    let mut permits = admit_many(&admission, Normal, 0, 2).await;
-    let (first, second) = (permits.remove(0), permits.remove(0));
-    first.scan(|| ()).await.unwrap();
-    first.scan(|| ()).await.unwrap();
-    let mut next = Box::pin(second.take_scan());
-    assert!(futures_util::poll!(next.as_mut()).is_pending());
-    drop(first);
-    drop(next.await.unwrap());
-}
-
-#[tokio::test]
 async fn a_scan_leaves_the_runtime_free_and_keeps_its_permit_when_its_request_is_cancelled() {
     let admission = Arc::new(Admission::default());
-    let mut permits = admit_many(&admission, Normal, 0, 2).await;
+    let mut permits = admit_many(&admission, Normal, 0, 3).await;
     let (first, second) = (permits.remove(0), permits.remove(0));
+    permits[0].scan(|| ()).await.unwrap();
     let (finish, finished) = std::sync::mpsc::channel();
     let mut scan = Box::pin(first.scan(move || finished.recv_timeout(Duration::from_secs(60))));
-    assert!(futures_util::poll!(scan.as_mut()).is_pending());
+    assert!(poll!(scan.as_mut()).is_pending());
     drop(scan);
     drop(first);
-    let mut next = Box::pin(second.take_scan());
-    assert!(futures_util::poll!(next.as_mut()).is_pending());
+    let mut next = Box::pin(second.begin_scan());
+    assert!(poll!(next.as_mut()).is_pending());
     finish.send(()).unwrap();
     drop(next.await.unwrap());
-}
-
-#[tokio::test]
-async fn an_account_that_exhausts_its_share_of_each_pool_leaves_the_rest_to_others() {
-    let admission = Arc::new(Admission::default());
-    let [shop, billing] = ["shop", "billing"].map(|name| Account {
-        name: name.to_owned(),
-        writes_per_second: 1,
-        write_bytes_per_second: 1,
-    });
-    let admit = async |account, bytes| {
-        admission.admit_demand(Some(account), Demand::new(Normal, bytes).within(DEADLINE)).await
-    };
-    let mut waiters = Vec::new();
-    for _ in 0..WAITING_MAX / 4 {
-        let permit = admit(&shop, 0).await.unwrap();
-        permit.reserve_wait().unwrap();
-        permit.begin_wait();
-        waiters.push(permit);
-    }
-    let mut workers = vec![admit(&shop, BODIES_BYTES_MAX / 4).await.unwrap()];
-    let _response = workers[0].charge_response(RESPONSES_BYTES_MAX / 4).unwrap();
-    let _stream = workers[0].share_stream(4).unwrap();
-    let _connection = admission.share_connection(&shop, 4).unwrap();
-    assert!(admit(&shop, SMALL_BYTES_MAX + 1).await.is_err());
-    while let Ok(permit) = admit(&shop, 0).await {
-        workers.push(permit);
-    }
-    assert_eq!((workers.len(), admission.rejected(Limit::Account)), (WORK_MAX / 4, 2));
-    drop(admission.admit_for(Some(&shop), Exempt, 0).await.unwrap());
-
-    let other = admit(&billing, BODIES_BYTES_MAX / 4).await.unwrap();
-    for (account, permit, has_capacity) in [(&shop, &workers[1], false), (&billing, &other, true)] {
-        assert_eq!(permit.reserve_wait().is_ok(), has_capacity);
-        assert_eq!(permit.charge_response(1).is_some(), has_capacity);
-        assert_eq!(permit.share_stream(4).is_ok(), has_capacity);
-        assert_eq!(admission.share_connection(account, 4).is_ok(), has_capacity);
-    }
 }
 
 fn account(name: &str) -> Account {
@@ -229,56 +167,165 @@ async fn a_burst_beyond_the_permits_and_the_write_rate_is_slowed_down_and_not_re
 }
 
 #[tokio::test]
-async fn a_request_that_finds_the_queue_full_is_rejected_before_its_deadline() {
-    let admission = Arc::new(Admission::default());
-    let _working = admit_many(&admission, Normal, 0, WORK_MAX).await;
-    let demand = Demand::new(Normal, 0).within(Duration::MAX);
-    let mut queued = Box::pin(admission.admit_demand(None, demand));
-    assert!(futures_util::poll!(queued.as_mut()).is_pending());
-    let _rest = admission.pools.try_take(Pool::Queue, QUEUED_MAX - 1).unwrap();
-    assert_eq!(admission.admit_demand(None, demand).await.unwrap_err(), error(Limit::Work));
-    assert!(futures_util::poll!(queued.as_mut()).is_pending());
-}
-
-#[tokio::test]
-async fn a_lock_request_needs_nothing_that_other_requests_can_take() {
-    let (admission, shop) = (Arc::new(Admission::default()), account("shop"));
-    admission.admit_for(Some(&shop), Normal, 0).await.unwrap().charge_write(1 << 30, false).await.unwrap();
-    let _all =
-        [Pool::Work, Pool::Admin, Pool::Queue, Pool::Scans, Pool::Bodies, Pool::Decoded, Pool::Responses]
-            .map(|pool| admission.pools.try_take(pool, pool.limit().0).unwrap());
-    let permit =
-        admission.admit_demand(Some(&shop), Demand::new(Normal, 60_000).for_locks(true)).await.unwrap();
-    permit.charge_write(0, false).await.unwrap();
-    permit.reserve_wait().unwrap();
-    permit.while_waiting(async {}).await.unwrap();
-}
-
-#[tokio::test]
-async fn a_request_waits_for_the_memory_to_decode_without_its_work_permit() {
-    let admission = Arc::new(Admission::default());
-    let mut permits = admit_many(&admission, Normal, 0, 3).await;
-    let last = permits.remove(2);
-    for permit in &permits {
-        permit.reserve_decoded(DECODED_BYTES_MAX / 2).await.unwrap();
-    }
-    let mut decoding = Box::pin(last.reserve_decoded(1 << 20));
-    assert!(futures_util::poll!(decoding.as_mut()).is_pending());
-    assert_eq!(admission.pools.used(Pool::Work), 2);
-    drop(permits);
-    decoding.await.unwrap();
-    assert_eq!([Pool::Work, Pool::Decoded].map(|pool| admission.pools.used(pool)), [1, 1 << 20]);
-}
-
-#[tokio::test]
 async fn a_long_scan_delays_no_other_account_and_ends_with_its_request() {
     let admission = Arc::new(Admission::default());
     let admit = async |name| admission.admit_for(Some(&account(name)), Normal, 0).await.unwrap();
     let (long, runtime) = (admit("shop").await, tokio::runtime::Handle::current());
     let mut scan = Box::pin(long.scan_until_cancelled(move |token| runtime.block_on(token.cancelled())));
-    assert!(futures_util::poll!(scan.as_mut()).is_pending());
+    assert!(poll!(scan.as_mut()).is_pending());
     admit("billing").await.scan(|| ()).await.unwrap();
     drop(scan);
     drop(long);
     admit("shop").await.scan(|| ()).await.unwrap();
+}
+
+async fn permit(admission: &Arc<Admission>, name: &str) -> Permit {
+    admission.admit_for(Some(&account(name)), Normal, 0).await.unwrap()
+}
+
+/// Takes all that an account gets in some lanes.
+fn exhaust(permit: &Permit, pool: Pool, lanes: &[Lane], units: usize) -> Vec<Charge> {
+    lanes
+        .iter()
+        .flat_map(|lane| std::iter::from_fn(move || permit.flow(pool, *lane).try_take(units)))
+        .collect()
+}
+
+#[tokio::test]
+async fn an_account_uses_an_idle_node_and_still_leaves_room_for_the_next() {
+    let admission = Arc::default();
+    let (shop, billing) = (permit(&admission, "shop").await, permit(&admission, "billing").await);
+    assert_eq!(exhaust(&shop, Pool::Memory, &[Lane::Response], 1 << 20).len(), 128);
+    for first in 0..LANES.len() {
+        let mut lanes = LANES;
+        lanes.rotate_left(first);
+        let _all = exhaust(&shop, Pool::Memory, &lanes, 1 << 20);
+        assert!(LANES.iter().all(|lane| billing.try_take_memory(*lane, 22 << 20).is_some()), "{lanes:?}");
+    }
+    let _all = [Pool::Work, Pool::Waits].map(|pool| exhaust(&shop, pool, &[Lane::Ordinary], 1));
+    assert!(shop.reserve_wait().is_err() && permit(&admission, "billing").await.reserve_wait().is_ok());
+    let refused =
+        admission.admit_demand(Some(&account("shop")), Demand::new(Normal, 0).within(DEADLINE)).await;
+    assert!(refused.is_err() && admission.rejected(Limit::Account) == 1);
+}
+
+#[tokio::test]
+async fn no_number_of_accounts_takes_what_locks_and_renewals_need() {
+    let (admission, mut all) = (Arc::<Admission>::default(), Vec::new());
+    for name in (0..100).map(|number| number.to_string()) {
+        let greedy = admission.forwarded(Some(&account(&name)));
+        all.extend(exhaust(&greedy, Pool::Memory, &LANES, 1 << 20));
+        all.extend(
+            [Pool::Work, Pool::Threads].into_iter().flat_map(|pool| exhaust(&greedy, pool, &LANES, 1)),
+        );
+    }
+    let shop = account("shop");
+    assert!(!admission.allowance(Some(&shop), AllowanceKind::Call).try_resize(1));
+    let lock =
+        admission.admit_demand(Some(&shop), Demand::new(Normal, 60_000).for_locks(true)).await.unwrap();
+    lock.reserve_wait().unwrap();
+    all.extend(
+        [(Pool::Memory, 4 << 10), (Pool::Threads, 1), (Pool::LockWork, 1)]
+            .into_iter()
+            .flat_map(|(pool, units)| exhaust(&lock, pool, &[Lane::Lock], units)),
+    );
+    assert!(admission.allowance(Some(&shop), AllowanceKind::Renewal).try_resize(1 << 20));
+    admission.admit_for(Some(&shop), Exempt, 0).await.unwrap().offload(|| ()).await.unwrap();
+}
+
+#[tokio::test]
+async fn the_account_that_has_cost_least_goes_first() {
+    for names in [["a", "b"], ["b", "a"]] {
+        let admission = Arc::<Admission>::default();
+        let [costly, cheap] = names
+            .map(|name| admission.forwarded(Some(&account(name))).flow(Pool::LargeResult, Lane::Response));
+        let held = costly.clone().try_take(1).unwrap();
+        let (mut again, mut first) = (Box::pin(costly.take(1)), Box::pin(cheap.take(1)));
+        assert!(tokio::time::timeout(DEADLINE, &mut again).await.is_err() && poll!(&mut first).is_pending());
+        drop(held);
+        assert!(poll!(&mut again).is_pending() && poll!(first).is_ready() && poll!(again).is_ready());
+    }
+}
+
+#[tokio::test]
+async fn a_small_request_passes_a_large_one_which_waits_without_its_work_permit() {
+    let admission = Arc::default();
+    let (small, large) = (permit(&admission, "shop").await, permit(&admission, "shop").await);
+    let unsent = small.take_response(120 << 20).await.unwrap();
+    assert!(!unsent.is_contended());
+    let mut waiting = Box::pin(large.reserve_response(100 << 20));
+    assert!(poll!(&mut waiting).is_pending() && unsent.is_contended() && admission.waiting() == 1);
+    small.reserve_response(2 << 20).now_or_never().unwrap().unwrap();
+    assert!(!permit(&admission, "billing").await.charge_response(1 << 20).unwrap().is_contended());
+    let _sent = small.charge_response(1 << 20).unwrap();
+    drop(unsent);
+    waiting.await.unwrap();
+    assert_eq!((admission.response_bytes(), admission.waiting()), (101 << 20, 0));
+}
+
+#[tokio::test]
+async fn requests_that_hold_memory_while_they_wait_for_more_all_end_and_return_it() {
+    let (admission, mut requests) = (Arc::<Admission>::default(), tokio::task::JoinSet::new());
+    let mut random = rand::rngs::StdRng::seed_from_u64(1);
+    for number in 0..2_000 {
+        let [body, decoded, response] = [22 << 20, 60 << 20, 24 << 20].map(|max| random.random_range(0..max));
+        let (admission, account) = (Arc::clone(&admission), account(&(number % 40).to_string()));
+        let request = requests.spawn(async move {
+            let permit = admission
+                .admit_demand(Some(&account), Demand::new(Normal, body).within(Duration::MAX))
+                .await?;
+            tokio::task::yield_now().await;
+            permit.reserve_decoded(decoded).await?;
+            if number % 2 == 0 {
+                permit.scan(|| ()).await?;
+            }
+            permit.reserve_response(response).await?;
+            assert!(admission.body_bytes() + admission.response_bytes() <= MEMORY_BYTES_MAX);
+            permit.scan(|| ()).await
+        });
+        if number % 7 == 0 {
+            tokio::task::yield_now().await;
+            request.abort();
+        }
+    }
+    while let Some(ended) = requests.join_next().await {
+        assert!(ended.as_ref().map_or_else(tokio::task::JoinError::is_cancelled, Result::is_ok), "{ended:?}");
+    }
+    assert_eq!(
+        (crate::lock(&admission.pools[Pool::Memory as usize]).units, admission.waiting()),
+        ([0; 7], 0)
+    );
+}
+
+#[tokio::test]
+async fn a_result_is_charged_its_size_or_takes_turns_or_is_too_large() {
+    let admission = Arc::default();
+    let permit = permit(&admission, "shop").await;
+    let read = async |bytes: usize| {
+        permit
+            .read_result(|max| std::future::ready(Ok((bytes <= max).then_some(((), bytes)))))
+            .await
+            .map(|()| permit.take_result())
+    };
+    assert!(read(SMALL_BYTES_MAX).await.unwrap().is_none() && read((512 << 20) + 1).await.is_err());
+    assert_eq!(read(100 << 20).await.unwrap().unwrap().units(), 100 << 20);
+    let unsent = read(512 << 20).await.unwrap().unwrap();
+    assert_eq!(read(16 << 20).await.unwrap().unwrap().units(), 16 << 20);
+    let mut next = Box::pin(read(512 << 20));
+    assert!(poll!(&mut next).is_pending() && unsent.is_contended());
+    drop(unsent);
+    next.await.unwrap();
+}
+
+#[test]
+fn an_account_has_a_share_of_the_watches_and_only_idle_accounts_are_forgotten() {
+    let (admission, shop) = (Admission::default(), account("shop"));
+    let share = admission.share_stream(&shop, 4).unwrap();
+    for number in 0..1_000 {
+        admission.share_stream(&account(&number.to_string()), 4).unwrap();
+    }
+    assert!(crate::lock(&admission.accounts).len() < 10);
+    assert!(admission.share_stream(&shop, 4).is_err() && admission.share_connection(&shop, 4).is_ok());
+    drop(share);
+    assert!(admission.share_stream(&shop, 4).is_ok());
 }

@@ -1,169 +1,227 @@
-//! The resources of a node, of which a request takes some units.
+//! The resources of a node, the rule by which accounts share each of them, and its fair queue.
 
-use std::sync::Arc;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
 
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use holdfast_core::limits::BATCH_ENTRY_BYTES_MAX;
+use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use crate::service::admission::allowance::{CALLS_BYTES_MAX, LOCK_CALLS_BYTES_MAX, LOGINS_BYTES_MAX};
-use crate::service::admission::permit::results::{LARGE_RESULTS_BYTES_MAX, TURNS};
-use crate::service::admission::{
-    ADMIN_MAX, BODIES_BYTES_MAX, DECODED_BYTES_MAX, LOCK_BODIES_BYTES_MAX, LOCK_WORK_MAX, Limit,
-    PAGES_BYTES_MAX, QUEUED_MAX, RESPONSES_BYTES_MAX, SCANS_MAX, WAITING_MAX, WORK_MAX,
-};
+use crate::service::admission::account::Usage;
 
-/// One resource.
+/// Requests of one class that work. The log takes all waiting proposals in one write, so more would only wait longer.
+const WORK_MAX: usize = 768;
+/// Lock and session requests that only wait. Each costs little more than its connection.
+const WAITING_MAX: usize = 15_000;
+/// Jobs on blocking threads. A list can use a CPU for some hundred milliseconds.
+const THREADS_MAX: usize = 6;
+/// The memory of requests and responses.
+pub(super) const MEMORY_BYTES_MAX: usize = 384 << 20;
+/// The memory that an account has in each lane, whatever it holds in the others.
+const LANE_BYTES_MIN: usize = 8 << 20;
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Pool {
     Work,
-    Admin,
     LockWork,
-    Queue,
     Waits,
-    Scans,
-    Bodies,
-    LockBodies,
+    Threads,
+    Memory,
+    /// The turn to hold one result that is too large for the memory budget.
+    LargeResult,
+}
+
+/// For each pool, its size and the minimum of an account in one lane.
+pub(super) const POOLS: [(usize, usize); 6] = [
+    (WORK_MAX, 0),
+    (WORK_MAX, 0),
+    (WAITING_MAX, 0),
+    (THREADS_MAX, 1),
+    (MEMORY_BYTES_MAX, LANE_BYTES_MIN),
+    (1, 0),
+];
+
+/// The purpose of a charge: a request of one of the three classes, or a later stage of it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Lane {
+    Renewal,
+    Lock,
+    Ordinary,
+    Body,
     Decoded,
-    Responses,
-    Pages,
-    LargeResults,
-    Calls,
-    LockCalls,
-    Logins,
-    HistoryReads,
-    Offloaded,
+    Response,
+    Watch,
 }
 
-impl Pool {
-    pub(super) const ALL: [Self; 17] = [
-        Self::Work,
-        Self::Admin,
-        Self::LockWork,
-        Self::Queue,
-        Self::Waits,
-        Self::Scans,
-        Self::Bodies,
-        Self::LockBodies,
-        Self::Decoded,
-        Self::Responses,
-        Self::Pages,
-        Self::LargeResults,
-        Self::Calls,
-        Self::LockCalls,
-        Self::Logins,
-        Self::HistoryReads,
-        Self::Offloaded,
-    ];
+pub(super) type Pools = Arc<[Mutex<PoolState>; POOLS.len()]>;
+pub(super) type ByLane<T> = [T; Lane::Watch as usize + 1];
+type Queue = VecDeque<(usize, oneshot::Sender<Charge>)>;
 
-    /// Returns its size on a node, and the limit that it counts as.
-    pub(super) const fn limit(self) -> (usize, Limit) {
-        match self {
-            Self::Work => (WORK_MAX, Limit::Work),
-            Self::Admin => (ADMIN_MAX, Limit::Work),
-            Self::LockWork => (LOCK_WORK_MAX, Limit::Work),
-            Self::Queue => (QUEUED_MAX, Limit::Waits),
-            Self::Waits => (WAITING_MAX, Limit::Waits),
-            Self::Scans => (SCANS_MAX, Limit::Work),
-            Self::Bodies => (BODIES_BYTES_MAX, Limit::Bodies),
-            Self::LockBodies => (LOCK_BODIES_BYTES_MAX, Limit::Bodies),
-            Self::Decoded => (DECODED_BYTES_MAX, Limit::Bodies),
-            Self::Responses => (RESPONSES_BYTES_MAX, Limit::Responses),
-            Self::Pages => (PAGES_BYTES_MAX, Limit::Responses),
-            Self::LargeResults => (LARGE_RESULTS_BYTES_MAX, Limit::Responses),
-            Self::Calls => (CALLS_BYTES_MAX, Limit::Waits),
-            Self::LockCalls => (LOCK_CALLS_BYTES_MAX, Limit::Waits),
-            Self::Logins => (LOGINS_BYTES_MAX, Limit::Waits),
-            Self::HistoryReads | Self::Offloaded => (TURNS, Limit::Work),
+/// The use of one pool, and its queues by account and lane.
+#[derive(Debug, Default)]
+pub(super) struct PoolState {
+    used: usize,
+    pub(super) units: ByLane<usize>,
+    queues: BTreeMap<(Arc<str>, Lane), (Flow, Queue)>,
+}
+
+/// One account's use of one lane of a pool.
+#[derive(Debug, Clone)]
+pub(super) struct Flow {
+    pub(super) usage: Arc<Usage>,
+    pub(super) pool: Pool,
+    pub(super) lane: Lane,
+}
+
+impl Flow {
+    fn state(&self) -> MutexGuard<'_, PoolState> {
+        crate::lock(&self.usage.pools[self.pool as usize])
+    }
+
+    /// Returns what it holds, which changes only while its pool is locked.
+    pub(super) fn held(&self) -> &AtomicUsize {
+        &self.usage.held[self.pool as usize][self.lane as usize]
+    }
+
+    pub(super) fn account_held(&self) -> usize {
+        self.usage.held[self.pool as usize].iter().map(|held| held.load(Relaxed)).sum()
+    }
+
+    /// Adds the copies of a body: the log, replication and apply each make one.
+    fn weight(&self, units: usize) -> usize {
+        units + if self.lane == Lane::Body { 3 * units.min(BATCH_ENTRY_BYTES_MAX) } else { 0 }
+    }
+
+    /// Returns whether it may take `more`. Nothing can be taken back, so an account always leaves a part for the next one.
+    fn fits(&self, state: &PoolState, more: usize) -> bool {
+        let ((size, minimum), held) = (POOLS[self.pool as usize], self.held().load(Relaxed));
+        let is_modest = held + more <= minimum;
+        // A request waits only for a later lane than it holds, so admitting one to an empty lane rules out a deadlock.
+        state.units[self.lane as usize] == 0
+            || (is_modest && self.lane <= Lane::Lock)
+            || size.checked_sub(state.used + more).is_some_and(|free| match self.lane {
+                _ if is_modest => held <= free,
+                Lane::Renewal | Lane::Lock | Lane::Ordinary => self.account_held() <= 2 * free,
+                Lane::Body | Lane::Decoded | Lane::Response | Lane::Watch => self.account_held() <= free / 2,
+            })
+    }
+
+    pub(super) fn empty(self) -> Charge {
+        Charge { flow: self, units: 0, since: Instant::now() }
+    }
+
+    /// Takes units if they fit, also past a larger request that waits.
+    pub(super) fn try_take(self, units: usize) -> Option<Charge> {
+        let mut charge = self.empty();
+        charge.try_resize(units).then_some(charge)
+    }
+
+    /// Waits for units, behind the earlier requests of this flow.
+    pub(super) async fn take(self, units: usize) -> Option<Charge> {
+        // A request that is cancelled may have held up smaller ones.
+        let _on_drop = scopeguard::guard(&self, |flow| dispatch(flow.state()));
+        let (sender, granted) = oneshot::channel();
+        {
+            let mut state = self.state();
+            let entry = state
+                .queues
+                .entry((Arc::clone(&self.usage.name), self.lane))
+                .or_insert_with(|| (self.clone(), Queue::new()));
+            entry.1.push_back((units.min(MEMORY_BYTES_MAX), sender));
+            dispatch(state);
         }
+        granted.await.ok()
+    }
+
+    fn record(&self, state: &mut PoolState, from: usize, to: usize) {
+        state.units[self.lane as usize] = state.units[self.lane as usize] + to - from;
+        state.used = state.used + self.weight(to) - self.weight(from);
+        self.held().store(self.held().load(Relaxed) + self.weight(to) - self.weight(from), Relaxed);
     }
 }
 
-/// The pools of a node, or one account's share of them: for each its semaphore and its size.
-#[derive(Debug)]
-pub(super) struct Pools([(Arc<Semaphore>, usize); Pool::ALL.len()]);
-
-impl Pools {
-    fn sized(size: impl Fn(Pool) -> usize) -> Self {
-        Self(Pool::ALL.map(|pool| (Arc::new(Semaphore::new(size(pool))), size(pool))))
+/// Grants what fits, first to the account whose recent requests cost least.
+fn dispatch(mut state: MutexGuard<'_, PoolState>) {
+    let mut granted = Vec::new();
+    loop {
+        state.queues.retain(|_, (_, queue)| {
+            queue.drain(..queue.iter().take_while(|(_, sender)| sender.is_closed()).count());
+            !queue.is_empty()
+        });
+        let ready = state.queues.values().filter(|(flow, queue)| flow.fits(&state, flow.weight(queue[0].0)));
+        let Some(flow) =
+            ready.map(|(flow, _)| flow).min_by_key(|flow| flow.usage.add_cost(Duration::ZERO)).cloned()
+        else {
+            break;
+        };
+        let first = state
+            .queues
+            .get_mut(&(Arc::clone(&flow.usage.name), flow.lane))
+            .and_then(|(_, queue)| queue.pop_front());
+        let Some((units, sender)) = first else { break };
+        flow.record(&mut state, 0, units);
+        granted.push((sender, Charge { flow, units, since: Instant::now() }));
     }
-
-    pub(super) fn of_node() -> Self {
-        Self::sized(|pool| pool.limit().0)
-    }
-
-    /// Returns one of `shares` equal parts, with one scan at a time.
-    pub(super) fn share(shares: usize) -> Self {
-        Self::sized(|pool| if pool == Pool::Scans { 1 } else { pool.limit().0.div_ceil(shares) })
-    }
-
-    pub(super) const fn size(&self, pool: Pool) -> usize {
-        self.0[pool as usize].1
-    }
-
-    pub(super) fn semaphore(&self, pool: Pool) -> Arc<Semaphore> {
-        Arc::clone(&self.0[pool as usize].0)
-    }
-
-    pub(super) fn used(&self, pool: Pool) -> usize {
-        let (semaphore, size) = &self.0[pool as usize];
-        size - semaphore.available_permits()
-    }
-
-    pub(super) fn is_unused(&self) -> bool {
-        Pool::ALL.iter().all(|pool| self.used(*pool) == 0)
-    }
-
-    /// Returns the permits that `units` cost. What fits the node's pool also fits an unused share of it.
-    fn permits(&self, pool: Pool, units: usize) -> (Arc<Semaphore>, u32) {
-        let (semaphore, size) = &self.0[pool as usize];
-        let units = if units <= pool.limit().0 { units.min(*size) } else { units };
-        (Arc::clone(semaphore), u32::try_from(units).unwrap_or(u32::MAX))
-    }
-
-    /// Takes permits if they are free and no request queues for them.
-    pub(super) fn try_take(&self, pool: Pool, units: usize) -> Option<OwnedSemaphorePermit> {
-        let (semaphore, permits) = self.permits(pool, units);
-        semaphore.try_acquire_many_owned(permits).ok()
-    }
-
-    /// Takes permits, first come first served.
-    pub(super) async fn take(
-        &self,
-        pool: Pool,
-        units: usize,
-        until: Instant,
-    ) -> Option<OwnedSemaphorePermit> {
-        let (semaphore, permits) = self.permits(pool, units);
-        Box::pin(tokio::time::timeout_at(until, semaphore.acquire_many_owned(permits))).await.ok()?.ok()
-    }
+    // A charge that nobody receives locks the pool to return its units.
+    drop(state);
+    granted.into_iter().for_each(|(sender, charge)| drop(sender.send(charge)));
 }
 
 /// Units of one pool, which return to it when this is dropped.
 #[derive(Debug)]
 pub struct Charge {
-    pub(super) node: OwnedSemaphorePermit,
-    pub(super) account: OwnedSemaphorePermit,
+    pub(super) flow: Flow,
+    units: usize,
+    since: Instant,
 }
 
 impl Charge {
     /// Returns the units, such as bytes.
-    pub fn units(&self) -> usize {
-        self.node.num_permits()
+    pub const fn units(&self) -> usize {
+        self.units
     }
 
-    /// Adds a further charge.
-    ///
-    /// # Panics
-    /// If it is from another pool or another account.
+    /// Sets its size. Returns `false`, and keeps the old size, if there is no capacity.
+    pub(super) fn try_resize(&mut self, units: usize) -> bool {
+        let (flow, units) = (&self.flow, units.min(MEMORY_BYTES_MAX));
+        if units != self.units {
+            let mut state = flow.state();
+            if self.units < units && !flow.fits(&state, flow.weight(units) - flow.weight(self.units)) {
+                return false;
+            }
+            flow.record(&mut state, std::mem::replace(&mut self.units, units), units);
+            dispatch(state);
+        }
+        true
+    }
+
+    /// Adds a further charge from the same pool.
+    #[deprecated(note = "keep both charges")]
     pub fn merge(&mut self, more: Self) {
-        self.node.merge(more.node);
-        self.account.merge(more.account);
+        self.flow.record(&mut self.flow.state(), self.units, self.units + more.units);
+        self.units += more.units;
     }
 
     /// Returns all but `units` to the pool, when an estimate was too high.
     pub fn shrink_to(&mut self, units: usize) {
-        for permit in [&mut self.node, &mut self.account] {
-            drop(permit.split(permit.num_permits().saturating_sub(units)));
-        }
+        self.try_resize(units.min(self.units));
+    }
+
+    /// Returns whether a request of its account, or of one that holds less, waits for such units.
+    pub fn is_contended(&self) -> bool {
+        let competes =
+            |other: &Flow| other.lane == self.flow.lane && other.account_held() <= self.flow.account_held();
+        self.flow.state().queues.values().any(|(other, _)| competes(other))
+    }
+}
+
+impl Drop for Charge {
+    #[expect(clippy::cast_precision_loss, reason = "it is an estimate")]
+    fn drop(&mut self) {
+        let part = self.units as f64 / POOLS[self.flow.pool as usize].0 as f64;
+        self.flow.usage.add_cost(self.since.elapsed().mul_f64(part));
+        self.try_resize(0);
     }
 }

@@ -1,7 +1,7 @@
 //! etcd's leases. They are renewed like other sessions.
 
 use holdfast_core::access::{Need, Verb, authorize};
-use holdfast_core::domain::{EtcdCommand, EtcdLimit, Rejection, SessionState};
+use holdfast_core::domain::{EtcdCommand, SessionState};
 use holdfast_core::{ConfigKey, NamespaceName, Revision, SessionId};
 use serde::{Deserialize, Serialize};
 
@@ -56,17 +56,13 @@ impl Service {
         query: Q,
         size: fn(&Q::Output) -> usize,
     ) -> Result<Revised<Q::Output>> {
-        let mut budget = caller.permit.result_budget();
-        loop {
+        let query = &query;
+        let reading = caller.permit.read_result(|bytes_max| async move {
             let read = self.read(caller, ReadMode::Linearizable, query.clone()).await?;
-            let found = Some(read).filter(|read| size(&read.value) <= budget.bytes_max());
-            if let Some(read) = budget.accept(found, |read| size(&read.value)) {
-                return Ok(read);
-            }
-            if !budget.wait().await? {
-                return Err(Rejection::EtcdTooLarge(EtcdLimit::Bytes).into());
-            }
-        }
+            let bytes = size(&read.value);
+            Ok((bytes <= bytes_max).then_some((read, bytes)))
+        });
+        reading.await
     }
 }
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use holdfast_core::access::{Requester, authorize};
 use holdfast_core::domain::{
-    Command, EtcdCommand, EtcdLimit, EtcdOp, EtcdOutcome, EtcdResult, EtcdTxn, ReadBudget, Rejection, Success,
+    Command, EtcdCommand, EtcdOp, EtcdOutcome, EtcdResult, EtcdTxn, ReadBudget, Rejection, Success,
 };
 use holdfast_core::{NamespaceName, NodeId, Revision};
 use serde::{Deserialize, Serialize};
@@ -208,26 +208,21 @@ impl Service {
 
     /// Reads a result once the node has memory for it.
     async fn etcd_result(&self, caller: &Caller, read: &Arc<ResultRead>) -> Result<Revised<EtcdResult>> {
-        let (mut budget, mut is_scan) = (caller.permit.result_budget(), false);
-        loop {
-            let mut found = None;
-            if !is_scan {
+        let reading = caller.permit.read_result(|bytes_max| async move {
+            {
                 let meter = Meter::inline();
                 let inline = read.run(self, caller.requester(), &meter, INLINE_BUDGET);
-                found = if meter.is_exceeded() { None } else { inline?.map(with_size) };
-                is_scan = found.is_none();
+                if !meter.is_exceeded()
+                    && let Some(result) = inline?
+                {
+                    return Ok(Some(with_size(result)));
+                }
             }
-            if is_scan {
-                found = Arc::clone(read).scan(self.shared()?, caller, budget.bytes_max()).await?;
-                caller.permit.end_scan();
-            }
-            if let Some((result, _)) = budget.accept(found, |(_, bytes)| *bytes) {
-                return Ok(result);
-            }
-            if !Box::pin(budget.wait()).await? {
-                return Err(Rejection::EtcdTooLarge(EtcdLimit::Bytes).into());
-            }
-        }
+            let found = Arc::clone(read).scan(self.shared()?, caller, bytes_max).await;
+            caller.permit.end_scan();
+            found
+        });
+        reading.await
     }
 
     /// Resolves when the credential of a stream or a long wait expires, is revoked, or leaves the admin token file.

@@ -271,7 +271,7 @@ impl Service {
                 let mut lane = operation.lane();
                 if lane == Lane::Write && operation.needs_preparation(self) {
                     lane = Lane::Bulk;
-                } else if caller.permit.is_for_locks() {
+                } else if caller.permit.demand.is_for_locks {
                     lane = lane.for_locks();
                 }
                 let (requester, request_id) = (caller.requester(), caller.request_id.clone());

@@ -34,8 +34,12 @@ async fn wait_keys(cluster: &Cluster) -> Result<()> {
 #[tokio::test]
 async fn oidc_tokens_may_have_nested_groups_and_are_limited_by_client_and_lifetime() -> Result<()> {
     let server = MockIssuer::start().await?;
-    let cluster =
-        start(1, &server, &["--oidc-clients=strict=cli,strict=strict", "--jwt-lifetime-hours=48"]).await?;
+    let cluster = start(
+        1,
+        &server,
+        &["--oidc-clients=strict=cli,strict=strict,mistyped=cli", "--jwt-lifetime-hours=48"],
+    )
+    .await?;
     let token = |changes: Value| {
         let claims = json!({ "iss": server.url(), "sub": "ada", "iat": now(), "exp": now() + 47 * 3600 });
         server.sign(&with(&claims, &changes))
@@ -77,7 +81,19 @@ async fn oidc_tokens_may_have_nested_groups_and_are_limited_by_client_and_lifeti
     ] {
         rejected(ask(claims), reason).await?;
     }
-    Ok(())
+    poll("a warning", std::time::Duration::from_secs(30), async || {
+        match std::fs::read_to_string(cluster.nodes()[0].log()) {
+            Ok(log)
+                if log
+                    .lines()
+                    .any(|line| line.contains("restricts nothing") && line.contains("mistyped")) =>
+            {
+                Polled::Ready(())
+            }
+            _ => Polled::NotYet("none".to_owned()),
+        }
+    })
+    .await
 }
 
 #[tokio::test]

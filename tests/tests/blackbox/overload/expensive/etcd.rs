@@ -149,8 +149,13 @@ impl Table {
         let grpc = GrpcRequest { path, message: Encoded(message(0).encode_to_vec().into()), repeats };
         let (target, bodies) =
             (format!("/v3/{gateway_path}"), vec![message(1).write(&[]).to_string().repeat(repeats).into()]);
-        let json =
-            HttpRequest { is_for_gateway: true, method: Method::POST, target, headers: Vec::new(), bodies };
+        let json = HttpRequest {
+            port: super::Port::Gateway,
+            method: Method::POST,
+            target,
+            headers: Vec::new(),
+            bodies,
+        };
         let formats = [("gRPC", Request::Grpc(grpc)), ("JSON", Request::Http(json))];
         self.all.push(formats.map(|(format, request)| Expensive {
             name: format!("{format} {name}"),

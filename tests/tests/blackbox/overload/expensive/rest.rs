@@ -11,7 +11,7 @@ use reqwest::Method;
 use serde_json::{Value, json};
 
 use super::Role::{self, Anonymous, Reader, Writer};
-use super::{Expensive, HttpRequest, Request};
+use super::{Expensive, HttpRequest, Port, Request};
 use crate::access::routes::{Api, sample};
 
 const NAMESPACE: &str = "/v1/namespaces/default";
@@ -235,8 +235,31 @@ pub(super) async fn requests(admin: &Api, writer: &Api) -> Result<Vec<Expensive>
             }),
         );
         let request =
-            HttpRequest { is_for_gateway: false, method: operation.method.parse()?, target, headers, bodies };
+            HttpRequest { port: Port::Api, method: operation.method.parse()?, target, headers, bodies };
         all.push(Expensive { name: name.to_owned(), role, request: Request::Http(request) });
     }
+    all.extend(pages(&stored));
     Ok(all)
+}
+
+/// Returns the pages of the console whose cost grows with the data, and the routes of the ops port.
+fn pages(stored: &Stored) -> impl Iterator<Item = Expensive> {
+    let revision = stored.versions[0];
+    let console = format!(
+        "?ns=default locks?q=absent lock?name=busy config?prefix=large/a/ config?q=absent config?key=text edit?key=text \
+         version?key=text&revision={revision} rollback?key=text&revision={revision} sessions session?id=crowded"
+    );
+    let console: Vec<_> =
+        console.split(' ').map(|page| (Writer, Port::Api, format!("/console/{page}"))).collect();
+    let ops = ["/metrics", "/readyz", "/livez"].map(|route| (Anonymous, Port::Ops, route.to_owned()));
+    console.into_iter().chain(ops).map(|(role, port, target)| {
+        let request = HttpRequest {
+            port,
+            method: Method::GET,
+            target: target.clone(),
+            headers: Vec::new(),
+            bodies: Vec::new(),
+        };
+        Expensive { name: target, role: Some(role), request: Request::Http(request) }
+    })
 }
