@@ -16,6 +16,7 @@ use holdfast_node::service::{Caller, Service};
 use crate::context::Context;
 use crate::error::ConsoleError;
 use crate::format::{Link, url};
+use crate::offload::offload;
 use crate::{assets, sign_in};
 
 /// The sections: the text and the page of their links, and their other pages.
@@ -85,9 +86,11 @@ pub(crate) async fn render(
     Extension(caller): Extension<Arc<Caller>>,
     request: Request,
     next: Next,
-) -> Response {
+) -> Result<Response, StatusCode> {
+    let (permit, stopping) = (Arc::clone(caller.permit()), |_| StatusCode::SERVICE_UNAVAILABLE);
     let (mut parts, body) = request.into_parts();
-    let mut context = Context::new(service, caller, Request::from_parts(parts.clone(), body)).await;
+    let parsing = Context::new(service, caller, Request::from_parts(parts.clone(), body));
+    let mut context = offload(&permit, parsing).await.map_err(stopping)?;
     let authenticated = context.caller.authenticated();
     let is_locked_out =
         authenticated.requester.is_enforced && authenticated.requester.actor == Actor::Anonymous;
@@ -100,15 +103,18 @@ pub(crate) async fn render(
     };
     let context = Arc::new(context);
     parts.extensions.insert(Arc::clone(&context));
-    let mut response = match ready {
-        Ok(()) => next.run(Request::from_parts(parts, Body::empty())).await,
-        Err(error) => error.into_response(),
+    let rendering = async move {
+        let mut response = match ready {
+            Ok(()) => next.run(Request::from_parts(parts, Body::empty())).await,
+            Err(error) => error.into_response(),
+        };
+        let Some(mut screen) = response.extensions_mut().remove::<Screen>() else { return response };
+        if screen.status == StatusCode::UNAUTHORIZED && !context.is_post {
+            screen = sign_in::screen(&context, &context.page).with_status(screen.status);
+        }
+        page(&context, &screen, is_locked_out)
     };
-    let Some(mut screen) = response.extensions_mut().remove::<Screen>() else { return response };
-    if screen.status == StatusCode::UNAUTHORIZED && !context.is_post {
-        screen = sign_in::screen(&context, &context.page).with_status(screen.status);
-    }
-    page(&context, &screen, is_locked_out)
+    offload(&permit, rendering).await.map_err(stopping)
 }
 
 fn page(context: &Context, screen: &Screen, is_locked_out: bool) -> Response {

@@ -15,6 +15,7 @@ mod error;
 mod format;
 mod frame;
 mod locks;
+mod offload;
 mod overview;
 mod release;
 mod sessions;
