@@ -45,7 +45,12 @@ pub(crate) async fn post(
         revision: value.written_at.unwrap_or(revision).as_u64(),
         results: value.results.into_iter().map(result).collect(),
     };
-    Ok(respond::json(StatusCode::OK, &view, revision))
+    let render = move || respond::json(StatusCode::OK, &view, revision);
+    if !context.caller.permit().has_large_response() {
+        return Ok(render());
+    }
+    let stopped = |_| crate::error::outcome_unknown("the node is shutting down".to_owned(), false);
+    Box::pin(context.caller.permit().offload(render)).await.map_err(stopped)
 }
 
 fn validate(namespace: NamespaceName, sent: TxnRequest, context: &Context) -> Result<Txn, ApiError> {

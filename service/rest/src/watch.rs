@@ -140,17 +140,31 @@ async fn open(
     let (form, stale) = (subject.form(), query.consistency == Some(Consistency::Stale));
     let OpenWatch { history, after, initial, stream } =
         app.service.watch(&context.caller, subject, position(context, query)?, stale).await?;
-    let mut preamble = sse::RETRY.to_vec();
-    preamble.extend(match initial {
-        Some(InitialState::Lock(lock)) => sse::lock_state(locks::view(lock), history, after),
-        Some(InitialState::Session(session)) => sse::session_state(sessions::view(session), history, after),
+    let permit = context.caller.permit();
+    let state = match initial {
+        Some(InitialState::Lock(lock)) => {
+            permit.offload(move || sse::lock_state(locks::view(lock), history, after)).await?
+        }
+        Some(InitialState::Session(session)) => {
+            permit.offload(move || sse::session_state(sessions::view(session), history, after)).await?
+        }
         None => Bytes::new(),
+    };
+    permit.reserve_response(state.len()).await?;
+    let request_id = context.header(holdfast_api::header::REQUEST_ID).ok().flatten().map(Arc::<str>::from);
+    let frames = stream::unfold((stream, permit.take_result()), move |(mut stream, state_charge)| {
+        // The connection asks for a frame once it has sent the state.
+        drop(state_charge);
+        let request_id = request_id.clone();
+        async move {
+            let parts = stream
+                .next_encoded(move |frame| sse::frame(frame, history, form, request_id.as_deref()))
+                .await?;
+            Some((stream::iter(parts), (stream, None)))
+        }
     });
-    let request_id = context.header(holdfast_api::header::REQUEST_ID).ok().flatten().map(str::to_owned);
-    let frames = stream::unfold(stream, |mut stream| async move { Some((stream.next().await?, stream)) })
-        .flat_map(move |frame| stream::iter(sse::frame(frame, history, form, request_id.as_deref())));
-    let preamble = stream::once(std::future::ready(Bytes::from(preamble)));
-    let body = Body::from_stream(preamble.chain(frames).map(Ok::<Bytes, Infallible>));
+    let preamble = stream::iter([Bytes::from([sse::RETRY, &state].concat())]);
+    let body = Body::from_stream(preamble.chain(frames.flatten()).map(Ok::<Bytes, Infallible>));
     let mut response = Response::new(body);
     *response.status_mut() = StatusCode::OK;
     let headers = response.headers_mut();

@@ -20,7 +20,7 @@ use holdfast_runtime::drain::Drain;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::service::{Charge, Lane, Permit, SMALL_BYTES_MAX, ServiceError};
+use crate::service::{Charge, Lane, Permit, SMALL_BYTES_MAX, ServiceError, run_holding};
 use crate::watch::commit::CommittedRevision;
 use crate::watch::counters::{EndKind, FrameKind};
 use crate::watch::feed::{Feed, RingRead, StreamPermit};
@@ -392,6 +392,20 @@ impl<P: HistorySource> WatchStream<P> {
         let after = self.cursor;
         let bytes = |page: &HistoryPage| page.commits.iter().map(|commit| commit.bytes).sum();
         self.read_counted(move |source, target| source.page(target, after), bytes).await
+    }
+
+    /// Like [`Self::next`], and encodes the frame: on a blocking thread if it is a large page of the state.
+    pub async fn next_encoded<T: Send + 'static>(
+        &mut self,
+        encode: impl FnOnce(WatchFrame) -> T + Send + 'static,
+    ) -> Option<T> {
+        let frame = self.next().await?;
+        match (&frame, &self.memory) {
+            (WatchFrame::State { .. }, Some(permit)) if self.page_charge.is_some() => {
+                run_holding(Box::pin(permit.take_thread(Lane::Watch)).await, || encode(frame)).await.ok()
+            }
+            _ => Some(encode(frame)),
+        }
     }
 
     /// Reads the next page of the listing. Returns `None` for an empty page that is not the last.

@@ -13,7 +13,7 @@ use std::io::{BufRead as _, BufReader, Write as _};
 use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use holdfast_tests::harness::{
     AccessMode, Binary, Cluster, NodeOptions, PeakMemory, Polled, Security, cpu, poll, raise_open_files, soak,
@@ -132,11 +132,11 @@ impl Client {
 struct Holder(Child);
 
 impl Holder {
-    async fn start(cluster: &Cluster) -> Result<Self> {
-        Api::admin(cluster, 0)?.put("/v1/namespaces/shop", &json!({})).await?.expect(201)?;
-        let token = cluster.token_with_role("shop", "user", Some("shop")).await?;
+    async fn start(cluster: &Cluster, name: &str) -> Result<Self> {
+        Api::admin(cluster, 0)?.put(&format!("/v1/namespaces/{name}"), &json!({})).await?.expect(201)?;
+        let token = cluster.token_with_role(name, "user", Some(name)).await?;
         let shell = cluster.shell()?.with_env("HOLDFAST_TOKEN", &token);
-        let mut command = shell.command(&["lock", "run", "job", "-n", "shop", "--ttl", "5s", "--", "cat"]);
+        let mut command = shell.command(&["lock", "run", "job", "-n", name, "--ttl", "5s", "--", "cat"]);
         let mut holder = Self(command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?);
         holder.0.stdin.as_ref().context("no input")?.write_all(b"held\n")?;
         let mut line = String::new();
@@ -212,7 +212,7 @@ async fn no_request_within_the_limits_costs_a_node_a_leader_or_a_lock() -> Resul
     all.extend(etcd::requests(&admin.grpc, &owner.grpc, &writer, &mut random).await?);
     all.shuffle(&mut random);
 
-    let (mut holder, memory) = (Holder::start(&cluster).await?, PeakMemory::watch(&cluster));
+    let (mut holder, memory) = (Holder::start(&cluster, "shop").await?, PeakMemory::watch(&cluster));
     let (mut known_terms, mut failures) = (terms(&cluster).await?, Vec::new());
     let roles = [(Role::Anonymous, None), (Role::Reader, Some(&*reader)), (Role::Writer, Some(&*writer))];
     let connect =
@@ -249,9 +249,8 @@ async fn no_request_within_the_limits_costs_a_node_a_leader_or_a_lock() -> Resul
             memory.mib()
         );
         if let Some(status) = holder.0.try_wait()? {
-            bail!(
-                "seed {seed}: `lock run` ended during or after {recent} with {status}; before: {failures:#?}"
-            );
+            failures.push(format!("`lock run` ended during or after {recent} with {status}"));
+            holder = Holder::start(&cluster, &format!("shop{round}")).await?;
         }
         let terms = terms(&cluster).await?;
         if terms.iter().max() != std::mem::replace(&mut known_terms, terms.clone()).iter().max() {

@@ -89,6 +89,11 @@ impl Permit {
         self.try_reserve_response(bytes).then(|| self.take_result())?
     }
 
+    /// Returns whether the request has reserved memory for its response.
+    pub fn has_large_response(&self) -> bool {
+        self.held().response.is_some()
+    }
+
     /// Hands over the reservation or the charge for the last large result, to be held until the response is sent.
     pub fn take_result(&self) -> Option<Charge> {
         self.held().response.take().filter(|charge| 0 < charge.units())
