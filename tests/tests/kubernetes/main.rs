@@ -106,13 +106,14 @@ async fn the_selected_suites_pass_on_kubernetes() -> Result<()> {
     let kube = Kube::connect().await?;
     reject_used_cluster(&kube).await?;
     let nodes = NodeControl::find();
+    let signals = nodes.as_ref().and_then(NodeControl::with_signals);
     let mut failed = Vec::new();
     let is_alone = |suite: &&str| wanted == [*suite] || !wanted.contains(suite);
     ensure!(SUITES[..4].iter().all(is_alone), "the suites {:?} run alone", &SUITES[..4]);
     let smoke = Suite::within("smoke", tour::HOME, &kube);
     failed.extend(smoke.run_if(wanted == ["smoke"], tour::smoke(&smoke)).await);
     let outage = Suite::within("outage", tour::HOME, &kube);
-    failed.extend(outage.run_if(wanted == ["outage"], outage::run_steps(&outage, nodes.as_ref())).await);
+    failed.extend(outage.run_if(wanted == ["outage"], outage::run_steps(&outage, signals)).await);
     let platform = Suite::within("platform", tour::HOME, &kube);
     failed.extend(platform.run_if(wanted == ["platform"], platform::run_steps(&platform)).await);
     let store = Suite::new("store", &kube);
@@ -121,7 +122,7 @@ async fn the_selected_suites_pass_on_kubernetes() -> Result<()> {
     failed.extend(upgrade.run_if(wanted.contains(&"upgrade"), upgrade::run_steps(&upgrade)).await);
     upgrade::clean_up(&upgrade).await?;
     let security = Suite::within("security", tour::HOME, &kube);
-    let steps = security::run_steps(&security, nodes.as_ref());
+    let steps = security::run_steps(&security, signals);
     failed.extend(security.run_if(wanted.contains(&"security"), steps).await);
     upgrade::clean_up(&security).await?;
     let tour = Suite::new("tour", &kube);
@@ -131,8 +132,8 @@ async fn the_selected_suites_pass_on_kubernetes() -> Result<()> {
     let suites = [Suite::new("lifecycle", &kube), Suite::new("faults", &kube)];
     let [one, other] = &suites;
     let (one, other) = tokio::join!(
-        one.run_if(wanted.contains(&"lifecycle"), lifecycle(one, nodes.as_ref())),
-        other.run_if(wanted.contains(&"faults"), faults(other, nodes.as_ref())),
+        one.run_if(wanted.contains(&"lifecycle"), lifecycle(one, signals)),
+        other.run_if(wanted.contains(&"faults"), faults(other, signals)),
     );
     failed.extend(one.into_iter().chain(other));
     let backups = Suite::new("backups", &kube);
@@ -220,8 +221,13 @@ async fn lifecycle(suite: &Suite, nodes: Option<&NodeControl>) -> Result<()> {
         first.delete().await
     };
     suite.step("a first cluster that was removed from the values can be deleted", left_alone).await?;
+    let title = "operators are killed after every kind of step";
+    if NodeControl::find().is_some_and(|nodes| nodes.is_kind()) {
+        suite.skip(title, "volumes that can grow");
+        return Ok(());
+    }
     let killed = operator_crashes::run_steps(suite, &release, nodes, &backup);
-    suite.step("operators are killed after every kind of step", killed).await
+    suite.step(title, killed).await
 }
 
 async fn faults(suite: &Suite, nodes: Option<&NodeControl>) -> Result<()> {

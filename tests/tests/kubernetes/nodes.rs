@@ -1,4 +1,4 @@
-//! Controls the nodes of the local Kubernetes, through the scripts in `tests/kube`.
+//! Controls the nodes of a test cluster, through the scripts in `tests/kind` or `tests/kube`.
 
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;
@@ -26,9 +26,18 @@ pub(crate) struct PodProcesses {
 }
 
 impl NodeControl {
-    /// Returns `None` unless the tests run on the local Kubernetes.
+    /// Returns `None` unless the tests have started the cluster.
     pub(crate) fn find() -> Option<Self> {
         std::env::var_os(SCRIPTS_ENV).map(|scripts| Self { scripts: PathBuf::from(scripts) })
+    }
+
+    pub(crate) fn is_kind(&self) -> bool {
+        self.scripts.ends_with("kind")
+    }
+
+    /// Returns itself if this process may also signal the processes of pods.
+    pub(crate) fn with_signals(&self) -> Option<&Self> {
+        rustix::process::geteuid().is_root().then_some(self)
     }
 
     /// Cuts the power of a node. No connection to it is reset.
@@ -47,7 +56,7 @@ impl NodeControl {
     }
 
     async fn node(&self, action: &str, node: &str) -> Result<()> {
-        self.script("node", &[action, number(node)?]).await.map(drop)
+        self.script("node", &[action, node]).await.map(drop)
     }
 
     /// Kills or starts one of the Holdfast nodes that replace etcd.
@@ -57,21 +66,12 @@ impl NodeControl {
 
     /// Partitions the pods of two nodes from each other.
     pub(crate) async fn cut(&self, one: &str, other: &str) -> Result<()> {
-        self.between(one, other, "-I").await
+        self.script("node", &["cut", one, other]).await.map(drop)
     }
 
     /// Heals the partition between two nodes.
     pub(crate) async fn heal(&self, one: &str, other: &str) -> Result<()> {
-        self.between(one, other, "-D").await
-    }
-
-    async fn between(&self, one: &str, other: &str, action: &str) -> Result<()> {
-        let [one, other] = [number(one)?, number(other)?].map(|number| format!("10.244.{number}.0/24"));
-        for (from, to) in [(&one, &other), (&other, &one)] {
-            let rule = ["iptables", "--wait", action, "FORWARD", "-s", from, "-d", to, "-j", "DROP"];
-            self.script("in", &rule).await?;
-        }
-        Ok(())
+        self.script("node", &["heal", one, other]).await.map(drop)
     }
 
     /// Pauses the API server and the controllers for this long, and waits until they work again.
@@ -103,11 +103,6 @@ impl NodeControl {
         let path = self.scripts.join(name);
         run(path.to_str().context("the scripts have a path in UTF-8")?, args, "").await?.text()
     }
-}
-
-/// Returns the number by which the scripts identify a node.
-fn number(node: &str) -> Result<&str> {
-    node.strip_prefix("node").with_context(|| format!("{node} has no number"))
 }
 
 impl PodProcesses {

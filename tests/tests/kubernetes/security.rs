@@ -42,7 +42,7 @@ pub(crate) async fn run_steps(suite: &Suite, nodes: Option<&NodeControl>) -> Res
         let kept = outage::lock_is_kept(&cluster, nodes, Duration::from_secs(5));
         suite.step("a lock is kept while the API server is stopped and the leader crashes", kept).await?;
     } else {
-        suite.report("skipped on this Kubernetes: the step that stops its API server");
+        suite.skip("a lock is kept while the API server is stopped", "root and control of the nodes");
     }
     cluster.delete().await?;
     let trust = format!("configmaps/{}", trust_config_map(&cluster.name, suite.kube.namespace()));

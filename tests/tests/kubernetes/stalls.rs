@@ -21,8 +21,10 @@ pub(crate) async fn run_steps(
     suite
         .step("a quota that forbids a member's pod and a backup's pod shows in their status", quota(cluster))
         .await?;
-    if nodes.is_some() {
+    if nodes.is_some_and(|nodes| !nodes.is_kind()) {
         suite.step("an unfinished resize shows in the status", resize(cluster)).await?;
+    } else {
+        suite.skip("an unfinished resize shows in the status", "the volumes of tests/kube");
     }
     Ok(())
 }

@@ -73,6 +73,11 @@ impl Suite {
         if self.selects(title) { self.stage(title, step) } else { Box::pin(async { Ok(()) }) }
     }
 
+    /// Reports a step that this Kubernetes cannot run.
+    pub(crate) fn skip(&self, title: &str, needs: &str) {
+        self.report(&format!("skipped, because it needs {needs}: {title}"));
+    }
+
     /// Runs a stage regardless of `STEPS`, and reports its result and time.
     pub(crate) fn stage<'a, T: 'a>(
         &'a self,

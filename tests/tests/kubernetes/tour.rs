@@ -90,13 +90,13 @@ pub(crate) async fn run_steps(suite: &Suite, nodes: Option<&NodeControl>) -> Res
         .step("an eviction that would cost the quorum is refused", evictions::second_eviction(&cluster))
         .await?;
     suite.step(PLUGIN, plugin(&cluster)).await?;
-    changes::run_steps(suite, &cluster, &release, nodes).await?;
+    changes::run_steps(suite, &cluster, &release, nodes.and_then(NodeControl::with_signals)).await?;
     if let Some(nodes) = nodes {
         let drained = evictions::second_drain(&cluster, &release);
         suite.step("all pods restart without an operator, and the second drain is refused", drained).await?;
         node_failures::run_steps(suite, &cluster, &release, nodes).await?;
     } else {
-        suite.report("skipped on this Kubernetes: the steps that drain, partition, kill and wipe its nodes");
+        suite.skip("nodes are drained, partitioned, killed and wiped", "control of the nodes");
     }
     helm_changes::run_steps(suite, &cluster, &release).await
 }
