@@ -91,7 +91,8 @@ podDisruptionBudget:
   enabled: true
 
 # Restrict ingress to the operator and member pods, port by port. Covers the clusters in `watchNamespaces`, or in the
-# release namespace if that list is empty. Requires a network plugin that enforces NetworkPolicies.
+# release namespace if that list is empty, and those in `clusters`.
+# Requires a network plugin that enforces NetworkPolicies.
 # Egress is not restricted. If your own policies do that, allow the members of a secured cluster to reach the Kubernetes
 # API server and any OIDC issuers: the leader fetches their signing keys.
 networkPolicy:
@@ -99,6 +100,9 @@ networkPolicy:
   # Sources allowed to reach the APIs (ports 7700 and 2379), in the format of a NetworkPolicy's `from`; all if empty.
   # For a cluster without `spec.security`, this is the only protection of its locks and keys.
   clients: []
+  # Clusters with a policy of their own, in any existing namespace: `{namespace: data, name: prod}`. An entry can have its own
+  # `clients`.
+  clusters: []
 
 # A ServiceMonitor (Prometheus Operator) for the operator's metrics. For the metrics of a cluster's members, set
 # `spec.monitoring.serviceMonitor` in the HoldfastCluster.

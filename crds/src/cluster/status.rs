@@ -19,7 +19,8 @@ pub struct HoldfastClusterStatus {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
     /// One-word summary for display: `Running`, `Hibernated`, `Unavailable` (no
-    /// leader), the current activity, or one of the guards `Paused`, `InvalidSpec`,
+    /// leader), `PodsBlocked` (see that condition), the current activity,
+    /// or one of the guards `Paused`, `InvalidSpec`,
     /// `AllDataLost`, `ForeignData`, `QuorumLost` and `Unreachable`. Use
     /// `conditions` in automation.
     ///

@@ -29,6 +29,9 @@ cluster:
     storage: {size: 20Gi}
     podTemplate: {spec: {serviceAccountName: holdfast}}
 networkPolicy:
+  clusters:
+    - {namespace: data, name: prod, clients: [{podSelector: {matchLabels: {app: report}}}]}
+    - {namespace: holdfast, name: apart}
   enabled: true
   clients:
     - podSelector: {matchLabels: {uses-locks: "yes"}}

@@ -26,7 +26,9 @@ use crate::plugin::target::{KubeTarget, MemberPod};
 use crate::plugin::why;
 
 /// Timeout of a member's response. A port-forward needs several round trips before the request is sent.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
+/// The same for a pod that is not ready. It may be down, but without a quorum it is the only source.
+const NOT_READY_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// The role that counts toward the quorum.
 const VOTER: &str = "voter";
 
@@ -76,10 +78,10 @@ async fn observe_cluster(
         format!("the HoldfastCluster is invalid: {}", faults.join("; "))
     })?;
     let pods = target.pods(&cluster.name_any()).await.map_err(|error| error.reason)?;
-    if let Some(first) = pods.first() {
-        target.check_port_forward(first).await.map_err(|error| error.reason)?;
-    }
-    let objects = Box::pin(observe::objects(&target.kube, cluster)).await;
+    let permitted =
+        join_all(pods.iter().max_by_key(|pod| pod.is_ready).map(|pod| target.check_port_forward(pod)));
+    let (permitted, objects) = tokio::join!(permitted, Box::pin(observe::objects(&target.kube, cluster)));
+    permitted.into_iter().try_for_each(|checked| checked.map_err(|error| error.reason))?;
     let observe::Observation { mut observed, members, .. } =
         objects.map_err(|error| format!("cannot {error}"))?;
     let members = &members;
@@ -100,7 +102,7 @@ async fn query_member(
 ) -> Option<(MemberResponse, LevelResponse)> {
     let route = target.route_to(pod).await.ok()?;
     let client = members.client(&url(&route.endpoint(), pod.is_secured)).ok()?;
-    let timeout = target.timeout.unwrap_or(RESPONSE_TIMEOUT);
+    let timeout = target.timeout.unwrap_or(if pod.is_ready { RESPONSE_TIMEOUT } else { NOT_READY_TIMEOUT });
     let client = client.with_attempt_timeout(timeout).with_deadline(timeout);
     let responses = observe::with_level(&client, observe::query_status(&client, &pod.name)).await;
     // Without this, a broken port-forward would look like a member that is down.

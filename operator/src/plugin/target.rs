@@ -28,6 +28,8 @@ use crate::plugin::output;
 const CALL_DEADLINE: Duration = Duration::from_secs(15);
 /// How long the API server may take to respond before the user is warned.
 const SLOW_RESPONSE: Duration = Duration::from_secs(2);
+/// How long the check of the right to port-forward waits.
+const DENIAL_TIMEOUT: Duration = Duration::from_secs(1);
 /// The remedy if the namespace has no such cluster.
 const OTHER_NAMESPACES: &str =
     "list the clusters of all namespaces with `kubectl get hfc -A`, then select a namespace with -n";
@@ -249,7 +251,14 @@ impl KubeTarget {
         if self.is_in_cluster {
             return Ok(());
         }
-        match self.pod_api().portforward(&pod.name, &[API_PORT]).await {
+        // A denial is quick, whereas the API server waits 30 s for a Kubernetes node that is down.
+        let pods = self.pod_api();
+        let Ok(forwarded) =
+            tokio::time::timeout(DENIAL_TIMEOUT, pods.portforward(&pod.name, &[API_PORT])).await
+        else {
+            return Ok(());
+        };
+        match forwarded {
             Err(error) if is_forbidden(&error) => {
                 let what = format!("port-forward to pod {}", pod.name);
                 Err(PluginError::of_kubernetes(&what, "get and create pods/portforward", &error))
@@ -354,7 +363,7 @@ pub(super) struct MemberPod {
     /// Whether it must be reached over TLS.
     pub(super) is_secured: bool,
     ip: IpAddr,
-    is_ready: bool,
+    pub(super) is_ready: bool,
 }
 
 impl MemberPod {

@@ -40,13 +40,14 @@ pub(crate) async fn second_drain(cluster: &KubeCluster, release: &HelmRelease) -
         drain(cluster, first, "--timeout=120s").await?.text()?;
         let reason = drain(cluster, second, "--timeout=3s").await?.failure()?;
         ensure!(reason.contains(REFUSED), "refused because {reason:?}");
-        cluster.put("written/while-drained", "yes").await
+        cluster.put("written/while-drained", "yes").await?;
+        release.start().await?;
+        cluster.kube.wait(&cluster.object(), "jsonpath={.status.phase}=PodsBlocked", TIMEOUT).await
     };
     let drained = drained.await;
     // Even after a failure: the other suites need the nodes.
     cluster.kube.kubectl(&["uncordon", first, second]).await?;
     drained?;
-    release.start().await?;
     let after = ids(&cluster.settled().await?);
     ensure!(after == before, "{before:?} became {after:?}");
     Ok(())

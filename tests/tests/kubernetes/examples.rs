@@ -24,6 +24,7 @@ pub(crate) const CHANGE: Section = Section(GUIDE, "Change a cluster");
 pub(crate) const OBSERVERS: Section = Section(GUIDE, "Observers");
 pub(crate) const OVERRIDES: Section = Section("docs/pods.md", "Override the pod spec");
 pub(crate) const PLUGIN: Section = Section(GUIDE, "The kubectl plugin");
+pub(crate) const FORWARD: Section = Section(GUIDE, "Connect through a port-forward");
 pub(crate) const CONFIG: Section = Section(GUIDE, "Configuration from Git");
 pub(crate) const DELETE: Section = Section(GUIDE, "Delete a cluster");
 pub(crate) const UNINSTALL: Section = Section(GUIDE, "Uninstall");
@@ -143,7 +144,7 @@ mod tests {
     fn every_section_with_a_kubernetes_example_is_known_to_the_suites() {
         let run = [
             README, INSTALL, CREATE, TENANTS, GRANT, CHANGE, PLUGIN, CONFIG, DELETE, UNINSTALL, FINALIZERS,
-            BACKUP, TOKEN, OBSERVERS, OVERRIDES, SIDECAR, SCHEDULE, RECOVER,
+            BACKUP, TOKEN, OBSERVERS, OVERRIDES, SIDECAR, SCHEDULE, RECOVER, FORWARD,
         ];
         assert!(run.iter().all(|section| section.scripts().is_ok()));
         // Its commands need a registry.

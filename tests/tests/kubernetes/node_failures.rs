@@ -98,6 +98,15 @@ impl<'a> NodeLayout<'a> {
             ensure!(serving.len() == 2 && !serving.contains(member), "{serving:?} are in it");
             Ok(began.elapsed())
         });
+        let loss = async {
+            loss.await?;
+            let asked = Instant::now();
+            run("kubectl", &["holdfast", "status", &cluster.name, "-n", cluster.kube.namespace()], "")
+                .await?
+                .text()?;
+            suite.bound("the plugin showed the status", asked.elapsed(), Duration::from_secs(5));
+            anyhow::Ok(())
+        };
         let (loss, left) = tokio::join!(loss, left);
         self.noticed_and_started(lost, is_short_of_a_voter).await?;
         loss?;

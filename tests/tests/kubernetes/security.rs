@@ -15,10 +15,12 @@ use crate::nodes::NodeControl;
 use crate::retry::TIMEOUT;
 use crate::suite::Suite;
 use crate::tour::{RELEASE, SYSTEM, follow_readme};
-use crate::{migration, outage, resources, tenants};
+use crate::{examples, migration, outage, resources, tenants};
 
 pub(crate) async fn run_steps(suite: &Suite, nodes: Option<&NodeControl>) -> Result<()> {
     let cluster = follow_readme(suite).await?;
+    let forwarded = async { examples::follow(&suite.kube, examples::FORWARD).await.map(drop) };
+    suite.step("a client verifies TLS through a port-forward", forwarded).await?;
     let of_readme = async {
         tenants::run_steps(suite, &cluster).await?;
         resources::run_steps(suite, &cluster).await?;

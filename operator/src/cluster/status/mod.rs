@@ -213,6 +213,10 @@ fn phase(desired: &Desired, observed: &Observed, plan: &Plan) -> &'static str {
         if let Some(guard) = guards.find(|guard| phase_guards.contains(guard)) {
             return guard.name();
         }
+        if plan.activity == Activity::Restarting && !super::stalls::blocked_pods(desired, observed).is_empty()
+        {
+            return super::stalls::PODS_BLOCKED;
+        }
     }
     if plan.activity != Activity::Idle {
         return plan.activity.name();
