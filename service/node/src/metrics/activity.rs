@@ -3,7 +3,6 @@
 //! Counters and histograms count only the entries that this process proposed as the leader. Their sum over all nodes
 //! therefore has each event at most once, whatever is replayed after a restart. Gauges describe this node's state.
 
-use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -12,13 +11,13 @@ use holdfast_core::domain::{Change, EndReason, Event};
 use holdfast_raft::{AppliedEntry, Handle};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
-use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::{Registry, Unit};
 
 use crate::lock;
-use crate::metrics::CopiedCounter;
 use crate::metrics::claims::{ClaimIndex, Status};
+use crate::metrics::sample::{gauge, register};
 
 /// The bucket bounds of wait and hold times, in seconds.
 const BUCKETS: [f64; 16] =
@@ -54,10 +53,6 @@ pub(crate) struct ActivityMetrics {
     config_changes: Labeled<3>,
     wait_times: Histogram,
     hold_times: Histogram,
-    locks_held: CopiedCounter,
-    waiters: CopiedCounter,
-    longest_wait: Gauge<f64, AtomicU64>,
-    longest_hold: Gauge<f64, AtomicU64>,
 }
 
 #[derive(Default)]
@@ -69,13 +64,13 @@ struct Tracked {
 }
 
 /// A counter for each value of one label. All exist from the start, so that `increase` sees the first event.
-struct Labeled<const N: usize> {
-    family: Family<[(&'static str, &'static str); 1], Counter>,
-    counters: [Counter; N],
+pub(super) struct Labeled<const N: usize> {
+    pub(super) family: Family<[(&'static str, &'static str); 1], Counter>,
+    pub(super) counters: [Counter; N],
 }
 
 impl<const N: usize> Labeled<N> {
-    fn new(label: &'static str, values: [&'static str; N]) -> Self {
+    pub(super) fn new(label: &'static str, values: [&'static str; N]) -> Self {
         let family = Family::<_, Counter>::default();
         let counters = values.map(|value| family.get_or_create(&[(label, value)]).clone());
         Self { family, counters }
@@ -94,32 +89,25 @@ impl ActivityMetrics {
             config_changes: Labeled::new("kind", ["put", "delete", "session-end"]),
             wait_times: Histogram::new(BUCKETS),
             hold_times: Histogram::new(BUCKETS),
-            locks_held: Gauge::default(),
-            waiters: Gauge::default(),
-            longest_wait: Gauge::default(),
-            longest_hold: Gauge::default(),
         }
     }
 
     pub(super) fn register(&self, registry: &mut Registry) {
-        registry.register(
-            "lock_grants",
-            "Number of lock grants; a lock set has one for each lock. Counted by the leader",
-            self.grants.clone(),
-        );
-        registry.register(
-            "lock_releases",
-            "Number of grants that ended. `reason` is `released` (by the holder), `expired` (its session \
-             expired) or `forced` (by a forced release). Counted by the leader",
-            self.releases.family.clone(),
-        );
-        registry.register(
-            "lock_waits_abandoned",
-            "Number of claims that left a queue without a grant. `reason` is `timeout` (the wait timed out), \
-             `expired` (its session expired) or `cancelled` (the claim or its session was deleted). Counted by \
-             the leader",
-            self.abandoned_waits.family.clone(),
-        );
+        register! { registry,
+            /// Number of lock grants; a lock set has one for each lock. Counted by the leader
+            "lock_grants" => self.grants.clone(),
+            /// Number of grants that ended. `reason` is `released` (by the holder), `expired` (its session expired) or `forced`
+            /// (by a forced release). Counted by the leader
+            "lock_releases" => self.releases.family.clone(),
+            /// Number of claims that left a queue without a grant. `reason` is `timeout` (the wait timed out), `expired` (its
+            /// session expired) or `cancelled` (the claim or its session was deleted). Counted by the leader
+            "lock_waits_abandoned" => self.abandoned_waits.family.clone(),
+            /// Number of sessions that ended because their TTL ran out. Counted by the leader
+            "session_expiries" => self.session_expiries.clone(),
+            /// Number of changes of config keys; a transaction has one for each key. `kind` is `put`, `delete` or `session-end`
+            /// (deleted with the session that owned it). Counted by the leader
+            "config_changes" => self.config_changes.family.clone(),
+        }
         registry.register_with_unit(
             "lock_wait_duration",
             "Time from queueing to the grant, for claims that had to wait. Counted by the leader",
@@ -131,33 +119,6 @@ impl ActivityMetrics {
             "Time from a grant to its end, for any reason. Counted by the leader",
             Unit::Seconds,
             self.hold_times.clone(),
-        );
-        registry.register(
-            "session_expiries",
-            "Number of sessions that ended because their TTL ran out. Counted by the leader",
-            self.session_expiries.clone(),
-        );
-        registry.register(
-            "config_changes",
-            "Number of changes of config keys; a transaction has one for each key. `kind` is `put`, `delete` \
-             or `session-end` (deleted with the session that owned it). Counted by the leader",
-            self.config_changes.family.clone(),
-        );
-        registry.register("locks_held", "Number of locks that have a holder", self.locks_held.clone());
-        registry.register(
-            "lock_waiters",
-            "Number of queued claims, including the standbys of elections; a lock set has one for each lock",
-            self.waiters.clone(),
-        );
-        registry.register(
-            "lock_longest_wait_seconds",
-            "Seconds for which the oldest queued claim has waited; 0 if there is none",
-            self.longest_wait.clone(),
-        );
-        registry.register(
-            "lock_longest_hold_seconds",
-            "Seconds since the oldest grant that is still held; 0 if there is none",
-            self.longest_hold.clone(),
         );
     }
 
@@ -270,13 +231,18 @@ impl ActivityMetrics {
         Activity { locks_held: claims.locks_held(), waiters: claims.waiters(), longest_wait, ..*totals }
     }
 
-    pub(super) fn observe(&self) {
-        let activity = self.activity();
-        self.locks_held.set(activity.locks_held);
-        self.waiters.set(activity.waiters);
-        self.longest_wait.set(activity.longest_wait.as_secs_f64());
-        let oldest_hold = lock(&self.tracked).claims.oldest_hold();
-        self.longest_hold.set(self.age(oldest_hold).as_secs_f64());
+    pub(super) fn observe(&self, registry: &mut Registry) {
+        let claims = &lock(&self.tracked).claims;
+        register! { registry,
+            /// Number of locks that have a holder
+            "locks_held" => gauge(claims.locks_held()),
+            /// Number of queued claims, including the standbys of elections; a lock set has one for each lock
+            "lock_waiters" => gauge(claims.waiters()),
+            /// Seconds for which the oldest queued claim has waited; 0 if there is none
+            "lock_longest_wait_seconds" => ConstGauge::new(self.age(claims.oldest_wait()).as_secs_f64()),
+            /// Seconds since the oldest grant that is still held; 0 if there is none
+            "lock_longest_hold_seconds" => ConstGauge::new(self.age(claims.oldest_hold()).as_secs_f64()),
+        }
     }
 
     /// Returns the time since a moment of the replicated clock, which stands still between entries.
