@@ -1,13 +1,13 @@
 //! The operator's Prometheus metrics. Label values are closed sets or the names of resources.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use holdfast_crds::HoldfastClusterStatus;
 use holdfast_crds::cluster::{BlockedBy, MemberState, PlanStatus};
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use parking_lot::Mutex;
 use prometheus_client::encoding::{EncodeLabelSet, text};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -178,7 +178,7 @@ impl OperatorMetrics {
     /// exports.
     pub(crate) fn set_leading(&self, is_leading: bool) {
         self.leading.set(i64::from(is_leading));
-        self.clusters.lock().unwrap_or_else(PoisonError::into_inner).clear();
+        self.clusters.lock().clear();
         self.schedules.clear();
     }
 
@@ -197,7 +197,7 @@ impl OperatorMetrics {
     pub(crate) fn record_status(&self, namespace: &str, cluster: &str, status: HoldfastClusterStatus) {
         let labels = ClusterLabels { namespace: namespace.to_owned(), cluster: cluster.to_owned() };
         let cached = CachedStatus { at: Instant::now(), status };
-        self.clusters.lock().unwrap_or_else(PoisonError::into_inner).insert(labels, cached);
+        self.clusters.lock().insert(labels, cached);
     }
 
     /// Records that a guard keeps the operator from managing a cluster, and drops the cluster's other
@@ -216,7 +216,7 @@ impl OperatorMetrics {
     /// Encodes all metrics in the OpenMetrics text format.
     pub(crate) fn encode(&self, now: Timestamp) -> String {
         // Hold the lock until the text is complete: a concurrent scrape would count every cluster twice.
-        let mut clusters = self.clusters.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut clusters = self.clusters.lock();
         clusters.retain(|_, cached| cached.at.elapsed() < STATUS_TTL);
         self.update_gauges(&clusters, now);
         self.schedules.update(now);

@@ -1,11 +1,11 @@
 //! The metrics of backup schedules.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use holdfast_crds::{HoldfastBackupSchedule, HoldfastBackupScheduleStatus};
 use jiff::Timestamp;
 use kube::ResourceExt;
+use parking_lot::{Mutex, MutexGuard};
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
@@ -114,6 +114,6 @@ impl ScheduleMetrics {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<(String, String), Observation>> {
-        self.schedules.lock().unwrap_or_else(PoisonError::into_inner)
+        self.schedules.lock()
     }
 }

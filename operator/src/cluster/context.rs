@@ -1,12 +1,13 @@
 //! State that the reconciles of all clusters share.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use holdfast_crds::HoldfastClusterSpec;
 use holdfast_crds::cluster::ImageSpec;
 use k8s_openapi::api::core::v1::ObjectReference;
+use parking_lot::Mutex;
 
 use crate::cluster::children::Monitor;
 use crate::cluster::events::{ClusterEvent, EventPublisher};
@@ -68,7 +69,7 @@ impl ReconcileMemories {
     ) -> T {
         let text = |text: &Option<String>| text.clone().unwrap_or_default();
         let key = (text(&identity.namespace), text(&identity.name));
-        let mut memories = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut memories = self.0.lock();
         let memory = memories.entry(key).or_default();
         // A recreated resource of the same name starts afresh.
         if memory.uid != identity.uid {
@@ -80,7 +81,7 @@ impl ReconcileMemories {
     /// Drops the state of a deleted cluster.
     pub(crate) fn forget(&self, namespace: &str, name: &str) {
         let key = (namespace.to_owned(), name.to_owned());
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).remove(&key);
+        self.0.lock().remove(&key);
     }
 
     /// Counts a failed reconcile, and returns the number of consecutive failures.

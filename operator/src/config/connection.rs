@@ -2,7 +2,7 @@
 //! unavailability.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use holdfast_api::ErrorCode;
@@ -12,6 +12,7 @@ use holdfast_api::query::{ListQuery, WatchQuery};
 use holdfast_crds::HoldfastCluster;
 use holdfast_crds::cluster::SecurityStatus;
 use kube::ResourceExt;
+use parking_lot::{Mutex, MutexGuard};
 use tokio_util::sync::CancellationToken;
 
 use crate::config::decide::{KeyObservation, StoreState, StoredValue, TypedValue};
@@ -115,7 +116,7 @@ impl StoreConnections {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<(String, String), Arc<StoreConnection>>> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        self.known.lock()
     }
 }
 
@@ -178,7 +179,7 @@ impl StoreConnection {
     }
 
     fn lock(&self) -> MutexGuard<'_, ConnectionCache> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        self.known.lock()
     }
 }
 

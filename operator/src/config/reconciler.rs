@@ -1,6 +1,6 @@
 //! Reconciles one `HoldfastConfig`: reads the inputs of the decision and executes its action, repeatedly.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use holdfast_api::client::{IdempotencyKey, WriteCondition, WriteOptions};
@@ -13,6 +13,7 @@ use kube::runtime::controller::Action;
 use kube::runtime::events::{EventType, Recorder};
 use kube::runtime::reflector::Store as Objects;
 use kube::{Api, Resource, ResourceExt};
+use parking_lot::Mutex;
 use serde_json::json;
 
 use crate::condition::reason_of;
@@ -219,7 +220,7 @@ impl ConfigReconciler {
         wanted: &[u8],
     ) -> Result<(), Duration> {
         let value = format!("{}-{}", config.uid().unwrap_or_default(), sha256(wanted));
-        let mut rate_limit = self.rate_limit.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut rate_limit = self.rate_limit.lock();
         rate_limit.try_acquire(&connection.cluster_uid, &value, Instant::now())
     }
 

@@ -113,7 +113,7 @@ async fn into_file(
         cluster_id: answer.cluster_id,
         revision: answer.revision,
         bytes,
-        sha256: hash.finalize().iter().map(|byte| format!("{byte:02x}")).collect(),
+        sha256: format!("{:x}", hash.finalize()),
     })
 }
 

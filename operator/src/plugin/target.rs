@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::pin;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use holdfast_api::client::{AttemptError, Client, ClientError};
@@ -14,6 +13,7 @@ use k8s_openapi::api::core::v1::{ConfigMap, Pod, Secret};
 use kube::api::ListParams;
 use kube::config::{KubeConfigOptions, Kubeconfig, KubeconfigError};
 use kube::{Api, Config, ResourceExt};
+use parking_lot::Mutex;
 
 use crate::exit::ExitReason;
 use crate::kubernetes::{self, is_forbidden, root_cause};
@@ -281,7 +281,7 @@ impl UnreportedPods {
     /// port-forward means nothing to the user.
     fn warning(&self, endpoint: &str, error: &AttemptError) -> Option<String> {
         let address = endpoint.split_once("://").map_or(endpoint, |(_, address)| address);
-        let pod = self.0.lock().unwrap_or_else(PoisonError::into_inner).remove(address)?;
+        let pod = self.0.lock().remove(address)?;
         Some(format!("pod {pod}: {}; retrying", printable(&root_cause(error))))
     }
 }

@@ -9,9 +9,9 @@
 use std::collections::HashMap;
 use std::io;
 use std::os::unix::fs::DirEntryExt;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rustix::process::{
     Pid, Signal, WaitOptions, getpid, kill_process, kill_process_group, set_child_subreaper, waitpid,
 };
@@ -56,7 +56,7 @@ impl Descendants {
         let mut all =
             Self { inherited: Vec::new(), leader: None, keeps_daemons: false, last_scan: Mutex::default() };
         all.inherited = all.scan()?.into_iter().filter(Process::is_child).map(|child| child.id).collect();
-        all.last_scan().descendants.clear();
+        all.last_scan.lock().descendants.clear();
         Ok(all)
     }
 
@@ -68,7 +68,7 @@ impl Descendants {
     /// From now on, ignores the processes that have started a session of their own, as daemons do.
     pub(crate) fn keep_daemons(&mut self) {
         self.keeps_daemons = true;
-        self.last_scan().descendants.clear();
+        self.last_scan.lock().descendants.clear();
     }
 
     /// Sends a signal to the leader's process group.
@@ -101,7 +101,7 @@ impl Descendants {
     /// Sends SIGKILL to the leader's group and to the descendants that the last scan found.
     fn kill_known(&self) {
         self.signal_group(Signal::KILL);
-        let last = self.last_scan();
+        let last = self.last_scan.lock();
         let others = last.descendants.iter().filter(|it| self.leader.is_none() || it.group != self.leader);
         for known in others {
             // The start time shows that the id has not been reused.
@@ -165,7 +165,7 @@ impl Descendants {
 
     /// The descendants, parents before their children.
     fn scan(&self) -> io::Result<Vec<Process>> {
-        let mut last = self.last_scan();
+        let mut last = self.last_scan.lock();
         let (mut others, mut unrelated) = (Vec::new(), HashMap::new());
         for (id, inode) in listed()? {
             if last.unrelated.get(&id) == Some(&inode) {
@@ -191,10 +191,6 @@ impl Descendants {
         }
         *last = LastScan { descendants: found.clone(), unrelated };
         Ok(found)
-    }
-
-    fn last_scan(&self) -> MutexGuard<'_, LastScan> {
-        self.last_scan.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -284,7 +280,7 @@ mod tests {
         let found = all.scan().unwrap();
         assert!(ids.iter().all(|id| found.iter().any(|process| process.id == *id)));
         {
-            let mut last = all.last_scan();
+            let mut last = all.last_scan.lock();
             assert!(!last.unrelated.is_empty() && ids.iter().all(|id| !last.unrelated.contains_key(id)));
             // Other tests have children too. The second child stands for a reused id, and the third for a new process.
             last.descendants.retain(|process| ids[..2].contains(&process.id));

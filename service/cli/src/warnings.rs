@@ -2,11 +2,11 @@
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use holdfast_api::client::AttemptError;
 use holdfast_api::terminal::printable;
+use parking_lot::Mutex;
 
 use crate::{failure, output};
 
@@ -47,7 +47,7 @@ impl ClientWarnings {
     }
 
     fn is_due(&self, subject: &str, now: Instant) -> bool {
-        let mut warned_at = self.warned_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut warned_at = self.warned_at.lock();
         let is_due = !self.is_muted.load(Ordering::Relaxed)
             && warned_at.get(subject).is_none_or(|at| *at + REPEAT_AFTER <= now);
         if is_due {

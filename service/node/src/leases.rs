@@ -3,7 +3,7 @@
 //! The bookkeeping is `core::deadlines`, which knows no clock. This module gives it one (monotonic), feeds it every event in
 //! order, and turns what is due into entries. Only such an entry ends a session; nothing here does.
 
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_core::access::Requester;
@@ -15,11 +15,11 @@ use holdfast_core::{LeaderId, Revision, SessionId};
 use holdfast_raft::{Handle, Notice, ProposeError, ReadError};
 use holdfast_runtime::scheduling::next_tick;
 use holdfast_runtime::seeded_bugs::{self, SeededBug};
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
-use crate::lock;
 use crate::metrics::ActivityMetrics;
 use crate::service::{Service, ServiceError};
 use crate::waits::Waits;
@@ -123,7 +123,7 @@ impl Leases {
     }
 
     fn current(&self) -> MutexGuard<'_, Current> {
-        lock(&self.inner.current)
+        self.inner.current.lock()
     }
 
     /// Returns the time that a session has left, if this node is the leader.

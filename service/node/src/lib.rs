@@ -19,11 +19,4 @@ mod waits;
 mod warnings;
 pub mod watch;
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
 pub use node::{ListenError, Node, PeerListeners, data_refused, listen};
-
-/// Locks a mutex, even a poisoned one: a panic stops the node, which must still be able to shut down.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}

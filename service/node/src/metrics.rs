@@ -10,12 +10,13 @@ mod sample;
 mod store;
 mod tls;
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_peer::PeerMetrics;
 use holdfast_raft::RaftCounters;
 use holdfast_runtime::tls::Tls;
+use parking_lot::Mutex;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, NoLabelSet, text};
 use prometheus_client::metrics::MetricType;
@@ -31,7 +32,6 @@ use self::sample::register;
 use crate::audit::Audit;
 use crate::auth::{Authenticator, Denial};
 use crate::gossip::GossipCounters;
-use crate::lock;
 use crate::service::Service;
 
 pub use activity::Activity;
@@ -182,7 +182,7 @@ impl Metrics {
     /// Copies what is counted elsewhere.
     pub(crate) fn observe(&self, service: &Service, connections: usize) {
         // Locked first, so that no counter falls when two scrapes overlap.
-        let mut root = lock(&self.observed);
+        let mut root = self.observed.lock();
         *root = Registry::default();
         process::observe(&mut root);
         let registry = root.sub_registry_with_prefix("holdfast");
@@ -201,7 +201,7 @@ impl Metrics {
     /// The metrics as OpenMetrics text.
     pub fn encode(&self) -> String {
         let mut out = String::new();
-        text::encode_registry(&mut out, &lock(&self.observed))
+        text::encode_registry(&mut out, &self.observed.lock())
             .and_then(|()| text::encode(&mut out, &self.registry))
             .expect("writing to a string cannot fail");
         out

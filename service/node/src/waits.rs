@@ -6,15 +6,15 @@
 //! The leader also counts the waiting requests of all nodes. Each counts for a limited time, because its node may fail.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_core::domain::{Change, ClaimRef, Event};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::leases::OpenWait;
-use crate::lock;
 
 /// The longest time between two renewals of a waiting request at the leader.
 pub(crate) const RENEW_PERIOD: Duration = Duration::from_secs(1);
@@ -45,7 +45,7 @@ pub(crate) struct Waiter {
 
 /// Removes some of the values of a claim, and the claim with its last one.
 fn remove<T>(map: &Mutex<BTreeMap<ClaimRef, Vec<T>>>, claim: &ClaimRef, is_it: impl Fn(&T) -> bool) {
-    let mut map = lock(map);
+    let mut map = map.lock();
     if let Some(values) = map.get_mut(claim) {
         values.retain(|value| !is_it(value));
         if values.is_empty() {
@@ -58,13 +58,13 @@ impl Waits {
     /// Returns a waiter that is woken when the claim is granted or ends.
     pub(crate) fn register(&self, claim: ClaimRef) -> Waiter {
         let notify = Arc::new(Notify::new());
-        lock(&self.waiters).entry(claim.clone()).or_default().push(Arc::clone(&notify));
+        self.waiters.lock().entry(claim.clone()).or_default().push(Arc::clone(&notify));
         Waiter { waits: self.clone(), claim, notify }
     }
 
     /// Counts a request on the leader, or renews it.
     pub(crate) fn open(&self, claim: ClaimRef, id: u64, wait: OpenWait) {
-        let mut counted = lock(&self.counted);
+        let mut counted = self.counted.lock();
         let requests = counted.entry(claim).or_default();
         requests.retain(|request| request.id != id);
         requests.push(CountedRequest { id, until: Instant::now() + RENEW_TIMEOUT, _wait: wait });
@@ -77,7 +77,7 @@ impl Waits {
 
     /// Stops counting all requests, because the leadership changed.
     pub(crate) fn close_all(&self) {
-        lock(&self.counted).clear();
+        self.counted.lock().clear();
     }
 
     /// Stops counting the requests that are not renewed. Runs for the life of the node.
@@ -85,7 +85,7 @@ impl Waits {
         loop {
             tokio::time::sleep(RENEW_PERIOD).await;
             let now = Instant::now();
-            lock(&self.counted).retain(|_, requests| {
+            self.counted.lock().retain(|_, requests| {
                 requests.retain(|request| now < request.until);
                 !requests.is_empty()
             });
@@ -94,12 +94,12 @@ impl Waits {
 
     /// Returns the number of requests that this node counts as the leader.
     pub(crate) fn count(&self) -> usize {
-        lock(&self.counted).values().map(Vec::len).sum()
+        self.counted.lock().values().map(Vec::len).sum()
     }
 
     /// Returns whether this node, as the leader, counts a request for another claim of the same lock.
     pub(crate) fn has_rival(&self, claim: &ClaimRef) -> bool {
-        let counted = lock(&self.counted);
+        let counted = self.counted.lock();
         let neighbors = [counted.range(..claim).next_back(), counted.range(claim..).next()];
         neighbors.into_iter().flatten().any(|(other, _)| other.lock == claim.lock && other != claim)
     }
@@ -112,8 +112,8 @@ impl Waits {
             | Change::SetGranted { claim, .. }
             | Change::ClaimEnded { claim, .. } = &event.change
             {
-                lock(&self.waiters).get(claim).into_iter().flatten().for_each(|notify| notify.notify_one());
-                is_awaited |= lock(&self.counted).remove(claim).is_some();
+                self.waiters.lock().get(claim).into_iter().flatten().for_each(|notify| notify.notify_one());
+                is_awaited |= self.counted.lock().remove(claim).is_some();
             }
         }
         is_awaited
@@ -121,7 +121,7 @@ impl Waits {
 
     /// Wakes all waiters, because the whole state was replaced.
     pub(crate) fn on_replaced(&self) {
-        lock(&self.waiters).values().flatten().for_each(|notify| notify.notify_one());
+        self.waiters.lock().values().flatten().for_each(|notify| notify.notify_one());
     }
 }
 
@@ -143,7 +143,7 @@ mod tests {
     use holdfast_core::domain::{Change, ClaimRef, Event, LockMode, LockRef};
     use holdfast_core::{ClaimId, FencingToken, LockName, NamespaceName, Revision, SessionId};
 
-    use super::{Waits, lock};
+    use super::Waits;
 
     fn claim(id: &str) -> ClaimRef {
         let lock =
@@ -186,8 +186,8 @@ mod tests {
         let waits = Waits::default();
         let (one, two) = (waits.register(claim("a")), waits.register(claim("a")));
         drop(one);
-        assert_eq!(lock(&waits.waiters)[&claim("a")].len(), 1);
+        assert_eq!(waits.waiters.lock()[&claim("a")].len(), 1);
         drop(two);
-        assert!(lock(&waits.waiters).is_empty());
+        assert!(waits.waiters.lock().is_empty());
     }
 }

@@ -1,10 +1,11 @@
 //! One outgoing RPC connection: writes requests and matches responses by request id.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
@@ -178,5 +179,5 @@ async fn watchdog(in_flight: &Mutex<InFlight>, silence_max: Duration) -> FrameEr
 
 /// Ignores poisoning: no critical section can leave the data half updated.
 fn lock(in_flight: &Mutex<InFlight>) -> MutexGuard<'_, InFlight> {
-    in_flight.lock().unwrap_or_else(PoisonError::into_inner)
+    in_flight.lock()
 }

@@ -6,13 +6,14 @@ use std::collections::{HashMap, HashSet};
 use std::io;
 use std::net::SocketAddr;
 use std::num::NonZeroU64;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
 use holdfast_runtime::keys::{KeyRing, Secret};
 use holdfast_runtime::tls::Tls;
 use holdfast_types::NodeId;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::io::AsyncReadExt;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -170,7 +171,7 @@ impl PeerPool {
     /// (`host:port`) for each connection. Handles for the same id share their connections, unless
     /// the address has changed. Needs a tokio runtime.
     pub fn peer(&self, id: NodeId, address: &str) -> Peer {
-        let mut peers = self.peers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut peers = self.peers.lock();
         if let Some(peer) = peers.get(&id).filter(|peer| peer.inner.dialer.address() == address) {
             return peer.clone();
         }
@@ -181,7 +182,7 @@ impl PeerPool {
 
     /// Returns the handle that [`PeerPool::peer`] returned last, which has the peer's latest address.
     pub fn latest(&self, id: NodeId) -> Option<Peer> {
-        self.peers.lock().unwrap_or_else(PoisonError::into_inner).get(&id).cloned()
+        self.peers.lock().get(&id).cloned()
     }
 
     /// Checks by a handshake that a node of this cluster is at exactly this address, and returns the resolved address. Like
@@ -246,7 +247,7 @@ impl PeerPool {
 
     /// Forgets the peers for which `keep` is false. Their connections close with the last handle.
     pub fn retain(&self, keep: impl Fn(NodeId) -> bool) {
-        let mut peers = self.peers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut peers = self.peers.lock();
         peers.retain(|id, _| keep(*id));
         self.shared.software().retain(|id, _| keep(*id));
     }
@@ -265,7 +266,7 @@ impl PoolShared {
     }
 
     fn software(&self) -> MutexGuard<'_, HashMap<NodeId, String>> {
-        self.software.lock().unwrap_or_else(PoisonError::into_inner)
+        self.software.lock()
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::{HashMap, VecDeque};
 use std::future::poll_fn;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::Poll;
 
 use bytes::{Buf, Bytes};
@@ -13,6 +13,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use holdfast_runtime::keys::{KeyRing, Secret, SecretKey};
 use holdfast_runtime::tls::{ChannelBinding, HANDSHAKE_RECORD, Tls};
 use holdfast_types::NodeId;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::oneshot;
 use tokio::task::{JoinError, JoinHandle, JoinSet};
@@ -429,5 +430,5 @@ impl<P> Drop for ConnectionPermit<P> {
 
 fn lock(open: &Mutex<OpenConnections>) -> MutexGuard<'_, OpenConnections> {
     // No critical section can leave the data half updated, so poisoning is ignored.
-    open.lock().unwrap_or_else(PoisonError::into_inner)
+    open.lock()
 }

@@ -14,12 +14,13 @@
 //! [`super::retention`] limits the size of the retained log.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use holdfast_core::NodeId;
 use openraft::errors::{NetworkError, RPCError};
+use parking_lot::Mutex;
 use tokio::sync::{OwnedMutexGuard, watch};
 use tokio::time::Instant;
 
@@ -47,10 +48,6 @@ pub(super) struct CatchUpTracker {
 }
 
 impl CatchUpTracker {
-    fn kept_until(&self) -> MutexGuard<'_, BTreeMap<NodeId, Instant>> {
-        self.kept_until.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Acquires the lock that is held while a snapshot is built.
     pub(super) async fn build_lock(&self) -> OwnedMutexGuard<()> {
         Arc::clone(&self.build_lock).lock_owned().await
@@ -65,7 +62,7 @@ impl CatchUpTracker {
     /// returns whether there was one. The member then needs that newer snapshot, because the log will be purged up to
     /// it.
     pub(super) async fn register(&self, member: NodeId, now: Instant) -> bool {
-        self.kept_until().entry(member).or_insert(now + FIRST_CONTACT_TIMEOUT);
+        self.kept_until.lock().entry(member).or_insert(now + FIRST_CONTACT_TIMEOUT);
         let is_idle = self.build_lock.try_lock().is_ok();
         if !is_idle {
             drop(self.build_lock.lock().await);
@@ -75,7 +72,7 @@ impl CatchUpTracker {
 
     /// Records that a member received part of a snapshot.
     pub(super) fn record_snapshot_progress(&self, member: NodeId, now: Instant) {
-        self.kept_until().insert(member, now + SILENCE_MAX);
+        self.kept_until.lock().insert(member, now + SILENCE_MAX);
     }
 
     /// Records that a member acknowledged the log up to `last`, when the commit index was `committed`.
@@ -86,7 +83,7 @@ impl CatchUpTracker {
         committed: Option<u64>,
         now: Instant,
     ) {
-        let mut kept_until = self.kept_until();
+        let mut kept_until = self.kept_until.lock();
         if committed <= last {
             kept_until.remove(&member);
         } else if let Some(until) = kept_until.get_mut(&member) {
@@ -96,14 +93,14 @@ impl CatchUpTracker {
 
     /// Whether any member is catching up.
     pub(super) fn is_any_catching_up(&self, now: Instant) -> bool {
-        let mut kept_until = self.kept_until();
+        let mut kept_until = self.kept_until.lock();
         kept_until.retain(|_, until| now < *until);
         !kept_until.is_empty()
     }
 
     /// Whether any of them has recently received part of a snapshot or acknowledged entries.
     pub(super) fn is_progressing(&self, now: Instant) -> bool {
-        self.kept_until().values().any(|until| now + SILENCE_MAX < *until + PROGRESS_GAP_MAX)
+        self.kept_until.lock().values().any(|until| now + SILENCE_MAX < *until + PROGRESS_GAP_MAX)
     }
 
     pub(super) fn is_over_budget(&self) -> bool {

@@ -7,7 +7,7 @@
 //! replaced.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -16,6 +16,7 @@ use holdfast_core::NodeId;
 use holdfast_core::agreement::{Standing, Testimony, judge};
 use holdfast_core::membership::Members;
 use holdfast_peer::{CallChannel, Peer, PeerPool};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -52,18 +53,14 @@ impl ConsistencyCheck {
         Self { hash_tracker, rebuilds, refused_leader: RefusedLeader::default(), results: Mutex::default() }
     }
 
-    fn results(&self) -> MutexGuard<'_, BTreeMap<NodeId, Standing>> {
-        self.results.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Discards the result for a member whose state was replaced.
     pub(super) fn clear_result(&self, node: NodeId) {
-        self.results().remove(&node);
+        self.results.lock().remove(&node);
     }
 
     /// Stores the results of a check, and logs those that changed.
     fn record_results(&self, status: &Status, found: BTreeMap<NodeId, Standing>) {
-        let mut results = self.results();
+        let mut results = self.results.lock();
         results.retain(|node, _| status.membership.members.contains_key(node));
         for (node, result) in found {
             if results.insert(node, result) == Some(result) {
@@ -98,7 +95,7 @@ async fn fetch_report(peer: &Peer) -> Option<HashReport> {
 impl Handle {
     /// Returns the latest result of the consistency check for a member, if its state could be compared.
     pub fn consistency_of(&self, node: NodeId) -> Option<Standing> {
-        self.consistency().results().get(&node).copied()
+        self.consistency().results.lock().get(&node).copied()
     }
 
     /// Whether this node is out of service because its state differs from that of a quorum.
@@ -168,7 +165,7 @@ impl Handle {
 
     /// Returns `members` with the inconsistent ones marked as not live, which excludes them as successors.
     pub(super) fn without_inconsistent(&self, members: &Members) -> Members {
-        let results = self.consistency().results();
+        let results = self.consistency().results.lock();
         let mut fit = members.clone();
         fit.live.retain(|node| results.get(node) != Some(&Standing::Differs));
         fit

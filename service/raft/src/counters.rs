@@ -1,10 +1,11 @@
 //! The counters behind the Raft metrics.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use holdfast_storage::log_sync::{SYNC_DURATION_US_MAX, SyncStats};
+use parking_lot::Mutex;
 
 /// Counters since the process started.
 #[derive(Debug, Default)]
@@ -60,23 +61,19 @@ impl RaftCounters {
 
     /// Records the start of an incoming snapshot of `total` bytes.
     pub(super) fn snapshot_started(&self, total: u64) {
-        *self.lock_incoming() = Some(IncomingBytes { done: 0, total });
+        *self.incoming_snapshot.lock() = Some(IncomingBytes { done: 0, total });
     }
 
     /// Records the bytes received so far.
     pub(super) fn snapshot_advanced(&self, done: u64) {
-        if let Some(incoming_snapshot) = &mut *self.lock_incoming() {
+        if let Some(incoming_snapshot) = &mut *self.incoming_snapshot.lock() {
             incoming_snapshot.done = done;
         }
     }
 
     /// Records that the snapshot was installed or its transfer ended.
     pub(super) fn snapshot_ended(&self) {
-        *self.lock_incoming() = None;
-    }
-
-    fn lock_incoming(&self) -> MutexGuard<'_, Option<IncomingBytes>> {
-        self.incoming_snapshot.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.incoming_snapshot.lock() = None;
     }
 
     /// Records the time that applying a batch took, and the part of it spent hashing.
@@ -130,7 +127,7 @@ impl RaftCounters {
 
     /// The progress of the snapshot that this node is receiving or installing.
     pub fn incoming_snapshot(&self) -> Option<IncomingBytes> {
-        *self.lock_incoming()
+        *self.incoming_snapshot.lock()
     }
 
     pub(super) fn scan_completed(&self) {

@@ -1,8 +1,8 @@
 //! Disk health and free space: the report that a node gives the leader, the rejection of writes when space is low, and
 //! the reclaiming of space.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -15,6 +15,7 @@ use holdfast_storage::record::RecordKind;
 use holdfast_storage::snapshot_store::SnapshotStore;
 use holdfast_storage::space::Fullness;
 use holdfast_storage::state_db::StateDb;
+use parking_lot::Mutex;
 
 use crate::StateReader;
 use crate::codec::{Encoded, Malformed, PayloadReader};
@@ -87,7 +88,7 @@ impl Handle {
 
     /// Overrides the sync latency that this node measures and reports.
     pub fn set_sync_latency(&self, sync: Option<Duration>) {
-        *self.inner.disks.own_sync.lock().unwrap_or_else(PoisonError::into_inner) = sync;
+        *self.inner.disks.own_sync.lock() = sync;
     }
 
     /// Records whether so many other members are full that no quorum can store more data. Returns the previous value.
@@ -103,7 +104,7 @@ impl Handle {
 
     /// Returns this node's disk report.
     pub fn disk_report(&self) -> DiskReport {
-        let sync = *self.inner.disks.own_sync.lock().unwrap_or_else(PoisonError::into_inner);
+        let sync = *self.inner.disks.own_sync.lock();
         let sync = sync.or_else(|| Some(self.syncs().expected()));
         DiskReport { has_space: self.inner.data.space().fullness == Fullness::Ample, sync }
     }

@@ -16,12 +16,12 @@
 //! A living leader can stall too, or a proxy can close its port for a moment. openraft then ignores the lease for the
 //! rest of the term, so [`SuspendedLease`] enforces it from the leader's next heartbeat on.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use holdfast_core::NodeId;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::raft::TransferLeaderRequest;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::handle::Handle;
 use crate::types::{Vote, VoteRequest, VoteResponse};
@@ -35,7 +35,7 @@ pub(super) struct SuspendedLease(Mutex<Option<(Vote, Option<Instant>)>>);
 
 impl SuspendedLease {
     fn lock(&self) -> MutexGuard<'_, Option<(Vote, Option<Instant>)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Records a heartbeat. Appends do not count: those of a dead leader may still be in the socket's buffer.

@@ -1,6 +1,6 @@
 //! The interface of the Raft layer: proposals, reads and status. It exposes no openraft type.
 
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use holdfast_core::access::Policy;
@@ -15,6 +15,7 @@ use holdfast_storage::sticky_error::StickyError;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{Fatal, LinearizableReadError, RaftError};
 use openraft::raft::linearizable_read::LinearizerOption;
+use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
 
 use crate::applied::AppliedPosition;
@@ -350,7 +351,7 @@ impl Handle {
 
     /// The leader's reading of the replicated clock: never a wall clock, and the same base for a whole leadership.
     fn time_of(&self, leader: LeaderId) -> LogTime {
-        let mut base = self.inner.clock.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut base = self.inner.clock.lock();
         let current = match *base {
             Some(current) if current.leader == leader => current,
             Some(_) | None => {

@@ -10,7 +10,7 @@
 
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::{Buf, BufMut};
 use holdfast_core::agreement::Testimony;
@@ -18,6 +18,7 @@ use holdfast_core::domain::{Changes, Fault, Recount, StateHash, Tables};
 use holdfast_storage::record::RecordKind;
 use holdfast_storage::state_db::{StateDb, StateHandle, StateView};
 use holdfast_storage::sticky_error::StorageError;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
 use crate::codec::{self, Encoded, Malformed, PayloadReader};
@@ -208,7 +209,7 @@ impl HashTracker {
     }
 
     fn history(&self) -> MutexGuard<'_, HashHistory> {
-        self.history.lock().unwrap_or_else(PoisonError::into_inner)
+        self.history.lock()
     }
 
     /// Clears the history before the state is replaced. Results obtained between this call and [`Self::load`] apply to

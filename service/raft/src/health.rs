@@ -21,7 +21,6 @@ mod verdict;
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
@@ -29,6 +28,7 @@ use futures_util::stream::FuturesUnordered;
 use holdfast_core::NodeId;
 use holdfast_runtime::scheduling::next_tick;
 use holdfast_storage::space::Fullness;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 pub(crate) use self::members::KIND_HEALTH;
@@ -87,10 +87,6 @@ pub(super) struct Health {
     clock: ProcessClock,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 fn publish<T: PartialEq>(sender: &watch::Sender<T>, value: T) {
     sender.send_if_modified(|current| std::mem::replace(current, value) != *current);
 }
@@ -108,7 +104,7 @@ impl Health {
 
     /// Returns the time that slow disks add to a step of an election.
     pub(super) fn election_delay(&self) -> Duration {
-        let vote_time = lock(&self.verdict).vote_time;
+        let vote_time = self.verdict.lock().vote_time;
         if FAST_SYNC_MAX < vote_time { VOTE_TIMEOUT.min(vote_time * ELECTION_SYNCS) } else { Duration::ZERO }
     }
 
@@ -152,14 +148,14 @@ impl Handle {
     /// Returns the problems of this node, and those that it knows of the other members.
     pub fn problems(&self) -> Vec<HealthProblem> {
         let health = &self.inner.health;
-        let own = lock(&health.reported_stall).clone();
-        own.into_iter().chain(lock(&health.members).problems()).collect()
+        let own = health.reported_stall.lock().clone();
+        own.into_iter().chain(health.members.lock().problems()).collect()
     }
 
     /// Returns how far the median of the voters' wall clocks is ahead of this node's, in milliseconds. Small offsets count as
     /// zero.
     pub fn median_clock_offset_ms(&self) -> i64 {
-        lock(&self.inner.health.members).median_clock_offset_ms(&self.status())
+        self.inner.health.members.lock().median_clock_offset_ms(&self.status())
     }
 
     /// Checks the progress of this node and of its leader. Runs for the life of the node.
@@ -170,7 +166,7 @@ impl Handle {
     /// Describes the slowest disk, if slow disks hold up the writes of a quorum or of the leader.
     pub fn slow_disk(&self) -> Option<String> {
         let (health, status) = (&self.inner.health, self.status());
-        let mut members = lock(&health.members).conditions();
+        let mut members = health.members.lock().conditions();
         members.insert(status.node, condition(None, self.disk_report()));
         let is_quorum_slow = !health.election_delay().is_zero();
         members.retain(|node, member| {
@@ -226,7 +222,7 @@ impl Handle {
                 syncs.push(self.inner.log.wait_synced());
             }
             let is_member = status.membership.members.contains_key(&status.node) && !self.is_removed();
-            let members = lock(&self.inner.health.members).take_due(&status, is_member);
+            let members = self.inner.health.members.lock().take_due(&status, is_member);
             polls.extend(members.into_iter().map(|(node, address)| self.poll_member(node, address)));
         }
     }
@@ -252,7 +248,7 @@ impl Handle {
         });
         let is_slow = checks.progress.is_slow(timeout);
         health.is_slow.store(is_slow, Ordering::Relaxed);
-        *lock(&health.reported_stall) =
+        *health.reported_stall.lock() =
             checks.progress.stall(timeout).map(|stall| stall.problem(status.node));
         let silence = self.time_without_response(checks, status, hears_leader);
         // A third longer than a stall, which leaves time to connect again after a short outage.
@@ -269,7 +265,7 @@ impl Handle {
         let replaces = is_unfit && is_fit && verdict.successors.contains(&status.node);
         publish(&health.unfit_leader, status.leader.filter(|_| replaces));
         self.note_quorum_space(leads, verdict.quorum_lacks_space);
-        *lock(&health.verdict) = verdict;
+        *health.verdict.lock() = verdict;
 
         // An election may still be under way, and a leader whose process runs may be waiting for its disk.
         let waited = leader
@@ -285,7 +281,7 @@ impl Handle {
 
     /// Returns the time for which the leader has sent heartbeats, but responded to no call.
     fn time_without_response(&self, checks: &mut Checks, status: &Status, hears_leader: bool) -> Duration {
-        let mut members = lock(&self.inner.health.members);
+        let mut members = self.inner.health.members.lock();
         let leadership = (status.term, status.leader);
         if std::mem::replace(&mut checks.leadership, leadership) != leadership {
             members.forget_stall(status.leader);
@@ -300,12 +296,12 @@ impl Handle {
     /// Returns the verdict on the latest reports, and the condition of the leader unless it is absent.
     fn verdict(&self, status: &Status, is_leader_unreachable: bool) -> (Verdict, Option<Condition>) {
         let health = &self.inner.health;
-        let stall = lock(&health.reported_stall).clone();
+        let stall = health.reported_stall.lock().clone();
         let mut own = condition(stall.as_ref().map(|stall| stall.cause.as_str()), self.disk_report());
         if status.role == Role::Leader {
-            own.impairment = own.impairment.or(lock(&health.slow_syncs).map(Impairment::Slow));
+            own.impairment = own.impairment.or(health.slow_syncs.lock().map(Impairment::Slow));
         }
-        let mut members = lock(&health.members).conditions();
+        let mut members = health.members.lock().conditions();
         members.insert(status.node, own);
         if let Some(leader) = status.leader.filter(|_| is_leader_unreachable) {
             members.insert(

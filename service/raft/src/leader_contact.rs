@@ -4,11 +4,11 @@
 //! after half of that time, provided that the leader's messages have been regular. After a long gap between two of them, a
 //! stall is more likely than a failure, and the full time applies for a while.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use holdfast_core::NodeId;
 use openraft::async_runtime::watch::WatchReceiver;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::types::Vote;
@@ -38,13 +38,9 @@ impl LeaderContact {
         Self { timeout, history: Mutex::default() }
     }
 
-    fn history(&self) -> MutexGuard<'_, ContactHistory> {
-        self.history.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Records an append or heartbeat. The gap of a leader that was replaced meanwhile says nothing about its successor.
     fn record(&self, leadership: Vote, now: Instant, own_vote: impl FnOnce() -> Vote) {
-        let mut history = self.history();
+        let mut history = self.history.lock();
         if let Some((before, at)) = history.last.replace((leadership, now))
             && before == leadership
             && at + self.timeout / 2 < now
@@ -56,7 +52,7 @@ impl LeaderContact {
 
     /// Returns the leader and the time from which it counts as silent, if its messages are regular.
     fn deadline(&self) -> Option<(NodeId, Instant)> {
-        let ContactHistory { last, last_gap } = *self.history();
+        let ContactHistory { last, last_gap } = *self.history.lock();
         let (leadership, at) = last?;
         let is_regular = last_gap.is_none_or(|gap| gap + IRREGULAR_PERIOD < at);
         is_regular.then_some((leadership.leader_id.node_id, at + self.timeout))
@@ -74,7 +70,7 @@ impl Handle {
     /// Returns the time since the last contact from a leader. [`Status::leader`](crate::Status::leader) does not show this:
     /// openraft reports a dead leader until it learns of another.
     pub fn leader_silence(&self) -> Option<Duration> {
-        self.inner.leader_contact.history().last.map(|(_, at)| at.elapsed())
+        self.inner.leader_contact.history.lock().last.map(|(_, at)| at.elapsed())
     }
 
     /// Starts a fast failover each time that the leader goes silent. Runs for the life of the node.

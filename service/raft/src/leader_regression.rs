@@ -4,11 +4,11 @@
 //! A node that has those entries is the intact one, and may hold their only copy. It refuses that leader's messages, stays
 //! out of the consistency check, where it would be outvoted, and keeps running, so that it can be backed up.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use holdfast_core::NodeId;
 use openraft::RaftState;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::Handle;
 use crate::types::{LeaderId, LogId, TypeConfig, Vote};
@@ -37,7 +37,7 @@ pub(super) struct RefusedLeader(Mutex<Option<(Vote, LeaderRegressed)>>);
 
 impl Handle {
     fn refused(&self) -> MutexGuard<'_, Option<(Vote, LeaderRegressed)>> {
-        self.consistency().refused_leader.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.consistency().refused_leader.0.lock()
     }
 
     /// The leadership that appended the last applied entry.

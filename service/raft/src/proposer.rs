@@ -12,7 +12,7 @@
 //! another, which helps on slow disks and networks. There is no timer: a single proposal is appended immediately.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use holdfast_core::domain::Applied;
@@ -20,6 +20,7 @@ use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::errors::{ClientWriteError, Fatal};
 use openraft::impls::ProgressResponder;
 use openraft::raft::WriteResult;
+use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
 use crate::types::{ApplyResponse, LeaderId, ProposalBytes, TypeConfig};
@@ -108,7 +109,7 @@ impl Proposer {
         term: u64,
     ) -> PendingProposal<'_> {
         let (sender, response) = oneshot::channel();
-        let mut queue = self.queue();
+        let mut queue = self.queue.lock();
         let ticket = queue.next_ticket;
         queue.next_ticket += 1;
         let lane = match priority {
@@ -128,16 +129,12 @@ impl Proposer {
         PendingProposal { proposer: self, ticket, response }
     }
 
-    fn queue(&self) -> MutexGuard<'_, ProposalQueue> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Lets requests that are ready to be read join the next group.
     async fn gather(&self) {
         let (mut waiting, mut idle_yields) = (0, 0);
         for _ in 0..GATHER_YIELDS_MAX {
             tokio::task::yield_now().await;
-            let before = std::mem::replace(&mut waiting, self.queue().waiting());
+            let before = std::mem::replace(&mut waiting, self.queue.lock().waiting());
             idle_yields = if before < waiting { 0 } else { idle_yields + 1 };
             if idle_yields == IDLE_YIELDS_MAX || GROUP_PROPOSALS_MAX <= waiting {
                 return;
@@ -148,7 +145,7 @@ impl Proposer {
     /// Rejects all queued proposals after a quorum loss. None of them is appended.
     pub(super) fn reject_queued(&self) {
         let refused: Vec<QueuedProposal> = {
-            let mut queue = self.queue();
+            let mut queue = self.queue.lock();
             queue.bytes = 0;
             let high = std::mem::take(&mut queue.high);
             high.into_iter().chain(std::mem::take(&mut queue.normal)).collect()
@@ -162,7 +159,7 @@ impl Proposer {
     /// Takes the next group. Returns `None`, after which the calling task must stop, if the queue is empty or left to
     /// another task.
     fn next_group(&self) -> Option<Vec<QueuedProposal>> {
-        let mut queue = self.queue();
+        let mut queue = self.queue.lock();
         if queue.waiting() == 0 || !queue.may_begin(queue.groups - 1) {
             queue.groups -= 1;
             return None;
@@ -190,7 +187,7 @@ impl PendingProposal<'_> {
 
     /// Removes the proposal from the queue. Returns `true` if it was still queued, and so will never be appended.
     pub(super) fn cancel(&self) -> bool {
-        let mut queue = self.proposer.queue();
+        let mut queue = self.proposer.queue.lock();
         let ProposalQueue { high, normal, bytes, .. } = &mut *queue;
         let taken = [high, normal].into_iter().find_map(|lane| {
             let position = lane.binary_search_by_key(&self.ticket, |waiting| waiting.ticket);
@@ -275,7 +272,7 @@ mod tests {
     /// A proposer with one group in flight, so that new proposals stay queued.
     fn busy() -> Arc<Proposer> {
         let proposer = Arc::new(Proposer::default());
-        proposer.queue().groups = 1;
+        proposer.queue.lock().groups = 1;
         proposer
     }
 
@@ -283,7 +280,7 @@ mod tests {
         let (sender, response) = oneshot::channel();
         let waiting =
             QueuedProposal { ticket, proposal: Bytes::from(vec![0; bytes]), term: 1, response: sender };
-        let mut queue = proposer.queue();
+        let mut queue = proposer.queue.lock();
         queue.bytes += bytes;
         if frees {
             queue.high.push_back(waiting)
@@ -303,7 +300,7 @@ mod tests {
         let waiting: Vec<_> = (0..6).map(|ticket| wait(&proposer, ticket, 1, ticket % 3 == 2)).collect();
         assert_eq!(tickets(&proposer), Some(vec![2, 5, 0, 1, 3, 4]));
         assert_eq!(tickets(&proposer), None);
-        assert_eq!(proposer.queue().groups, 0);
+        assert_eq!(proposer.queue.lock().groups, 0);
         assert!(waiting.iter().all(|proposed| !proposed.cancel()), "they are in flight");
     }
 
@@ -324,15 +321,15 @@ mod tests {
             let proposer = busy();
             let mut waiting: Vec<_> =
                 (1..number).map(|ticket| wait(&proposer, ticket, bytes, false)).collect();
-            assert!(!proposer.queue().may_begin(1));
+            assert!(!proposer.queue.lock().may_begin(1));
             waiting.push(wait(&proposer, number, bytes, true));
-            assert!(proposer.queue().may_begin(1) && !proposer.queue().may_begin(GROUPS_MAX));
-            proposer.queue().groups = 2;
+            assert!(proposer.queue.lock().may_begin(1) && !proposer.queue.lock().may_begin(GROUPS_MAX));
+            proposer.queue.lock().groups = 2;
             assert_eq!(tickets(&proposer).unwrap().len(), waiting.len());
             // Later proposals are left to the group that is still in flight.
             let _late = wait(&proposer, number + 1, bytes, false);
-            assert_eq!((tickets(&proposer), proposer.queue().groups), (None, 1));
-            assert_eq!((tickets(&proposer), proposer.queue().bytes), (Some(vec![number + 1]), 0));
+            assert_eq!((tickets(&proposer), proposer.queue.lock().groups), (None, 1));
+            assert_eq!((tickets(&proposer), proposer.queue.lock().bytes), (Some(vec![number + 1]), 0));
         }
     }
 
@@ -344,7 +341,7 @@ mod tests {
         for mut proposed in waiting {
             assert_eq!(proposed.response.try_recv(), Ok(Err(ProposeError::NoQuorum)));
         }
-        assert_eq!(proposer.queue().bytes, 0);
+        assert_eq!(proposer.queue.lock().bytes, 0);
         assert_eq!(tickets(&proposer), None);
     }
 

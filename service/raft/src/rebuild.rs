@@ -13,8 +13,8 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -26,6 +26,7 @@ use holdfast_storage::snapshot_store::{IncomingSnapshot, Snapshot, SnapshotStore
 use holdfast_storage::state_db::StateDb;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::storage::RaftSnapshotBuilder;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -91,13 +92,9 @@ impl Rebuilds {
         Self { source, in_progress: Mutex::default(), is_expecting: AtomicBool::new(false) }
     }
 
-    fn in_progress(&self) -> MutexGuard<'_, BTreeMap<NodeId, watch::Receiver<RebuildOutcome>>> {
-        self.in_progress.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Removes an outcome, unless another rebuild of the member has started since.
     fn forget(&self, id: NodeId, outcome: &watch::Receiver<RebuildOutcome>) {
-        let mut in_progress = self.in_progress();
+        let mut in_progress = self.in_progress.lock();
         if in_progress.get(&id).is_some_and(|known| known.same_channel(outcome)) {
             in_progress.remove(&id);
         }
@@ -176,7 +173,7 @@ impl Handle {
         member: &Member,
         peers: &PeerPool,
     ) -> watch::Receiver<RebuildOutcome> {
-        let mut in_progress = self.consistency().rebuilds.in_progress();
+        let mut in_progress = self.consistency().rebuilds.in_progress.lock();
         if let Some(known) = in_progress.get(&id) {
             return known.clone();
         }

@@ -12,10 +12,11 @@
 //! | The budget and 2 units in total | Replication to members that still block a purge is interrupted. |
 //! | The budget and 4 units in total | The node accepts no new work as leader, and no entries as follower. |
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::Handle;
@@ -53,22 +54,18 @@ struct WriteThrottle {
 }
 
 impl LogAdmission {
-    fn limits(&self) -> MutexGuard<'_, LogLimits> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn update(&self, full_bytes: u64, throttle: Option<WriteThrottle>) {
-        let mut limits = self.limits();
+        let mut limits = self.0.lock();
         let throttle = throttle.map(|new| limits.throttle.unwrap_or(new));
         *limits = LogLimits { full_bytes: Some(full_bytes), throttle };
     }
 
     fn is_full(&self, log_bytes: u64) -> bool {
-        self.limits().full_bytes.is_some_and(|full| full <= log_bytes)
+        self.0.lock().full_bytes.is_some_and(|full| full <= log_bytes)
     }
 
     fn passes_throttle(&self, entry_bytes: usize, now: Instant) -> bool {
-        let mut limits = self.limits();
+        let mut limits = self.0.lock();
         let Some(throttle) = limits.throttle.as_mut().filter(|_| UNTHROTTLED_ENTRY_BYTES < entry_bytes)
         else {
             return true;

@@ -5,13 +5,14 @@
 //! node.
 
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use holdfast_peer::FileSpec;
 use holdfast_storage::data_dir::DataDir;
 use holdfast_storage::snapshot_store::{IncomingSnapshot, SnapshotError, SnapshotStore};
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
 
@@ -56,10 +57,6 @@ impl SnapshotReceiver {
         Self { data, store, counters, permits: Arc::new(Semaphore::new(1)), current: Mutex::default() }
     }
 
-    fn current(&self) -> MutexGuard<'_, Option<IncomingTransfer>> {
-        self.current.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Starts or resumes receiving the snapshot that `manifest` describes, and returns the directory for its files.
     /// Cancels any other transfer, because an accepted sender supersedes the previous one.
     ///
@@ -71,7 +68,7 @@ impl SnapshotReceiver {
         files: &[FileSpec],
         stop: &CancellationToken,
     ) -> Result<PathBuf, String> {
-        if let Some(earlier) = &*self.current() {
+        if let Some(earlier) = &*self.current.lock() {
             earlier.stop.cancel();
         }
         let acquired = tokio::time::timeout(REPLACE_TIMEOUT, Arc::clone(&self.permits).acquire_owned()).await;
@@ -101,7 +98,7 @@ impl SnapshotReceiver {
             self.counters.snapshot_resumed();
         }
         self.counters.snapshot_started(bytes);
-        *self.current() = Some(IncomingTransfer { incoming, stop: stop.clone(), permit });
+        *self.current.lock() = Some(IncomingTransfer { incoming, stop: stop.clone(), permit });
         Ok(dir)
     }
 
@@ -112,7 +109,7 @@ impl SnapshotReceiver {
 
     /// Ends an incomplete transfer. Its files are kept for the next one.
     pub(super) fn abort(&self) {
-        drop(self.current().take());
+        drop(self.current.lock().take());
     }
 
     /// Takes the completed snapshot and verifies every byte. No other snapshot is received while the permit is held.
@@ -122,7 +119,7 @@ impl SnapshotReceiver {
     pub(super) async fn take_verified(
         &self,
     ) -> Result<(IncomingSnapshot, ReceivePermit), Box<dyn std::error::Error + Send + Sync>> {
-        let transfer = self.current().take().ok_or("snapshot transfer was aborted")?;
+        let transfer = self.current.lock().take().ok_or("snapshot transfer was aborted")?;
         let IncomingTransfer { mut incoming, stop: _, permit } = transfer;
         let verified = tokio::task::spawn_blocking(move || incoming.verify().map(|()| incoming));
         Ok((verified.await??, permit))

@@ -22,8 +22,7 @@ pub(super) async fn acquire(
     acquisition: Acquisition,
     sent: &(impl Serialize + Sync),
 ) -> Result<Response, ApiError> {
-    // The body as it arrived may be padded, and a wait can keep it for an hour.
-    context.relay.set_body(serde_json::to_vec(sent).expect("a request holds only plain data").into());
+    context.relay.shrink_body(sent);
     let (Acquisition::Claim(Acquire { label, .. }) | Acquisition::Set(AcquireSet { label, .. })) =
         &acquisition;
     let (claim, label) = (acquisition.claim().claim, label.clone());

@@ -7,7 +7,7 @@
 //! another cluster. The path and query are sent byte for byte. A client that takes URLs would normalize them: `\` becomes
 //! `/`, `..` removes a segment, and the leader would act on another key.
 
-use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use axum::body::Body;
@@ -18,12 +18,13 @@ use holdfast_api::{ErrorCode, Problem, header, path};
 use holdfast_core::{NamespaceName, Revision};
 use holdfast_node::service::{Permit, Relay, RelayTarget, ServiceError};
 use http::uri::PathAndQuery;
-use http::{HeaderName, HeaderValue, Method, Request, StatusCode, Uri};
+use http::{HeaderMap, Method, Request, StatusCode, Uri};
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::Body as _;
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
+use parking_lot::Mutex;
 use serde_json::{Map, Value};
 
 use crate::respond::node_header;
@@ -60,72 +61,87 @@ pub(crate) struct HttpRelay {
     response: Mutex<Option<Response>>,
 }
 
-#[derive(Clone)]
+/// References to the parts of a request. The request for the leader is built from them only when it is sent.
+#[derive(Clone, Default)]
 struct Relayed {
     method: Method,
-    target: PathAndQuery,
-    headers: Vec<(HeaderName, HeaderValue)>,
+    uri: Uri,
+    headers: Option<Arc<HeaderMap>>,
     body: Bytes,
+    /// These replace the client's.
+    path: Option<String>,
+    idempotency_key: Option<String>,
+    is_own: bool,
 }
 
 impl Relayed {
     /// Returns a request without a body or conditions, which this node makes on the client's behalf.
     fn on_behalf(&self, method: Method, path: &str) -> Self {
-        let headers = self.headers.iter().filter(|(name, _)| RELAYED_HEADERS[..2].contains(&name.as_str()));
-        Self { method, target: target(path), headers: headers.cloned().collect(), body: Bytes::new() }
+        let (path, headers) = (Some(path.to_owned()), self.headers.clone());
+        Self { method, path, headers, is_own: true, ..Self::default() }
+    }
+
+    fn build(&self, address: &str) -> http::Result<Request<Full<Bytes>>> {
+        let target = self.path.as_deref().or(self.uri.path_and_query().map(PathAndQuery::as_str));
+        let uri = Uri::builder().scheme("http").authority(address).path_and_query(target.unwrap_or("/"));
+        let mut request = Request::builder().method(&self.method).uri(uri.build()?);
+        let relayed = if self.is_own { &RELAYED_HEADERS[..2] } else { &RELAYED_HEADERS };
+        // A repeated header is relayed too, so that the leader rejects it.
+        for (name, value) in self.headers.iter().flat_map(|headers| headers.iter()) {
+            if let Some(key) = self.idempotency_key.as_ref().filter(|_| name == "idempotency-key") {
+                request = request.header(name, key);
+            } else if relayed.contains(&name.as_str()) {
+                request = request.header(name, value);
+            }
+        }
+        request.body(Full::new(self.body.clone()))
     }
 }
 
-fn target(path: &str) -> PathAndQuery {
-    path.parse().expect("an encoded path is a valid target")
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl HttpRelay {
-    /// Returns the relay of a request whose body has not been read.
-    pub(crate) fn of(request: &Request<Body>, permit: Arc<Permit>) -> Self {
-        // A repeated header is relayed too, so that the leader rejects it.
-        let headers = request.headers().iter().filter(|(name, _)| RELAYED_HEADERS.contains(&name.as_str()));
-        let request = Relayed {
-            // The router drops the body of a response to HEAD after it has taken its length.
-            method: if request.method() == Method::HEAD { Method::GET } else { request.method().clone() },
-            target: request.uri().path_and_query().cloned().unwrap_or_else(|| target("/")),
-            headers: headers.map(|(name, value)| (name.clone(), value.clone())).collect(),
-            body: Bytes::new(),
-        };
-        Self { permit, request: Mutex::new(request), response: Mutex::default() }
+    pub(crate) fn new(permit: Arc<Permit>) -> Self {
+        Self { permit, request: Mutex::default(), response: Mutex::default() }
+    }
+
+    pub(crate) fn set_head(&self, method: &Method, uri: Uri, headers: Arc<HeaderMap>) {
+        // The router drops the body of a response to HEAD after it has taken its length.
+        let method = if method == Method::HEAD { Method::GET } else { method.clone() };
+        *self.request.lock() = Relayed { method, uri, headers: Some(headers), ..Relayed::default() };
     }
 
     /// Returns the relay of a `DELETE` that this node makes on the client's behalf.
     pub(crate) fn delete(&self, path: &str) -> Self {
-        let request = Mutex::new(lock(&self.request).on_behalf(Method::DELETE, path));
-        Self { permit: Arc::clone(&self.permit), request, response: Mutex::default() }
+        let request = Mutex::new(self.request.lock().on_behalf(Method::DELETE, path));
+        Self { request, ..Self::new(Arc::clone(&self.permit)) }
+    }
+
+    /// Replaces a body that may be padded with what was parsed from it, because a wait can keep it for an hour.
+    pub(crate) fn shrink_body(&self, parsed: &impl serde::Serialize) {
+        let body = &mut self.request.lock().body;
+        // The leader's wait is inserted into the body, which must be plain JSON for that.
+        let is_plain = body.len() <= 1_024 && body.starts_with(b"{\"");
+        *body = if is_plain { body.to_vec() } else { serde_json::to_vec(parsed).expect("it is plain data") }
+            .into();
     }
 
     pub(crate) fn set_body(&self, body: Bytes) {
-        lock(&self.request).body = body;
+        self.request.lock().body = body;
     }
 
     /// Replaces the client's idempotency key with one in hex.
     pub(crate) fn set_idempotency_key(&self, key: &str) {
-        let mut request = lock(&self.request);
-        if let Some((_, value)) = request.headers.iter_mut().find(|(name, _)| name == "idempotency-key") {
-            *value = HeaderValue::from_str(key).expect("hex digits are ASCII");
-        }
+        self.request.lock().idempotency_key = Some(key.to_owned());
     }
 
     /// Relays a `POST` as a `PUT` of the id that this node chose, which is safe to retry.
     pub(crate) fn put_at(&self, path: &str) {
-        let mut request = lock(&self.request);
-        (request.method, request.target) = (Method::PUT, target(path));
+        let mut request = self.request.lock();
+        (request.method, request.path) = (Method::PUT, Some(path.to_owned()));
     }
 
     /// Returns the leader's response, which replaces the handler's.
     pub(crate) fn take_response(&self) -> Option<Response> {
-        lock(&self.response).take()
+        self.response.lock().take()
     }
 
     async fn exchange(
@@ -136,14 +152,7 @@ impl HttpRelay {
         let unknown =
             |detail: &str| ServiceError::OutcomeUnknown { detail: detail.to_owned(), replayable: false };
         for address in &leader.addresses {
-            let uri = Uri::builder()
-                .scheme("http")
-                .authority(address.as_str())
-                .path_and_query(request.target.clone());
-            let Ok(uri) = uri.build() else { continue };
-            let mut sent = Request::new(Full::new(request.body.clone()));
-            (*sent.method_mut(), *sent.uri_mut()) = (request.method.clone(), uri);
-            sent.headers_mut().extend(request.headers.iter().cloned());
+            let Ok(mut sent) = request.build(address) else { continue };
             sent.headers_mut().insert(header::FORWARDED, node_header(leader.from));
             sent.headers_mut().insert(header::FORWARDED_TO, node_header(leader.to));
             let (mut head, body) = match CLIENT.request(sent).await {
@@ -175,7 +184,7 @@ impl Relay for HttpRelay {
         wait: Option<Duration>,
         repeats: bool,
     ) -> BoxFuture<'a, ServiceError> {
-        let mut request = lock(&self.request).clone();
+        let mut request = self.request.lock().clone();
         if let (Some(wait), Ok(mut fields)) =
             (wait, serde_json::from_slice::<Map<String, Value>>(&request.body))
         {
@@ -187,7 +196,7 @@ impl Relay for HttpRelay {
         Box::pin(async move {
             match self.exchange(leader, request).await {
                 Ok(response) => unsettled(&response, repeats).unwrap_or_else(|| {
-                    *lock(&self.response) = Some(response.map(Body::from));
+                    *self.response.lock() = Some(response.map(Body::from));
                     ServiceError::Relayed
                 }),
                 Err(error) => error,
@@ -197,7 +206,7 @@ impl Relay for HttpRelay {
 
     fn revision<'a>(&'a self, leader: &'a RelayTarget) -> BoxFuture<'a, Result<Revision, ServiceError>> {
         let namespace = path::namespace(NamespaceName::default_namespace().as_str());
-        let request = lock(&self.request).on_behalf(Method::GET, &namespace);
+        let request = self.request.lock().on_behalf(Method::GET, &namespace);
         Box::pin(async move { confirmed_revision(&self.exchange(leader, request).await?) })
     }
 }

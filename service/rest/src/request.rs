@@ -61,7 +61,7 @@ pub(crate) struct Admitted {
 
 impl Admitted {
     pub(crate) fn new(request: &Request, identity: Authenticated, permit: Arc<Permit>) -> Self {
-        let relay = Arc::new(HttpRelay::of(request, Arc::clone(&permit)));
+        let relay = Arc::new(HttpRelay::new(Arc::clone(&permit)));
         let is_relayed = request.headers().contains_key(header::FORWARDED);
         // The router has set it.
         let id =
@@ -95,7 +95,7 @@ pub(crate) struct Context {
     pub(crate) method: Method,
     /// The path and query, as sent.
     pub(crate) uri: Uri,
-    pub(crate) headers: HeaderMap,
+    pub(crate) headers: Arc<HeaderMap>,
     /// Whether a key of the request need not be a path.
     any_key: bool,
 }
@@ -106,17 +106,9 @@ impl Context {
         let (mut parts, body) = request.into_parts();
         let Admitted { caller, relay } =
             parts.extensions.remove().expect("every request is admitted before it is handled");
-        (
-            Self {
-                caller,
-                relay,
-                method: parts.method,
-                uri: parts.uri,
-                headers: parts.headers,
-                any_key: false,
-            },
-            body,
-        )
+        let headers = Arc::new(parts.headers);
+        relay.set_head(&parts.method, parts.uri.clone(), Arc::clone(&headers));
+        (Self { caller, relay, method: parts.method, uri: parts.uri, headers, any_key: false }, body)
     }
 
     /// Like [`Self::split`], for a request that names config keys. It takes `any_key` out of the query.
@@ -250,9 +242,7 @@ impl Context {
     }
 }
 
-pub(crate) fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
+pub(crate) use holdfast_node::backup::hex;
 
 /// Hashes the parts with SHA-256, each prefixed with its length so that the encoding is unambiguous.
 pub(crate) fn digest(parts: &[&[u8]]) -> [u8; 32] {

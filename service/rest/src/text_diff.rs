@@ -32,7 +32,7 @@ impl DiffSide {
 
     fn sha256(&self) -> Option<String> {
         let value = self.value.as_ref()?;
-        Some(Sha256::digest(value).iter().map(|byte| format!("{byte:02x}")).collect())
+        Some(format!("{:x}", Sha256::digest(value)))
     }
 }
 

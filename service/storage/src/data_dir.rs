@@ -11,10 +11,10 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 
 use bytes::Bytes;
 use holdfast_core::NodeId;
+use parking_lot::Mutex;
 pub use repair::{Repair, RepairError};
 pub use restoring::{NewDirectory, Occupant, RestoreTarget, Restored};
 use rustix::fs::FlockOperation;
@@ -240,12 +240,12 @@ impl DataDir {
 
     /// The directory's owner.
     pub fn identity(&self) -> NodeIdentity {
-        self.identity.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.identity.lock().clone()
     }
 
     /// The cluster that the node belongs to, once it belongs to one.
     pub fn cluster_id(&self) -> Option<String> {
-        self.identity.lock().unwrap_or_else(PoisonError::into_inner).cluster_id.clone()
+        self.identity.lock().cluster_id.clone()
     }
 
     /// Durably and permanently records that this node bootstraps the cluster `cluster_id`. Idempotent.
@@ -265,7 +265,7 @@ impl DataDir {
     }
 
     fn enter_cluster(&self, cluster_id: &str, is_bootstrap_node: bool) -> Result<(), OpenError> {
-        let mut identity = self.identity.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut identity = self.identity.lock();
         if let Some(found) = &identity.cluster_id {
             if is_bootstrap_node && !identity.is_bootstrap_node {
                 let (found, expected) = (found.clone(), cluster_id.to_owned());

@@ -17,11 +17,12 @@ mod sizes;
 use std::collections::VecDeque;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use holdfast_runtime::seeded_bugs::{SeededBug, active};
+use parking_lot::{Mutex, MutexGuard};
 use rocksdb::{
     BlockBasedOptions, Cache, DB, DBCompressionType, DBRawIterator, DBRecoveryMode, FlushOptions, LogLevel,
     Options, ReadOptions, WriteBatch,
@@ -407,19 +408,19 @@ impl LogDb {
 
 impl SharedLog {
     fn writer(&self) -> MutexGuard<'_, WriteState> {
-        self.writer.lock().unwrap_or_else(PoisonError::into_inner)
+        self.writer.lock()
     }
 
     fn tail(&self) -> MutexGuard<'_, TailCache> {
-        self.tail.lock().unwrap_or_else(PoisonError::into_inner)
+        self.tail.lock()
     }
 
     fn sizes(&self) -> MutexGuard<'_, EntrySizes> {
-        self.sizes.lock().unwrap_or_else(PoisonError::into_inner)
+        self.sizes.lock()
     }
 
     fn watermark(&self) -> MutexGuard<'_, Watermark> {
-        self.watermark.lock().unwrap_or_else(PoisonError::into_inner)
+        self.watermark.lock()
     }
 
     fn fail(&self, action: &'static str, error: &rocksdb::Error) -> StorageError {

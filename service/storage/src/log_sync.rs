@@ -7,13 +7,14 @@
 //! The first failed flush is final: every queued and later request gets that error, and nothing is retried.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use holdfast_runtime::seeded_bugs::{SeededBug, active};
+use parking_lot::Mutex;
 
 use crate::sticky_error::{StickyError, StorageError};
 
@@ -85,7 +86,7 @@ impl SyncStats {
     /// Returns the fastest sync of appends since the previous call, `period` ago, or else the age of a sync that was
     /// in progress for that whole period. `None` if there was neither.
     pub fn take_fastest(&self, period: Duration) -> Option<Duration> {
-        let mut recent = self.recent();
+        let mut recent = self.recent.lock();
         let lasting = recent.begun.map(|begun| begun.elapsed()).filter(|lasting| period <= *lasting);
         recent.fastest.take().or(lasting)
     }
@@ -94,7 +95,7 @@ impl SyncStats {
     pub fn expected(&self) -> Duration {
         // A quiet node has no further writes that could show that its disk has recovered.
         const WRITE_AGE_MAX: Duration = Duration::from_secs(5);
-        let recent = self.recent();
+        let recent = self.recent.lock();
         let lasting = recent.begun.map(|begun| begun.elapsed());
         let written = recent
             .last_with_writes
@@ -104,20 +105,16 @@ impl SyncStats {
 
     /// Returns the shorter of the last two syncs, which one spike does not change.
     pub fn typical(&self) -> Duration {
-        let [last, before] = self.recent().last_two;
+        let [last, before] = self.recent.lock().last_two;
         last.min(before)
-    }
-
-    fn recent(&self) -> MutexGuard<'_, RecentSyncs> {
-        self.recent.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Times a sync.
     fn time<T>(&self, has_writes: bool, sync: impl FnOnce() -> T) -> (T, Duration) {
         let begun = Instant::now();
-        self.recent().begun = Some(begun);
+        self.recent.lock().begun = Some(begun);
         let result = sync();
-        let (duration, mut recent) = (begun.elapsed(), self.recent());
+        let (duration, mut recent) = (begun.elapsed(), self.recent.lock());
         (recent.begun, recent.last_two) = (None, [duration, recent.last_two[0]]);
         if has_writes {
             recent.last_with_writes = Some((duration, Instant::now()));
@@ -134,7 +131,7 @@ impl SyncStats {
         self.durations[bucket].fetch_add(1, Ordering::Relaxed);
         // A sync without appends may have had nothing to write, so it does not measure the disk.
         if appends != 0 {
-            let mut recent = self.recent();
+            let mut recent = self.recent.lock();
             recent.fastest = Some(recent.fastest.map_or(duration, |fastest| fastest.min(duration)));
         }
     }
@@ -273,10 +270,11 @@ fn complete_appends_early(wal: &impl Wal, group: &mut Vec<SyncRequest>) {
 
 #[cfg(test)]
 mod tests {
+    use parking_lot::Mutex;
     use std::path::Path;
+    use std::sync::Arc;
     use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
     use std::sync::mpsc::{Receiver, Sender, channel};
-    use std::sync::{Arc, Mutex};
     use std::time::Duration;
 
     use super::{LogSync, StorageError, SyncRequest, Wal};
@@ -296,8 +294,8 @@ mod tests {
         }
 
         fn flush(&self) -> Result<(), StorageError> {
-            self.flushing.lock().unwrap().send(()).unwrap();
-            self.gate.lock().unwrap().recv().unwrap();
+            self.flushing.lock().send(()).unwrap();
+            self.gate.lock().recv().unwrap();
             self.flushes.fetch_add(1, Ordering::SeqCst);
             if self.failing.load(Ordering::SeqCst) {
                 return Err(StorageError::failed("flush the log", Path::new("/log"), &"input/output error"));

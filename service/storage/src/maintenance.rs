@@ -3,8 +3,8 @@
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::Mutex;
 use rocksdb::properties::{self, PropName};
 use rocksdb::{DB, WriteBatch};
 
@@ -98,18 +98,14 @@ impl Maintenance<'_> {
         Some(allocated.saturating_sub(number(properties::TOTAL_SST_FILES_SIZE)?))
     }
 
-    fn current(&self) -> MutexGuard<'_, Compactions> {
-        self.compactions.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Returns the compaction policy.
     pub fn compactions(&self) -> Compactions {
-        *self.current()
+        *self.compactions.lock()
     }
 
     /// Sets the compaction policy. A running compaction continues.
     pub fn set_compactions(&self, wanted: Compactions) {
-        let mut current = self.current();
+        let mut current = self.compactions.lock();
         if *current == wanted {
             return;
         }

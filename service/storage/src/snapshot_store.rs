@@ -17,11 +17,12 @@ use std::fs::{self, File};
 use std::io::{self, Read};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 pub use incoming::IncomingSnapshot;
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 
 use crate::data_dir::{DataDir, OpenError};
@@ -397,7 +398,7 @@ impl SnapshotStore {
     }
 
     fn kept(&self) -> MutexGuard<'_, Vec<Arc<Snapshot>>> {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+        self.kept.lock()
     }
 
     fn unfinished(&self) -> Result<UnfinishedSnapshot, SnapshotError> {

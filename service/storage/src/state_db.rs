@@ -9,9 +9,10 @@ mod row_cache;
 
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
+use parking_lot::{Mutex, RwLock};
 use rocksdb::checkpoint::Checkpoint;
 use rocksdb::{
     BlockBasedOptions, Cache, DB, DBCompressionType, DBRawIterator, LogLevel, Options, ReadOptions, Snapshot,
@@ -131,7 +132,7 @@ impl StateDb {
     {
         self.sticky_error.check()?;
         let mut batch = WriteBatch::with_capacity_bytes(BATCH_CAPACITY_BYTES);
-        let _writing = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _writing = self.writing.lock();
         let sequence = self.db.latest_sequence_number() + 1;
         for (key, value) in rows {
             self.cache.write(key.as_ref(), value.as_ref().map(V::as_ref), sequence);
@@ -377,14 +378,14 @@ impl StateHandle {
 
     /// Returns the live state. A caller that keeps it continues to read the old state after a replacement.
     pub fn current(&self) -> Arc<StateDb> {
-        Arc::clone(&self.0.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.0.read())
     }
 
     /// Makes `state`, to which the data directory already points, the live one. The previous state's directory is
     /// removed when its last user drops it.
     pub fn replace(&self, state: impl Into<Arc<StateDb>>) {
         let state = state.into();
-        let before = std::mem::replace(&mut *self.0.write().unwrap_or_else(PoisonError::into_inner), state);
+        let before = std::mem::replace(&mut *self.0.write(), state);
         before.retire();
     }
 }

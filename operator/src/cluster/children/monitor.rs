@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
@@ -14,6 +14,7 @@ use holdfast_api::cluster::{Health, NodeId, SetAddressRequest};
 use holdfast_api::gossip::NodeStatus;
 use k8s_openapi::api::core::v1::Pod;
 use kube::Api;
+use parking_lot::Mutex;
 use tokio::time::{MissedTickBehavior, interval};
 use tracing::debug;
 
@@ -58,12 +59,12 @@ impl Monitor {
             pods: observation.pods.clone(),
             clients: MemberClients::new(observation, name, namespace, PERIOD),
         };
-        self.targets().insert((namespace.clone(), name.clone()), Arc::new(target));
+        self.0.lock().insert((namespace.clone(), name.clone()), Arc::new(target));
     }
 
     /// Stops polling a cluster.
     pub(crate) fn forget(&self, namespace: &str, name: &str) {
-        self.targets().remove(&(namespace.to_owned(), name.to_owned()));
+        self.0.lock().remove(&(namespace.to_owned(), name.to_owned()));
     }
 
     /// Polls all clusters. Never returns.
@@ -72,14 +73,10 @@ impl Monitor {
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             ticks.tick().await;
-            self.targets().retain(|_, target| target.updated.elapsed() < EXPIRY);
-            let targets: Vec<Arc<PolledCluster>> = self.targets().values().cloned().collect();
+            self.0.lock().retain(|_, target| target.updated.elapsed() < EXPIRY);
+            let targets: Vec<Arc<PolledCluster>> = self.0.lock().values().cloned().collect();
             join_all(targets.iter().map(|target| target.poll(kube))).await;
         }
-    }
-
-    fn targets(&self) -> MutexGuard<'_, BTreeMap<(String, String), Arc<PolledCluster>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

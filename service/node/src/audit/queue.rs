@@ -3,9 +3,10 @@
 //! Administrative lines have their own queue, which other traffic cannot fill.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::{Condvar, Mutex};
 use tokio::sync::oneshot;
 
 use crate::audit::output::Output;
@@ -61,13 +62,9 @@ impl Queue {
         Self { state: Mutex::default(), changed: Condvar::new(), counters }
     }
 
-    fn state(&self) -> MutexGuard<'_, QueueState> {
-        crate::lock(&self.state)
-    }
-
     pub(super) fn push(&self, entry: &Entry) {
         let line = entry.to_line();
-        self.append(&mut self.state(), &line);
+        self.append(&mut self.state.lock(), &line);
         self.changed.notify_one();
     }
 
@@ -84,7 +81,7 @@ impl Queue {
     pub(super) fn push_admin(&self, entry: &Entry) -> impl Future<Output = bool> + use<> {
         let (written, receiver) = oneshot::channel();
         let text = entry.to_line();
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let is_blocked = state.writing_since.is_some_and(|since| WRITE_TIMEOUT <= since.elapsed());
         if state.admin.len() < ADMIN_LINES_MAX {
             state.admin.push(AdminLine { text, written });
@@ -97,7 +94,7 @@ impl Queue {
 
     /// Queues a denial, or adds it to the sum of its caller.
     pub(super) fn push_denial(&self, mut caller: String, entry: Entry) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let is_overflow = DENIED_CALLERS_MAX <= state.denials.len() && !state.denials.contains_key(&caller);
         if is_overflow {
             caller.clear();
@@ -119,7 +116,7 @@ impl Queue {
     /// Waits a short time for the queued lines, and ends the writer.
     pub(super) async fn close(&self) {
         let (closing, closed) = oneshot::channel();
-        self.state().closing = Some(closing);
+        self.state.lock().closing = Some(closing);
         self.changed.notify_one();
         let _ = tokio::time::timeout(WRITE_TIMEOUT, closed).await;
     }
@@ -128,16 +125,14 @@ impl Queue {
     pub(super) fn write_to(&self, mut output: Output) {
         let mut sums_due = Instant::now() + DENIAL_PERIOD;
         loop {
-            let mut state = self.state();
+            let mut state = self.state.lock();
             state.writing_since = None;
             let is_idle = |state: &mut QueueState| {
                 state.admin.is_empty() && state.lines == 0 && state.closing.is_none()
             };
             let timeout = sums_due.saturating_duration_since(Instant::now());
-            let (mut state, _) = self
-                .changed
-                .wait_timeout_while(state, timeout, is_idle)
-                .unwrap_or_else(PoisonError::into_inner);
+            let mut state = state;
+            self.changed.wait_while_for(&mut state, is_idle, timeout);
             let closing = state.closing.take();
             if closing.is_some() || sums_due <= Instant::now() {
                 sums_due = Instant::now() + DENIAL_PERIOD;
@@ -187,7 +182,7 @@ mod tests {
             queue.push(&entry);
         }
         drop(queue.push_admin(&entry));
-        let state = queue.state();
+        let state = queue.state.lock();
         assert!(state.text.len() <= QUEUE_BYTES_MAX);
         assert_eq!((state.lines, queue.counters.dropped.get(), state.admin.len()), (7, 3, 1));
     }
@@ -198,7 +193,7 @@ mod tests {
         for caller in 0..DENIED_CALLERS_MAX + 50 {
             queue.push_denial(caller.to_string(), Entry::default());
         }
-        let state = queue.state();
+        let state = queue.state.lock();
         assert_eq!((state.denials.len(), state.denials[""].count), (DENIED_CALLERS_MAX + 1, 50));
         assert_eq!(state.lines, DENIED_CALLERS_MAX as u64 + DENIAL_LINES_MAX);
     }

@@ -3,11 +3,12 @@
 //! Each issuer has its own fetcher, so a slow one delays no other. A fetch that finds no change adds no log entry.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use holdfast_core::access::{AccessChange, Issuer, KeySet, KeySource};
 use holdfast_core::domain::Command;
+use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
@@ -16,7 +17,6 @@ use crate::auth::fetch::{self, Fetched};
 use crate::auth::rounds::Rounds;
 use crate::auth::{Authenticator, jwks, millis, now_ms, system_time};
 use crate::config::KubernetesConfig;
-use crate::lock;
 use crate::service::Service;
 
 /// The interval between fetches.
@@ -72,7 +72,7 @@ enum KeyServer {
 
 impl Authenticator {
     pub(super) fn source(&self, source: &KeySource) -> Arc<SourceState> {
-        Arc::clone(lock(&self.sources).entry(source.clone()).or_default())
+        Arc::clone(self.sources.lock().entry(source.clone()).or_default())
     }
 
     /// On the leader, fetches an issuer's keys ahead of time, and waits a short time for the result. Within `REFETCH_PERIOD` of
@@ -80,7 +80,7 @@ impl Authenticator {
     pub(crate) async fn refresh_keys(&self, source: &KeySource) {
         let state = self.source(source);
         let requested = {
-            let mut requested = lock(&state.requested);
+            let mut requested = state.requested.lock();
             requested.filter(|at| at.elapsed() < REFETCH_PERIOD).unwrap_or_else(|| {
                 let now = *requested.insert(Instant::now());
                 state.wake.notify_one();
@@ -123,7 +123,7 @@ impl Service {
                 .map(|(name, issuer)| (KeySource::Oidc(name.to_owned()), KeyServer::Oidc(issuer.clone())))
                 .chain(kubernetes.map(|config| (KeySource::Kubernetes, KeyServer::Kubernetes(config))))
                 .collect();
-            lock(&self.auth.sources).retain(|source, _| servers.contains_key(source));
+            self.auth.sources.lock().retain(|source, _| servers.contains_key(source));
             let is_down = policy.keys(&KeySource::Kubernetes).and_then(down_since_ms).is_some();
             self.auth.counters.outage.set(i64::from(is_down && servers.contains_key(&KeySource::Kubernetes)));
             if self.raft.status().leading.is_none() || !self.is_policy_ready() {
@@ -151,7 +151,7 @@ impl Service {
             let started = Instant::now();
             let fetched = match &server {
                 KeyServer::Kubernetes(config) => {
-                    let lacks_key = lock(&state.requested).is_some_and(|at| at.elapsed() < REFETCH_PERIOD);
+                    let lacks_key = state.requested.lock().is_some_and(|at| at.elapsed() < REFETCH_PERIOD);
                     Box::pin(fetch::kubernetes(config, self.policy().keys(&source), lacks_key)).await
                 }
                 KeyServer::Oidc(issuer) => Box::pin(fetch::oidc(issuer)).await,

@@ -1,18 +1,18 @@
 //! Verifies tokens and client certificates against one copy of the policy, at one time.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 
 use holdfast_core::access::{self, GROUPS_MAX, KeySource, Outage, Policy, Principal, SigningKey, Subject};
 use holdfast_runtime::tls::ClientCertificate;
 use jiff::Timestamp;
+use parking_lot::Mutex;
 
 use crate::auth::error::CredentialError::{self, InvalidClaim, InvalidJwt};
 use crate::auth::jwks::{is_accepted, keys_of};
 use crate::auth::jwt::Jwt;
 use crate::auth::{TokenDigest, millis};
 use crate::config::AccessConfig;
-use crate::lock;
 
 /// How far the clocks of an issuer and a node may differ.
 const CLOCK_SKEW_MS: u64 = 60_000;
@@ -52,7 +52,7 @@ struct CachedJwts {
 
 impl JwtCache {
     fn get(&self, policy: &Arc<Policy>, digest: &TokenDigest) -> Option<Arc<SignedJwt>> {
-        let cached = lock(&self.0);
+        let cached = self.0.lock();
         cached
             .by_digest
             .get(digest.bytes())
@@ -61,7 +61,7 @@ impl JwtCache {
     }
 
     fn insert(&self, policy: &Arc<Policy>, digest: &TokenDigest, jwt: Arc<SignedJwt>) {
-        let mut cached = lock(&self.0);
+        let mut cached = self.0.lock();
         if cached.policy.as_ptr() != Arc::as_ptr(policy) || CACHED_JWTS_MAX <= cached.by_digest.len() {
             *cached = CachedJwts { policy: Arc::downgrade(policy), by_digest: HashMap::new() };
         }

@@ -5,10 +5,11 @@ use std::collections::HashMap;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use holdfast_runtime::tls::{ClientCertificate, Stream, TLS_HANDSHAKE_TIMEOUT, Tls, starts_with_tls};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 
@@ -198,7 +199,7 @@ struct UnidentifiedCounts(Mutex<HashMap<IpAddr, usize>>);
 
 impl UnidentifiedCounts {
     fn lock(&self) -> MutexGuard<'_, HashMap<IpAddr, usize>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -4,15 +4,15 @@
 //! replaces the one that has had its chance to send a keepalive.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::front_end::Activity;
-use crate::lock;
 
 /// The limit of the REST API and the etcd API together, if the process may open enough files.
 const CONNECTIONS_MAX: usize = 20_000;
@@ -125,7 +125,7 @@ impl ConnectionLimit {
 
     /// Returns the number of open connections.
     pub fn open(&self) -> usize {
-        let open = lock(&self.open);
+        let open = self.open.lock();
         open.regular.len() + open.overflow.len()
     }
 
@@ -145,7 +145,7 @@ impl ConnectionLimit {
     }
 
     fn try_admit(self: &Arc<Self>, is_excess: bool, stop: &CancellationToken) -> Option<ConnectionSlot> {
-        let mut open = lock(&self.open);
+        let mut open = self.open.lock();
         let is_at_limit = self.max <= open.regular.len();
         if is_at_limit {
             open.close_idle(Instant::now());
@@ -171,7 +171,7 @@ impl ConnectionLimit {
             if let Some(slot) = self.try_admit(is_excess, stop) {
                 return slot;
             }
-            lock(&self.open).replace_overflow(Instant::now());
+            self.open.lock().replace_overflow(Instant::now());
             // A timeout means that another connection may be due now.
             let _ = tokio::time::timeout(OVERFLOW_GRACE_PER_SLOT, freed).await;
         }
@@ -196,7 +196,7 @@ impl ConnectionSlot {
 
 impl Drop for ConnectionSlot {
     fn drop(&mut self) {
-        lock(&self.connections.open).of_kind(self.is_overflow).remove(&self.id);
+        self.connections.open.lock().of_kind(self.is_overflow).remove(&self.id);
         self.connections.freed.notify_waiters();
     }
 }
@@ -224,7 +224,7 @@ mod tests {
         holder.activity.protect();
         let _exchange = busy.activity.begin_exchange();
         let closed_after = |time| {
-            lock(&connections.open).close_idle(busy.activity.opened_at() + time);
+            connections.open.lock().close_idle(busy.activity.opened_at() + time);
             [&idle, &holder, &busy].map(|slot| slot.activity.close().is_cancelled())
         };
         assert_eq!(closed_after(Duration::ZERO), [false; 3]);
@@ -239,10 +239,10 @@ mod tests {
         renewing.activity.protect();
         let _exchange = renewing.activity.begin_exchange();
         let is_replaced = |slot: ConnectionSlot, now| {
-            lock(&connections.open).replace_overflow(now);
+            connections.open.lock().replace_overflow(now);
             slot.activity.abort().is_cancelled()
         };
-        lock(&connections.open).replace_overflow(renewing.activity.opened_at());
+        connections.open.lock().replace_overflow(renewing.activity.opened_at());
         assert!([&renewing, &silent, &done].iter().all(|slot| !slot.activity.abort().is_cancelled()));
         drop(done.activity.begin_exchange());
         let later = Instant::now() + OVERFLOW_GRACE_PROTECTED;

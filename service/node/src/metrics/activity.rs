@@ -3,19 +3,19 @@
 //! Counters and histograms count only the entries that this process proposed as the leader. Their sum over all nodes
 //! therefore has each event at most once, whatever is replayed after a restart. Gauges describe this node's state.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_core::LogTime;
 use holdfast_core::domain::{Change, EndReason, Event};
 use holdfast_raft::{AppliedEntry, Handle};
+use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::{Registry, Unit};
 
-use crate::lock;
 use crate::metrics::claims::{ClaimIndex, Status};
 use crate::metrics::sample::{gauge, register};
 
@@ -124,12 +124,12 @@ impl ActivityMetrics {
 
     /// Reloads the live claims in the background, at startup and after a snapshot replaced the state.
     pub(crate) fn reload(self: &Arc<Self>) {
-        let mut tracked = lock(&self.tracked);
+        let mut tracked = self.tracked.lock();
         tracked.loads += 1;
         let (metrics, load, empty) = (Arc::clone(self), tracked.loads, tracked.claims.begin_load());
         tokio::task::spawn_blocking(move || {
             let loaded = metrics.raft.read(|view| empty.load(view));
-            let mut tracked = lock(&metrics.tracked);
+            let mut tracked = metrics.tracked.lock();
             if tracked.loads == load {
                 tracked.claims.finish_load(loaded.unwrap_or_else(|error| {
                     tracing::error!(%error, "failed to load claims; the lock gauges omit the existing ones");
@@ -141,7 +141,7 @@ impl ActivityMetrics {
 
     /// Counts the events of a batch of entries.
     pub(crate) fn on_applied(&self, entries: &[AppliedEntry], events: &[Event]) {
-        let (mut tracked, mut events) = (lock(&self.tracked), events.iter());
+        let (mut tracked, mut events) = (self.tracked.lock(), events.iter());
         for entry in entries {
             for event in events.by_ref().take(entry.events) {
                 self.on_change(&mut tracked, entry, &event.change);
@@ -226,13 +226,13 @@ impl ActivityMetrics {
     }
 
     pub(super) fn activity(&self) -> Activity {
-        let Tracked { totals, claims, .. } = &*lock(&self.tracked);
+        let Tracked { totals, claims, .. } = &*self.tracked.lock();
         let longest_wait = self.age(claims.oldest_wait());
         Activity { locks_held: claims.locks_held(), waiters: claims.waiters(), longest_wait, ..*totals }
     }
 
     pub(super) fn observe(&self, registry: &mut Registry) {
-        let claims = &lock(&self.tracked).claims;
+        let claims = &self.tracked.lock().claims;
         register! { registry,
             /// Number of locks that have a holder
             "locks_held" => gauge(claims.locks_held()),

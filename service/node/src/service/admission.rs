@@ -7,10 +7,11 @@ mod pool;
 mod rate;
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 pub use self::account::{Account, Share};
@@ -185,12 +186,12 @@ impl Admission {
 
     /// Returns the bytes of the large request bodies that are being received or processed.
     pub fn body_bytes(&self) -> usize {
-        crate::lock(&self.pools[Pool::Memory as usize]).units[Lane::Body as usize]
+        self.pools[Pool::Memory as usize].lock().units[Lane::Body as usize]
     }
 
     /// Returns the bytes of the large responses that clients have not read yet.
     pub fn response_bytes(&self) -> usize {
-        crate::lock(&self.pools[Pool::Memory as usize]).units[Lane::Response as usize]
+        self.pools[Pool::Memory as usize].lock().units[Lane::Response as usize]
     }
 
     pub(crate) fn rejected(&self, limit: Limit) -> u64 {

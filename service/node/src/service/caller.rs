@@ -1,14 +1,14 @@
 //! The client of one request, as the service layer sees it.
 
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use holdfast_core::access::Requester;
 use holdfast_core::{NodeId, Revision};
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::auth::Authenticated;
-use crate::lock;
 use crate::service::{Permit, Result, ServiceError};
 
 /// The identity and the admission of one request.
@@ -69,7 +69,7 @@ impl Caller {
     }
 
     pub(super) fn server(&self) -> MutexGuard<'_, Option<(NodeId, Revision)>> {
-        lock(&self.served_by)
+        self.served_by.lock()
     }
 }
 

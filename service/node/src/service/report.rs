@@ -3,15 +3,15 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use holdfast_core::access::{Policy, Requester};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::auth::Authenticated;
-use crate::lock;
 use crate::service::forward::{Lane, Operation};
 use crate::service::route::Effect;
 use crate::service::{AccessAdmin, Result, Revised, Service};
@@ -102,11 +102,11 @@ impl DenialLog {
             count: 1,
             last_unix_ms: u64::try_from(jiff::Timestamp::now().as_millisecond()).unwrap_or(0),
         };
-        lock(&self.0).record(row);
+        self.0.lock().record(row);
     }
 
     fn rows(&self) -> Vec<ReportRow> {
-        lock(&self.0).0.values().cloned().collect()
+        self.0.lock().0.values().cloned().collect()
     }
 }
 

@@ -8,17 +8,17 @@
 //! wake-up for as long as it took. Writes get half of the time, and each stream sends several revisions at once.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use holdfast_core::Revision;
 use holdfast_core::domain::Event;
 use holdfast_runtime::seeded_bugs::{self, SeededBug};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::Instant;
 
-use crate::lock;
 use crate::watch::commit::{CommittedRevision, commits};
 use crate::watch::counters::WatchCounters;
 
@@ -131,7 +131,7 @@ impl Feed {
     }
 
     fn ring(&self) -> MutexGuard<'_, Ring> {
-        lock(&self.inner.ring)
+        self.inner.ring.lock()
     }
 
     /// Appends events, in order. The state must already contain them.

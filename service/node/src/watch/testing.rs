@@ -1,14 +1,14 @@
 //! An in-memory store for stream tests, and an oracle that derives the expected deliveries from the
 //! full event history.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use holdfast_core::domain::{
     Change, Command, Event, Fault, LEVEL, LockRef, Machine, MemoryTables, Proposal, View,
 };
 use holdfast_core::{LeaderId, LogTime, NodeId, Revision, Term};
+use parking_lot::Mutex;
 
-use crate::lock;
 use crate::watch::commit::commits;
 use crate::watch::history::{
     self, HistoryError, HistoryPage, HistorySource, ListPage, Listing, WatchBounds, WatchTarget,
@@ -33,7 +33,7 @@ impl MemoryStore {
     }
 
     fn with<T>(&self, act: impl FnOnce(&mut Machine, &mut MemoryTables) -> T) -> T {
-        let mut inner = lock(&self.inner);
+        let mut inner = self.inner.lock();
         let (machine, tables) = &mut *inner;
         act(machine, tables)
     }

@@ -4,12 +4,13 @@ use std::collections::HashSet;
 use std::future::ready;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_runtime::keys::Secret;
 use holdfast_runtime::tls::{Stream, Tls};
 use holdfast_types::NodeId;
+use parking_lot::MutexGuard;
 use tokio_util::sync::CancellationToken;
 
 use crate::address_book::{AddressBook, AddressSource};
@@ -135,7 +136,7 @@ impl Dialer {
     }
 
     fn rejected_in_plaintext(&self) -> MutexGuard<'_, HashSet<Arc<str>>> {
-        self.shared.rejected_in_plaintext.lock().unwrap_or_else(PoisonError::into_inner)
+        self.shared.rejected_in_plaintext.lock()
     }
 
     async fn connect_with(

@@ -5,9 +5,9 @@
 //! and the network see a steady stream without bursts.
 
 use std::num::NonZeroU64;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// Schedules the chunks of all senders of a node.
@@ -31,7 +31,7 @@ impl RateLimiter {
     /// Reserves a slot for `bytes`, not before `now`, and returns its start.
     fn reserve(&self, bytes: usize, now: Instant) -> Instant {
         let nanoseconds = (bytes as u64).saturating_mul(1_000_000_000) / self.bytes_per_second;
-        let mut next = self.next.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut next = self.next.lock();
         let slot = next.map_or(now, |next| next.max(now));
         *next = Some(slot + Duration::from_nanos(nanoseconds));
         slot

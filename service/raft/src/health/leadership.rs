@@ -10,7 +10,6 @@ use holdfast_runtime::scheduling::next_tick;
 use tokio::time::Instant;
 
 use crate::Handle;
-use crate::health::lock;
 
 /// Interval at which a node evaluates its disk.
 const PERIOD: Duration = Duration::from_secs(1);
@@ -62,14 +61,14 @@ impl Handle {
         let (mut leadership, mut since) = (None, Instant::now());
         loop {
             tokio::time::sleep_until(next_tick(PERIOD)).await;
-            *lock(&health.slow_syncs) =
+            *health.slow_syncs.lock() =
                 window.record(syncs.take_fastest(PERIOD)).filter(|fastest| slow < *fastest);
             if std::mem::replace(&mut leadership, self.status().leading) != leadership {
                 since = Instant::now();
             }
-            let successors = lock(&health.verdict).successors.clone();
+            let successors = health.verdict.lock().successors.clone();
             // The followers replace a stalled leader.
-            let is_stalled = lock(&health.reported_stall).is_some();
+            let is_stalled = health.reported_stall.lock().is_some();
             if leadership.is_none()
                 || successors.is_empty()
                 || is_stalled

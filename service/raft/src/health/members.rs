@@ -15,7 +15,7 @@ use crate::codec::{Encoded, Malformed, PayloadReader, put_text};
 use crate::disk::disk_report_of;
 use crate::health::clock::{ClockComparison, ClockReading, ClockSample};
 use crate::health::verdict::{Condition, Conditions, Impairment};
-use crate::health::{CHECK_PERIOD, HealthProblem, lock};
+use crate::health::{CHECK_PERIOD, HealthProblem};
 use crate::network::decode_response;
 use crate::{DiskReport, Handle, Status};
 
@@ -183,7 +183,7 @@ impl Handle {
     /// Returns this node's report. It waits for neither Raft nor the disk.
     pub(crate) fn health_report(&self) -> HealthReport {
         let health = &self.inner.health;
-        let stall = lock(&health.reported_stall).clone().map(|problem| (problem.cause, problem.detail));
+        let stall = health.reported_stall.lock().clone().map(|problem| (problem.cause, problem.detail));
         HealthReport { clock: health.clock.read(), stall }
     }
 
@@ -196,7 +196,7 @@ impl Handle {
             peer.call(CallChannel::Append, KIND_HEALTH, Bytes::new(), 2 * self.stall_timeout()).await;
         let received = health.clock.read();
         let disk = if result.is_ok() { disk_report_of(&peer).await } else { None };
-        let mut members = lock(&health.members);
+        let mut members = health.members.lock();
         let Some(member) = members.0.get_mut(&node) else { return };
         member.is_polling = false;
         member.disk = disk.or(member.disk);

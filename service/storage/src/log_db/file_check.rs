@@ -5,7 +5,6 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
-use std::sync::PoisonError;
 
 use rocksdb::WriteBatch;
 
@@ -69,7 +68,7 @@ impl LogDb {
         if let Err(error) = log.watermark().recreate_if_deleted(&log.path) {
             tracing::warn!(%error, "failed to check the log watermark");
         }
-        let mut seen = log.seen_wal.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut seen = log.seen_wal.lock();
         if seen.follow(&log.path) {
             return;
         }

@@ -2,7 +2,6 @@
 //! the memtable.
 
 use std::io::ErrorKind;
-use std::sync::PoisonError;
 
 use rocksdb::{IngestExternalFileOptions, SstFileWriter};
 
@@ -31,7 +30,7 @@ impl StateDb {
         {
             return Err(self.sticky_error.fail(StorageError::failed(ACTION, &path, &error)));
         }
-        let _writing = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _writing = self.writing.lock();
         let (sequence, options) = (self.db.latest_sequence_number() + 1, options());
         let ingest = || {
             let mut file = SstFileWriter::create(&options);

@@ -5,10 +5,10 @@
 //! anything that the database would not show it. A miss means unknown, never absent.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use ahash::{AHashMap, RandomState};
 use holdfast_core::domain::Table;
+use parking_lot::{Mutex, MutexGuard};
 
 /// The number of separately locked parts.
 const SHARDS: usize = 8;
@@ -77,7 +77,7 @@ fn caching_of(key: &[u8]) -> Caching {
 impl RowCache {
     fn shard(&self, key: &[u8]) -> MutexGuard<'_, Generations> {
         let [byte, ..] = self.hasher.hash_one(key).to_le_bytes();
-        self.shards[usize::from(byte) % SHARDS].lock().unwrap_or_else(PoisonError::into_inner)
+        self.shards[usize::from(byte) % SHARDS].lock()
     }
 
     /// Returns the value of a row at the sequence number `at`. On a miss, `read` loads it from the database, as of that

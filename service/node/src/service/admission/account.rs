@@ -1,15 +1,15 @@
 //! What each account uses of a node.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::pool::{ByLane, POOLS, Pools};
 use super::rate::WriteRates;
 use super::{Admission, Priority};
-use crate::lock;
 use crate::service::Result;
 
 /// An account may have one in this many of the node's connections and watches.
@@ -48,7 +48,7 @@ pub(super) struct Usage {
 impl Usage {
     /// Adds to the time for which the account has occupied the pools, and returns the sum. That halves every second.
     pub(super) fn add_cost(&self, more: Duration) -> Duration {
-        let (mut cost, now) = (lock(&self.cost), Instant::now());
+        let (mut cost, now) = (self.cost.lock(), Instant::now());
         *cost = (cost.0.mul_f64((-(now - cost.1).as_secs_f64()).exp2()) + more, now);
         cost.0
     }
@@ -86,7 +86,7 @@ impl Admission {
     /// The callers without a quota count as one account, and their administrative requests as another.
     pub(super) fn usage(&self, account: Option<&Account>, priority: Priority) -> Arc<Usage> {
         let unnamed = if priority == Priority::Admin { "(administration)" } else { "(no quota)" };
-        let (name, mut all) = (account.map_or(unnamed, |account| &account.name), lock(&self.accounts));
+        let (name, mut all) = (account.map_or(unnamed, |account| &account.name), self.accounts.lock());
         if let Some(usage) = all.get(name) {
             return Arc::clone(usage);
         }

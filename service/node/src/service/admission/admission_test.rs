@@ -291,10 +291,7 @@ async fn requests_that_hold_memory_while_they_wait_for_more_all_end_and_return_i
     while let Some(ended) = requests.join_next().await {
         assert!(ended.as_ref().map_or_else(tokio::task::JoinError::is_cancelled, Result::is_ok), "{ended:?}");
     }
-    assert_eq!(
-        (crate::lock(&admission.pools[Pool::Memory as usize]).units, admission.waiting()),
-        ([0; 7], 0)
-    );
+    assert_eq!((admission.pools[Pool::Memory as usize].lock().units, admission.waiting()), ([0; 7], 0));
 }
 
 #[tokio::test]
@@ -324,7 +321,7 @@ fn an_account_has_a_share_of_the_watches_and_only_idle_accounts_are_forgotten() 
     for number in 0..1_000 {
         admission.share_stream(&account(&number.to_string()), 4).unwrap();
     }
-    assert!(crate::lock(&admission.accounts).len() < 10);
+    assert!(admission.accounts.lock().len() < 10);
     assert!(admission.share_stream(&shop, 4).is_err() && admission.share_connection(&shop, 4).is_ok());
     drop(share);
     assert!(admission.share_stream(&shop, 4).is_ok());

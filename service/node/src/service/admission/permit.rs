@@ -1,8 +1,9 @@
 //! The capacity that one request holds, from its admission to its response.
 
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -53,7 +54,7 @@ impl Permit {
     }
 
     pub(super) fn held(&self) -> MutexGuard<'_, Held> {
-        crate::lock(&self.held)
+        self.held.lock()
     }
 
     pub(super) fn flow(&self, pool: Pool, lane: Lane) -> Flow {

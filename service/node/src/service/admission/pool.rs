@@ -1,11 +1,12 @@
 //! The resources of a node, the rule by which accounts share each of them, and its fair queue.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use holdfast_core::limits::BATCH_ENTRY_BYTES_MAX;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -77,7 +78,7 @@ pub(super) struct Flow {
 
 impl Flow {
     fn state(&self) -> MutexGuard<'_, PoolState> {
-        crate::lock(&self.usage.pools[self.pool as usize])
+        self.usage.pools[self.pool as usize].lock()
     }
 
     /// Returns what it holds, which changes only while its pool is locked.

@@ -1,13 +1,12 @@
 //! The write rates of one account.
 
-use std::sync::Mutex;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::{Account, Lane, Permit};
-use crate::lock;
 use crate::service::Result;
 
 /// An idle account may use this much of its write rates at once.
@@ -31,21 +30,21 @@ impl WriteRates {
     }
 
     pub(super) fn is_unused(&self, now: Instant) -> bool {
-        lock(&self.used).iter().all(|used| used.0.max(used.1) <= now)
+        self.used.lock().iter().all(|used| used.0.max(used.1) <= now)
     }
 
     /// Waits until a write is within the rates, and only then charges it, so that one larger than the burst passes too.
     async fn charge(&self, account: &Account, class: Lane, bytes: usize) {
         let _turn = self.turns[class as usize].lock().await;
-        let (by_writes, by_bytes) = lock(&self.used)[class as usize];
+        let (by_writes, by_bytes) = self.used.lock()[class as usize];
         let delay = by_writes.max(by_bytes).saturating_duration_since(Instant::now() + BURST);
         if !delay.is_zero() {
             tokio::time::sleep(delay).await;
             // A queue that waited for the byte rate drains evenly, not as a burst that delays other accounts.
-            let used = &mut lock(&self.used)[class as usize];
+            let used = &mut self.used.lock()[class as usize];
             used.0 = used.0.max(by_bytes);
         }
-        let (mut used, now) = (lock(&self.used), Instant::now());
+        let (mut used, now) = (self.used.lock(), Instant::now());
         let time =
             |units: u64, rate: u64| Duration::from_nanos(units.saturating_mul(1_000_000_000) / rate.max(1));
         let (last, factor) = if class == Lane::Renewal { (class, 2) } else { (Lane::Ordinary, 1) };
@@ -84,7 +83,7 @@ mod tests {
     use futures_util::FutureExt as _;
 
     use super::Lane::{Lock, Ordinary, Renewal};
-    use super::{Account, Duration, Instant, WriteRates, lock};
+    use super::{Account, Duration, Instant, WriteRates};
 
     fn shop() -> (Account, WriteRates) {
         let account =
@@ -99,7 +98,7 @@ mod tests {
         for (class, bytes) in [(Ordinary, 60_000), (Lock, 1_000), (Renewal, 0)] {
             rates.charge(&shop, class, bytes).now_or_never().unwrap();
         }
-        let used = lock(&rates.used).map(|used| [used.0, used.1].map(|until| (until - start).as_millis()));
+        let used = rates.used.lock().map(|used| [used.0, used.1].map(|until| (until - start).as_millis()));
         assert_eq!(used, [[5, 0], [10, 1_000], [20, 61_000]]);
     }
 
@@ -108,7 +107,7 @@ mod tests {
         let ((shop, rates), now) = (shop(), Instant::now());
         rates.charge(&shop, Ordinary, 1_050).now_or_never().unwrap();
         rates.charge(&shop, Renewal, 60_000).now_or_never().unwrap();
-        let used = || lock(&rates.used)[Renewal as usize].1;
+        let used = || rates.used.lock()[Renewal as usize].1;
         let before = used();
         assert!(rates.charge(&shop, Renewal, 5_000).now_or_never().is_none());
         assert_eq!(used(), before);

@@ -4,16 +4,16 @@
 //! and lock and session traffic never waits for another kind of request.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use holdfast_core::{NodeId, Revision};
 use holdfast_raft::{ForwardError, Handle};
+use parking_lot::Mutex;
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::Instant;
 
-use crate::lock;
 use crate::service::forward::{BatchResults, ForwardedCall, ResponseChunk, encode, encode_operation};
 use crate::service::read::{FollowerReadIndex, ReadIndex};
 use crate::service::route::ATTEMPT_TIMEOUT;
@@ -132,7 +132,7 @@ impl LeaderLink {
         operation: Bytes,
         request_id: Option<String>,
     ) -> Forwarded {
-        if lock(&self.unsupported_until).is_some_and(|until| Instant::now() < until) {
+        if self.unsupported_until.lock().is_some_and(|until| Instant::now() < until) {
             return Err(ForwardError::Unsupported);
         }
         let is_large = SMALL_OPERATION_BYTES_MAX < operation.len();
@@ -148,7 +148,7 @@ impl LeaderLink {
     }
 
     pub(super) fn enqueue(self: Arc<Self>, lane: Lane, queued: Queued) {
-        let mut queue = lock(&self.lanes[lane as usize]);
+        let mut queue = self.lanes[lane as usize].lock();
         queue.waiting.push_back(queued);
         self.start_sender(lane, &mut queue);
     }
@@ -191,7 +191,7 @@ impl LeaderLink {
                     drop(result.map(|result| result.send(forwarded)));
                 }
             }
-            let mut queue = lock(&self.lanes[lane as usize]);
+            let mut queue = self.lanes[lane as usize].lock();
             if queue.waiting.is_empty() || queue.is_gathering {
                 queue.senders -= 1;
                 return;
@@ -202,7 +202,7 @@ impl LeaderLink {
 
     /// Lets the requests that are ready to be read join the next batch.
     async fn gather(&self, lane: Lane) {
-        let waiting = || lock(&self.lanes[lane as usize]).waiting.len();
+        let waiting = || self.lanes[lane as usize].lock().waiting.len();
         for _ in 0..GATHER_YIELDS_MAX {
             let before = waiting();
             if lane.limits().1 <= before {
@@ -216,7 +216,7 @@ impl LeaderLink {
     }
 
     fn take_batch(self: &Arc<Self>, lane: Lane) -> Vec<Queued> {
-        let mut queue = lock(&self.lanes[lane as usize]);
+        let mut queue = self.lanes[lane as usize].lock();
         let (mut batch, mut bytes) = (Vec::new(), 0);
         while batch.len() < lane.limits().1
             && bytes < BATCH_BYTES_MAX
@@ -235,7 +235,7 @@ impl LeaderLink {
     async fn exchange(&self, batch: &ForwardedCall) -> Result<BatchResults, ForwardError> {
         let first = self.send(batch).await;
         if matches!(first, Err(ForwardError::Unsupported)) {
-            *lock(&self.unsupported_until) = Some(Instant::now() + UNSUPPORTED_PAUSE);
+            *self.unsupported_until.lock() = Some(Instant::now() + UNSUPPORTED_PAUSE);
         }
         let ResponseChunk { bytes, mut remainder } = first?;
         let mut response = Vec::from(bytes);

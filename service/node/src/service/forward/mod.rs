@@ -20,21 +20,21 @@ mod serve;
 #[cfg(test)]
 mod wire_test;
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use holdfast_core::access::Requester;
 use holdfast_core::{NodeId, Revision};
 use holdfast_raft::ForwardError;
+use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 pub(super) use self::batching::Lane;
 use self::batching::LeaderLink;
 use self::serve::Remainders;
-use crate::lock;
 use crate::service::route::{Effect, Executor};
 use crate::service::{Caller, Result, Service, ServiceError};
 use crate::service::{
@@ -332,7 +332,7 @@ impl Service {
     }
 
     fn link(&self, leader: NodeId, term: u64) -> Arc<LeaderLink> {
-        let mut current = lock(&self.forwarder.link);
+        let mut current = self.forwarder.link.lock();
         match &*current {
             Some(link) if (link.leader, link.term) == (leader, term) => Arc::clone(link),
             Some(link) if term < link.term => Arc::new(LeaderLink::new(self.raft.clone(), leader, term)),

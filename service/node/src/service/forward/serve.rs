@@ -1,16 +1,16 @@
 //! The leader's side of forwarding: executes a batch, and sends its results in chunks that fit a frame.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesOrdered;
 use holdfast_core::access::Requester;
 use holdfast_raft::{ForwardHandler, Handle};
+use parking_lot::Mutex;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::lock;
 use crate::service::forward::{
     BatchResults, ForwardedCall, Lane, Operation, ResponseChunk, dispatch, encode,
 };
@@ -37,14 +37,14 @@ impl Remainders {
                 tokio::time::sleep(ATTEMPT_TIMEOUT).await;
                 remainders.take(id);
             }));
-            lock(&self.0).insert(id, (response, expiry));
+            self.0.lock().insert(id, (response, expiry));
             id
         });
         ResponseChunk { bytes, remainder }
     }
 
     pub(super) fn take(&self, id: u64) -> Option<Bytes> {
-        lock(&self.0).remove(&id).map(|(bytes, _)| bytes)
+        self.0.lock().remove(&id).map(|(bytes, _)| bytes)
     }
 }
 

@@ -3,14 +3,14 @@
 //! A namespace runs one job at a time, so an expensive schema occupies one worker, and never an async thread.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use holdfast_core::NamespaceName;
 use holdfast_core::domain::WrittenValue;
+use parking_lot::Mutex;
 use tokio::sync::{Semaphore, oneshot};
 
-use crate::lock;
 use crate::service::schema::Violation;
 use crate::service::schema::worker::{Document, Limit, Request, Response, WORKER_BYTES_MAX, Worker};
 use crate::service::{Result, ServiceError};
@@ -45,7 +45,7 @@ impl ValidatorPool {
         job: impl FnOnce(&Workers) -> Result<T> + Send + 'static,
     ) -> Result<T> {
         let queue = {
-            let mut queues = lock(&self.queues);
+            let mut queues = self.queues.lock();
             queues.retain(|_, queue| 1 < Arc::strong_count(queue));
             Arc::clone(queues.entry(namespace.clone()).or_default())
         };
@@ -107,8 +107,8 @@ impl Workers {
     }
 
     fn call(&self, request: &Request) -> Result<Vec<(usize, Violation)>> {
-        let free = self.0.iter().enumerate().find_map(|(index, slot)| Some((index, slot.try_lock().ok()?)));
-        let (index, mut slot) = free.unwrap_or_else(|| (0, lock(&self.0[0])));
+        let free = self.0.iter().enumerate().find_map(|(index, slot)| Some((index, slot.try_lock()?)));
+        let (index, mut slot) = free.unwrap_or_else(|| (0, self.0[0].lock()));
         let (idle, bytes_max) =
             (slot.take(), if index == 0 { FIRST_WORKER_BYTES_MAX } else { WORKER_BYTES_MAX });
         let mut call = |mut worker: Worker| {
