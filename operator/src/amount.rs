@@ -10,7 +10,6 @@ pub struct Amount(i128);
 const ONE: i128 = 1_000_000_000;
 
 impl Amount {
-    /// Zero.
     pub const ZERO: Self = Self(0);
 
     /// Returns this many mebibytes.

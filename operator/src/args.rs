@@ -15,7 +15,6 @@ const PLUGIN: &str = "kubectl-holdfast";
 /// The role in which the binary was invoked.
 #[derive(Debug)]
 pub enum Called {
-    /// The operator.
     Operator(Box<RunArgs>),
     /// `kubectl holdfast`, with its arguments.
     Plugin(Vec<OsString>),

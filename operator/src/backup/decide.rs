@@ -102,7 +102,6 @@ pub(super) enum BackupAction {
     Wait(BackupReason),
     /// Record that the backup has started.
     Begin,
-    /// Create the Job.
     CreateJob,
     /// Wait until the Job is deleted.
     WaitForJob,
@@ -114,8 +113,9 @@ pub(super) enum BackupAction {
     Complete(BackupReport),
     /// Record the failure.
     Fail(BackupReason),
-    /// Delete the Job.
-    DeleteJob { uid: String },
+    DeleteJob {
+        uid: String,
+    },
 }
 
 /// The reason of a condition, with a message that gives the cause and the remedy.

@@ -44,9 +44,6 @@ pub(super) struct BackupReconciler {
 }
 
 /// Advances a backup by one step.
-///
-/// # Errors
-/// [`CallError`] if a request to the API server fails.
 pub(super) async fn reconcile(
     object: Arc<GuardedBackup>,
     reconciler: Arc<BackupReconciler>,

@@ -51,7 +51,6 @@ impl ClusterSize {
 pub struct Image {
     /// `repository:tag` or `repository@digest`.
     pub reference: String,
-    /// Image pull policy.
     pub pull_policy: PullPolicy,
     /// Names of the image pull Secrets.
     pub pull_secrets: Vec<String>,
@@ -61,7 +60,6 @@ pub struct Image {
 /// operator and the chart, which must change without a restart.
 #[derive(Debug, Clone, PartialEq)]
 pub struct PodShape {
-    /// The image.
     pub image: Image,
     /// Compute resources of each member.
     pub resources: ResourcesSpec,
@@ -111,7 +109,6 @@ impl MemberSecurity {
 pub struct Storage {
     /// Size of each volume.
     pub size: Quantity,
-    /// Storage class.
     pub class_name: Option<String>,
     /// Policy for the PVCs when the resource is deleted.
     pub on_cluster_delete: Deletion,

@@ -22,7 +22,6 @@ pub struct Slot(pub u32);
 pub struct Observed {
     /// The freshly read status, as the previous reconcile wrote it.
     pub status: HoldfastClusterStatus,
-    /// The StatefulSet.
     pub stateful_set: Option<ObservedStatefulSet>,
     /// Every slot that has a pod or a PVC.
     pub slots: BTreeMap<Slot, ObservedSlot>,
@@ -37,7 +36,6 @@ pub struct Observed {
 /// The observed StatefulSet.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ObservedStatefulSet {
-    /// Its UID.
     pub uid: String,
     /// Whether it is being deleted.
     pub is_deleting: bool,
@@ -60,9 +58,7 @@ pub struct ObservedStatefulSet {
 /// An observed slot.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct ObservedSlot {
-    /// Its pod.
     pub pod: Option<ObservedPod>,
-    /// Its PVC.
     pub claim: Option<ObservedPvc>,
     /// The response of the member in the pod.
     pub answer: Option<MemberResponse>,
@@ -71,11 +67,9 @@ pub struct ObservedSlot {
 /// An observed pod.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ObservedPod {
-    /// Its UID.
     pub uid: String,
     /// Its IP address, once it has one.
     pub ip: Option<String>,
-    /// Whether it is Ready.
     pub is_ready: bool,
     /// Whether it is being deleted.
     pub is_deleting: bool,
@@ -104,7 +98,6 @@ pub struct ObservedPod {
 /// The termination of a container.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Termination {
-    /// Its exit code.
     pub exit_code: i32,
     /// The `ending` of its termination message, such as `data-damaged`.
     pub ending: Option<String>,
@@ -117,16 +110,13 @@ pub struct Termination {
 /// A Kubernetes node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KubeNode {
-    /// Its name.
     pub name: String,
-    /// Its state.
     pub state: KubeNodeState,
 }
 
 /// The state of a Kubernetes node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum KubeNodeState {
-    /// It is Ready.
     Ready,
     /// It has not been Ready since this time.
     NotReady(Timestamp),
@@ -139,11 +129,9 @@ pub enum KubeNodeState {
 /// An observed PVC.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ObservedPvc {
-    /// Its UID.
     pub uid: String,
     /// Whether it is being deleted.
     pub is_deleting: bool,
-    /// The state of its volume.
     pub volume: VolumeState,
     /// Its requested size.
     pub requested: Option<Quantity>,
@@ -178,9 +166,7 @@ pub enum VolumeState {
 /// An observed Job.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ObservedJob {
-    /// Its UID.
     pub uid: String,
-    /// Its state.
     pub state: JobState,
     /// Why its pod cannot be created or started.
     pub obstacle: Option<Obstacle>,

@@ -96,11 +96,9 @@ pub(super) struct ConfigInput {
 pub(super) enum ConfigAction {
     /// Nothing: the resource is being deleted and has no finalizer.
     Nothing,
-    /// Report the sync state.
     Report(SyncState),
     /// Add the finalizer. This precedes any write whose value must be deleted with the resource.
     AddFinalizer,
-    /// Remove the finalizer.
     RemoveFinalizer(ReleaseReason),
     /// Write the value.
     Write {
@@ -111,7 +109,9 @@ pub(super) enum ConfigAction {
         cause: WriteCause,
     },
     /// Delete the key if it has this revision.
-    Delete { revision: u64 },
+    Delete {
+        revision: u64,
+    },
 }
 
 /// Whether a key is in sync.
@@ -146,7 +146,6 @@ pub(super) enum SyncReason {
     Drifted,
     /// An older resource manages the same key.
     Duplicate,
-    /// The spec is invalid.
     InvalidSpec,
     /// The source in `valueFrom` does not exist.
     SourceMissing,

@@ -58,9 +58,6 @@ struct ConfigObservation {
 }
 
 /// Brings a key as close to its desired state as is possible now.
-///
-/// # Errors
-/// [`CallError`] if a request to the API server fails.
 pub(super) async fn reconcile(
     object: Arc<GuardedConfig>,
     reconciler: Arc<ConfigReconciler>,

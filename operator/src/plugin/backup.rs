@@ -179,7 +179,6 @@ enum BackupProgress {
     NotReconciled,
     /// It is pending or running. Holds the operator's message.
     Waiting(String),
-    /// It has completed.
     Completed,
     /// It has failed. Holds the cause.
     Failed(String),

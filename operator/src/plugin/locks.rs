@@ -11,9 +11,6 @@ use crate::plugin::output::{self, OutputFormat};
 use crate::plugin::target::KubeTarget;
 
 /// Runs the command.
-///
-/// # Errors
-/// [`PluginError`] with the cause and the remedy.
 pub(super) async fn run(
     target: &KubeTarget,
     cluster: Option<&str>,

@@ -23,9 +23,6 @@ struct RotationRequest {
 }
 
 /// Runs the command.
-///
-/// # Errors
-/// [`PluginError`] with the cause and the remedy.
 pub(super) async fn run(
     target: &KubeTarget,
     cluster: Option<&str>,

@@ -33,9 +33,6 @@ const NOT_READY_TIMEOUT: Duration = Duration::from_millis(1_500);
 const VOTER: &str = "voter";
 
 /// Runs the command.
-///
-/// # Errors
-/// [`PluginError`] with the cause and the remedy.
 pub(super) async fn run(
     target: &KubeTarget,
     cluster: Option<&str>,

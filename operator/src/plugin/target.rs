@@ -38,7 +38,6 @@ const OTHER_NAMESPACES: &str =
 pub(super) struct KubeTarget {
     /// The client of the Kubernetes API.
     pub(super) kube: kube::Client,
-    /// The namespace.
     pub(super) namespace: String,
     /// The value of `--timeout`.
     pub(super) timeout: Option<Duration>,
@@ -93,9 +92,6 @@ impl KubeTarget {
     }
 
     /// Reads the selected cluster.
-    ///
-    /// # Errors
-    /// As for [`KubeTarget::cluster_name`].
     pub(super) async fn cluster(&self, named: Option<&str>) -> Result<HoldfastCluster, PluginError> {
         let name = match named {
             Some(name) => name.to_owned(),
@@ -150,9 +146,6 @@ impl KubeTarget {
     }
 
     /// Creates one client for all members of a cluster. It sends the admin token if the user may read it.
-    ///
-    /// # Errors
-    /// As for [`KubeTarget::reachable_pods`].
     pub(super) async fn connect(&self, cluster: &str) -> Result<MemberConnection, PluginError> {
         let pods = self.reachable_pods(cluster).await?;
         let token = self.secret(&names::keys_secret(cluster), "read the admin token").await?;

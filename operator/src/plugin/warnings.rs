@@ -21,9 +21,7 @@ const MAX_AGE_SECONDS: i64 = 600;
 /// A warning event.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(super) struct WarningEvent {
-    /// The event's reason.
     pub(super) reason: String,
-    /// The event's message.
     pub(super) message: String,
     /// The time of its last occurrence.
     pub(super) seen: Time,

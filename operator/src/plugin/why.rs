@@ -31,9 +31,6 @@ const CONCERNS: [(&str, &str); 9] = [
 const OPERATORS: &str = "kubectl get pods -A -l app.kubernetes.io/name=holdfast-operator";
 
 /// Runs the command.
-///
-/// # Errors
-/// [`PluginError`] with the cause and the remedy.
 pub(super) async fn run(
     target: &KubeTarget,
     cluster: Option<&str>,

@@ -71,7 +71,6 @@ impl Encoder {
         }))
     }
 
-    /// Whether it encrypts.
     pub const fn encrypts(&self) -> bool {
         self.0.is_some()
     }

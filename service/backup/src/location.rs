@@ -41,7 +41,6 @@ impl Location {
         Ok(Self { bucket: bucket.to_owned(), path, is_folder: key.is_empty() || key.ends_with('/') })
     }
 
-    /// Whether it is a folder.
     pub const fn is_folder(&self) -> bool {
         self.is_folder
     }
@@ -69,7 +68,6 @@ pub struct BackupName {
     pub history_id: u64,
     /// The revision that it contains.
     pub revision: u64,
-    /// Whether it is encrypted.
     pub is_encrypted: bool,
 }
 

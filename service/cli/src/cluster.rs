@@ -168,9 +168,6 @@ enum Command {
 }
 
 /// Runs the command.
-///
-/// # Errors
-/// [`Fatal`] says what failed, where, and what to do.
 pub async fn run(args: ClusterArgs, target: ClientTarget) -> Result<(), Fatal> {
     let ClusterArgs { command } = args;
     if matches!(command, Command::Bootstrap { .. }) && target.endpoint_count() != 1 {

@@ -91,9 +91,6 @@ enum Command {
 }
 
 /// Runs the command.
-///
-/// # Errors
-/// [`Fatal`] with the operation, the endpoints and advice.
 pub async fn run(args: ElectArgs, target: &ClientTarget) -> Result<ExitCode, Fatal> {
     match args.command {
         Command::Run(args) => lock_run::run(args, ShareArgs::default(), ContestKind::Election, target).await,

@@ -176,9 +176,6 @@ enum Command {
 }
 
 /// Runs the command.
-///
-/// # Errors
-/// [`Fatal`] with the operation, the endpoints and advice.
 pub async fn run(args: LockArgs, target: &ClientTarget) -> Result<ExitCode, Fatal> {
     match args.command {
         Command::Run { args, share } => return lock_run::run(args, share, ContestKind::Lock, target).await,

@@ -85,17 +85,11 @@ pub struct ClusterClient {
 
 impl ClusterClient {
     /// Creates a client for these endpoints without sending a request.
-    ///
-    /// # Errors
-    /// As [`Endpoints::new`].
     pub fn at(endpoints: &[String]) -> Result<Self, Fatal> {
         Self::with(Client::builder(endpoints))
     }
 
     /// Like [`at`](Self::at), with the endpoints, credentials and TLS settings of a builder.
-    ///
-    /// # Errors
-    /// As [`Endpoints::new`].
     pub fn with(builder: ClientBuilder) -> Result<Self, Fatal> {
         Endpoints::new(builder, Retries::default()).map(Self::new)
     }
@@ -158,9 +152,6 @@ impl ClusterClient {
 
     /// Returns the cluster status with the leader's view of the members, if the leader is reachable. Only the
     /// leader knows their health.
-    ///
-    /// # Errors
-    /// As [`ClusterClient::view`].
     pub(crate) async fn view_with_health(&self) -> Result<ClusterView, Fatal> {
         Ok(self.status_with_health().await?.cluster)
     }

@@ -53,9 +53,6 @@ enum Command {
 }
 
 /// Runs the command.
-///
-/// # Errors
-/// [`Fatal`] with the operation, the endpoints and advice.
 pub async fn run(args: NamespaceArgs, target: &ClientTarget) -> Result<(), Fatal> {
     match args.command {
         Command::List { prefix } => list(target, prefix).await,

@@ -37,17 +37,11 @@ pub fn bytes(bytes: &[u8]) -> Result<(), Fatal> {
 }
 
 /// Prints a line.
-///
-/// # Errors
-/// As [`bytes()`].
 pub fn line(text: &str) -> Result<(), Fatal> {
     bytes(format!("{text}\n").as_bytes())
 }
 
 /// Prints the result of a command: with `table` in the table format, and otherwise as JSON or YAML.
-///
-/// # Errors
-/// As [`bytes()`].
 pub fn result<T: Serialize>(
     format: Format,
     value: &T,
@@ -61,9 +55,6 @@ pub fn result<T: Serialize>(
 }
 
 /// Confirms an operation whose response has no body. Prints nothing in JSON or YAML.
-///
-/// # Errors
-/// As [`bytes()`].
 pub fn done(format: Format, text: &str) -> Result<(), Fatal> {
     match format {
         Format::Table => line(text),
@@ -72,9 +63,6 @@ pub fn done(format: Format, text: &str) -> Result<(), Fatal> {
 }
 
 /// Prints one event of a stream: a line of text, a line of JSON, or a YAML document that starts with `---`.
-///
-/// # Errors
-/// As [`bytes()`].
 pub fn event<T: Serialize>(format: Format, value: &T, text: impl FnOnce(&T) -> String) -> Result<(), Fatal> {
     match format {
         Format::Table => line(&text(value)),
@@ -92,9 +80,6 @@ fn yaml(value: &impl Serialize) -> String {
 }
 
 /// Prints rows under their headings, each column as wide as its widest cell.
-///
-/// # Errors
-/// As [`bytes()`].
 pub fn table(headings: &[&str], rows: &[Vec<String>]) -> Result<(), Fatal> {
     bytes(terminal::table(headings, rows).as_bytes())
 }

@@ -11,7 +11,6 @@ use crate::names;
 
 /// One page of a list.
 pub(crate) trait ListPage {
-    /// The type of the items.
     type Item;
     /// Whether a name can start with `/`.
     const HAS_ANY_NAMES: bool = false;

@@ -62,9 +62,6 @@ enum Command {
 }
 
 /// Runs the command.
-///
-/// # Errors
-/// [`Fatal`] with the operation, the endpoints and advice.
 pub async fn run(args: SessionArgs, target: &ClientTarget) -> Result<(), Fatal> {
     match args.command {
         Command::List { prefix } => list(target, prefix).await,

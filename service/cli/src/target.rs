@@ -113,9 +113,6 @@ impl Endpoints {
     }
 
     /// Returns a single node with the same credentials and timeout, and without retry warnings.
-    ///
-    /// # Errors
-    /// As [`Endpoints::new`].
     pub(crate) fn at_node(&self, address: &str) -> Result<Self, Fatal> {
         let retries = Retries { timeout: self.retries.timeout, warnings: None };
         let builder = self.builder.clone().endpoints([self.node_url(address)]);
@@ -123,9 +120,6 @@ impl Endpoints {
     }
 
     /// Returns a single node whose status is to be read. Over plain HTTP that needs no token, so none is sent.
-    ///
-    /// # Errors
-    /// As [`Endpoints::new`].
     pub(crate) fn for_status_of(&self, address: &str, retries: Retries) -> Result<Self, Fatal> {
         let url = self.node_url(address);
         let builder =
@@ -146,7 +140,6 @@ impl Endpoints {
         self.base.endpoints().any(is_https)
     }
 
-    /// Returns the client.
     pub const fn client(&self) -> &Client {
         &self.client
     }
@@ -196,7 +189,6 @@ pub struct ClientTarget {
     settings: ClientSettings,
     /// The namespace of the locks, elections and keys.
     pub namespace: String,
-    /// The output format.
     pub output: Format,
 }
 
@@ -260,7 +252,6 @@ impl ClientTarget {
         self.endpoints
     }
 
-    /// Returns the client.
     pub const fn client(&self) -> &Client {
         self.endpoints.client()
     }

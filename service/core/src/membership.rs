@@ -30,7 +30,6 @@ pub enum Step {
 /// The leader's view of the members.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Members {
-    /// The leader.
     pub leader: NodeId,
     /// The sets of voters: one, or two while a change is under way.
     pub voter_sets: Vec<BTreeSet<NodeId>>,
@@ -80,7 +79,6 @@ pub enum StepRefusal {
          {CAUGHT_UP_LAG_MAX})"
     )]
     NotCaughtUp {
-        /// The node.
         node: NodeId,
         /// The number of entries that it lacks.
         lag: u64,
@@ -90,7 +88,6 @@ pub enum StepRefusal {
     NoQuorum {
         /// Reachable voters.
         live: usize,
-        /// Voters.
         voters: usize,
         /// The size of a quorum.
         needed: usize,
@@ -131,9 +128,6 @@ impl StepRefusal {
 }
 
 /// Whether the step is safe now. A step that changes nothing is permitted.
-///
-/// # Errors
-/// [`StepRefusal`] says why it is not.
 pub fn permit(step: Step, members: &Members) -> Result<(), StepRefusal> {
     let [voters] = members.voter_sets.as_slice() else { return Err(StepRefusal::ChangeInFlight) };
     if !members.committed {

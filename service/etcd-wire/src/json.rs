@@ -32,9 +32,6 @@ fn expected(what: &str) -> JsonError {
 /// A message or the value of a field. `names` are those of its enum, if it is one.
 pub trait Json: Sized {
     /// Converts it from JSON.
-    ///
-    /// # Errors
-    /// [`JsonError`] names the field.
     fn read(value: &Value, names: Names) -> Result<Self, JsonError>;
 
     /// Converts it to JSON.

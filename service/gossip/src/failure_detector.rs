@@ -42,7 +42,6 @@ impl FailureDetector {
         self.mean_ms = self.mean_ms.max(self.expected_ms);
     }
 
-    /// Records a heartbeat.
     pub(super) fn record_heartbeat(&mut self, now_ms: u64) {
         // An update between two heartbeats must not shorten the expected interval.
         let interval_ms =

@@ -72,7 +72,6 @@ enum PeerState {
 /// The result of checking one node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum HealthAction {
-    /// Its status changed.
     Changed(Status),
     /// It must be probed.
     Probe,
@@ -179,7 +178,6 @@ impl HealthTracker {
         }
     }
 
-    /// Forgets a node.
     pub(super) fn forget(&mut self, node: NodeId) {
         if let Ok(index) = self.index(node) {
             self.nodes.remove(index);
@@ -203,7 +201,6 @@ impl HealthTracker {
         self.nodes.partition_point(|other| *other <= node)
     }
 
-    /// Returns the status of a node.
     pub(super) fn status(&self, node: NodeId) -> Option<Status> {
         self.get(node).map(|peer| peer.state.status())
     }
@@ -227,7 +224,6 @@ impl HealthTracker {
             .map(|index| self.nodes[index])
     }
 
-    /// Returns the dead nodes.
     pub(super) fn dead(&self) -> impl Iterator<Item = NodeId> {
         self.dead_since().map(|(_, node)| node)
     }

@@ -61,23 +61,16 @@ pub enum Output {
     Datagram {
         /// The destination.
         to: Address,
-        /// The message.
         message: Message,
     },
     /// Send the message over a stream, because it is too long for a datagram.
     Stream {
         /// The destination.
         to: Address,
-        /// The message.
         message: Message,
     },
     /// A node was discovered, or its status changed.
-    Status {
-        /// The node.
-        node: NodeId,
-        /// Its new status.
-        status: Status,
-    },
+    Status { node: NodeId, status: Status },
 }
 
 /// The gossip state machine of one node.

@@ -123,7 +123,6 @@ pub struct Statement {
     pub node: NodeId,
     /// Its version.
     pub stamp: Stamp,
-    /// The record.
     pub record: Record,
     /// The nodes that it considers dead, at most [`super::limits::DEAD_TOLD_MAX`].
     pub dead: Vec<NodeId>,

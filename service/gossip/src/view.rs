@@ -10,7 +10,6 @@ use crate::{Gossip, Record, Status, leader};
 /// One node as another one sees it.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct NodeHealth<'a> {
-    /// The node.
     pub node: NodeId,
     /// Its status on this node.
     pub status: Status,

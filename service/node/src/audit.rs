@@ -36,7 +36,6 @@ const TEXT_BYTES_MAX: usize = 4 << 10;
 pub struct Event<'a> {
     /// The client.
     pub caller: &'a Authenticated,
-    /// The id of the request.
     pub request_id: Option<&'a str>,
     /// The operation, such as `put-key`.
     pub action: &'a str,

@@ -66,7 +66,6 @@ pub struct Authenticated {
     pub expires_at: Option<SystemTime>,
     /// The pod that its ServiceAccount token was issued to.
     pub pod: Option<String>,
-    /// Its address.
     pub address: Option<SocketAddr>,
     /// Whether its connection uses TLS.
     pub is_tls: bool,

@@ -67,9 +67,6 @@ pub struct Node {
 
 impl Node {
     /// Starts a node. It cancels `stop_front_ends` when it accepts no more requests.
-    ///
-    /// # Errors
-    /// [`Fatal`] names the cause. Nothing was changed.
     pub async fn start(
         config: NodeConfig,
         listeners: PeerListeners,
@@ -302,9 +299,6 @@ pub struct PeerListeners {
 
 impl PeerListeners {
     /// Binds the sockets, without writing anything to disk.
-    ///
-    /// # Errors
-    /// [`ListenError`] names the address that cannot be bound.
     pub fn bind(config: &NodeConfig) -> Result<Self, ListenError> {
         Ok(Self { peers: listen("peer-addr", config.peer_addr)?, gossip: listen_for_gossip(config)? })
     }
@@ -316,16 +310,12 @@ impl PeerListeners {
 pub struct ListenError {
     /// The flag that sets it.
     pub field: &'static str,
-    /// The address.
     pub address: SocketAddr,
     /// The error of the operating system.
     pub source: std::io::Error,
 }
 
 /// Binds a TCP listener to the address of a flag.
-///
-/// # Errors
-/// [`ListenError`] names both.
 pub fn listen(field: &'static str, address: SocketAddr) -> Result<TcpListener, ListenError> {
     holdfast_runtime::socket::listen(address).map_err(|source| ListenError { field, address, source })
 }

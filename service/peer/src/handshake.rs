@@ -57,7 +57,6 @@ pub enum Channel {
 }
 
 impl Channel {
-    /// All channels.
     pub const ALL: [Self; 3] = [Self::Append, Self::Control, Self::Snapshot];
 
     /// The channel's name in logs and metrics.
@@ -233,7 +232,6 @@ pub enum RejectionReason {
 }
 
 impl RejectionReason {
-    /// All reasons.
     pub const ALL: [Self; 9] = [
         Self::WrongNode,
         Self::WrongCluster,
@@ -344,9 +342,6 @@ pub(super) enum HandshakeError {
 
 /// Performs the dialer's side of the handshake and returns the peer's software version. With
 /// `keys`, both sides prove that they know the first one.
-///
-/// # Errors
-/// See [`HandshakeError`].
 pub(super) async fn initiate<S>(
     link: &mut FramedStream<S>,
     hello: &Hello,

@@ -37,7 +37,6 @@ const DROPS_MAX: usize = 20;
 /// The identity that this node presents in handshakes.
 #[derive(Debug, Clone)]
 pub struct PeerIdentity {
-    /// This node.
     pub node: NodeId,
     /// Its software version.
     pub software: String,
@@ -340,9 +339,6 @@ impl Peer {
     /// them. `header` is opaque. A transfer has no total time limit, only an idle timeout of 30 s.
     /// An interrupted transfer resumes when the caller sends the same files again. `on_progress` is
     /// called whenever the peer shows progress.
-    ///
-    /// # Errors
-    /// See [`TransferError`].
     pub async fn send_files(
         &self,
         header: &Bytes,

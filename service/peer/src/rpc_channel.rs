@@ -138,9 +138,6 @@ pub struct PendingCall {
 
 impl PendingCall {
     /// Waits for the response until the call's deadline.
-    ///
-    /// # Errors
-    /// See [`CallError`].
     pub async fn response(mut self) -> Result<Bytes, CallError> {
         match tokio::time::timeout_at(self.deadline, &mut self.reply).await {
             Ok(Ok(answer)) => answer,

@@ -8,7 +8,6 @@ use holdfast_core::{LeaderId, LogTime, Revision};
 pub struct AppliedPosition {
     /// The leadership of the last applied entry.
     pub leader: Option<LeaderId>,
-    /// Its index.
     pub index: Option<u64>,
     /// The store's revision there.
     pub revision: Revision,

@@ -87,7 +87,6 @@ impl RaftCounters {
         self.leader_changes.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Syncs of the log.
     pub fn log_syncs(&self) -> u64 {
         self.log.get().map_or(0, |log| log.syncs())
     }

@@ -38,9 +38,6 @@ pub(crate) async fn serve(handler: &ForwardHandler, payload: &Bytes) -> Bytes {
 
 impl Handle {
     /// Sends a payload to the [`ForwardHandler`] of a member, once, and returns its response.
-    ///
-    /// # Errors
-    /// [`ForwardError`] says whether the member can have executed the call.
     pub async fn forward(
         &self,
         to: NodeId,

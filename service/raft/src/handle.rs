@@ -378,9 +378,6 @@ impl Handle {
 
     /// Appends a command to the log, and waits until it is committed and applied on this node. First raises the cluster
     /// level, if the command needs a higher one.
-    ///
-    /// # Errors
-    /// [`ProposeError`] says whether the command may still be applied.
     pub async fn propose(
         &self,
         command: Command,

@@ -111,9 +111,6 @@ pub(super) fn scan_rows(
 }
 
 /// Returns whether the rows match the stored hash, or `None` if the scan was stopped.
-///
-/// # Errors
-/// As [`scan_rows`].
 pub(super) fn verify_rows(
     view: &StateView<'_>,
     should_continue: impl FnMut() -> bool,

@@ -68,7 +68,6 @@ impl Encoded for Level {
 pub struct LevelReport {
     /// The member.
     pub node: NodeId,
-    /// Its name.
     pub name: String,
     /// The version that it runs. `None` if it did not respond.
     pub version: Option<String>,
@@ -90,7 +89,6 @@ impl LevelReport {
 /// The members that keep the cluster from a level.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub struct LevelUnsupported {
-    /// The level that is needed.
     pub needed: Level,
     /// The members that support only lower levels, or did not respond. Not empty.
     pub lacking: Vec<LevelReport>,

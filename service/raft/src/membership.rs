@@ -118,9 +118,6 @@ impl Handle {
     }
 
     /// Lets a caught-up learner vote. Promoting a voter changes nothing.
-    ///
-    /// # Errors
-    /// As [`Handle::add_learner`].
     pub async fn promote(&self, id: NodeId, expected: &str) -> Result<(), MembershipError> {
         let status = self.leading()?;
         if status.membership.is_settled() && status.membership.is_voter(id) {

@@ -177,9 +177,6 @@ impl Proposer {
 
 impl PendingProposal<'_> {
     /// Waits until the entry is committed and applied on this node.
-    ///
-    /// # Errors
-    /// [`ProposeError`] says whether the proposal may still be applied.
     pub(super) async fn outcome(&mut self) -> Result<Applied, ProposeError> {
         let stopped = || ProposeError::Unknown { reason: "Raft has stopped".to_owned() };
         (&mut self.response).await.unwrap_or_else(|_| Err(stopped()))

@@ -24,17 +24,11 @@ use crate::tables::{self, LiveReader};
 use crate::types::{Membership, SnapshotMeta, StoredMembership, log_id};
 
 /// Returns the revision of a state that no state machine is using.
-///
-/// # Errors
-/// When it cannot be read.
 pub fn revision_of(state: &StateDb) -> io::Result<Revision> {
     Ok(load_machine(state)?.meta().revision)
 }
 
 /// Returns the access policy of a state that no state machine is using.
-///
-/// # Errors
-/// When it cannot be read.
 pub fn stored_policy(state: &StateDb) -> io::Result<Arc<Policy>> {
     Ok(Arc::clone(load_machine(state)?.policy()))
 }
@@ -60,9 +54,6 @@ pub fn begin_lineage(state: &StateDb, lineage: &Lineage) -> io::Result<()> {
 
 /// Makes the node of a restored, never started data directory the only voter of its cluster, as `member`. Does nothing
 /// in any other directory.
-///
-/// # Errors
-/// [`StartError`] names the file. The next start tries again.
 pub fn bootstrap_restored(data: &DataDir, member: Member) -> Result<(), StartError> {
     if data.restored()?.is_none() {
         return Ok(());

@@ -23,9 +23,7 @@ pub enum Role {
 /// A node's view of its cluster at one moment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Status {
-    /// This node.
     pub node: NodeId,
-    /// Its role.
     pub role: Role,
     /// The highest term it has seen.
     pub term: u64,
@@ -35,7 +33,6 @@ pub struct Status {
     pub leading: Option<LeaderId>,
     /// The newest membership in its log.
     pub membership: Membership,
-    /// The last index of its log.
     pub last_log_index: Option<u64>,
     /// The last index that it knows to be committed.
     pub committed_index: Option<u64>,

@@ -40,9 +40,6 @@ impl Handle {
     }
 
     /// Transfers the leadership to the one of `wanted` that reaches the most voters, the earliest among equals.
-    ///
-    /// # Errors
-    /// As [`Handle::transfer`].
     pub async fn transfer_to_one_of(&self, wanted: &[NodeId]) -> Result<(), MembershipError> {
         let Some((before, ranked)) = self.prepare_transfer(None).await? else { return Ok(()) };
         self.transfer_to_first(&before, &wanted_first(wanted, ranked)?).await.map(drop)

@@ -9,9 +9,6 @@ use crate::error::ApiError;
 use crate::request;
 
 /// Returns the internal name of a lock or an election.
-///
-/// # Errors
-/// [`InvalidName`] says which rule the text breaks.
 pub(crate) fn lock_name(kind: ContestKind, text: String) -> Result<LockName, InvalidName> {
     match kind {
         ContestKind::Lock => LockName::new(text),

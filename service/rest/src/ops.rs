@@ -40,7 +40,6 @@ pub struct OpsPort {
 struct OpsState {
     /// The node, once it runs.
     app: Arc<OnceLock<Arc<App>>>,
-    /// The node's runtime.
     node_runtime: Handle,
     /// The `Host` headers that the port accepts.
     hosts: Hosts,

@@ -69,7 +69,6 @@ impl ExitReason {
         Self::Held,
     ];
 
-    /// The exit code.
     pub const fn code(self) -> u8 {
         match self {
             Self::OutputClosed => 0,

@@ -48,7 +48,6 @@ pub enum SecretError {
 pub struct SecretKey([u8; KEY_BYTES]);
 
 impl SecretKey {
-    /// Its bytes.
     pub const fn bytes(&self) -> &[u8; KEY_BYTES] {
         &self.0
     }
@@ -101,9 +100,6 @@ impl FromStr for KeyRing {
 
 /// Reads the file given by a flag, if any, and spawns a task on `tasks` that reloads it when it
 /// changes.
-///
-/// # Errors
-/// [`Fatal`] names the flag, the file and the cause.
 pub async fn follow<T>(
     flag: &'static str,
     path: Option<&Path>,

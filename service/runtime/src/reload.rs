@@ -29,7 +29,6 @@ pub struct Secret<T> {
 }
 
 impl<T> Secret<T> {
-    /// Returns the current secret.
     pub fn current(&self) -> Arc<T> {
         Arc::clone(&self.current.borrow())
     }
@@ -109,9 +108,6 @@ pub(crate) struct SecretFiles<T, const N: usize> {
 
 impl<T, const N: usize> SecretFiles<T, N> {
     /// Reads the files, each of at most `bytes_max` bytes, and makes a secret of them with `load`.
-    ///
-    /// # Errors
-    /// [`Fatal`] names the flag, the file and the cause.
     pub(crate) async fn open(
         sources: [Source; N],
         bytes_max: u64,

@@ -23,7 +23,6 @@ const CURL: &str = r"curl -sSw ' %{http_code}\n'";
 /// One node as the banner shows it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct BannerNode {
-    /// Its name.
     pub(super) name: String,
     /// The base URL of its API.
     pub(super) api: String,
@@ -31,7 +30,6 @@ pub(super) struct BannerNode {
     pub(super) ops: String,
     /// The URL of its etcd API, if it has one.
     pub(super) etcd: Option<String>,
-    /// Whether it is the leader.
     pub(super) is_leader: bool,
 }
 

@@ -303,9 +303,6 @@ impl LogDb {
     }
 
     /// Removes every entry after `index`, or all of them. Not synced: ordered before whatever is written next.
-    ///
-    /// # Errors
-    /// When the database fails or has failed.
     pub fn truncate_after(&self, index: Option<u64>) -> Result<(), StorageError> {
         let mut writer = self.log.writer();
         let start = index.map_or(0, |index| index.saturating_add(1));
@@ -331,9 +328,6 @@ impl LogDb {
 
     /// Removes every entry up to `index` and keeps `row` as [`MetaRow::Purged`]. The caller has made sure that a durable
     /// state or snapshot holds them. Not synced. A position below an earlier one changes nothing.
-    ///
-    /// # Errors
-    /// When the database fails or has failed.
     pub fn purge(&self, index: u64, row: &[u8]) -> Result<(), StorageError> {
         let mut writer = self.log.writer();
         if Some(index) <= writer.bounds.purged {
@@ -368,9 +362,6 @@ impl LogDb {
     }
 
     /// Writes a metadata row. Not synced: ordered before whatever is written next.
-    ///
-    /// # Errors
-    /// When the database fails or has failed.
     pub fn put_meta(&self, row: MetaRow, value: &[u8]) -> Result<(), StorageError> {
         let mut writer = self.log.writer();
         let mut batch = WriteBatch::default();
@@ -379,9 +370,6 @@ impl LogDb {
     }
 
     /// A metadata row.
-    ///
-    /// # Errors
-    /// When the database fails or has failed.
     pub fn meta(&self, row: MetaRow) -> Result<Option<Bytes>, StorageError> {
         self.log.sticky_error.check()?;
         let value =

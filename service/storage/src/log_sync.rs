@@ -109,7 +109,6 @@ impl SyncStats {
         last.min(before)
     }
 
-    /// Times a sync.
     fn time<T>(&self, has_writes: bool, sync: impl FnOnce() -> T) -> (T, Duration) {
         let begun = Instant::now();
         self.recent.lock().begun = Some(begun);

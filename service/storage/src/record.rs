@@ -135,18 +135,12 @@ impl RecordKind {
     }
 
     /// [`Self::open`] that also returns the version, for callers that treat older versions differently.
-    ///
-    /// # Errors
-    /// As [`Self::open`].
     pub(crate) fn open_any(self, key: &[u8], record: &Bytes) -> Result<(u8, Bytes), RecordError> {
         let payload = self.open(key, record)?;
         Ok((record[0], payload))
     }
 
     /// [`Self::open`] without the payload.
-    ///
-    /// # Errors
-    /// As [`Self::open`].
     pub fn check(self, key: &[u8], record: &[u8]) -> Result<(), RecordError> {
         let Some((header, payload)) = record.split_first_chunk::<HEADER_LEN>() else {
             return Err(self.damaged(None));
@@ -162,7 +156,6 @@ impl RecordKind {
         Ok(())
     }
 
-    /// Returns the error for a damaged record of this kind.
     pub fn damaged(self, index: Option<u64>) -> RecordError {
         RecordError::Damaged { what: self.what, index }
     }

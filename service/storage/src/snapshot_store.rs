@@ -159,7 +159,6 @@ impl Snapshot {
         &self.files
     }
 
-    /// The path of one of its files.
     pub fn file_path(&self, file: &SnapshotFile) -> PathBuf {
         self.path().join(DB).join(&file.name)
     }

@@ -114,17 +114,11 @@ impl StateDb {
     }
 
     /// Up to `limit` pairs in order of their keys, from `start` to before `end`.
-    ///
-    /// # Errors
-    /// As [`Self::get`].
     pub fn range(&self, start: &[u8], end: &[u8], limit: usize) -> Result<Vec<KeyValue>, StorageError> {
         self.read(|view| view.range(start, end, limit))
     }
 
     /// Applies one batch as a whole: `Some` puts, `None` deletes; a later row of the same key wins.
-    ///
-    /// # Errors
-    /// When the database fails or has failed.
     pub fn write<K, V>(&self, rows: impl IntoIterator<Item = (K, Option<V>)>) -> Result<(), StorageError>
     where
         K: AsRef<[u8]>,
@@ -151,9 +145,6 @@ impl StateDb {
 
     /// [`StateView::scan`] of the current state, for the single writer. Nothing else changes the state, so it needs
     /// no RocksDB snapshot.
-    ///
-    /// # Errors
-    /// As [`Self::get`].
     pub fn scan(
         &self,
         start: &[u8],
@@ -165,9 +156,6 @@ impl StateDb {
     }
 
     /// [`Self::scan`] from the last key before `end` down to `start`.
-    ///
-    /// # Errors
-    /// As [`Self::get`].
     pub fn scan_back(
         &self,
         start: &[u8],
@@ -226,9 +214,6 @@ impl StateDb {
     }
 
     /// Makes everything written so far durable. Blocks: not for an async worker.
-    ///
-    /// # Errors
-    /// When the database fails or has failed.
     pub fn flush(&self) -> Result<(), StorageError> {
         self.sticky_error.check()?;
         self.db.flush().map_err(|error| self.fail("flush the state", &error))
@@ -281,9 +266,6 @@ pub struct StateView<'a> {
 
 impl StateView<'_> {
     /// The value of `key`.
-    ///
-    /// # Errors
-    /// As [`StateDb::get`].
     pub fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
         self.state.sticky_error.check()?;
         let found = self.state.cache.get(key, self.snapshot.sequence_number(), || self.snapshot.get(key));
@@ -297,9 +279,6 @@ impl StateView<'_> {
     }
 
     /// Up to `limit` pairs in order of their keys, from `start` to before `end`.
-    ///
-    /// # Errors
-    /// As [`StateDb::get`].
     pub fn range(&self, start: &[u8], end: &[u8], limit: usize) -> Result<Vec<KeyValue>, StorageError> {
         let mut pairs = Vec::new();
         if limit == 0 {
@@ -313,9 +292,6 @@ impl StateView<'_> {
     }
 
     /// Calls `visit` with each pair in order of their keys, from `start` to before `end`, until it breaks off.
-    ///
-    /// # Errors
-    /// As [`StateDb::get`].
     pub fn scan(
         &self,
         start: &[u8],
@@ -327,9 +303,6 @@ impl StateView<'_> {
     }
 
     /// [`Self::scan`] from the last key before `end` down to `start`.
-    ///
-    /// # Errors
-    /// As [`StateDb::get`].
     pub fn scan_back(
         &self,
         start: &[u8],

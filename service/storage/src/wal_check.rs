@@ -96,7 +96,6 @@ pub struct InvalidTail {
     pub path: PathBuf,
     /// The length of the file without the tail.
     pub offset: usize,
-    /// The tail.
     pub bytes: Vec<u8>,
     /// Where and why it does not count as a torn write; `None` if it does.
     pub damage: Option<(usize, &'static str)>,

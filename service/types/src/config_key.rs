@@ -30,9 +30,6 @@ impl ConfigKey {
     pub const ESCAPE: char = '\u{1a}';
 
     /// A key that is a UTF-8 path.
-    ///
-    /// # Errors
-    /// [`InvalidName`] says which rule the text breaks.
     pub fn new(text: impl Into<String>) -> Result<Self, InvalidName> {
         let text = text.into();
         validate_key(KIND, &text)?;

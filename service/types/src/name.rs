@@ -13,14 +13,10 @@ use crate::limits;
 pub enum InvalidName {
     /// Nothing was given.
     #[error("{kind} is empty")]
-    Empty {
-        /// The kind of name.
-        kind: &'static str,
-    },
+    Empty { kind: &'static str },
     /// Longer than the kind allows.
     #[error("{kind} is {bytes} bytes long; the limit is {bytes_max}")]
     TooLong {
-        /// The kind of name.
         kind: &'static str,
         /// The length found, in bytes.
         bytes: usize,
@@ -30,7 +26,6 @@ pub enum InvalidName {
     /// A character or segment that the kind does not allow.
     #[error("{kind} is malformed at byte {at}: {rule}")]
     Malformed {
-        /// The kind of name.
         kind: &'static str,
         /// The offset of the first offending byte.
         at: usize,
@@ -75,9 +70,6 @@ macro_rules! name_type {
     (@new $name:ident, $kind:literal, $validate:ident) => {
         impl $name {
             #[doc = concat!("A ", $kind, " from its text.")]
-            ///
-            /// # Errors
-            /// [`InvalidName`] says which rule the text breaks.
             pub fn new(text: impl Into<String>) -> Result<Self, InvalidName> {
                 let text = text.into();
                 $validate($kind, &text)?;
@@ -147,9 +139,6 @@ const LOCK_SETS: &str = "#";
 
 impl LockName {
     /// The name of an election from its text.
-    ///
-    /// # Errors
-    /// [`InvalidName`] says which rule the text breaks.
     pub fn election(text: &str) -> Result<Self, InvalidName> {
         validate_path_of_segments("election name", text)?;
         Ok(Self(format!("{ELECTION_MARK}{text}")))

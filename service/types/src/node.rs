@@ -94,7 +94,6 @@ pub struct Term(pub u64);
 pub struct LeaderId {
     /// The term in which the leader was elected.
     pub term: Term,
-    /// The leader.
     pub node: NodeId,
 }
 

@@ -22,7 +22,6 @@ const LABEL_POD_NAME: &str = "statefulset.kubernetes.io/pod-name";
 /// The counts from which a PodDisruptionBudget is computed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Headcount {
-    /// The voters.
     pub voters: usize,
     /// The voters, and all other pods that can be Ready before the next reconcile.
     pub pods: usize,

@@ -50,7 +50,6 @@ impl Overrides {
         Self::of_spec(last_valid::recorded(cluster).as_ref().unwrap_or(&cluster.spec), cluster)
     }
 
-    /// Returns the overrides of one spec of a cluster.
     pub(crate) fn of_spec(spec: &HoldfastClusterSpec, cluster: &HoldfastCluster) -> Self {
         let platform = cluster.status.as_ref().and_then(|status| status.platform).unwrap_or_default();
         Self {

@@ -53,7 +53,6 @@ pub struct GossipEvidence {
 /// The state of a member's pod.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PodEvidence {
-    /// The pod is Ready.
     Ready,
     /// The pod is not Ready. Holds the cause.
     NotReady(String),

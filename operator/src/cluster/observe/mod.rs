@@ -45,7 +45,6 @@ pub struct Observation {
     pub(crate) pods: BTreeMap<Slot, Pod>,
     /// The metadata of the StatefulSet, if there is one.
     pub(crate) set_metadata: Option<ObjectMeta>,
-    /// The metadata of the PVCs.
     pub(crate) pvc_metadata: Vec<ObjectMeta>,
     /// The access mode of the StatefulSet's pod template, if there is a StatefulSet. The inner `None` is open.
     pub(crate) template_mode: Option<Option<SecurityMode>>,
@@ -73,9 +72,6 @@ pub(crate) async fn all(kube: &kube::Client, cluster: &HoldfastCluster) -> Resul
 }
 
 /// Like [`all`], and also returns the versions and levels for the status.
-///
-/// # Errors
-/// As for [`all`].
 pub(crate) async fn all_with_levels(
     kube: &kube::Client,
     cluster: &HoldfastCluster,

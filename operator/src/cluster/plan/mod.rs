@@ -55,7 +55,6 @@ const REQUEUE_IDLE: Duration = Duration::from_secs(30);
 #[derive(Debug, Clone, PartialEq)]
 #[must_use]
 pub struct Plan {
-    /// The decision.
     pub decision: Decision,
     /// The activity that it is part of, for the conditions.
     pub activity: Activity,
@@ -106,7 +105,6 @@ pub struct Hold {
 /// One reason for which a step is blocked.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Blocked {
-    /// The guard.
     pub guard: Guard,
     /// The cause and, where there is one, the remedy.
     pub reason: String,

@@ -29,7 +29,6 @@ pub(crate) struct Situation<'a> {
     pub(crate) desired: &'a Desired,
     pub(crate) observed: &'a Observed,
     pub(crate) now: Timestamp,
-    /// The leader's view of the cluster.
     pub(crate) leader_view: Option<&'a ClusterView>,
     /// The assessment of every member, and of every slot that is not in the membership.
     pub(crate) members: Vec<MemberEvidence>,

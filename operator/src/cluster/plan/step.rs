@@ -18,37 +18,88 @@ pub enum Step {
     /// Create the PVC of slot 0 and the Job that restores the backup into it.
     Restore,
     /// Delete the finished restore Job.
-    DeleteRestoreJob { job_uid: String },
-    /// Create the StatefulSet.
-    CreateStatefulSet { replicas: u32 },
+    DeleteRestoreJob {
+        job_uid: String,
+    },
+    CreateStatefulSet {
+        replicas: u32,
+    },
     /// Record the PVC and node ID of the authorized member in the grant.
-    BindGrant { claim_uid: String, node: NodeId },
+    BindGrant {
+        claim_uid: String,
+        node: NodeId,
+    },
     /// Bootstrap the cluster on the authorized member.
-    Bootstrap { slot: Slot, node: NodeId, cluster_id: String },
+    Bootstrap {
+        slot: Slot,
+        node: NodeId,
+        cluster_id: String,
+    },
     /// Record the cluster ID in the status, on the StatefulSet and on every member's PVC.
-    Latch { cluster_id: String },
+    Latch {
+        cluster_id: String,
+    },
     /// Scale the StatefulSet.
-    SetReplicas { stateful_set_uid: String, from: u32, to: u32 },
+    SetReplicas {
+        stateful_set_uid: String,
+        from: u32,
+        to: u32,
+    },
     /// Update the StatefulSet's pod template. This restarts no pod.
-    UpdateTemplate { stateful_set_uid: String, spec_hash: SpecHash },
+    UpdateTemplate {
+        stateful_set_uid: String,
+        spec_hash: SpecHash,
+    },
     /// Delete the StatefulSet but not its pods, to recreate it with another PVC template.
-    OrphanStatefulSet { stateful_set_uid: String },
+    OrphanStatefulSet {
+        stateful_set_uid: String,
+    },
     /// Expand a PVC.
-    GrowClaim { slot: Slot, claim_uid: String, size: Quantity },
+    GrowClaim {
+        slot: Slot,
+        claim_uid: String,
+        size: Quantity,
+    },
     /// Add a waiting member as a learner.
-    AddMember { slot: Slot, node: NodeId, membership_log_id: String },
+    AddMember {
+        slot: Slot,
+        node: NodeId,
+        membership_log_id: String,
+    },
     /// Add a waiting member as an observer.
-    AddObserver { slot: Slot, node: NodeId, membership_log_id: String },
+    AddObserver {
+        slot: Slot,
+        node: NodeId,
+        membership_log_id: String,
+    },
     /// Promote a learner that has caught up.
-    Promote { node: NodeId, membership_log_id: String },
+    Promote {
+        node: NodeId,
+        membership_log_id: String,
+    },
     /// Remove a member permanently.
-    RemoveMember { node: NodeId, membership_log_id: String },
+    RemoveMember {
+        node: NodeId,
+        membership_log_id: String,
+    },
     /// Transfer leadership to another voter.
-    TransferLeader { from: NodeId, to: NodeId },
+    TransferLeader {
+        from: NodeId,
+        to: NodeId,
+    },
     /// Delete a pod. The StatefulSet recreates it unless its slot is beyond the replica count.
-    DeletePod { slot: Slot, pod_uid: String, way: DeletionWay, reason: PodReason },
+    DeletePod {
+        slot: Slot,
+        pod_uid: String,
+        way: DeletionWay,
+        reason: PodReason,
+    },
     /// Delete a PVC, and with it the data of a member that will never return.
-    DeleteClaim { slot: Slot, claim_uid: String, keeps_volume: bool },
+    DeleteClaim {
+        slot: Slot,
+        claim_uid: String,
+        keeps_volume: bool,
+    },
     /// Remove the finalizer from the resource.
     Release,
 }
@@ -76,7 +127,6 @@ pub enum PodReason {
 }
 
 impl PodReason {
-    /// All reasons.
     const ALL: [Self; 4] = [Self::Outdated, Self::Stuck, Self::Replaced, Self::ClaimMissing];
 
     /// Returns the name used in `status.intent.target`.

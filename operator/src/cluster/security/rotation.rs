@@ -44,7 +44,6 @@ impl CertificateSet {
         pki::verify_node(&self.pair, &self.bundle(), tls_name, now)
     }
 
-    /// Whether a member has loaded this set.
     pub(super) fn is_loaded_by(&self, member: &AccessStatus) -> bool {
         let trusted: BTreeSet<&String> = member.ca_fingerprints.iter().collect();
         member.certificate_fingerprint == self.certificate.fingerprint

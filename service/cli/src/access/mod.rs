@@ -135,9 +135,6 @@ record_commands!(QuotaCommand, Quota, "quota", "billing", put::QuotaArgs);
 record_commands!(RevocationCommand, Revocation, "revocation", "sa:billing/worker");
 
 /// Runs the command.
-///
-/// # Errors
-/// [`Fatal`] with the operation, the endpoints and advice.
 pub async fn run(args: AccessArgs, target: &ClientTarget) -> Result<(), Fatal> {
     match args.command {
         Command::Grant(args) => grant::run(&args, target).await,

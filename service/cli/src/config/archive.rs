@@ -155,9 +155,6 @@ impl AddedItem<'_> {
 impl Archive {
     /// Reads and checks a whole export of at most `bytes_max` bytes, and puts `prefix` before its keys. The
     /// items are sorted by key. Without `any_key`, every key must be a path.
-    ///
-    /// # Errors
-    /// [`ArchiveError`] names the first line that is wrong.
     pub(super) fn read(
         source: impl Read,
         bytes_max: u64,

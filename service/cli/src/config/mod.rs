@@ -270,9 +270,6 @@ enum Command {
 }
 
 /// Runs the command.
-///
-/// # Errors
-/// [`Fatal`] with the operation, the endpoints and advice.
 pub async fn run(args: ConfigArgs, target: &ClientTarget) -> Result<ExitCode, Fatal> {
     match args.command {
         Command::Get(args) => item::get(args, target).await?,

@@ -35,10 +35,7 @@ pub(super) enum GuardRequest {
         end_ms: u64,
     },
     /// Forward a signal to the command.
-    Signal {
-        /// The signal.
-        signal: ForwardedSignal,
-    },
+    Signal { signal: ForwardedSignal },
     /// Continue the stopped command.
     Continue {
         /// The process group that the terminal goes back to, if the command has it.

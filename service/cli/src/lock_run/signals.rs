@@ -33,7 +33,6 @@ pub(super) enum ForwardedSignal {
 }
 
 impl ForwardedSignal {
-    /// All forwarded signals.
     pub(super) const ALL: [Self; 8] =
         [Self::Hup, Self::Int, Self::Quit, Self::Term, Self::Usr1, Self::Usr2, Self::Winch, Self::Tstp];
 

@@ -153,7 +153,6 @@ pub(super) enum DueAction {
     NothingUntil(u64),
     /// TERM.
     Terminate,
-    /// KILL.
     Kill,
     /// The command has already been killed.
     Nothing,
@@ -181,7 +180,6 @@ enum CountdownPhase {
 }
 
 impl Countdown {
-    /// Starts the countdown for a lease.
     pub(super) const fn start(kill_after_ms: u64, margin_ms: u64, lease_end_ms: u64) -> Self {
         Self { kill_after_ms, margin_ms, phase: CountdownPhase::Leased { until_ms: lease_end_ms } }
     }

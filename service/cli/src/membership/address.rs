@@ -80,9 +80,6 @@ impl ClusterClient {
     }
 
     /// Prints the remedy if the node that responded advertises other addresses than the membership has.
-    ///
-    /// # Errors
-    /// As [`output::line`].
     pub(crate) fn show_moved(view: &ClusterView) -> Result<(), Fatal> {
         if !has_moved(&view.this_node, &view.members) {
             return Ok(());

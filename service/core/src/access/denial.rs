@@ -49,7 +49,6 @@ pub enum Denial {
     Renewal {
         /// The owner.
         subject: Subject,
-        /// The session.
         session: SessionId,
         /// The first missing right.
         need: Need,

@@ -44,7 +44,6 @@ pub enum KeySource {
 pub struct KeySet {
     /// The `iss` of its tokens.
     pub issuer: String,
-    /// Its keys.
     pub keys: Vec<SigningKey>,
     /// Its latest outage.
     pub outage: Option<Outage>,
@@ -65,7 +64,6 @@ impl KeySet {
 pub struct SigningKey {
     /// Its `kid`.
     pub id: String,
-    /// The public key.
     pub key: PublicKey,
     /// When the issuer stopped listing it.
     pub retired_ms: Option<u64>,

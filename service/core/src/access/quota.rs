@@ -13,7 +13,6 @@ use crate::limits;
 /// Changes the limits of a namespace, an account or both. If several records set a limit, the highest applies.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Quota {
-    /// The namespace.
     pub namespace: Option<NamespaceName>,
     /// The account: `sa:NAMESPACE/*`, or a subject of another kind.
     pub account: Option<SubjectPattern>,
@@ -72,11 +71,9 @@ impl Quota {
 /// The limits of an account.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccountLimits {
-    /// The account.
     pub account: SubjectPattern,
     /// Live sessions.
     pub sessions: u64,
-    /// Writes per second.
     pub writes_per_second: u64,
     /// Bytes written per second.
     pub write_bytes_per_second: u64,
@@ -87,7 +84,6 @@ pub struct AccountLimits {
 pub struct NamespaceLimits {
     /// Bytes of current keys and values.
     pub bytes: u64,
-    /// Keys.
     pub keys: u64,
     /// Claims and running lock delays.
     pub claims: u64,
@@ -98,7 +94,6 @@ pub struct NamespaceLimits {
 pub struct NamespaceUsage {
     /// Bytes of current keys and values. A lower bound until the keys from before cluster level 2 are counted.
     pub bytes: u64,
-    /// Keys.
     pub keys: u64,
     /// Claims and running lock delays.
     pub claims: u64,
@@ -126,7 +121,6 @@ pub struct QuotaExceeded {
     pub target: String,
     /// The amount.
     pub quota: QuotaKind,
-    /// Its limit.
     pub limit: u64,
     /// Its use before the command.
     pub used: u64,

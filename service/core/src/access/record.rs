@@ -53,33 +53,26 @@ pub struct Record {
 /// A record with the revision that last changed it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredRecord {
-    /// The record.
     pub record: Record,
-    /// The revision.
     pub revision: Revision,
 }
 
 /// The contents of a record.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Spec {
-    /// A role.
     Role(Role),
-    /// A binding.
     Binding(Binding),
     /// A static token.
     Token(Token),
     /// An OIDC issuer.
     Issuer(Issuer),
-    /// A revocation.
     Revocation(Revocation),
-    /// A quota.
     Quota(Quota),
 }
 
 /// A list of rules.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Role {
-    /// The rules.
     pub rules: Vec<Rule>,
 }
 
@@ -99,7 +92,6 @@ pub struct Binding {
 pub struct Token {
     /// The subject that it proves, `token:NAME`.
     pub subject: Subject,
-    /// Its digest.
     pub digest: TokenDigest,
     /// When it was registered.
     pub created_ms: u64,
@@ -120,17 +112,11 @@ pub enum AccessChange {
     /// Creates or replaces a record.
     Put(Record),
     /// Deletes a record if it exists.
-    Delete {
-        /// Its kind.
-        kind: Kind,
-        /// Its name.
-        name: String,
-    },
+    Delete { kind: Kind, name: String },
     /// Replaces the keys of an issuer.
     SetKeys {
         /// The issuer.
         source: KeySource,
-        /// Its keys.
         keys: KeySet,
     },
 }
@@ -150,9 +136,6 @@ impl Record {
     }
 
     /// Checks everything that does not depend on other records.
-    ///
-    /// # Errors
-    /// [`InvalidAccess`] names the first problem.
     pub fn validate(&self) -> Result<(), InvalidAccess> {
         let Self { name, managed_by, spec } = self;
         if self.kind() != Kind::Revocation {

@@ -54,7 +54,6 @@ word_enum!(
         Keys = "keys",
         /// Locks, semaphores and the parts of lock sets.
         Locks = "locks",
-        /// Elections.
         Elections = "elections",
     }
 );
@@ -125,11 +124,8 @@ impl fmt::Display for NamePattern {
 /// A verb on some keys, locks or elections.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Rule {
-    /// The verb.
     pub verb: Verb,
-    /// The resource.
     pub resource: Resource,
-    /// The names.
     pub name: NamePattern,
 }
 
@@ -215,18 +211,12 @@ pub fn built_in_rules(role: &str) -> Option<&'static [Rule]> {
 pub enum Need {
     /// A verb on all names of a pattern. A single rule must cover them.
     Rule {
-        /// The namespace.
         namespace: NamespaceName,
         /// The verb, resource and names.
         rule: Rule,
     },
     /// A verb on at least one lock of a namespace.
-    AnyLock {
-        /// The namespace.
-        namespace: NamespaceName,
-        /// The verb.
-        verb: Verb,
-    },
+    AnyLock { namespace: NamespaceName, verb: Verb },
     /// Any right in a namespace.
     Namespace(NamespaceName),
     /// `acquire` or `write` on anything, which is what a session is for.

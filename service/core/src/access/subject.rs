@@ -122,7 +122,6 @@ impl fmt::Debug for TokenDigest {
 /// What a verified credential proves.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Principal {
-    /// The subject.
     pub subject: Subject,
     /// Its groups, at most [`GROUPS_MAX`](crate::access::GROUPS_MAX).
     pub groups: Vec<Subject>,

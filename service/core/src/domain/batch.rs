@@ -59,9 +59,6 @@ impl<'a, T: Tables> Batch<'a, T> {
 
     /// Records a membership. Previous members that are not in it are marked as permanently removed.
     /// `members` has all nodes, including learners and both halves of a joint configuration.
-    ///
-    /// # Errors
-    /// As [`Batch::apply`].
     pub fn note_membership(&mut self, members: &BTreeSet<NodeId>) -> Result<(), Fault> {
         for id in &self.meta.members - members {
             self.entry().advertise(id, None);

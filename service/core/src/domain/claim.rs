@@ -20,14 +20,12 @@ use crate::{ClaimId, FencingToken, LockName, LogTime, Revision, SessionId};
 pub(crate) enum KnownClaim<C = Claim, E = ClaimTombstone> {
     /// The claim is held or queued.
     Live(C),
-    /// The claim has ended.
     Ended(E),
 }
 
 /// A live claim.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Claim {
-    /// Its session.
     pub(crate) session: SessionId,
     /// The requested TTL, if the claim created its own session.
     pub(crate) own_ttl_ms: Option<u64>,

@@ -38,7 +38,6 @@ pub enum Command {
     /// Bootstraps a store with its identity and settings. It is the first entry; a second one has
     /// no effect.
     Found {
-        /// The cluster's id.
         cluster_id: String,
         /// The history id, which a restore changes.
         history_id: u64,
@@ -48,15 +47,9 @@ pub enum Command {
     /// Advances the replicated clock, so that due work is done.
     Tick,
     /// Creates a namespace unless it exists.
-    CreateNamespace {
-        /// Its name.
-        name: NamespaceName,
-    },
+    CreateNamespace { name: NamespaceName },
     /// Deletes an empty namespace.
-    DeleteNamespace {
-        /// Its name.
-        name: NamespaceName,
-    },
+    DeleteNamespace { name: NamespaceName },
     /// Creates an explicit session, or replays its creation.
     CreateSession {
         /// The client's id; never a reserved one.
@@ -65,22 +58,15 @@ pub enum Command {
         spec: SessionSpec,
     },
     /// Ends a session and everything it owns. This is voluntary, so no lock delay applies.
-    EndSession {
-        /// The session.
-        id: SessionId,
-    },
+    EndSession { id: SessionId },
     /// Acquires a lock or queues for it. Idempotent by claim id.
     Acquire(Acquire),
     /// Ends a wait that timed out, unless the claim was granted first.
     CancelWait(WaitRef),
     /// Releases a held claim, or takes a queued one out of its queue.
-    Release {
-        /// The claim.
-        claim: ClaimRef,
-    },
+    Release { claim: ClaimRef },
     /// Ends the holder's claim with this token; lock delay applies.
     ForceRelease {
-        /// The lock.
         lock: LockRef,
         /// The token of the claim to end.
         token: FencingToken,
@@ -108,7 +94,6 @@ pub enum Command {
     As {
         /// The sender of the request.
         requester: Requester,
-        /// The command.
         command: Box<Self>,
     },
     /// Changes the policy.
@@ -121,7 +106,6 @@ pub enum Command {
     SetSchema(SetSchema),
     /// Runs a write of config keys with an annotation. [`Command::As`] goes around it, not inside.
     Annotated {
-        /// The annotation.
         annotation: Annotation,
         /// The write.
         command: Box<Self>,
@@ -163,18 +147,14 @@ impl Command {
 /// A lock in its namespace.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct LockRef {
-    /// The namespace.
     pub namespace: NamespaceName,
-    /// The lock's name.
     pub lock: LockName,
 }
 
 /// A claim of a lock.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ClaimRef {
-    /// The lock.
     pub lock: LockRef,
-    /// The claim's id.
     pub claim: ClaimId,
 }
 
@@ -197,7 +177,6 @@ impl ClaimRef {
 /// One particular wait: an id can be queued only once, and the revision says which entry queued it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct WaitRef {
-    /// The claim.
     pub claim: ClaimRef,
     /// The revision that queued it.
     pub enqueued: Revision,
@@ -304,7 +283,6 @@ impl LockMode {
 pub enum IfHeld {
     /// Reject the claim without leaving any state.
     Refuse,
-    /// Queue.
     Queue {
         /// How long a request waits, in milliseconds.
         wait_ms: u64,
@@ -318,9 +296,7 @@ pub enum IfHeld {
 pub struct Acquire {
     /// The claim: its lock and the id that the client chose.
     pub claim: ClaimRef,
-    /// The owner.
     pub owner: ClaimOwner,
-    /// The lock mode.
     pub mode: LockMode,
     /// The behaviour when the lock is not available.
     pub if_held: IfHeld,
@@ -331,7 +307,6 @@ pub struct Acquire {
 /// Acquires several locks of one namespace, all or none.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AcquireSet {
-    /// The namespace.
     pub namespace: NamespaceName,
     /// The id that the client chose; each of its locks gets a claim of that id.
     pub claim: ClaimId,
@@ -348,11 +323,9 @@ pub struct AcquireSet {
 /// Publishes a value as the leader of an election. The value lasts until that leadership ends.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Proclaim {
-    /// The election.
     pub election: LockRef,
     /// The leader's token.
     pub token: FencingToken,
-    /// The bytes.
     pub value: Bytes,
     /// Their media type.
     pub content_type: String,
@@ -383,11 +356,8 @@ pub struct Guard {
 /// Writes a config value.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PutConfig {
-    /// The namespace.
     pub namespace: NamespaceName,
-    /// The key.
     pub key: ConfigKey,
-    /// The bytes.
     pub value: Bytes,
     /// Their media type.
     pub content_type: String,
@@ -404,9 +374,7 @@ pub struct PutConfig {
 /// Deletes a config value.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeleteConfig {
-    /// The namespace.
     pub namespace: NamespaceName,
-    /// The key.
     pub key: ConfigKey,
     /// The condition on the key.
     pub precondition: Precondition,
@@ -430,7 +398,6 @@ pub struct Expire {
 /// One particular session.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct SessionRef {
-    /// Its id.
     pub id: SessionId,
     /// The revision that created it.
     pub create_revision: Revision,
@@ -439,9 +406,7 @@ pub struct SessionRef {
 /// Writes a value that a key had at an earlier revision as a new version, which no session owns.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RollbackConfig {
-    /// The namespace.
     pub namespace: NamespaceName,
-    /// The key.
     pub key: ConfigKey,
     /// The revision whose value is written again.
     pub to: Revision,
@@ -456,7 +421,6 @@ pub struct RollbackConfig {
 /// A transaction on the keys of one namespace: all of its writes share one revision.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Txn {
-    /// The namespace.
     pub namespace: NamespaceName,
     /// The fence on a lock, if any. If it fails, neither list runs.
     pub guard: Option<Guard>,
@@ -472,19 +436,13 @@ pub struct Txn {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Compare {
     /// A condition on a key. An absent key has revisions and version 0.
-    Key {
-        /// The key.
-        key: ConfigKey,
-        /// The test.
-        test: KeyTest,
-    },
+    Key { key: ConfigKey, test: KeyTest },
     /// A claim of a lock with exactly this token is held.
     Lock {
         /// The lock, in the namespace of the transaction.
         lock: LockName,
         /// The required claim id; `None` accepts any.
         claim: Option<ClaimId>,
-        /// The token.
         token: FencingToken,
     },
 }
@@ -500,7 +458,6 @@ pub enum KeyTest {
     Version(Comparison, u64),
     /// Compares its value lexicographically. Always false for an absent key, as in etcd.
     Value(Comparison, Bytes),
-    /// Whether it exists.
     Exists(bool),
 }
 
@@ -522,9 +479,7 @@ pub enum Comparison {
 pub enum TxnOp {
     /// Writes a value.
     Put {
-        /// The key.
         key: ConfigKey,
-        /// The bytes.
         value: Bytes,
         /// Their media type.
         content_type: String,
@@ -534,15 +489,9 @@ pub enum TxnOp {
         managed_by: String,
     },
     /// Deletes a value.
-    Delete {
-        /// The key.
-        key: ConfigKey,
-    },
+    Delete { key: ConfigKey },
     /// Reads a value.
-    Get {
-        /// The key.
-        key: ConfigKey,
-    },
+    Get { key: ConfigKey },
 }
 
 impl TxnOp {

@@ -34,7 +34,6 @@ use crate::{ConfigKey, LogTime, NamespaceName, Revision};
 /// The version that a revision superseded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Superseded {
-    /// Its revision.
     pub(crate) version: Revision,
     /// The bytes of its key and value.
     pub(crate) bytes: u64,

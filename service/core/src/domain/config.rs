@@ -54,7 +54,6 @@ pub(crate) enum ConfigVersion {
         managed_by: String,
         /// When it was written.
         time: LogTime,
-        /// The bytes.
         value: Bytes,
     },
     /// A delete.

@@ -14,7 +14,6 @@ use crate::{FencingToken, Revision};
 pub(crate) struct ElectionValue {
     /// The token of the leader that published it. Invariant: that token is held.
     pub(crate) token: FencingToken,
-    /// The bytes.
     pub(crate) value: Bytes,
     /// Their media type.
     pub(crate) content_type: String,

@@ -12,7 +12,6 @@ use crate::{ConfigKey, FencingToken, NamespaceName, Revision, SessionId};
 pub struct Event {
     /// Changes of one command share its revision; a grant from a queue has its own.
     pub revision: Revision,
-    /// The change.
     pub change: Change,
 }
 
@@ -20,18 +19,11 @@ pub struct Event {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Change {
     /// A namespace was created.
-    NamespaceCreated {
-        /// Its name.
-        name: NamespaceName,
-    },
+    NamespaceCreated { name: NamespaceName },
     /// A namespace was deleted.
-    NamespaceDeleted {
-        /// Its name.
-        name: NamespaceName,
-    },
+    NamespaceDeleted { name: NamespaceName },
     /// A session began; its time to live counts from here.
     SessionCreated {
-        /// Its id.
         id: SessionId,
         /// Its time to live in milliseconds.
         ttl_ms: u64,
@@ -39,19 +31,11 @@ pub enum Change {
         made_by: Option<ClaimRef>,
     },
     /// A session ended, with everything it owned.
-    SessionEnded {
-        /// Its id.
-        id: SessionId,
-        /// The reason.
-        reason: EndReason,
-    },
+    SessionEnded { id: SessionId, reason: EndReason },
     /// A claim began to wait.
     ClaimQueued {
-        /// The claim.
         claim: ClaimRef,
-        /// Its session.
         session: SessionId,
-        /// The lock mode.
         mode: LockMode,
         /// How long a request waits for it, in milliseconds.
         wait_ms: u64,
@@ -62,7 +46,6 @@ pub enum Change {
     SetQueued {
         /// The set's claim.
         claim: ClaimRef,
-        /// Its session.
         session: SessionId,
         /// How long a request waits for it, in milliseconds.
         wait_ms: u64,
@@ -70,66 +53,46 @@ pub enum Change {
         keep_waiting: bool,
     },
     /// A claim was granted; its token is the event's revision.
-    ClaimGranted {
-        /// The claim.
-        claim: ClaimRef,
-        /// Its session.
-        session: SessionId,
-        /// The lock mode.
-        mode: LockMode,
-        /// The token.
-        token: FencingToken,
-    },
+    ClaimGranted { claim: ClaimRef, session: SessionId, mode: LockMode, token: FencingToken },
     /// All locks of a set were granted. Each of its parts has a `ClaimGranted` event too.
     SetGranted {
         /// The set's claim.
         claim: ClaimRef,
-        /// Its session.
         session: SessionId,
     },
     /// The leader of an election published a value.
     Proclaimed {
         /// The leader's claim.
         claim: ClaimRef,
-        /// Its session.
         session: SessionId,
-        /// Its token.
         token: FencingToken,
-        /// The bytes.
         value: Bytes,
         /// Their media type.
         content_type: String,
     },
-    /// A claim ended.
     ClaimEnded {
-        /// The claim.
         claim: ClaimRef,
         /// Its session; none for a claim that was never seen.
         session: Option<SessionId>,
-        /// The reason.
         reason: EndReason,
         /// The token it had, if it was held.
         token: Option<FencingToken>,
     },
     /// A config value was written.
     ConfigPut {
-        /// The namespace.
         namespace: NamespaceName,
         /// The written item.
         item: ConfigItem,
     },
     /// A config value was deleted.
     ConfigDeleted {
-        /// The namespace.
         namespace: NamespaceName,
-        /// The key.
         key: ConfigKey,
         /// Whether the end of its session deleted it.
         expired: bool,
     },
     /// A live session owns more or fewer config keys than before.
     SessionOwns {
-        /// Its id.
         id: SessionId,
         /// Claims and keys that it owns.
         owned: u64,

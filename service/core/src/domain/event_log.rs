@@ -20,7 +20,6 @@ const TRIM_DIVISOR: u64 = 64;
 pub(crate) struct LoggedEvent {
     /// When it happened.
     pub(crate) time: LogTime,
-    /// The change.
     pub(crate) change: Change,
 }
 

@@ -20,9 +20,7 @@ const FIRST_MAX: usize = HOLDERS_SHOWN_MAX;
 /// A claim that holds a lock.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Grant {
-    /// Its token.
     pub(crate) token: FencingToken,
-    /// The claim.
     pub(crate) claim: ClaimId,
 }
 

@@ -182,7 +182,6 @@ impl Invariant {
 /// A violated invariant.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Violation {
-    /// The invariant.
     pub invariant: Invariant,
     /// A human-readable description of the violation.
     pub detail: String,

@@ -31,7 +31,6 @@ pub(crate) struct KeyRange {
 }
 
 impl KeyRange {
-    /// Returns the range of all keys.
     pub(crate) const fn all() -> Self {
         Self { from: Bound::Unbounded, to: Bound::Unbounded }
     }

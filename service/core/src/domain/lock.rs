@@ -72,7 +72,6 @@ pub(crate) struct IdleSince {
 /// The value of a queue or holder row. The key has the lock and the position.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct PositionRow {
-    /// The claim.
     pub(crate) claim: ClaimId,
 }
 
@@ -104,7 +103,6 @@ impl Lock {
         }
     }
 
-    /// Claims that it has.
     pub(crate) const fn claims(&self) -> u64 {
         self.holders.count() + self.queued
     }
@@ -127,7 +125,6 @@ impl Lock {
         })
     }
 
-    /// Returns the remaining lock delay.
     pub(crate) fn delay_remaining_ms(&self, now: LogTime) -> u64 {
         self.delay_until.map_or(0, |due| due.ms_since(now))
     }
@@ -420,7 +417,6 @@ impl<T: Tables> Entry<'_, '_, T> {
 /// The first claim of a queue.
 #[derive(Debug)]
 pub(crate) struct QueueHead {
-    /// The claim.
     pub(crate) claim_ref: ClaimRef,
     /// Its row.
     pub(crate) claim: Claim,

@@ -215,7 +215,6 @@ impl<T: Tables> Entry<'_, '_, T> {
         Ok(true)
     }
 
-    /// The set that a claim is a part of.
     pub(crate) fn set_of(&self, part_ref: &ClaimRef) -> Result<(ClaimRef, Claim), Fault> {
         let set_ref = part_ref.of_lock(&LockName::lock_sets());
         match self.claim(&set_ref)? {

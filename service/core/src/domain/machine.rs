@@ -90,9 +90,6 @@ impl Machine {
     }
 
     /// [`Machine::load`] for a node that supports the levels up to `supported`.
-    ///
-    /// # Errors
-    /// As [`Machine::load`].
     pub fn load_up_to(tables: &impl Tables, supported: Level) -> Result<Self, Fault> {
         let row = tables.get(Table::Meta, key::META)?;
         if let Some([format, ..]) = row.as_deref() {

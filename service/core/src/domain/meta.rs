@@ -38,7 +38,6 @@ pub struct Meta {
 /// Counts of the stored objects, so that no limit check needs a scan.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Counters {
-    /// Namespaces.
     pub namespaces: u64,
     /// Live sessions, including implicit ones.
     pub sessions: u64,

@@ -26,9 +26,6 @@ pub(crate) struct NoteRow {
 
 impl<T: Tables> View<'_, T> {
     /// Returns the note of a revision that changed config, if it has a caller or a message.
-    ///
-    /// # Errors
-    /// As [`View::meta`].
     pub fn change_note(&self, revision: Revision) -> Result<Option<ChangeNote>, Fault> {
         let row: Option<NoteRow> = record::read(self.tables(), Table::Note, &key::revision_prefix(revision))?;
         Ok(row.map(|row| row.note))

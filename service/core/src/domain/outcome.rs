@@ -84,7 +84,6 @@ pub enum Success {
     ForceReleased {
         /// The claim that was ended.
         claim: ClaimRef,
-        /// Its session.
         session: SessionId,
         /// The revision that ended it.
         revision: Revision,
@@ -180,7 +179,6 @@ pub enum Success {
 pub enum TxnResult {
     /// The value is written.
     Put {
-        /// The key.
         key: ConfigKey,
         /// The revision at which the key was last created.
         create_revision: Revision,
@@ -191,14 +189,12 @@ pub enum TxnResult {
     },
     /// The key is absent.
     Deleted {
-        /// The key.
         key: ConfigKey,
         /// Whether it existed.
         deleted: bool,
     },
     /// The key's item before the transaction.
     Got {
-        /// The key.
         key: ConfigKey,
         /// Its value; none when it did not exist.
         item: Option<ConfigItem>,
@@ -210,11 +206,8 @@ pub enum TxnResult {
 pub struct Holder {
     /// The claim's id.
     pub claim: String,
-    /// The session.
     pub session: SessionId,
-    /// The session's name.
     pub session_name: String,
-    /// The lock mode.
     pub mode: LockMode,
     /// The claim's label.
     pub label: String,
@@ -227,11 +220,8 @@ pub struct Holder {
 /// A wait that is part of a deadlock.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StuckWait {
-    /// The session that waits.
     pub session: SessionId,
-    /// The session's name.
     pub session_name: String,
-    /// The lock that it waits for.
     pub lock: LockName,
     /// The namespace of the lock.
     pub namespace: NamespaceName,
@@ -271,10 +261,7 @@ pub enum Rejection {
     /// The session does not exist and has no tombstone.
     SessionNotFound,
     /// The session has ended.
-    SessionExpired {
-        /// The reason.
-        reason: EndReason,
-    },
+    SessionExpired { reason: EndReason },
     /// The id is taken by a session with another body.
     SessionExists,
     /// The store has the maximum number of sessions.
@@ -326,7 +313,6 @@ pub enum Rejection {
     },
     /// The lock has holders or waiters, and is of another kind than the claim needs.
     LockModeConflict {
-        /// The lock.
         lock: LockName,
         /// The kind that it has now.
         kind: LockKind,
@@ -338,9 +324,7 @@ pub enum Rejection {
     },
     /// The id is taken by a claim with another body.
     ClaimConflict,
-    /// The claim has ended.
     ClaimEnded {
-        /// The reason.
         reason: EndReason,
         /// The token it had, if it was ever held.
         token: Option<FencingToken>,

@@ -15,7 +15,6 @@ use crate::{ConfigKey, NamespaceName, Revision};
 /// Puts and deletes keys of one namespace in one revision. A put that would change nothing is skipped.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WriteBatch {
-    /// The namespace.
     pub namespace: NamespaceName,
     /// The new value of each key; `None` deletes it.
     pub changes: BTreeMap<ConfigKey, Option<BatchValue>>,
@@ -32,7 +31,6 @@ pub struct WriteBatch {
 /// A value in a [`WriteBatch`]. No session owns it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BatchValue {
-    /// The bytes.
     pub value: Bytes,
     /// Their media type.
     pub content_type: String,
@@ -44,7 +42,6 @@ pub struct BatchValue {
 /// a manager, now or at that revision, are left to their owners.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RollbackPrefix {
-    /// The namespace.
     pub namespace: NamespaceName,
     /// The key prefix; may be empty.
     pub prefix: String,
@@ -99,7 +96,6 @@ pub enum BatchLimit {
 }
 
 impl WriteBatch {
-    /// Returns the puts.
     pub fn puts(&self) -> impl Iterator<Item = (&ConfigKey, &BatchValue)> {
         self.changes.iter().filter_map(|(key, new)| Some((key, new.as_ref()?)))
     }

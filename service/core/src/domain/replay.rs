@@ -41,9 +41,6 @@ impl Replay {
 
 impl<T: Tables> View<'_, T> {
     /// Returns whether an idempotency key has a record, which may have expired.
-    ///
-    /// # Errors
-    /// As [`View::meta`].
     pub fn has_replay(&self, replay: &ReplayKey) -> Result<bool, Fault> {
         Ok(self.tables().get(Table::Replay, &key::replay(&replay.scope))?.is_some())
     }

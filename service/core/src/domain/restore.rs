@@ -26,9 +26,7 @@ use crate::{NodeId, Revision};
 /// The identity of a restored store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Lineage {
-    /// The id of the new cluster.
     pub cluster_id: String,
-    /// The new history id.
     pub history_id: u64,
     /// The first revision of the new history, above the backup's.
     pub revision: Revision,

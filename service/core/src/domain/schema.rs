@@ -19,7 +19,6 @@ use crate::{ConfigKey, NamespaceName, Revision};
 /// Binds a schema to a key prefix, or removes it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetSchema {
-    /// The namespace.
     pub namespace: NamespaceName,
     /// The key prefix; may be empty.
     pub prefix: String,
@@ -44,9 +43,7 @@ pub type SchemaRevisions = BTreeMap<String, Revision>;
 /// A value that a command may write.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WrittenValue {
-    /// The key.
     pub key: ConfigKey,
-    /// The bytes.
     pub value: Bytes,
     /// Their media type.
     pub content_type: String,
@@ -60,26 +57,17 @@ impl WrittenValue {
 
 impl<T: Tables> View<'_, T> {
     /// Returns the bound prefixes of a namespace.
-    ///
-    /// # Errors
-    /// As [`View::meta`].
     pub fn schema_revisions(&self, namespace: &NamespaceName) -> Result<SchemaRevisions, Fault> {
         Ok(record::read(self.tables(), Table::Schemas, &key::namespace(namespace))?.unwrap_or_default())
     }
 
     /// Returns the schema that is bound to exactly this prefix.
-    ///
-    /// # Errors
-    /// As [`View::meta`].
     pub fn schema(&self, namespace: &NamespaceName, prefix: &str) -> Result<Option<Schema>, Fault> {
         record::read(self.tables(), Table::SchemaDocument, &key::text_prefix(namespace, prefix))
     }
 
     /// Returns the values to validate for a command: those of both branches of a transaction, and those that a rollback
     /// would restore. A rollback that this state rejects has none.
-    ///
-    /// # Errors
-    /// As [`View::meta`].
     pub fn written_values(&self, command: &Command) -> Result<Vec<WrittenValue>, Fault> {
         let Some(plan) = self.plan(command)? else { return Ok(Vec::new()) };
         let values = plan.values().map(|(key, value, content_type)| WrittenValue {

@@ -28,7 +28,6 @@ pub(crate) struct Session {
     /// Number of owned claims and config keys. Invariant: its claims plus its rows in the index of
     /// keys.
     pub(crate) owned: u64,
-    /// Its claims.
     pub(crate) claims: SessionClaims,
     /// Number of claim tombstones that it retains. Invariant: equals its rows in the index of
     /// tombstones.

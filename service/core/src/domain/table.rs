@@ -151,17 +151,11 @@ pub trait Tables {
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, Fault>;
 
     /// Reads the checksum stored in a row, without verifying it.
-    ///
-    /// # Errors
-    /// As [`Tables::get`].
     fn checksum(&self, table: Table, key: &[u8]) -> Result<Option<u32>, Fault> {
         Ok(self.get(table, key)?.map(|value| carried_checksum(&value)))
     }
 
     /// The first `limit` rows of a range, in the order of keys.
-    ///
-    /// # Errors
-    /// As [`Tables::get`].
     fn range(
         &self,
         table: Table,
@@ -171,9 +165,6 @@ pub trait Tables {
     ) -> Result<Vec<Row>, Fault>;
 
     /// The last `limit` rows of a range, the last one first.
-    ///
-    /// # Errors
-    /// As [`Tables::get`].
     fn range_back(
         &self,
         table: Table,
@@ -190,7 +181,6 @@ pub enum Fault {
     /// The storage failed.
     #[error("failed to read table {table:?}: {reason}")]
     Read {
-        /// The table.
         table: Table,
         /// The storage error.
         reason: String,
@@ -198,7 +188,6 @@ pub enum Fault {
     /// A row's checksum or encoding is wrong.
     #[error("row {key} of table {table:?} is damaged: {what}")]
     Damaged {
-        /// The table.
         table: Table,
         /// The row's key, escaped.
         key: String,
@@ -208,7 +197,6 @@ pub enum Fault {
     /// A row is written in a newer format.
     #[error("table {table:?} format {found} is newer than {known}, the newest this build reads")]
     NewerFormat {
-        /// The table.
         table: Table,
         /// The format found.
         found: u8,

@@ -22,7 +22,6 @@ use crate::{FencingToken, LogTime, Revision, SessionId};
 /// The tombstone of an ended session.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SessionTombstone {
-    /// The end reason.
     pub(crate) reason: EndReason,
     /// The revision that ended it.
     pub(crate) revision: Revision,
@@ -35,7 +34,6 @@ pub(crate) struct SessionTombstone {
 /// The tombstone of an ended claim.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ClaimTombstone {
-    /// The end reason.
     pub(crate) reason: EndReason,
     /// The token it had, if it was ever held.
     pub(crate) token: Option<FencingToken>,

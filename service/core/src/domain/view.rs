@@ -61,7 +61,6 @@ pub struct Page<I, K> {
 /// A namespace.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NamespaceView {
-    /// Its name.
     pub name: NamespaceName,
     /// The revision that created it. Older history under this name is invisible.
     pub create_revision: Revision,
@@ -76,11 +75,8 @@ pub struct NamespaceView {
 /// The state of a session.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SessionState {
-    /// The session is live.
     Live(SessionView),
-    /// The session has ended.
     Ended {
-        /// The reason.
         reason: EndReason,
         /// The revision that ended it.
         revision: Revision,
@@ -90,7 +86,6 @@ pub enum SessionState {
 /// A live session.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SessionView {
-    /// Its id.
     pub id: SessionId,
     /// When it was created.
     pub create_revision: Revision,
@@ -107,11 +102,8 @@ pub struct SessionView {
 /// A live claim, as its session's list shows it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClaimView {
-    /// The claim.
     pub claim: ClaimRef,
-    /// The lock mode.
     pub mode: LockMode,
-    /// Its label.
     pub label: String,
     /// The grant's token; none while it waits.
     pub token: Option<FencingToken>,
@@ -122,7 +114,6 @@ pub struct ClaimView {
 /// A live session, as the leader's deadlines need it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LiveSession {
-    /// Its id.
     pub id: SessionId,
     /// When it was created.
     pub create_revision: Revision,
@@ -137,9 +128,7 @@ pub struct LiveSession {
 /// A queued claim, as the leader's deadlines need it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct QueuedWait {
-    /// The wait.
     pub wait: WaitRef,
-    /// The session that waits.
     pub session: SessionId,
     /// How long a request waits for it, in milliseconds.
     pub wait_ms: u64,
@@ -194,18 +183,12 @@ impl<'a, T: Tables> View<'a, T> {
     }
 
     /// Whether a node was a member and was removed.
-    ///
-    /// # Errors
-    /// As [`View::meta`].
     pub fn is_removed(&self, id: NodeId) -> Result<bool, Fault> {
         let row: Option<RemovedNode> = record::read(self.0, Table::RemovedNode, &key::node(id))?;
         Ok(row.is_some())
     }
 
     /// All nodes that were members and were removed, in order.
-    ///
-    /// # Errors
-    /// As [`View::meta`].
     pub fn removed_nodes(&self) -> Result<Vec<NodeId>, Fault> {
         self.collect_all(Table::RemovedNode, |key, value| {
             record::open::<RemovedNode>(Table::RemovedNode, key, value)?;
@@ -214,18 +197,12 @@ impl<'a, T: Tables> View<'a, T> {
     }
 
     /// A namespace, if it exists.
-    ///
-    /// # Errors
-    /// As [`View::meta`].
     pub fn namespace(&self, name: &NamespaceName) -> Result<Option<NamespaceView>, Fault> {
         let namespace: Option<Namespace> = record::read(self.0, Table::Namespace, &key::namespace(name))?;
         Ok(namespace.map(|namespace| NamespaceView::new(name.clone(), &namespace)))
     }
 
     /// Namespaces by name.
-    ///
-    /// # Errors
-    /// As [`View::meta`].
     pub fn namespaces(
         &self,
         after: Option<&NamespaceName>,
@@ -240,9 +217,6 @@ impl<'a, T: Tables> View<'a, T> {
     }
 
     /// Reads a live session or its tombstone.
-    ///
-    /// # Errors
-    /// As [`View::meta`].
     pub fn session(&self, id: &SessionId) -> Result<Option<SessionState>, Fault> {
         let key = key::session(id);
         if let Some(session) = record::read::<Session>(self.0, Table::Session, &key)? {
@@ -254,9 +228,6 @@ impl<'a, T: Tables> View<'a, T> {
     }
 
     /// Live sessions by id.
-    ///
-    /// # Errors
-    /// As [`View::meta`].
     pub fn sessions(
         &self,
         after: Option<&SessionId>,
@@ -272,9 +243,6 @@ impl<'a, T: Tables> View<'a, T> {
     }
 
     /// The claims of a live session, by lock and id: at most `SESSION_OWNED_MAX`. Of a lock set these are its parts.
-    ///
-    /// # Errors
-    /// As [`View::meta`].
     pub fn session_claims(&self, id: &SessionId) -> Result<Vec<ClaimView>, Fault> {
         let Some(session) = record::read::<Session>(self.0, Table::Session, &key::session(id))? else {
             return Ok(Vec::new());
@@ -294,9 +262,6 @@ impl<'a, T: Tables> View<'a, T> {
     }
 
     /// When the next lock delay ends, by the replicated clock; none while none runs.
-    ///
-    /// # Errors
-    /// As [`View::meta`].
     pub fn next_lock_delay(&self) -> Result<Option<LogTime>, Fault> {
         if self.meta()?.counters.lock_delays == 0 {
             return Ok(None);
@@ -306,9 +271,6 @@ impl<'a, T: Tables> View<'a, T> {
     }
 
     /// Every live session, to rebuild the leader's deadlines.
-    ///
-    /// # Errors
-    /// As [`View::meta`].
     pub fn live_sessions(&self) -> Result<Vec<LiveSession>, Fault> {
         self.collect_all(Table::Session, |key, value| {
             let id = KeyReader::new(Table::Session, key).last_session()?;
@@ -319,9 +281,6 @@ impl<'a, T: Tables> View<'a, T> {
     }
 
     /// Every queued claim, to rebuild the leader's deadlines.
-    ///
-    /// # Errors
-    /// As [`View::meta`].
     pub fn queued_waits(&self) -> Result<Vec<QueuedWait>, Fault> {
         let of_rows = self.collect_all(Table::Queue, |key, value| {
             let mut reader = KeyReader::new(Table::Queue, key);
@@ -337,7 +296,6 @@ impl<'a, T: Tables> View<'a, T> {
         Ok(of_rows.into_iter().flat_map(|(set, claim)| set.into_iter().chain([claim])).collect())
     }
 
-    /// The set that a claim is the first part of.
     fn set_by_first_part(&self, part: &ClaimRef) -> Result<Option<(ClaimRef, Claim)>, Fault> {
         let set_ref = part.of_lock(&LockName::lock_sets());
         let set = self.claim_row(&set_ref)?;

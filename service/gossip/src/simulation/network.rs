@@ -67,7 +67,6 @@ pub enum Happening<'a> {
         from: usize,
         /// The recipient.
         to: usize,
-        /// The message.
         message: &'a Message,
     },
     /// A message reached a running node.
@@ -76,7 +75,6 @@ pub enum Happening<'a> {
         from: usize,
         /// The recipient.
         to: usize,
-        /// The message.
         message: &'a Message,
     },
     /// A node's view of another node's status changed.
@@ -85,7 +83,6 @@ pub enum Happening<'a> {
         observer: usize,
         /// The observed host.
         subject: usize,
-        /// The new status.
         status: Status,
     },
 }

@@ -95,7 +95,6 @@ impl FromStr for AdminTokens {
 /// The reason why an administrative request is denied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Denial {
-    /// It has no token.
     NoToken,
     /// Its token is not valid on this node.
     WrongToken,

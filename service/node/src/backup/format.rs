@@ -114,9 +114,7 @@ pub struct Manifest {
     pub version: String,
     /// The time of creation, by that node's clock.
     pub made_at: String,
-    /// That node.
     pub node_id: u64,
-    /// Its cluster.
     pub cluster_id: String,
     /// The cluster's history id.
     pub history_id: u64,
@@ -179,7 +177,6 @@ impl Manifest {
 /// The last part of a backup: its size and checksum.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct BackupTrailer {
-    /// Its rows.
     pub(super) rows: u64,
     /// The bytes of their keys and values.
     pub(super) bytes: u64,

@@ -51,11 +51,9 @@ pub enum RestoreStage {
 /// The result of a restore.
 #[derive(Debug)]
 pub struct Restoration {
-    /// The backup.
     pub backup: BackupSummary,
     /// The node of the directory.
     pub node_id: NodeId,
-    /// Its cluster.
     pub cluster_id: String,
     /// The cluster's first revision.
     pub revision: u64,

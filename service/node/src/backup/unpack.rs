@@ -99,7 +99,6 @@ impl fmt::Display for PartPosition {
 /// An item of a backup, in file order.
 #[derive(Debug)]
 pub enum BackupItem<'a> {
-    /// The manifest.
     Manifest(&'a Manifest),
     /// The next keys and values.
     Rows(&'a [(&'a [u8], &'a [u8])]),
@@ -108,7 +107,6 @@ pub enum BackupItem<'a> {
 /// The summary of a verified backup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BackupSummary {
-    /// The manifest.
     pub manifest: Manifest,
     /// Its size in bytes.
     pub size: u64,

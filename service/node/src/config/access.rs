@@ -80,9 +80,6 @@ pub struct KubernetesConfig {
 
 impl AccessArgs {
     /// Merges the flags with the file, applies the defaults and validates the result.
-    ///
-    /// # Errors
-    /// [`ConfigError`] names the flag.
     pub(super) fn resolve(self, file: Self, mode: AccessMode) -> Result<AccessConfig, ConfigError> {
         let merged = Self {
             kubernetes_audience: self.kubernetes_audience.or(file.kubernetes_audience),

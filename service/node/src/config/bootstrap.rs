@@ -53,9 +53,6 @@ pub struct BootstrapArgs {
 }
 
 /// Returns the replicated settings with which this node bootstraps a cluster.
-///
-/// # Errors
-/// [`ConfigError`] names the flag.
 pub(super) fn resolve(args: BootstrapArgs, file: BootstrapArgs) -> Result<Settings, ConfigError> {
     let mut settings = Settings::default();
     for (field, given, max, setting) in [

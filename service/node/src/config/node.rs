@@ -28,7 +28,6 @@ pub enum ConfigError {
     Invalid {
         /// The flag's name.
         field: &'static str,
-        /// Its value.
         value: String,
         /// The cause.
         why: String,
@@ -36,7 +35,6 @@ pub enum ConfigError {
 }
 
 impl ConfigError {
-    /// Creates the error for an invalid value.
     pub(super) fn invalid(field: &'static str, value: impl ToString, why: impl Into<String>) -> Self {
         Self::Invalid { field, value: value.to_string(), why: why.into() }
     }
@@ -101,7 +99,6 @@ pub struct NodeConfig {
     pub disk_reserve_bytes: Option<u64>,
     /// The log filter.
     pub log_level: String,
-    /// The log format.
     pub log_format: LogFormat,
 }
 
@@ -125,9 +122,6 @@ const COMPACTION_PERIOD_MS_MAX: u64 = 86_400_000;
 
 impl NodeConfig {
     /// Merges flags, environment and file, and validates the result.
-    ///
-    /// # Errors
-    /// [`ConfigError`] names the field.
     pub fn resolve(args: ServeArgs) -> Result<Self, ConfigError> {
         let file = file::read(args.config.as_deref())?;
         let host = args.advertise_host.or(file.advertise_host);

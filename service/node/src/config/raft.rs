@@ -46,9 +46,6 @@ pub struct RaftArgs {
 
 impl RaftArgs {
     /// Merges the flags with the file, applies the defaults and validates the result.
-    ///
-    /// # Errors
-    /// [`ConfigError`] names the flag.
     pub(super) fn resolve(self, file: Self) -> Result<RaftConfig, ConfigError> {
         let heartbeat_ms = self.heartbeat_ms.or(file.heartbeat_ms).unwrap_or(100);
         // A default timeout grows when the heartbeat interval or the lower bound would exceed it.

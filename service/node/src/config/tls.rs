@@ -8,9 +8,6 @@ use crate::config::{ConfigError, TlsArgs};
 
 impl TlsArgs {
     /// Merges the flags with the file, and checks that they fit the mode.
-    ///
-    /// # Errors
-    /// [`ConfigError`] names all flags that are missing, or that the mode does not allow.
     pub(super) fn resolve(
         self,
         file: Self,

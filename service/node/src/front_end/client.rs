@@ -35,7 +35,6 @@ struct ClientState {
 }
 
 impl ClientConnection {
-    /// Returns the client's address.
     pub fn address(&self) -> SocketAddr {
         self.0.address
     }

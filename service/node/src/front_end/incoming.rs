@@ -16,11 +16,9 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// A new connection. Serve it in [`ConnectionSlot::hold`].
 #[non_exhaustive]
 pub struct Accepted {
-    /// Its socket.
     pub socket: TcpStream,
     /// Its handshake.
     pub pending: PendingConnection,
-    /// Its slot.
     pub slot: ConnectionSlot,
 }
 

@@ -22,7 +22,6 @@ pub(crate) enum DropReason {
 }
 
 impl DropReason {
-    /// All reasons.
     pub(crate) const ALL: [Self; 7] = [
         Self::WrongKey,
         Self::Replay,

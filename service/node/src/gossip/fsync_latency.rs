@@ -18,7 +18,6 @@ pub(super) struct FsyncLatency {
     period_start: Instant,
     /// The counts at the start of the current period.
     at_period_start: Counts,
-    /// The counts at the start of the previous period.
     at_previous_period_start: Counts,
     last_p99_us: Option<u64>,
 }

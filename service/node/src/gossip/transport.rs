@@ -99,7 +99,6 @@ impl GossipTransport {
         self.cluster.is_none()
     }
 
-    /// Sets the cluster id.
     pub(super) fn set_cluster(&mut self, id: String) {
         self.cluster = Some(ClusterIdentity { tag: ClusterTag::of(&id), id });
     }

@@ -163,9 +163,6 @@ fn ended(reason: EndReason, token: Option<FencingToken>) -> ServiceError {
 impl Service {
     /// Acquires locks, or returns what became of an earlier request with the same claim id. Waits as long as the acquisition
     /// asks for. The result is [`Acquired::Queued`] only if it also asks to keep waiting.
-    ///
-    /// # Errors
-    /// See [`ServiceError`].
     pub async fn acquire(&self, caller: &Caller, acquisition: Acquisition) -> Result<Revised<Acquired>> {
         let command = acquisition.command();
         let audited = self.authorize(caller, AccessRequest::Write(&command)).await?;

@@ -44,9 +44,7 @@ pub enum Limit {
     Bodies,
     /// Bytes of responses.
     Responses,
-    /// Connections.
     Connections,
-    /// Backups.
     Backups,
     /// An account's share of another limit, or its write rate.
     Account,

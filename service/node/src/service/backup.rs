@@ -68,9 +68,6 @@ impl Service {
 
 impl BackupReader<'_> {
     /// Starts a backup. Unless it is `stale`, it has every write that was acknowledged before this call.
-    ///
-    /// # Errors
-    /// See [`ServiceError`].
     pub async fn backup(self, stale: bool) -> Result<Backup> {
         let audited = self.service.authorize(self.caller, backup_request()).await?;
         audited.finish_with(self.start(stale).await, |backup| Some(Revision::new(backup.manifest.revision)))

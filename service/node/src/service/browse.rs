@@ -24,7 +24,6 @@ use crate::service::{Caller, LockInfo, PageRequest, Query, Result, Revised, Serv
 /// A live session, without its claims.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct SessionSummary {
-    /// Its id.
     pub id: SessionId,
     /// Its settings.
     pub spec: SessionSpec,
@@ -47,7 +46,6 @@ pub struct LockDetails {
     pub info: LockInfo,
     /// The number of holders.
     pub holders: usize,
-    /// Their sessions.
     pub sessions: BTreeMap<SessionId, SessionSummary>,
 }
 
@@ -123,11 +121,9 @@ pub enum LockFilter {
 /// Lists locks by name, each with its first holder and its first waiter.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct BrowseLocks {
-    /// The namespace.
     pub namespace: NamespaceName,
     /// The locks to include.
     pub filter: LockFilter,
-    /// The page.
     pub page: PageRequest<LockName>,
 }
 
@@ -168,7 +164,6 @@ impl Query for BrowseLocks {
 /// Lists the locks with waiters that the caller may read, among the first of some namespaces.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct ContendedLocks {
-    /// The namespaces.
     pub namespaces: Vec<NamespaceName>,
     /// The number of locks to examine in all of them.
     pub examined_max: usize,
@@ -199,7 +194,6 @@ impl Query for ContendedLocks {
 /// A claim that was queued, was granted, or ended.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct ClaimEvent {
-    /// The event.
     pub event: Event,
     /// The time since then.
     pub age_ms: u64,
@@ -212,7 +206,6 @@ pub struct ClaimEvent {
 /// Lists the newest events of one lock, or of all locks that the caller may read, the newest first.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct RecentEvents {
-    /// The lock.
     pub lock: Option<LockRef>,
     /// The maximum number of events.
     pub limit: usize,
@@ -262,9 +255,7 @@ impl Query for RecentEvents {
 /// Lists one level of the key tree, or searches the names below it. A folder ends with `/`, and has no entry.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct BrowseConfig {
-    /// The namespace.
     pub namespace: NamespaceName,
-    /// The page.
     pub page: PageRequest<String>,
     /// The text to search for, unless it is empty.
     pub search: String,

@@ -76,7 +76,6 @@ impl Caller {
 /// A leader that does not accept forwarded operations on its peer port.
 #[derive(Debug)]
 pub struct RelayTarget {
-    /// This node.
     pub from: NodeId,
     /// The leader.
     pub to: NodeId,

@@ -75,9 +75,6 @@ impl Service {
 
 impl ClusterAdmin<'_> {
     /// Makes this node, which must be `node`, the first member of a new cluster. Also returns whether this call did that.
-    ///
-    /// # Errors
-    /// See [`ServiceError`].
     pub async fn bootstrap(
         self,
         node: NodeId,
@@ -135,9 +132,6 @@ impl ClusterAdmin<'_> {
     }
 
     /// Changes one member, if the membership still has the log id `expected`. A change therefore happens at most once.
-    ///
-    /// # Errors
-    /// See [`ServiceError`].
     pub async fn change_member(
         self,
         id: NodeId,
@@ -157,9 +151,6 @@ impl ClusterAdmin<'_> {
     }
 
     /// Changes the peer address at which this node alone dials a member. That needs no leader.
-    ///
-    /// # Errors
-    /// See [`ServiceError`].
     pub async fn set_local_address(
         self,
         id: NodeId,
@@ -175,9 +166,6 @@ impl ClusterAdmin<'_> {
     }
 
     /// Transfers the leadership to a voter, by default to the best one.
-    ///
-    /// # Errors
-    /// See [`ServiceError`].
     pub async fn transfer_leader(self, to: Option<NodeId>) -> Result<Revised<TransferView>> {
         let operation = TransferLeader { identity: self.identity(), to };
         let Revised { value: (leader, term), revision } =
@@ -186,9 +174,6 @@ impl ClusterAdmin<'_> {
     }
 
     /// Raises the cluster level to at least `level`, if every member supports that level.
-    ///
-    /// # Errors
-    /// See [`ServiceError`].
     pub async fn raise_level(self, level: Level) -> Result<Revised<LevelView>> {
         let operation = RaiseLevel { identity: self.identity(), level };
         let Revised { value: AsJson(value), revision } =
@@ -197,9 +182,6 @@ impl ClusterAdmin<'_> {
     }
 
     /// Replaces a member's state by the leader's, or waits for the rebuild in progress. Returns whether it is complete.
-    ///
-    /// # Errors
-    /// See [`ServiceError`].
     pub async fn rebuild_member(self, id: NodeId) -> Result<Revised<bool>> {
         self.on_leader(
             "rebuild-member",

@@ -41,7 +41,6 @@ impl WriteOptions {
 pub struct KeyWrite {
     /// The revision that created the key.
     pub create_revision: Revision,
-    /// The revision of this write.
     pub mod_revision: Revision,
     /// The number of writes since the key was created.
     pub version: u64,
@@ -67,9 +66,6 @@ fn key_write(Revised { value, revision }: Revised<Success>) -> Result<Revised<Ke
 
 impl Service {
     /// Writes a key.
-    ///
-    /// # Errors
-    /// See [`ServiceError`].
     pub async fn put_config(
         &self,
         caller: &Caller,
@@ -80,9 +76,6 @@ impl Service {
     }
 
     /// Deletes a key.
-    ///
-    /// # Errors
-    /// See [`ServiceError`].
     pub async fn delete_config(
         &self,
         caller: &Caller,
@@ -93,9 +86,6 @@ impl Service {
     }
 
     /// Writes again the value that a key had at a revision.
-    ///
-    /// # Errors
-    /// See [`ServiceError`].
     pub async fn rollback_config(
         &self,
         caller: &Caller,
@@ -106,9 +96,6 @@ impl Service {
     }
 
     /// Executes a transaction. The caller needs access to everything that either branch could touch.
-    ///
-    /// # Errors
-    /// See [`ServiceError`].
     pub async fn txn(&self, caller: &Caller, txn: Txn, options: WriteOptions) -> Result<Revised<TxnOutcome>> {
         // Once it is applied, its response cannot be rejected.
         let bytes = |ops| self.bytes_of_gets(caller, &txn.namespace, ops);
@@ -164,7 +151,6 @@ fn item_at(
 pub struct GetConfig {
     /// The key's namespace.
     pub namespace: NamespaceName,
-    /// The key.
     pub key: ConfigKey,
     /// An earlier revision to read at.
     pub at: Option<Revision>,
@@ -191,9 +177,7 @@ impl Query for GetConfig {
 /// Lists keys in order.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct ListConfig {
-    /// The namespace.
     pub namespace: NamespaceName,
-    /// The keys.
     pub page: PageRequest<ConfigKey>,
     /// An earlier revision to read at.
     pub at: Option<Revision>,
@@ -233,7 +217,6 @@ impl Query for ListConfig {
 pub struct GetHistory {
     /// The key's namespace.
     pub namespace: NamespaceName,
-    /// The key.
     pub key: ConfigKey,
     /// The version before which the page begins. It pins nothing: versions that are compacted meanwhile are gone.
     pub before: Option<Revision>,
@@ -282,7 +265,6 @@ impl Query for GetHistory {
 pub struct ConfigVersions {
     /// The key's namespace.
     pub namespace: NamespaceName,
-    /// The key.
     pub key: ConfigKey,
     /// The first revision.
     pub from: Revision,

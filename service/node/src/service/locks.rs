@@ -22,17 +22,11 @@ const QUEUE_SHOWN_MAX: usize = limits::PAGE_ROWS_MAX;
 
 impl Service {
     /// Releases a claim or a whole lock set, or takes it out of its queues.
-    ///
-    /// # Errors
-    /// See [`ServiceError`].
     pub async fn release(&self, caller: &Caller, claim: ClaimRef) -> Result<Revision> {
         Ok(self.write(caller, Propose::new(Command::Release { claim }, None)).await?.revision)
     }
 
     /// Publishes the value of an election's leader.
-    ///
-    /// # Errors
-    /// See [`ServiceError`].
     pub async fn proclaim(
         &self,
         caller: &Caller,
@@ -66,9 +60,6 @@ pub struct LockAdmin<'a> {
 
 impl LockAdmin<'_> {
     /// Ends the claim that holds the lock with this token.
-    ///
-    /// # Errors
-    /// See [`ServiceError`].
     pub async fn force_release(
         self,
         token: FencingToken,
@@ -86,9 +77,7 @@ impl LockAdmin<'_> {
 /// A claim that an administrator ended.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct ForceReleased {
-    /// The claim.
     pub claim: ClaimId,
-    /// Its session.
     pub session: SessionId,
     /// The revision of the release.
     pub revision: Revision,
@@ -177,9 +166,7 @@ const LISTED_HOLDERS_MAX: usize = 10_000;
 /// Lists the locks that are in use or recently were, by name.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct ListLocks {
-    /// The namespace.
     pub namespace: NamespaceName,
-    /// The locks.
     pub page: PageRequest<LockName>,
     /// The number of waiters to show with each lock.
     pub queue_max: usize,

@@ -133,7 +133,6 @@ pub struct Service {
 }
 
 impl Service {
-    /// Returns the id of this node.
     pub const fn node_id(&self) -> NodeId {
         self.node_id
     }

@@ -12,9 +12,6 @@ use crate::service::{Caller, PageRequest, Query, Result, Revised, Service, Servi
 
 impl Service {
     /// Creates a namespace unless it exists. Returns its create revision, and whether this call created it.
-    ///
-    /// # Errors
-    /// See [`ServiceError`].
     pub async fn create_namespace(
         &self,
         caller: &Caller,
@@ -30,9 +27,6 @@ impl Service {
     }
 
     /// Deletes an empty namespace.
-    ///
-    /// # Errors
-    /// See [`ServiceError`].
     pub async fn delete_namespace(
         &self,
         caller: &Caller,

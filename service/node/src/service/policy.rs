@@ -57,9 +57,6 @@ impl Service {
     }
 
     /// Returns the caller's rights and quota usage. Only a caller with a subject needs a leader for that.
-    ///
-    /// # Errors
-    /// See [`ServiceError`].
     pub async fn whoami(&self, caller: &Caller) -> Result<Revised<SelfInfo>> {
         let Some(principal) = caller.requester().principal() else {
             return Ok(self.revised(SelfInfo { policy: self.policy(), sessions: 0, namespaces: Vec::new() }));
@@ -135,9 +132,6 @@ impl Service {
 
 impl AccessAdmin<'_> {
     /// Returns the policy, with every change that was acknowledged before this call.
-    ///
-    /// # Errors
-    /// See [`ServiceError`].
     pub async fn policy(self) -> Result<Revised<Arc<Policy>>> {
         self.read_policy("access").await
     }
@@ -155,18 +149,12 @@ impl AccessAdmin<'_> {
     }
 
     /// Creates or replaces a record.
-    ///
-    /// # Errors
-    /// See [`ServiceError`].
     pub async fn put(self, record: Record, replay: Option<ReplayKey>) -> Result<Revised<RecordChange>> {
         record.validate().map_err(Rejection::InvalidAccess)?;
         self.change(AccessChange::Put(record), replay).await
     }
 
     /// Deletes a record, if it exists.
-    ///
-    /// # Errors
-    /// See [`ServiceError`].
     pub async fn delete(
         self,
         kind: Kind,

@@ -13,9 +13,6 @@ use crate::service::{Caller, PageRequest, Query, Result, Revised, Service, Servi
 
 impl Service {
     /// Puts and deletes many keys in one revision.
-    ///
-    /// # Errors
-    /// See [`ServiceError`].
     pub async fn write_batch(
         &self,
         caller: &Caller,
@@ -27,9 +24,6 @@ impl Service {
     }
 
     /// Returns the keys under a prefix to their state at an earlier revision, in one new revision.
-    ///
-    /// # Errors
-    /// See [`ServiceError`].
     pub async fn rollback_prefix(
         &self,
         caller: &Caller,
@@ -48,7 +42,6 @@ fn batch_outcome(Revised { value, revision }: Revised<Success>) -> Result<Revise
 /// Lists the revisions that changed keys under a prefix, the newest first.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct GetPrefixHistory {
-    /// The namespace.
     pub namespace: NamespaceName,
     /// The key prefix.
     pub prefix: String,
@@ -79,9 +72,7 @@ impl Query for GetPrefixHistory {
 /// Lists the keys under a prefix that differ between two revisions.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct DiffPrefix {
-    /// The namespace.
     pub namespace: NamespaceName,
-    /// The keys.
     pub page: PageRequest<ConfigKey>,
     /// The first revision. It may be the later one.
     pub from: Revision,

@@ -22,7 +22,6 @@ pub enum AccessRequest<'a> {
     Write(&'a Command),
     /// A keepalive, or the renewal of an open wait.
     Renew(&'a SessionId),
-    /// A watch.
     Watch(&'a Subject),
     /// An etcd transaction that does not write.
     EtcdRead(&'a NamespaceName, &'a EtcdTxn),

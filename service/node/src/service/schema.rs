@@ -60,7 +60,6 @@ impl fmt::Display for Violation {
 /// The result of binding a schema.
 #[derive(Debug)]
 pub struct SchemaBound {
-    /// The revision that bound it.
     pub revision: Revision,
     /// Whether the prefix had no schema before.
     pub created: bool,
@@ -117,9 +116,6 @@ impl Service {
     }
 
     /// Removes the schema of a prefix, and returns whether there was one.
-    ///
-    /// # Errors
-    /// See [`ServiceError`].
     pub async fn delete_schema(
         &self,
         caller: &Caller,
@@ -261,7 +257,6 @@ impl Service {
 /// Reads the schema that is bound to exactly one prefix.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct GetSchema {
-    /// The namespace.
     pub namespace: NamespaceName,
     /// The key prefix.
     pub prefix: String,
@@ -285,7 +280,6 @@ impl Query for GetSchema {
 /// Lists the schemas of a namespace that apply to a key that the caller may read, by prefix.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct ListSchemas {
-    /// The namespace.
     pub namespace: NamespaceName,
 }
 

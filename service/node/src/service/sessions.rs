@@ -23,7 +23,6 @@ const INLINE_OWNED_MAX: u64 = 128;
 /// A live session and what it owns.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct SessionInfo {
-    /// Its id.
     pub id: SessionId,
     /// Its settings.
     pub spec: SessionSpec,
@@ -68,9 +67,6 @@ impl Service {
     }
 
     /// Creates a session, or renews it if it exists with these settings. Also returns whether this call created it.
-    ///
-    /// # Errors
-    /// See [`ServiceError`].
     pub async fn create_session(
         &self,
         caller: &Caller,
@@ -83,9 +79,6 @@ impl Service {
     }
 
     /// Renews a session. This adds no log entry.
-    ///
-    /// # Errors
-    /// See [`ServiceError`].
     pub async fn keepalive(&self, caller: &Caller, id: SessionId) -> Result<Renewed> {
         // A stream of keepalives was authenticated when it began.
         self.recheck(&caller.authenticated)?;
@@ -107,9 +100,6 @@ impl Service {
     }
 
     /// Ends a session, and with it everything that it owns.
-    ///
-    /// # Errors
-    /// See [`ServiceError`].
     pub async fn end_session(&self, caller: &Caller, id: SessionId) -> Result<Revision> {
         Ok(self.write(caller, Propose::new(Command::EndSession { id }, None)).await?.revision)
     }

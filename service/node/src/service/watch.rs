@@ -40,7 +40,6 @@ pub enum WatchFrom {
 pub enum InitialState {
     /// A lock or an election.
     Lock(LockInfo),
-    /// A session.
     Session(SessionInfo),
 }
 
@@ -66,9 +65,6 @@ struct SubjectState {
 
 impl Service {
     /// Opens a watch. A `stale` one begins at this node's revision, without asking the leader.
-    ///
-    /// # Errors
-    /// See [`ServiceError`].
     pub async fn watch(
         self: &Arc<Self>,
         caller: &Caller,

@@ -43,7 +43,6 @@ impl SharedChange {
         Self { change, of_resource: OnceLock::new(), of_session: OnceLock::new() }
     }
 
-    /// The change.
     pub const fn change(&self) -> &Change {
         &self.change
     }

@@ -35,9 +35,7 @@ type UpdateCheck = Box<dyn FnMut() -> Result<()> + Send + Sync>;
 /// The keys and options of a watcher.
 #[derive(Debug, Clone)]
 pub struct EtcdWatch {
-    /// The namespace.
     pub namespace: NamespaceName,
-    /// The keys.
     pub span: KeySpan,
     /// The first revision; `None` begins after the node's current one.
     pub start: Option<Revision>,
@@ -54,7 +52,6 @@ pub struct EtcdWatch {
 /// A write or a delete.
 #[derive(Debug)]
 pub struct EtcdEvent {
-    /// Its revision.
     pub revision: Revision,
     /// The item that it replaced, if the watcher asks for that.
     pub previous: Option<ConfigItem>,

@@ -52,7 +52,6 @@ impl Delivery {
         Some(Self { revision: commit.revision, selection })
     }
 
-    /// The revision.
     pub const fn revision(&self) -> Revision {
         self.revision
     }

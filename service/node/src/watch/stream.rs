@@ -53,7 +53,6 @@ pub enum WatchFrame {
     State {
         /// The revision of the state.
         revision: Revision,
-        /// The items.
         items: Vec<ConfigEntry>,
         /// Whether another page follows.
         more: bool,
@@ -64,7 +63,6 @@ pub enum WatchFrame {
     Progress(Revision),
     /// The stream ends.
     End {
-        /// The reason.
         reason: WatchEndReason,
         /// The revision after which a new stream can resume; `None` if it cannot.
         resume: Option<Revision>,

@@ -10,7 +10,6 @@ use crate::watch::commit::EventForm;
 pub enum Subject {
     /// Config keys of a namespace.
     Config {
-        /// The namespace.
         namespace: NamespaceName,
         /// The key prefixes.
         prefixes: Prefixes,

@@ -34,9 +34,6 @@ pub(crate) struct Dialer {
 
 impl Dialer {
     /// Connects and performs the handshake.
-    ///
-    /// # Errors
-    /// See [`DialError`].
     pub(crate) async fn dial(&self, channel: Channel) -> Result<FramedStream<PeerStream>, DialError> {
         let metrics = self.shared.metrics.channel(channel);
         let dialed = self.connect(channel).await;

@@ -61,9 +61,6 @@ impl ReceiveError {
 }
 
 /// Receives one transfer. Reports a failure to the sender if possible.
-///
-/// # Errors
-/// See [`ReceiveError`].
 pub(crate) async fn receive<P, S>(
     service: &P,
     from: NodeId,

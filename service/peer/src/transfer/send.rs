@@ -37,9 +37,6 @@ pub(crate) struct SendOptions<'a> {
 
 /// Sends the parts of `files` that the receiver lacks over a new connection, and waits for its
 /// response.
-///
-/// # Errors
-/// See [`TransferError`].
 pub(crate) async fn send<S>(
     mut link: FramedStream<S>,
     header: &Bytes,

@@ -25,9 +25,6 @@ pub fn provider() -> Arc<CryptoProvider> {
 
 /// Checks that a node can use a certificate: the key matches, and at `now` the chain leads to a CA
 /// of the bundle, is valid for `name`, and allows both server and client authentication.
-///
-/// # Errors
-/// [`PkiError`] names the first check that fails.
 pub fn verify_node(pair: &PemPair, ca_bundle: &str, name: &str, now: Timestamp) -> Result<(), PkiError> {
     let chain = signing_pair(&pair.certificate, &pair.key)?.cert;
     Authorities::new(ca_bundle)?.verify_node(&chain, &server_name(name)?, now)

@@ -130,9 +130,6 @@ struct TlsShared {
 
 impl Tls {
     /// Reads the files, if any, and spawns tasks on `tasks` that reload them when they change.
-    ///
-    /// # Errors
-    /// [`Fatal`] names the flag, the file and the cause.
     pub async fn follow(
         mode: AccessMode,
         files: Option<&TlsFiles>,

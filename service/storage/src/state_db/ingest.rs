@@ -14,9 +14,6 @@ const FILE: &str = "ingest.tmp";
 
 impl StateDb {
     /// Like [`Self::write`], for at least one row, in strictly ascending order of their keys. Blocks until they are on disk.
-    ///
-    /// # Errors
-    /// When the database fails or has failed.
     pub fn ingest(
         &self,
         rows: impl IntoIterator<Item = (Vec<u8>, Option<Vec<u8>>)>,

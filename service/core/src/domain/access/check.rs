@@ -18,9 +18,6 @@ use crate::{ConfigKey, NamespaceName, SessionId};
 /// not the policy is enforced for the request.
 impl<T: Tables> View<'_, T> {
     /// Checks a command as apply would in this state, without applying it.
-    ///
-    /// # Errors
-    /// As [`View::meta`].
     pub fn check_command(
         &self,
         policy: &Policy,
@@ -31,9 +28,6 @@ impl<T: Tables> View<'_, T> {
     }
 
     /// Checks an etcd transaction.
-    ///
-    /// # Errors
-    /// As [`View::meta`].
     pub fn check_etcd_txn(
         &self,
         policy: &Policy,
@@ -45,9 +39,6 @@ impl<T: Tables> View<'_, T> {
     }
 
     /// Checks a read or watch of a session, live or ended. An unknown id passes for every requester that may create sessions.
-    ///
-    /// # Errors
-    /// As [`View::meta`].
     pub fn check_session(
         &self,
         policy: &Policy,
@@ -58,9 +49,6 @@ impl<T: Tables> View<'_, T> {
     }
 
     /// Checks a renewal of a session: the requester must own it, and still have the right to all its claims and keys.
-    ///
-    /// # Errors
-    /// As [`View::meta`].
     pub fn check_renewal(
         &self,
         policy: &Policy,
@@ -71,9 +59,6 @@ impl<T: Tables> View<'_, T> {
     }
 
     /// Checks a read of a claim, or of all parts of a lock set.
-    ///
-    /// # Errors
-    /// As [`View::meta`].
     pub fn check_claim_read(
         &self,
         policy: &Policy,

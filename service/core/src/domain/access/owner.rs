@@ -10,17 +10,11 @@ use crate::domain::{
 
 impl<T: Tables> View<'_, T> {
     /// Returns the owner of a live or ended session. Sessions of anonymous requesters and of the admin token have none.
-    ///
-    /// # Errors
-    /// As [`View::meta`].
     pub fn session_owner(&self, id: &SessionId) -> Result<Option<Subject>, Fault> {
         record::read(self.tables(), Table::SessionOwner, &key::session(id))
     }
 
     /// Returns the live sessions of one owner, by id.
-    ///
-    /// # Errors
-    /// As [`View::meta`].
     pub fn sessions_of(
         &self,
         owner: &Subject,

@@ -14,7 +14,6 @@ use crate::limits::PAGE_ROWS_MAX;
 pub(crate) enum PolicyRow {
     /// The revision of the last change.
     Revision(Revision),
-    /// A record.
     Record(StoredRecord),
     /// The keys of an issuer.
     Keys(KeySource, KeySet),
@@ -40,9 +39,6 @@ impl PolicyRow {
 
 impl<T: Tables> View<'_, T> {
     /// Returns [`Policy::revision`] without reading the policy.
-    ///
-    /// # Errors
-    /// As [`View::meta`].
     pub fn policy_revision(&self) -> Result<Revision, Fault> {
         match record::read(self.tables(), Table::Policy, key::POLICY_REVISION)? {
             None => Ok(Revision::ZERO),
@@ -54,9 +50,6 @@ impl<T: Tables> View<'_, T> {
     }
 
     /// Reads the whole policy.
-    ///
-    /// # Errors
-    /// As [`View::meta`].
     pub fn policy(&self) -> Result<Policy, Fault> {
         let mut policy = Policy::default();
         self.collect_all(Table::Policy, |key, value| {

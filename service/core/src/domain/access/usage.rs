@@ -76,9 +76,6 @@ fn exceeded(target: &str, quota: QuotaKind, used: u64, more: u64, limit: u64) ->
 
 impl<T: Tables> View<'_, T> {
     /// Returns what a namespace holds, if it exists.
-    ///
-    /// # Errors
-    /// As [`View::meta`].
     pub fn namespace_usage(&self, name: &NamespaceName) -> Result<Option<NamespaceUsage>, Fault> {
         let Some(namespace) = self.namespace(name)? else { return Ok(None) };
         let bytes = self.count_slice(name, self.namespace_bytes(name)?)?.bytes;
@@ -90,17 +87,11 @@ impl<T: Tables> View<'_, T> {
     }
 
     /// Returns the number of live sessions of an account.
-    ///
-    /// # Errors
-    /// As [`View::meta`].
     pub fn account_sessions(&self, account: &SubjectPattern) -> Result<u64, Fault> {
         Ok(self.account_usage(account)?.sessions)
     }
 
     /// Returns the quota that a command would exceed in this state if quotas were enforced for the requester.
-    ///
-    /// # Errors
-    /// As [`View::meta`].
     pub fn check_quota(
         &self,
         policy: &Policy,

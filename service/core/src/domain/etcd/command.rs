@@ -12,7 +12,6 @@ use crate::{ConfigKey, NamespaceName, NodeId, Revision};
 pub enum EtcdCommand {
     /// Runs a transaction. All its writes share one revision.
     Txn {
-        /// The namespace.
         namespace: NamespaceName,
         /// The transaction.
         txn: EtcdTxn,
@@ -31,7 +30,6 @@ pub enum EtcdCommand {
     },
     /// Sets the oldest revision at which etcd clients may read a namespace. It deletes nothing.
     Compact {
-        /// The namespace.
         namespace: NamespaceName,
         /// The new floor.
         revision: Revision,
@@ -59,7 +57,6 @@ pub struct EtcdTxn {
 /// A condition that every key of a span must meet. Without a key there, numbers are 0 and no value compares.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EtcdCompare {
-    /// The keys.
     pub span: KeySpan,
     /// The operator.
     pub comparison: Comparison,
@@ -76,9 +73,7 @@ pub enum EtcdTarget {
     Create(i64),
     /// The revision of its last write.
     Mod(i64),
-    /// Its value.
     Value(Bytes),
-    /// Its lease.
     Lease(i64),
 }
 
@@ -91,7 +86,6 @@ pub enum EtcdOp {
     Put(EtcdPut),
     /// Deletes keys.
     Delete {
-        /// The keys.
         span: KeySpan,
         /// Whether the response has the deleted items.
         prev_kv: bool,
@@ -103,7 +97,6 @@ pub enum EtcdOp {
 /// Writes a key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EtcdPut {
-    /// The key.
     pub key: ConfigKey,
     /// The value; `None` keeps that of the key, which must exist.
     pub value: Option<Bytes>,
@@ -116,7 +109,6 @@ pub struct EtcdPut {
 /// Reads keys: filters them, sorts them, and then applies the limit.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EtcdRange {
-    /// The keys.
     pub span: KeySpan,
     /// An earlier revision to read at.
     pub at: Option<Revision>,
@@ -142,13 +134,11 @@ pub enum SortTarget {
     /// The key.
     #[default]
     Key,
-    /// The version.
     Version,
     /// The revision that created the key.
     Create,
     /// The revision of the last write.
     Mod,
-    /// The value.
     Value,
 }
 

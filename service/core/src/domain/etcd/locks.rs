@@ -17,7 +17,6 @@ use crate::{ConfigKey, NamespaceName, Revision, SessionId};
 pub struct Contender {
     /// The revision that created the key.
     pub create_revision: Revision,
-    /// The key.
     pub key: ConfigKey,
     /// The session of its lease.
     pub session: SessionId,
@@ -66,9 +65,6 @@ impl Contest {
 impl<T: Tables> View<'_, T> {
     /// Returns a page of the locks whose names start with `prefix`, by name. `after` is the [`EtcdLock::prefix`] of the
     /// previous page's last lock. Every page reads the heads of all keys that start with `prefix`.
-    ///
-    /// # Errors
-    /// As [`View::meta`].
     pub fn etcd_locks(
         &self,
         namespace: &NamespaceName,

@@ -333,9 +333,6 @@ fn without_value(key: ConfigKey, head: ConfigHead) -> ConfigItem {
 impl<T: Tables> View<'_, T> {
     /// Returns the revision and the result of a transaction. `applied` is its outcome, which this state must include.
     /// Without one, the transaction must not write, and runs on this state.
-    ///
-    /// # Errors
-    /// As [`View::meta`].
     pub fn etcd_result(
         &self,
         namespace: &NamespaceName,
@@ -366,9 +363,6 @@ impl<T: Tables> View<'_, T> {
     }
 
     /// Returns the item that a revision replaced or deleted, if there was one and it is retained.
-    ///
-    /// # Errors
-    /// As [`View::meta`].
     pub fn superseded_item(
         &self,
         namespace: &NamespaceName,
@@ -383,17 +377,11 @@ impl<T: Tables> View<'_, T> {
     }
 
     /// Returns the revision of the last compaction by an etcd client.
-    ///
-    /// # Errors
-    /// As [`View::meta`].
     pub fn etcd_floor(&self, namespace: &NamespaceName) -> Result<Option<Revision>, Fault> {
         record::read(self.tables(), Table::EtcdFloor, &key::namespace(namespace))
     }
 
     /// Returns the URLs at which members serve etcd clients.
-    ///
-    /// # Errors
-    /// As [`View::meta`].
     pub fn etcd_urls(&self) -> Result<BTreeMap<NodeId, String>, Fault> {
         let rows = self.collect_all(Table::EtcdMember, |row, value| {
             Ok((KeyReader::new(Table::EtcdMember, row).node()?, record::open(Table::EtcdMember, row, value)?))
@@ -402,9 +390,6 @@ impl<T: Tables> View<'_, T> {
     }
 
     /// Returns the sessions of all leases.
-    ///
-    /// # Errors
-    /// As [`View::meta`].
     pub fn leases(&self) -> Result<Vec<SessionId>, Fault> {
         let rows =
             record::rows(self.tables(), Table::Session, &KeyRange::prefix(LEASE_PREFIX.into()), usize::MAX)?;
@@ -412,9 +397,6 @@ impl<T: Tables> View<'_, T> {
     }
 
     /// Returns the keys that a session owns.
-    ///
-    /// # Errors
-    /// As [`View::meta`].
     pub fn session_keys(&self, id: &SessionId) -> Result<Vec<(NamespaceName, ConfigKey)>, Fault> {
         keys_of(self.tables(), id)
     }

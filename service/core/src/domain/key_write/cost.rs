@@ -110,9 +110,6 @@ fn long_key_lease(put: &EtcdPut) -> Option<SessionId> {
 impl<T: Tables> View<'_, T> {
     /// Returns the cost of a command in this state. It is rejected if its branches together examine too many keys, or if it
     /// would make the end of a lease too costly, which cannot be refused later.
-    ///
-    /// # Errors
-    /// As [`View::meta`].
     pub fn write_cost(&self, command: &Command) -> Result<Result<WriteCost, Rejection>, Fault> {
         let mut cost = WriteCost { written: command.sent_bytes() as u64, read: 0 };
         match command.key_write() {

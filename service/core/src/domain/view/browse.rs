@@ -24,9 +24,6 @@ fn config_row(namespace: &NamespaceName, text: &str) -> Vec<u8> {
 
 impl<T: Tables> View<'_, T> {
     /// Lists the locks or the elections that have claims, or only those that have waiters, with one seek for each.
-    ///
-    /// # Errors
-    /// As [`View::meta`].
     pub fn claimed_locks(
         &self,
         namespace: &NamespaceName,
@@ -59,9 +56,6 @@ impl<T: Tables> View<'_, T> {
 
     /// Lists the keys with a prefix that have no further `/`, and the folders of all others, with one seek for each. The
     /// name of a folder ends with `/`.
-    ///
-    /// # Errors
-    /// As [`View::meta`].
     pub fn config_folder(
         &self,
         namespace: &NamespaceName,
@@ -96,9 +90,6 @@ impl<T: Tables> View<'_, T> {
     }
 
     /// Lists the keys with a prefix whose names contain `text`, in any case. A page may end early, or be empty.
-    ///
-    /// # Errors
-    /// As [`View::meta`].
     pub fn config_search(
         &self,
         namespace: &NamespaceName,
@@ -133,9 +124,6 @@ impl<T: Tables> View<'_, T> {
     }
 
     /// Returns up to `limit` of the newest lock and session events that `pick` selects, the newest first.
-    ///
-    /// # Errors
-    /// As [`View::meta`].
     pub fn newest_events<E>(
         &self,
         limit: usize,

@@ -13,9 +13,7 @@ use crate::{ConfigKey, NamespaceName, Revision, SessionId};
 /// A config value with its metadata.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConfigItem {
-    /// Its key.
     pub key: ConfigKey,
-    /// The bytes.
     pub value: Bytes,
     /// Their media type.
     pub content_type: String,
@@ -45,7 +43,6 @@ pub enum ConfigAt {
 /// A key in a list.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConfigEntry {
-    /// Its key.
     pub key: ConfigKey,
     /// The bytes, when the list has values.
     pub value: Option<Bytes>,
@@ -68,7 +65,6 @@ pub struct ConfigEntry {
 /// The parameters of a listing of config keys.
 #[derive(Debug, Clone, Copy)]
 pub struct ConfigQuery<'q> {
-    /// The namespace.
     pub namespace: &'q NamespaceName,
     /// The key prefix; may be empty.
     pub prefix: &'q str,
@@ -84,9 +80,6 @@ pub struct ConfigQuery<'q> {
 
 impl<T: Tables> View<'_, T> {
     /// The newest value of a key; none when it does not exist.
-    ///
-    /// # Errors
-    /// As [`View::meta`].
     pub fn config_get(
         &self,
         namespace: &NamespaceName,
@@ -100,9 +93,6 @@ impl<T: Tables> View<'_, T> {
     }
 
     /// The metadata of a key; none when it does not exist.
-    ///
-    /// # Errors
-    /// As [`View::meta`].
     pub fn config_entry(
         &self,
         namespace: &NamespaceName,
@@ -116,9 +106,6 @@ impl<T: Tables> View<'_, T> {
     ///
     /// The retained versions of a key are its newest ones, without gaps, so a version that is found
     /// is correct even below `compacted`. Only if none is found there may one have been compacted.
-    ///
-    /// # Errors
-    /// As [`View::meta`].
     pub fn config_at(
         &self,
         namespace: &NamespaceName,
@@ -208,9 +195,6 @@ impl<T: Tables> View<'_, T> {
     /// Lists the keys of a namespace in order. `at` must not be below the store's
     /// `compacted_revision`. A page ends early if its values are too large in total, or if it had
     /// to skip too many keys that did not exist at the revision; `next` continues it.
-    ///
-    /// # Errors
-    /// As [`View::meta`].
     pub fn config_list(&self, query: &ConfigQuery<'_>) -> Result<Page<ConfigEntry, ConfigKey>, Fault> {
         let newest = match query.at {
             Some(at) => self.meta()?.revision <= at,

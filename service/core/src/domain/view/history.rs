@@ -43,9 +43,6 @@ pub struct ConfigHistory {
 
 impl<T: Tables> View<'_, T> {
     /// The versions of a key that are kept, the newest first, those before a revision.
-    ///
-    /// # Errors
-    /// As [`View::meta`].
     pub fn config_history(
         &self,
         namespace: &NamespaceName,
@@ -105,9 +102,6 @@ impl<T: Tables> View<'_, T> {
 
     /// Returns the compaction that a leader should propose at the replicated time `now`, if one is
     /// due.
-    ///
-    /// # Errors
-    /// As [`View::meta`].
     pub fn compaction_due(&self, now: LogTime) -> Result<Option<Compact>, Fault> {
         let meta = self.meta()?;
         let superseded_before = LogTime::from_ms(now.as_ms().saturating_sub(meta.settings.history_ms));

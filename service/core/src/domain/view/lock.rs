@@ -23,11 +23,8 @@ use crate::{ClaimId, FencingToken, LockName, NamespaceName, Revision, SessionId}
 pub enum ClaimState {
     /// It holds its lock.
     Held {
-        /// Its session.
         session: SessionId,
-        /// The lock mode.
         mode: LockMode,
-        /// Its label.
         label: String,
         /// The grant's token.
         token: FencingToken,
@@ -36,11 +33,8 @@ pub enum ClaimState {
     },
     /// It waits.
     Queued {
-        /// Its session.
         session: SessionId,
-        /// The lock mode.
         mode: LockMode,
-        /// Its label.
         label: String,
         /// The revision that queued it.
         enqueued: Revision,
@@ -55,11 +49,9 @@ pub enum ClaimState {
         /// Whether it stays queued while no request is waiting.
         keep_waiting: bool,
     },
-    /// It has ended.
     Ended {
         /// Its session; none when it was never seen.
         session: Option<SessionId>,
-        /// The reason.
         reason: EndReason,
         /// The token it had, if it was ever held.
         token: Option<FencingToken>,
@@ -73,9 +65,7 @@ pub enum ClaimState {
 pub enum LockSetState {
     /// It holds all its locks.
     Held {
-        /// Its session.
         session: SessionId,
-        /// Its label.
         label: String,
         /// Its locks, each with its mode.
         locks: BTreeMap<LockName, LockMode>,
@@ -84,9 +74,7 @@ pub enum LockSetState {
     },
     /// It waits.
     Queued {
-        /// Its session.
         session: SessionId,
-        /// Its label.
         label: String,
         /// Its locks, each with its mode.
         locks: BTreeMap<LockName, LockMode>,
@@ -95,9 +83,7 @@ pub enum LockSetState {
         /// Claims before it in the queue of each lock, not counting holders.
         positions: BTreeMap<LockName, u64>,
     },
-    /// It has ended.
     Ended {
-        /// The reason.
         reason: EndReason,
     },
 }
@@ -107,7 +93,6 @@ pub enum LockSetState {
 pub struct ElectionValueView {
     /// The leader's token.
     pub token: FencingToken,
-    /// The bytes.
     pub value: Bytes,
     /// Their media type.
     pub content_type: String,
@@ -121,7 +106,6 @@ pub struct LockView {
     /// The mode in which it is held, with the permits of all holders summed; `None` without
     /// holders.
     pub mode: Option<LockMode>,
-    /// The holders.
     pub holders: Vec<Holder>,
     /// Number of waiters.
     pub queued: u64,
@@ -136,13 +120,9 @@ pub struct LockView {
 /// A claim in a queue.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Waiter {
-    /// The claim.
     pub claim: ClaimId,
-    /// Its session.
     pub session: SessionId,
-    /// The session's name.
     pub session_name: String,
-    /// The lock mode.
     pub mode: LockMode,
     /// The claim's label.
     pub label: String,
@@ -155,7 +135,6 @@ pub struct Waiter {
 /// A lock in a list.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LockSummary {
-    /// Its name.
     pub lock: LockName,
     /// Number of holders.
     pub holders: u64,
@@ -169,9 +148,6 @@ pub struct LockSummary {
 
 impl<T: Tables> View<'_, T> {
     /// Reads a live claim or its tombstone. A tombstone outlives its namespace.
-    ///
-    /// # Errors
-    /// As [`View::meta`].
     pub fn claim(&self, claim_ref: &ClaimRef) -> Result<Option<ClaimState>, Fault> {
         let claim = match claim::known(self.0, claim_ref)? {
             Some(KnownClaim::Live(claim)) => claim,
@@ -206,9 +182,6 @@ impl<T: Tables> View<'_, T> {
     }
 
     /// Reads a live lock set or its tombstone.
-    ///
-    /// # Errors
-    /// As [`View::meta`].
     pub fn lock_set(
         &self,
         namespace: &NamespaceName,
@@ -253,9 +226,6 @@ impl<T: Tables> View<'_, T> {
     }
 
     /// Reads the value of an election; `None` if it has no leader or the leader published none.
-    ///
-    /// # Errors
-    /// As [`View::meta`].
     pub fn election_value(&self, election: &LockRef) -> Result<Option<ElectionValueView>, Fault> {
         let value: Option<ElectionValue> = record::read(self.0, Table::ElectionValue, &key::lock(election))?;
         Ok(value.map(|ElectionValue { token, value, content_type, revision }| ElectionValueView {
@@ -267,9 +237,6 @@ impl<T: Tables> View<'_, T> {
     }
 
     /// Reads a lock with up to `queue_limit` waiters.
-    ///
-    /// # Errors
-    /// As [`View::meta`].
     pub fn lock(&self, lock_ref: &LockRef, queue_limit: usize) -> Result<LockView, Fault> {
         let lock: Option<Lock> = record::read(self.0, Table::Lock, &key::lock(lock_ref))?;
         let create_revision = self.namespace(&lock_ref.namespace)?.map(|namespace| namespace.create_revision);
@@ -334,9 +301,6 @@ impl<T: Tables> View<'_, T> {
 
     /// The locks of a namespace that are used or were recently, by name, those that begin with `prefix`. Elections are not
     /// among them.
-    ///
-    /// # Errors
-    /// As [`View::meta`].
     pub fn locks(
         &self,
         namespace: &NamespaceName,

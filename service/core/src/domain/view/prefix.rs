@@ -15,7 +15,6 @@ use crate::{ConfigKey, LogTime, NamespaceName, Revision};
 /// A revision that changed keys under a prefix. The counts cover only those keys.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PrefixRevision {
-    /// The revision.
     pub revision: Revision,
     /// How long ago, in replicated milliseconds.
     pub age_ms: u64,
@@ -34,7 +33,6 @@ pub struct PrefixRevision {
 /// A key whose value or media type differs between two revisions.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyDiff {
-    /// The key.
     pub key: ConfigKey,
     /// Its item at the first revision, if it existed.
     pub from: Option<ConfigItem>,
@@ -45,9 +43,6 @@ pub struct KeyDiff {
 impl<T: Tables> View<'_, T> {
     /// Lists the keys under a prefix that differ between two revisions, neither of which may be below the store's
     /// `compacted_revision`. A page ends early if it has read too many keys or bytes.
-    ///
-    /// # Errors
-    /// As [`View::meta`].
     pub fn config_diff(
         &self,
         namespace: &NamespaceName,
@@ -82,9 +77,6 @@ impl<T: Tables> View<'_, T> {
 
     /// Lists the revisions that changed keys under a prefix, the newest first, down to the store's `compacted_revision`.
     /// A page ends early if it has scanned too many changes, including those of other keys.
-    ///
-    /// # Errors
-    /// As [`View::meta`].
     pub fn prefix_history(
         &self,
         namespace: &NamespaceName,

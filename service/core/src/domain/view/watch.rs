@@ -21,9 +21,6 @@ pub struct EventPage {
 impl<T: Tables> View<'_, T> {
     /// Changes of the config keys of a namespace that `wanted` names, after a revision that is not below the store's
     /// `compacted_revision`.
-    ///
-    /// # Errors
-    /// As [`View::meta`].
     pub fn config_events(
         &self,
         namespace: &NamespaceName,
@@ -54,9 +51,6 @@ impl<T: Tables> View<'_, T> {
 
     /// Changes of locks and sessions that `wanted` picks, after a revision that is not below the store's
     /// `events_compacted_revision`.
-    ///
-    /// # Errors
-    /// As [`View::meta`].
     pub fn logged_events(
         &self,
         after: Revision,

@@ -29,7 +29,6 @@ use crate::{
 /// A live session.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ModelSession {
-    /// Its id.
     pub id: SessionId,
     /// The revision that created it.
     pub create_revision: Revision,
@@ -44,11 +43,8 @@ pub struct ModelSession {
 /// A live claim.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ModelClaim {
-    /// The claim.
     pub claim: ClaimRef,
-    /// Its session.
     pub session: SessionId,
-    /// The lock mode.
     pub mode: LockMode,
     /// Whether it is a part of the lock set of its id.
     pub in_set: bool,
@@ -65,9 +61,7 @@ pub struct ModelClaim {
 pub struct ModelSet {
     /// The set's own claim.
     pub claim: ClaimRef,
-    /// Its session.
     pub session: SessionId,
-    /// Its locks.
     pub locks: BTreeMap<LockName, LockMode>,
     /// The behaviour when not all locks are available.
     pub if_held: IfHeld,
@@ -80,11 +74,9 @@ pub struct ModelSet {
 /// The value that the leader of an election published.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ModelValue {
-    /// The election.
     pub election: LockRef,
     /// The leader's token.
     pub token: FencingToken,
-    /// The bytes.
     pub value: bytes::Bytes,
     /// Their media type.
     pub content_type: String,
@@ -99,14 +91,12 @@ pub enum ModelClaimState {
     Held {
         /// With this token.
         token: FencingToken,
-        /// Since this time.
         since: LogTime,
     },
     /// It waits.
     Queued {
         /// Since this revision.
         enqueued: Revision,
-        /// Since this time.
         since: LogTime,
     },
 }
@@ -114,7 +104,6 @@ pub enum ModelClaimState {
 /// The tombstone of an ended session.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ModelSessionTombstone {
-    /// Its id.
     pub id: SessionId,
     /// Why it ended.
     pub reason: EndReason,
@@ -127,7 +116,6 @@ pub struct ModelSessionTombstone {
 /// The tombstone of an ended claim.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ModelClaimTombstone {
-    /// The claim.
     pub claim: ClaimRef,
     /// Why it ended.
     pub reason: EndReason,
@@ -146,7 +134,6 @@ pub struct ModelClaimTombstone {
 /// The retained state of a lock that was granted at least once.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ModelLock {
-    /// The lock.
     pub lock: LockRef,
     /// The token of its last grant.
     pub last_token: FencingToken,
@@ -159,7 +146,6 @@ pub struct ModelLock {
 /// A config value at some revision.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ModelItem {
-    /// The bytes.
     pub value: bytes::Bytes,
     /// Their media type.
     pub content_type: String,
@@ -178,9 +164,7 @@ pub struct ModelItem {
 /// A version of a key that is kept.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ModelVersion {
-    /// The namespace.
     pub namespace: NamespaceName,
-    /// The key.
     pub key: ConfigKey,
     /// The write or delete.
     pub revision: Revision,

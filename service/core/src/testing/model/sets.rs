@@ -98,7 +98,6 @@ impl Model {
         Ok(Success::SetQueued { enqueued, session: session.clone(), positions, queued: true })
     }
 
-    /// Grants the set that a claim is a part of.
     pub(super) fn grant_set_of(&mut self, part: &ClaimRef, events: &mut Vec<Event>) {
         let set_ref = ClaimRef::lock_set(part.lock.namespace.clone(), part.claim.clone());
         let _tokens = self.grant_set(&set_ref, events);

@@ -32,16 +32,13 @@ pub struct EtcdStatus {
     pub is_full: bool,
     /// The revision of the last compaction by an etcd client.
     pub floor: Option<Revision>,
-    /// The members.
     pub members: Vec<EtcdMember>,
 }
 
 /// A member of the cluster.
 #[derive(Debug)]
 pub struct EtcdMember {
-    /// Its id.
     pub id: NodeId,
-    /// Its name.
     pub name: String,
     /// Its peer address.
     pub peer: String,

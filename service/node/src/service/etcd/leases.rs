@@ -16,25 +16,16 @@ const LISTED_BYTES: usize = 64;
 
 impl Service {
     /// Grants a lease, and returns the store's revision.
-    ///
-    /// # Errors
-    /// See [`ServiceError`](crate::service::ServiceError).
     pub async fn grant_lease(&self, caller: &Caller, id: i64, ttl_ms: u64) -> Result<Revision> {
         Ok(self.etcd_write(caller, EtcdCommand::GrantLease { id, ttl_ms }).await?.revision)
     }
 
     /// Ends a lease and deletes its keys, and returns the store's revision.
-    ///
-    /// # Errors
-    /// See [`ServiceError`](crate::service::ServiceError).
     pub async fn revoke_lease(&self, caller: &Caller, id: i64) -> Result<Revision> {
         Ok(self.etcd_write(caller, EtcdCommand::RevokeLease { id }).await?.revision)
     }
 
     /// Reads a lease. [`Permit::take_result`](crate::service::Permit::take_result) has the charge for a large result.
-    ///
-    /// # Errors
-    /// See [`ServiceError`](crate::service::ServiceError).
     pub async fn lease(&self, caller: &Caller, query: GetLease) -> Result<Revised<Option<LeaseInfo>>> {
         let size = |lease: &Option<LeaseInfo>| {
             lease.iter().flat_map(|lease| &lease.keys).map(|key| LISTED_BYTES + key.as_bytes().len()).sum()
@@ -43,9 +34,6 @@ impl Service {
     }
 
     /// Lists the leases, and counts the result as [`Self::lease`] does.
-    ///
-    /// # Errors
-    /// See [`ServiceError`](crate::service::ServiceError).
     pub async fn lease_ids(&self, caller: &Caller) -> Result<Revised<Vec<i64>>> {
         self.read_counted(caller, ListLeases, |ids| size_of_val(ids.as_slice())).await
     }
@@ -69,7 +57,6 @@ impl Service {
 /// Reads one lease, if it exists.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct GetLease {
-    /// Its session.
     pub session: SessionId,
     /// The namespace whose attached keys to list, if any.
     pub keys_in: Option<NamespaceName>,

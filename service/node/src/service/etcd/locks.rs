@@ -12,9 +12,7 @@ use crate::service::{PageRequest, Query, Result};
 /// Lists the locks and elections of etcd clients, by name. They are keys, so it needs the right to read those.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct ListEtcdLocks {
-    /// The namespace.
     pub namespace: NamespaceName,
-    /// The locks.
     pub page: PageRequest<ConfigKey>,
     /// The number of waiters to show with each lock.
     pub queue_max: usize,

@@ -152,9 +152,6 @@ fn with_size(result: Revised<EtcdResult>) -> (Revised<EtcdResult>, usize) {
 
 impl Service {
     /// Runs a transaction. One that cannot write makes no log entry, and is read with the consistency `mode`.
-    ///
-    /// # Errors
-    /// See [`ServiceError`].
     pub fn etcd_txn<'a>(
         &'a self,
         caller: &'a Caller,
@@ -241,9 +238,6 @@ impl Service {
     }
 
     /// Sets the oldest revision at which etcd clients may read a namespace. Returns the store's revision.
-    ///
-    /// # Errors
-    /// See [`ServiceError`].
     pub async fn etcd_compact(
         &self,
         caller: &Caller,
