@@ -101,5 +101,5 @@ verify:
 	@$(IN_ENV) env RUSTDOCFLAGS='-D warnings' cargo doc -p holdfast-api -p holdfast-crds --all-features --locked --no-deps --document-private-items
 	@$(IN_ENV) .ci/build $(SELECTION) --bins --examples
 	@$(IN_ENV) .ci/check-crds $(SELECTION)
-	@$(IN_ENV) sh -c '"$$(.ci/get-chart-tools)/python" .ci/make-reference "$$CARGO_TARGET_DIR/debug"'
+	@$(IN_ENV) sh -c '"$$(.ci/tools/get-chart-tools)/python" .ci/make-reference "$$CARGO_TARGET_DIR/debug"'
 	@.ci/check-chart

@@ -54,7 +54,7 @@ def prepare_part(part: Part) -> Batches:
     with_releases = [
         (
             [test for test in tests if str(test).startswith(tuple(prefixes))],
-            {"HOLDFAST_RELEASE_DIR": prepare(f".ci/get-release {commit}")},
+            {"HOLDFAST_RELEASE_DIR": prepare(f".ci/tools/get-release {commit}")},
         )
         for commit, prefixes in part.releases.items()
     ]

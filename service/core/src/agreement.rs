@@ -11,6 +11,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::NodeId;
 use crate::domain::StateHash;
 
+pub use self::{Standing as Consistency, Testimony as HashReport};
+
 /// A member's report of its state hashes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Testimony {

@@ -14,7 +14,7 @@ mod revision;
 pub use clock::LogTime;
 pub use config_key::ConfigKey;
 pub use name::{ClaimId, InvalidName, LockName, NamespaceName, RESERVED_ID_PREFIX, SessionId};
-pub use node::{InvalidNodeId, LeaderId, Member, NodeId, Suffrage, Term};
+pub use node::{InvalidNodeId, LeaderId, Member, NodeId, Suffrage, Suffrage as VotingRole, Term};
 pub use random::Random;
 pub use revision::{FencingToken, Revision};
 

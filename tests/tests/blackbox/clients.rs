@@ -18,7 +18,7 @@ use tokio::process::Command;
 
 /// Builds a command that has Python and Go on its `PATH`, and none of this process's Holdfast variables.
 fn tool(program: impl AsRef<OsStr>) -> Command {
-    let mut command = Command::new(in_checkout(".ci/get-client-tools"));
+    let mut command = Command::new(in_checkout(".ci/tools/get-client-tools"));
     for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("HOLDFAST_")) {
         command.env_remove(name);
     }

@@ -44,7 +44,7 @@ async fn the_console_works_in_chromium() -> Result<()> {
         "keys": soak::amount(2_000, 100_000),
         "is_full": soak::amount(false, true),
     });
-    let mut command = Command::new(in_checkout(".ci/get-browser"));
+    let mut command = Command::new(in_checkout(".ci/tools/get-browser"));
     command.arg(in_checkout("tests/console/scenarios.py")).env("CONSOLE_SETUP", setup.to_string());
     let output = command.kill_on_drop(true).output().await?;
     let report = String::from_utf8_lossy(&output.stderr);

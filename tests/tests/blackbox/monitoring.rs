@@ -11,7 +11,7 @@ use tokio::process::Command;
 
 const NAMESPACE: &str = "/v1/namespaces/default";
 
-/// Returns a command for a program that `.ci/get-prometheus` provides.
+/// Returns a command for a program that `.ci/tools/get-prometheus` provides.
 fn prometheus_tool(name: &str) -> Result<Command> {
     let (path, home) = (std::env::var("PATH")?, std::env::var("HOME")?);
     let mut command = Command::new(name);

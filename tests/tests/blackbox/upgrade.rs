@@ -1,6 +1,6 @@
 //! A rolling upgrade and downgrade between the last release and this build, under load.
 //!
-//! `HOLDFAST_RELEASE_DIR` names the release, as `.ci/get-release` builds it. The cluster then rolls old → new → old → new.
+//! `HOLDFAST_RELEASE_DIR` names the release, as `.ci/tools/get-release` builds it. The cluster then rolls old → new → old → new.
 //! Without the variable it rolls once, with this build in both roles. Each roll from version A to B has these steps, where `*`
 //! marks the leader:
 //!
@@ -87,7 +87,7 @@ async fn a_cluster_under_load_rolls_between_the_release_and_this_build() -> Resu
 fn versions() -> Result<Vec<Binary>> {
     let new = Binary::locate()?;
     let Some(release) = std::env::var_os(RELEASE_ENV) else {
-        ensure!(soak::amount(true, false), "a full-size run needs {RELEASE_ENV}: see .ci/get-release");
+        ensure!(soak::amount(true, false), "a full-size run needs {RELEASE_ENV}: see .ci/tools/get-release");
         return Ok(vec![new.clone(), new]);
     };
     let old = Binary::at(PathBuf::from(release).join("debug/holdfast"))?;

@@ -76,7 +76,7 @@ async fn start_store(kube: &Kube) -> Result<()> {
 
 /// Runs the examples of a section against the test's server, with further placeholders replaced.
 async fn follow(shell: &UserShell, section: Section, replacements: &[(&str, &str)]) -> Result<String> {
-    let age = run(&repository(".ci/get-age").display().to_string(), &[], "").await?.text()?;
+    let age = run(&repository(".ci/tools/get-age").display().to_string(), &[], "").await?.text()?;
     let mut script = section.scripts()?.join("\n");
     for (placeholder, value) in [("https://s3.example.com", ENDPOINT)].iter().chain(replacements) {
         ensure!(script.contains(placeholder), "{section:?} lacks {placeholder}");

@@ -79,7 +79,7 @@ async fn spec_etcd(kube: &Kube) -> Result<()> {
     kube.patch("holdfastcluster/inner", &json!({"spec": {"etcd": {"enabled": true}}})).await?;
     cluster.settled().await?;
     let address = kube.kubectl(&["get", "service/inner", "-o", "jsonpath={.spec.clusterIP}"]).await?;
-    let etcd = run(&repository(".ci/get-etcd").to_string_lossy(), &[], "").await?.text()?;
+    let etcd = run(&repository(".ci/tools/get-etcd").to_string_lossy(), &[], "").await?.text()?;
     let (program, endpoint) = (format!("{}ctl", etcd.trim()), format!("--endpoints={address}:2379"));
     let etcdctl = async |args: &[&str]| run(&program, &[args, &[&endpoint]].concat(), "").await?.text();
     eventually("the Service to route", TIMEOUT, async || etcdctl(&["put", "/a", "1"]).await).await?;

@@ -182,7 +182,7 @@ mod tests {
             assert_eq!(count("service/core/src/lock.rs", source), 1, "{source}");
         }
         assert_eq!(count("service/core/src/lock.rs", "use std::time::Duration;"), 0);
-        assert_eq!(count("service/src/node.rs", "use std::time::Instant;"), 0);
+        assert_eq!(count("service/holdfast/src/node.rs", "use std::time::Instant;"), 0);
     }
 
     #[test]

@@ -214,7 +214,7 @@ mod tests {
         violations(&[
             SourceFile::new("docs/limits.md", &page),
             SourceFile::new("service/peer/src/limits.rs", LIMITS),
-            SourceFile::new("service/src/args.rs", FLAGS),
+            SourceFile::new("service/holdfast/src/args.rs", FLAGS),
         ])
     }
 

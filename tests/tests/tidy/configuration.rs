@@ -10,7 +10,7 @@ pub(crate) const DECLARED_IN: [&str; 2] = ["service/node/src/config", "service/r
 
 /// The crates that run a node. A field of the same name in another crate does not count as a use.
 pub(crate) const READ_IN: [&str; 7] = [
-    "service/src",
+    "service/holdfast/src",
     "service/node",
     "service/peer",
     "service/raft",
@@ -74,7 +74,7 @@ mod tests {
         let files = [
             SourceFile::new("service/node/src/config/raft.rs", DECLARATION),
             SourceFile::new(
-                "service/src/node.rs",
+                "service/holdfast/src/node.rs",
                 "fn f(c: &RaftConfig) { g(c.heartbeat_ms); } // c.election_ms",
             ),
         ];
@@ -85,7 +85,7 @@ mod tests {
     fn fields_that_another_file_reads_pass() {
         let files = [
             SourceFile::new("service/raft/src/config.rs", DECLARATION),
-            SourceFile::new("service/src/node.rs", "f(c.heartbeat_ms, c.election_ms)"),
+            SourceFile::new("service/holdfast/src/node.rs", "f(c.heartbeat_ms, c.election_ms)"),
         ];
         assert_eq!(unread_fields(&files), Vec::<String>::new());
     }

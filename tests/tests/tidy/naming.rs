@@ -49,9 +49,12 @@ mod tests {
 
     #[test]
     fn files_folders_and_modules_without_a_meaning_are_caught() {
-        for path in
-            ["service/src/utils.rs", "tests/tests/common/mod.rs", "a/src/lock_manager.rs", "a/src/types.rs"]
-        {
+        for path in [
+            "service/holdfast/src/utils.rs",
+            "tests/tests/common/mod.rs",
+            "a/src/lock_manager.rs",
+            "a/src/types.rs",
+        ] {
             assert_eq!(violations(&[SourceFile::new(path, "")]).len(), 1, "{path}");
         }
         let inline = SourceFile::new("a/src/lib.rs", "mod test_helpers { }");

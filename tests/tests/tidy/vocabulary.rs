@@ -91,14 +91,14 @@ mod tests {
     #[test]
     fn a_private_word_in_a_page_or_a_message_is_caught() {
         assert_eq!(count("docs/page.txt", "Nobody is told.\nThe leader hands over."), 3);
-        assert_eq!(count("service/src/node.rs", "warn!(\"no room: {answer}\");"), 1);
+        assert_eq!(count("service/holdfast/src/node.rs", "warn!(\"no room: {answer}\");"), 1);
         assert_eq!(count("service/raft/src/start.rs", "warn!(\"nobody leads\");"), 1);
     }
 
     #[test]
     fn released_names_comments_and_tests_pass() {
         assert_eq!(count("docs/page.txt", "The field `room` of holdfast_http_answer_bytes; a bedroom."), 0);
-        assert_eq!(count("service/src/node.rs", "// nobody knows\nlabel(\"answer\");"), 0);
-        assert_eq!(count("service/src/node_test.rs", "panic!(\"no answer\");"), 0);
+        assert_eq!(count("service/holdfast/src/node.rs", "// nobody knows\nlabel(\"answer\");"), 0);
+        assert_eq!(count("service/holdfast/src/node_test.rs", "panic!(\"no answer\");"), 0);
     }
 }

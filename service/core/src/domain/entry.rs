@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use crate::access::Policy;
 use crate::domain::key_write::WritePlan;
+use crate::domain::keys::prefix::split_fault;
 use crate::domain::machine::{OldestTimes, SeededBugs};
-use crate::domain::overlay::Overlay;
-use crate::domain::prefix::split_fault;
+use crate::domain::tables::overlay::Overlay;
 use crate::domain::{
     Applied, Change, Command, Event, Fault, LockRef, Meta, Outcome, Proposal, Rejection, Settings, Success,
     Tables, View,
@@ -52,7 +52,7 @@ impl<'a, T: Tables> Entry<'_, 'a, T> {
         self.meta.level = self.meta.level.max(*level);
         self.meta.time = self.meta.time.max(*time);
         // A replay is authorized like its first attempt, so that a stored response does not outlive the right to it.
-        let decided = match (self.refuse_requester(command)?, replay) {
+        let decided = match (self.check_requester(command)?, replay) {
             (Some(rejection), _) => Some(Err(rejection)),
             (None, Some(replay)) => self.replayed(replay)?,
             (None, None) => None,

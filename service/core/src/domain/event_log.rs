@@ -6,9 +6,9 @@
 use serde::{Deserialize, Serialize};
 
 use crate::domain::entry::Entry;
-use crate::domain::key::{KeyRange, KeyReader};
 use crate::domain::machine::OldestTimes;
-use crate::domain::{Change, Fault, Table, Tables, key, record};
+use crate::domain::tables::key::{KeyRange, KeyReader};
+use crate::domain::{Change, Fault, Table, Tables, tables::key, tables::record};
 use crate::limits::DROPPED_PER_ENTRY_MAX;
 use crate::{LogTime, Revision};
 

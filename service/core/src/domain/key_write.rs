@@ -11,9 +11,9 @@ mod execute;
 use bytes::Bytes;
 
 pub use self::cost::WriteCost;
-use crate::domain::config::{ConfigHead, NewValue};
 use crate::domain::etcd::CONTENT_TYPE;
-use crate::domain::prefix::{PlanError, split_fault};
+use crate::domain::keys::config::{ConfigHead, NewValue};
+use crate::domain::keys::prefix::{PlanError, split_fault};
 use crate::domain::{
     BatchOutcome, Command, ConfigAt, DeleteConfig, EtcdCommand, EtcdTxn, Fault, Guard, PutConfig, Rejection,
     RollbackConfig, RollbackPrefix, Tables, Txn, TxnOp, View, WriteBatch, WrittenValue,

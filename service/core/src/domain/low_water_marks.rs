@@ -6,8 +6,8 @@
 //! affect a result.
 
 use crate::domain::Table;
-use crate::domain::key::KeyRange;
-use crate::domain::tombstone::{CLASS_IDLE_LOCKS, CLASS_TOMBSTONES};
+use crate::domain::sessions::tombstone::{CLASS_IDLE_LOCKS, CLASS_TOMBSTONES};
+use crate::domain::tables::key::KeyRange;
 
 /// An index whose rows are deleted in key order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

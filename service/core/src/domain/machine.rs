@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use crate::LogTime;
 use crate::access::Policy;
-use crate::domain::batch::Batch;
+use crate::domain::apply_batch::Batch;
 use crate::domain::low_water_marks::LowWaterMarks;
-use crate::domain::overlay::Overlay;
-use crate::domain::{Fault, LEVEL, Level, Meta, Table, Tables, View, key, record};
+use crate::domain::tables::overlay::Overlay;
+use crate::domain::{Fault, LEVEL, Level, Meta, Table, Tables, View, tables::key, tables::record};
 
 /// Applies entries. It holds only the decoded [`Meta`] row, the policy, and bounds derived from the
 /// tables. All state is in the tables, so a machine is reloaded whenever they are replaced.

@@ -16,47 +16,29 @@ mod level;
 mod outcome;
 mod proposal;
 mod settings;
-mod table;
 
 pub mod invariants;
 
-mod batch;
+mod apply_batch;
 mod entry;
 mod low_water_marks;
 mod machine;
 mod meta;
-mod overlay;
-mod state_hash;
+mod tables;
 mod view;
 
 mod access;
-mod claim;
-mod compaction;
-mod config;
-mod deadlock;
-mod election;
 mod etcd;
 mod event_log;
-mod expire;
-mod holders;
 mod key_write;
-mod lock;
-mod lock_set;
+mod keys;
+mod locks;
 mod namespace;
-mod note;
-mod prefix;
 mod replay;
 mod restore;
-mod schema;
-mod session;
-mod session_claims;
-mod tombstone;
-mod txn;
+mod sessions;
 
-mod key;
-mod record;
-
-pub use batch::Batch;
+pub use apply_batch::Batch;
 pub use command::{
     Acquire, AcquireSet, Annotation, ClaimOwner, ClaimRef, Command, Compact, Compare, Comparison,
     DeleteConfig, Expire, Guard, IfHeld, KeyTest, LockKind, LockMode, LockRef, Precondition, Proclaim,
@@ -68,20 +50,20 @@ pub use etcd::{
 };
 pub use event::{Change, Event};
 pub use key_write::WriteCost;
+pub use keys::note::ChangeNote;
+pub use keys::prefix::{BatchLimit, BatchOutcome, BatchValue, RollbackPrefix, WriteBatch};
+pub use keys::schema::{Schema, SchemaRevisions, SetSchema, WrittenValue};
 pub use level::{LEVEL, Level};
 pub use machine::Machine;
 pub use machine::SeededBugs;
 pub use meta::{Counters, Meta};
-pub use note::ChangeNote;
 pub use outcome::{Applied, EndReason, Holder, Outcome, Rejection, StuckWait, Success, TxnResult};
-pub use prefix::{BatchLimit, BatchOutcome, BatchValue, RollbackPrefix, WriteBatch};
 pub use proposal::{FORMAT as PROPOSAL_FORMAT, ProposalError};
-pub use record::{FORMAT as ROW_FORMAT, carried_checksum};
 pub use restore::Lineage;
-pub use schema::{Schema, SchemaRevisions, SetSchema, WrittenValue};
 pub use settings::Settings;
-pub use state_hash::{Recount, StateHash};
-pub use table::{Changes, Fault, MemoryTables, Row, Table, Tables};
+pub use tables::record::{FORMAT as ROW_FORMAT, carried_checksum};
+pub use tables::state_hash::{Recount, StateHash};
+pub use tables::table::{Changes, Fault, MemoryTables, Row, Table, Tables};
 pub use view::{
     ClaimState, ClaimView, ConfigAt, ConfigEntry, ConfigHistory, ConfigItem, ConfigQuery, ConfigVersionView,
     ElectionValueView, EventPage, KeyDiff, LiveSession, LockSetState, LockSummary, LockView, NamespaceView,

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::domain::entry::Entry;
-use crate::domain::{Change, Fault, Outcome, Rejection, Success, Table, Tables, key};
+use crate::domain::{Change, Fault, Outcome, Rejection, Success, Table, Tables, tables::key};
 use crate::limits::NAMESPACES_MAX;
 use crate::{NamespaceName, Revision};
 

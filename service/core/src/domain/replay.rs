@@ -5,10 +5,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::LogTime;
 use crate::domain::entry::Entry;
-use crate::domain::key::KeyReader;
 use crate::domain::low_water_marks::Index;
 use crate::domain::machine::OldestTimes;
-use crate::domain::{Fault, Outcome, Rejection, ReplayKey, Table, Tables, View, key, record};
+use crate::domain::tables::key::KeyReader;
+use crate::domain::{Fault, Outcome, Rejection, ReplayKey, Table, Tables, View, tables::key, tables::record};
 use crate::limits::{DROPPED_PER_ENTRY_MAX, REPLAY_ANSWER_BYTES_MAX};
 
 /// The idempotency record of a request, keyed by its scope.

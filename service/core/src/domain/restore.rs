@@ -15,11 +15,11 @@
 
 use std::collections::BTreeSet;
 
-use crate::domain::batch::Batch;
+use crate::domain::apply_batch::Batch;
 use crate::domain::entry::Entry;
-use crate::domain::key::{KeyRange, KeyReader};
-use crate::domain::session::Session;
-use crate::domain::{EndReason, Fault, Table, Tables, key, record};
+use crate::domain::sessions::session::Session;
+use crate::domain::tables::key::{KeyRange, KeyReader};
+use crate::domain::{EndReason, Fault, Table, Tables, tables::key, tables::record};
 use crate::limits::{EXPIRE_OWNED_MAX, EXPIRE_SESSIONS_MAX, PAGE_ROWS_MAX};
 use crate::{NodeId, Revision};
 

@@ -19,15 +19,16 @@ pub use prefix::{KeyDiff, PrefixRevision};
 use serde::{Deserialize, Serialize};
 pub use watch::EventPage;
 
-use crate::domain::batch::RemovedNode;
-use crate::domain::claim::{self, Claim, ClaimStatus, ClaimTarget};
-use crate::domain::key::{KeyRange, KeyReader};
-use crate::domain::lock::PositionRow;
+use crate::domain::apply_batch::RemovedNode;
+use crate::domain::locks::claim::{self, Claim, ClaimStatus, ClaimTarget};
+use crate::domain::locks::lock::PositionRow;
 use crate::domain::namespace::Namespace;
-use crate::domain::session::Session;
-use crate::domain::tombstone::SessionTombstone;
+use crate::domain::sessions::session::Session;
+use crate::domain::sessions::tombstone::SessionTombstone;
+use crate::domain::tables::key::{KeyRange, KeyReader};
 use crate::domain::{
-    ClaimRef, EndReason, Fault, LockMode, Meta, SessionSpec, Table, Tables, WaitRef, key, record,
+    ClaimRef, EndReason, Fault, LockMode, Meta, SessionSpec, Table, Tables, WaitRef, tables::key,
+    tables::record,
 };
 use crate::limits::PAGE_ROWS_MAX;
 use crate::{FencingToken, LockName, LogTime, NamespaceName, NodeId, Revision, SessionId};

@@ -121,7 +121,7 @@ impl Service {
         let mut may_use_gossip = true;
         loop {
             let now = self.raft.status();
-            if let Some(error) = self.hopeless() {
+            if let Some(error) = self.unavailable() {
                 return Err(lost_response.unwrap_or(error));
             }
             *caller.server() = None;
@@ -198,7 +198,7 @@ impl Service {
     }
 
     /// Returns the error of a node on which waiting for a leader would not help.
-    pub(super) fn hopeless(&self) -> Option<ServiceError> {
+    pub(super) fn unavailable(&self) -> Option<ServiceError> {
         if self.raft.is_removed() {
             return Some(ServiceError::no_leader(REMOVED));
         }

@@ -133,7 +133,7 @@ impl Route {
     }
 
     /// Adds error codes.
-    pub(super) fn refuses(mut self, codes: &[ErrorCode]) -> Self {
+    pub(super) fn errors(mut self, codes: &[ErrorCode]) -> Self {
         self.errors.extend(codes);
         self
     }
@@ -152,12 +152,12 @@ impl Route {
 
     /// Adds the errors of a route that needs the leader.
     pub(super) fn asks_the_leader(self) -> Self {
-        self.refuses(&[ErrorCode::NoLeader, ErrorCode::NotBootstrapped, ErrorCode::OutcomeUnknown])
+        self.errors(&[ErrorCode::NoLeader, ErrorCode::NotBootstrapped, ErrorCode::OutcomeUnknown])
     }
 
     /// Adds the errors of a write that needs the leader and free disk space.
     pub(super) fn adds_data(self) -> Self {
-        self.asks_the_leader().refuses(&[ErrorCode::DiskReserve])
+        self.asks_the_leader().errors(&[ErrorCode::DiskReserve])
     }
 
     /// Adds the parameters and errors of a read of one resource.
@@ -167,7 +167,7 @@ impl Route {
 
     /// Adds the errors of a read with consistency parameters.
     pub(super) fn consistency_errors(self) -> Self {
-        self.asks_the_leader().refuses(&[ErrorCode::RevisionNotReached])
+        self.asks_the_leader().errors(&[ErrorCode::RevisionNotReached])
     }
 
     /// Adds the query parameters of `Q`, except those in `without`.
@@ -181,17 +181,17 @@ impl Route {
     /// Adds request headers.
     pub(super) fn request_headers(mut self, headers: &[RequestHeader]) -> Self {
         self.parameters.extend(headers.iter().copied().map(parameters::in_header));
-        self.refuses(&[ErrorCode::InvalidHeader])
+        self.errors(&[ErrorCode::InvalidHeader])
     }
 
     /// Marks a route that supports `Idempotency-Key`.
     pub(super) fn replays(self) -> Self {
-        self.request_headers(&[RequestHeader::IdempotencyKey]).refuses(&[ErrorCode::IdempotencyKeyReused])
+        self.request_headers(&[RequestHeader::IdempotencyKey]).errors(&[ErrorCode::IdempotencyKeyReused])
     }
 
     /// Adds the errors of a write that needs a cluster level which a member may lack.
     pub(super) fn raises_the_level(self) -> Self {
-        self.asks_the_leader().refuses(&[ErrorCode::NotCaughtUp])
+        self.asks_the_leader().errors(&[ErrorCode::NotCaughtUp])
     }
 
     /// Adds the parameter `any_key` of a route that names config keys.
@@ -227,7 +227,7 @@ impl Route {
     fn body_of(mut self, schema: Value, example: Value, required: bool) -> Self {
         let content = json!({ "application/json": { "schema": schema, "example": example } });
         self.body = Some(json!({ "required": required, "content": content }));
-        self.refuses(&[
+        self.errors(&[
             ErrorCode::InvalidJson,
             ErrorCode::InvalidHeader,
             ErrorCode::TooLarge,
@@ -252,7 +252,7 @@ impl Route {
             OCTETS: binary(),
         });
         self.body = Some(json!({ "description": about, "required": false, "content": content }));
-        self.refuses(&[ErrorCode::TooLarge, ErrorCode::UnsupportedMediaType])
+        self.errors(&[ErrorCode::TooLarge, ErrorCode::UnsupportedMediaType])
     }
 
     fn success(mut self, status: u16, about: &'static str, content: Option<(&'static str, Value)>) -> Self {
@@ -262,12 +262,12 @@ impl Route {
     }
 
     /// Adds a response without a body.
-    pub(super) fn gives_nothing(self, status: u16, about: &'static str) -> Self {
+    pub(super) fn empty_response(self, status: u16, about: &'static str) -> Self {
         self.success(status, about, None)
     }
 
     /// Adds a JSON response of this type, with named examples.
-    pub(super) fn gives<T: ToSchema>(
+    pub(super) fn response<T: ToSchema>(
         mut self,
         status: u16,
         about: &'static str,
@@ -289,7 +289,7 @@ impl Route {
     }
 
     /// Adds a text response of this media type.
-    pub(super) fn gives_text(
+    pub(super) fn text_response(
         self,
         status: u16,
         about: &'static str,
@@ -301,14 +301,19 @@ impl Route {
     }
 
     /// A response of raw bytes. Client generators know bytes only as `application/octet-stream`, so that is listed too.
-    pub(super) fn gives_bytes(mut self, status: u16, about: &'static str, media_type: &'static str) -> Self {
+    pub(super) fn bytes_response(
+        mut self,
+        status: u16,
+        about: &'static str,
+        media_type: &'static str,
+    ) -> Self {
         let content = Some(json!({ media_type: binary(), OCTETS: binary() }));
         self.successes.insert(status, SuccessResponse { about, headers: Vec::new(), content });
         self
     }
 
     /// Adds the response of a list of policy records.
-    pub(super) fn gives_records<T: ToSchema>(mut self, example: &Value) -> Self {
+    pub(super) fn records_response<T: ToSchema>(mut self, example: &Value) -> Self {
         let schema = json!({
             "type": "object",
             "title": format!("{}List", T::name()),
@@ -323,7 +328,7 @@ impl Route {
     }
 
     /// Adds a JSON response that has no schema type.
-    pub(super) fn gives_json(self, status: u16, about: &'static str, example: Value) -> Self {
+    pub(super) fn json_response(self, status: u16, about: &'static str, example: Value) -> Self {
         let schema = json!({ "type": "object", "additionalProperties": true });
         let content = json!({ "schema": schema, "example": example });
         self.success(status, about, Some(("application/json", content)))

@@ -20,7 +20,7 @@ pub(super) const SECRET: &str = "the-secret-of-the-tests";
 
 /// Runs a script of `.ci` that installs a program, and returns the path that it prints.
 pub(super) fn installed(script: &str) -> Result<PathBuf> {
-    let output = Command::new(in_checkout(".ci").join(script)).output()?;
+    let output = Command::new(in_checkout(".ci/tools").join(script)).output()?;
     ensure!(output.status.success(), "{script}: {}", String::from_utf8_lossy(&output.stderr));
     Ok(String::from_utf8(output.stdout)?.trim().into())
 }

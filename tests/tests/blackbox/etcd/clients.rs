@@ -16,7 +16,7 @@ use super::{TIMEOUT, client, follower, get, installed, next, put, start, watch, 
 
 /// Returns etcdctl with these arguments, which are separated by spaces.
 async fn etcdctl(address: SocketAddr, args: &str) -> Result<Command> {
-    let mut command = Command::new(installed(".ci/get-etcd", &[]).await?.with_file_name("etcdctl"));
+    let mut command = Command::new(installed(".ci/tools/get-etcd", &[]).await?.with_file_name("etcdctl"));
     command.env_clear().args([
         "--dial-timeout=60s",
         "--command-timeout=60s",
@@ -164,9 +164,9 @@ async fn make_mirror_copies_a_running_etcd_into_an_enforced_cluster() -> Result<
 #[tokio::test]
 async fn the_go_client_keeps_its_mutex_election_and_watch_when_the_leader_dies() -> Result<()> {
     let (libraries, scratch) =
-        (installed(".ci/get-etcd", &["--go"]).await?.with_file_name("go"), Scratch::new()?);
+        (installed(".ci/tools/get-etcd", &["--go"]).await?.with_file_name("go"), Scratch::new()?);
     let (program, mut build) =
-        (scratch.path().join("client"), Command::new(in_checkout(".ci/get-client-tools")));
+        (scratch.path().join("client"), Command::new(in_checkout(".ci/tools/get-client-tools")));
     build.args(["env", "GO111MODULE=off", &format!("GOPATH={}", libraries.display()), "go", "build", "-o"]);
     build.arg(&program).arg(in_checkout("tests/consumers/etcd_client.go"));
     output(build, "").await?;

@@ -31,7 +31,7 @@ const SEED: u64 = 20_261_227;
 pub(super) async fn start_etcd(scratch: &Scratch) -> Result<(Child, std::net::SocketAddr)> {
     let ports = PortReservation::take(2)?.release()?;
     let (url, peer) = (format!("http://{}", ports[0]), format!("http://{}", ports[1]));
-    let mut command = Command::new(installed(".ci/get-etcd", &[]).await?);
+    let mut command = Command::new(installed(".ci/tools/get-etcd", &[]).await?);
     command.args(["--unsafe-no-fsync", "--listen-client-urls", &url, "--advertise-client-urls", &url]);
     command.args(["--listen-peer-urls", &peer, "--data-dir"]).arg(scratch.path().join("etcd"));
     let etcd = command.stdout(Stdio::null()).stderr(Stdio::null()).kill_on_drop(true).spawn()?;

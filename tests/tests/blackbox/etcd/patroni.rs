@@ -93,7 +93,7 @@ impl Drop for Member {
 
 #[tokio::test]
 async fn patroni_uses_the_gateway() -> Result<()> {
-    let programs = installed(".ci/get-patroni", &[]).await?.display().to_string();
+    let programs = installed(".ci/tools/get-patroni", &[]).await?.display().to_string();
     let (mut cluster, scratch) = (start(3).await?, Scratch::new()?);
     put(&client(&cluster, 0)?, "/service/other/config", r#"{"ttl": 77}"#, 0).await?;
     let mut patronictl = tokio::process::Command::new("patronictl");

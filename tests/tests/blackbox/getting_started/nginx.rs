@@ -54,7 +54,8 @@ impl Nginx {
             .stdin(Stdio::null())
             .stderr(File::create(&log)?)
             .spawn();
-        let process = BackgroundProcess(process.context("run nginx, which .ci/get-test-tools provides")?);
+        let process =
+            BackgroundProcess(process.context("run nginx, which .ci/tools/get-test-tools provides")?);
         poll("nginx to listen", START_TIMEOUT, async || match TcpStream::connect(address) {
             Ok(_) => Polled::Ready(()),
             Err(_) => Polled::NotYet(std::fs::read_to_string(&log).unwrap_or_default()),

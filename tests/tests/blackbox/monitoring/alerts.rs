@@ -68,7 +68,7 @@ async fn promtool_shows_each_alert_firing_and_not_firing() -> Result<()> {
     }
     let output =
         prometheus_tool("promtool")?.args(["test", "rules"]).arg(in_checkout(RULE_TESTS)).output().await;
-    let output = output.context("run promtool, which .ci/get-test-tools provides")?;
+    let output = output.context("run promtool, which .ci/tools/get-test-tools provides")?;
     ensure!(output.status.success(), "{}", String::from_utf8_lossy(&[output.stdout, output.stderr].concat()));
     Ok(())
 }

@@ -32,7 +32,7 @@ impl Prometheus {
             .current_dir(scratch.path())
             .stderr(File::create(scratch.path().join("log"))?)
             .spawn();
-        let process = process.context("run prometheus, which .ci/get-test-tools provides")?;
+        let process = process.context("run prometheus, which .ci/tools/get-test-tools provides")?;
         Ok(Self { url: format!("http://{address}/api/v1/query"), _process: process, scratch })
     }
 

@@ -3,14 +3,14 @@
 //! Rights are checked before owners, so a denial does not reveal the claims of a lock that the requester may not use.
 
 use crate::access::{Checked, Denial, NamePattern, Need, Policy, Principal, Requester, Resource, Verb};
-use crate::domain::claim::{self, ClaimTarget, KnownClaim};
-use crate::domain::key::{KeyRange, KeyReader};
-use crate::domain::lock::holder_with_token;
-use crate::domain::session::Session;
+use crate::domain::locks::claim::{self, ClaimTarget, KnownClaim};
+use crate::domain::locks::lock::holder_with_token;
+use crate::domain::sessions::session::Session;
+use crate::domain::tables::key::{KeyRange, KeyReader};
 use crate::domain::{
     Acquire, AcquireSet, ClaimOwner, ClaimRef, Command, Compare, DeleteConfig, EtcdCommand, EtcdOp, EtcdTxn,
     Fault, Guard, Proclaim, PutConfig, RollbackConfig, RollbackPrefix, SetSchema, Table, Tables, Txn, TxnOp,
-    View, WaitRef, WriteBatch, key, record,
+    View, WaitRef, WriteBatch, tables::key, tables::record,
 };
 use crate::{ConfigKey, NamespaceName, SessionId};
 

@@ -57,7 +57,7 @@ impl<T: Tables> Entry<'_, '_, T> {
     }
 
     /// Returns the rejection of a command that its requester may not send. A change of the policy is always checked.
-    pub(crate) fn refuse_requester(&self, command: &Command) -> Result<Option<Rejection>, Fault> {
+    pub(crate) fn check_requester(&self, command: &Command) -> Result<Option<Rejection>, Fault> {
         let Some(requester) = command.requester() else { return Ok(None) };
         let is_checked = requester.is_enforced || matches!(command.inner(), Command::Access(_));
         if !is_checked || self.bugs().no_check_in_apply {

@@ -3,9 +3,10 @@
 use crate::SessionId;
 use crate::access::{Requester, Subject};
 use crate::domain::entry::Entry;
-use crate::domain::key::{KeyRange, KeyReader};
+use crate::domain::tables::key::{KeyRange, KeyReader};
 use crate::domain::{
-    Change, EndReason, Fault, Page, SessionState, SessionView, Table, Tables, View, key, record,
+    Change, EndReason, Fault, Page, SessionState, SessionView, Table, Tables, View, tables::key,
+    tables::record,
 };
 
 impl<T: Tables> View<'_, T> {

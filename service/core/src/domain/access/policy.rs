@@ -6,7 +6,9 @@ use std::sync::Arc;
 use crate::Revision;
 use crate::access::{AccessChange, KeySet, KeySource, Kind, Policy, Record, Spec, StoredRecord};
 use crate::domain::entry::Entry;
-use crate::domain::{Change, Fault, Outcome, Rejection, Success, Table, Tables, View, key, record};
+use crate::domain::{
+    Change, Fault, Outcome, Rejection, Success, Table, Tables, View, tables::key, tables::record,
+};
 use crate::limits::PAGE_ROWS_MAX;
 
 /// A row of [`Table::Policy`].

@@ -10,13 +10,14 @@ use serde::{Deserialize, Serialize};
 use crate::access::{
     AccountLimits, NamespaceUsage, Policy, QuotaExceeded, QuotaKind, Requester, SubjectPattern,
 };
-use crate::domain::config::ConfigHead;
 use crate::domain::entry::Entry;
-use crate::domain::key::{KeyRange, KeyReader};
 use crate::domain::key_write::{KeyWrite, WritePlan};
+use crate::domain::keys::config::ConfigHead;
 use crate::domain::replay::Replay;
+use crate::domain::tables::key::{KeyRange, KeyReader};
 use crate::domain::{
-    ClaimOwner, ClaimRef, Command, EtcdCommand, Fault, Table, Tables, View, claim, key, record,
+    ClaimOwner, ClaimRef, Command, EtcdCommand, Fault, Table, Tables, View, locks::claim, tables::key,
+    tables::record,
 };
 use crate::limits::{
     ACCOUNT_REPLAY_BYTES_MAX, ACCOUNT_REPLAY_RECORDS_MAX, COUNTED_KEYS_PER_ENTRY_MAX, DROPPED_PER_ENTRY_MAX,

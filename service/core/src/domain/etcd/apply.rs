@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::domain::entry::Entry;
 use crate::domain::{
-    EtcdCommand, Fault, Level, Outcome, Rejection, SessionSpec, Success, Table, Tables, key,
+    EtcdCommand, Fault, Level, Outcome, Rejection, SessionSpec, Success, Table, Tables, tables::key,
 };
 use crate::{NamespaceName, NodeId, Revision, SessionId};
 
@@ -37,7 +37,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         if self.session(id)?.is_some() {
             return Ok(Err(Rejection::SessionExists));
         }
-        if let Some(rejection) = self.refuse_session() {
+        if let Some(rejection) = self.check_new_session() {
             return Ok(Err(rejection));
         }
         let spec = SessionSpec { ttl_ms, name: String::new(), labels: BTreeMap::new(), lock_delay_ms: 0 };

@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::domain::config::ConfigHead;
-use crate::domain::prefix::{PlanError, split_fault};
+use crate::domain::keys::config::ConfigHead;
+use crate::domain::keys::prefix::{PlanError, split_fault};
 use crate::domain::{Fault, KeySpan, Page, ReadBudget, Rejection, Tables, View};
 use crate::{ConfigKey, NamespaceName, Revision, SessionId};
 

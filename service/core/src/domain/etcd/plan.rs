@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use crate::domain::config::{ConfigHead, NewValue};
 use crate::domain::etcd::CONTENT_TYPE;
 use crate::domain::key_write::{KeyChange, WritePlan};
-use crate::domain::prefix::PlanError;
-use crate::domain::session::Session;
+use crate::domain::keys::config::{ConfigHead, NewValue};
+use crate::domain::keys::prefix::PlanError;
+use crate::domain::sessions::session::Session;
 use crate::domain::{
     EtcdCompare, EtcdLimit, EtcdOp, EtcdPut, EtcdTarget, EtcdTxn, Meta, ReadBudget, Rejection, Table, Tables,
-    View, key, record,
+    View, tables::key, tables::record,
 };
 use crate::limits::LEASE_KEYS_MAX;
 use crate::{ConfigKey, NamespaceName, Revision, SessionId};

@@ -5,15 +5,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use holdfast_types::internal::LEASE_PREFIX;
 
-use crate::domain::compaction::Superseded;
-use crate::domain::config::ConfigHead;
 use crate::domain::etcd::plan::signed;
-use crate::domain::key::{KeyRange, KeyReader};
-use crate::domain::prefix::{PlanError, split_fault};
-use crate::domain::session::keys_of;
+use crate::domain::keys::compaction::Superseded;
+use crate::domain::keys::config::ConfigHead;
+use crate::domain::keys::prefix::{PlanError, split_fault};
+use crate::domain::sessions::session::keys_of;
+use crate::domain::tables::key::{KeyRange, KeyReader};
 use crate::domain::{
     ConfigItem, EtcdLimit, EtcdOp, EtcdOutcome, EtcdRange, EtcdTxn, Fault, KeySpan, Meta, Rejection,
-    SortTarget, Table, Tables, View, key, record,
+    SortTarget, Table, Tables, View, tables::key, tables::record,
 };
 use crate::limits::{ETCD_KEYS_MAX, ETCD_RESPONSE_BYTES_MAX, PAGE_ROWS_MAX};
 use crate::{ConfigKey, NamespaceName, NodeId, Revision, SessionId};

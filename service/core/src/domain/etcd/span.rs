@@ -6,7 +6,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::access::{Need, Resource, Verb};
-use crate::domain::key::{self, KeyRange};
+use crate::domain::tables::key::{self, KeyRange};
 use crate::limits::ANY_KEY_BYTES_MAX;
 use crate::{ConfigKey, NamespaceName};
 

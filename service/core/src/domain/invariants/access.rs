@@ -7,7 +7,7 @@ use super::{Invariant, Violations};
 use crate::access::SubjectPattern;
 use crate::domain::access::policy::PolicyRow;
 use crate::domain::access::usage::{AccountReplay, key_bytes};
-use crate::domain::{Level, key};
+use crate::domain::{Level, tables::key};
 
 /// The sessions, idempotency records and bytes of those records that each account has.
 type Totals = BTreeMap<Vec<u8>, [u64; 3]>;

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::state::{ConfigRef, DecodedState};
 use super::{Invariant, Violations};
 use crate::Revision;
-use crate::domain::compaction::Superseded;
-use crate::domain::config::{ConfigHead, ConfigVersion};
-use crate::domain::key;
+use crate::domain::keys::compaction::Superseded;
+use crate::domain::keys::config::{ConfigHead, ConfigVersion};
+use crate::domain::tables::key;
 
 type Versions = BTreeMap<Revision, ConfigVersion>;
 

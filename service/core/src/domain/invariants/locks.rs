@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::state::DecodedState;
 use super::{Invariant, Violations};
-use crate::domain::claim::{Claim, ClaimStatus, ClaimTarget};
-use crate::domain::lock::Lock;
+use crate::domain::locks::claim::{Claim, ClaimStatus, ClaimTarget};
+use crate::domain::locks::lock::Lock;
 use crate::domain::{ClaimRef, LockKind, LockRef};
 use crate::{ClaimId, FencingToken, LockName, Revision};
 

@@ -6,8 +6,8 @@ use super::state::{DecodedState, SessionGroup};
 use super::{Invariant, Violations};
 use crate::SessionId;
 use crate::domain::ClaimRef;
-use crate::domain::session_claims::group_of;
-use crate::domain::tombstone::{Age, AgedItem, KeptBy};
+use crate::domain::sessions::session_claims::group_of;
+use crate::domain::sessions::tombstone::{Age, AgedItem, KeptBy};
 use crate::domain::{EndReason, LockRef};
 
 pub(super) fn check(state: &DecodedState, violations: &mut Violations) {

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use super::state::DecodedState;
 use super::{Invariant, Violations};
-use crate::domain::claim::ClaimStatus;
-use crate::domain::config::ConfigVersion;
+use crate::domain::keys::config::ConfigVersion;
+use crate::domain::locks::claim::ClaimStatus;
 use crate::domain::namespace::Namespace;
-use crate::domain::tombstone::KeptBy;
+use crate::domain::sessions::tombstone::KeptBy;
 use crate::domain::{Counters, LockRef, Meta};
 use crate::limits::NAMESPACES_MAX;
 use crate::{LogTime, NamespaceName, Revision};

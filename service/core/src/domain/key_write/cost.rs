@@ -4,11 +4,11 @@
 
 use crate::domain::access::usage::key_bytes;
 use crate::domain::key_write::KeyWrite;
-use crate::domain::prefix::{PlanError, split_fault};
-use crate::domain::session::Session;
+use crate::domain::keys::prefix::{PlanError, split_fault};
+use crate::domain::sessions::session::Session;
 use crate::domain::{
     Command, Compare, EtcdCommand, EtcdOp, EtcdPut, EtcdTarget, EtcdTxn, Fault, KeyTest, ReadBudget,
-    Rejection, Table, Tables, Txn, TxnOp, View, key, record,
+    Rejection, Table, Tables, Txn, TxnOp, View, tables::key, tables::record,
 };
 use crate::limits::{LEASE_LONG_KEY_BYTES, LEASE_LONG_KEYS_BYTES_MAX, SESSION_OWNED_MAX};
 use crate::{ConfigKey, NamespaceName, SessionId};

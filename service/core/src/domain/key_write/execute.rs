@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::domain::config::WriteResult;
 use crate::domain::entry::Entry;
 use crate::domain::key_write::{KeyChange, KeyWrite, WritePlan};
-use crate::domain::prefix::PlanError;
+use crate::domain::keys::config::WriteResult;
+use crate::domain::keys::prefix::PlanError;
 use crate::domain::{
     BatchOutcome, DeleteConfig, EtcdOutcome, Fault, PutConfig, Rejection, RollbackConfig, Success, Tables,
 };
@@ -81,7 +81,7 @@ impl<T: Tables> Entry<'_, '_, T> {
             }
         }
         for (id, more) in added {
-            let Some(session) = self.session(id)? else { return Err(self.refuse_dead_session(id)?.into()) };
+            let Some(session) = self.session(id)? else { return Err(self.check_dead_session(id)?.into()) };
             if 0 < more && id.owned_max() < session.owned + more {
                 return Err(Rejection::SessionOwnsTooMuch { max: id.owned_max() }.into());
             }

@@ -10,24 +10,24 @@ use std::fmt::Debug;
 use super::{
     claim_ref, config_key, default_ns, id, leader, lock_ref, ns, rev, scope, session_ref, token, wait_ref,
 };
-use crate::domain::batch::RemovedNode;
-use crate::domain::claim::{Claim, ClaimStatus, ClaimTarget, KnownClaim};
-use crate::domain::compaction::Superseded;
-use crate::domain::config::{ConfigHead, ConfigVersion};
-use crate::domain::election::ElectionValue;
+use crate::domain::apply_batch::RemovedNode;
 use crate::domain::event_log::LoggedEvent;
-use crate::domain::holders::{Grant, Holders};
-use crate::domain::lock::{IdleSince, Lock, PositionRow};
+use crate::domain::keys::compaction::Superseded;
+use crate::domain::keys::config::{ConfigHead, ConfigVersion};
+use crate::domain::locks::claim::{Claim, ClaimStatus, ClaimTarget, KnownClaim};
+use crate::domain::locks::election::ElectionValue;
+use crate::domain::locks::holders::{Grant, Holders};
+use crate::domain::locks::lock::{IdleSince, Lock, PositionRow};
 use crate::domain::namespace::Namespace;
 use crate::domain::replay::{Replay, ReplayAge};
-use crate::domain::session::Session;
-use crate::domain::session_claims::SessionClaims;
-use crate::domain::tombstone::{ClaimTombstone, KeptBy, SessionTombstone};
+use crate::domain::sessions::session::Session;
+use crate::domain::sessions::session_claims::SessionClaims;
+use crate::domain::sessions::tombstone::{ClaimTombstone, KeptBy, SessionTombstone};
 use crate::domain::{
     Acquire, AcquireSet, Change, ClaimOwner, Command, Compact, Compare, Comparison, ConfigItem, Counters,
     DeleteConfig, EndReason, Expire, Guard, Holder, IfHeld, KeyTest, Level, LockKind, LockMode, LockRef,
     Meta, Outcome, Precondition, Proclaim, Proposal, ProposalError, PutConfig, Rejection, RollbackConfig,
-    SessionSpec, Settings, StuckWait, Success, Table, Txn, TxnOp, TxnResult, record,
+    SessionSpec, Settings, StuckWait, Success, Table, Txn, TxnOp, TxnResult, tables::record,
 };
 use crate::{LockName, LogTime, NodeId};
 

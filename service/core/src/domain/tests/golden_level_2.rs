@@ -13,7 +13,7 @@ use crate::access::{
 use crate::domain::access::usage::NamespaceBytes;
 use crate::domain::{
     Annotation, BatchLimit, BatchOutcome, Command, Outcome, Proposal, Rejection, StuckWait, Success, Table,
-    WriteBatch, record,
+    WriteBatch, tables::record,
 };
 
 const PINNED: &str = include_str!("level_2.txt");

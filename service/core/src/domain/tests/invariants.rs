@@ -10,22 +10,23 @@ use super::{
     CheckedStore, claim_ref, config_key, create, create_delayed, default_ns, expire, id, lock_ref, ns, put,
     queue, release, rev, scope, token, try_lock, try_own,
 };
-use crate::domain::batch::RemovedNode;
-use crate::domain::claim::{Claim, ClaimStatus, ClaimTarget, KnownClaim};
-use crate::domain::compaction::Superseded;
-use crate::domain::config::{ConfigHead, ConfigVersion};
-use crate::domain::election::ElectionValue;
-use crate::domain::holders::{Grant, Holders};
+use crate::domain::apply_batch::RemovedNode;
 use crate::domain::invariants::{Invariant, Violation, check};
-use crate::domain::lock::{Lock, PositionRow};
+use crate::domain::keys::compaction::Superseded;
+use crate::domain::keys::config::{ConfigHead, ConfigVersion};
+use crate::domain::keys::note::NoteRow;
+use crate::domain::locks::claim::{Claim, ClaimStatus, ClaimTarget, KnownClaim};
+use crate::domain::locks::election::ElectionValue;
+use crate::domain::locks::holders::{Grant, Holders};
+use crate::domain::locks::lock::{Lock, PositionRow};
 use crate::domain::namespace::Namespace;
-use crate::domain::note::NoteRow;
-use crate::domain::session::Session;
-use crate::domain::session_claims::group_of;
-use crate::domain::tombstone::{Age, AgedItem, ClaimTombstone, SessionTombstone};
+use crate::domain::sessions::session::Session;
+use crate::domain::sessions::session_claims::group_of;
+use crate::domain::sessions::tombstone::{Age, AgedItem, ClaimTombstone, SessionTombstone};
 use crate::domain::{
     Acquire, AcquireSet, ChangeNote, ClaimRef, Command, DeleteConfig, EndReason, IfHeld, Level, LockMode,
-    LockRef, MemoryTables, Meta, Precondition, Proclaim, PutConfig, Success, Table, key, record,
+    LockRef, MemoryTables, Meta, Precondition, Proclaim, PutConfig, Success, Table, tables::key,
+    tables::record,
 };
 use crate::{LockName, LogTime, NodeId};
 

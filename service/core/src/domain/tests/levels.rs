@@ -3,7 +3,7 @@
 use super::{CheckedStore, leader};
 use crate::domain::{
     Command, Fault, LEVEL, Level, Machine, MemoryTables, Proposal, ProposalError, Recount, Table, Tables,
-    View, key, record,
+    View, tables::key, tables::record,
 };
 
 const NEXT: Level = Level(LEVEL.0 + 1);

@@ -2,7 +2,8 @@
 
 use super::{CheckedStore, create, end, put, put_if, rev, scope, try_lock};
 use crate::domain::{
-    Applied, Command, Holder, Precondition, Rejection, ReplayKey, Settings, Success, Table, key, record,
+    Applied, Command, Holder, Precondition, Rejection, ReplayKey, Settings, Success, Table, tables::key,
+    tables::record,
 };
 use crate::limits::{DROPPED_PER_ENTRY_MAX, REPLAY_ANSWER_BYTES_MAX};
 

@@ -7,8 +7,8 @@ use holdfast_types::internal::unescaped;
 
 use super::{Page, View};
 use crate::domain::event_log::LoggedEvent;
-use crate::domain::key::{KeyRange, KeyReader};
-use crate::domain::{Event, Fault, Table, Tables, key, record};
+use crate::domain::tables::key::{KeyRange, KeyReader};
+use crate::domain::{Event, Fault, Table, Tables, tables::key, tables::record};
 use crate::limits::PAGE_ROWS_MAX;
 use crate::{LockName, LogTime, NamespaceName};
 

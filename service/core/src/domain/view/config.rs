@@ -4,9 +4,9 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{Page, View};
-use crate::domain::config::{ConfigHead, ConfigVersion};
-use crate::domain::key::{KeyRange, KeyReader};
-use crate::domain::{Fault, Table, Tables, key, record};
+use crate::domain::keys::config::{ConfigHead, ConfigVersion};
+use crate::domain::tables::key::{KeyRange, KeyReader};
+use crate::domain::{Fault, Table, Tables, tables::key, tables::record};
 use crate::limits::{PAGE_ROWS_MAX, PAGE_VALUE_BYTES_MAX};
 use crate::{ConfigKey, NamespaceName, Revision, SessionId};
 

@@ -4,10 +4,10 @@ use serde::{Deserialize, Serialize};
 
 use super::View;
 use super::config::{ConfigItem, item_of};
-use crate::domain::compaction::Superseded;
-use crate::domain::config::ConfigVersion;
-use crate::domain::key::{KeyRange, KeyReader};
-use crate::domain::{Compact, Fault, Table, Tables, key, record};
+use crate::domain::keys::compaction::Superseded;
+use crate::domain::keys::config::ConfigVersion;
+use crate::domain::tables::key::{KeyRange, KeyReader};
+use crate::domain::{Compact, Fault, Table, Tables, tables::key, tables::record};
 use crate::limits::{COMPACT_ROWS_MAX, PAGE_ROWS_MAX, PAGE_VALUE_BYTES_MAX};
 use crate::{ConfigKey, LogTime, NamespaceName, Revision};
 

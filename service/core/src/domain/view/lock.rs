@@ -6,14 +6,14 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{Page, View};
-use crate::domain::claim::{self, Claim, ClaimStatus, ClaimTarget, KnownClaim};
-use crate::domain::election::ElectionValue;
-use crate::domain::key::{KeyRange, KeyReader};
-use crate::domain::lock::{Lock, PositionRow, holders_of, position_of};
-use crate::domain::session::Session;
-use crate::domain::tombstone::ClaimTombstone;
+use crate::domain::locks::claim::{self, Claim, ClaimStatus, ClaimTarget, KnownClaim};
+use crate::domain::locks::election::ElectionValue;
+use crate::domain::locks::lock::{Lock, PositionRow, holders_of, position_of};
+use crate::domain::sessions::session::Session;
+use crate::domain::sessions::tombstone::ClaimTombstone;
+use crate::domain::tables::key::{KeyRange, KeyReader};
 use crate::domain::{
-    ClaimRef, EndReason, Fault, Holder, LockMode, LockRef, Meta, Table, Tables, key, record,
+    ClaimRef, EndReason, Fault, Holder, LockMode, LockRef, Meta, Table, Tables, tables::key, tables::record,
 };
 use crate::limits::{HOLDERS_SHOWN_MAX, PAGE_ROWS_MAX};
 use crate::{ClaimId, FencingToken, LockName, NamespaceName, Revision, SessionId};

@@ -5,10 +5,10 @@ use std::ops::Bound;
 use serde::{Deserialize, Serialize};
 
 use super::{ConfigItem, Page, View};
-use crate::domain::compaction::Superseded;
-use crate::domain::config::ConfigVersion;
-use crate::domain::key::KeyReader;
-use crate::domain::{ChangeNote, Fault, Table, Tables, key, record};
+use crate::domain::keys::compaction::Superseded;
+use crate::domain::keys::config::ConfigVersion;
+use crate::domain::tables::key::KeyReader;
+use crate::domain::{ChangeNote, Fault, Table, Tables, tables::key, tables::record};
 use crate::limits::{PAGE_ROWS_MAX, PAGE_VALUE_BYTES_MAX, PREFIX_SCAN_MAX};
 use crate::{ConfigKey, LogTime, NamespaceName, Revision};
 

@@ -2,10 +2,10 @@
 
 use super::View;
 use super::config::item_of;
-use crate::domain::config::ConfigVersion;
 use crate::domain::event_log::LoggedEvent;
-use crate::domain::key::{KeyRange, KeyReader};
-use crate::domain::{Change, Event, Fault, Table, Tables, key, record};
+use crate::domain::keys::config::ConfigVersion;
+use crate::domain::tables::key::{KeyRange, KeyReader};
+use crate::domain::{Change, Event, Fault, Table, Tables, tables::key, tables::record};
 use crate::limits::{WATCH_BYTES_MAX, WATCH_ROWS_MAX};
 use crate::{ConfigKey, NamespaceName, Revision};
 

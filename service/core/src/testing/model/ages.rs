@@ -22,7 +22,7 @@ impl Model {
         self.replays.iter().find(|r| r.scope == *scope).filter(young).cloned()
     }
 
-    pub(super) fn keep_answer(&mut self, key: ReplayKey, outcome: &Outcome) {
+    pub(super) fn keep_response(&mut self, key: ReplayKey, outcome: &Outcome) {
         let small = encoded_bytes(outcome) <= limits::REPLAY_ANSWER_BYTES_MAX as u64;
         self.replays.retain(|r| r.scope != key.scope);
         self.replays.push(ModelReplay {
@@ -111,7 +111,7 @@ impl Model {
     /// Deletes a bounded number of the items that exceed their retention, oldest first.
     pub(super) fn drop_old(&mut self) {
         self.note_idle_locks();
-        self.drop_old_answers();
+        self.drop_old_responses();
         self.drop_old_tombstones();
         self.drop_idle_locks();
         self.drop_old_changes();
@@ -187,7 +187,7 @@ impl Model {
         self.replays.iter().map(|r| r.answer.as_ref().map_or(0, encoded_bytes)).sum()
     }
 
-    fn drop_old_answers(&mut self) {
+    fn drop_old_responses(&mut self) {
         for _ in 0..limits::DROPPED_PER_ENTRY_MAX {
             let Some(oldest) = self.replays.first() else { return };
             let bytes = self.replay_bytes();

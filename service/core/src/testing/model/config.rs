@@ -180,7 +180,7 @@ impl Model {
             (&put.value, &put.content_type),
             (put.session.clone(), &put.managed_by),
         );
-        let answer = put_answer(&item);
+        let answer = put_response(&item);
         self.write_key(&put.namespace, &put.key, item, events);
         Ok(answer)
     }
@@ -198,7 +198,7 @@ impl Model {
         };
         let revision = self.take_revision();
         let item = next_item(current.as_ref(), revision, (&old.value, &old.content_type), (None, managed_by));
-        let answer = put_answer(&item);
+        let answer = put_response(&item);
         self.write_key(namespace, key, item, events);
         Ok(answer)
     }
@@ -232,7 +232,7 @@ pub(super) fn next_item(
     }
 }
 
-fn put_answer(item: &ModelItem) -> Success {
+fn put_response(item: &ModelItem) -> Success {
     let ModelItem { create_revision, mod_revision, version, .. } = item;
     Success::ConfigPut { create_revision: *create_revision, mod_revision: *mod_revision, version: *version }
 }

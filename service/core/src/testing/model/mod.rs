@@ -277,7 +277,7 @@ impl Model {
             (Some(_), Some(_)) => Err(Rejection::ReplayKeyReused),
             (Some(key), None) => {
                 let outcome = self.run(leader, &proposal.command, &mut events);
-                self.keep_answer(key, &outcome);
+                self.keep_response(key, &outcome);
                 outcome
             }
             (None, _) => self.run(leader, &proposal.command, &mut events),

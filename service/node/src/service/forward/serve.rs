@@ -96,7 +96,7 @@ pub(super) async fn execute<O: Operation>(
         if operation.lane() != Lane::Admin {
             leader.check_open()?;
         }
-        if let Some(error) = leader.hopeless() {
+        if let Some(error) = leader.unavailable() {
             return Err(error);
         }
         let term = leader.raft.status().leading.map(|leadership| leadership.term.0);

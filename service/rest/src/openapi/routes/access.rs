@@ -34,21 +34,21 @@ macro_rules! records {
 
 fn record_routes<T: ToSchema>([list, get, put, delete]: [Route; 4], example: Value) -> [Route; 4] {
     let change = |route: Route| {
-        route.asks_the_leader().replays().refuses(&[ErrorCode::NotCaughtUp]).gives::<RecordWrite>(
+        route.asks_the_leader().replays().errors(&[ErrorCode::NotCaughtUp]).response::<RecordWrite>(
             200,
             "The change is committed.",
             &[("write", r#"{"revision": 812}"#)],
         )
     };
     let routes = [
-        list.gives_records::<T>(&example),
-        get.refuses(&[ErrorCode::KeyNotFound]).gives::<T>(
+        list.records_response::<T>(&example),
+        get.errors(&[ErrorCode::KeyNotFound]).response::<T>(
             200,
             "The record.",
             &[("record", &example.to_string())],
         ),
         change(put.takes::<T>(example)),
-        change(delete.refuses(&[ErrorCode::KeyNotFound])),
+        change(delete.errors(&[ErrorCode::KeyNotFound])),
     ];
     routes.map(|route| route.needs("admin"))
 }
@@ -69,14 +69,14 @@ pub(super) fn routes() -> Vec<Route> {
     let mut routes = vec![
         Route::get(path::ACCESS_SELF, "getSelf", "Get the caller's identity, rights and quotas")
             .needs("authenticated")
-            .gives::<SelfView>(200, "The caller.", &[("self", SELF)]),
+            .response::<SelfView>(200, "The caller.", &[("self", SELF)]),
         Route::post(path::ACCESS_CHECK, "checkAccess", "Check whether a subject has a right")
             .about("Checks the caller, or with the role `admin` any `subject`. The groups of another subject are not known.")
             .needs("authenticated")
             .takes::<CheckRequest>(
                 json!({ "verb": "acquire", "resource": "locks", "namespace": "default", "name": "nightly" }),
             )
-            .gives::<CheckView>(
+            .response::<CheckView>(
                 200,
                 "The decision.",
                 &[("allowed", r#"{"allowed": true, "subject": "token:ci", "binding": "ci"}"#)],
@@ -84,7 +84,7 @@ pub(super) fn routes() -> Vec<Route> {
         Route::get(path::ACCESS_REPORT, "getAccessReport", "List the requests that the policy denies")
             .about("Read it in mode `permissive` to see who would lose access in mode `enforced`.")
             .needs("admin")
-            .gives::<AccessReport>(200, "The report.", &[("report", REPORT)]),
+            .response::<AccessReport>(200, "The report.", &[("report", REPORT)]),
     ];
     routes.extend(records!(
         Role,
@@ -99,7 +99,7 @@ pub(super) fn routes() -> Vec<Route> {
         json!({ "role": "viewer", "subjects": ["sa:shop/reports"], "namespace": "billing" })
     ));
     let out_of_range =
-        |[list, get, put, delete]: [Route; 4]| [list, get, put.refuses(&[ErrorCode::OutOfRange]), delete];
+        |[list, get, put, delete]: [Route; 4]| [list, get, put.errors(&[ErrorCode::OutOfRange]), delete];
     routes.extend(out_of_range(records!(
         Token,
         "token",
@@ -126,5 +126,5 @@ pub(super) fn routes() -> Vec<Route> {
     ));
     // A node in mode `open` has none of them, and any other needs the leader for the current policy.
     let errors = [ErrorCode::RouteNotFound, ErrorCode::NoLeader, ErrorCode::NotBootstrapped];
-    routes.into_iter().map(|route| route.refuses(&errors)).collect()
+    routes.into_iter().map(|route| route.errors(&errors)).collect()
 }

@@ -18,8 +18,8 @@ fn step(route: Route) -> Route {
     route
         .administers()
         .asks_the_leader()
-        .refuses(&[ErrorCode::ChangeInFlight, ErrorCode::MembershipChanged])
-        .gives::<MembershipView>(200, "The membership after the change.", &[golden!("membership")])
+        .errors(&[ErrorCode::ChangeInFlight, ErrorCode::MembershipChanged])
+        .response::<MembershipView>(200, "The membership after the change.", &[golden!("membership")])
 }
 
 const LEVEL_EXAMPLE: (&str, &str) = (
@@ -53,7 +53,7 @@ pub(super) fn routes() -> Vec<Route> {
     vec![
         Route::get("/v1/cluster", "getCluster", "Get this node's view of the cluster").needs("monitor")
             .about("Served locally, even if the node has no leader or has not yet joined a cluster.")
-            .gives::<ClusterView>(
+            .response::<ClusterView>(
                 200,
                 "The cluster status.",
                 &[golden!("cluster"), golden!("cluster_waiting")],
@@ -64,7 +64,7 @@ pub(super) fn routes() -> Vec<Route> {
                  view is advisory: a node that is marked dead remains a member, and no session or lock is \
                  lost because of it.",
             )
-            .gives::<GossipView>(200, "The gossip view.", &[golden!("gossip")]),
+            .response::<GossipView>(200, "The gossip view.", &[golden!("gossip")]),
         Route::post(
             "/v1/cluster/bootstrap",
             "bootstrap",
@@ -73,9 +73,9 @@ pub(super) fn routes() -> Vec<Route> {
         .about("Call this once per cluster. Read the node's id from `GET /v1/cluster` first.")
         .administers()
         .takes::<BootstrapRequest>(sent(&BootstrapRequest { node_id: node, cluster_id: None }))
-        .refuses(&[ErrorCode::AlreadyBootstrapped])
-        .gives::<BootstrapView>(201, "The cluster was bootstrapped.", &[golden!("bootstrap")])
-        .gives::<BootstrapView>(
+        .errors(&[ErrorCode::AlreadyBootstrapped])
+        .response::<BootstrapView>(201, "The cluster was bootstrapped.", &[golden!("bootstrap")])
+        .response::<BootstrapView>(
             200,
             "The cluster was already bootstrapped with the same parameters.",
             &[golden!("bootstrap")],
@@ -91,7 +91,7 @@ pub(super) fn routes() -> Vec<Route> {
         step(
             Route::post("/v1/cluster/members/{id}/promote", "promoteMember", "Promote a learner to voter")
                 .takes::<PromoteRequest>(sent(&promote))
-                .refuses(&[ErrorCode::MemberNotFound, ErrorCode::NotCaughtUp, ErrorCode::WouldLoseQuorum]),
+                .errors(&[ErrorCode::MemberNotFound, ErrorCode::NotCaughtUp, ErrorCode::WouldLoseQuorum]),
         ),
         step(
             Route::put("/v1/cluster/members/{id}/address", "setMemberAddress", "Change a member's addresses")
@@ -101,12 +101,12 @@ pub(super) fn routes() -> Vec<Route> {
                      there is no leader, first send each one's address to every other member with `local`.",
                 )
                 .takes::<SetAddressRequest>(sent(&moved))
-                .refuses(&[ErrorCode::MemberNotFound]),
+                .errors(&[ErrorCode::MemberNotFound]),
         ),
         step(
             Route::delete("/v1/cluster/members/{id}", "removeMember", "Remove a member permanently")
                 .queries::<RemoveQuery>(&[])
-                .refuses(&[ErrorCode::MemberNotFound, ErrorCode::LastVoter, ErrorCode::WouldLoseQuorum]),
+                .errors(&[ErrorCode::MemberNotFound, ErrorCode::LastVoter, ErrorCode::WouldLoseQuorum]),
         ),
         Route::post(
             "/v1/cluster/members/{id}/rebuild",
@@ -121,20 +121,20 @@ pub(super) fn routes() -> Vec<Route> {
         )
         .administers()
         .asks_the_leader()
-        .refuses(&[ErrorCode::MemberNotFound, ErrorCode::NotCaughtUp])
-        .gives::<RebuildView>(200, "The status of the rebuild.", &[golden!("rebuild")]),
+        .errors(&[ErrorCode::MemberNotFound, ErrorCode::NotCaughtUp])
+        .response::<RebuildView>(200, "The status of the rebuild.", &[golden!("rebuild")]),
         Route::post("/v1/cluster/transfer-leader", "transferLeader", "Transfer leadership to another voter")
             .administers()
             .may_take::<TransferRequest>(sent(&TransferRequest { to: None }))
             .asks_the_leader()
-            .refuses(&[ErrorCode::MemberNotFound, ErrorCode::NotCaughtUp, ErrorCode::ChangeInFlight])
-            .gives::<TransferView>(200, "The leader after the transfer.", &[golden!("transfer")]),
+            .errors(&[ErrorCode::MemberNotFound, ErrorCode::NotCaughtUp, ErrorCode::ChangeInFlight])
+            .response::<TransferView>(200, "The leader after the transfer.", &[golden!("transfer")]),
         Route::get("/v1/cluster/level", "getClusterLevel", "Get the cluster level and the members' versions").needs("monitor")
             .about(
                 "The node that receives the request calls every member, and needs no leader. A member that does not \
                  respond within a second is listed without `version` and `supported_level`.",
             )
-            .gives::<LevelView>(200, "The cluster level.", &[LEVEL_EXAMPLE]),
+            .response::<LevelView>(200, "The cluster level.", &[LEVEL_EXAMPLE]),
         Route::post("/v1/cluster/level", "raiseClusterLevel", "Raise the cluster level permanently")
             .about(
                 "Fails with `not-caught-up`, which names the members concerned, unless every member reports that it \
@@ -145,8 +145,8 @@ pub(super) fn routes() -> Vec<Route> {
             .administers()
             .takes::<RaiseLevelRequest>(sent(&RaiseLevelRequest { level: 1 }))
             .asks_the_leader()
-            .refuses(&[ErrorCode::NotCaughtUp])
-            .gives::<LevelView>(200, "The cluster level after the request.", &[LEVEL_EXAMPLE]),
+            .errors(&[ErrorCode::NotCaughtUp])
+            .response::<LevelView>(200, "The cluster level after the request.", &[LEVEL_EXAMPLE]),
         Route::get("/v1/cluster/snapshot", "backUp", "Download a backup of the whole store")
             .about(
                 "Streams one file for `holdfast restore` from the node that receives the request, without \
@@ -157,8 +157,8 @@ pub(super) fn routes() -> Vec<Route> {
             .queries::<SnapshotQuery>(&[])
             .administers().needs("backup")
             .asks_the_leader()
-            .refuses(&[ErrorCode::RevisionNotReached, ErrorCode::ShuttingDown])
-            .gives_bytes(200, "The backup file.", header::BACKUP)
+            .errors(&[ErrorCode::RevisionNotReached, ErrorCode::ShuttingDown])
+            .bytes_response(200, "The backup file.", header::BACKUP)
             .with_headers(200, &[header::APPLIED_INDEX, header::TERM]),
     ]
 }

@@ -56,10 +56,10 @@ fn item_routes() -> Vec<Route> {
             .takes_bytes("The value.", limits::VALUE_BYTES_MAX, &json!({ "color": "blue" }))
             .adds_data()
             .replays()
-            .refuses(&unmet)
-            .refuses(&[ErrorCode::SessionNotFound, ErrorCode::SessionExpired])
-            .gives_nothing(201, "The item was created.")
-            .gives_nothing(200, "The item was updated.")
+            .errors(&unmet)
+            .errors(&[ErrorCode::SessionNotFound, ErrorCode::SessionExpired])
+            .empty_response(201, "The item was created.")
+            .empty_response(200, "The item was updated.")
             .with_headers(201, &["ETag"])
             .with_headers(200, &["ETag"]),
         Route::get(ONE, "getConfig", "Read a config item")
@@ -72,10 +72,10 @@ fn item_routes() -> Vec<Route> {
             .queries::<ReadQuery>(&[])
             .consistency_errors()
             .request_headers(&[RequestHeader::IfMatch, RequestHeader::IfChanged])
-            .refuses(&[ErrorCode::RevisionMismatch])
-            .refuses(&[ErrorCode::KeyNotFound, ErrorCode::FutureRevision, ErrorCode::RevisionCompacted])
-            .gives_bytes(200, "The value.", "*/*")
-            .gives_nothing(304, "Not modified: the item matches `If-None-Match`.")
+            .errors(&[ErrorCode::RevisionMismatch])
+            .errors(&[ErrorCode::KeyNotFound, ErrorCode::FutureRevision, ErrorCode::RevisionCompacted])
+            .bytes_response(200, "The value.", "*/*")
+            .empty_response(304, "Not modified: the item matches `If-None-Match`.")
             .with_headers(200, &["ETag"])
             .with_headers(304, &["ETag"]),
         Route::delete(ONE, "deleteConfig", "Delete a config item")
@@ -84,8 +84,8 @@ fn item_routes() -> Vec<Route> {
             .request_headers(&conditions)
             .takes_message()
             .replays()
-            .refuses(&unmet)
-            .gives_nothing(204, "The item was deleted, or did not exist."),
+            .errors(&unmet)
+            .empty_response(204, "The item was deleted, or did not exist."),
         Route::get("/v1/namespaces/{namespace}/config", "listConfig", "List config items")
             .needs("read keys")
             .about(
@@ -93,8 +93,8 @@ fn item_routes() -> Vec<Route> {
             )
             .queries::<ListQuery>(&[])
             .consistency_errors()
-            .refuses(&[ErrorCode::OutOfRange, ErrorCode::FutureRevision, ErrorCode::RevisionCompacted])
-            .gives::<ConfigList>(200, "A page of items, sorted by key.", &[golden!("config_list")]),
+            .errors(&[ErrorCode::OutOfRange, ErrorCode::FutureRevision, ErrorCode::RevisionCompacted])
+            .response::<ConfigList>(200, "A page of items, sorted by key.", &[golden!("config_list")]),
         Route::post("/v1/namespaces/{namespace}/txn", "transact", "Run a transaction")
             .needs("write keys")
             .takes_any_key()
@@ -108,13 +108,13 @@ fn item_routes() -> Vec<Route> {
             .takes::<TxnRequest>(sent(&txn()))
             .adds_data()
             .replays()
-            .refuses(&[
+            .errors(&[
                 ErrorCode::StaleToken,
                 ErrorCode::OutOfRange,
                 ErrorCode::SessionNotFound,
                 ErrorCode::SessionExpired,
             ])
-            .gives::<TxnAnswer>(
+            .response::<TxnAnswer>(
                 200,
                 "The results. `succeeded` indicates which list of operations ran.",
                 &[golden!("txn_answer")],
@@ -156,8 +156,8 @@ fn history_routes() -> Vec<Route> {
         .takes_any_key()
         .queries::<HistoryQuery>(&[])
         .consistency_errors()
-        .refuses(&[ErrorCode::KeyNotFound, ErrorCode::OutOfRange])
-        .gives::<ConfigHistory>(
+        .errors(&[ErrorCode::KeyNotFound, ErrorCode::OutOfRange])
+        .response::<ConfigHistory>(
             200,
             "The retained versions, newest first.",
             &[golden!("config_history"), golden!("config_history_annotated")],
@@ -171,8 +171,8 @@ fn history_routes() -> Vec<Route> {
         .takes_any_key()
         .queries::<DiffQuery>(&[])
         .consistency_errors()
-        .refuses(&[ErrorCode::KeyNotFound, ErrorCode::FutureRevision, ErrorCode::RevisionCompacted])
-        .gives::<ConfigDiff>(
+        .errors(&[ErrorCode::KeyNotFound, ErrorCode::FutureRevision, ErrorCode::RevisionCompacted])
+        .response::<ConfigDiff>(
             200,
             "The diff.",
             &[golden!("config_diff"), golden!("config_diff_absent")],
@@ -195,14 +195,14 @@ fn history_routes() -> Vec<Route> {
         .takes::<RollbackRequest>(sent(&RollbackRequest { to_revision: 1 }))
         .adds_data()
         .replays()
-        .refuses(&[
+        .errors(&[
             ErrorCode::KeyNotFound,
             ErrorCode::RevisionMismatch,
             ErrorCode::StaleToken,
             ErrorCode::FutureRevision,
             ErrorCode::RevisionCompacted,
         ])
-        .gives::<ConfigWrite>(200, "The version that was written.", &[golden!("config_write")])
+        .response::<ConfigWrite>(200, "The version that was written.", &[golden!("config_write")])
         .with_headers(200, &["ETag"]),
     ]
 }

@@ -28,7 +28,7 @@ pub(super) fn routes() -> Vec<Route> {
     let take = Route::put(CANDIDATE, "campaignAs", "Campaign with a client-chosen candidate id")
         .needs("acquire elections")
         .about("Safe to retry if the response is lost.")
-        .refuses(&[ErrorCode::ClaimConflict]);
+        .errors(&[ErrorCode::ClaimConflict]);
     let events = Route::get(
         "/v1/namespaces/{namespace}/elections/{election}/events",
         "watchElection",
@@ -44,11 +44,11 @@ pub(super) fn routes() -> Vec<Route> {
         Route::delete(CANDIDATE, "resign", "Resign as leader, or withdraw a candidate")
             .needs("owner")
             .asks_the_leader()
-            .gives_nothing(204, "The candidacy was ended, or had already ended."),
+            .empty_response(204, "The candidacy was ended, or had already ended."),
         Route::get(ONE, "getElection", "Get an election and its leader")
             .needs("read elections")
             .reads()
-            .gives::<ElectionView>(
+            .response::<ElectionView>(
             200,
             "The election. `leader` is null if there is no leader.",
             &[golden!("election"), golden!("election_idle")],
@@ -71,8 +71,8 @@ pub(super) fn routes() -> Vec<Route> {
         )
         .adds_data()
         .replays()
-        .refuses(&[ErrorCode::StaleToken])
-        .gives_nothing(204, "The value was published."),
+        .errors(&[ErrorCode::StaleToken])
+        .empty_response(204, "The value was published."),
         stream::<LockStateEvent, LockChange>(events, locks::EVENTS),
     ]
 }

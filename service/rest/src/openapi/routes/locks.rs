@@ -25,7 +25,7 @@ pub(super) fn request() -> ClaimRequest {
 
 /// Adds the errors that all acquire routes share.
 pub(super) fn errors(route: Route) -> Route {
-    route.adds_data().refuses(&[
+    route.adds_data().errors(&[
         ErrorCode::SessionNotFound,
         ErrorCode::SessionExpired,
         ErrorCode::ClaimEnded,
@@ -41,17 +41,17 @@ pub(super) fn errors(route: Route) -> Route {
 pub(super) fn claims(route: Route) -> Route {
     errors(route)
         .takes::<ClaimRequest>(sent(&request()))
-        .gives::<ClaimView>(
+        .response::<ClaimView>(
             201,
             "The claim was granted. Send the fencing token with every operation on the protected resource.",
             &[golden!("claim_held")],
         )
-        .gives::<ClaimView>(
+        .response::<ClaimView>(
             200,
             "The claim was already granted. The fencing token is unchanged.",
             &[golden!("claim_held")],
         )
-        .gives::<ClaimView>(
+        .response::<ClaimView>(
             202,
             "The claim is still queued, because `keep_waiting` was set.",
             &[golden!("claim_queued")],
@@ -66,7 +66,7 @@ pub(super) fn located(route: Route) -> Route {
 
 /// Adds the responses of reading a claim.
 pub(super) fn claim(route: Route) -> Route {
-    route.reads().refuses(&[ErrorCode::ClaimNotFound]).gives::<ClaimView>(
+    route.reads().errors(&[ErrorCode::ClaimNotFound]).response::<ClaimView>(
         200,
         "The state of the claim. An ended claim is `released` if its owner ended it, and `lost` otherwise.",
         &[golden!("claim_held"), golden!("claim_queued"), golden!("claim_released"), golden!("claim_lost")],
@@ -95,9 +95,9 @@ fn claim_routes() -> Vec<Route> {
             "Safe to retry if the response is lost: a claim is never granted twice, and it keeps its \
              position in the queue.",
         )
-        .refuses(&[ErrorCode::ClaimConflict, ErrorCode::LockModeConflict]);
+        .errors(&[ErrorCode::ClaimConflict, ErrorCode::LockModeConflict]);
     vec![
-        located(claims(create).refuses(&[ErrorCode::LockModeConflict])),
+        located(claims(create).errors(&[ErrorCode::LockModeConflict])),
         claims(take),
         claim(Route::get(CLAIM, "getClaim", "Get a claim").needs("read locks")),
         Route::delete(CLAIM, "releaseClaim", "Release a lock, or leave its queue")
@@ -107,7 +107,7 @@ fn claim_routes() -> Vec<Route> {
                  that id cannot acquire the lock.",
             )
             .asks_the_leader()
-            .gives_nothing(204, "The claim was ended, or had already ended."),
+            .empty_response(204, "The claim was ended, or had already ended."),
     ]
 }
 
@@ -124,17 +124,17 @@ fn set_routes() -> Vec<Route> {
             "A waiting set is queued on each of its locks and holds none of them until it can acquire all \
              of them. Each lock gets its own fencing token.",
         )
-        .refuses(&[ErrorCode::ClaimConflict, ErrorCode::LockModeConflict]);
+        .errors(&[ErrorCode::ClaimConflict, ErrorCode::LockModeConflict]);
     vec![
         errors(take)
             .takes::<LockSetRequest>(sent(&request))
-            .gives::<LockSetView>(201, "All locks were granted.", &[golden!("lock_set_held")])
-            .gives::<LockSetView>(
+            .response::<LockSetView>(201, "All locks were granted.", &[golden!("lock_set_held")])
+            .response::<LockSetView>(
                 200,
                 "The set was already granted. The fencing tokens are unchanged.",
                 &[golden!("lock_set_held")],
             )
-            .gives::<LockSetView>(
+            .response::<LockSetView>(
                 202,
                 "The claim is still queued, because `keep_waiting` was set.",
                 &[golden!("lock_set_queued")],
@@ -142,8 +142,8 @@ fn set_routes() -> Vec<Route> {
         Route::get(SET, "getLockSet", "Get a lock set")
             .needs("read locks")
             .reads()
-            .refuses(&[ErrorCode::ClaimNotFound])
-            .gives::<LockSetView>(
+            .errors(&[ErrorCode::ClaimNotFound])
+            .response::<LockSetView>(
                 200,
                 "The state of the lock set.",
                 &[golden!("lock_set_held"), golden!("lock_set_queued"), golden!("lock_set_lost")],
@@ -151,7 +151,7 @@ fn set_routes() -> Vec<Route> {
         Route::delete(SET, "releaseLockSet", "Release a lock set, or leave its queues")
             .needs("owner")
             .asks_the_leader()
-            .gives_nothing(204, "The claim was ended, or had already ended."),
+            .empty_response(204, "The claim was ended, or had already ended."),
     ]
 }
 
@@ -167,7 +167,7 @@ fn lock_routes() -> Vec<Route> {
             .needs("read locks")
             .about("A lock that was never used is reported as free, not as missing.")
             .reads()
-            .gives::<LockView>(
+            .response::<LockView>(
                 200,
                 "The lock.",
                 &[golden!("lock"), golden!("lock_semaphore"), golden!("lock_idle")],
@@ -180,8 +180,8 @@ fn lock_routes() -> Vec<Route> {
         .needs("read locks")
         .queries::<ListQuery>(&["at_revision", "values"])
         .consistency_errors()
-        .refuses(&[ErrorCode::OutOfRange])
-        .gives::<LockList>(200, "A page of locks, sorted by name.", &[golden!("lock_list")]),
+        .errors(&[ErrorCode::OutOfRange])
+        .response::<LockList>(200, "A page of locks, sorted by name.", &[golden!("lock_list")]),
         Route::get(
             "/v1/namespaces/{namespace}/etcd-locks",
             "listEtcdLocks",
@@ -194,8 +194,12 @@ fn lock_routes() -> Vec<Route> {
         .needs("read keys")
         .queries::<ListQuery>(&["at_revision", "values"])
         .consistency_errors()
-        .refuses(&[ErrorCode::OutOfRange])
-        .gives::<EtcdLockList>(200, "A page of locks, sorted by name.", &[golden!("etcd_lock_list")]),
+        .errors(&[ErrorCode::OutOfRange])
+        .response::<EtcdLockList>(
+            200,
+            "A page of locks, sorted by name.",
+            &[golden!("etcd_lock_list")],
+        ),
         Route::post(
             "/v1/namespaces/{namespace}/locks/{lock}/force-release",
             "forceRelease",
@@ -210,8 +214,12 @@ fn lock_routes() -> Vec<Route> {
         .takes::<ForceReleaseRequest>(sent(&force))
         .asks_the_leader()
         .replays()
-        .refuses(&[ErrorCode::TokenMismatch])
-        .gives::<ForceReleaseView>(200, "The holder's claim was ended.", &[golden!("force_release")]),
+        .errors(&[ErrorCode::TokenMismatch])
+        .response::<ForceReleaseView>(
+            200,
+            "The holder's claim was ended.",
+            &[golden!("force_release")],
+        ),
         stream::<LockStateEvent, LockChange>(events, EVENTS),
     ]
 }

@@ -82,7 +82,7 @@ fn stream<S: ToSchema, C: ToSchema>(route: Route, example: &str) -> Route {
     let mut route = route
         .request_headers(&[RequestHeader::LastEventId])
         .consistency_errors()
-        .refuses(&[ErrorCode::FutureRevision, ErrorCode::RevisionCompacted, ErrorCode::HistoryChanged])
+        .errors(&[ErrorCode::FutureRevision, ErrorCode::RevisionCompacted, ErrorCode::HistoryChanged])
         .streams(data, example);
     route.schemas.extend(schemas);
     route

@@ -17,8 +17,8 @@ pub(super) fn routes() -> Vec<Route> {
             .needs("authenticated")
             .queries::<ListQuery>(&["at_revision", "values"])
             .consistency_errors()
-            .refuses(&[ErrorCode::InvalidName, ErrorCode::OutOfRange])
-            .gives::<NamespaceList>(
+            .errors(&[ErrorCode::InvalidName, ErrorCode::OutOfRange])
+            .response::<NamespaceList>(
                 200,
                 "A page of namespaces, sorted by name.",
                 &[golden!("namespace_list")],
@@ -26,15 +26,15 @@ pub(super) fn routes() -> Vec<Route> {
         Route::get(ONE, "getNamespace", "Get a namespace")
             .needs("namespace")
             .reads()
-            .refuses(&[ErrorCode::NamespaceNotFound])
-            .gives::<NamespaceView>(200, "The namespace.", &[golden!("namespace")]),
+            .errors(&[ErrorCode::NamespaceNotFound])
+            .response::<NamespaceView>(200, "The namespace.", &[golden!("namespace")]),
         Route::put(ONE, "createNamespace", "Create a namespace")
             .needs("admin")
             .may_take::<NoFields>(json!({}))
             .adds_data()
             .replays()
-            .gives::<NamespaceView>(201, "The namespace was created.", &[golden!("namespace")])
-            .gives::<NamespaceView>(200, "The namespace already existed.", &[golden!("namespace")]),
+            .response::<NamespaceView>(201, "The namespace was created.", &[golden!("namespace")])
+            .response::<NamespaceView>(200, "The namespace already existed.", &[golden!("namespace")]),
         Route::delete(ONE, "deleteNamespace", "Delete an empty namespace")
             .needs("admin")
             .about(
@@ -43,7 +43,7 @@ pub(super) fn routes() -> Vec<Route> {
             )
             .asks_the_leader()
             .replays()
-            .refuses(&[ErrorCode::NamespaceNotFound, ErrorCode::NamespaceNotEmpty])
-            .gives_nothing(204, "The namespace was deleted."),
+            .errors(&[ErrorCode::NamespaceNotFound, ErrorCode::NamespaceNotEmpty])
+            .empty_response(204, "The namespace was deleted."),
     ]
 }

@@ -22,9 +22,9 @@ fn atomic(route: Route) -> Route {
         .request_headers(&[RequestHeader::Guard])
         .replays()
         .raises_the_level()
-        .refuses(&UNREADABLE)
-        .refuses(&[ErrorCode::RevisionMismatch, ErrorCode::StaleToken, ErrorCode::TooLarge])
-        .gives::<BatchResult>(200, "The revision, and the numbers of keys.", &[golden!("batch_result")])
+        .errors(&UNREADABLE)
+        .errors(&[ErrorCode::RevisionMismatch, ErrorCode::StaleToken, ErrorCode::TooLarge])
+        .response::<BatchResult>(200, "The revision, and the numbers of keys.", &[golden!("batch_result")])
 }
 
 pub(super) fn routes() -> Vec<Route> {
@@ -61,15 +61,15 @@ pub(super) fn routes() -> Vec<Route> {
             .needs("read keys")
             .queries::<PrefixDiffQuery>(&[])
             .consistency_errors()
-            .refuses(&UNREADABLE)
-            .refuses(&[ErrorCode::OutOfRange])
-            .gives::<PrefixDiff>(200, "A page of the keys that differ.", &[golden!("prefix_diff")]),
+            .errors(&UNREADABLE)
+            .errors(&[ErrorCode::OutOfRange])
+            .response::<PrefixDiff>(200, "A page of the keys that differ.", &[golden!("prefix_diff")]),
         Route::get("/v1/namespaces/{namespace}/prefix/history", "getPrefixHistory", "Get the history of a prefix")
             .needs("read keys")
             .queries::<PrefixHistoryQuery>(&[])
             .consistency_errors()
-            .refuses(&[ErrorCode::OutOfRange])
-            .gives::<PrefixHistory>(200, "The retained revisions, newest first.", &[golden!("prefix_history")]),
+            .errors(&[ErrorCode::OutOfRange])
+            .response::<PrefixHistory>(200, "The retained revisions, newest first.", &[golden!("prefix_history")]),
     ]
 }
 
@@ -89,24 +89,24 @@ pub(super) fn schema_routes() -> Vec<Route> {
             .adds_data()
             .replays()
             .raises_the_level()
-            .gives::<SchemaReport>(201, "The schema was bound.", &[golden!("schema_report")])
-            .gives::<SchemaReport>(200, "The prefix already had a schema, which was replaced.", &[golden!("schema_report")]),
+            .response::<SchemaReport>(201, "The schema was bound.", &[golden!("schema_report")])
+            .response::<SchemaReport>(200, "The prefix already had a schema, which was replaced.", &[golden!("schema_report")]),
         Route::get(ONE, "getSchema", "Read the schema of a prefix")
             .needs("read keys")
             .queries::<SchemaQuery>(&[])
             .reads()
-            .refuses(&[ErrorCode::KeyNotFound])
-            .gives::<ConfigSchema>(200, "The schema that is bound to exactly this prefix.", &[golden!("config_schema")]),
+            .errors(&[ErrorCode::KeyNotFound])
+            .response::<ConfigSchema>(200, "The schema that is bound to exactly this prefix.", &[golden!("config_schema")]),
         Route::delete(ONE, "deleteSchema", "Remove the schema of a prefix")
             .needs("own namespace")
             .queries::<SchemaQuery>(&[])
             .replays()
             .raises_the_level()
-            .refuses(&[ErrorCode::KeyNotFound])
-            .gives_nothing(204, "The schema was removed."),
+            .errors(&[ErrorCode::KeyNotFound])
+            .empty_response(204, "The schema was removed."),
         Route::get("/v1/namespaces/{namespace}/schemas", "listSchemas", "List schemas")
             .needs("namespace")
             .reads()
-            .gives::<SchemaList>(200, "The schemas, sorted by prefix.", &[golden!("schema_list")]),
+            .response::<SchemaList>(200, "The schemas, sorted by prefix.", &[golden!("schema_list")]),
     ]
 }

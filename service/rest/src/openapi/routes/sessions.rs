@@ -31,7 +31,7 @@ pub(super) fn routes() -> Vec<Route> {
              reports the end of the session.",
         )
         .queries::<EventsQuery>(&[])
-        .refuses(&gone);
+        .errors(&gone);
     vec![
         Route::put(ONE, "createSession", "Create a session with a client-chosen id")
             .needs("session")
@@ -41,16 +41,20 @@ pub(super) fn routes() -> Vec<Route> {
             )
             .may_take::<SessionRequest>(sent(&request()))
             .adds_data()
-            .refuses(&[ErrorCode::SessionExists, ErrorCode::SessionExpired, ErrorCode::OutOfRange])
-            .gives::<SessionView>(201, "The session was created.", &[golden!("session")])
-            .gives::<SessionView>(200, "The session already existed and was renewed.", &[golden!("session")]),
+            .errors(&[ErrorCode::SessionExists, ErrorCode::SessionExpired, ErrorCode::OutOfRange])
+            .response::<SessionView>(201, "The session was created.", &[golden!("session")])
+            .response::<SessionView>(
+                200,
+                "The session already existed and was renewed.",
+                &[golden!("session")],
+            ),
         Route::post(ALL, "createSessionWithAnyId", "Create a session with a server-generated id")
             .needs("session")
             .may_take::<SessionRequest>(sent(&request()))
             .adds_data()
             .replays()
-            .refuses(&[ErrorCode::SessionExpired, ErrorCode::OutOfRange])
-            .gives::<SessionView>(
+            .errors(&[ErrorCode::SessionExpired, ErrorCode::OutOfRange])
+            .response::<SessionView>(
                 201,
                 "The session was created. `Location` has its URL.",
                 &[golden!("session")],
@@ -63,9 +67,9 @@ pub(super) fn routes() -> Vec<Route> {
                  successful keepalive, never from the time its response arrived.",
             )
             .asks_the_leader()
-            .refuses(&gone)
-            .refuses(&[ErrorCode::TooLarge])
-            .gives::<KeepaliveView>(
+            .errors(&gone)
+            .errors(&[ErrorCode::TooLarge])
+            .response::<KeepaliveView>(
                 200,
                 "The session was renewed for another `ttl_ms`.",
                 &[golden!("keepalive")],
@@ -73,18 +77,18 @@ pub(super) fn routes() -> Vec<Route> {
         Route::get(ONE, "getSession", "Get a session and its claims")
             .needs("owner")
             .reads()
-            .refuses(&gone)
-            .gives::<SessionView>(200, "The session.", &[golden!("session")]),
+            .errors(&gone)
+            .response::<SessionView>(200, "The session.", &[golden!("session")]),
         Route::delete(ONE, "endSession", "End a session, releasing its locks and deleting its keys")
             .needs("owner")
             .asks_the_leader()
-            .gives_nothing(204, "The session was ended, or had already ended."),
+            .empty_response(204, "The session was ended, or had already ended."),
         Route::get(ALL, "listSessions", "List live sessions")
             .needs("authenticated")
             .queries::<ListQuery>(&["at_revision", "values"])
             .consistency_errors()
-            .refuses(&[ErrorCode::InvalidName, ErrorCode::OutOfRange])
-            .gives::<SessionList>(200, "A page of sessions, sorted by id.", &[golden!("session_list")]),
+            .errors(&[ErrorCode::InvalidName, ErrorCode::OutOfRange])
+            .response::<SessionList>(200, "A page of sessions, sorted by id.", &[golden!("session_list")]),
         stream::<SessionStateEvent, SessionChange>(
             events,
             "id: 1f03a9-812\nevent: change\ndata: {\"revision\":812,\"changes\":[{\"op\":\"granted\",\

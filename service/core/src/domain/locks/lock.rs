@@ -1,0 +1,433 @@
+//! Locks: their holders and queues, and the grants that follow when a holder leaves.
+//!
+//! ```text
+//!            grant                     removal                settle
+//!   free ───────────────▶ held ───────────────────▶ free ───────────────▶ held by the head of the queue,
+//!    ▲                     │  lost, session has                         or idle: retained, then deleted
+//!    │ due                 ▼  a lock delay
+//!    └────────────────── closed (no grants)
+//! ```
+//!
+//! A lock has a capacity in units, and every claim takes some (`LockKind::units`): an exclusive
+//! claim all, a shared claim one of very many, and a semaphore claim its permits. The queue is
+//! strictly FIFO: no claim overtakes one that does not fit yet, so a stream of small claims never
+//! starves a large one. A part of a lock set is granted only when every part of the set is the head
+//! of its queue and fits.
+
+use serde::{Deserialize, Serialize};
+
+use crate::domain::entry::Entry;
+use crate::domain::locks::claim::ClaimTarget;
+use crate::domain::locks::claim::{self, Claim, ClaimStatus};
+use crate::domain::locks::holders::{Grant, Holders};
+use crate::domain::low_water_marks::Index;
+use crate::domain::machine::OldestTimes;
+use crate::domain::sessions::session::Session;
+use crate::domain::sessions::tombstone::{Age, AgedItem};
+use crate::domain::tables::key::{KeyRange, KeyReader};
+use crate::domain::{
+    Change, ClaimRef, Fault, Holder, LockKind, LockMode, LockRef, Table, Tables, tables::key, tables::record,
+};
+use crate::limits::{DUE_DELAYS_PER_ENTRY_MAX, PAGE_ROWS_MAX};
+use crate::{ClaimId, FencingToken, LogTime, Revision};
+
+/// A lock that is in use, or was a short while ago. A lock without a row is simply free.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Lock {
+    /// The newest grant. Invariant: at least every holder's token.
+    pub(crate) last_token: FencingToken,
+    /// The kind of the lock. Invariant: all its claims are of this kind; the default while it has
+    /// none.
+    pub(crate) kind: LockKind,
+    /// Claims that hold it.
+    pub(crate) holders: Holders,
+    /// The units that the holders take. Invariant: their sum, at most the capacity of the kind.
+    pub(crate) taken: u64,
+    /// Number of waiters. Invariant: equals its queue rows, and the first waiter cannot be granted.
+    pub(crate) queued: u64,
+    /// The low-water mark of the queue, so that scans skip deleted rows. Invariant: no queue row is
+    /// older.
+    pub(crate) queue_from: Revision,
+    /// The end of the lock delay. Invariant: set exactly while the lock is in the index of running
+    /// delays.
+    pub(crate) delay_until: Option<LogTime>,
+    /// The moment at which it became idle. Invariant: set exactly while it has no holders, waiters
+    /// or lock delay.
+    pub(crate) idle: Option<IdleSince>,
+    /// Its position in the age index. The position stays while the lock is in use and is corrected
+    /// only when it reaches the front, so a frequently used lock causes no index writes. Invariant:
+    /// set while the lock is idle, and never later than `idle`.
+    pub(crate) aged: Option<IdleSince>,
+}
+
+/// A moment at which a lock fell idle.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct IdleSince {
+    /// When it fell idle.
+    pub(crate) time: LogTime,
+    /// The store's revision then.
+    pub(crate) revision: Revision,
+}
+
+/// The value of a queue or holder row. The key has the lock and the position.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct PositionRow {
+    pub(crate) claim: ClaimId,
+}
+
+impl Lock {
+    /// Returns whether a claim is compatible with the holders, and no lock delay runs.
+    pub(crate) const fn admits(&self, mode: LockMode) -> bool {
+        self.delay_until.is_none() && self.taken.saturating_add(mode.units()) <= mode.kind().units()
+    }
+
+    /// Returns whether a new claim is granted immediately.
+    pub(crate) const fn admits_at_once(&self, mode: LockMode) -> bool {
+        self.queued == 0 && self.admits(mode)
+    }
+
+    /// Returns whether the lock is in use as a kind that does not allow this mode.
+    pub(crate) fn is_of_another_kind(&self, mode: LockMode) -> bool {
+        self.claims() != 0 && self.kind != mode.kind()
+    }
+
+    /// Returns whether the lock has no claims and no lock delay.
+    pub(crate) const fn is_idle(&self) -> bool {
+        self.claims() == 0 && self.delay_until.is_none()
+    }
+
+    /// Resets the kind once the last claim is gone.
+    pub(crate) const fn forget_kind(&mut self) {
+        if self.claims() == 0 {
+            self.kind = LockKind::Exclusion;
+        }
+    }
+
+    pub(crate) const fn claims(&self) -> u64 {
+        self.holders.count() + self.queued
+    }
+
+    /// The rows of its queue.
+    pub(crate) fn queue_range(&self, lock_ref: &LockRef) -> KeyRange {
+        let first = key::queue(lock_ref, self.queue_from);
+        KeyRange::prefix(key::lock_prefix(lock_ref)).starting_at(first)
+    }
+
+    /// Returns the mode in which the lock is held, with the permits of all holders summed; `None`
+    /// without holders.
+    pub(crate) fn mode_of(&self, holders: &[Holder]) -> Option<LockMode> {
+        let first = holders.first()?;
+        Some(match first.mode {
+            LockMode::Permits { permits: _, of } => {
+                LockMode::Permits { permits: u32::try_from(self.taken).unwrap_or(of), of }
+            }
+            mode @ (LockMode::Exclusive | LockMode::Shared) => mode,
+        })
+    }
+
+    pub(crate) fn delay_remaining_ms(&self, now: LogTime) -> u64 {
+        self.delay_until.map_or(0, |due| due.ms_since(now))
+    }
+}
+
+/// Returns the first `limit` holders of a lock.
+pub(crate) fn holders_of(
+    tables: &impl Tables,
+    lock_ref: &LockRef,
+    lock: &Lock,
+    now: LogTime,
+    limit: usize,
+) -> Result<Vec<Holder>, Fault> {
+    let mut holders = Vec::new();
+    for Grant { token, claim } in lock.holders.up_to(limit, tables, lock_ref)? {
+        let claim_ref = ClaimRef { lock: lock_ref.clone(), claim };
+        let Some(held) = claim::live(tables, &claim_ref)? else {
+            let key = key::claim(&claim_ref);
+            return Err(Fault::damaged(
+                Table::Claim,
+                &key,
+                "the claim is missing but is listed as a lock holder",
+            ));
+        };
+        let ClaimStatus::Held { token: _, since } = held.status else {
+            let key = key::claim(&claim_ref);
+            return Err(Fault::damaged(
+                Table::Claim,
+                &key,
+                "the claim is marked as queued but is listed as a lock holder",
+            ));
+        };
+        let session = record::read::<Session>(tables, Table::Session, &key::session(&held.session))?;
+        holders.push(Holder {
+            claim: claim_ref.claim.into(),
+            session: held.session,
+            session_name: session.map(|session| session.spec.name).unwrap_or_default(),
+            mode: held.target.mode(),
+            label: held.label,
+            token,
+            held_ms: now.ms_since(since),
+        });
+    }
+    Ok(holders)
+}
+
+/// Returns the claim that holds a lock with exactly this token, if any.
+pub(crate) fn holder_with_token(
+    tables: &impl Tables,
+    lock: &LockRef,
+    token: FencingToken,
+) -> Result<Option<ClaimId>, Fault> {
+    match record::read::<Lock>(tables, Table::Lock, &key::lock(lock))? {
+        Some(row) => row.holders.with_token(tables, lock, token),
+        None => Ok(None),
+    }
+}
+
+/// Returns the number of waiters ahead of the claim that was queued at `enqueued`.
+pub(crate) fn position_of(
+    tables: &impl Tables,
+    lock_ref: &LockRef,
+    lock: &Lock,
+    enqueued: Revision,
+) -> Result<u64, Fault> {
+    let own = key::queue(lock_ref, enqueued);
+    let mut range = lock.queue_range(lock_ref).up_to(own.clone());
+    let mut before = 0;
+    loop {
+        let rows = record::rows(tables, Table::Queue, &range, PAGE_ROWS_MAX)?;
+        before += rows.iter().filter(|(key, _)| *key != own).count() as u64;
+        match rows.last() {
+            Some((key, _)) if *key != own => range = range.after(key.clone()),
+            Some(_) | None => return Ok(before),
+        }
+    }
+}
+
+impl<T: Tables> Entry<'_, '_, T> {
+    pub(crate) fn lock(&self, lock: &LockRef) -> Result<Option<Lock>, Fault> {
+        self.rows.read(Table::Lock, &key::lock(lock))
+    }
+
+    /// The lock of a claim that exists, or of a running delay.
+    pub(crate) fn used_lock(&self, lock: &LockRef) -> Result<Lock, Fault> {
+        let missing =
+            || Fault::damaged(Table::Lock, &key::lock(lock), "the lock is missing but is still in use");
+        self.lock(lock)?.ok_or_else(missing)
+    }
+
+    pub(crate) fn put_lock(&mut self, lock_ref: &LockRef, lock: &Lock) {
+        self.rows.put(Table::Lock, key::lock(lock_ref), lock);
+    }
+
+    /// Marks a lock as in use. The age index is corrected when the lock reaches its front.
+    pub(crate) fn mark_in_use(&mut self, lock: &mut Lock) {
+        if lock.idle.take().is_some() {
+            self.meta.counters.idle_locks -= 1;
+        }
+    }
+
+    /// Marks a lock as idle if it is. The caller writes its row.
+    pub(crate) fn mark_if_idle(&mut self, lock_ref: &LockRef, lock: &mut Lock) {
+        if !lock.is_idle() || lock.idle.is_some() {
+            return;
+        }
+        let (time, revision) = (self.meta.time, self.meta.revision);
+        lock.idle = Some(IdleSince { time, revision });
+        self.meta.counters.idle_locks += 1;
+        if lock.aged.is_none() {
+            lock.aged = lock.idle;
+            self.age(revision, AgedItem::Lock(lock_ref.clone()));
+        }
+    }
+
+    /// Deletes the lock at the front of the age index, or re-indexes it if it was used since it was
+    /// indexed.
+    pub(crate) fn drop_idle_lock(&mut self, age: &Age) -> Result<(), Fault> {
+        let (place, key) = (IdleSince { time: age.time, revision: age.revision }, age.key());
+        let AgedItem::Lock(lock_ref) = &age.aged else {
+            return Err(Fault::damaged(Table::Age, &key, "the age index entry is not for an idle lock"));
+        };
+        let Some(mut lock) = self.lock(lock_ref)?.filter(|lock| lock.aged == Some(place)) else {
+            return Err(Fault::damaged(Table::Age, &key, "the age index entry does not match its lock"));
+        };
+        self.rows.delete(Table::Age, key);
+        if lock.idle == Some(place) {
+            self.rows.delete(Table::Lock, key::lock(lock_ref));
+            self.meta.counters.idle_locks -= 1;
+            return Ok(());
+        }
+        lock.aged = lock.idle;
+        if let Some(IdleSince { time, revision }) = lock.aged {
+            let aged = AgedItem::Lock(lock_ref.clone());
+            self.rows.put(Table::Age, Age { time, revision, aged }.key(), &());
+        }
+        self.put_lock(lock_ref, &lock);
+        Ok(())
+    }
+
+    /// Starts or extends a lock delay, with the duration that the session which lost the lock
+    /// requested.
+    pub(crate) fn close_lock(
+        &mut self,
+        lock_ref: &LockRef,
+        lock: &mut Lock,
+        delay_ms: u64,
+    ) -> Result<(), Fault> {
+        let due = self.meta.time.after_ms(delay_ms);
+        match lock.delay_until {
+            Some(running) if due <= running => return Ok(()),
+            Some(running) => self.rows.delete(Table::LockDelay, key::lock_delay(running, lock_ref)),
+            None => {
+                self.update_namespace(&lock_ref.namespace, |namespace| namespace.lock_delays += 1)?;
+                self.meta.counters.lock_delays += 1;
+            }
+        }
+        lock.delay_until = Some(due);
+        self.rows.put(Table::LockDelay, key::lock_delay(due, lock_ref), &());
+        self.oldest.lock_delay = self.oldest.lock_delay.min(due);
+        Ok(())
+    }
+
+    /// Ends the lock delays that are due, most overdue first.
+    pub(crate) fn end_due_lock_delays(&mut self) -> Result<(), Fault> {
+        if self.meta.counters.lock_delays == 0 || self.meta.time < self.oldest.lock_delay {
+            return Ok(());
+        }
+        // One extra row shows when the next delay is due.
+        let limit = DUE_DELAYS_PER_ENTRY_MAX + 1;
+        let rows = self.rows.oldest(Index::LockDelays, limit)?;
+        for (at, (key, value)) in rows.into_iter().enumerate() {
+            record::open::<()>(Table::LockDelay, &key, &value)?;
+            let mut reader = KeyReader::new(Table::LockDelay, &key);
+            let (due, lock_ref) = (reader.time()?, reader.last_lock()?);
+            self.oldest.lock_delay = due;
+            if self.meta.time < due || DUE_DELAYS_PER_ENTRY_MAX <= at {
+                return Ok(());
+            }
+            self.rows.delete(Table::LockDelay, key);
+            self.meta.counters.lock_delays -= 1;
+            self.update_namespace(&lock_ref.namespace, |namespace| namespace.lock_delays -= 1)?;
+            let mut lock = self.used_lock(&lock_ref)?;
+            lock.delay_until = None;
+            self.put_lock(&lock_ref, &lock);
+            self.unsettled.insert(lock_ref);
+            self.settle_locks()?;
+        }
+        self.oldest.lock_delay = OldestTimes::NEVER;
+        Ok(())
+    }
+
+    /// Grants as many waiters as possible on each changed lock, in the order of (namespace, lock).
+    /// Granting a set may put other claims at the head of its locks' queues, so those locks are
+    /// checked again.
+    pub(crate) fn settle_locks(&mut self) -> Result<(), Fault> {
+        while let Some(lock_ref) = self.unsettled.pop_first() {
+            let mut lock = self.used_lock(&lock_ref)?;
+            let mut recheck = false;
+            while let Some(head) = self.head_that_fits(&lock_ref, &mut lock)? {
+                let head = if self.bugs().set_piecemeal { head.alone() } else { head };
+                if head.claim.target.is_part() {
+                    // `grant_set` reads the rows of all its locks.
+                    self.put_lock(&lock_ref, &lock);
+                    recheck = self.grant_set(&head)?;
+                    break;
+                }
+                self.grant_head(&mut lock, head);
+            }
+            if recheck {
+                continue;
+            }
+            self.mark_if_idle(&lock_ref, &mut lock);
+            self.put_lock(&lock_ref, &lock);
+        }
+        Ok(())
+    }
+
+    /// Returns the head of the queue if it is compatible with the holders.
+    fn head_that_fits(&self, lock_ref: &LockRef, lock: &mut Lock) -> Result<Option<QueueHead>, Fault> {
+        if lock.queued == 0 || lock.delay_until.is_some() {
+            return Ok(None);
+        }
+        let head = self.head(lock_ref, lock)?;
+        Ok(Some(head).filter(|head| lock.admits(head.claim.target.mode())))
+    }
+
+    /// Returns the head of a non-empty queue and advances `queue_from` to it. The caller writes the
+    /// lock's row.
+    pub(crate) fn head(&self, lock_ref: &LockRef, lock: &mut Lock) -> Result<QueueHead, Fault> {
+        let first = record::rows(self.rows, Table::Queue, &lock.queue_range(lock_ref), 1)?.pop();
+        let Some((place, value)) = first else {
+            let what = "its waiter count includes missing claims";
+            return Err(Fault::damaged(Table::Lock, &key::lock(lock_ref), what));
+        };
+        let mut reader = KeyReader::new(Table::Queue, &place);
+        reader.lock()?;
+        lock.queue_from = reader.revision()?;
+        let (place, value) = if self.bugs().fifo_by_arrival {
+            let range = lock.queue_range(lock_ref);
+            let last = self.rows.range_back(Table::Queue, range.from(), range.to(), 1)?.pop();
+            last.unwrap_or((place, value))
+        } else {
+            (place, value)
+        };
+        let PositionRow { claim } = record::open(Table::Queue, &place, &value)?;
+        let claim_ref = ClaimRef { lock: lock_ref.clone(), claim };
+        let Some(claim) = self.claim(&claim_ref)? else {
+            let key = key::claim(&claim_ref);
+            return Err(Fault::damaged(Table::Claim, &key, "the claim is missing but is listed as a waiter"));
+        };
+        Ok(QueueHead { claim_ref, claim, place })
+    }
+
+    /// Grants the head of a queue, at a revision of its own; the caller puts the lock's row.
+    pub(crate) fn grant_head(&mut self, lock: &mut Lock, head: QueueHead) -> FencingToken {
+        let QueueHead { claim_ref, mut claim, place } = head;
+        let token = FencingToken::of_grant(self.take_next_revision());
+        self.rows.delete(Table::Queue, place);
+        lock.queued -= 1;
+        let mode = claim.target.mode();
+        self.hold(&claim_ref, lock, mode, token);
+        claim.status = ClaimStatus::Held { token, since: self.meta.time };
+        self.put_claim(&claim_ref, &claim);
+        let granted = Change::ClaimGranted { claim: claim_ref, session: claim.session, mode, token };
+        self.emit(token.revision(), granted);
+        token
+    }
+
+    /// Makes a claim a holder; the caller puts the lock's and the claim's rows.
+    pub(crate) fn hold(&mut self, claim: &ClaimRef, lock: &mut Lock, mode: LockMode, token: FencingToken) {
+        lock.kind = mode.kind();
+        lock.taken += mode.units();
+        lock.last_token = token;
+        lock.holders.add(self.rows, &claim.lock, Grant { token, claim: claim.claim.clone() });
+    }
+
+    /// Puts a claim at the end of a queue; the caller puts the lock's and the claim's rows.
+    pub(crate) fn enqueue(&mut self, claim: &ClaimRef, lock: &mut Lock, mode: LockMode, enqueued: Revision) {
+        lock.kind = mode.kind();
+        if lock.queued == 0 {
+            lock.queue_from = enqueued;
+        }
+        lock.queued += 1;
+        let place = PositionRow { claim: claim.claim.clone() };
+        self.rows.put(Table::Queue, key::queue(&claim.lock, enqueued), &place);
+    }
+}
+
+/// The first claim of a queue.
+#[derive(Debug)]
+pub(crate) struct QueueHead {
+    pub(crate) claim_ref: ClaimRef,
+    /// Its row.
+    pub(crate) claim: Claim,
+    /// The key of its queue row.
+    pub(crate) place: Vec<u8>,
+}
+
+impl QueueHead {
+    /// Treats a part of a set as a single claim, for a seeded bug.
+    fn alone(mut self) -> Self {
+        self.claim.target = ClaimTarget::Lock(self.claim.target.mode());
+        self
+    }
+}

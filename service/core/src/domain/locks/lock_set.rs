@@ -1,0 +1,289 @@
+//! Lock sets: several locks, acquired all or none.
+//!
+//! A set is a claim of its own (`ClaimRef::lock_set`) with one part for each lock: a claim with the
+//! same id. It enters all queues at one revision and holds nothing until every part is at the head
+//! of its queue and fits. All locks are then granted in one entry. Ending any part ends the whole
+//! set.
+
+use std::collections::BTreeMap;
+
+use crate::domain::entry::Entry;
+use crate::domain::locks::claim::{
+    Claim, ClaimStatus, ClaimTarget, KnownClaim, check_kind, check_permits, known,
+};
+use crate::domain::locks::lock::{QueueHead, holders_of, position_of};
+use crate::domain::{
+    AcquireSet, Change, ClaimRef, Fault, IfHeld, LockMode, Outcome, Rejection, Success, Table, Tables,
+    tables::key,
+};
+use crate::limits::{HOLDERS_SHOWN_MAX, LOCK_SET_MAX};
+use crate::{FencingToken, LockName, Revision};
+
+impl<T: Tables> Entry<'_, '_, T> {
+    /// Acquires all locks of a set or queues for all of them. If the set already exists, returns
+    /// its status.
+    pub(crate) fn acquire_set(&mut self, acquire: &AcquireSet) -> Result<Outcome, Fault> {
+        let AcquireSet { namespace, claim, session, locks, if_held, label: _ } = acquire;
+        if self.namespace(namespace)?.is_none() {
+            return Ok(Err(Rejection::NamespaceNotFound));
+        }
+        if locks.is_empty() || LOCK_SET_MAX < locks.len() as u64 {
+            return Ok(Err(Rejection::LockSetSize { max: LOCK_SET_MAX }));
+        }
+        if let Some(refusal) = locks.values().find_map(|mode| check_permits(*mode)) {
+            return Ok(Err(refusal));
+        }
+        let set_ref = ClaimRef::lock_set(namespace.clone(), claim.clone());
+        match known(self.rows, &set_ref)? {
+            Some(KnownClaim::Live(set)) => {
+                return if set.session == *session && set.target == ClaimTarget::Set(locks.clone()) {
+                    self.status_of_set(&set_ref, &set, locks).map(Ok)
+                } else {
+                    Ok(Err(Rejection::ClaimConflict))
+                };
+            }
+            Some(KnownClaim::Ended(ended)) => return Ok(Err(ended.refusal())),
+            None => {}
+        }
+        if let Some(refusal) = self.check_ids_of_set(&set_ref, locks)? {
+            return Ok(Err(refusal));
+        }
+        if let Some(refusal) = self.check_owned(session, locks.len() as u64 + 1)? {
+            return Ok(Err(refusal));
+        }
+        if let Some(refusal) = self.check_ids()? {
+            return Ok(Err(refusal));
+        }
+        let mut at_once = true;
+        for (name, mode) in locks {
+            let lock_ref = set_ref.of_lock(name).lock;
+            let lock = self.lock(&lock_ref)?.unwrap_or_default();
+            if let Some(refusal) = check_kind(name, &lock, *mode) {
+                return Ok(Err(refusal));
+            }
+            if !lock.admits_at_once(*mode) {
+                at_once = false;
+                if matches!(if_held, IfHeld::Refuse) {
+                    let (now, max) = (self.meta.time, HOLDERS_SHOWN_MAX);
+                    let holders = holders_of(self.rows, &lock_ref, &lock, now, max)?;
+                    let (queued, delay_remaining_ms) = (lock.queued, lock.delay_remaining_ms(self.meta.time));
+                    let lock = name.clone();
+                    return Ok(Err(Rejection::SetHeld { lock, holders, queued, delay_remaining_ms }));
+                }
+            }
+            if let Some(refusal) = self.check_queue(&lock) {
+                return Ok(Err(refusal));
+            }
+        }
+        if at_once {
+            return self.begin_set_held(acquire, &set_ref).map(Ok);
+        }
+        if let Some(refusal) = self.check_deadlock(session, namespace, locks)? {
+            return Ok(Err(refusal));
+        }
+        self.begin_set_queued(acquire, &set_ref).map(Ok)
+    }
+
+    /// Returns a rejection if the set's id is live or has a tombstone on one of its locks.
+    fn check_ids_of_set(
+        &self,
+        set_ref: &ClaimRef,
+        locks: &BTreeMap<LockName, LockMode>,
+    ) -> Result<Option<Rejection>, Fault> {
+        for lock in locks.keys() {
+            match known(self.rows, &set_ref.of_lock(lock))? {
+                Some(KnownClaim::Live(_)) => return Ok(Some(Rejection::ClaimConflict)),
+                Some(KnownClaim::Ended(ended)) => return Ok(Some(ended.refusal())),
+                None => {}
+            }
+        }
+        Ok(None)
+    }
+
+    fn begin_set_held(&mut self, acquire: &AcquireSet, set_ref: &ClaimRef) -> Result<Success, Fault> {
+        let since = self.meta.time;
+        let mut tokens = BTreeMap::new();
+        let mut last = FencingToken::default();
+        for (name, mode) in &acquire.locks {
+            let part_ref = set_ref.of_lock(name);
+            let token = FencingToken::of_grant(self.take_next_revision());
+            let mut lock = self.lock(&part_ref.lock)?.unwrap_or_default();
+            self.mark_in_use(&mut lock);
+            self.hold(&part_ref, &mut lock, *mode, token);
+            self.put_lock(&part_ref.lock, &lock);
+            self.begin_of_set(
+                acquire,
+                &part_ref,
+                ClaimTarget::Part(*mode),
+                ClaimStatus::Held { token, since },
+            )?;
+            let session = acquire.session.clone();
+            let granted = Change::ClaimGranted { claim: part_ref, session, mode: *mode, token };
+            self.emit(token.revision(), granted);
+            tokens.insert(name.clone(), token);
+            last = token;
+        }
+        let status = ClaimStatus::Held { token: last, since };
+        self.begin_of_set(acquire, set_ref, ClaimTarget::Set(acquire.locks.clone()), status)?;
+        self.own_set(acquire, set_ref)?;
+        let session = acquire.session.clone();
+        let granted = Change::SetGranted { claim: set_ref.clone(), session: session.clone() };
+        self.emit(last.revision(), granted);
+        Ok(Success::SetHeld { tokens, session, granted: true })
+    }
+
+    fn begin_set_queued(&mut self, acquire: &AcquireSet, set_ref: &ClaimRef) -> Result<Success, Fault> {
+        let (enqueued, since) = (self.take_revision(), self.meta.time);
+        let (wait_ms, keep_waiting) = match acquire.if_held {
+            IfHeld::Queue { wait_ms, keep_waiting } => (wait_ms, keep_waiting),
+            IfHeld::Refuse => (0, false),
+        };
+        let mut positions = BTreeMap::new();
+        for (name, mode) in &acquire.locks {
+            let part_ref = set_ref.of_lock(name);
+            let mut lock = self.lock(&part_ref.lock)?.unwrap_or_default();
+            self.mark_in_use(&mut lock);
+            positions.insert(name.clone(), lock.queued);
+            self.enqueue(&part_ref, &mut lock, *mode, enqueued);
+            self.put_lock(&part_ref.lock, &lock);
+            // A part waits for as long as its set does.
+            let (wait_ms, keep_waiting) = (0, true);
+            let status = ClaimStatus::Queued { enqueued, since, wait_ms, keep_waiting };
+            self.begin_of_set(acquire, &part_ref, ClaimTarget::Part(*mode), status)?;
+            let session = acquire.session.clone();
+            let claim = part_ref;
+            let queued = Change::ClaimQueued { claim, session, mode: *mode, wait_ms, keep_waiting };
+            self.emit(enqueued, queued);
+        }
+        let status = ClaimStatus::Queued { enqueued, since, wait_ms, keep_waiting };
+        self.begin_of_set(acquire, set_ref, ClaimTarget::Set(acquire.locks.clone()), status)?;
+        self.own_set(acquire, set_ref)?;
+        let (claim, session) = (set_ref.clone(), acquire.session.clone());
+        self.emit(enqueued, Change::SetQueued { claim, session: session.clone(), wait_ms, keep_waiting });
+        Ok(Success::SetQueued { enqueued, session, positions, queued: true })
+    }
+
+    fn begin_of_set(
+        &mut self,
+        acquire: &AcquireSet,
+        claim_ref: &ClaimRef,
+        target: ClaimTarget,
+        status: ClaimStatus,
+    ) -> Result<(), Fault> {
+        let (session, label) = (acquire.session.clone(), acquire.label.clone());
+        self.add_claim(claim_ref, &Claim { session, own_ttl_ms: None, target, label, status })
+    }
+
+    fn own_set(&mut self, acquire: &AcquireSet, set_ref: &ClaimRef) -> Result<(), Fault> {
+        let id = &acquire.session;
+        if let Some(mut session) = self.session(id)? {
+            for lock in acquire.locks.keys() {
+                self.own_claim(id, &mut session, &set_ref.of_lock(lock))?;
+            }
+            self.own_claim(id, &mut session, set_ref)?;
+            self.put_session(id, &session);
+        }
+        Ok(())
+    }
+
+    /// Grants all locks of the set that `head` is part of, each at its own revision, if every part
+    /// is the head of its queue and fits. Returns whether it did; its locks must then be settled
+    /// again.
+    pub(crate) fn grant_set(&mut self, head: &QueueHead) -> Result<bool, Fault> {
+        let (set_ref, mut set) = self.set_of(&head.claim_ref)?;
+        let ClaimTarget::Set(locks) = set.target.clone() else {
+            return Err(Fault::damaged(Table::Claim, &key::claim(&set_ref), "the claim is not a lock set"));
+        };
+        let mut heads = Vec::new();
+        for (name, mode) in &locks {
+            let lock_ref = set_ref.of_lock(name).lock;
+            let mut lock = self.used_lock(&lock_ref)?;
+            let first = self.head(&lock_ref, &mut lock)?;
+            if first.claim_ref.claim != set_ref.claim || !first.claim.target.is_part() || !lock.admits(*mode)
+            {
+                return Ok(false);
+            }
+            heads.push((lock, first));
+        }
+        let mut last = FencingToken::default();
+        for (mut lock, part) in heads {
+            let lock_ref = part.claim_ref.lock.clone();
+            last = self.grant_head(&mut lock, part);
+            self.put_lock(&lock_ref, &lock);
+            self.unsettled.insert(lock_ref);
+        }
+        set.status = ClaimStatus::Held { token: last, since: self.meta.time };
+        self.put_claim(&set_ref, &set);
+        self.emit(last.revision(), Change::SetGranted { claim: set_ref, session: set.session });
+        Ok(true)
+    }
+
+    pub(crate) fn set_of(&self, part_ref: &ClaimRef) -> Result<(ClaimRef, Claim), Fault> {
+        let set_ref = part_ref.of_lock(&LockName::lock_sets());
+        match self.claim(&set_ref)? {
+            Some(set) => Ok((set_ref, set)),
+            None => Err(Fault::damaged(
+                Table::Claim,
+                &key::claim(&set_ref),
+                "the lock set is missing but one of its claims exists",
+            )),
+        }
+    }
+
+    /// Reads a part of a live set.
+    pub(crate) fn part(&self, part_ref: &ClaimRef) -> Result<Claim, Fault> {
+        let missing = || {
+            Fault::damaged(
+                Table::Claim,
+                &key::claim(part_ref),
+                "the claim is missing but its lock set exists",
+            )
+        };
+        self.claim(part_ref)?.ok_or_else(missing)
+    }
+
+    /// Returns the status of a live set for a repeated request.
+    pub(crate) fn status_of_set(
+        &self,
+        set_ref: &ClaimRef,
+        set: &Claim,
+        locks: &BTreeMap<LockName, LockMode>,
+    ) -> Result<Success, Fault> {
+        let session = set.session.clone();
+        match set.status {
+            ClaimStatus::Held { .. } => {
+                let mut tokens = BTreeMap::new();
+                for name in locks.keys() {
+                    let part_ref = set_ref.of_lock(name);
+                    let ClaimStatus::Held { token, since: _ } = self.part(&part_ref)?.status else {
+                        let key = key::claim(&part_ref);
+                        return Err(Fault::damaged(
+                            Table::Claim,
+                            &key,
+                            "the claim is queued but its lock set is held",
+                        ));
+                    };
+                    tokens.insert(name.clone(), token);
+                }
+                Ok(Success::SetHeld { tokens, session, granted: false })
+            }
+            ClaimStatus::Queued { enqueued, .. } => {
+                let positions = self.positions_of_set(set_ref, enqueued, locks)?;
+                Ok(Success::SetQueued { enqueued, session, positions, queued: false })
+            }
+        }
+    }
+
+    fn positions_of_set(
+        &self,
+        set_ref: &ClaimRef,
+        enqueued: Revision,
+        locks: &BTreeMap<LockName, LockMode>,
+    ) -> Result<BTreeMap<LockName, u64>, Fault> {
+        let position = |name: &LockName| {
+            let lock_ref = set_ref.of_lock(name).lock;
+            position_of(self.rows, &lock_ref, &self.used_lock(&lock_ref)?, enqueued)
+        };
+        locks.keys().map(|name| Ok((name.clone(), position(name)?))).collect()
+    }
+}

@@ -1,0 +1,297 @@
+//! The ordered tables that hold the state, behind a trait with two implementations: in memory and RocksDB.
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+
+use crate::domain::tables::record::carried_checksum;
+
+/// One table. The number is the first byte of a row's key on disk, so it is a format: never renumber.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[repr(u8)]
+pub enum Table {
+    /// One row: revision, clock, level, settings, identity, counters.
+    Meta = 0x01,
+    /// Namespace name → namespace.
+    Namespace = 0x02,
+    /// Session id → live session.
+    Session = 0x03,
+    /// (session, group) → claims of a live session that are not inline in its row.
+    SessionClaim = 0x04,
+    /// Session id → ended session.
+    SessionTombstone = 0x05,
+    /// (namespace, lock) → lock that is in use or was recently.
+    Lock = 0x06,
+    /// (namespace, lock, token) → claim: holders that are not inline in the lock's row.
+    Holder = 0x07,
+    /// (namespace, lock, enqueue revision) → claim: waiters, in order.
+    Queue = 0x08,
+    /// (namespace, lock, claim) → live or ended claim.
+    Claim = 0x09,
+    /// (namespace, election) → the leader's published value.
+    ElectionValue = 0x0a,
+    /// (session, revision, namespace, lock, claim) → (): tombstones that live as long as their explicit session.
+    SessionClaimTombstone = 0x0b,
+    /// (class, time, revision, kind, key) → (): tombstones by age, then idle locks by age.
+    Age = 0x0c,
+    /// (due time, namespace, lock) → (): running lock delays.
+    LockDelay = 0x0d,
+    /// (namespace, key) → the newest version's metadata, absent when deleted.
+    ConfigHead = 0x0e,
+    /// (namespace, key, revision) → a version or a delete, with its bytes.
+    ConfigVersion = 0x0f,
+    /// Scope → idempotency record.
+    Replay = 0x10,
+    /// Sequence number → scope: idempotency records by age.
+    ReplayAge = 0x11,
+    /// Node id → permanently removed node.
+    RemovedNode = 0x12,
+    /// (revision, namespace, key) → (): config changes, for watches.
+    ConfigChange = 0x13,
+    /// (revision, namespace, key) → the version that this revision superseded, while that is kept.
+    Superseded = 0x14,
+    /// (revision, namespace, key) → (): superseded versions that are retained only by age.
+    Prunable = 0x15,
+    /// (session, namespace, key) → (): the config keys that a live session owns.
+    SessionKey = 0x16,
+    /// (revision, ordinal) → a lock or session event, for watches.
+    Event = 0x17,
+    /// (class, name) → the policy's revision, a record, or the keys of an issuer. From here on, tables need level 2.
+    Policy = 0x18,
+    /// Session id → the subject that owns the live or ended session.
+    SessionOwner = 0x19,
+    /// (subject, session) → (): live sessions by owner.
+    OwnedSession = 0x1a,
+    /// Account → its numbers of sessions and idempotency records.
+    AccountUsage = 0x1b,
+    /// Namespace name → the size of its current keys and values.
+    NamespaceBytes = 0x1c,
+    /// (account, sequence number) → scope: idempotency records by account and age.
+    AccountReplay = 0x1d,
+    /// Sequence number → the account of an idempotency record.
+    ReplayAccount = 0x1e,
+    /// Revision → the caller and message of a config change.
+    Note = 0x1f,
+    /// Namespace name → its prefixes that have a schema, if there are any.
+    Schemas = 0x20,
+    /// (namespace, prefix) → a schema.
+    SchemaDocument = 0x21,
+    /// Namespace name → the revision of the last compaction by an etcd client. From here on, tables need level 3.
+    EtcdFloor = 0x22,
+    /// Node id → the URL at which the member serves etcd clients.
+    EtcdMember = 0x23,
+}
+
+impl Table {
+    /// All tables, in the order of their numbers.
+    pub const ALL: [Self; 35] = [
+        Self::Meta,
+        Self::Namespace,
+        Self::Session,
+        Self::SessionClaim,
+        Self::SessionTombstone,
+        Self::Lock,
+        Self::Holder,
+        Self::Queue,
+        Self::Claim,
+        Self::ElectionValue,
+        Self::SessionClaimTombstone,
+        Self::Age,
+        Self::LockDelay,
+        Self::ConfigHead,
+        Self::ConfigVersion,
+        Self::Replay,
+        Self::ReplayAge,
+        Self::RemovedNode,
+        Self::ConfigChange,
+        Self::Superseded,
+        Self::Prunable,
+        Self::SessionKey,
+        Self::Event,
+        Self::Policy,
+        Self::SessionOwner,
+        Self::OwnedSession,
+        Self::AccountUsage,
+        Self::NamespaceBytes,
+        Self::AccountReplay,
+        Self::ReplayAccount,
+        Self::Note,
+        Self::Schemas,
+        Self::SchemaDocument,
+        Self::EtcdFloor,
+        Self::EtcdMember,
+    ];
+
+    /// The table's number on disk.
+    #[must_use]
+    pub const fn number(self) -> u8 {
+        self as u8
+    }
+
+    /// The table that has this number on disk.
+    pub(crate) fn of_number(number: u8) -> Option<Self> {
+        Self::ALL.get(usize::from(number).checked_sub(1)?).copied()
+    }
+
+    /// The table's index in [`Table::ALL`].
+    #[must_use]
+    pub(crate) const fn index(self) -> usize {
+        self as usize - 1
+    }
+}
+
+/// A row: its key within the table, and its sealed value.
+pub type Row = (Vec<u8>, Vec<u8>);
+
+/// Reads of the tables at one moment.
+pub trait Tables {
+    /// Reads the value of a row.
+    ///
+    /// # Errors
+    /// [`Fault`] if the storage fails. The node then stops.
+    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, Fault>;
+
+    /// Reads the checksum stored in a row, without verifying it.
+    fn checksum(&self, table: Table, key: &[u8]) -> Result<Option<u32>, Fault> {
+        Ok(self.get(table, key)?.map(|value| carried_checksum(&value)))
+    }
+
+    /// The first `limit` rows of a range, in the order of keys.
+    fn range(
+        &self,
+        table: Table,
+        from: Bound<&[u8]>,
+        to: Bound<&[u8]>,
+        limit: usize,
+    ) -> Result<Vec<Row>, Fault>;
+
+    /// The last `limit` rows of a range, the last one first.
+    fn range_back(
+        &self,
+        table: Table,
+        from: Bound<&[u8]>,
+        to: Bound<&[u8]>,
+        limit: usize,
+    ) -> Result<Vec<Row>, Fault>;
+}
+
+/// A fatal error: the store's data is corrupt, has an unknown format, or cannot be read. Unlike a
+/// rejection it stops the node, and nothing of the batch is written.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Fault {
+    /// The storage failed.
+    #[error("failed to read table {table:?}: {reason}")]
+    Read {
+        table: Table,
+        /// The storage error.
+        reason: String,
+    },
+    /// A row's checksum or encoding is wrong.
+    #[error("row {key} of table {table:?} is damaged: {what}")]
+    Damaged {
+        table: Table,
+        /// The row's key, escaped.
+        key: String,
+        /// The defect.
+        what: &'static str,
+    },
+    /// A row is written in a newer format.
+    #[error("table {table:?} format {found} is newer than {known}, the newest this build reads")]
+    NewerFormat {
+        table: Table,
+        /// The format found.
+        found: u8,
+        /// The newest known.
+        known: u8,
+    },
+    /// A proposal is damaged or written in a newer format.
+    #[error("cannot decode the proposal in a Raft log entry: {0}")]
+    Proposal(#[from] crate::domain::ProposalError),
+    /// The entry or the state is of a cluster level that this build does not support.
+    #[error("cluster level {needed} is newer than {known}, the highest level that this build supports")]
+    LevelTooHigh {
+        /// The required level.
+        needed: u32,
+        /// The highest level of this build.
+        known: u32,
+    },
+}
+
+/// The writes of a batch: for each row its new value, or `None` if it is deleted.
+pub type Changes = Vec<((Table, Vec<u8>), Option<Vec<u8>>)>;
+
+/// The tables in memory: for the model, simulation and tests.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct MemoryTables {
+    rows: [BTreeMap<Vec<u8>, Vec<u8>>; Table::ALL.len()],
+}
+
+impl Default for MemoryTables {
+    fn default() -> Self {
+        Self { rows: Table::ALL.map(|_| BTreeMap::new()) }
+    }
+}
+
+impl MemoryTables {
+    /// Writes a batch.
+    pub fn write(&mut self, changes: Changes) {
+        for ((table, key), value) in changes {
+            let rows = &mut self.rows[table.index()];
+            match value {
+                Some(value) => rows.insert(key, value),
+                None => rows.remove(&key),
+            };
+        }
+    }
+
+    /// All rows, in order.
+    pub fn rows(&self) -> impl Iterator<Item = (Table, &[u8], &[u8])> {
+        Table::ALL.into_iter().flat_map(|table| {
+            self.rows[table.index()].iter().map(move |(key, value)| (table, key.as_slice(), value.as_slice()))
+        })
+    }
+}
+
+/// Whether a range can hold anything. `BTreeMap::range` panics on a range that ends before it starts.
+pub(crate) fn is_range(from: Bound<&[u8]>, to: Bound<&[u8]>) -> bool {
+    match (from, to) {
+        (Bound::Unbounded, _) | (_, Bound::Unbounded) => true,
+        (Bound::Included(from), Bound::Included(to)) => from <= to,
+        (Bound::Included(from) | Bound::Excluded(from), Bound::Included(to) | Bound::Excluded(to)) => {
+            from < to
+        }
+    }
+}
+
+impl Tables for MemoryTables {
+    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, Fault> {
+        Ok(self.rows[table.index()].get(key).cloned())
+    }
+
+    fn range(
+        &self,
+        table: Table,
+        from: Bound<&[u8]>,
+        to: Bound<&[u8]>,
+        limit: usize,
+    ) -> Result<Vec<Row>, Fault> {
+        if !is_range(from, to) {
+            return Ok(Vec::new());
+        }
+        let rows = self.rows[table.index()].range::<[u8], _>((from, to));
+        Ok(rows.take(limit).map(|(k, v)| (k.clone(), v.clone())).collect())
+    }
+
+    fn range_back(
+        &self,
+        table: Table,
+        from: Bound<&[u8]>,
+        to: Bound<&[u8]>,
+        limit: usize,
+    ) -> Result<Vec<Row>, Fault> {
+        if !is_range(from, to) {
+            return Ok(Vec::new());
+        }
+        let rows = self.rows[table.index()].range::<[u8], _>((from, to));
+        Ok(rows.rev().take(limit).map(|(k, v)| (k.clone(), v.clone())).collect())
+    }
+}
