@@ -12,6 +12,7 @@ COPY docs docs
 COPY operator operator
 COPY service service
 COPY tests tests
+ARG HOLDFAST_COMMIT=unknown
 RUN cargo build --release --locked --package holdfast --package holdfast-operator
 
 FROM debian:bookworm-slim

@@ -27,7 +27,7 @@ pub enum Called {
 /// Runs one cluster per HoldfastCluster: bootstraps, scales and upgrades it, and replaces
 /// lost members. Use `kubectl holdfast` to inspect a cluster and the operator's plan.
 #[derive(Debug, Parser)]
-#[command(name = "holdfast-operator", version, verbatim_doc_comment)]
+#[command(name = "holdfast-operator", version, long_version = holdfast_runtime::version::with_commit(), verbatim_doc_comment)]
 struct OperatorCli {
     #[command(subcommand)]
     command: OperatorCommand,

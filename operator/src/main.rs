@@ -5,6 +5,9 @@ use std::process::ExitCode;
 use holdfast_operator::args::{Called, called};
 
 fn main() -> ExitCode {
+    holdfast_runtime::version::set_commit(
+        option_env!("HOLDFAST_COMMIT").or(option_env!("HOLDFAST_GIT_HEAD")),
+    );
     match called(std::env::args_os().collect()) {
         Called::Operator(args) => holdfast_operator::run::main(&args),
         Called::Plugin(arguments) => holdfast_operator::plugin::main(arguments),

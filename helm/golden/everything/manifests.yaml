@@ -8,10 +8,10 @@ metadata:
   labels:
     app.kubernetes.io/name: holdfast-operator
     app.kubernetes.io/instance: holdfast
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/part-of: holdfast
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: holdfast-0.1.0
+    helm.sh/chart: holdfast-0.2.0
     cost-center: "42"
     team: platform
 spec:
@@ -31,20 +31,137 @@ apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
   name: holdfast-operator-nodes
-  namespace: holdfast-system
+  namespace: "holdfast-system"
   labels:
     app.kubernetes.io/name: holdfast-operator
     app.kubernetes.io/instance: holdfast
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/part-of: holdfast
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: holdfast-0.1.0
+    helm.sh/chart: holdfast-0.2.0
     cost-center: "42"
     team: platform
 spec:
   podSelector:
     matchLabels:
       app.kubernetes.io/name: holdfast-node
+    # Policies add up, so this one leaves out the clusters that have their own.
+    matchExpressions:
+      - {key: holdfast.dev/cluster, operator: NotIn, values: ["apart"]}
+  policyTypes: [Ingress]
+  ingress:
+    # Members reach each other on all ports.
+    - from:
+        - podSelector:
+            matchLabels:
+              app.kubernetes.io/name: holdfast-node
+    # Backup Jobs, the operator and `helm test`.
+    - from:
+        - podSelector:
+            matchLabels:
+              app.kubernetes.io/name: holdfast-backup
+        - namespaceSelector:
+            matchLabels:
+              kubernetes.io/metadata.name: holdfast-system
+          podSelector:
+            matchLabels:
+              app.kubernetes.io/instance: holdfast
+            matchExpressions:
+              - key: app.kubernetes.io/name
+                operator: In
+                values: [holdfast-operator, holdfast-test]
+      ports:
+        - port: 7700
+    # Clients.
+    - ports:
+        - port: 7700
+        - port: 2379
+      from:
+        - podSelector:
+            matchLabels:
+              uses-locks: "yes"
+    # Probes and metrics.
+    - ports:
+        - port: 7703
+
+---
+# Source: holdfast/templates/networkpolicy.yaml
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: holdfast-operator-nodes-prod
+  namespace: "data"
+  labels:
+    app.kubernetes.io/name: holdfast-operator
+    app.kubernetes.io/instance: holdfast
+    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/part-of: holdfast
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: holdfast-0.2.0
+    cost-center: "42"
+    team: platform
+spec:
+  podSelector:
+    matchLabels:
+      app.kubernetes.io/name: holdfast-node
+      holdfast.dev/cluster: "prod"
+  policyTypes: [Ingress]
+  ingress:
+    # Members reach each other on all ports.
+    - from:
+        - podSelector:
+            matchLabels:
+              app.kubernetes.io/name: holdfast-node
+    # Backup Jobs, the operator and `helm test`.
+    - from:
+        - podSelector:
+            matchLabels:
+              app.kubernetes.io/name: holdfast-backup
+        - namespaceSelector:
+            matchLabels:
+              kubernetes.io/metadata.name: holdfast-system
+          podSelector:
+            matchLabels:
+              app.kubernetes.io/instance: holdfast
+            matchExpressions:
+              - key: app.kubernetes.io/name
+                operator: In
+                values: [holdfast-operator, holdfast-test]
+      ports:
+        - port: 7700
+    # Clients.
+    - ports:
+        - port: 7700
+        - port: 2379
+      from:
+        - podSelector:
+            matchLabels:
+              app: report
+    # Probes and metrics.
+    - ports:
+        - port: 7703
+
+---
+# Source: holdfast/templates/networkpolicy.yaml
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: holdfast-operator-nodes-apart
+  namespace: "holdfast-system"
+  labels:
+    app.kubernetes.io/name: holdfast-operator
+    app.kubernetes.io/instance: holdfast
+    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/part-of: holdfast
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: holdfast-0.2.0
+    cost-center: "42"
+    team: platform
+spec:
+  podSelector:
+    matchLabels:
+      app.kubernetes.io/name: holdfast-node
+      holdfast.dev/cluster: "apart"
   policyTypes: [Ingress]
   ingress:
     # Members reach each other on all ports.
@@ -91,10 +208,10 @@ metadata:
   labels:
     app.kubernetes.io/name: holdfast-operator
     app.kubernetes.io/instance: holdfast
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/part-of: holdfast
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: holdfast-0.1.0
+    helm.sh/chart: holdfast-0.2.0
     cost-center: "42"
     team: platform
 spec:
@@ -114,10 +231,10 @@ metadata:
   labels:
     app.kubernetes.io/name: holdfast-operator
     app.kubernetes.io/instance: holdfast
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/part-of: holdfast
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: holdfast-0.1.0
+    helm.sh/chart: holdfast-0.2.0
     cost-center: "42"
     team: platform
 # The operator's pods mount the token explicitly. Other pods that use this account by mistake get no token.
@@ -133,10 +250,10 @@ metadata:
   labels:
     app.kubernetes.io/name: holdfast-operator
     app.kubernetes.io/instance: holdfast
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/part-of: holdfast
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: holdfast-0.1.0
+    helm.sh/chart: holdfast-0.2.0
     cost-center: "42"
     grafana_dashboard: "1"
     team: platform
@@ -251,10 +368,10 @@ metadata:
   labels:
     app.kubernetes.io/name: holdfast-operator
     app.kubernetes.io/instance: holdfast
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/part-of: holdfast
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: holdfast-0.1.0
+    helm.sh/chart: holdfast-0.2.0
     cost-center: "42"
     team: platform
 data:
@@ -282,10 +399,10 @@ metadata:
   labels:
     app.kubernetes.io/name: holdfast-operator
     app.kubernetes.io/instance: holdfast
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/part-of: holdfast
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: holdfast-0.1.0
+    helm.sh/chart: holdfast-0.2.0
     cost-center: "42"
     team: platform
 rules:
@@ -364,10 +481,10 @@ metadata:
   labels:
     app.kubernetes.io/name: holdfast-operator
     app.kubernetes.io/instance: holdfast
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/part-of: holdfast
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: holdfast-0.1.0
+    helm.sh/chart: holdfast-0.2.0
     cost-center: "42"
     team: platform
 rules:
@@ -392,10 +509,10 @@ metadata:
   labels:
     app.kubernetes.io/name: holdfast-operator
     app.kubernetes.io/instance: holdfast
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/part-of: holdfast
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: holdfast-0.1.0
+    helm.sh/chart: holdfast-0.2.0
     cost-center: "42"
     team: platform
     rbac.authorization.k8s.io/aggregate-to-view: "true"
@@ -415,10 +532,10 @@ metadata:
   labels:
     app.kubernetes.io/name: holdfast-operator
     app.kubernetes.io/instance: holdfast
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/part-of: holdfast
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: holdfast-0.1.0
+    helm.sh/chart: holdfast-0.2.0
     cost-center: "42"
     team: platform
     rbac.authorization.k8s.io/aggregate-to-edit: "true"
@@ -437,10 +554,10 @@ metadata:
   labels:
     app.kubernetes.io/name: holdfast-operator
     app.kubernetes.io/instance: holdfast
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/part-of: holdfast
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: holdfast-0.1.0
+    helm.sh/chart: holdfast-0.2.0
     cost-center: "42"
     team: platform
 roleRef:
@@ -461,10 +578,10 @@ metadata:
   labels:
     app.kubernetes.io/name: holdfast-operator
     app.kubernetes.io/instance: holdfast
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/part-of: holdfast
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: holdfast-0.1.0
+    helm.sh/chart: holdfast-0.2.0
     cost-center: "42"
     team: platform
 roleRef:
@@ -487,10 +604,10 @@ metadata:
   labels:
     app.kubernetes.io/name: holdfast-operator
     app.kubernetes.io/instance: holdfast
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/part-of: holdfast
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: holdfast-0.1.0
+    helm.sh/chart: holdfast-0.2.0
     cost-center: "42"
     team: platform
 rules:
@@ -520,10 +637,10 @@ metadata:
   labels:
     app.kubernetes.io/name: holdfast-operator
     app.kubernetes.io/instance: holdfast
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/part-of: holdfast
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: holdfast-0.1.0
+    helm.sh/chart: holdfast-0.2.0
     cost-center: "42"
     team: platform
 roleRef:
@@ -545,10 +662,10 @@ metadata:
   labels:
     app.kubernetes.io/name: holdfast-operator
     app.kubernetes.io/instance: holdfast
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/part-of: holdfast
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: holdfast-0.1.0
+    helm.sh/chart: holdfast-0.2.0
     cost-center: "42"
     team: platform
 spec:
@@ -572,10 +689,10 @@ metadata:
   labels:
     app.kubernetes.io/name: holdfast-operator
     app.kubernetes.io/instance: holdfast
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/part-of: holdfast
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: holdfast-0.1.0
+    helm.sh/chart: holdfast-0.2.0
     cost-center: "42"
     team: platform
 spec:
@@ -590,10 +707,10 @@ spec:
       labels:
         app.kubernetes.io/name: holdfast-operator
         app.kubernetes.io/instance: holdfast
-        app.kubernetes.io/version: "0.1.0"
+        app.kubernetes.io/version: "0.2.0"
         app.kubernetes.io/part-of: holdfast
         app.kubernetes.io/managed-by: Helm
-        helm.sh/chart: holdfast-0.1.0
+        helm.sh/chart: holdfast-0.2.0
         cost-center: "42"
         team: storage
       annotations:
@@ -638,7 +755,7 @@ spec:
             - name: HOLDFAST_IMAGE_REPOSITORY
               value: "registry.example:5000/holdfast"
             - name: HOLDFAST_IMAGE_TAG
-              value: "0.1.0"
+              value: "0.2.0"
             - name: HOLDFAST_IMAGE_DIGEST
               value: "sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef"
             - name: HOLDFAST_IMAGE_PULL_POLICY
@@ -710,10 +827,10 @@ metadata:
   labels:
     app.kubernetes.io/name: holdfast-operator
     app.kubernetes.io/instance: holdfast
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/part-of: holdfast
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: holdfast-0.1.0
+    helm.sh/chart: holdfast-0.2.0
     cost-center: "42"
     release: prometheus
     team: platform
@@ -1026,10 +1143,10 @@ metadata:
   labels:
     app.kubernetes.io/name: holdfast-operator
     app.kubernetes.io/instance: holdfast
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/part-of: holdfast
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: holdfast-0.1.0
+    helm.sh/chart: holdfast-0.2.0
     cost-center: "42"
     release: prometheus
     team: platform

@@ -31,7 +31,7 @@ cluster:
 networkPolicy:
   clusters:
     - {namespace: data, name: prod, clients: [{podSelector: {matchLabels: {app: report}}}]}
-    - {namespace: holdfast, name: apart}
+    - {namespace: holdfast-system, name: apart}
   enabled: true
   clients:
     - podSelector: {matchLabels: {uses-locks: "yes"}}

@@ -19,6 +19,7 @@ use crate::plugin::output::OutputFormat;
     name = "kubectl-holdfast",
     bin_name = "kubectl holdfast",
     version,
+    long_version = holdfast_runtime::version::with_commit(),
     no_binary_name = true,
     verbatim_doc_comment,
     after_long_help = EXIT_CODES
@@ -55,7 +56,7 @@ pub(super) struct Globals {
     )]
     pub(super) output: OutputFormat,
     /// Time limit of each request to the members, including its retries, such as 2s or 1m30s.
-    /// It does not shorten a backup [default: 15s; 5s for `status`]
+    /// It does not shorten a backup [default: 15s; 3s for `status`]
     #[arg(long, env = "HOLDFAST_TIMEOUT", value_name = "TIME", value_parser = timeout, global = true)]
     pub(super) timeout: Option<Duration>,
 }

@@ -8,5 +8,8 @@ use std::process::ExitCode;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
+    holdfast_runtime::version::set_commit(
+        option_env!("HOLDFAST_COMMIT").or(option_env!("HOLDFAST_GIT_HEAD")),
+    );
     holdfast::cli::run()
 }

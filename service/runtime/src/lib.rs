@@ -13,3 +13,4 @@ pub mod scheduling;
 pub mod seeded_bugs;
 pub mod socket;
 pub mod tls;
+pub mod version;

@@ -1353,7 +1353,8 @@ spec:
               phase:
                 description: |-
                   One-word summary for display: `Running`, `Hibernated`, `Unavailable` (no
-                  leader), the current activity, or one of the guards `Paused`, `InvalidSpec`,
+                  leader), `PodsBlocked` (see that condition), the current activity,
+                  or one of the guards `Paused`, `InvalidSpec`,
                   `AllDataLost`, `ForeignData`, `QuorumLost` and `Unreachable`. Use
                   `conditions` in automation.
 

@@ -28,7 +28,7 @@ fn text() -> String {
         ("config exports", EXPORT_VERSION),
         ("backups", u64::from(FORMAT)),
     ];
-    let version = env!("CARGO_PKG_VERSION");
+    let version = holdfast_runtime::version::with_commit();
     let lines = formats.map(|(what, newest)| format!("\n  {what:<16}{newest}"));
     let level = supported_level().0;
     format!(

@@ -102,6 +102,8 @@ fn the_long_version_names_the_formats() -> Result<()> {
     ensure!(short.lines().count() == 1 && short.starts_with("holdfast "), "{short}");
     let long = shell.text(&["--version"])?;
     ensure!(long.starts_with(short.trim_end()), "{long}");
+    let commit = std::env::var("HOLDFAST_COMMIT").unwrap_or_default();
+    ensure!(long.contains(&format!("\ncommit: {commit}")), "{long}");
     for format in [
         "data directory",
         "state rows",

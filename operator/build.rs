@@ -1,0 +1,1 @@
+../service/holdfast/build.rs
