@@ -3,7 +3,8 @@
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
-use holdfast_tests::harness::{AccessMode, Binary, Cluster, Scratch, in_checkout};
+use futures_util::future::try_join_all;
+use holdfast_tests::harness::{AccessMode, Binary, Cluster, Scratch, Security, in_checkout};
 use tokio::process::Command;
 
 use super::{run, tool};
@@ -30,9 +31,12 @@ func main() {
 }
 "#;
 
-/// Returns the code blocks of the manual in this language.
-fn examples(language: &str) -> Result<Vec<String>> {
-    let page = std::fs::read_to_string(in_checkout("docs/clients.md"))?;
+/// The current examples, and those of the releases.
+const PAGES: [&str; 2] = ["docs/clients.md", "tests/fixtures/eb45051/examples.md"];
+
+/// Returns the code blocks of a page in this language.
+fn examples(page: &str, language: &str) -> Result<Vec<String>> {
+    let page = std::fs::read_to_string(in_checkout(page))?;
     let blocks = page.split("```").filter_map(|block| block.strip_prefix(language)?.strip_prefix('\n'));
     Ok(blocks.map(str::to_owned).collect())
 }
@@ -73,7 +77,11 @@ impl Project {
 
 #[tokio::test]
 async fn the_python_client_installs_from_a_wheel_and_from_git_and_runs_the_examples() -> Result<()> {
-    let (project, examples) = (Project::new().await?, examples("python")?);
+    try_join_all(PAGES.map(python_examples)).await.map(drop)
+}
+
+async fn python_examples(page: &str) -> Result<()> {
+    let (project, examples) = (Project::new().await?, examples(page, "python")?);
     let first = examples.first().context("there is an example")?;
     ensure!(first.lines().count() <= 5 && first.contains(".lock("), "{first}");
     project.write("first.py", first)?;
@@ -100,7 +108,11 @@ async fn the_python_client_installs_from_a_wheel_and_from_git_and_runs_the_examp
 
 #[tokio::test]
 async fn a_go_module_outside_the_checkout_and_a_shell_run_the_examples() -> Result<()> {
-    let (project, go) = (Project::new().await?, examples("go")?);
+    try_join_all(PAGES.map(go_and_shell_examples)).await.map(drop)
+}
+
+async fn go_and_shell_examples(page: &str) -> Result<()> {
+    let (project, go) = (Project::new().await?, examples(page, "go")?);
     ensure!(
         go.first().is_some_and(|first| first.lines().count() <= 5 && first.contains(".WithLock(")),
         "{go:?}"
@@ -118,11 +130,34 @@ async fn a_go_module_outside_the_checkout_and_a_shell_run_the_examples() -> Resu
         "held: true\nleader: 10.0.0.7:8080\ntheme set: true\napp/theme forest\nready\n"
     );
 
-    let steps = examples("sh")?.into_iter().find(|example| example.contains("lock acquire"));
+    let steps = examples(page, "sh")?.into_iter().find(|example| example.contains("lock acquire"));
     let steps = steps.context("there is an example of `lock acquire`")?.replace("./deploy", "echo deploy");
     let printed = project.sh(&steps).await?;
     ensure!(printed.starts_with("renewed lock deploy for 15m0s\ndeploy --fencing-token "), "{printed}");
     ensure!(printed.ends_with(" is released\n"), "{printed}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_rust_examples_of_the_releases_run() -> Result<()> {
+    let (project, open) = (Project::new().await?, Cluster::start(1).await?);
+    let (secured, open, name) = (&project.endpoint, open.nodes()[0].addresses().api, Security::TLS_NAME);
+    let program = env!("CARGO_BIN_EXE_released-examples");
+    let script = format!(
+        "'{program}' tls {secured} {name}
+        for example in environment connect config batch lock retry; do '{program}' $example {open}; done
+        mkfifo events
+        '{program}' watch {open} >events &
+        head -n1 events
+        kill $!"
+    );
+    let printed = project.sh(&script).await?;
+    let starts =
+        ["authenticated as token:ci", "connected to cluster Some", "blue at", "written at", "1 keys at"];
+    ensure!(
+        printed.lines().zip(starts).filter(|(line, start)| line.starts_with(start)).count() == 5,
+        "{printed}"
+    );
     Ok(())
 }
 

@@ -16,6 +16,8 @@
 //! one that was delayed could execute after its retry was rejected, once the same node leads again.
 
 mod batching;
+#[cfg(test)]
+mod golden_test;
 mod serve;
 #[cfg(test)]
 mod wire_test;
@@ -81,6 +83,11 @@ macro_rules! operations {
         $(impl Tagged for $operation {
             const TAG: u8 = $tag;
         })*
+
+        #[cfg(test)]
+        fn check_encodings(pinned: &mut golden_test::Pinned) {
+            $(pinned.check_operation::<$operation>();)*
+        }
 
         /// Executes an encoded operation, and returns its encoded result.
         fn dispatch<'a>(leader: &'a Service, request: &'a [u8]) -> BoxFuture<'a, Bytes> {
