@@ -13,7 +13,7 @@ SELECTION := --workspace --locked
 # Whatever is shipped, or measured for the documentation, links RocksDB statically.
 IN_RELEASE_ENV := env HOLDFAST_ROCKSDB=source $(IN_ENV)
 
-.PHONY: bench dist e2e e2e-kind help image release-build run schemathesis soak soak-status test test-ecosystem verify
+.PHONY: bench dist e2e e2e-kind help image manual release-build run schemathesis soak soak-status test test-ecosystem verify
 
 help:
 	@echo 'make run           Build, and run a three-node cluster on this machine until Ctrl-C.'
@@ -32,6 +32,7 @@ help:
 	@echo 'make soak-status   List the parts with their last results.'
 	@echo 'make image         Pack the image local/holdfast:dev into dist/holdfast.tar, without a container engine.'
 	@echo '                   For production: make image TAG=1.0 PROFILE=release'
+	@echo 'make manual        Build the manual, with a search, into dist/manual, and check its links.'
 	@echo 'make dist          Build the release archive, the image and the chart into dist/, with checksums.'
 	@echo 'make bench         Benchmark a release build beside etcd. Takes an hour; BENCH="put get --seconds 5" selects'
 	@echo '                   scenarios, and BENCH=--help lists the options. BENCH=--headline and BENCH=--scaling'
@@ -43,7 +44,7 @@ help:
 	@echo '  a stored format or a peer message    make soak PARTS=upgrade'
 	@echo '  an API, a client or the console      make test-ecosystem CHANGED=1'
 	@echo '  the operator or the chart            make e2e'
-	@echo 'docs/development.md has the whole table.'
+	@echo 'docs/internals/development.md has the whole table.'
 
 run:
 	@$(IN_ENV) .ci/build $(SELECTION) --bin holdfast
@@ -77,6 +78,9 @@ release-build:
 
 dist: release-build
 	@$(IN_RELEASE_ENV) .ci/make-dist
+
+manual:
+	@.ci/make-manual
 
 schemathesis:
 	@$(IN_ENV) .ci/build $(SELECTION) --bin holdfast

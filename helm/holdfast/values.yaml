@@ -116,7 +116,7 @@ prometheusRule:
   enabled: false
   # Additional labels, such as the one that your Prometheus selects rules by.
   labels: {}
-  # URL of your copy of docs/runbooks.md. If set, each alert gets a `runbook_url` annotation that links to its section.
+  # URL of your copy of docs/guides/runbooks.md. If set, each alert gets a `runbook_url` annotation that links to its section.
   runbookUrl: ""
 
 # A ConfigMap with the Grafana dashboard, for Grafana's dashboard sidecar.

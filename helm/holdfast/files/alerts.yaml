@@ -1,6 +1,6 @@
 # The rules of the PrometheusRule, kept out of the template because Helm and Prometheus both use double braces. Member
 # metrics need `spec.monitoring.serviceMonitor` in the cluster; operator metrics need the chart's `serviceMonitor`.
-# Each alert has a section in docs/runbooks.md. The label `job` identifies the cluster of a member.
+# Each alert has a section in docs/guides/runbooks.md. The label `job` identifies the cluster of a member.
 groups:
   - name: holdfast-nodes
     rules:

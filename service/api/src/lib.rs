@@ -59,5 +59,5 @@ pub use error::{Applied, ErrorCode, Problem};
 
 // Makes rustdoc compile the examples of the client guide.
 #[cfg(all(doctest, feature = "tls"))]
-#[doc = include_str!("../../../docs/client.md")]
+#[doc = include_str!("../../../docs/guides/rust-client.md")]
 struct ClientGuide;

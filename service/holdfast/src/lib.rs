@@ -1,6 +1,6 @@
 //! The `holdfast` binary: the command line, and the commands that run a node or work on its data directory.
 //!
-//! `docs/architecture.md` shows the crates below this one.
+//! `docs/internals/architecture.md` shows the crates below this one.
 
 pub mod cli;
 mod server;

@@ -124,15 +124,15 @@ mod tests {
 
     #[test]
     fn the_published_table_and_chart_match_their_json() {
-        let json =
-            Path::new(&std::env::var("CARGO_MANIFEST_DIR").unwrap()).join("../../docs/benchmarks.json");
+        let json = Path::new(&std::env::var("CARGO_MANIFEST_DIR").unwrap())
+            .join("../../docs/reference/benchmarks.json");
         let files = Summary::read(&json).unwrap().generated(&json).unwrap();
         assert_eq!(files.len(), 2);
         for (path, expected) in files {
             assert_eq!(
                 read(&path).unwrap(),
                 expected,
-                "run the benchmark with --render docs/benchmarks.json"
+                "run the benchmark with --render docs/reference/benchmarks.json"
             );
         }
     }

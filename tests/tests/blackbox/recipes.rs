@@ -1,4 +1,4 @@
-//! Runs the recipes of `docs/fencing.md` as written: each accepts the newest token and rejects an older one.
+//! Runs the recipes of `docs/guides/fencing.md` as written: each accepts the newest token and rejects an older one.
 
 use std::io::Write as _;
 use std::process::{Command, Output, Stdio};
@@ -22,7 +22,7 @@ json.dump([said, base.execute("SELECT total, fence FROM report").fetchall()], sy
 "#;
 
 fn page() -> Result<String> {
-    let path = in_checkout("docs/fencing.md");
+    let path = in_checkout("docs/guides/fencing.md");
     std::fs::read_to_string(&path).with_context(|| format!("read {}", path.display()))
 }
 

@@ -1,4 +1,4 @@
-//! Scheduled, encrypted backups to an S3 server in the cluster, and a restore from them, as `docs/backup.md` shows it.
+//! Scheduled, encrypted backups to an S3 server in the cluster, and a restore from them, as `docs/guides/backup.md` shows it.
 
 use std::collections::BTreeSet;
 

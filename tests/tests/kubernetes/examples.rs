@@ -14,7 +14,7 @@ use crate::program::run;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Section(&'static str, &'static str);
 
-const GUIDE: &str = "docs/kubernetes.md";
+const GUIDE: &str = "docs/guides/kubernetes.md";
 pub(crate) const README: Section = Section("README.md", "On Kubernetes");
 pub(crate) const INSTALL: Section = Section(GUIDE, "Install the operator");
 pub(crate) const CREATE: Section = Section(GUIDE, "Create a cluster");
@@ -22,18 +22,18 @@ pub(crate) const TENANTS: Section = Section(GUIDE, "Tenants");
 pub(crate) const GRANT: Section = Section(GUIDE, "Grant access");
 pub(crate) const CHANGE: Section = Section(GUIDE, "Change a cluster");
 pub(crate) const OBSERVERS: Section = Section(GUIDE, "Observers");
-pub(crate) const OVERRIDES: Section = Section("docs/pods.md", "Override the pod spec");
+pub(crate) const OVERRIDES: Section = Section("docs/guides/pods.md", "Override the pod spec");
 pub(crate) const PLUGIN: Section = Section(GUIDE, "The kubectl plugin");
 pub(crate) const FORWARD: Section = Section(GUIDE, "Connect through a port-forward");
 pub(crate) const CONFIG: Section = Section(GUIDE, "Configuration from Git");
 pub(crate) const DELETE: Section = Section(GUIDE, "Delete a cluster");
 pub(crate) const UNINSTALL: Section = Section(GUIDE, "Uninstall");
 pub(crate) const FINALIZERS: Section = Section(GUIDE, "Finalizers without the operator");
-pub(crate) const BACKUP: Section = Section("docs/backup.md", "On Kubernetes");
-pub(crate) const SIDECAR: Section = Section("docs/config.md", "Init container and sidecar");
-pub(crate) const SCHEDULE: Section = Section("docs/backup.md", "Scheduled backups");
-pub(crate) const RECOVER: Section = Section("docs/backup.md", "Restore from a bucket");
-pub(crate) const TOKEN: Section = Section("docs/security.md", "On Kubernetes");
+pub(crate) const BACKUP: Section = Section("docs/guides/backup.md", "On Kubernetes");
+pub(crate) const SIDECAR: Section = Section("docs/guides/managing-config.md", "Init container and sidecar");
+pub(crate) const SCHEDULE: Section = Section("docs/guides/backup.md", "Scheduled backups");
+pub(crate) const RECOVER: Section = Section("docs/guides/backup.md", "Restore from a bucket");
+pub(crate) const TOKEN: Section = Section("docs/guides/security.md", "On Kubernetes");
 
 /// Commands that provide Kubernetes, the image, the plugin and namespaces. `.ci/run-e2e` and the suites do that instead.
 const SETUP: [&str; 4] = ["kind ", "make image", "install -D ", "kubectl create namespace "];
@@ -148,9 +148,11 @@ mod tests {
         ];
         assert!(run.iter().all(|section| section.scripts().is_ok()));
         // Its commands need a registry.
-        let not_run = Section("docs/install.md", "Release archive, image and chart");
-        let docs = fs::read_dir(repository("docs")).unwrap().map(|entry| entry.unwrap().file_name());
-        let docs = docs.map(|name| format!("docs/{}", name.display())).filter(|name| name.ends_with(".md"));
+        let not_run = Section("docs/guides/install.md", "Release archive, image and chart");
+        let summary = fs::read_to_string(repository("docs/SUMMARY.md")).unwrap();
+        let docs = summary
+            .lines()
+            .filter_map(|line| Some(format!("docs/{}", line.strip_suffix(')')?.rsplit_once('(')?.1)));
         for file in docs.chain([README.0.to_owned()]) {
             let page = fs::read_to_string(repository(&file)).unwrap();
             for Example { heading, script } in examples(&page) {

@@ -3,7 +3,7 @@
 
 use crate::repository::SourceFile;
 
-const PAGE: &str = "docs/limits.md";
+const PAGE: &str = "docs/internals/all-limits.md";
 
 /// The value of a limit, from the page or the source.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -83,8 +83,8 @@ fn check(
     constants: &[Constant<'_>],
     files: &[SourceFile],
 ) -> Result<(), String> {
-    let documented =
-        documented(row.value).ok_or_else(|| format!("{:?} is not a number with a unit", row.value))?;
+    let documented = documented(row.value.trim_matches('*'))
+        .ok_or_else(|| format!("{:?} is not a number with a unit", row.value))?;
     let set = match source.strip_prefix("--") {
         Some(flag) => default_of(flag, files),
         None => {
@@ -212,7 +212,7 @@ mod tests {
     fn check(rows: &str) -> Vec<String> {
         let page = format!("| bound | value | set by | at |\n|---|---|---|---|\n{rows}");
         violations(&[
-            SourceFile::new("docs/limits.md", &page),
+            SourceFile::new("docs/internals/all-limits.md", &page),
             SourceFile::new("service/peer/src/limits.rs", LIMITS),
             SourceFile::new("service/holdfast/src/args.rs", FLAGS),
         ])
@@ -254,6 +254,9 @@ mod tests {
     #[test]
     fn a_limit_without_a_row_is_caught() {
         let without = ALL.replace("`limits::STALL`", "");
-        assert_eq!(check(&without), ["service/peer/src/limits.rs: STALL has no row in docs/limits.md"]);
+        assert_eq!(
+            check(&without),
+            ["service/peer/src/limits.rs: STALL has no row in docs/internals/all-limits.md"]
+        );
     }
 }

@@ -35,7 +35,7 @@
 //! A lock guard reflects only what the holder knows locally. To make a side effect safe, the protected
 //! resource must check the fencing token.
 //!
-//! See `docs/client.md` in the repository for a guide with more examples.
+//! See `docs/guides/rust-client.md` in the repository for a guide with more examples.
 
 mod access;
 mod acquire;

@@ -1,4 +1,4 @@
-//! Limits on the requests that a node handles at a time. `docs/architecture.md` explains them.
+//! Limits on the requests that a node handles at a time. `docs/internals/architecture.md` explains them.
 
 mod account;
 mod memory;

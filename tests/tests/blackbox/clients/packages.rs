@@ -32,7 +32,7 @@ func main() {
 "#;
 
 /// The current examples, and those of the releases.
-const PAGES: [&str; 2] = ["docs/clients.md", "tests/fixtures/eb45051/examples.md"];
+const PAGES: [&str; 2] = ["docs/guides/clients.md", "tests/fixtures/eb45051/examples.md"];
 
 /// Returns the code blocks of a page in this language.
 fn examples(page: &str, language: &str) -> Result<Vec<String>> {

@@ -26,7 +26,7 @@ struct Nginx {
 
 impl Nginx {
     async fn start(node: &str) -> Result<Self> {
-        let manual = page("docs/api.md")?;
+        let manual = page("docs/reference/api.md")?;
         let block = manual.split("```nginx\n").nth(1).and_then(|rest| rest.split("```").next());
         let block = block.context("the manual has an nginx block")?.replace("http://127.0.0.1:7700", node);
         let scratch = Scratch::new()?;

@@ -10,7 +10,7 @@ use anyhow::{Context, Result, bail, ensure};
 use holdfast_tests::harness::{Binary, Cluster, Polled, PortReservation, Scratch, Shell, in_checkout, poll};
 
 /// The page with the tours.
-pub(super) const GETTING_STARTED: &str = "docs/getting-started.md";
+pub(super) const GETTING_STARTED: &str = "docs/guides/getting-started.md";
 /// The address prefix of the documented nodes. One digit for the node and one for the port follow it.
 const README_PORTS: &str = "127.0.0.1:77";
 /// Port ranges to try, in case another process takes a port first.
@@ -75,7 +75,7 @@ fn run_nodes(block: &str, hundred: &str, endpoint: &str, scratch: &Scratch) -> R
 
 #[test]
 fn the_documented_commands_form_a_cluster() -> Result<()> {
-    let block = block_with("docs/operations.md", "for i in 0 1 2")?;
+    let block = block_with("docs/guides/operations.md", "for i in 0 1 2")?;
     for _ in 0..START_ATTEMPTS {
         let (scratch, hundred) = (Scratch::new()?, free_hundred()?);
         let output = run_nodes(&block, &hundred, &format!("http://127.0.0.1:{hundred}00"), &scratch)?;
@@ -97,7 +97,7 @@ fn the_documented_commands_form_a_cluster() -> Result<()> {
 
 #[tokio::test]
 async fn the_documented_restore_starts_a_new_cluster() -> Result<()> {
-    let block = block_with("docs/backup.md", "holdfast restore")?;
+    let block = block_with("docs/guides/backup.md", "holdfast restore")?;
     let cluster = Cluster::start(1).await?;
     Shell::at(&cluster.endpoints())?.text(&["config", "put", "app/color", "blue"])?;
     for _ in 0..START_ATTEMPTS {

@@ -41,7 +41,7 @@ pub(super) fn member_metrics() -> Result<BTreeSet<String>> {
 
 #[test]
 fn alerts_and_runbook_sections_match() -> Result<()> {
-    let page = fs::read_to_string(in_checkout("docs/runbooks.md"))?;
+    let page = fs::read_to_string(in_checkout("docs/guides/runbooks.md"))?;
     let sections: BTreeSet<&str> = page.lines().filter_map(|line| line.strip_prefix("### ")).collect();
     let rules = rules()?;
     assert_eq!(sections, rules.iter().filter_map(|rule| rule["alert"].as_str()).collect());
