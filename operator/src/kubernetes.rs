@@ -26,9 +26,6 @@ const READ_TIMEOUT: Duration = Duration::from_secs(300);
 const CAPABILITIES_TTL: Duration = Duration::from_secs(300);
 
 /// Creates the Kubernetes client of the operator and the plugin.
-///
-/// # Errors
-/// [`kube::Error`] if the configuration is unusable.
 pub(crate) fn client(mut config: Config) -> Result<kube::Client, kube::Error> {
     // A disruption budget rejects an eviction with 429. That is a result, which the client must not retry.
     config.default_retry = false;

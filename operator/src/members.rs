@@ -153,9 +153,6 @@ pub(crate) fn service_url(cluster: &str, namespace: &str, is_secured: bool) -> S
 
 /// Returns the URLs of a cluster: that of its Service, or those of its pods while some are open and others are not. An
 /// open pod is named by its IP address, because its DNS name passes to a secured successor.
-///
-/// # Errors
-/// [`CallError`] if the pods cannot be listed.
 pub(crate) async fn cluster_urls(
     kube: &kube::Client,
     cluster: &HoldfastCluster,
@@ -182,9 +179,6 @@ pub(crate) async fn cluster_urls(
 }
 
 /// Reads the CAs that a cluster's clients must trust now, as PEM. Returns `None` if the cluster has none.
-///
-/// # Errors
-/// [`CallError`] if the TLS Secret cannot be read.
 pub(crate) async fn ca_bundle(
     kube: &kube::Client,
     cluster: &HoldfastCluster,

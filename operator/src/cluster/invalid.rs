@@ -23,9 +23,6 @@ pub(crate) fn describe(faults: &[InvalidSpec]) -> String {
 }
 
 /// Reports the errors of a resource in its status, and in an event when they change.
-///
-/// # Errors
-/// [`CallError`] if the status cannot be written.
 pub(crate) async fn report(
     context: &ClusterContext,
     cluster: &HoldfastCluster,
@@ -46,9 +43,6 @@ pub(crate) async fn report(
 
 /// Reports an object that cannot be deserialized. The status is only patched, because its other fields are
 /// unknown.
-///
-/// # Errors
-/// [`CallError`] if the status cannot be read or written.
 pub(crate) async fn report_unreadable(
     context: &ClusterContext,
     broken: &InvalidObject,

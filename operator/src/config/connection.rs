@@ -60,9 +60,6 @@ struct ConnectionCache {
 
 impl StoreConnections {
     /// Returns the connection to a cluster, creating it if necessary.
-    ///
-    /// # Errors
-    /// [`ServiceClientError`] if no client can be created.
     pub(super) async fn get(
         &self,
         kube: &kube::Client,

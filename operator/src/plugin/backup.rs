@@ -28,9 +28,6 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const PICKUP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Runs the command.
-///
-/// # Errors
-/// [`PluginError`] if no backup was written.
 pub(super) async fn run(
     target: &KubeTarget,
     cluster: Option<&str>,

@@ -22,9 +22,6 @@ pub(super) struct PortForward {
 
 impl PortForward {
     /// Starts listening, on any free port if `local_port` is 0. The pod is contacted only when a client connects.
-    ///
-    /// # Errors
-    /// If no local port can be bound.
     pub(super) async fn to(pods: Api<Pod>, pod: String, port: u16, local_port: u16) -> io::Result<Self> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, local_port)).await?;
         let address = listener.local_addr()?;

@@ -25,9 +25,6 @@ pub(super) enum OutputFormat {
 }
 
 /// Prints a command's result as JSON, as YAML, or as the table that `text` formats.
-///
-/// # Errors
-/// [`PluginError`] if standard output cannot be written.
 pub(super) fn print_result<T: Serialize>(
     format: OutputFormat,
     value: &T,

@@ -111,9 +111,6 @@ impl KubeTarget {
     }
 
     /// Returns the running member pods of a cluster, ordered by slot.
-    ///
-    /// # Errors
-    /// [`PluginError`] if the pods cannot be listed.
     pub(super) async fn pods(&self, cluster: &str) -> Result<Vec<MemberPod>, PluginError> {
         let of_cluster = ListParams::default().labels(&format!("{}={cluster}", names::LABEL_CLUSTER));
         let pods = self.pod_api().list(&of_cluster).await;
@@ -177,9 +174,6 @@ impl KubeTarget {
     }
 
     /// Returns the route to a pod's REST port.
-    ///
-    /// # Errors
-    /// [`PluginError`] if no local port can be bound.
     pub(super) async fn route_to(&self, pod: &MemberPod) -> Result<PodRoute, PluginError> {
         if self.is_in_cluster {
             return Ok(PodRoute::Direct(SocketAddr::new(pod.ip, API_PORT)));
@@ -188,9 +182,6 @@ impl KubeTarget {
     }
 
     /// Forwards a local port to a pod's REST port.
-    ///
-    /// # Errors
-    /// [`PluginError`] if the local port cannot be bound.
     pub(super) async fn forward_to(
         &self,
         pod: &MemberPod,

@@ -29,9 +29,6 @@ pub(crate) struct ProbeState {
 }
 
 /// Serves the endpoints until the process ends.
-///
-/// # Errors
-/// If the socket fails.
 pub(crate) async fn serve(listener: TcpListener, state: ProbeState) -> std::io::Result<()> {
     axum::serve(listener, router(state)).await
 }

@@ -45,9 +45,6 @@ impl Store {
 
     /// Starts downloading the object, and returns its size too. The reader blocks, so it must be used outside the
     /// runtime. Its errors wrap a [`Fatal`].
-    ///
-    /// # Errors
-    /// [`Fatal`] if the location is a folder or the object cannot be read.
     pub async fn read(&self) -> Result<(impl Read + use<>, u64), Fatal> {
         if self.location.is_folder() {
             let why = "it is a folder; `holdfast backup list` shows the backups in it";
@@ -60,9 +57,6 @@ impl Store {
     }
 
     /// Returns the backups in the folder and its subfolders, the oldest first.
-    ///
-    /// # Errors
-    /// [`Fatal`] if the bucket cannot be listed.
     pub async fn list(&self) -> Result<Vec<StoredBackup>, Fatal> {
         let (mut objects, mut backups) = (self.client.list(Some(&self.location.path)), Vec::new());
         while let Some(object) = objects.next().await {
@@ -81,9 +75,6 @@ impl Store {
 
     /// Deletes the oldest backups of `verified`'s cluster from the folder, so that `keep` remain. Calls `deleted`
     /// for each.
-    ///
-    /// # Errors
-    /// [`Fatal`] if the folder cannot be listed or a backup cannot be deleted.
     pub async fn prune(
         &self,
         verified: &BackupName,

@@ -108,9 +108,6 @@ impl Upload {
 
     /// Reads the finished object back. If it differs from `written` and has a generated name, it is deleted, so that
     /// it is not listed as a backup. Under another name it may be the backup of a concurrent writer.
-    ///
-    /// # Errors
-    /// [`Fatal`] if it differs or cannot be read.
     pub async fn verify(&self, written: &Checksum) -> Result<(), Fatal> {
         let Store { client, location, .. } = &self.store;
         let object = client.get(&location.path).await.map_err(|error| store_error(&error))?;

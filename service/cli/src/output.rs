@@ -22,9 +22,6 @@ pub enum Format {
 }
 
 /// Prints bytes as they are.
-///
-/// # Errors
-/// [`Fatal`] if the write fails.
 pub fn bytes(bytes: &[u8]) -> Result<(), Fatal> {
     let mut out = std::io::stdout().lock();
     out.write_all(bytes).and_then(|()| out.flush()).map_err(|error| {

@@ -62,9 +62,6 @@ impl ListPage for SessionList {
 }
 
 /// Merges all pages. The result has the revision of the first page, so no item is older than that.
-///
-/// # Errors
-/// As `fetch`.
 pub(crate) async fn all<P: ListPage>(
     prefix: Option<String>,
     fetch: impl AsyncFn(ListQuery) -> Result<P, Fatal>,

@@ -369,9 +369,6 @@ impl<W: AsyncWrite + Unpin> FrameWriter<W> {
     }
 
     /// Hands everything that is buffered to the kernel.
-    ///
-    /// # Errors
-    /// The connection is broken.
     pub(super) async fn flush(&mut self) -> Result<(), FrameError> {
         let after = self.stall;
         let flushed = tokio::time::timeout(after, self.stream.flush()).await;
@@ -380,9 +377,6 @@ impl<W: AsyncWrite + Unpin> FrameWriter<W> {
     }
 
     /// Flushes and shuts down the write side.
-    ///
-    /// # Errors
-    /// The connection is broken.
     pub(super) async fn finish(&mut self) -> Result<(), FrameError> {
         self.flush().await?;
         self.stream.shutdown().await?;

@@ -505,9 +505,6 @@ where
 
 /// The acceptor's last step: accepts or rejects the connection, with its own proof if the dialer
 /// authenticated.
-///
-/// # Errors
-/// The connection broke.
 pub(super) async fn respond<S>(
     link: &mut FramedStream<S>,
     decision: Result<(), &HandshakeRejection>,

@@ -31,9 +31,6 @@ pub(super) async fn connect(address: &str, within: Duration, stall_max: Duration
 }
 
 /// Configures an accepted socket.
-///
-/// # Errors
-/// The connection is already broken.
 pub(super) fn accepted(socket: TcpStream) -> io::Result<TcpStream> {
     prepare(&socket, WRITE_STALL)?;
     Ok(socket)

@@ -261,9 +261,6 @@ impl HashTracker {
 
     /// Withdraws the node from service until the state of this generation is replaced. Returns whether that changed
     /// anything. Blocks.
-    ///
-    /// # Errors
-    /// When the database fails.
     pub(super) fn withdraw(&self, generation: u64) -> Result<bool, StorageError> {
         let state = {
             // The lock prevents a replacement, which would put the marker into the new state.

@@ -77,9 +77,6 @@ impl LogStore {
 
     /// Waits until all earlier writes are durable. A state must not be installed before the truncations that precede it
     /// are durable, or a crash could leave log entries that contradict it.
-    ///
-    /// # Errors
-    /// When the database has failed.
     pub(crate) async fn wait_synced(&self) -> Result<(), StorageError> {
         let (done, synced) = callback();
         self.db.sync(done);

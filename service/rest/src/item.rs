@@ -6,50 +6,20 @@ use holdfast_core::{ConfigKey, Revision};
 
 /// An item with its value.
 pub(crate) fn of_item(item: domain::ConfigItem) -> ConfigItem {
-    let domain::ConfigItem {
-        key,
-        value,
-        content_type,
-        create_revision,
-        mod_revision,
-        version,
-        session,
-        managed_by,
-    } = item;
-    ConfigItem {
-        key: key.into(),
-        value: Some(value.into()),
-        content_type,
-        create_revision: create_revision.as_u64(),
-        mod_revision: mod_revision.as_u64(),
-        version,
-        session: session.map(String::from),
-        managed_by: Some(managed_by).filter(|manager| !manager.is_empty()),
-    }
+    of_entry(item.into())
 }
 
 /// Converts a list entry, which has a value only if the list was requested with values.
 pub(crate) fn of_entry(entry: domain::ConfigEntry) -> ConfigItem {
-    let domain::ConfigEntry {
-        key,
-        value,
-        value_bytes: _,
-        content_type,
-        create_revision,
-        mod_revision,
-        version,
-        session,
-        managed_by,
-    } = entry;
     ConfigItem {
-        key: key.into(),
-        value: value.map(Vec::from),
-        content_type,
-        create_revision: create_revision.as_u64(),
-        mod_revision: mod_revision.as_u64(),
-        version,
-        session: session.map(String::from),
-        managed_by: Some(managed_by).filter(|manager| !manager.is_empty()),
+        key: entry.key.into(),
+        value: entry.value.map(Vec::from),
+        content_type: entry.content_type,
+        create_revision: entry.create_revision.as_u64(),
+        mod_revision: entry.mod_revision.as_u64(),
+        version: entry.version,
+        session: entry.session.map(String::from),
+        managed_by: crate::respond::non_empty(entry.managed_by),
     }
 }
 

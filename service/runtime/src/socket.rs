@@ -42,9 +42,6 @@ pub fn listen(address: SocketAddr) -> io::Result<TcpListener> {
 
 /// Sets the options of a connected socket. `stall_max` is the time for which the remote side may
 /// accept no data, whether its host is dead or its receive window is full.
-///
-/// # Errors
-/// The connection is already broken.
 pub fn prepare(socket: &TcpStream, stall_max: Duration) -> io::Result<()> {
     socket.set_nodelay(true)?;
     sockopt::set_socket_keepalive(socket, true)?;

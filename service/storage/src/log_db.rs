@@ -181,9 +181,6 @@ struct WriteState {
 
 impl LogDb {
     /// Creates an empty log in the directory `path`, which must not exist, and closes it.
-    ///
-    /// # Errors
-    /// When RocksDB cannot create it.
     pub fn create(path: &Path) -> Result<(), StorageError> {
         let mut options = options();
         options.create_if_missing(true);

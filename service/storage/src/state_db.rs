@@ -52,9 +52,6 @@ pub struct StateDb {
 
 impl StateDb {
     /// Creates an empty state in the directory `path`, which must not exist, and closes it.
-    ///
-    /// # Errors
-    /// When RocksDB cannot create it.
     pub fn create(path: &Path) -> Result<(), StorageError> {
         let mut options = options();
         options.create_if_missing(true);

@@ -87,9 +87,6 @@ fn clients(observation: &Observation, cluster: &HoldfastCluster) -> MemberClient
 }
 
 /// Reads a cluster's objects from the API server, without querying its members.
-///
-/// # Errors
-/// [`CallError`] if an object cannot be read.
 pub async fn objects(kube: &kube::Client, cluster: &HoldfastCluster) -> Result<Observation, CallError> {
     let (name, namespace) = (cluster.name_any(), cluster.namespace().unwrap_or_default());
     let sets: Api<StatefulSet> = Api::namespaced(kube.clone(), &namespace);

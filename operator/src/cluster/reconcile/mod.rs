@@ -84,9 +84,6 @@ impl ReconcileError {
 }
 
 /// Reconciles a cluster. Returns the requeue delay, or `None` if the resource is gone.
-///
-/// # Errors
-/// [`ReconcileError`] if a request or the step fails.
 pub(crate) async fn reconcile(
     context: &ClusterContext,
     namespace: &str,

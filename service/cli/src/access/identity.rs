@@ -73,9 +73,6 @@ fn show_identity(view: &SelfView) -> Result<(), Fatal> {
 }
 
 /// Runs `holdfast can-i`, which exits with 1 if the right is denied.
-///
-/// # Errors
-/// [`Fatal`] if the right cannot be checked.
 pub async fn can_i(args: CanIArgs, target: &ClientTarget) -> Result<ExitCode, Fatal> {
     let CanIArgs { verb, resource, subject } = args;
     let is_cluster_wide = matches!(verb, Verb::Monitor | Verb::Backup | Verb::Admin);

@@ -115,9 +115,6 @@ fn losses(loss_percent: u64) -> String {
 }
 
 /// Simulates, and prints tables in Markdown.
-///
-/// # Errors
-/// [`Fatal`] if the output or the chart cannot be written.
 pub fn run(args: &GossipSimArgs) -> Result<(), Fatal> {
     let sizes = args.nodes.map_or(SPREAD_NODES.to_vec(), |nodes| vec![usize::from(nodes)]);
     let modes = args.modes();

@@ -88,9 +88,6 @@ pub(super) struct GuardChannel {
 
 impl GuardChannel {
     /// Wraps the socket. Requires a Tokio runtime.
-    ///
-    /// # Errors
-    /// When the socket cannot be set up.
     pub(super) fn new(socket: UnixStream) -> io::Result<Self> {
         socket.set_nonblocking(true)?;
         let writer = socket.try_clone()?;
@@ -116,9 +113,6 @@ impl GuardChannel {
 }
 
 /// Sends a descriptor with one byte.
-///
-/// # Errors
-/// Any I/O error from the send.
 pub(super) fn send_descriptor(socket: &UnixStream, descriptor: impl AsFd) -> io::Result<()> {
     let descriptors = [descriptor.as_fd()];
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];

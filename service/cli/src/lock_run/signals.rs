@@ -69,9 +69,6 @@ pub(super) struct Signals {
 impl Signals {
     /// Installs the handlers, except for signals that this process inherited as ignored. `nohup` and shells
     /// that start background jobs rely on that, and the command then ignores them too.
-    ///
-    /// # Errors
-    /// When a signal cannot be caught.
     pub(super) fn catch() -> io::Result<Self> {
         let ignored = IgnoredSignals::read();
         let mut caught = Vec::with_capacity(ForwardedSignal::ALL.len());

@@ -210,9 +210,6 @@ fn name_of(manifest: &Manifest, is_encrypted: bool) -> BackupName {
 
 impl BackupCommand {
     /// Runs the subcommand.
-    ///
-    /// # Errors
-    /// [`Fatal`] with the cause.
     pub(super) fn run(&self) -> Result<(), Fatal> {
         match self {
             Self::Verify(args) => verify(args),

@@ -117,9 +117,6 @@ fn write_pages(root: &clap::Command, dir: &Path) -> Result<(), Fatal> {
 }
 
 /// Prints the completions of a shell.
-///
-/// # Errors
-/// [`Fatal`] if the output cannot be written.
 pub(super) fn completions(args: &CompletionsArgs, root: clap::Command) -> Result<(), Fatal> {
     let mut script = Vec::new();
     clap_complete::generate(args.shell, &mut with_read_globals(root), "holdfast", &mut script);

@@ -180,9 +180,6 @@ impl TransferManifest {
     }
 
     /// Reads a begin frame's payload, without [`Self::check`].
-    ///
-    /// # Errors
-    /// [`FrameError::Malformed`].
     pub(super) fn decode(payload: Bytes) -> Result<Self, FrameError> {
         Self::read(payload).ok_or(FrameError::Malformed { what: "transfer start frame" })
     }

@@ -251,27 +251,8 @@ impl<T: Tables> View<'_, T> {
                 if page.entries.len() == limit || !page.has_room(query, value_bytes) {
                     return Ok(page.continued());
                 }
-                let ConfigItem {
-                    key,
-                    value,
-                    content_type,
-                    create_revision,
-                    mod_revision,
-                    version,
-                    session,
-                    managed_by,
-                } = item;
-                page.push(ConfigEntry {
-                    key,
-                    value: query.with_values.then_some(value),
-                    value_bytes,
-                    content_type,
-                    create_revision,
-                    mod_revision,
-                    version,
-                    session,
-                    managed_by,
-                });
+                let entry = ConfigEntry::from(item);
+                page.push(ConfigEntry { value: entry.value.filter(|_| query.with_values), ..entry });
             }
             page.passed = Some(key);
         }
@@ -279,27 +260,33 @@ impl<T: Tables> View<'_, T> {
     }
 }
 
+impl From<ConfigItem> for ConfigEntry {
+    fn from(item: ConfigItem) -> Self {
+        Self {
+            key: item.key,
+            value_bytes: item.value.len() as u64,
+            value: Some(item.value),
+            content_type: item.content_type,
+            create_revision: item.create_revision,
+            mod_revision: item.mod_revision,
+            version: item.version,
+            session: item.session,
+            managed_by: item.managed_by,
+        }
+    }
+}
+
 fn entry_of(key: ConfigKey, head: ConfigHead) -> ConfigEntry {
-    let ConfigHead {
-        create_revision,
-        mod_revision,
-        version,
-        content_type,
-        value_bytes,
-        session,
-        managed_by,
-        window: _,
-    } = head;
     ConfigEntry {
         key,
         value: None,
-        value_bytes,
-        content_type,
-        create_revision,
-        mod_revision,
-        version,
-        session,
-        managed_by,
+        content_type: head.content_type,
+        create_revision: head.create_revision,
+        mod_revision: head.mod_revision,
+        version: head.version,
+        session: head.session,
+        managed_by: head.managed_by,
+        value_bytes: head.value_bytes,
     }
 }
 
