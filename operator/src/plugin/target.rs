@@ -28,7 +28,7 @@ use crate::plugin::output;
 const CALL_DEADLINE: Duration = Duration::from_secs(15);
 /// How long the API server may take to respond before the user is warned.
 const SLOW_RESPONSE: Duration = Duration::from_secs(2);
-/// How long the check of the right to port-forward waits.
+/// Timeout of the port-forward permission check.
 const DENIAL_TIMEOUT: Duration = Duration::from_secs(1);
 /// The remedy if the namespace has no such cluster.
 const OTHER_NAMESPACES: &str =

@@ -1,4 +1,4 @@
-//! What each account uses of a node.
+//! The resource usage of each account on a node.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};

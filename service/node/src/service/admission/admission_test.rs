@@ -14,7 +14,7 @@ use super::{
 };
 use crate::service::ServiceError;
 
-/// What one account gets of an idle node.
+/// The limits of one account on an idle node.
 const WORK_MAX: usize = 512;
 const WAITING_MAX: usize = 10_000;
 const BODIES_BYTES_MAX: usize = 32 << 20;

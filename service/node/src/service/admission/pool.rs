@@ -165,7 +165,7 @@ fn dispatch(mut state: MutexGuard<'_, PoolState>) {
         flow.record(&mut state, 0, units);
         granted.push((sender, Charge { flow, units, since: Instant::now() }));
     }
-    // A charge that nobody receives locks the pool to return its units.
+    // Dropping the charge of a cancelled request locks the pool again.
     drop(state);
     granted.into_iter().for_each(|(sender, charge)| drop(sender.send(charge)));
 }
