@@ -209,6 +209,8 @@ impl DataDir {
             _lock: lock,
         };
         dir.check_complete()?;
+        // A killed process may have replaced the identity or the state pointer without the sync that follows.
+        durable::sync_dir(root).map_err(|source| io_error("sync", root, source))?;
         dir.remove_leftovers()?;
         Ok(dir)
     }

@@ -208,6 +208,7 @@ impl LogDb {
             return Err(StorageError::Damaged { detail }.into());
         }
         wal_check::cut_torn(&torn)?;
+        wal_check::sync_logs(path)?;
         let db = DB::open(&options(), path)
             .map_err(|error| StorageError::failed("open the Raft log", path, &error))?;
         let (bounds, sizes) = check_rows(&db, path, entries)?;

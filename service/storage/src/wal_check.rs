@@ -228,6 +228,14 @@ pub(crate) fn cut_torn(tails: &[InvalidTail]) -> Result<(), WalError> {
     Ok(())
 }
 
+/// Syncs what a killed process left in the write-ahead logs. Opening the database starts the next log, and a power failure must
+/// then find the older ones complete.
+pub(crate) fn sync_logs(dir: &Path) -> Result<(), WalError> {
+    write_ahead_logs(dir)?
+        .iter()
+        .try_for_each(|(_, path)| durable::sync_file(path).map_err(|source| io_error("sync", path, source)))
+}
+
 /// Finds what would have to be cut off for the closed database in `dir` to open. Changes nothing.
 ///
 /// # Errors
