@@ -258,7 +258,7 @@ impl Service {
             self.check(caller, &query.request(), false).await?;
         }
         if self.revision().as_u64() < revision {
-            caller.permit.while_waiting(self.raft.wait_revision(revision)).await??;
+            caller.permit.while_waiting(self.reach(Revision::new(revision))).await??;
         }
         self.read_local(caller, None, query).await
     }
@@ -292,10 +292,16 @@ impl Service {
         now: Option<LogTime>,
         query: &Q,
     ) -> Result<Revised<Q::Output>> {
+        self.check_has_state()?;
         if let Some(result) = self.run_inline(caller.requester(), now, query) {
             return result;
         }
         caller.permit.scan_until_cancelled(self.deferred_query(caller.requester(), now, query)).await?
+    }
+
+    /// An empty node would report that nothing exists, which no revision of the store does, and clients would not try another node.
+    pub(super) fn check_has_state(&self) -> Result<()> {
+        if self.revision() == Revision::default() { Err(ServiceError::NotBootstrapped) } else { Ok(()) }
     }
 
     /// Returns a function that runs the query on another thread.
@@ -442,9 +448,23 @@ impl Service {
         self.forward(leader, status.term, operation, &requester, None).await.0
     }
 
-    /// Waits until this node has applied a revision.
+    /// Waits until this node has applied a revision. A node that receives no entries fails at once, so that the client can try
+    /// another one before its own timeout.
     pub(super) async fn reach(&self, revision: Revision) -> Result<()> {
-        Ok(self.raft.wait_revision(revision.as_u64()).await?)
+        if self.raft.status().membership.members.is_empty() {
+            return Err(ServiceError::NotBootstrapped);
+        }
+        let wanted = revision.as_u64();
+        tokio::select! {
+            biased;
+            reached = self.raft.wait_revision(wanted) => return Ok(reached?),
+            () = self.drain.behind() => {}
+            () = self.drain.closing() => {}
+        }
+        Err(ServiceError::from(holdfast_raft::ReadError::NotReached {
+            wanted,
+            revision: self.revision().as_u64(),
+        }))
     }
 }
 

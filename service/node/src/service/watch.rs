@@ -185,6 +185,7 @@ impl Service {
         subject: &Subject,
         from: WatchFrom,
     ) -> Result<SubjectState> {
+        self.check_has_state()?;
         let inline = {
             let meter = Meter::inline();
             Some(self.read_subject(&meter, caller.requester(), subject, from))

@@ -75,6 +75,9 @@ async fn a_waiting_node_serves_nothing_and_is_bootstrapped_once() {
     );
     for request in [
         raw_request("GET", "/v1/namespaces/default/config/a"),
+        raw_request("GET", "/v1/namespaces/default/config/a?consistency=stale"),
+        raw_request("GET", "/v1/namespaces/default/watch?consistency=stale"),
+        raw_request("GET", "/v1/namespaces/default/config/a?min_revision=1"),
         raw_request("PUT", "/v1/namespaces/default/config/a").body("x"),
         raw_request("PUT", "/v1/sessions/a"),
         raw_request("POST", "/v1/sessions/a/keepalive"),

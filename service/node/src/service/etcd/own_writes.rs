@@ -65,7 +65,7 @@ impl Service {
         }
         let newest = self.etcd_writes.newest();
         if self.revision() < newest {
-            caller.permit.while_waiting(self.raft.wait_revision(newest.as_u64())).await??;
+            caller.permit.while_waiting(self.reach(newest)).await??;
         }
         Ok(())
     }
