@@ -1,4 +1,4 @@
-//! Creates CAs and issues certificates. All keys are ECDSA P-256.
+//! Creates CAs and issues certificates. All keys are ECDSA P-384.
 
 use std::time::Duration;
 
