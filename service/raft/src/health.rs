@@ -17,6 +17,7 @@ mod clock;
 mod leadership;
 mod members;
 mod progress;
+mod seeded;
 mod verdict;
 
 use std::collections::BTreeSet;
@@ -106,6 +107,14 @@ impl Health {
     pub(super) fn election_delay(&self) -> Duration {
         let vote_time = self.verdict.lock().vote_time;
         if FAST_SYNC_MAX < vote_time { VOTE_TIMEOUT.min(vote_time * ELECTION_SYNCS) } else { Duration::ZERO }
+    }
+
+    /// Returns the other members that report a stall of their own, or a full disk.
+    pub(super) fn impaired_members(&self) -> BTreeSet<NodeId> {
+        let mut members = self.members.lock().conditions();
+        members
+            .retain(|_, member| matches!(member.impairment, Some(Impairment::Stalled)) || !member.has_space);
+        members.into_keys().collect()
     }
 
     /// Whether this node tries to replace `leader`.
@@ -218,6 +227,8 @@ impl Handle {
             self.check(&mut checks, &status, !syncs.is_empty());
             let has_log = status.last_log_index.is_some();
             let period = (stats.typical() * IDLE_SYNCS).clamp(IDLE_SYNC_PERIOD, VOTE_TIMEOUT);
+            // Only a fast sync brings a stalled node back.
+            let period = if self.stall().is_some() { IDLE_SYNC_PERIOD } else { period };
             if period <= idle.count(has_log && syncs.is_empty(), stats.syncs()) + CHECK_PERIOD {
                 syncs.push(self.inner.log.wait_synced());
             }
@@ -237,6 +248,7 @@ impl Handle {
         checks.progress.check(&LogPositions {
             syncs: self.syncs().syncs(),
             is_syncing,
+            usual_sync: if leads { Duration::ZERO } else { self.syncs().typical() },
             last: status.last_log_index,
             flushed: *self.inner.log.flushed().borrow(),
             committed: status.committed_index,
@@ -313,6 +325,7 @@ impl Handle {
                 },
             );
         }
+        seeded::distort(&mut members, status);
         let verdict = judge(status.node, status.leader, &status.membership.voter_sets, &members);
         (verdict, status.leader.and_then(|leader| members.remove(&leader)))
     }

@@ -168,13 +168,15 @@ impl Handle {
     }
 
     /// Runs `decide` on this leader's view of the members, and returns its result with the status that it used. A
-    /// member is live if it has acknowledged the leader since this call. A rejection that an acknowledgement could lift
+    /// member is live if it has acknowledged the leader since this call, and stores the entries that were committed before it.
+    /// A rejection that an acknowledgement could lift
     /// is retried briefly.
     pub(super) async fn permitted<T>(
         &self,
         decide: impl Fn(&Status, &Members) -> Result<T, MembershipError>,
     ) -> Result<(Arc<Status>, T), MembershipError> {
-        let begun = Instant::now();
+        let (begun, committed) = (Instant::now(), self.applied().index);
+        let deadline = begun + LIVENESS_TIMEOUT + self.inner.health.election_delay();
         // Get acknowledgements without waiting for the next scheduled heartbeat. Fails only during shutdown.
         let _ = self.raft.trigger().heartbeat().await;
         let mut watch = self.watch_status();
@@ -183,25 +185,44 @@ impl Handle {
             if status.leading.is_none() {
                 return Err(MembershipError::NotLeading);
             }
-            match decide(&status, &self.members(&status, begun)?) {
-                Err(MembershipError::Refused(refusal))
-                    if refusal.may_pass() && begun.elapsed() < LIVENESS_TIMEOUT => {}
+            match decide(&status, &self.members(&status, begun, committed)?) {
+                Err(MembershipError::Refused(refusal)) if refusal.may_pass() && Instant::now() < deadline => {
+                }
                 decided => return decided.map(|decided| (status, decided)),
             }
-            if let Ok(Err(_)) = tokio::time::timeout_at(begun + LIVENESS_TIMEOUT, watch.changed()).await {
+            if let Ok(Err(_)) = tokio::time::timeout_at(deadline, watch.changed()).await {
                 return Err(MembershipError::NotLeading);
             }
         }
     }
 
     /// Returns the input of the membership rules.
-    fn members(&self, status: &Status, since: Instant) -> Result<Members, MembershipError> {
+    fn members(
+        &self,
+        status: &Status,
+        since: Instant,
+        committed: Option<u64>,
+    ) -> Result<Members, MembershipError> {
         let applied = self.applied().index;
         let in_force = status.membership.log_id.as_deref().and_then(parse_log_id);
         // The state lists a removed id only once the removing entry is applied.
         let is_applied = in_force.is_some_and(|id| Some(id.index()) <= applied);
         let removed = self.read(|view| view.removed_nodes())?.into_iter().collect();
-        let observed = observed_members(status, since);
+        let mut observed = observed_members(status, since);
+        if seeded_bugs::active(SeededBug::RemovalIgnoresLag) {
+            observed.last_index = 0;
+        } else {
+            // Heartbeats need no disk, so only entries show that a member can help to commit.
+            observed.live.retain(|node| committed <= status.matched.get(node).copied().flatten());
+            // A quiet cluster has no entries. If most disks are impaired, changes must stay possible to replace them.
+            let fit = &observed.live - &self.inner.health.impaired_members();
+            let count = |voters: &BTreeSet<NodeId>| {
+                voters.iter().filter(|node| **node == status.node || fit.contains(node)).count()
+            };
+            if observed.voter_sets.iter().all(|voters| voters.len() / 2 < count(voters)) {
+                observed.live = fit;
+            }
+        }
         Ok(Members { committed: observed.committed && is_applied, removed, ..observed })
     }
 
@@ -223,10 +244,10 @@ impl Handle {
             preconditions
                 .push(Precondition::CommittedLeaderId { committed_leader_id: raft_leader_id(leader) });
         }
+        let mut _all_proposals = None;
         if seeded_bugs::active(SeededBug::ChangeStopsWrites) {
             let all = u32::try_from(IN_FLIGHT_MAX).unwrap_or(u32::MAX);
-            let _all = self.inner.in_flight.acquire_many(all).await;
-            tokio::time::sleep(Duration::from_secs(2)).await;
+            _all_proposals = Some(self.inner.in_flight.acquire_many(all).await);
         }
         // Spawned, so that a caller that disconnects cannot leave the change half done.
         let changing = tokio::spawn({

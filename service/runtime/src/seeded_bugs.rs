@@ -1,12 +1,14 @@
 //! Known bugs that tests enable one at a time, to show that the checkers detect them.
 //!
-//! Only the test program `holdfast-seeded` calls [`choose_seeded_bug`], so `holdfast` has no way to
+//! Only the test programs `holdfast-seeded` and `holdfast-sim` call [`choose_seeded_bug`], so `holdfast` has no way to
 //! enable one. In a release build [`active`] is the constant `false`.
 
 use std::sync::OnceLock;
 
-/// A bug of a kind that real lock services have had, or an injected fault.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+use clap::ValueEnum;
+
+/// A bug of a kind that real lock services have had, or an injected fault. Its name is that of the variant in kebab case.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum SeededBug {
     /// The vote is written without the write-ahead log, so a crash loses it.
     VoteNotFsynced,
@@ -14,7 +16,7 @@ pub enum SeededBug {
     AnswerBeforeFsync,
     /// A claim is granted without checking its session.
     SessionCheckDropped,
-    /// An expiry takes effect although another node leads.
+    /// An expiry takes effect although another node has led since it was decided.
     ExpiryWithoutLeaderCheck,
     /// A queue is ordered by the arrival of requests instead of by the log.
     FifoByArrival,
@@ -63,75 +65,34 @@ pub enum SeededBug {
     EtcdProgressEarly,
     /// A follower responds to the put of an etcd client before it has applied it, and its stale reads do not wait for it.
     EtcdResponseBeforeApply,
-}
-
-impl SeededBug {
-    const ALL: [Self; 27] = [
-        Self::VoteNotFsynced,
-        Self::AnswerBeforeFsync,
-        Self::SessionCheckDropped,
-        Self::ExpiryWithoutLeaderCheck,
-        Self::FifoByArrival,
-        Self::ReleaseByLockName,
-        Self::ReplayReevaluated,
-        Self::GuardBeforePropose,
-        Self::KeepaliveFromMemory,
-        Self::GuardIgnoresDeadline,
-        Self::WatchPastSkipped,
-        Self::WatchResumeInclusive,
-        Self::ChangeStopsWrites,
-        Self::ChangeLeftHalfDone,
-        Self::LogDroppedUnderJoin,
-        Self::SlowDisk,
-        Self::RowLost,
-        Self::RowUnwritten,
-        Self::RestoreKeepsRevision,
-        Self::LeadershipUnconfirmed,
-        Self::TaskPanics,
-        Self::NextLevel,
-        Self::NoCheckInApply,
-        Self::NoOwnerCheck,
-        Self::WatchNotRechecked,
-        Self::EtcdProgressEarly,
-        Self::EtcdResponseBeforeApply,
-    ];
-
-    /// The value of `HOLDFAST_SEEDED_BUG` that chooses it.
-    const fn name(self) -> &'static str {
-        match self {
-            Self::VoteNotFsynced => "vote-not-fsynced",
-            Self::AnswerBeforeFsync => "answer-before-fsync",
-            Self::SessionCheckDropped => "session-check-dropped",
-            Self::ExpiryWithoutLeaderCheck => "expiry-without-leader-check",
-            Self::FifoByArrival => "fifo-by-arrival",
-            Self::ReleaseByLockName => "release-by-lock-name",
-            Self::ReplayReevaluated => "replay-reevaluated",
-            Self::GuardBeforePropose => "guard-before-propose",
-            Self::KeepaliveFromMemory => "keepalive-from-memory",
-            Self::GuardIgnoresDeadline => "guard-ignores-deadline",
-            Self::WatchPastSkipped => "watch-past-skipped",
-            Self::WatchResumeInclusive => "watch-resume-inclusive",
-            Self::ChangeStopsWrites => "change-stops-writes",
-            Self::ChangeLeftHalfDone => "change-left-half-done",
-            Self::LogDroppedUnderJoin => "log-dropped-under-join",
-            Self::SlowDisk => "slow-disk",
-            Self::RowLost => "row-lost",
-            Self::RowUnwritten => "row-unwritten",
-            Self::RestoreKeepsRevision => "restore-keeps-revision",
-            Self::LeadershipUnconfirmed => "leadership-unconfirmed",
-            Self::TaskPanics => "task-panics",
-            Self::NextLevel => "next-level",
-            Self::NoCheckInApply => "no-check-in-apply",
-            Self::NoOwnerCheck => "no-owner-check",
-            Self::WatchNotRechecked => "watch-not-rechecked",
-            Self::EtcdProgressEarly => "etcd-progress-early",
-            Self::EtcdResponseBeforeApply => "etcd-response-before-apply",
-        }
-    }
-
-    fn named(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|bug| bug.name() == name)
-    }
+    /// The checks of a rollback depend on where a node's apply batch began.
+    ResultDependsOnBatch,
+    /// An expiry with an unknown outcome is not proposed again.
+    ExpiryOutcomeForgotten,
+    /// A node that stops refuses a request whose earlier attempt may have been applied.
+    UnknownReportedAsRefused,
+    /// A membership change counts on voters that do not store the log.
+    RemovalIgnoresLag,
+    /// A follower acknowledges a heartbeat only once its log is durable.
+    HeartbeatWaitsForDisk,
+    /// The probe for a removal displaces the connection that carries forwarded requests.
+    ProbeDisplacesAppends,
+    /// A leader whose sync hangs is not replaced.
+    HungLeaderStays,
+    /// A leader that sends heartbeats but cannot replicate is not replaced.
+    StarvedLeaderStays,
+    /// A stalled follower stays ready.
+    StalledFollowerReady,
+    /// A revision without an event wakes nothing that waits for it.
+    RevisionWithoutNotice,
+    /// A forwarded write can execute in a later term than the one that it was sent in.
+    ForwardNotBoundToTerm,
+    /// Forwarded lock requests share their batches with slow writes.
+    LocksShareWriteLane,
+    /// A slow disk counts as a failed one, even if all disks are slow.
+    SlowDiskIsDead,
+    /// A scan keeps its thread during a pause, even on an idle node.
+    ScansPause,
 }
 
 static CHOSEN: OnceLock<SeededBug> = OnceLock::new();
@@ -141,7 +102,7 @@ static CHOSEN: OnceLock<SeededBug> = OnceLock::new();
 /// # Panics
 /// If no bug has the name, or one was chosen before: a checker's test must not pass because of a typing error.
 pub fn choose_seeded_bug(name: &str) {
-    let bug = SeededBug::named(name).unwrap_or_else(|| panic!("there is no seeded bug {name:?}"));
+    let bug = SeededBug::from_str(name, false).unwrap_or_else(|_| panic!("there is no seeded bug {name:?}"));
     CHOSEN.set(bug).expect("a process has one seeded bug");
 }
 
@@ -154,17 +115,4 @@ pub fn active(bug: SeededBug) -> bool {
 pub fn die() {
     use rustix::process::{Signal, getpid, kill_process};
     kill_process(getpid(), Signal::KILL).expect("a process may kill itself");
-}
-
-#[cfg(test)]
-mod tests {
-    use super::SeededBug;
-
-    #[test]
-    fn every_bug_has_a_name_of_its_own() {
-        for bug in SeededBug::ALL {
-            assert_eq!(SeededBug::named(bug.name()), Some(bug));
-        }
-        assert_eq!(SeededBug::named("vote-fsynced"), None);
-    }
 }

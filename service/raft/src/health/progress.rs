@@ -37,6 +37,8 @@ pub(super) struct LogPositions {
     pub(super) syncs: u64,
     /// Whether the sync of an idle log is pending.
     pub(super) is_syncing: bool,
+    /// The shorter of the last two syncs, unless this node leads.
+    pub(super) usual_sync: Duration,
     pub(super) last: Option<u64>,
     pub(super) flushed: Option<u64>,
     pub(super) committed: Option<u64>,
@@ -88,6 +90,7 @@ impl Stall {
 #[derive(Debug, Default)]
 pub(super) struct Progress {
     sync: Wait<u64>,
+    usual_sync: Duration,
     commit: Wait<Option<u64>>,
     replication: Wait<(Option<u64>, Option<u64>)>,
     apply: Wait<Option<u64>>,
@@ -101,7 +104,7 @@ impl Progress {
         let known = log.committed.max(log.applied);
         self.replication.count(known < log.leader_commit, (known, log.last));
         self.apply.count(log.applied < log.committed.min(log.flushed) && !log.awaits_snapshot, log.applied);
-        self.is_full = log.is_full;
+        (self.is_full, self.usual_sync) = (log.is_full, log.usual_sync);
     }
 
     /// Whether this node has waited for its own disk or state machine for half of the timeout.
@@ -117,7 +120,8 @@ impl Progress {
     /// Returns the stall that keeps this node from serving. One stage holds up the later ones, so the first is the cause.
     pub(super) fn blocking_stall(&self, timeout: Duration) -> Option<Stall> {
         let stages = [
-            (Stall::Sync, self.sync.time),
+            // Otherwise a node whose every sync is a stall would be ready for most of the time, and end all watches at each.
+            (Stall::Sync, self.sync.time.max(self.usual_sync)),
             (Stall::Commit, self.commit.time),
             (if self.is_full { Stall::Space } else { Stall::Replication }, self.replication.time),
             (Stall::Apply, self.apply.time / APPLY_TIMEOUTS),
@@ -171,6 +175,15 @@ mod tests {
             progress.check(&idle(8));
             assert!(progress.stall(TIMEOUT).is_none() && !progress.is_slow(TIMEOUT));
         }
+    }
+
+    #[test]
+    fn a_node_stays_stalled_between_syncs_that_are_all_stalls() {
+        let mut progress = Progress::default();
+        progress.check(&LogPositions { usual_sync: TIMEOUT, ..idle(7) });
+        assert_eq!(progress.blocking_stall(TIMEOUT), Some(Stall::Sync));
+        progress.check(&LogPositions { usual_sync: TIMEOUT / 2, ..idle(8) });
+        assert_eq!(progress.stall(TIMEOUT), None);
     }
 
     #[test]

@@ -21,7 +21,7 @@ async fn a_node_whose_syncs_hang_is_not_ready_and_does_not_lead() -> Result<()> 
 }
 
 /// No node can do better than the leader, so it stays, and all are ready. The node whose disk recovers last leaves the Service,
-/// and is no successor.
+/// is no successor, and does not count for the quorum after a removal.
 async fn hang_everywhere(cluster: &Cluster, faults: &HostFaults) -> Result<()> {
     let leader = cluster.wait_leader().await?;
     let (other, last) = ((leader + 1) % 3, (leader + 2) % 3);
@@ -51,6 +51,8 @@ async fn hang_everywhere(cluster: &Cluster, faults: &HostFaults) -> Result<()> {
     let ended = tokio::time::timeout(TIMEOUT, etcd_watch.next()).await?;
     ensure!(format!("{ended:?}").contains("server stopped"), "{ended:?}");
     wait_write(cluster, other).await?;
+    let removal = shell.run(&["cluster", "remove", cluster.nodes()[other].name(), "--timeout", "3s"])?;
+    ensure!(String::from_utf8_lossy(&removal.stderr).contains("only 1 of 2 voters"), "{removal:?}");
     let transfer =
         shell.run(&["cluster", "transfer", "--to", cluster.nodes()[last].name(), "--timeout", "500ms"])?;
     ensure!(!transfer.status.success(), "{transfer:?}");
