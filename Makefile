@@ -13,7 +13,7 @@ SELECTION := --workspace --locked
 # Whatever is shipped, or measured for the documentation, links RocksDB statically.
 IN_RELEASE_ENV := env HOLDFAST_ROCKSDB=source $(IN_ENV)
 
-.PHONY: bench dist e2e e2e-kind help image manual release-build run schemathesis soak soak-status test test-ecosystem verify
+.PHONY: bench dist e2e e2e-kind help image manual release-build run schemathesis sim soak soak-status test test-ecosystem verify
 
 help:
 	@echo 'make run           Build, and run a three-node cluster on this machine until Ctrl-C.'
@@ -24,6 +24,8 @@ help:
 	@echo '                   CHANGED=1 skips those that have passed here with the same files.'
 	@echo 'make verify        Check format, lints, documentation, generated files and the chart. Changes nothing;'
 	@echo '                   HOLDFAST_BLESS=1 updates the generated files.'
+	@echo 'make sim           Simulate whole clusters under faults on all cores, for ten minutes or for MINUTES=60.'
+	@echo '                   SEED=N replays one seed with its timeline; BUGS=all shows that it finds the seeded bugs.'
 	@echo 'make e2e           Run the smoke suite on the Kubernetes of KUBECONFIG, or else on a local one (needs root, Debian 12'
 	@echo '                   and micromamba). SUITES=all runs the other suites; KUBE_VERSION=1.29.4 selects another version.'
 	@echo 'make e2e-kind      The same on kind. Needs Docker, kind, kubectl and helm, or else what make e2e needs.'
@@ -40,7 +42,7 @@ help:
 	@echo 'make schemathesis  Fuzz the REST API against its OpenAPI document for ten minutes, or for SECONDS=60.'
 	@echo
 	@echo 'After any change, run make verify test. In addition, after a change of'
-	@echo '  Raft or storage                      make soak PARTS=raft,storage'
+	@echo '  Raft or storage                      make sim, and make soak PARTS=raft,storage'
 	@echo '  a stored format or a peer message    make soak PARTS=upgrade'
 	@echo '  an API, a client or the console      make test-ecosystem CHANGED=1'
 	@echo '  the operator or the chart            make e2e'
@@ -55,6 +57,15 @@ test:
 
 test-ecosystem:
 	@$(IN_ENV) .ci/run-tests ecosystem $(if $(filter 1,$(CHANGED)),--changed)
+
+sim:
+ifneq ($(SEED),)
+	@$(IN_ENV) .ci/run-sim replay '$(SEED)' $(if $(BUGS),--bug='$(BUGS)') $(if $(LOG),--log='$(LOG)')
+else ifneq ($(BUGS),)
+	@$(IN_ENV) .ci/run-sim bugs $(filter-out all,$(BUGS))
+else
+	@$(IN_ENV) .ci/run-sim sweep --minutes='$(or $(MINUTES),10)'
+endif
 
 bench:
 ifeq ($(QUICK),1)

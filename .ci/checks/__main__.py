@@ -44,7 +44,13 @@ def test_all() -> bool:
         run = run_short([test for test in tests if not any(group.has(test) for group in groups)], {"HOLDFAST_LEDGER": ledger})
         env = {"HOLDFAST_LEDGER": ledger, "CARGO_MANIFEST_DIR": str(ROOT / "tests")}
         run.errors += run_command('"$CARGO_TARGET_DIR/debug/holdfast-ledger" "$HOLDFAST_LEDGER"', run.deadline, env)
-    for command in ("cargo test --workspace --locked --doc", "python3 -B -m unittest discover --buffer -s .ci"):
+    for command in (
+        # The development build, because an optimized one would compile everything a second time.
+        "SIM_PROFILE=dev .ci/run-sim sweep --first 8 --seeds 8 --repeat-every 8 --all-commands",
+        "SIM_PROFILE=dev .ci/run-sim bugs --first 3 --seeds 10 answer-before-fsync guard-before-propose",
+        "cargo test --workspace --locked --doc",
+        "python3 -B -m unittest discover --buffer -s .ci",
+    ):
         began = time.monotonic()
         run.errors += run_command(command, run.deadline)
         print(f"{command}: {time.monotonic() - began:.0f} s")

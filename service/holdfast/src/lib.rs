@@ -3,7 +3,8 @@
 //! `docs/internals/architecture.md` shows the crates below this one.
 
 pub mod cli;
-mod server;
+#[doc(hidden)]
+pub mod server;
 mod systemd;
 mod telemetry;
 

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use futures_util::future::LocalBoxFuture;
 use holdfast_etcd::EtcdApi;
 use holdfast_node::config::NodeConfig;
 use holdfast_node::{ListenError, Node, PeerListeners, listen};
@@ -11,7 +12,7 @@ use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
 /// The bound sockets of a node that is not serving yet.
-pub(crate) struct Listeners {
+pub struct Listeners {
     api: TcpListener,
     ops: TcpListener,
     etcd: Option<TcpListener>,
@@ -20,7 +21,7 @@ pub(crate) struct Listeners {
 
 impl Listeners {
     /// Binds the sockets, without writing anything to disk.
-    pub(crate) fn bind(config: &NodeConfig) -> Result<Self, ListenError> {
+    pub fn bind(config: &NodeConfig) -> Result<Self, ListenError> {
         Ok(Self {
             api: listen("api-addr", config.api_addr)?,
             ops: listen("ops-addr", config.ops_addr)?,
@@ -31,7 +32,14 @@ impl Listeners {
 }
 
 /// Starts a node on its sockets. After an error, nothing was changed.
-pub(crate) async fn start(listeners: Listeners, config: NodeConfig) -> Result<Node, Fatal> {
+///
+/// The future is boxed, so that the node is compiled here and not again in every crate that awaits it.
+#[inline(never)]
+pub fn start(listeners: Listeners, config: NodeConfig) -> LocalBoxFuture<'static, Result<Node, Fatal>> {
+    Box::pin(start_node(listeners, config))
+}
+
+async fn start_node(listeners: Listeners, config: NodeConfig) -> Result<Node, Fatal> {
     let Listeners { api, ops, etcd, peers } = listeners;
     let stop = CancellationToken::new();
     // A start that fails closes the ops port.

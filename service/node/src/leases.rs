@@ -197,6 +197,8 @@ impl Leases {
             handle.read(|view| Ok((leader, view.meta()?.revision, Deadlines::rebuild(view, now_ms)?)))
         });
         let mut current = self.current();
+        let outdated =
+            current.pending.take().filter(|_| seeded_bugs::active(SeededBug::ExpiryWithoutLeaderCheck));
         *current = match rebuilt {
             Some(Ok((leader, rebuilt_at, deadlines))) => {
                 Current { leadership: Some(leader), deadlines, rebuilt_at, pending: None }
@@ -210,6 +212,7 @@ impl Leases {
             }
             None => Current::default(),
         };
+        current.pending = outdated;
         let (leadership, revision) = (current.leadership, current.rebuilt_at);
         drop(current);
         self.inner.followed.send_modify(|followed| {
@@ -367,10 +370,6 @@ impl Leases {
     }
 
     async fn propose(&self, handle: &Handle, expire: Expire) {
-        if seeded_bugs::active(SeededBug::ExpiryWithoutLeaderCheck) {
-            // A window wide enough for the leadership to go and come back: the entry then carries an earlier one.
-            tokio::time::sleep(Duration::from_secs(3)).await;
-        }
         match handle.propose(Command::Expire(expire.clone()), None).await {
             Ok(applied) => {
                 if let Ok(ended) = &applied.outcome {
@@ -394,6 +393,9 @@ impl Leases {
                 self.rejected(&expire);
                 tokio::time::sleep(REJECTED_PAUSE).await;
             }
+            Err(ProposeError::Unknown { .. }) if seeded_bugs::active(SeededBug::ExpiryOutcomeForgotten) => {
+                self.settled(&expire)
+            }
             Err(ProposeError::Unknown { reason }) => {
                 tracing::debug!(reason, "outcome of expiry proposal is unknown");
                 self.outcome_unknown();
@@ -411,7 +413,7 @@ impl Leases {
     /// An attempt will certainly never be applied. That says nothing of an earlier one.
     fn rejected(&self, expire: &Expire) {
         let is_unknown = self.current().pending.as_ref().is_some_and(|pending| pending.is_unknown);
-        if !is_unknown {
+        if !is_unknown && !seeded_bugs::active(SeededBug::ExpiryWithoutLeaderCheck) {
             self.settled(expire);
         }
     }

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use holdfast_runtime::keys::{KeyRing, Secret};
+use holdfast_runtime::seeded_bugs::{self, SeededBug};
 use holdfast_runtime::tls::Tls;
 use holdfast_types::NodeId;
 use parking_lot::{Mutex, MutexGuard};
@@ -205,7 +206,12 @@ impl PeerPool {
     /// leader uses, so a leader must not call this.
     pub async fn probe(&self, id: NodeId, address: &str) {
         let dialer = Dialer { shared: Arc::clone(&self.shared), peer: id, address: address.into() };
-        let dialed = self.shared.stop.run_until_cancelled(dialer.dial(Channel::Snapshot)).await;
+        let channel = if seeded_bugs::active(SeededBug::ProbeDisplacesAppends) {
+            Channel::Append
+        } else {
+            Channel::Snapshot
+        };
+        let dialed = self.shared.stop.run_until_cancelled(dialer.dial(channel)).await;
         if let Some(Err(error)) = dialed {
             tracing::debug!(
                 peer = %id,

@@ -47,7 +47,7 @@ pub(super) const fn is_comparison_index(index: u64) -> bool {
 pub(super) struct StoredHash {
     /// The log index after which hashing started. Hashes with different base indexes are not comparable.
     base_index: u64,
-    hash: StateHash,
+    pub(super) hash: StateHash,
 }
 
 impl StoredHash {

@@ -41,6 +41,8 @@ mod network;
 mod peers;
 #[cfg(test)]
 mod peers_test;
+#[doc(hidden)]
+pub mod probe;
 mod proposer;
 mod quorum;
 mod read_index;

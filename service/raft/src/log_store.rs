@@ -26,6 +26,7 @@ use tokio::sync::{oneshot, watch};
 
 use crate::codec::{self, Encoded};
 use crate::level::supported_level;
+use crate::probe::{self, RaftStep};
 use crate::types::{Entry, LeaderId, LogId, TypeConfig, Vote};
 
 /// A read for replication or apply returns at most this many bytes plus one entry, which is itself at most 4 MiB.
@@ -45,7 +46,8 @@ impl LogStore {
     pub(crate) fn open(path: &Path) -> Result<Self, LogOpenError> {
         let store = Self { db: Arc::new(LogDb::open(path, codec::newest_entry_kind())?) };
         let damaged = |source: RecordError| StorageError::Record { path: path.to_owned(), source };
-        store.meta::<Vote>(MetaRow::Vote)?.map_err(damaged)?;
+        let vote = store.meta::<Vote>(MetaRow::Vote)?.map_err(damaged)?;
+        probe::report(|| RaftStep::Vote(vote.map(|vote| (vote.leader_id.term, vote.leader_id.node_id))));
         for row in [MetaRow::Committed, MetaRow::Purged] {
             store.meta::<LogId>(row)?.map_err(damaged)?;
         }
@@ -281,7 +283,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         if is_confirmation {
             return Ok(self.sticky_error().check()?);
         }
-        Ok(synced.await.unwrap_or_else(|_| Err(self.stopped()))?)
+        synced.await.unwrap_or_else(|_| Err(self.stopped()))?;
+        probe::report(|| RaftStep::Vote(Some((vote.leader_id.term, vote.leader_id.node_id))));
+        Ok(())
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
@@ -318,6 +322,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
                 done(Err(error.clone()));
                 return Err(error.into());
             }
+            probe::report(|| RaftStep::Appended(probe::summary(&entry)));
             rows.push(codec::encode_entry(&entry_key(index), &entry));
         }
         match first {
@@ -328,6 +333,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> Result<(), io::Error> {
+        probe::report(|| RaftStep::Truncated);
         Ok(self.db.truncate_after(last_log_id.map(|log_id| log_id.index))?)
     }
 

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use holdfast_core::NodeId;
 use holdfast_peer::address_book::AddressSource;
 use holdfast_peer::{CallChannel, FileSpec, HandshakeRejection, Hello, PeerPool, PeerService};
+use holdfast_runtime::seeded_bugs::{self, SeededBug};
 use holdfast_storage::data_dir::DataDir;
 use holdfast_storage::snapshot_store::SnapshotStore;
 use holdfast_storage::space::Fullness;
@@ -154,7 +155,9 @@ impl RaftPeers {
                 // The receiver is gone if openraft responded first.
                 let _ = sender.send(follows);
             });
-            queued.await.is_ok() && receiver.await.unwrap_or(false)
+            queued.await.is_ok()
+                && receiver.await.unwrap_or(false)
+                && !seeded_bugs::active(SeededBug::HeartbeatWaitsForDisk)
         };
         tokio::pin!(appended, follows);
         let response = tokio::select! {

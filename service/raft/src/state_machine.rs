@@ -35,6 +35,7 @@ use crate::counters::RaftCounters;
 use crate::hash_tracker::{HASH_KEY, HashTracker, StoredHash};
 use crate::level::supported_level;
 use crate::log_store::LogStore;
+use crate::probe::{self, RaftStep};
 use crate::snapshot::{
     SnapshotBuilder, SnapshotFiles, SnapshotSource, meta_of, remove_obsolete_incoming, stored,
 };
@@ -155,6 +156,10 @@ impl StateMachine {
     }
 
     fn publish(&self) {
+        probe::report(|| RaftStep::State {
+            index: self.last_applied.map_or(0, |id| id.index),
+            hash: self.hash.hash,
+        });
         let meta = self.machine.meta();
         self.applied.send_replace(AppliedPosition {
             leader: self.last_applied.map(|id| leader_of(&id)),
@@ -288,6 +293,7 @@ impl StateMachine {
         while batch.bytes() < APPLY_BYTES_MAX
             && let Some(DecodedEntry { entry: (entry, responder), proposal }) = entries.next()
         {
+            probe::report(|| RaftStep::Committed(probe::summary(&entry)));
             let response = match (entry.payload, proposal) {
                 (Payload::Membership(membership), _) => {
                     let members: BTreeSet<NodeId> = membership.nodes().map(|(node, _)| *node).collect();
@@ -304,6 +310,11 @@ impl StateMachine {
                 (_, Some(proposal)) => {
                     let mut applied =
                         batch.apply(leader_of(&entry.log_id), &proposal).map_err(io::Error::other)?;
+                    probe::report(|| RaftStep::Applied {
+                        index: entry.log_id.index,
+                        proposal: &proposal,
+                        result: &applied,
+                    });
                     time = time.max(proposal.time);
                     commands.push(AppliedEntry {
                         events: applied.events.len(),
@@ -344,7 +355,8 @@ impl StateMachine {
         self.publish();
         // A revision need not have an event, and keepalives and watches wait for it all the same.
         let revision = self.machine.meta().revision;
-        if let Some(permit) = permit.filter(|_| before < revision || !events.is_empty()) {
+        let is_new = before < revision && !active(SeededBug::RevisionWithoutNotice);
+        if let Some(permit) = permit.filter(|_| is_new || !events.is_empty()) {
             permit.send(Notice::Applied { events, entries: commands, revision });
         }
         for (responder, response) in responses {
@@ -360,6 +372,9 @@ pub(super) fn load_machine(state: &StateDb) -> io::Result<Machine> {
         Machine::load_up_to(&LiveReader::new(state), supported_level()).map_err(io::Error::other)?;
     check_no_newer_table(state)?;
     machine.seed_bugs(core_bugs());
+    if active(SeededBug::ResultDependsOnBatch) {
+        machine.seed_stale_meta();
+    }
     Ok(machine)
 }
 
@@ -457,6 +472,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         }
         self.switch_to(installed.into())?;
         self.counters.snapshot_installed();
+        probe::report(|| RaftStep::SnapshotInstalled { index: self.last_applied.map_or(0, |id| id.index) });
         tracing::info!(last = self.last_applied.map(|id| id.index()), "installed snapshot");
         // The receiver is gone only during shutdown.
         let _ = self.notices.send(Notice::Replaced).await;

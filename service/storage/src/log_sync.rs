@@ -226,7 +226,8 @@ fn serve(wal: &impl Wal, sticky_error: &StickyError, group: &mut Vec<SyncRequest
     let result = sticky_error.check().and_then(|()| {
         let has_writes = wal.mark();
         if active(SeededBug::AnswerBeforeFsync) {
-            complete_appends_early(wal, group);
+            wal.publish();
+            group.extract_if(.., |request| request.is_append()).for_each(|append| append.complete(Ok(())));
         }
         let appends = group.iter().filter(|request| request.is_append()).count();
         let (flushed, duration) = stats.time(has_writes, || {
@@ -252,20 +253,6 @@ fn serve(wal: &impl Wal, sticky_error: &StickyError, group: &mut Vec<SyncRequest
 
 /// How long a sync takes with the seeded bug `slow-disk`.
 const SLOW_DISK_SYNC: Duration = Duration::from_millis(400);
-
-/// The seeded bug `answer-before-fsync`, with a window wide enough for a crash to fall into.
-fn complete_appends_early(wal: &impl Wal, group: &mut Vec<SyncRequest>) {
-    let mut appends = group.extract_if(.., |request| request.is_append()).peekable();
-    if appends.peek().is_none() {
-        // A vote alone is not slowed down, else no election would come to an end.
-        return;
-    }
-    wal.publish();
-    for request in appends {
-        request.complete(Ok(()));
-    }
-    thread::sleep(Duration::from_millis(500));
-}
 
 #[cfg(test)]
 mod tests {

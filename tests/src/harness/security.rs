@@ -97,7 +97,7 @@ impl Security {
     }
 
     /// The flags of a node in `mode`, each with its value.
-    pub(super) fn flags(&self, mode: AccessMode) -> Vec<(&'static str, PathBuf)> {
+    pub fn flags(&self, mode: AccessMode) -> Vec<(&'static str, PathBuf)> {
         let mut flags =
             vec![("--peer-key-file", self.peer_key_file()), ("--admin-token-file", self.admin_token_file())];
         if mode.is_secure() {

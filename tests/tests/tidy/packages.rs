@@ -84,12 +84,26 @@ const DIRECTION: &[(&str, &[&str])] = &[
         &["holdfast-api", "holdfast-etcd-wire", "holdfast-crds", "holdfast-types", "holdfast-runtime"],
     ),
     ("holdfast-test-features", &["holdfast-core"]),
+    (
+        "holdfast-sim",
+        &[
+            "holdfast",
+            "holdfast-tests",
+            "holdfast-node",
+            "holdfast-raft",
+            "holdfast-api",
+            "holdfast-core",
+            "holdfast-etcd-wire",
+            "holdfast-runtime",
+        ],
+    ),
     ("holdfast-bench", &["holdfast-tests", "holdfast-api", "holdfast-etcd-wire"]),
 ];
 
 /// Libraries that only the listed packages of the workspace may depend on directly.
 const CONFINED: &[(&str, &[&str])] = &[
-    ("rocksdb", &["holdfast-storage"]),
+    // The simulation sizes the thread pools that its nodes share.
+    ("rocksdb", &["holdfast-storage", "holdfast-sim"]),
     ("openraft", &["holdfast-raft"]),
     // The operator has its own server for probes and metrics.
     ("axum", &["holdfast-rest", "holdfast-console", "holdfast-operator"]),

@@ -132,7 +132,7 @@ impl Machine {
     }
 
     /// Enables a further seeded bug: the schema and quota checks of a write see the metadata from the start of the batch.
-    #[cfg(feature = "testing")]
+    #[doc(hidden)]
     pub fn seed_stale_meta(&mut self) {
         self.checks_stale_meta = true;
     }

@@ -18,6 +18,7 @@ use holdfast_core::access::Requester;
 use holdfast_core::domain::Rejection;
 use holdfast_core::{LeaderId, NodeId};
 use holdfast_raft::{ProposeError, ReadError, Status};
+use holdfast_runtime::seeded_bugs::{self, SeededBug};
 use tokio::time::Instant;
 
 use crate::service::error::REMOVED;
@@ -146,6 +147,9 @@ impl Service {
             {
                 LEADER_TIMEOUT
             } else if let ServiceError::OutcomeUnknown { detail, .. } = &error {
+                if seeded_bugs::active(SeededBug::UnknownReportedAsRefused) {
+                    self.check_open()?;
+                }
                 let waits_in_vain = matches!(effect, Effect::WaitsUntil(_)) && self.raft.stall().is_some();
                 if effect == Effect::Once || waits_in_vain || self.sends_clients_away() {
                     return Err(lost_response.unwrap_or(error));

@@ -1,7 +1,5 @@
 //! Writes that are one log entry and nothing else.
 
-use std::time::Duration;
-
 use futures_util::future::BoxFuture;
 use holdfast_core::Revision;
 use holdfast_core::access::{Actor, Requester};
@@ -41,7 +39,7 @@ impl Propose {
         if seeded_bugs::active(SeededBug::GuardBeforePropose)
             && let Command::PutConfig(put) = command.inner_mut()
         {
-            Box::pin(leader.check_guard_early(put)).await?;
+            leader.check_guard_early(put)?;
         }
         Ok(command)
     }
@@ -171,14 +169,13 @@ impl Service {
     }
 
     /// A seeded bug: the guard is checked before the entry is proposed, and not when it is applied.
-    async fn check_guard_early(&self, put: &mut PutConfig) -> Result<()> {
+    fn check_guard_early(&self, put: &mut PutConfig) -> Result<()> {
         let Some(Guard { lock, token }) = put.guard.take() else { return Ok(()) };
         let lock = LockRef { namespace: put.namespace.clone(), lock };
         let holders = self.raft.read(|view| view.lock(&lock, 0))?.holders;
         if holders.iter().all(|holder| holder.token != token) {
             return Err(Rejection::StaleToken { held: holders.first().map(|holder| holder.token) }.into());
         }
-        tokio::time::sleep(Duration::from_millis(300)).await;
         Ok(())
     }
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_runtime::seeded_bugs::{self, SeededBug};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -177,6 +178,9 @@ pub(crate) async fn run_holding<T: Send + 'static>(
 ) -> Result<T> {
     let running = tokio::task::spawn_blocking(move || {
         let output = work();
+        if seeded_bugs::active(SeededBug::ScansPause) {
+            std::thread::sleep(Duration::from_millis(50));
+        }
         drop(permit);
         output
     });

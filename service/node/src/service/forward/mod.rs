@@ -30,6 +30,7 @@ use futures_util::future::BoxFuture;
 use holdfast_core::access::Requester;
 use holdfast_core::{NodeId, Revision};
 use holdfast_raft::ForwardError;
+use holdfast_runtime::seeded_bugs::{self, SeededBug};
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -281,6 +282,9 @@ impl Service {
                 } else if caller.permit.demand.is_for_locks {
                     lane = lane.for_locks();
                 }
+                if seeded_bugs::active(SeededBug::LocksShareWriteLane) {
+                    lane = operation.lane();
+                }
                 let (requester, request_id) = (caller.requester(), caller.request_id.clone());
                 let (result, revision) =
                     self.forward_in(lane, node, term, operation, requester, request_id).await;
@@ -314,7 +318,7 @@ impl Service {
         loop {
             let is_bound = operation.effect() != Effect::ReadOnly && self.forwarder.is_bound_to(term);
             let mut request = encode_request(requester, operation);
-            if is_bound {
+            if is_bound && !seeded_bugs::active(SeededBug::ForwardNotBoundToTerm) {
                 request = with_term(term, &request);
             }
             let response = self.link(leader, term).call(lane, request, request_id.clone()).await;

@@ -1,0 +1,253 @@
+//! Starts and restarts the nodes, and makes clients for them.
+
+use std::cell::{RefCell, RefMut};
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::net::SocketAddr;
+use std::ops::RangeInclusive;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+
+use clap::Parser;
+use holdfast::server::{self, Listeners};
+use holdfast_api::client::{Client, ClientBuilder, TlsOptions};
+use holdfast_core::NodeId;
+use holdfast_node::config::{NodeConfig, ServeArgs};
+use holdfast_runtime::exit::{ExitReason, Fatal};
+use holdfast_tests::harness::{Access, AccessMode, GrpcClient, Security, http_builder};
+use rand::seq::SliceRandom;
+use tokio_util::sync::CancellationToken;
+
+use crate::coverage::Goal;
+use crate::model::model;
+use crate::os::{self, HostId, ProcessId, host_name, secs};
+use crate::settings::{Feature, Settings, random_ms};
+
+/// The host of every node that has ever started. A wiped host gets a new node ID.
+static NODES: Mutex<BTreeMap<NodeId, HostId>> = Mutex::new(BTreeMap::new());
+
+pub fn host_of(node: u64) -> HostId {
+    NODES.lock().expect("a panic ends the process")[&NodeId::new(node).expect("a node has a valid ID")]
+}
+
+/// Replaces the node IDs in a text by the names of their hosts.
+pub fn with_node_names(text: String) -> String {
+    let nodes = NODES.lock().expect("a panic ends the process");
+    nodes.iter().fold(text, |text, (node, host)| text.replace(&node.to_string(), &host_name(*host)))
+}
+
+#[derive(Default)]
+pub struct NodeProcess {
+    pub id: ProcessId,
+    /// Stands for SIGTERM.
+    pub stop: CancellationToken,
+    /// The number of faults that keep it from restarting.
+    pub held_down: u32,
+    /// The number of disk faults that may stop it, and whether this process has met one.
+    pub fatal_faults: u32,
+    pub may_exit: Arc<AtomicBool>,
+}
+
+pub struct Cluster {
+    pub settings: Settings,
+    security: Option<(Security, TlsOptions)>,
+    nodes: RefCell<[NodeProcess; os::HOSTS]>,
+}
+
+#[derive(Parser)]
+struct Flags {
+    #[command(flatten)]
+    serve: ServeArgs,
+}
+
+impl Cluster {
+    /// Starts the nodes, which then wait for the bootstrap, and restarts any that exits.
+    pub fn start(settings: Settings) -> &'static Self {
+        os::with(|kernel| {
+            (kernel.links.latency, kernel.preemption) = (settings.latency.clone(), settings.preemption)
+        });
+        let security = settings.has(Feature::Tenants).then(|| {
+            let security = Security::generate().expect("generate certificates");
+            use_cheap_keys(&security).expect("replace the certificates");
+            let tls = security.tls().expect("read the CA");
+            (security, tls)
+        });
+        let cluster: &Self = Box::leak(Box::new(Self { settings, security, nodes: RefCell::default() }));
+        for host in cluster.hosts() {
+            let drift = cluster.settings.drift * rand::random_range(-1.0..1.0);
+            os::with(|kernel| {
+                let host = &mut kernel.hosts[host];
+                (host.drift, host.disk.sync_time) = (drift, cluster.settings.sync_time.clone());
+            });
+            cluster.start_node(host);
+            tokio::task::spawn_local(async move {
+                loop {
+                    tokio::time::sleep(random_ms(500..1_500)).await;
+                    cluster.restart_if_dead(host);
+                }
+            });
+        }
+        cluster
+    }
+
+    pub fn hosts(&self) -> RangeInclusive<HostId> {
+        1..=self.settings.hosts
+    }
+
+    pub fn node(&self, host: HostId) -> RefMut<'_, NodeProcess> {
+        RefMut::map(self.nodes.borrow_mut(), |nodes| &mut nodes[host])
+    }
+
+    pub fn restart_if_dead(&self, host: HostId) {
+        let NodeProcess { id, held_down, .. } = *self.node(host);
+        if held_down == 0 && os::with(|kernel| kernel.host_of(id)).is_none() {
+            self.start_node(host);
+        }
+    }
+
+    /// Replaces a node by one with an empty disk.
+    pub fn replace(&self, host: HostId) {
+        tracing::info!("wipe n{host}");
+        os::with(|kernel| {
+            kernel.kill(self.node(host).id);
+            kernel.wipe(host);
+        });
+        model().log.forget(host);
+        self.start_node(host);
+    }
+
+    fn start_node(&self, host: HostId) {
+        let (config, workers, mut node) = (self.config(host), self.settings.workers, self.node(host));
+        (node.stop, node.may_exit) = (CancellationToken::new(), Arc::new((0 < node.fatal_faults).into()));
+        let (stop, may_exit) = (node.stop.clone(), Arc::clone(&node.may_exit));
+        node.id = os::spawn(host, move |process| {
+            tracing::info!("process started");
+            let runtime =
+                tokio::runtime::Builder::new_multi_thread().worker_threads(workers).enable_all().build();
+            let runtime = runtime.expect("start a runtime");
+            let config = NodeConfig { data_dir: os::disk::data_dir(process), ..config };
+            let result = runtime.block_on(serve(host, config, stop));
+            tracing::info!("process exited: {result:?}");
+            if let Err(Fatal { exit, reason }) = result {
+                let is_disk = matches!(
+                    exit,
+                    ExitReason::StorageFailed | ExitReason::DataUnwritable | ExitReason::DiskFull
+                );
+                check!(
+                    "exit",
+                    is_disk && may_exit.load(Ordering::Relaxed),
+                    "n{host} exited with {exit:?}: {reason}"
+                );
+                Goal::NodeExited.reach();
+            }
+            os::exit();
+        });
+    }
+
+    fn config(&self, host: HostId) -> NodeConfig {
+        let Settings { heartbeat_ms, retention_ms, .. } = self.settings;
+        let ip = os::with(|kernel| kernel.address(host));
+        let mut text = format!(
+            "serve --name n{host} --advertise-host n{host} --api-addr {ip}:7700 --peer-addr {ip}:7701 --gossip-addr {ip}:7702 \
+             --ops-addr {ip}:7703 --disk-reserve-bytes 1048576 --compaction-period-ms 7000 --raft-heartbeat-ms {heartbeat_ms} \
+             --raft-election-ms-min {} --raft-election-ms-max {} --found-history-versions 2 --found-history-ms {retention_ms} \
+             --found-events-ms {retention_ms} --audit-file /dev/null",
+            4 * heartbeat_ms,
+            8 * heartbeat_ms
+        );
+        if self.settings.has(Feature::Etcd) {
+            text += &format!(" --etcd-listen {ip}:2379");
+        }
+        let secure = self.security.iter().flat_map(|(security, _)| security.flags(AccessMode::Enforced));
+        let flags = text
+            .split(' ')
+            .map(OsString::from)
+            .chain(secure.flat_map(|(flag, value)| [flag.into(), value.into()]));
+        let mut config = NodeConfig::resolve(Flags::try_parse_from(flags).expect("valid flags").serve)
+            .expect("valid settings");
+        config.raft.snapshot_bytes = self.settings.snapshot_bytes;
+        config.snapshot_bytes_per_second =
+            self.settings.transfer_bytes_per_second.try_into().expect("not zero");
+        config
+    }
+
+    pub fn url(&self, host: HostId) -> String {
+        format!("{}://n{host}:7700", if self.security.is_some() { "https" } else { "http" })
+    }
+
+    /// Prepares an administrator's client, which tries these hosts in a random order.
+    pub fn client_builder(&self, hosts: impl IntoIterator<Item = HostId>) -> ClientBuilder {
+        let mut endpoints: Vec<_> = hosts.into_iter().map(|host| self.url(host)).collect();
+        endpoints.shuffle(&mut rand::rng());
+        match &self.security {
+            Some((security, tls)) => {
+                Client::builder(endpoints).tls(tls.clone()).token(security.admin_token())
+            }
+            None => Client::builder(endpoints),
+        }
+    }
+
+    pub fn client_of(&self, host: HostId) -> Client {
+        self.client_builder([host]).deadline(secs(5)).build().expect("valid endpoints")
+    }
+
+    pub fn http_builder(&self) -> reqwest::ClientBuilder {
+        let secure =
+            self.security.as_ref().map(|(security, _)| security.http_builder(Some(security.admin_token())));
+        secure.map_or_else(http_builder, |builder| builder.expect("read the CA")).connect_timeout(secs(1))
+    }
+
+    pub fn http(&self) -> reqwest::Client {
+        self.http_builder().build().expect("valid settings")
+    }
+
+    pub fn grpc(&self, host: HostId) -> GrpcClient {
+        let secure = self.security.as_ref().map(|(security, tls)| {
+            Access::with_config(tls.rustls_config(), "h2").with_token(security.admin_token().to_owned())
+        });
+        let address = SocketAddr::from((os::with(|kernel| kernel.address(host)), 2379));
+        GrpcClient::new(secure.unwrap_or_default().to(address)).expect("a valid address")
+    }
+}
+
+/// With the usual P-384 keys, signatures would take a fifth of a run's CPU time.
+fn use_cheap_keys(security: &Security) -> anyhow::Result<()> {
+    let (mut ca, new_key) =
+        (rcgen::CertificateParams::default(), || rcgen::KeyPair::generate_for(&rcgen::PKCS_ED25519));
+    ca.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+    let (ca, key) = (rcgen::CertifiedIssuer::self_signed(ca, new_key()?)?, new_key()?);
+    let certificate = rcgen::CertificateParams::new([Security::TLS_NAME.to_owned()])?.signed_by(&key, &ca)?;
+    security.replace_file(&security.ca_file(), &ca.pem())?;
+    security.replace_file(&security.cert_file(), &certificate.pem())?;
+    security.replace_file(&security.key_file(), &key.serialize_pem())
+}
+
+/// `holdfast serve`, without its signals.
+async fn serve(host: HostId, config: NodeConfig, stop: CancellationToken) -> Result<(), Fatal> {
+    let mut node = server::start(Listeners::bind(&config)?, config).await?;
+    NODES.lock().expect("a panic ends the process").insert(node.service().node_id(), host);
+    let Some(fatal) = stop.run_until_cancelled(node.failed()).await else {
+        node.stop().await;
+        return Ok(());
+    };
+    node.end().await;
+    Err(fatal)
+}
+
+/// Keeps what RocksDB and Holdfast share within a process from coupling the nodes.
+pub fn prepare_process() {
+    holdfast_node::front_end::raise_open_files();
+    // Sets the origin of all periodic timers to the earliest clock.
+    holdfast_runtime::scheduling::next_tick(secs(1));
+    // Enough threads that a flush or compaction on a hung disk delays no other.
+    let mut env = rocksdb::Env::new().expect("the default environment");
+    env.set_high_priority_background_threads(24);
+    env.set_low_priority_background_threads(24);
+    // The first database starts a timer thread for statistics, which lasts while any is open. It could block on a dead node's
+    // mutex, so it gets a process that dies at once.
+    os::spawn(os::CLIENTS, |process| {
+        let _database = rocksdb::DB::open_default(os::disk::data_dir(process)).expect("create a database");
+        os::exit();
+    });
+    std::thread::sleep(os::ms(100));
+}

@@ -1,0 +1,125 @@
+//! The commands and the rare states that a sweep must reach.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use holdfast_core::domain::{Command, EtcdCommand};
+use serde::{Deserialize, Serialize};
+use strum::VariantArray;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, VariantArray)]
+pub enum Goal {
+    Found,
+    Tick,
+    CreateNamespace,
+    DeleteNamespace,
+    CreateSession,
+    EndSession,
+    Acquire,
+    CancelWait,
+    Release,
+    ForceRelease,
+    PutConfig,
+    DeleteConfig,
+    Expire,
+    RollbackConfig,
+    Txn,
+    Compact,
+    AcquireSet,
+    Proclaim,
+    As,
+    Access,
+    WriteBatch,
+    RollbackPrefix,
+    SetSchema,
+    Annotated,
+    EtcdTxn,
+    EtcdGrantLease,
+    EtcdRevokeLease,
+    EtcdCompact,
+    EtcdAdvertise,
+
+    // The rare states begin here.
+    SnapshotInstalled,
+    LogTruncated,
+    UnsyncedLogLost,
+    ExpiryProposedAgain,
+    IdempotencyKeyReplayed,
+    OutcomeUnknown,
+    LevelRaised,
+    MemberAdded,
+    MemberRemoved,
+    MemberRebuilt,
+    LeaderChangedWhileJoint,
+    NodeExited,
+    LeaseLost,
+    StaleToken,
+    DeadlockPrevented,
+    DeniedInApply,
+    QuotaExceeded,
+    SchemaChangedDuringWrite,
+    WatchResumed,
+    WatchCompacted,
+    BackupTaken,
+    HistoryChecked,
+}
+
+static COUNTS: [AtomicU64; Goal::VARIANTS.len()] = [const { AtomicU64::new(0) }; Goal::VARIANTS.len()];
+
+pub fn counts() -> BTreeMap<Goal, u64> {
+    Goal::VARIANTS.iter().map(|goal| (*goal, COUNTS[*goal as usize].load(Ordering::Relaxed))).collect()
+}
+
+impl Goal {
+    pub fn is_command(self) -> bool {
+        self < Self::SnapshotInstalled
+    }
+
+    pub fn reach(self) {
+        self.reach_if(true);
+    }
+
+    pub fn reach_if(self, is_reached: bool) {
+        COUNTS[self as usize].fetch_add(is_reached.into(), Ordering::Relaxed);
+    }
+}
+
+/// Counts a command that succeeded. A new command needs a goal here, and every sweep then fails until a workload sends it.
+#[deny(clippy::wildcard_enum_match_arm, clippy::match_wildcard_for_single_variants)]
+pub fn count_command(command: &Command) {
+    if let Command::As { command, .. } | Command::Annotated { command, .. } = command {
+        count_command(command);
+    }
+    let goal = match command {
+        Command::Found { .. } => Goal::Found,
+        Command::Tick => Goal::Tick,
+        Command::CreateNamespace { .. } => Goal::CreateNamespace,
+        Command::DeleteNamespace { .. } => Goal::DeleteNamespace,
+        Command::CreateSession { .. } => Goal::CreateSession,
+        Command::EndSession { .. } => Goal::EndSession,
+        Command::Acquire { .. } => Goal::Acquire,
+        Command::CancelWait { .. } => Goal::CancelWait,
+        Command::Release { .. } => Goal::Release,
+        Command::ForceRelease { .. } => Goal::ForceRelease,
+        Command::PutConfig { .. } => Goal::PutConfig,
+        Command::DeleteConfig { .. } => Goal::DeleteConfig,
+        Command::Expire { .. } => Goal::Expire,
+        Command::RollbackConfig { .. } => Goal::RollbackConfig,
+        Command::Txn { .. } => Goal::Txn,
+        Command::Compact { .. } => Goal::Compact,
+        Command::AcquireSet { .. } => Goal::AcquireSet,
+        Command::Proclaim { .. } => Goal::Proclaim,
+        Command::As { .. } => Goal::As,
+        Command::Access { .. } => Goal::Access,
+        Command::WriteBatch { .. } => Goal::WriteBatch,
+        Command::RollbackPrefix { .. } => Goal::RollbackPrefix,
+        Command::SetSchema { .. } => Goal::SetSchema,
+        Command::Annotated { .. } => Goal::Annotated,
+        Command::Etcd(EtcdCommand::Txn { .. }) => Goal::EtcdTxn,
+        Command::Etcd(EtcdCommand::GrantLease { .. }) => Goal::EtcdGrantLease,
+        Command::Etcd(EtcdCommand::RevokeLease { .. }) => Goal::EtcdRevokeLease,
+        Command::Etcd(EtcdCommand::Compact { .. }) => Goal::EtcdCompact,
+        Command::Etcd(EtcdCommand::Advertise { .. }) => Goal::EtcdAdvertise,
+    };
+    goal.reach();
+}

@@ -1,0 +1,187 @@
+//! Sessions, holders and queues, with the guarantees L1 to L8 for all modes of locks.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use holdfast_core::domain::{Change, ClaimRef, Command, EndReason, LockMode};
+use holdfast_tests::history::{ClaimName, End, EndCause, Grant, Ledger, LockName, SessionEnd, SessionName};
+
+use crate::os;
+
+#[derive(Default)]
+struct Lock {
+    holders: BTreeMap<String, LockMode>,
+    /// Claims with the revisions that queued them.
+    queue: Vec<(String, u64)>,
+    changed_at: Duration,
+    revisions: BTreeSet<u64>,
+}
+
+#[derive(Default)]
+struct Session {
+    /// The true time until which a client was told that it lasts.
+    promised_until: Duration,
+    ended: Option<(u64, Duration, EndReason)>,
+}
+
+#[derive(Default)]
+pub struct Locks {
+    locks: BTreeMap<String, Lock>,
+    sessions: BTreeMap<String, Session>,
+    grants: BTreeMap<u64, Grant>,
+    ended_claims: BTreeSet<ClaimRef>,
+    queued_sets: BTreeSet<String>,
+}
+
+impl Locks {
+    pub(super) fn apply(&mut self, revision: u64, change: &Change, command: &Command) {
+        match change {
+            Change::SessionCreated { id, .. } => {
+                self.sessions.insert(id.to_string(), Session::default());
+            }
+            Change::SessionEnded { id, reason } => {
+                self.sessions.entry(id.to_string()).or_default().ended = Some((revision, os::now(), *reason));
+                self.promise(id.as_str(), Duration::ZERO);
+            }
+            Change::SetQueued { claim, .. } => drop(self.queued_sets.insert(claim.claim.to_string())),
+            Change::ClaimQueued { claim, .. } => {
+                self.change(claim, revision).queue.push((claim.claim.to_string(), revision))
+            }
+            Change::ClaimGranted { claim, session, mode, token } => {
+                self.grant(claim, session.as_str(), *mode, token.as_u64())
+            }
+            Change::ClaimEnded { claim, reason, token, .. } => {
+                let (lock, id) = (self.change(claim, revision), claim.claim.as_str());
+                lock.holders.remove(id);
+                lock.queue.retain(|(queued, _)| queued != id);
+                self.ended_claims.insert(claim.clone());
+                let cause = match (command, reason) {
+                    (Command::Release { claim: named }, _) => {
+                        check!("L7", named.claim == claim.claim, "the release of {} ended {id}", named.claim);
+                        EndCause::Released { claim: ClaimName::new(id) }
+                    }
+                    (_, EndReason::Expired) => EndCause::Expired,
+                    (_, EndReason::Forced) => EndCause::Forced,
+                    _ => EndCause::SessionDeleted,
+                };
+                if let Some(grant) = token.and_then(|token| self.grants.get_mut(&token.as_u64())) {
+                    grant.ended = Some(End { revision, cause });
+                }
+            }
+            _ => {}
+        }
+    }
+
+    fn change(&mut self, claim: &ClaimRef, revision: u64) -> &mut Lock {
+        let lock = self.locks.entry(claim.lock.lock.to_string()).or_default();
+        lock.changed_at = os::now();
+        lock.revisions.insert(revision);
+        lock
+    }
+
+    fn grant(&mut self, claim: &ClaimRef, session: &str, mode: LockMode, token: u64) {
+        let (name, id) = (claim.lock.lock.as_str(), claim.claim.as_str());
+        check!("L2", self.grants.keys().next_back() < Some(&token), "token {token} does not increase");
+        check!(
+            "L3",
+            self.sessions.get(session).is_some_and(|it| it.ended.is_none()),
+            "{name} was granted to the ended session {session}"
+        );
+        check!("L8", !self.ended_claims.contains(claim), "the ended claim {id} got {name}");
+        let lock = self.change(claim, token);
+        let (first, enqueued_revision) =
+            if lock.queue.is_empty() { (id.to_owned(), token) } else { lock.queue.remove(0) };
+        check!("L6", first == id, "{id} overtook {first} in the queue of {name}");
+        lock.holders.insert(id.to_owned(), mode);
+        let permits = |mode: &LockMode| {
+            if let LockMode::Permits { permits, .. } = mode { Some(*permits) } else { None }
+        };
+        let fits = match mode {
+            LockMode::Exclusive => lock.holders.len() == 1,
+            LockMode::Shared => lock.holders.values().all(|other| *other == mode),
+            LockMode::Permits { of, .. } => {
+                lock.holders.values().map(permits).sum::<Option<u32>>().is_some_and(|sum| sum <= of)
+            }
+        };
+        check!("L1", fits, "{name} has the holders {:?}", lock.holders);
+        let (lock, claim, session) = (LockName::new(name), ClaimName::new(id), SessionName::new(session));
+        self.grants.insert(token, Grant { lock, claim, session, token, enqueued_revision, ended: None });
+    }
+
+    /// Records that a client may rely on a session until this time.
+    pub fn promise(&mut self, id: &str, until: Duration) {
+        let Some(session) = self.sessions.get_mut(id) else {
+            fail!("L4", "session {id} was renewed, but never created")
+        };
+        session.promised_until = session.promised_until.max(until);
+        if let Some((_, at, EndReason::Expired)) = session.ended {
+            check!(
+                "L4",
+                session.promised_until <= at,
+                "session {id} expired at {at:?}, but was renewed until {:?}",
+                session.promised_until
+            );
+        }
+    }
+
+    pub fn is_expiry_near(&self) -> bool {
+        let just_now = os::now() - os::ms(4)..os::now();
+        self.sessions
+            .values()
+            .any(|session| session.ended.is_none() && just_now.contains(&session.promised_until))
+    }
+
+    pub fn check_grant(&self, claim: &str, token: u64) {
+        let is_granted = self.grants.get(&token).is_some_and(|grant| grant.claim.as_str() == claim);
+        check!("acknowledgement", is_granted, "claim {claim} was told token {token}, which is not its own");
+    }
+
+    /// Returns the tokens that held a lock at a revision.
+    pub fn holders(&self, lock: &str, revision: u64) -> BTreeSet<u64> {
+        let grants = self.grants.values().filter(|grant| grant.lock.as_str() == lock);
+        grants.map(|grant| grant.token).filter(|token| self.was_held(*token, revision)).collect()
+    }
+
+    pub fn was_held(&self, token: u64, revision: u64) -> bool {
+        token <= revision && self.grants[&token].ended.as_ref().is_none_or(|end| revision < end.revision)
+    }
+
+    /// Returns the first revision after `after` that changed a lock.
+    pub fn next_change(&self, lock: &str, after: u64) -> Option<u64> {
+        self.locks.get(lock)?.revisions.range(after + 1..).next().copied()
+    }
+
+    /// Checks that no claim has been waiting for a free lock since this time. A lock set may wait for its other locks.
+    pub fn check_no_idle_waiter(&self, since: Duration) {
+        for (name, lock) in
+            self.locks.iter().filter(|(_, lock)| lock.holders.is_empty() && lock.changed_at < since)
+        {
+            let waiter = lock.queue.first().filter(|(claim, _)| !self.queued_sets.contains(claim));
+            check!("liveness", waiter.is_none(), "{waiter:?} waits for the free lock {name}");
+        }
+    }
+
+    /// Returns the live sessions, and the locks that are held or waited for.
+    pub fn remaining(&self) -> Vec<String> {
+        let sessions = self.sessions.iter().filter(|(_, session)| session.ended.is_none()).map(|(id, _)| id);
+        let locks = self.locks.iter().filter(|(_, lock)| !lock.holders.is_empty() || !lock.queue.is_empty());
+        sessions.chain(locks.map(|(name, _)| name)).cloned().collect()
+    }
+
+    /// Returns the record of the locks with a prefix, for the checkers of histories.
+    pub fn ledger(&self, prefix: &str) -> Ledger {
+        let end = |(id, session): (&String, &Session)| {
+            Some(SessionEnd { session: SessionName::new(id), revision: session.ended?.0 })
+        };
+        Ledger {
+            grants: self
+                .grants
+                .values()
+                .filter(|grant| grant.lock.as_str().starts_with(prefix))
+                .cloned()
+                .collect(),
+            waits: Vec::new(),
+            session_ends: self.sessions.iter().filter_map(end).collect(),
+        }
+    }
+}

@@ -1,0 +1,164 @@
+//! Single faults and changes on a healthy cluster, with the service that clients must keep during each.
+
+use anyhow::Context;
+use rand::seq::IndexedRandom;
+use rand::{random_bool, random_range};
+use strum::VariantArray;
+use tokio::time::sleep;
+
+use super::faults::Fault;
+use super::faults::FaultKind::{self, *};
+use super::liveness::{self, check_quorum_serves};
+use super::members;
+use crate::cluster::Cluster;
+use crate::expectation::Expectation;
+use crate::model::model;
+use crate::os::{self, HostId, ms, secs};
+use crate::settings::{Feature, pick, random_ms};
+use crate::workloads;
+
+pub async fn on_one_node(cluster: &'static Cluster) {
+    let kind = if random_bool(0.4) {
+        pick(FaultKind::VARIANTS)
+    } else {
+        pick(&[HungDisk, HungDisk, SlowDisk, Unreachable, BlackHole])
+    };
+    let (victim, leader) = (random_range(cluster.hosts()), model().log.leader());
+    let victim = if kind == BlackHole && random_bool(0.7) {
+        leader
+    } else if random_bool(0.85) {
+        pick(&model().log.voters())
+    } else {
+        victim
+    };
+    if !kind.is_tolerated() || !model().log.has_quorum_without(&[victim]) {
+        return resize(cluster).await;
+    }
+    Expectation::Leases.begin();
+    let fault = Fault::begin(cluster, kind, vec![victim]);
+    if victim == leader && ms(300) <= fault.sync_time().start {
+        liveness::longest_write_gap(cluster, secs(13)).await;
+        check!("liveness", model().log.leader() != leader, "n{leader} still leads with its slow disk");
+    }
+    check_quorum_serves(cluster).await;
+    sleep(random_ms(4_000..10_000)).await;
+    check!(
+        "stability",
+        victim == leader || model().log.leader() == leader,
+        "the follower n{victim} caused an election"
+    );
+    if kind == Unreachable && victim != leader {
+        liveness::check_forwarding(cluster, victim).await;
+    }
+    // No change that the cluster accepts may make it depend on the faulty node.
+    if matches!(kind, HungDisk | FullDisk | Kill | Pause | Partition) {
+        members::change_membership(cluster).await;
+    }
+    check_quorum_serves(cluster).await;
+}
+
+pub async fn on_all_nodes(cluster: &'static Cluster) {
+    let (kind, expectation) = pick(&[
+        (SlowDisk, Expectation::Leases),
+        (SlowDisk, Expectation::Leases),
+        (HungDisk, Expectation::Leases),
+        (HungDisk, Expectation::Leases),
+        (SlowLinks, Expectation::Leases),
+        (pick(&[GossipLoss, WallClockJump]), Expectation::Prompt),
+    ]);
+    let has_slow_schema = cluster.settings.has(Feature::Schemas) && random_bool(0.3);
+    let (kind, expectation) =
+        if has_slow_schema { (SlowValidation, Expectation::PromptLocks) } else { (kind, expectation) };
+    // The fault is most dangerous while an expiry is on its way through the log.
+    let until = os::now() + secs(4);
+    while os::now() < until && !model().locks.is_expiry_near() {
+        sleep(ms(2)).await;
+    }
+    expectation.begin();
+    let fault = Fault::begin(cluster, kind, cluster.hosts().collect());
+    for _ in 0..random_range(2..8) {
+        sleep(secs(3)).await;
+        let ready =
+            futures_util::future::join_all(cluster.hosts().map(|host| liveness::is_ready(cluster, host)))
+                .await;
+        check!("readiness", ready.contains(&true), "no node is ready, although all have the same fault");
+    }
+    let leader = model().log.leader();
+    if kind != HungDisk && model().log.has_quorum_without(&[leader]) && random_bool(0.4) {
+        Expectation::Nothing.begin();
+        let _crash = Fault::begin(cluster, pick(&[Kill, PowerCut]), vec![leader]);
+        let is_replaced = async || {
+            (model().log.leader() != leader).then_some(()).context("no other leader has committed an entry")
+        };
+        liveness::eventually("an election", secs(5) + 20 * fault.sync_time().end, is_replaced).await;
+    }
+}
+
+/// Delivers messages to a leader only after it has lost and regained its leadership.
+pub async fn late_messages(cluster: &'static Cluster) {
+    Expectation::Nothing.begin();
+    for _ in 0..3 {
+        let leader = model().log.leader();
+        let late = Fault::begin(cluster, HeldMessages, vec![leader]);
+        tokio::join!(workloads::claim_at_once(cluster), async {
+            sleep(random_ms(0..300)).await;
+            members::transfer_and_back(cluster).await;
+        });
+        sleep(random_ms(0..1_500)).await;
+        drop(late);
+        sleep(ms(300)).await;
+    }
+}
+
+pub async fn resize(cluster: &Cluster) {
+    Expectation::Capacity.begin();
+    let (gap, ()) =
+        tokio::join!(liveness::longest_write_gap(cluster, secs(8)), members::change_membership(cluster));
+    check!("liveness", gap < secs(1), "a membership change stopped all writes for {gap:?}");
+    check_quorum_serves(cluster).await;
+}
+
+/// Cuts random directions of links. A quorum stays fully connected, or one node keeps its links to all others.
+pub async fn partial_connectivity(cluster: &'static Cluster) {
+    let (hosts, voters) = (Vec::from_iter(cluster.hosts()), model().log.voters());
+    let leader = model().log.leader();
+    let quorum = Vec::from_iter(voters.choose_multiple(&mut rand::rng(), voters.len() / 2 + 1).copied());
+    let (is_star, share) = (random_bool(0.3), pick(&[0.2, 0.5, 1.0]));
+    let is_kept = |from, to| {
+        if is_star { [from, to].contains(&quorum[0]) } else { quorum.contains(&from) && quorum.contains(&to) }
+    };
+    let directions = hosts.iter().flat_map(|from| hosts.iter().map(move |to| (*from, *to)));
+    let cuts = Vec::from_iter(
+        directions.filter(|(from, to)| from != to && !is_kept(*from, *to) && random_bool(share)),
+    );
+    let is_cut = |host: &HostId| cuts.contains(&(leader, *host)) || cuts.contains(&(*host, leader));
+    let keeps_quorum = model().log.has_quorum_without(&Vec::from_iter(cluster.hosts().filter(is_cut)));
+    Expectation::Nothing.begin();
+    let _fault = Fault::cut(cluster, &cuts);
+    let gap = liveness::longest_write_gap(cluster, random_ms(4_000..9_000)).await;
+    check!(
+        "liveness",
+        gap < ms(if is_star { 3_300 } else { 2_500 }),
+        "no write was acknowledged for {gap:?}"
+    );
+    check!(
+        "stability",
+        !keeps_quorum || model().log.leader() == leader,
+        "n{leader} was replaced although it had a quorum"
+    );
+    check_quorum_serves(cluster).await;
+}
+
+/// Kills a node that has unsynced entries, and cuts its power after more and more of the syncs of its restart.
+pub async fn crash_during_recovery(cluster: &'static Cluster) {
+    Expectation::Nothing.begin();
+    for step in 0..16 {
+        let victim = vec![pick(&model().log.voters())];
+        let hang = Fault::begin(cluster, HungDisk, victim.clone());
+        let _ = tokio::time::timeout(ms(50), liveness::longest_write_gap(cluster, ms(50))).await;
+        drop((Fault::begin(cluster, Kill, victim.clone()), hang));
+        sleep(cluster.settings.sync_time.end * step / 4).await;
+        Fault::begin(cluster, PowerCut, victim);
+        sleep(ms(700)).await;
+    }
+}

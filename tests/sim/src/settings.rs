@@ -1,0 +1,103 @@
+//! The cluster, the hardware and the load that a seed chooses.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use rand::{random_bool, random_range};
+use strum::VariantArray;
+
+use crate::os::{micros, ms};
+
+pub fn pick<T: Clone>(choices: &[T]) -> T {
+    choices[random_range(0..choices.len())].clone()
+}
+
+pub fn random_ms(range: Range<u64>) -> Duration {
+    ms(random_range(range))
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, VariantArray)]
+pub enum Feature {
+    Keys,
+    Prefixes,
+    Schemas,
+    Locks,
+    LockSets,
+    /// Requests without the client library, and so without its retries.
+    SingleAttempts,
+    /// Sessions whose keepalives come irregularly, and often too late.
+    LateKeepalives,
+    Watches,
+    Etcd,
+    /// TLS, roles and quotas.
+    Tenants,
+    Administration,
+    /// A history for the linearizability checker.
+    History,
+}
+
+#[derive(Debug)]
+pub struct Settings {
+    /// Every eighth seed has all features and the scripted faults, so that even a short sweep covers them.
+    pub is_complete: bool,
+    pub voters: usize,
+    /// The voters, and a host for observers and new members.
+    pub hosts: usize,
+    pub features: Vec<Feature>,
+    /// The longest pause of a client between two operations, while the cluster is not quiet.
+    pub pause_ms: u64,
+    pub workers: usize,
+    pub preemption: f64,
+    pub heartbeat_ms: u64,
+    pub snapshot_bytes: u64,
+    pub transfer_bytes_per_second: u64,
+    pub retention_ms: u64,
+    pub latency: Range<Duration>,
+    pub sync_time: Range<Duration>,
+    /// The largest drift of a node's clock. Leases allow for 1 %.
+    pub drift: f64,
+}
+
+impl Settings {
+    pub fn random(seed: u64) -> Self {
+        let (voters, drift) = (pick(&[1, 3, 3, 3, 3, 3, 3, 5]), pick(&[0.0, 0.0, 0.009, 0.009, 0.009, 0.1]));
+        let is_complete = seed.is_multiple_of(8);
+        let is_chosen = |feature: &Feature| match feature {
+            // Its checkers compare TTLs with the clients' clock.
+            Feature::History => drift == 0.0 && random_bool(0.3),
+            _ if is_complete => true,
+            Feature::Tenants => random_bool(0.08),
+            _ => random_bool(0.55),
+        };
+        Self {
+            is_complete,
+            voters,
+            hosts: voters + 1,
+            features: Feature::VARIANTS.iter().copied().filter(is_chosen).collect(),
+            pause_ms: pick(&[1_000, 2_000, 2_000, 5_000]),
+            workers: pick(&[1, 1, 1, 2]),
+            preemption: pick(&[0.0, 0.01, 0.05]),
+            heartbeat_ms: pick(&[100, 100, 100, 75]),
+            // Far below what the flags allow, so that a short run purges its log and sends snapshots.
+            snapshot_bytes: pick(&[16 << 10, 16 << 10, 64 << 10, 1 << 20]),
+            transfer_bytes_per_second: pick(&[20_000, 100_000_000]),
+            retention_ms: pick(&[5_000, 30_000, 3_600_000]),
+            latency: micros(50)..micros(pick(&[200, 1_000, 5_000])),
+            sync_time: micros(100)..micros(pick(&[500, 3_000, 10_000])),
+            drift,
+        }
+    }
+
+    pub fn has(&self, feature: Feature) -> bool {
+        self.features.contains(&feature)
+    }
+
+    pub fn has_accurate_clocks(&self) -> bool {
+        self.drift < 0.01
+    }
+
+    /// The time in which a healthy cluster responds. Work takes no simulated time, so any longer request has waited for nothing.
+    pub fn prompt_time(&self) -> Duration {
+        ms(100) + 30 * self.latency.end + 10 * self.sync_time.end
+    }
+}

@@ -1,0 +1,93 @@
+//! A tenant whose role comes and goes and who works at its quota; namespaces, cluster levels and backups.
+
+use holdfast_api::access::{Binding, Quota, Token};
+use holdfast_api::client::{ClientError, WriteOptions};
+use holdfast_api::config::RollbackRequest;
+use holdfast_api::query::SnapshotQuery;
+use rand::{random_bool, random_range};
+use serde_json::json;
+use sha2::{Digest, Sha256};
+use tokio::time::sleep;
+
+use super::{Actor, JSON, random_key, recent_revision, request, settle};
+use crate::coverage::Goal;
+use crate::expectation::Expectation::Prompt;
+use crate::model::{TENANT, model};
+use crate::os::secs;
+use crate::settings::random_ms;
+
+const SECRET: &str = "the-static-token-of-the-simulated-tenant";
+
+pub(super) async fn create_tenant(Actor { client, .. }: &Actor) -> Result<(), ClientError> {
+    client.put_namespace(TENANT).await?;
+    client
+        .put_record::<Token>(&request(
+            json!({ "name": TENANT, "sha256": format!("{:x}", Sha256::digest(SECRET)) }),
+        ))
+        .await?;
+    client
+        .put_record::<Quota>(&request(json!({ "name": TENANT, "namespace": TENANT, "keys": 2 })))
+        .await
+        .map(drop)
+}
+
+pub(super) async fn change_binding(actor: &Actor) {
+    if random_bool(0.3) {
+        let _ = actor
+            .timed(Prompt, "the removal of a binding", actor.client.delete_record::<Binding>(TENANT))
+            .await;
+    } else {
+        let binding = json!({ "name": TENANT, "role": "user", "subjects": [format!("token:{TENANT}")], "namespace": TENANT });
+        let _ =
+            actor.timed(Prompt, "a new binding", actor.client.put_record::<Binding>(&request(binding))).await;
+        sleep(random_ms(0..5_000)).await;
+    }
+}
+
+pub(super) async fn use_tenant(actor: &Actor) {
+    let builder = actor.cluster.client_builder(actor.cluster.hosts()).token(SECRET).deadline(secs(10));
+    let (client, options) = (builder.build().expect("valid endpoints"), WriteOptions::default());
+    while random_bool(0.95) {
+        let (key, (id, value)) = (random_key(""), actor.new_value());
+        match random_range(0..3) {
+            0 => drop(client.delete_config(TENANT, &key, &options).await),
+            1 => drop(
+                client
+                    .rollback_config(
+                        TENANT,
+                        &key,
+                        &RollbackRequest { to_revision: recent_revision() },
+                        &options,
+                    )
+                    .await,
+            ),
+            _ => {
+                let result = actor
+                    .timed(Prompt, "a tenant's put", client.put_config(TENANT, &key, value, JSON, &options))
+                    .await;
+                settle(&id, result).inspect(|written| model().acknowledge(&id, written.value.mod_revision));
+            }
+        }
+        if random_bool(0.5) {
+            actor.pause().await;
+        }
+    }
+}
+
+pub(super) async fn administer(actor: &Actor) -> Option<()> {
+    sleep(random_ms(0..5_000)).await;
+    let client = &actor.client;
+    match random_range(0..10) {
+        0 => drop(client.raise_cluster_level(random_range(2..=holdfast_core::domain::LEVEL.0)).await),
+        1 => {
+            let mut backup = client.back_up(&SnapshotQuery::default()).await.ok()?.value;
+            while backup.chunk().await.ok()?.is_some() {}
+            Goal::BackupTaken.reach();
+        }
+        2..6 => drop(actor.timed(Prompt, "a new namespace", client.put_namespace("temporary")).await),
+        _ => drop(
+            actor.timed(Prompt, "the removal of a namespace", client.delete_namespace("temporary")).await,
+        ),
+    }
+    Some(())
+}
