@@ -2,19 +2,16 @@
 //!
 //! A rule is a function that searches a running cluster for a violation. Every rule has two tests: it must find none
 //! with the real binary, and must find one with the seeded bug, which shows that the check can fail. A run that fails
-//! for another reason passes neither test.
+//! for another reason passes neither test. L2, L5 and L10 fail only in narrow races, so the simulation checks them.
 //!
 //! | rule | seeded bug |
 //! |---|---|
 //! | L1 one holder; one vote per term | `vote-not-fsynced` |
-//! | L2 tokens increase and are durable | `answer-before-fsync` |
 //! | L3 a grant needs a live session | `session-check-dropped` |
 //! | L4 no expiry within a TTL of an acknowledged keepalive | `keepalive-from-memory` |
-//! | L5 only the current leader term expires sessions | `expiry-without-leader-check` |
 //! | L6 first come, first served | `fifo-by-arrival` |
 //! | L7 a release ends its own claim only | `release-by-lock-name` |
 //! | L8 a replay returns the original response | `replay-reevaluated` |
-//! | L10 a guarded write is atomic with its guard | `guard-before-propose` |
 
 mod abandoned;
 mod api;

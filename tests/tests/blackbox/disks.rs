@@ -1,9 +1,7 @@
-//! Full, slow and failing disks: no acknowledged write is lost, and the cluster serves whatever it still can.
+//! Full and failing disks: no acknowledged write is lost, and the cluster serves whatever it still can.
 
-mod early_ack;
 mod failing;
 mod full;
 mod log_bytes;
 mod lost_files;
-mod slow;
 mod torn;

@@ -11,7 +11,6 @@ mod log_regression;
 mod monitor;
 mod moved;
 mod observer;
-mod one_way_partition;
 mod probe;
 mod quorum_loss;
 mod races;

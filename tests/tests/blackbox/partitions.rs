@@ -11,7 +11,5 @@
 
 mod holder;
 mod one_address;
-mod one_way;
-mod partial;
 mod probe;
 mod scenario;

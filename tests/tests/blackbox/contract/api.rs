@@ -51,10 +51,6 @@ impl JsonResponse {
     pub(super) fn text(&self, member: &str) -> &str {
         self.body[member].as_str().unwrap_or_default()
     }
-
-    pub(super) fn is_success(&self) -> bool {
-        (200..300).contains(&self.status)
-    }
 }
 
 impl ContractApi {
@@ -190,12 +186,6 @@ impl ContractApi {
 
     pub(super) async fn config(&self, key: &str) -> Result<JsonResponse> {
         self.send(self.request(Method::GET, &format!("{NAMESPACE_URL}/config/{key}"))).await
-    }
-
-    /// Transfers leadership to the member with this id.
-    pub(super) async fn transfer_to(&self, id: &str) -> Result<()> {
-        let request = self.request(Method::POST, "/v1/cluster/transfer-leader").json(&json!({ "to": id }));
-        self.send(request).await?.expect(200).map(drop)
     }
 }
 

@@ -1,24 +1,17 @@
-//! L1 and L2: votes and issued tokens survive kills.
+//! L1: holders and votes survive kills.
 
 use std::time::Duration;
 
 use anyhow::{Context, Result};
 use holdfast_tests::harness::{Cluster, OperationCounts, Polled, Workload, WorkloadOptions, poll};
 use holdfast_tests::history::{Ledger, Rule, check_contract};
-use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
 use crate::contract::api::{ContractApi, SETTLE_TIMEOUT};
-use crate::contract::runner::{RuleFailure, RuleResult, caught, check_rule, vacuous, violation};
+use crate::contract::runner::{RuleResult, caught, check_rule, vacuous, violation};
 
-/// The TTL of a session that outlives the restarts of a test.
-const LONG_TTL_MS: u64 = 60_000;
-/// Longer than the seeded binary delays its fsync.
-const QUIET: Duration = Duration::from_secs(1);
 /// Timeout for a restarted node to respond.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
-/// Kills of all nodes right after a grant.
-const KILLS: u32 = 2;
 /// The minimum number of grants for a conclusive run.
 const GRANTS_MIN: usize = 40;
 
@@ -109,52 +102,4 @@ async fn one_holder_at_a_time(cluster: &mut Cluster) -> RuleResult {
         Some(found) => Err(violation(format!("{:?}: {}", found.rule, found.why))),
         None => Ok(()),
     }
-}
-
-#[tokio::test]
-async fn l2_tokens_increase_and_survive_the_loss_of_all_nodes() -> Result<()> {
-    check_rule(l2).await
-}
-
-#[tokio::test]
-async fn l2_a_response_before_the_fsync_is_caught() -> Result<()> {
-    caught("answer-before-fsync", l2).await
-}
-
-/// Kills all nodes right after a grant is acknowledged. The grant must survive, and later tokens must be larger.
-async fn l2(cluster: &mut Cluster) -> RuleResult {
-    let mut last_token = 0;
-    for round in 0..KILLS {
-        let leader = cluster.wait_leader().await?;
-        let api = ContractApi::of(cluster, leader)?;
-        let (claim, next) = (format!("claim-{round}"), format!("next-{round}"));
-        let by_own_session = json!({ "ttl_ms": LONG_TTL_MS });
-        // The grant must be the only entry in flight, or the fsync of an earlier entry would persist it too.
-        tokio::time::sleep(QUIET).await;
-        let token = api.put_claim("l", &claim, &by_own_session).await?.expect(201)?.token()?;
-        cluster.kill_all()?;
-        increased(&mut last_token, token)?;
-        cluster.start_all()?;
-        cluster.wait_serving().await?;
-        for api in ContractApi::of_all(cluster)? {
-            let seen = api.claim("l", &claim).await?;
-            if seen.status == 404 || seen.text("state") != "held" || seen.token()? != token {
-                return Err(violation(format!("grant {token} was acknowledged and then became {seen:?}")));
-            }
-        }
-        let api = ContractApi::of(cluster, 0)?;
-        api.release("l", &claim).await?;
-        let token = api.put_claim("l", &next, &by_own_session).await?.expect(201)?.token()?;
-        increased(&mut last_token, token)?;
-        api.release("l", &next).await?;
-    }
-    Ok(())
-}
-
-fn increased(last: &mut u64, token: u64) -> Result<(), RuleFailure> {
-    if token <= *last {
-        return Err(violation(format!("token {token} was handed out after {last}")));
-    }
-    *last = token;
-    Ok(())
 }

@@ -1,16 +1,12 @@
-//! L8 and L10: a retried request returns the original response, and a guard is checked atomically with its write.
-
-use std::time::Duration;
+//! L8: a retried request returns the original response.
 
 use anyhow::{Context, Result};
 use holdfast_tests::harness::Cluster;
 
 use crate::contract::api::{ContractApi, JsonResponse};
-use crate::contract::runner::{RuleFailure, RuleResult, caught, check_rule, vacuous, violation};
+use crate::contract::runner::{RuleFailure, RuleResult, caught, check_rule, violation};
 
 const TTL_MS: u64 = 60_000;
-/// Races of a guarded write against the end of its guard.
-const RACES: u64 = 60;
 
 #[tokio::test]
 async fn l8_a_replay_gets_the_original_response() -> Result<()> {
@@ -101,60 +97,4 @@ fn same_response(first: &JsonResponse, again: &JsonResponse) -> Result<(), RuleF
 
 fn etag(reply: &JsonResponse) -> Result<u64> {
     reply.etag.with_context(|| format!("no ETag in {reply:?}"))
-}
-
-#[tokio::test]
-async fn l10_a_guarded_write_is_atomic_with_its_guard() -> Result<()> {
-    check_rule(l10).await
-}
-
-#[tokio::test]
-async fn l10_a_guard_checked_before_the_proposal_is_caught() -> Result<()> {
-    caught("guard-before-propose", l10).await
-}
-
-/// Races guarded writes against the forced release of their lock: no write has a later revision than the release, and
-/// none succeeds after it.
-async fn l10(cluster: &mut Cluster) -> RuleResult {
-    let apis = ContractApi::of_all(cluster)?;
-    apis[0].open_session("owner", TTL_MS).await?;
-    let (mut written, mut rejected) = (0, 0);
-    for race in 0..RACES {
-        let token = apis[0].try_lock("l", &format!("c{race}"), "owner").await?.expect(201)?.token()?;
-        let guard = format!("lock=l; token={token}");
-        // Alternate which one goes first, by up to several commit latencies.
-        let lead = Duration::from_millis(race / 2 % 10);
-        let (write_after, release_after) =
-            if race % 2 == 0 { (Duration::ZERO, lead) } else { (lead, Duration::ZERO) };
-        let write = {
-            let (api, guard) = (apis[1].clone(), guard.clone());
-            tokio::spawn(async move {
-                tokio::time::sleep(write_after).await;
-                api.put_config("k", "guarded", &[("holdfast-guard", guard.as_str())]).await
-            })
-        };
-        tokio::time::sleep(release_after).await;
-        let released = apis[2].force_release("l", token).await?.expect(200)?;
-        let released = released.body["revision"].as_u64().context("a release without a revision")?;
-        let raced = write.await.context("the write panicked")??;
-        if raced.is_success() {
-            written += 1;
-            let at = etag(&raced)?;
-            if released < at {
-                return Err(violation(format!("token {token} ended at {released} and wrote at {at}")));
-            }
-        } else if raced.status == 412 && raced.code() == "stale-token" {
-            rejected += 1;
-        } else {
-            return Err(vacuous(format!("a guarded write returned {raced:?}")));
-        }
-        let late = apis[1].put_config("k", "late", &[("holdfast-guard", guard.as_str())]).await?;
-        if late.status != 412 {
-            return Err(violation(format!("the last token of a free lock wrote: {late:?}")));
-        }
-    }
-    if written == 0 || rejected == 0 {
-        return Err(vacuous(format!("no race: {written} writes before the release, {rejected} after")));
-    }
-    Ok(())
 }

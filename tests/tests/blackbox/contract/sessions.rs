@@ -1,4 +1,4 @@
-//! L3, L4 and L5: how the lifetime of a session governs its locks.
+//! L3 and L4: how the lifetime of a session governs its locks.
 
 use std::time::{Duration, Instant};
 
@@ -6,7 +6,7 @@ use anyhow::{Context, Result};
 use holdfast_tests::harness::{Cluster, Polled, poll};
 use tokio::task::JoinSet;
 
-use crate::contract::api::{ContractApi, JsonResponse, SETTLE_TIMEOUT};
+use crate::contract::api::{ContractApi, SETTLE_TIMEOUT};
 use crate::contract::runner::{RuleFailure, RuleResult, caught, check_rule, vacuous, violation};
 
 /// The shortest TTL that the service grants.
@@ -16,9 +16,6 @@ const LONG_TTL_MS: u64 = 60_000;
 const PAUSES: u32 = 3;
 /// Keepalives that wait in a paused leader's socket buffers.
 const BUFFERED_KEEPALIVES: usize = 8;
-/// How long sessions are renewed after the leader has regained leadership; longer than the seeded binary delays an
-/// expiry.
-const RENEWED_FOR: Duration = Duration::from_millis(3_500);
 /// Tolerance for an expiry that appears earlier than one TTL after its keepalive was sent. It covers only the time
 /// between two clock reads.
 const CLOCK_SLACK: Duration = Duration::from_millis(20);
@@ -194,99 +191,6 @@ async fn wait_leader_but(cluster: &Cluster, index: usize) -> Result<usize> {
             }
         }
         Polled::NotYet(seen.join("; "))
-    })
-    .await
-}
-
-#[tokio::test]
-async fn l5_only_the_current_leader_term_expires_a_session() -> Result<()> {
-    check_rule(l5).await
-}
-
-#[tokio::test]
-async fn l5_an_expiry_without_the_leader_check_is_caught() -> Result<()> {
-    caught("expiry-without-leader-check", l5).await
-}
-
-/// A leader transfers leadership and regains it. Expiries that it decided in its first term are void: a keepalive
-/// acknowledged in its second term keeps the session for a TTL. The lock of a session that did expire is free before it
-/// is granted again.
-///
-/// The seeded binary delays an expiry for 3 s between deciding and proposing it, as a stalled process might, so that it
-/// reaches the log in the second term. There it must have no effect, because it carries the leader id of the first.
-async fn l5(cluster: &mut Cluster) -> RuleResult {
-    let leader = cluster.wait_leader().await?;
-    let (api, home) = (ContractApi::of(cluster, leader)?, cluster.status(leader).await?.this.id);
-    let ttls_ms = [SHORT_TTL_MS, 2_000, 2_500, 3_000];
-    let session = |ttl_ms: u64| format!("s{ttl_ms}");
-    for ttl_ms in ttls_ms {
-        api.open_session(&session(ttl_ms), ttl_ms).await?;
-        api.try_lock(&session(ttl_ms), "held", &session(ttl_ms)).await?.expect(201)?;
-    }
-    // The first session is due by now. A correct node expires it; the seeded one is still delaying the expiry.
-    tokio::time::sleep(Duration::from_millis(SHORT_TTL_MS + 200)).await;
-    let away = (leader + 1) % cluster.nodes().len();
-    let away_id = cluster.status(away).await?.this.id;
-    api.transfer_to(&away_id).await?;
-    wait_leads(cluster, away).await?;
-    ContractApi::of(cluster, away)?.transfer_to(&home).await?;
-    wait_leads(cluster, leader).await?;
-    let mut living = Vec::new();
-    for ttl_ms in ttls_ms {
-        let renewed = Instant::now();
-        let response = api.keepalive(&session(ttl_ms)).await?;
-        match response.status {
-            200 => living.push((ttl_ms, renewed)),
-            410 => regranted_after_the_end(&api, &session(ttl_ms), &response).await?,
-            _ => return Err(vacuous(format!("a keepalive returned {response:?}"))),
-        }
-    }
-    if living.is_empty() {
-        return Err(vacuous("no session outlived the changes of leader"));
-    }
-    let until = Instant::now() + RENEWED_FOR;
-    while Instant::now() < until {
-        for (ttl_ms, renewed) in &mut living {
-            let sent = Instant::now();
-            let response = api.keepalive(&session(*ttl_ms)).await?;
-            let since = renewed.elapsed();
-            match response.status {
-                200 => *renewed = sent,
-                // The test itself was too slow, so the expiry is legitimate.
-                _ if Duration::from_millis(*ttl_ms) <= since => {
-                    return Err(vacuous(format!("no keepalive for {since:?}")));
-                }
-                _ => {
-                    let why = format!("session of {ttl_ms} ms, {since:?} after a keepalive: {response:?}");
-                    return Err(violation(why));
-                }
-            }
-        }
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
-    Ok(())
-}
-
-/// Checks that the lock of an ended session is free, and that its next grant has a larger token.
-async fn regranted_after_the_end(api: &ContractApi, lock: &str, ended: &JsonResponse) -> RuleResult {
-    let before = api.lock(lock).await?;
-    if !before.body["holders"].as_array().is_some_and(Vec::is_empty) {
-        return Err(violation(format!("the session is over ({ended:?}) and its lock is {before:?}")));
-    }
-    let next = api.put_claim(lock, "next", &serde_json::json!({ "ttl_ms": LONG_TTL_MS })).await?;
-    let token = next.expect(201)?.token()?;
-    if Some(token) <= before.body["last_token"].as_u64() {
-        return Err(violation(format!("token {token} followed {before:?}")));
-    }
-    Ok(())
-}
-
-async fn wait_leads(cluster: &Cluster, index: usize) -> Result<()> {
-    poll("the node to lead", SETTLE_TIMEOUT, async || match cluster.status(index).await {
-        Ok(status) if status.phase == "serving" && status.leader == Some(status.this.id.clone()) => {
-            Polled::Ready(())
-        }
-        other => Polled::NotYet(format!("{other:?}")),
     })
     .await
 }

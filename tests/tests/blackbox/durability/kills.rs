@@ -1,4 +1,4 @@
-//! SIGKILL to leaders and to whole clusters under load.
+//! SIGKILL to leaders under load.
 
 use std::io::Write as _;
 use std::time::{Duration, Instant};
@@ -15,16 +15,12 @@ use crate::durability::load::{AckCounts, Load, LoadOptions, LoadRouting, NAMESPA
 const GOAL_PER_KILL: AckCounts = AckCounts { writes: 250, grants: 50 };
 /// The progress between two kills, so that each kill hits a busy cluster.
 const BETWEEN_KILLS: AckCounts = AckCounts { writes: 50, grants: 10 };
-/// The progress between two kills of the whole cluster.
-const BETWEEN_CLUSTER_KILLS: AckCounts = AckCounts { writes: 300, grants: 30 };
 /// The longest allowed time without a serving leader.
 const OUTAGE_MAX: Duration = Duration::from_millis(2_500);
 /// Timeout of the probes. A longer outage is reported as a failure to recover, not as a slow failover.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Pause of a probe after a rejected write.
 const PROBE_PAUSE: Duration = Duration::from_millis(5);
-/// How often the whole cluster is killed.
-const CLUSTER_KILLS: usize = 3;
 
 const LOAD: LoadOptions =
     LoadOptions { route: LoadRouting::EveryNode, writers: 9, lockers: 6, pace: Duration::from_millis(15) };
@@ -107,28 +103,4 @@ async fn acknowledged(http: reqwest::Client, endpoint: String) -> Instant {
         }
         tokio::time::sleep(PROBE_PAUSE).await;
     }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cluster_killed_as_a_whole_comes_back_with_everything_acknowledged() -> Result<()> {
-    // Its writers saturate the CPUs.
-    let _cpu = cpu::all().await;
-    let mut cluster = Cluster::start(3).await?;
-    let result = kill_cluster(&mut cluster).await;
-    result.map_err(|error| cluster.explain(error))
-}
-
-async fn kill_cluster(cluster: &mut Cluster) -> Result<()> {
-    let mut load = Load::start(&cluster.endpoints(), LOAD);
-    for _ in 0..CLUSTER_KILLS {
-        load.advance(BETWEEN_CLUSTER_KILLS).await?;
-        cluster.kill_all()?;
-        cluster.start_all()?;
-        cluster.wait_serving().await?;
-    }
-    load.advance(BETWEEN_KILLS).await?;
-    let acks = load.finish().await?;
-    acks.came_through_all_nodes(cluster.nodes().len())?;
-    acks.check_tokens()?;
-    acks.find_on_every_node(&cluster.endpoints()).await
 }

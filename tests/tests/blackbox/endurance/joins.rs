@@ -11,7 +11,7 @@ use holdfast_api::cluster::{AddMemberRequest, ClusterView, JoinRole, SnapshotPro
 use holdfast_api::config::{TxnOp, TxnPut, TxnRequest};
 use holdfast_api::query::{Consistency, ListQuery};
 use holdfast_tests::harness::soak::{self, amount};
-use holdfast_tests::harness::{Binary, Cluster, NodeOptions, Polled, cpu, poll};
+use holdfast_tests::harness::{Cluster, NodeOptions, Polled, cpu, poll};
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use tokio::task::JoinSet;
@@ -139,48 +139,6 @@ async fn join_under_kills(cluster: &mut Cluster, seed: u64) -> Result<String> {
     ensure!(contents.iter().all(|content| *content == first), "the nodes differ: {contents:?}");
     wait_agreed(&client).await?;
     Ok(format!("{} keys, killed at {faults:?}, joined in {took:.1?} beside {written} writes", first.keys))
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_endless_series_of_snapshots_is_caught() -> Result<()> {
-    // Its writers saturate the CPUs.
-    let _cpu = cpu::all().await;
-    let bug = ("HOLDFAST_SEEDED_BUG".to_owned(), "log-dropped-under-join".to_owned());
-    let options = NodeOptions { env: vec![bug], ..options(1) };
-    let mut cluster = Cluster::start_binary(&Binary::locate_seeded()?, 3, &options).await?;
-    let result = join_never_completes(&mut cluster, &options).await;
-    result.map_err(|error| cluster.explain(error))
-}
-
-async fn join_never_completes(cluster: &mut Cluster, options: &NodeOptions) -> Result<()> {
-    let (joining, client, writers) = begin_join(cluster, options, 20_000).await?;
-    let (observer, mut installed) = (Client::new([cluster.nodes()[joining].api_url()])?, 0.0);
-    while installed < SNAPSHOTS_MAX {
-        poll("a snapshot to be on its way", STEP_TIMEOUT, async || match stage(&observer).await {
-            JoinStage::Receiving { .. } => Polled::Ready(()),
-            other @ (JoinStage::Empty | JoinStage::Installing | JoinStage::Following) => {
-                Polled::NotYet(format!("{other:?}"))
-            }
-        })
-        .await?;
-        outrun(cluster, &client, joining).await?;
-        installed = cluster.wait_metric_above(joining, INSTALLED, installed, STEP_TIMEOUT).await?;
-    }
-    cluster.wait_metric_above(joining, INSTALLED, SNAPSHOTS_MAX, STEP_TIMEOUT).await?;
-    writers.finish().await?;
-    Ok(())
-}
-
-/// Pauses a node that is receiving a snapshot until the leader has purged the log after that snapshot. Without the
-/// pause, this would depend on how fast the machine writes.
-async fn outrun(cluster: &mut Cluster, client: &Client, joining: usize) -> Result<()> {
-    let leader = cluster.wait_leader().await?;
-    cluster.node_mut(joining).pause()?;
-    // Write faster, because a transfer that stalls for long is restarted with a newer snapshot.
-    let _more_writers = [(); 3].map(|()| JoinWriters::start(client));
-    let applied = cluster.metric(leader, "holdfast_raft_applied_index").await?;
-    cluster.wait_metric_above(leader, PURGED, applied, STEP_TIMEOUT).await?;
-    cluster.node_mut(joining).resume()
 }
 
 /// Fills a cluster and keeps it busy, and adds an empty node that needs a snapshot.

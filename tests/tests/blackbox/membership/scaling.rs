@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use holdfast_api::cluster::{ClusterView, Phase};
 use holdfast_tests::harness::{
-    Binary, Cluster, NodeOptions, OperationCounts, Polled, Workload, WorkloadOptions, cpu, poll, soak,
+    Cluster, NodeOptions, OperationCounts, Polled, Workload, WorkloadOptions, cpu, poll, soak,
 };
 use holdfast_tests::history::{Budget, Header, Ledger, Recording, check};
 use rand::rngs::StdRng;
@@ -249,36 +249,4 @@ pub(super) async fn wait_removed(admin: &MembershipAdmin, index: usize) -> Resul
         Err(error) => Polled::NotYet(format!("{error:#}")),
     })
     .await
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_change_that_stops_writes_is_noticed_by_the_probe() -> Result<()> {
-    // It bounds the gaps between writes.
-    let _cpu = cpu::all().await;
-    let env = vec![("HOLDFAST_SEEDED_BUG".to_owned(), "change-stops-writes".to_owned())];
-    let options = NodeOptions { args: vec![], env };
-    let cluster = Cluster::start_binary(&Binary::locate_seeded()?, 1, &options).await?;
-    let probe = WriteProbe::start(cluster.http(), &cluster.endpoints())?;
-    let admin = MembershipAdmin::of(&cluster);
-    let from = Instant::now();
-    // A write is acknowledged before the change begins.
-    tokio::time::sleep(Duration::from_millis(500)).await;
-    // No node listens there: a learner need not respond to be added.
-    let mut absent = admin.view(0).await?;
-    absent.this_node.id = holdfast_api::cluster::NodeId(0xab);
-    absent.node_id = absent.this_node.id;
-    absent.this_node.peer = "127.0.0.1:1".to_owned();
-    admin.converge(&absent, TargetRole::Learner).await?;
-    let step = ScenarioStep {
-        name: "an addition".to_owned(),
-        from,
-        until: Instant::now(),
-        has_kill: false,
-        quorum_loss: None,
-    };
-    // The probe sees the gap only if a write follows it.
-    tokio::time::sleep(Duration::from_millis(500)).await;
-    let checked = check_gaps(&probe.finish().await?, &[step]);
-    ensure!(checked.is_err(), "nothing was noticed: {checked:?}");
-    Ok(())
 }

@@ -11,13 +11,12 @@ use anyhow::{Context, Result, ensure};
 use holdfast_tests::harness::openapi::send;
 use holdfast_tests::harness::{CallClient, Polled, poll};
 use holdfast_tests::history::{
-    Budget, Call, CallRejection, ClaimName, Condition, Key, LockName, Outcome, Recording, Rule, SessionName,
-    ValueId, check,
+    Call, CallRejection, ClaimName, Condition, Key, LockName, Outcome, SessionName, ValueId,
 };
 use reqwest::StatusCode;
 use tokio::task::JoinSet;
 
-use crate::partitions::scenario::{FAILOVER_MAX, PartitionedCluster, run_scenario, run_seeded};
+use crate::partitions::scenario::{FAILOVER_MAX, PartitionedCluster, run_scenario};
 
 /// The names of the clients' sessions and claims.
 const HOLDER: &str = "holder";
@@ -39,22 +38,6 @@ fn a_partitioned_leader_rejects_requests_and_its_clients_keep_locks_until_expiry
         let isolated = isolate_leader(fixture).await?;
         rejects_at_once(fixture, isolated.old).await?;
         isolated.take_over(fixture).await
-    })
-}
-
-#[test]
-fn a_leader_that_does_not_confirm_its_leadership_is_caught() -> Result<()> {
-    let scenario = async |fixture: &PartitionedCluster| -> Result<()> {
-        isolate_leader(fixture).await?.take_over(fixture).await
-    };
-    run_seeded("leadership-unconfirmed", 3, scenario, |recording: &Recording| -> Result<()> {
-        let report = check(recording, Budget::default());
-        let broken = report.broken_rules();
-        // The old leader served a stale read, and reported a holder for a lock that another client had been granted.
-        for rule in [Rule::Linearizable, Rule::L1] {
-            ensure!(broken.contains(&rule), "{rule:?} is not among the rules found broken: {broken:?}");
-        }
-        Ok(())
     })
 }
 

@@ -22,7 +22,6 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 /// A write that got a response.
 #[derive(Clone, Copy, Debug)]
 struct ProbeWrite {
-    node: usize,
     sent: Instant,
     completed: Instant,
     status: StatusCode,
@@ -66,28 +65,6 @@ impl AvailabilityProbe {
         Ok(())
     }
 
-    /// Waits until a node has rejected a write sent after `since` as definitely not applied.
-    pub(super) async fn wait_rejected_by(&self, node: usize, since: Instant) -> Result<()> {
-        let what = format!("n{node} to refuse a write");
-        let refusal = StatusCode::SERVICE_UNAVAILABLE;
-        self.first_matching(&what, |write| {
-            write.node == node && since < write.sent && write.status == refusal
-        })
-        .await?;
-        Ok(())
-    }
-
-    /// The longest time without an acknowledged write from `since` until now.
-    pub(super) fn longest_gap(&self, since: Instant) -> Duration {
-        let results = self.results.lock().unwrap_or_else(PoisonError::into_inner);
-        let acknowledged =
-            results.iter().filter(|write| write.status.is_success() && since < write.completed);
-        let mut moments: Vec<Instant> = acknowledged.map(|write| write.completed).collect();
-        moments.extend([since, Instant::now()]);
-        moments.sort_unstable();
-        moments.windows(2).map(|pair| pair[1].duration_since(pair[0])).max().unwrap_or_default()
-    }
-
     async fn first_matching(&self, what: &str, is_it: impl Fn(&ProbeWrite) -> bool) -> Result<ProbeWrite> {
         poll(what, RESPONSE_TIMEOUT, async || {
             let results = self.results.lock().unwrap_or_else(PoisonError::into_inner);
@@ -105,7 +82,7 @@ async fn write_forever(http: reqwest::Client, endpoints: Vec<String>, results: A
     let mut turns = tokio::time::interval(PERIOD);
     turns.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut writes = JoinSet::new();
-    for (node, endpoint) in endpoints.iter().enumerate().cycle() {
+    for endpoint in endpoints.iter().cycle() {
         turns.tick().await;
         // Reap finished writes.
         while writes.try_join_next().is_some() {}
@@ -116,7 +93,7 @@ async fn write_forever(http: reqwest::Client, endpoints: Vec<String>, results: A
             let response = send(http.put(&url).header("Content-Type", "text/plain").body("beat")).await;
             // A write without a response is not recorded.
             if let Ok(response) = response {
-                let write = ProbeWrite { node, sent, completed: Instant::now(), status: response.status };
+                let write = ProbeWrite { sent, completed: Instant::now(), status: response.status };
                 results.lock().unwrap_or_else(PoisonError::into_inner).push(write);
             }
         });

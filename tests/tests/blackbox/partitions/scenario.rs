@@ -25,8 +25,6 @@ const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(20);
 /// The first id of the clients that a scenario creates itself.
 const OWN_CLIENTS: u32 = 100;
 
-/// The default leader lease, which is the maximum election timeout.
-pub(super) const LEASE: Duration = Duration::from_millis(800);
 /// The longest allowed outage after the leader is partitioned: its lease, an election timeout, an election, and a
 /// margin for a busy machine.
 pub(super) const FAILOVER_MAX: Duration = Duration::from_millis(2_500);
@@ -118,31 +116,6 @@ pub(super) fn run_scenario(
             Err(unwritten) => format!("{about}; the recording was not kept: {unwritten:#}"),
         })
     })
-}
-
-/// Runs a scenario on nodes with a seeded bug, and passes the operations of the scenario's own clients to `verdict`.
-/// The background load is left out, because proving that its operations have no order could take forever.
-pub(super) fn run_seeded(
-    bug: &'static str,
-    nodes: usize,
-    scenario: impl AsyncFnOnce(&PartitionedCluster) -> Result<()> + Send + 'static,
-    verdict: impl FnOnce(&Recording) -> Result<()> + Send + 'static,
-) -> Result<()> {
-    if !Network::is_possible() {
-        return Ok(());
-    }
-    Network::new(nodes)?.run(async move |network: Network| -> Result<()> {
-        let _cpu = cpu::half_at_any_size().await;
-        let binary = Binary::locate_seeded()?;
-        let mut recording = record(bug, network, &binary, &options(bug), scenario).await?;
-        recording.history.operations.retain(|operation| OWN_CLIENTS <= operation.client.0);
-        verdict(&recording)
-    })
-}
-
-/// The node options that enable a seeded bug.
-fn options(bug: &str) -> NodeOptions {
-    NodeOptions { args: Vec::new(), env: vec![("HOLDFAST_SEEDED_BUG".to_owned(), bug.to_owned())] }
 }
 
 /// A workload light enough for five debug builds on two cores.

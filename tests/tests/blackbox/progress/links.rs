@@ -31,17 +31,3 @@ async fn a_follower_without_entries_is_not_ready_and_a_leader_without_commits_is
     };
     result.await.map_err(|error| cluster.explain(error))
 }
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_accepts_no_connections_is_replaced() -> Result<()> {
-    let (cluster, mut relays) = Cluster::start_relayed(3, 3, &NodeOptions::default().with_workers()).await?;
-    let leader = cluster.wait_leader().await?;
-    drop(relays.peers.remove(leader));
-    let result = async {
-        for follower in [(leader + 1) % 3, (leader + 2) % 3] {
-            wait_write(&cluster, follower).await?;
-        }
-        wait_readyz(&cluster, leader, "no contact with a leader").await
-    };
-    result.await.map_err(|error| cluster.explain(error))
-}

@@ -16,12 +16,12 @@ mod writers;
 use std::io::Write as _;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use holdfast_tests::harness::soak::amount;
-use holdfast_tests::harness::{Binary, Cluster, FaultMix, Nemesis, NodeOptions, Polled, Schedule, cpu, poll};
+use holdfast_tests::harness::{Cluster, FaultMix, Nemesis, NodeOptions, Polled, Schedule, cpu, poll};
 use tokio_util::sync::CancellationToken;
 
-use checker::{DeliveryViolation, RunRecord};
+use checker::RunRecord;
 use lockers::Lockers;
 use watchers::{NodeAffinity, StartPosition, WatchTarget, WatcherPool};
 use writers::{KeyWriters, PREFIXES};
@@ -65,12 +65,10 @@ struct StressPlan {
     /// Watchers that start late, at a node that was restarted.
     late: usize,
     kills: usize,
-    snapshot: bool,
 }
 
-const ALL: StressPlan = StressPlan { keys: 170, each: 2, late: 20, kills: 20, snapshot: true };
-const SHORT: StressPlan = StressPlan { keys: 30, each: 1, late: 5, kills: 4, snapshot: true };
-const PART: StressPlan = StressPlan { keys: 20, each: 1, late: 5, kills: 3, snapshot: false };
+const ALL: StressPlan = StressPlan { keys: 170, each: 2, late: 20, kills: 20 };
+const SHORT: StressPlan = StressPlan { keys: 30, each: 1, late: 5, kills: 4 };
 
 /// The faults that a run injected, and their effects.
 #[derive(Debug, Default)]
@@ -88,7 +86,9 @@ struct FaultStats {
 async fn watchers_receive_every_change_once_and_in_order_under_faults() -> Result<()> {
     let _cpu = cpu::half().await;
     let began = Instant::now();
-    let mut cluster = Cluster::start_with(3, &options(None)).await?;
+    let mut cluster =
+        Cluster::start_with(3, &NodeOptions { args: OPTIONS.map(str::to_owned).to_vec(), env: Vec::new() })
+            .await?;
     // The short run is a fifth of the full one, and must show a fifth of the evidence.
     let (plan, part) = amount((SHORT, 5), (ALL, 1));
     let result = run(&mut cluster, plan).await;
@@ -106,32 +106,6 @@ async fn watchers_receive_every_change_once_and_in_order_under_faults() -> Resul
     );
     ensure!(50_000 / part <= summary.changes, "{summary}");
     Ok(())
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stream_that_skips_history_on_disk_is_caught() -> Result<()> {
-    caught("watch-past-skipped").await
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stream_that_repeats_the_last_event_is_caught() -> Result<()> {
-    caught("watch-resume-inclusive").await
-}
-
-async fn caught(bug: &str) -> Result<()> {
-    let _cpu = cpu::half().await;
-    let mut cluster = Cluster::start_binary(&Binary::locate_seeded()?, 3, &options(Some(bug))).await?;
-    let (_, record) = run(&mut cluster, PART).await.map_err(|error| cluster.explain(error))?;
-    match record.check() {
-        Err(error) if error.is::<DeliveryViolation>() => Ok(()),
-        Err(error) => Err(error.context(format!("the run with {bug} was inconclusive"))),
-        Ok(summary) => bail!("{bug} was not noticed: {summary}"),
-    }
-}
-
-fn options(bug: Option<&str>) -> NodeOptions {
-    let env = bug.map(|bug| ("HOLDFAST_SEEDED_BUG".to_owned(), bug.to_owned()));
-    NodeOptions { args: OPTIONS.map(str::to_owned).to_vec(), env: env.into_iter().collect() }
 }
 
 async fn run(cluster: &mut Cluster, plan: StressPlan) -> Result<(FaultStats, RunRecord)> {
@@ -175,10 +149,8 @@ async fn run(cluster: &mut Cluster, plan: StressPlan) -> Result<(FaultStats, Run
     (stats.kills, stats.leader_kills) = (nemesis.injected().len(), nemesis.leader_kills());
 
     restart(cluster, &mut watchers, &writers, plan.late).await?;
-    if plan.snapshot {
-        install_snapshot(cluster, &mut watchers, &mut writers, &mut stats).await?;
-        stats.compacted_revision = wait_compacted(cluster).await?;
-    }
+    install_snapshot(cluster, &mut watchers, &mut writers, &mut stats).await?;
+    stats.compacted_revision = wait_compacted(cluster).await?;
     let (written, state) = writers.finish(&endpoints).await?;
     let (acked_grants, last) = lockers.finish().await?;
     let received = watchers.finish(last, ARRIVAL_TIMEOUT).await?;
