@@ -176,7 +176,7 @@ impl Handle {
         decide: impl Fn(&Status, &Members) -> Result<T, MembershipError>,
     ) -> Result<(Arc<Status>, T), MembershipError> {
         let (begun, committed) = (Instant::now(), self.applied().index);
-        let deadline = begun + LIVENESS_TIMEOUT + self.inner.health.election_delay();
+        let deadline = begun + LIVENESS_TIMEOUT;
         // Get acknowledgements without waiting for the next scheduled heartbeat. Fails only during shutdown.
         let _ = self.raft.trigger().heartbeat().await;
         let mut watch = self.watch_status();
