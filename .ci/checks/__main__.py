@@ -46,7 +46,7 @@ def test_all() -> bool:
         run.errors += run_command('"$CARGO_TARGET_DIR/debug/holdfast-ledger" "$HOLDFAST_LEDGER"', run.deadline, env)
     for command in (
         # The development build, because an optimized one would compile everything a second time.
-        "SIM_PROFILE=dev .ci/run-sim sweep --first 8 --seeds 8 --repeat-every 8 --all-commands",
+        "SIM_PROFILE=dev .ci/run-sim sweep --first 8 --seeds 12 --repeat-every 8 --all-commands",
         "SIM_PROFILE=dev .ci/run-sim bugs --first 3 --seeds 10 answer-before-fsync guard-before-propose",
         "cargo test --workspace --locked --doc",
         "python3 -B -m unittest discover --buffer -s .ci",

@@ -370,7 +370,7 @@ mod tests {
         let uses_rocksdb = |name| member(name, &json!([dependency("rocksdb", "*")]), &json!({}));
         assert_eq!(
             crossed_boundaries(&graph(&[uses_rocksdb("holdfast-storage"), uses_rocksdb("holdfast-raft")])),
-            ["holdfast-raft: only holdfast-storage may depend on rocksdb"]
+            ["holdfast-raft: only holdfast-storage and holdfast-sim may depend on rocksdb"]
         );
     }
 

@@ -23,13 +23,13 @@ pub async fn on_one_node(cluster: &'static Cluster) {
     } else {
         pick(&[HungDisk, HungDisk, SlowDisk, Unreachable, BlackHole])
     };
-    let (victim, leader) = (random_range(cluster.hosts()), model().log.leader());
+    let leader = model().log.leader();
     let victim = if kind == BlackHole && random_bool(0.7) {
         leader
     } else if random_bool(0.85) {
         pick(&model().log.voters())
     } else {
-        victim
+        random_range(cluster.hosts())
     };
     if !kind.is_tolerated() || !model().log.has_quorum_without(&[victim]) {
         return resize(cluster).await;

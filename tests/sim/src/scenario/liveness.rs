@@ -127,7 +127,7 @@ pub async fn check_forwarding(cluster: &Cluster, host: HostId) {
     }
 }
 
-/// Without faults, all members serve and have the same keys, and removed nodes know of their removal. They are then wiped.
+/// Without faults, all members serve and have the same keys. Removed nodes must not serve, and are wiped.
 pub async fn converge(cluster: &Cluster) {
     eventually("the recovery of all members", CONVERGENCE_TIME, async || {
         let view = leader_view(cluster).await?;

@@ -26,7 +26,7 @@ const ELECTION: &str = "election";
 const RESILIENT_TTL: Duration = secs(6);
 
 thread_local! {
-    /// The guard with the highest token of each exclusive lock.
+    /// The latest guard of each exclusive lock.
     static GUARDS: RefCell<BTreeMap<&'static str, Weak<LockGuard>>> = RefCell::default();
 }
 
