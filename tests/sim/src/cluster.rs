@@ -233,21 +233,3 @@ async fn serve(host: HostId, config: NodeConfig, stop: CancellationToken) -> Res
     node.end().await;
     Err(fatal)
 }
-
-/// Keeps what RocksDB and Holdfast share within a process from coupling the nodes.
-pub fn prepare_process() {
-    holdfast_node::front_end::raise_open_files();
-    // Sets the origin of all periodic timers to the earliest clock.
-    holdfast_runtime::scheduling::next_tick(secs(1));
-    // Enough threads that a flush or compaction on a hung disk delays no other.
-    let mut env = rocksdb::Env::new().expect("the default environment");
-    env.set_high_priority_background_threads(24);
-    env.set_low_priority_background_threads(24);
-    // The first database starts a timer thread for statistics, which lasts while any is open. It could block on a dead node's
-    // mutex, so it gets a process that dies at once.
-    os::spawn(os::CLIENTS, |process| {
-        let _database = rocksdb::DB::open_default(os::disk::data_dir(process)).expect("create a database");
-        os::exit();
-    });
-    std::thread::sleep(os::ms(100));
-}

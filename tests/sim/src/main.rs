@@ -14,6 +14,7 @@ mod report;
 mod cluster;
 mod coverage;
 mod expectation;
+mod globals;
 mod model;
 mod os;
 mod scenario;

@@ -20,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 use self::faults::Fault;
 use self::faults::FaultKind::{self, *};
 use self::liveness::{check_quorum_serves, converge};
-use crate::cluster::{self, Cluster};
+use crate::cluster::Cluster;
 use crate::expectation::Expectation;
 use crate::model::{self, model};
 use crate::os::{self, HostId, secs};
@@ -31,7 +31,7 @@ use crate::workloads::{self, LOAD, Load};
 const RUN_TIME: Duration = secs(50);
 
 pub fn run(seed: u64) -> ! {
-    cluster::prepare_process();
+    crate::globals::prepare();
     holdfast_raft::probe::observe(model::observe);
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().build().expect("start a runtime");
