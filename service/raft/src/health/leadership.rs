@@ -17,7 +17,7 @@ const PERIOD: Duration = Duration::from_secs(1);
 const WINDOW_SECONDS: usize = 5;
 /// After this many seconds without writes, earlier measurements are discarded.
 const IDLE_SECONDS_MAX: usize = 10;
-/// Minimum time as leader before a disk can cause a transfer, and the pause after a failed
+/// Minimum time as leader before a slow disk can cause a transfer, and the pause after a failed
 /// transfer.
 const TRANSFER_COOLDOWN: Duration = Duration::from_secs(10);
 
@@ -58,22 +58,20 @@ impl Handle {
     pub(super) async fn transfer_on_bad_disk(&self) {
         let (health, syncs, mut window) = (&self.inner.health, self.syncs(), LatencyWindow::default());
         let slow = Duration::from_millis(self.raft.config().election_timeout_min / 2);
-        let (mut leadership, mut since) = (None, Instant::now());
+        let (mut leadership, mut since, mut has_tried) = (None, Instant::now(), false);
         loop {
             tokio::time::sleep_until(next_tick(PERIOD)).await;
             *health.slow_syncs.lock() =
                 window.record(syncs.take_fastest(PERIOD)).filter(|fastest| slow < *fastest);
             if std::mem::replace(&mut leadership, self.status().leading) != leadership {
-                since = Instant::now();
+                (since, has_tried) = (Instant::now(), false);
             }
+            // A full leader refuses writes, and its successor has space, so leadership cannot flap.
+            let cooldown = if has_tried || self.disk_report().has_space { TRANSFER_COOLDOWN } else { PERIOD };
             let successors = health.verdict.lock().successors.clone();
             // The followers replace a stalled leader.
             let is_stalled = health.reported_stall.lock().is_some();
-            if leadership.is_none()
-                || successors.is_empty()
-                || is_stalled
-                || since.elapsed() < TRANSFER_COOLDOWN
-            {
+            if leadership.is_none() || successors.is_empty() || is_stalled || since.elapsed() < cooldown {
                 continue;
             }
             let why =
@@ -83,7 +81,7 @@ impl Handle {
             if let Err(error) = self.transfer_to_one_of(&successors).await {
                 tracing::warn!(%error, "leadership transfer failed");
             }
-            since = Instant::now();
+            (since, has_tried) = (Instant::now(), true);
         }
     }
 }

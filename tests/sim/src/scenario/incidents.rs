@@ -162,3 +162,16 @@ pub async fn crash_during_recovery(cluster: &'static Cluster) {
         sleep(ms(700)).await;
     }
 }
+
+/// Fills the disk of a leader that has just been elected.
+pub async fn full_disk_of_new_leader(cluster: &'static Cluster) {
+    members::transfer_and_back(cluster).await;
+    sleep(ms(200)).await;
+    let leader = model().log.leader();
+    if model().log.has_quorum_without(&[leader]) {
+        let _full = Fault::begin(cluster, FullDisk, vec![leader]);
+        let is_replaced =
+            async || (model().log.leader() != leader).then_some(()).context("the full node leads");
+        liveness::eventually("a leadership transfer", secs(6), is_replaced).await;
+    }
+}

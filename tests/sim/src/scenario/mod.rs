@@ -57,6 +57,7 @@ async fn run_rounds(settings: Settings) {
         .has(Feature::History)
         .then(|| tokio::task::spawn_local(workloads::record_history(cluster, stop.clone())));
     if cluster.settings.is_complete {
+        incidents::full_disk_of_new_leader(cluster).await;
         incidents::crash_during_recovery(cluster).await;
     }
     while os::now() < RUN_TIME {
