@@ -46,7 +46,7 @@ pub(super) enum NetworkEvent {
     },
 }
 
-/// What the faults of a link do to one packet.
+/// The combined effect of a link's faults on one packet.
 #[derive(Default)]
 struct Passage {
     delay: Duration,

@@ -34,7 +34,7 @@ pub enum FaultKind {
     BrokenConnections,
     /// Its heartbeats pass, but larger messages do not.
     BlackHole,
-    /// What other nodes send on their connections to it arrives only when the fault ends.
+    /// Messages on inbound peer connections arrive only when the fault ends.
     HeldMessages,
     LateMessages,
     PacketLoss,

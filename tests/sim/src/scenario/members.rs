@@ -1,4 +1,4 @@
-//! What an operator does to a cluster: bootstrap, membership changes, leadership transfers and rebuilds.
+//! Cluster administration: bootstrap, membership changes, leadership transfers and rebuilds.
 
 use anyhow::{Context, Result};
 use holdfast_api::client::Client;
