@@ -1,4 +1,4 @@
-//! Links that carry heartbeats, but no entries or no forwarded requests.
+//! Links that carry heartbeats, but no entries.
 
 use anyhow::{Result, ensure};
 use holdfast_tests::harness::{Cluster, NodeOptions, Shell};
