@@ -58,7 +58,7 @@ def prepare(command: str) -> str:
 def install_tools(tests: list[Test]) -> None:
     """Installs the programs that these tests run."""
     needed = [command for group in load_groups().values() if any(map(group.has, tests)) for command in group.install]
-    if any(test.name.startswith("etcd::differential") for test in tests):
+    if any(test.name.startswith("etcd::") for test in tests):
         needed.append(".ci/tools/get-etcd")
     for command in dict.fromkeys([".ci/tools/get-test-tools", *needed]):
         prepare(command)

@@ -60,7 +60,8 @@ pub struct FromBackup {
     #[serde(default, skip_serializing_if = "String::is_empty")]
     #[schemars(length(min = 1, max = 253))]
     pub claim_name: String,
-    /// Name of the backup file in the PVC, from `status.file` of the HoldfastBackup.
+    /// Name of the backup file in the PVC, from `status.file` of the HoldfastBackup,
+    /// or of a file from `etcdctl snapshot save`.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     #[schemars(regex(pattern = "^[A-Za-z0-9][A-Za-z0-9._-]{0,252}$"))]
     pub file: String,

@@ -15,6 +15,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/concurrency"
+	"google.golang.org/grpc"
 )
 
 func must[T any](value T, err error) T {
@@ -40,7 +41,9 @@ func increment(ctx context.Context, client *clientv3.Client) error {
 func main() {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()
-	client := must(clientv3.New(clientv3.Config{Endpoints: os.Args[1:]}))
+	// Version 3.5.0 of the client sends this invalid authority.
+	authority := grpc.WithAuthority("#initially=[" + os.Args[1] + "]")
+	client := must(clientv3.New(clientv3.Config{Endpoints: os.Args[1:], DialOptions: []grpc.DialOption{authority}}))
 	first, second := must(concurrency.NewSession(client)), must(concurrency.NewSession(client))
 	held, wanted := concurrency.NewMutex(first, "/mutex"), concurrency.NewMutex(second, "/mutex")
 	leading, waiting := concurrency.NewElection(first, "/election"), concurrency.NewElection(second, "/election")

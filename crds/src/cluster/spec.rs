@@ -530,7 +530,7 @@ fn partial_pod(_: &mut SchemaGenerator) -> Schema {
 #[derive(JsonSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct EtcdSpec {
-    /// Serves the API. This raises the cluster level to 3, after which the cluster cannot run older versions.
+    /// Serves the API. This raises the cluster level, after which the cluster cannot run older versions.
     pub enabled: bool,
     /// Holdfast namespace that holds the keys of etcd clients. It must exist.
     #[schemars(regex(pattern = "^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$"))]

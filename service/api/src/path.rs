@@ -233,6 +233,18 @@ pub fn prefix_rollback(namespace: &str) -> String {
     format!("{}/prefix/rollback", self::namespace(namespace))
 }
 
+/// `/v1/namespaces/{ns}/retention`, or `/v1/cluster/retention`
+#[must_use]
+pub fn retention(namespace: Option<&str>) -> String {
+    namespace.map_or_else(|| CLUSTER.to_owned(), self::namespace) + "/retention"
+}
+
+/// `/v1/namespaces/{ns}/erase`
+#[must_use]
+pub fn erase(namespace: &str) -> String {
+    format!("{}/erase", self::namespace(namespace))
+}
+
 /// `/v1/namespaces/{ns}/schema`
 #[must_use]
 pub fn schema(namespace: &str) -> String {

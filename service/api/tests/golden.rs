@@ -413,6 +413,17 @@ fn schemas_match_the_golden_files() {
 }
 
 #[test]
+fn retention_and_erasing_match_the_golden_files() {
+    let (mut retention, mut result) =
+        (holdfast_api::config::Retention::default(), holdfast_api::config::EraseResult::default());
+    (retention.versions, retention.age_ms, retention.bytes) = (200, 604_800_000, 1 << 30);
+    retention.inherited = ["age_ms", "bytes", "etcd_compact_frees"].map(text).into();
+    check("retention", &retention);
+    (result.erased, result.existing) = (3, 1);
+    check("erase_result", &result);
+}
+
+#[test]
 fn config_history_matches_the_golden_files() {
     let deleted = DeletedVersion { mod_revision: 11, age_ms: 40, expired: true };
     let written = |item, age_ms| ConfigVersion::Written(Box::new(WrittenVersion { item, age_ms }));

@@ -4,6 +4,7 @@
 //! fields share one type.
 
 mod json;
+pub mod snapshot;
 
 use bytes::Bytes;
 
@@ -157,6 +158,10 @@ messages! {
     RevisionRequest {
         revision: i64 = [int64, tag = 1],
     }
+    CompactionRequest {
+        revision: i64 = [int64, tag = 1],
+        physical: bool = [bool, tag = 2],
+    }
 }
 
 // Watch
@@ -307,6 +312,16 @@ messages! {
         header: Option<ResponseHeader> = [message, optional, tag = 1],
         hash: u32 = [uint32, tag = 2],
         compact_revision: i64 = [int64, tag = 3],
+    }
+    SnapshotResponse {
+        remaining_bytes: u64 = [uint64, tag = 2],
+        blob: Bytes = [bytes = "bytes", tag = 3],
+    }
+    HealthCheckRequest {
+        service: String = [string, tag = 1],
+    }
+    HealthCheckResponse {
+        status: i32 = [int32, tag = 1],
     }
     AuthenticateRequest {
         name: String = [string, tag = 1],

@@ -16,18 +16,17 @@ use holdfast_node::service::{
 };
 use http::header::{AUTHORIZATION, CONTENT_TYPE, ORIGIN};
 use http::{HeaderMap, Request};
-use serde_json::json;
 use tokio::time::Instant;
 
 use crate::connection::Connection;
 use crate::encode::Encode;
 use crate::error::{Code, Result, Status};
-use crate::format::{Format, Reply, Response, json_value};
+use crate::format::{Format, Reply, Response};
 use crate::limits::WINDOW_BYTES;
 use crate::method::{self, AUTHENTICATE, Handler, Method, TXN};
 use crate::request::{RequestBody, Requests};
 use crate::send::{StreamWindow, Unsent, guarded};
-use crate::{ETCD_VERSION, EtcdApi, cost};
+use crate::{EtcdApi, cost, probes};
 
 /// The memory of an open call besides its request and its response.
 pub(crate) const CALL_BYTES: usize = 4 << 10;
@@ -135,8 +134,20 @@ pub(crate) async fn handle(
         return format
             .respond(Err(Status::new(Code::PermissionDenied, "requests from web pages are not accepted")));
     }
-    if let Some(response) = probe(&api.service, request.uri().path()) {
+    if let Some(response) = probes::http(&api.service, request.uri()) {
         return response;
+    }
+    if let Some(name @ ("Check" | "Watch")) = request.uri().path().strip_prefix("/grpc.health.v1.Health/") {
+        return Format::Grpc.respond(
+            Box::pin(probes::grpc(&api.service, &connection, name == "Watch", request.into_body())).await,
+        );
+    }
+    if request.uri().path() == "/metrics" {
+        let authenticating = authenticate(&api, &connection, false, format, request);
+        return match Box::pin(connection.authenticate(&api.service, authenticating)).await {
+            Ok(_) => api.metrics.respond(&api.service),
+            Err(error) => format.respond(Err(error)),
+        };
     }
     let method = match method::find(format, request.uri().path()) {
         Ok(method) if request.method() == http::Method::POST => method,
@@ -158,20 +169,8 @@ pub(crate) async fn handle(
         .as_ref()
         .map_or_else(|error| if error.code == Code::Unknown { 409 } else { error.code.http() }, |_| 200);
     metrics.request_ended(RequestLabels::new("POST", method.path, status), began.elapsed());
+    api.metrics.count(method, reply.as_ref().err(), began.elapsed());
     format.respond(reply)
-}
-
-/// Responds to the requests that need no credential.
-fn probe(service: &Service, path: &str) -> Option<Response> {
-    let is_healthy = match path {
-        "/version" => {
-            return Some(json_value(200, &json!({"etcdserver": ETCD_VERSION, "etcdcluster": "3.5.0"})));
-        }
-        "/livez" => service.fatal_error().is_none(),
-        "/health" | "/readyz" => service.is_etcd_ready() && service.unready_reasons().is_empty(),
-        _ => return None,
-    };
-    Some(json_value(if is_healthy { 200 } else { 503 }, &json!({"health": is_healthy.to_string()})))
 }
 
 /// Parses a timeout such as `5S` or `100m`.
@@ -237,7 +236,7 @@ async fn execute(
     };
     let reply = match (&method.handler, body) {
         (Handler::Many(handler), Body::Unread(body)) => {
-            let requests = body.counted(true, slot.another())?.into_stream();
+            let requests = body.counted(None, slot.another())?.into_stream();
             handler(call(admit(0).await?), requests)?
         }
         (Handler::Many(_), Body::Login(_)) => {
@@ -250,7 +249,9 @@ async fn execute(
                     memory.resize(request.len())?;
                     (admit(request.len()).await?, request)
                 }
-                Body::Unread(body) => receive(body.counted(false, memory)?, admit).await?,
+                Body::Unread(body) => {
+                    receive(body.counted(Some(api.write_bytes_max), memory)?, admit).await?
+                }
             };
             permit.reserve_decoded(cost::decoded_bytes(format, method.path == TXN, &request)?).await?;
             handler(call(permit), request).await?

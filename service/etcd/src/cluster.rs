@@ -1,15 +1,21 @@
 //! The Cluster, Maintenance and Auth services, as far as Holdfast has them.
 
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::StreamExt as _;
+use futures_util::future::BoxFuture;
 use holdfast_core::NodeId;
 use holdfast_etcd_wire::{
     ALARMS, AlarmMember, AlarmRequest, AlarmResponse, AuthStatusResponse, AuthenticateRequest,
     AuthenticateResponse, Empty, HashResponse, HeaderResponse, KeyValue, Member, MemberListResponse,
-    MoveLeaderRequest, RangeRequest, RevisionRequest, StatusResponse,
+    MoveLeaderRequest, RangeRequest, RevisionRequest, SnapshotResponse, StatusResponse,
 };
 use holdfast_node::service::{EtcdMember, EtcdStatus, Revised};
 
 use crate::call::Call;
 use crate::error::{Code, Result, Status};
+use crate::format::Reply;
 use crate::{ETCD_VERSION, kv, signed};
 
 const NOSPACE: u8 = 1;
@@ -80,9 +86,27 @@ pub(crate) async fn alarm(call: &Call, AlarmRequest { action }: AlarmRequest) ->
     Ok(AlarmResponse { header: call.header(revision), alarms })
 }
 
-/// Does nothing, because the storage reclaims space by itself. As in etcd, the response has no header.
+/// Streams the file of `etcdctl snapshot save`.
+pub(crate) fn snapshot(call: Arc<Call>, _: Bytes) -> BoxFuture<'static, Result<Reply>> {
+    Box::pin(async move {
+        let snapshot = call
+            .service()
+            .backup_reader(&call.caller)
+            .await?
+            .etcd_snapshot(call.api.namespace.clone())
+            .await?;
+        Ok(call.stream(snapshot.parts.map(|part| match part {
+            Ok((blob, remaining_bytes)) => Ok(vec![SnapshotResponse { remaining_bytes, blob }]),
+            Err(error) => {
+                Err(Status::new(Code::Internal, format_args!("the snapshot is incomplete: {error}")))
+            }
+        })))
+    })
+}
+
+/// As in etcd, the response has no header.
 pub(crate) async fn defragment(call: &Call, _: Empty) -> Result<Empty> {
-    call.service().cluster_admin(&call.caller).await?;
+    call.service().etcd_defragment(&call.caller, &call.api.namespace).await?;
     Ok(Empty {})
 }
 

@@ -8,14 +8,16 @@ use std::time::{Duration, SystemTime};
 use futures_util::FutureExt as _;
 use holdfast_node::front_end::ClientConnection;
 use holdfast_node::service::{Account, AllowanceKind, Service};
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
 
-use crate::error::Result;
+use crate::error::{Result, Status};
 use crate::limits::{ANONYMOUS_CALLS_MAX, HEAD_BYTES_MAX, WINDOW_BYTES};
 
 /// The time before the expiry of its certificate at which a client is made to reconnect.
 const RECONNECT_TIME: Duration = Duration::from_secs(2);
+/// The streams of health checks on one connection. A client needs one.
+const HEALTH_WATCHES_MAX: usize = 4;
 
 /// The state of one connection.
 pub(crate) struct Connection {
@@ -33,6 +35,7 @@ pub(crate) struct Connection {
     anonymous_calls: AtomicUsize,
     /// Lets one call wait for its authentication, whatever other connections do.
     login: Semaphore,
+    health_watches: Arc<Semaphore>,
 }
 
 impl Connection {
@@ -46,7 +49,13 @@ impl Connection {
             is_anonymous: AtomicBool::new(requires_credential),
             anonymous_calls: AtomicUsize::new(0),
             login: Semaphore::new(1),
+            health_watches: Arc::new(Semaphore::new(HEALTH_WATCHES_MAX)),
         })
+    }
+
+    /// Counts a stream of health checks, which no account pays for.
+    pub(crate) fn watch_health(&self) -> Result<OwnedSemaphorePermit> {
+        Arc::clone(&self.health_watches).try_acquire_owned().map_err(|_| Status::TOO_MANY_REQUESTS)
     }
 
     fn is_anonymous(&self) -> bool {

@@ -7,7 +7,7 @@ use holdfast_etcd_wire::{
     AlarmResponse, AuthStatusResponse, AuthenticateResponse, CampaignResponse, DeleteRangeResponse, Empty,
     HashResponse, HeaderResponse, LeaderResponse, LeaseLeasesResponse, LeaseResponse,
     LeaseTimeToLiveResponse, LockResponse, MemberListResponse, Message, PutResponse, RangeResponse,
-    ResponseOp, StatusResponse, TxnResponse, WatchResponse,
+    ResponseOp, SnapshotResponse, StatusResponse, TxnResponse, WatchResponse,
 };
 
 use crate::format::{Format, frame_head};
@@ -176,7 +176,7 @@ responses! {
     ;
     AlarmResponse, AuthStatusResponse, AuthenticateResponse, CampaignResponse, Empty, HashResponse, HeaderResponse,
     LeaderResponse, LeaseResponse, LeaseTimeToLiveResponse, LockResponse, MemberListResponse, PutResponse,
-    StatusResponse
+    SnapshotResponse, StatusResponse
 }
 
 impl Encode for TxnResponse {

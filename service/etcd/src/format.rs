@@ -133,6 +133,12 @@ fn trailers(error: Option<&Status>) -> HeaderMap {
     trailers
 }
 
+pub(crate) fn text(status: u16, media_type: &'static str, body: String) -> Response {
+    let mut response = json_response(status, Full::new(body.into()).boxed_unsync());
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(media_type));
+    response
+}
+
 fn grpc_response(body: UnsyncBoxBody<Bytes, Infallible>) -> Response {
     let mut response = Response::new(body);
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));

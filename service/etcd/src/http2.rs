@@ -16,6 +16,7 @@ use http_body_util::BodyExt as _;
 use hyper::body::Body as _;
 use tokio::io::{AsyncRead, AsyncWrite};
 
+use crate::authority::Repaired;
 use crate::connection::Connection;
 use crate::format::Response;
 use crate::limits::{CALLS_PER_CONNECTION_MAX, HEAD_BYTES_MAX, WINDOW_BYTES};
@@ -49,7 +50,7 @@ pub(crate) async fn serve(
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .data_frame_budget(FRAME_BYTES_MAX)
         .max_header_list_size(HEAD_BYTES_MAX.into())
-        .handshake::<_, Bytes>(stream)
+        .handshake::<_, Bytes>(Repaired::new(stream))
         .await?;
     let (mut stop, mut is_stopping) = (pin!(stop), false);
     loop {

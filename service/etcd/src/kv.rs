@@ -7,18 +7,17 @@ use holdfast_core::domain::{
     Comparison, ConfigItem, EtcdCompare, EtcdOp, EtcdPut, EtcdRange, EtcdResult, EtcdTarget, EtcdTxn,
     KeySpan, RangeResult, SortTarget,
 };
-use holdfast_core::limits::TXN_OPS_MAX;
 use holdfast_core::{ConfigKey, Revision, SessionId};
 use holdfast_etcd_wire::{
-    Compare, DeleteRangeRequest, DeleteRangeResponse, HeaderResponse, KeyValue, Message, PutRequest,
-    PutResponse, RangeRequest, RangeResponse, RequestOp, ResponseHeader, ResponseOp, RevisionRequest,
-    TxnRequest, TxnResponse,
+    CompactionRequest, Compare, DeleteRangeRequest, DeleteRangeResponse, HeaderResponse, KeyValue,
+    PutRequest, PutResponse, RangeRequest, RangeResponse, RequestOp, ResponseHeader, ResponseOp, TxnRequest,
+    TxnResponse,
 };
 use holdfast_node::service::{ReadMode, Revised};
 
 use crate::call::Call;
 use crate::error::{Code, Result, Status};
-use crate::limits::WRITE_BYTES_MAX;
+
 use crate::{revision_of, signed};
 
 /// The most items of a result that are converted on an async worker.
@@ -48,8 +47,8 @@ async fn single(call: &Call, op: RequestOp) -> Result<(Option<ResponseHeader>, R
 
 pub(crate) async fn txn(call: &Call, request: TxnRequest) -> Result<TxnResponse> {
     let mode = read_mode(&request);
-    let is_large = is_too_large_to_write(&request);
-    let txn = parse_txn(request, TXN_OPS_MAX)?;
+    let is_large = call.api.write_bytes_max < prost::Message::encoded_len(&request);
+    let txn = parse_txn(request, call.api.txn_ops_max)?;
     written_keys(&txn.success)?;
     written_keys(&txn.failure)?;
     let is_read_only = txn.is_read_only();
@@ -82,13 +81,12 @@ fn read_mode(request: &TxnRequest) -> ReadMode {
     if ops.peek().is_some() && ops.all(is_serializable) { ReadMode::Stale } else { ReadMode::Linearizable }
 }
 
-fn is_too_large_to_write(request: &impl Message) -> bool {
-    WRITE_BYTES_MAX < request.encoded_len()
-}
-
-pub(crate) async fn compact(call: &Call, request: RevisionRequest) -> Result<HeaderResponse> {
+pub(crate) async fn compact(call: &Call, request: CompactionRequest) -> Result<HeaderResponse> {
     let floor = u64::try_from(request.revision).map(Revision::new).map_err(|_| Status::COMPACTED)?;
-    let revision = call.service().etcd_compact(&call.caller, call.api.namespace.clone(), floor).await?;
+    let revision = call
+        .service()
+        .etcd_compact(&call.caller, call.api.namespace.clone(), floor, request.physical)
+        .await?;
     Ok(HeaderResponse { header: call.header(revision) })
 }
 
@@ -183,9 +181,10 @@ type WrittenKeys<'t> = (BTreeSet<&'t [u8]>, Vec<&'t KeySpan>);
 /// Returns the keys that a list may write, unless some path through it puts a key twice, or puts and deletes it.
 fn written_keys(ops: &[EtcdOp]) -> Result<WrittenKeys<'_>> {
     let deletes_any = |spans: &[&KeySpan], keys: &BTreeSet<&[u8]>| {
-        spans
-            .iter()
-            .any(|span| keys.range::<&[u8], _>(&*span.key..).next().is_some_and(|key| span.contains(key)))
+        !keys.is_empty()
+            && spans
+                .iter()
+                .any(|span| keys.range::<&[u8], _>(&*span.key..).next().is_some_and(|key| span.contains(key)))
     };
     let (mut puts, mut deletes) = WrittenKeys::default();
     for op in ops {

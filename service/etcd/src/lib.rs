@@ -2,6 +2,7 @@
 //!
 //! Only this crate knows etcd's status codes and error texts. The semantics are in `holdfast-core`.
 
+mod authority;
 mod call;
 mod cluster;
 mod connection;
@@ -15,6 +16,8 @@ mod kv;
 mod lease;
 mod limits;
 mod method;
+mod metrics;
+mod probes;
 mod request;
 mod send;
 mod server;
@@ -24,6 +27,7 @@ use std::sync::{Arc, OnceLock};
 
 use holdfast_core::{NamespaceName, Revision};
 use holdfast_etcd_wire::ResponseHeader;
+use holdfast_node::config::EtcdConfig;
 use holdfast_node::front_end::ConnectionLimit;
 use holdfast_node::service::Service;
 use sha2::{Digest as _, Sha256};
@@ -38,16 +42,25 @@ pub struct EtcdApi {
     connections: Arc<ConnectionLimit>,
     /// Set at the first response after the node has a store.
     cluster_id: OnceLock<u64>,
+    txn_ops_max: usize,
+    write_bytes_max: usize,
+    metrics: metrics::CallMetrics,
 }
 
 impl EtcdApi {
     /// Returns the API for the keys of one namespace. Its connections count against `connections`.
-    pub fn new(
-        service: Arc<Service>,
-        namespace: NamespaceName,
-        connections: Arc<ConnectionLimit>,
-    ) -> Arc<Self> {
-        Arc::new(Self { service, namespace, connections, cluster_id: OnceLock::new() })
+    pub fn new(service: Arc<Service>, config: EtcdConfig, connections: Arc<ConnectionLimit>) -> Arc<Self> {
+        let (namespace, txn_ops_max, write_bytes_max) =
+            (config.namespace, config.txn_ops_max, config.write_bytes_max);
+        Arc::new(Self {
+            service,
+            namespace,
+            connections,
+            cluster_id: OnceLock::new(),
+            txn_ops_max,
+            write_bytes_max,
+            metrics: metrics::CallMetrics::new(),
+        })
     }
 
     /// Returns an id that also changes with a restore, after which revisions mean something else.

@@ -2,12 +2,10 @@
 
 use std::time::Duration;
 
-/// A request that writes.
-pub(crate) const WRITE_BYTES_MAX: usize = 1_536 << 10;
-/// Any request in protobuf.
-pub(crate) const MESSAGE_BYTES_MAX: usize = 2 << 20;
-/// Any request in JSON, where bytes are in base64.
-pub(crate) const JSON_BYTES_MAX: usize = 3 << 20;
+/// The size at which the events of a watcher that allows it are split.
+pub(crate) const FRAGMENT_BYTES: usize = 1_536 << 10;
+/// Any request in protobuf may be this much larger than one that writes. In JSON, it may be half as large again.
+pub(crate) const MESSAGE_EXTRA_BYTES: usize = 512 << 10;
 /// A request on a watch or keepalive stream, or for `Authenticate`.
 pub(crate) const STREAMED_BYTES_MAX: usize = 64 << 10;
 /// The compares and operations of one transaction, at all depths together.

@@ -67,7 +67,7 @@ pub(crate) const AUTHENTICATE: &str = "/etcdserverpb.Auth/Authenticate";
 
 /// Streams are exempt from admission: a watcher counts as a watch, and a keepalive must not be rejected.
 #[rustfmt::skip]
-static METHODS: [Method; 27] = [
+pub(crate) static METHODS: [Method; 28] = [
     method("/etcdserverpb.KV/Range", "kv/range", Normal, unary!(kv::range)),
     method("/etcdserverpb.KV/Put", "kv/put", Normal, unary!(kv::put)),
     method("/etcdserverpb.KV/DeleteRange", "kv/deleterange", Normal, unary!(kv::delete_range)),
@@ -90,6 +90,7 @@ static METHODS: [Method; 27] = [
     method("/etcdserverpb.Maintenance/Status", "maintenance/status", Admin, unary!(cluster::status)),
     method("/etcdserverpb.Maintenance/Alarm", "maintenance/alarm", Admin, unary!(cluster::alarm)),
     method("/etcdserverpb.Maintenance/Defragment", "maintenance/defragment", Admin, unary!(cluster::defragment)),
+    method("/etcdserverpb.Maintenance/Snapshot", "maintenance/snapshot", Admin, Handler::One(cluster::snapshot)),
     method("/etcdserverpb.Maintenance/Hash", "maintenance/hash", Normal, unary!(cluster::hash)),
     method("/etcdserverpb.Maintenance/HashKV", "maintenance/hashkv", Normal, unary!(cluster::hash)),
     method("/etcdserverpb.Maintenance/MoveLeader", "maintenance/transfer-leadership", Admin, unary!(cluster::move_leader)),
@@ -98,8 +99,7 @@ static METHODS: [Method; 27] = [
 ];
 
 /// The methods that Holdfast does not have, by the start of their paths in both formats, and what to use instead.
-const ALTERNATIVES: [(&str, &str, &str); 5] = [
-    ("/etcdserverpb.Maintenance/Snapshot", "maintenance/snapshot", "`holdfast backup`"),
+const ALTERNATIVES: [(&str, &str, &str); 4] = [
     (
         "/etcdserverpb.Maintenance/Downgrade",
         "maintenance/downgrade",

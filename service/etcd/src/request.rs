@@ -11,7 +11,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::error::{Code, Result, Status};
 use crate::format::{FRAME_HEAD_BYTES, Format, malformed};
-use crate::limits::{BODY_TIMEOUT, JSON_BYTES_MAX, MESSAGE_BYTES_MAX, STREAMED_BYTES_MAX, WINDOW_BYTES};
+use crate::limits::{BODY_TIMEOUT, MESSAGE_EXTRA_BYTES, STREAMED_BYTES_MAX, WINDOW_BYTES};
 
 /// The bytes of a request that the charge for the call itself covers.
 const COVERED_BYTES: usize = 128;
@@ -32,6 +32,8 @@ pub(crate) struct Requests {
     withheld: usize,
     buffer: BytesMut,
     is_stream: bool,
+    /// The largest message.
+    bytes_max: usize,
     /// Counts the buffer. `None` if something else does.
     memory: Option<Allowance>,
 }
@@ -44,21 +46,31 @@ async fn within_timeout<T>(reading: impl Future<Output = Result<T>>) -> Result<T
 impl Requests {
     /// Begins to receive, within the limit of a stream's request.
     pub(crate) fn new(format: Format, body: RequestBody) -> Self {
-        Self { format, body, withheld: 0, buffer: BytesMut::new(), is_stream: true, memory: None }
+        Self {
+            format,
+            body,
+            withheld: 0,
+            buffer: BytesMut::new(),
+            is_stream: true,
+            bytes_max: STREAMED_BYTES_MAX,
+            memory: None,
+        }
     }
 
-    /// Continues as an authenticated call, whose data counts against `memory`.
-    pub(crate) fn counted(self, is_stream: bool, memory: Allowance) -> Result<Self> {
-        let mut counted = Self { is_stream, memory: Some(memory), ..self };
+    /// Continues as an authenticated call, whose data counts against `memory`. A stream has no `write_bytes_max`.
+    pub(crate) fn counted(self, write_bytes_max: Option<usize>, memory: Allowance) -> Result<Self> {
+        let bytes_max = match (write_bytes_max, self.format) {
+            (None, _) => STREAMED_BYTES_MAX,
+            (Some(max), Format::Grpc) => max + MESSAGE_EXTRA_BYTES,
+            (Some(max), Format::Json) => (max + MESSAGE_EXTRA_BYTES) / 2 * 3,
+        };
+        let mut counted =
+            Self { is_stream: write_bytes_max.is_none(), bytes_max, memory: Some(memory), ..self };
         counted.count(0).map(|()| counted)
     }
 
     fn within_limit(&self, bytes: usize) -> Result<usize> {
-        let max = match self.format {
-            _ if self.is_stream => STREAMED_BYTES_MAX,
-            Format::Grpc => MESSAGE_BYTES_MAX,
-            Format::Json => JSON_BYTES_MAX,
-        };
+        let max = self.bytes_max;
         if bytes <= max {
             return Ok(bytes);
         }
@@ -148,7 +160,7 @@ impl Requests {
                     return Ok(self.buffer.len());
                 }
             }
-            Ok(JSON_BYTES_MAX)
+            Ok(self.bytes_max)
         })
         .await
     }

@@ -15,7 +15,7 @@ use crate::call::Call;
 use crate::error::{Code, Result, Status};
 use crate::format::Reply;
 use crate::kv::key_value;
-use crate::limits::WRITE_BYTES_MAX;
+use crate::limits::FRAGMENT_BYTES;
 use crate::request::RequestStream;
 use crate::{revision_of, signed};
 
@@ -202,7 +202,7 @@ impl WatchStream {
                             .chain(&event.prev_kv)
                             .map(|kv| kv.key.len() + kv.value.len())
                             .sum::<usize>();
-                    if may_split && !taken.is_empty() && WRITE_BYTES_MAX < bytes + size {
+                    if may_split && !taken.is_empty() && FRAGMENT_BYTES < bytes + size {
                         self.ready.push(part(std::mem::take(&mut taken), true));
                         bytes = 0;
                     }

@@ -57,7 +57,7 @@ async fn start_node(listeners: Listeners, config: NodeConfig) -> Result<Node, Fa
     // First, so that a client that has a response from the API also finds the metrics.
     node.spawn_front_end(ops.attach(&app));
     if let Some((listener, config)) = etcd.zip(service.config().etcd.clone()) {
-        let etcd = EtcdApi::new(service, config.namespace, app.connections());
+        let etcd = EtcdApi::new(service, config, app.connections());
         node.spawn_front_end(etcd.serve(listener, stop.clone()));
     }
     node.spawn_front_end(app.serve(api, stop));

@@ -5,7 +5,6 @@
 pub mod audit;
 pub mod auth;
 pub mod backup;
-mod compaction;
 pub mod config;
 mod disk;
 pub mod front_end;

@@ -5,6 +5,7 @@ mod activity;
 mod claims;
 mod clients;
 mod cluster;
+mod etcd;
 mod process;
 mod sample;
 mod store;
@@ -136,7 +137,8 @@ impl Metrics {
             /// Number of rows deleted by compaction batches that this node has proposed since process start
             "compaction_rows" => compactions[1].clone(),
         }
-        registry.register_collector(Box::new(FsyncDurations(Arc::clone(&counters))));
+        registry
+            .register_collector(Box::new(FsyncDurations("raft_log_fsync_duration", Arc::clone(&counters))));
         tls::register(registry, tls);
         Self {
             registry: root,
@@ -210,13 +212,13 @@ impl Metrics {
 
 /// The durations of the log's syncs, which the storage counts in buckets of its own.
 #[derive(Debug)]
-struct FsyncDurations(Arc<RaftCounters>);
+struct FsyncDurations(&'static str, Arc<RaftCounters>);
 
 impl Collector for FsyncDurations {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {
-        let durations = self.0.log_sync_durations();
+        let durations = self.1.log_sync_durations();
         let mut metric = encoder.encode_descriptor(
-            "raft_log_fsync_duration",
+            self.0,
             "Duration of each fsync of the Raft log.",
             Some(&Unit::Seconds),
             MetricType::Histogram,

@@ -28,7 +28,6 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::audit::Audit;
 use crate::auth::Authenticator;
-use crate::compaction;
 use crate::config::NodeConfig;
 use crate::disk::{self, SpaceMonitor};
 use crate::gossip::{self, Gossiper};
@@ -421,11 +420,8 @@ fn start_background_tasks(service: &Arc<Service>, loops: &mut JoinSet<()>) {
     loops.spawn(async move { signaller.signal_leader_changes().await });
     loops.spawn(service.waits.clone().close_expired());
     loops.spawn(service.leases.clone().expire(handle.clone()));
-    loops.spawn(compaction::run(
-        handle.clone(),
-        Arc::clone(&service.metrics),
-        service.config.compaction_period,
-    ));
+    loops.spawn(Arc::clone(service).compact_periodically());
+    loops.spawn(handle.clone().scrub_after_erasures());
     loops.spawn(initialize_store(handle.clone(), Arc::clone(service)));
     loops.spawn(Arc::clone(service).raise_level_for_policy());
     loops.spawn(Arc::clone(service).fetch_keys());

@@ -1,8 +1,13 @@
-//! Transport metrics: plain atomic counters that can be read at any time.
+//! Transport metrics: counters that can be read at any time.
 
-use std::sync::Arc;
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
+
+use holdfast_types::NodeId;
+use parking_lot::Mutex;
+use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 
 use crate::handshake::{Channel, RejectionReason};
 
@@ -18,6 +23,8 @@ pub struct PeerMetrics {
     control_rtt_count: AtomicU64,
     control_rtt_micros_sum: AtomicU64,
     control_rtt_micros_last: AtomicU64,
+    control_rtts: OnceLock<Histogram>,
+    dial_failures: Mutex<BTreeMap<NodeId, u64>>,
 }
 
 /// The counters of one channel, as dialer and as acceptor. Handshake frames are not counted.
@@ -65,6 +72,21 @@ impl PeerMetrics {
         read(&self.control_rtt_micros_last)
     }
 
+    /// Returns the round trip times of control calls in seconds, from 0.1 ms to 3 s.
+    pub fn control_rtt_histogram(&self) -> &Histogram {
+        self.control_rtts.get_or_init(|| Histogram::new(exponential_buckets(0.000_1, 2.0, 16)))
+    }
+
+    /// Returns the failed dials of one peer, on all channels.
+    #[must_use]
+    pub fn dial_failures_to(&self, peer: NodeId) -> u64 {
+        self.dial_failures.lock().get(&peer).copied().unwrap_or(0)
+    }
+
+    pub(super) fn count_dial_failure(&self, peer: NodeId) {
+        *self.dial_failures.lock().entry(peer).or_default() += 1;
+    }
+
     pub(super) fn count_rejection_sent(&self, reason: RejectionReason) {
         self.rejections_sent.count(reason);
     }
@@ -76,6 +98,7 @@ impl PeerMetrics {
     pub(super) fn record_control_rtt(&self, rtt: Duration) {
         let micros = u64::try_from(rtt.as_micros()).unwrap_or(u64::MAX);
         add(&self.control_rtt_count, 1);
+        self.control_rtt_histogram().observe(rtt.as_secs_f64());
         add(&self.control_rtt_micros_sum, micros);
         self.control_rtt_micros_last.store(micros, Ordering::Relaxed);
     }

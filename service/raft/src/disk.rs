@@ -143,7 +143,8 @@ impl Handle {
             | Command::ForceRelease { .. }
             | Command::DeleteConfig(_)
             | Command::Expire(_)
-            | Command::Compact(_) => false,
+            | Command::Compact(_)
+            | Command::History(_) => false,
             Command::CreateNamespace { .. }
             | Command::PutConfig(_)
             | Command::RollbackConfig(_)

@@ -42,6 +42,11 @@ impl Handle {
 }
 
 impl Export<'_> {
+    /// Passes a view of the tables to `read`.
+    pub fn read<T>(&self, read: impl FnOnce(&View<'_, StateReader<'_>>) -> T) -> T {
+        read(&View::new(&StateReader::new(self.view)))
+    }
+
     /// Calls `visit` with the key and value of every row, in key order, until it breaks. A key begins with the number
     /// of its table.
     ///

@@ -1,10 +1,13 @@
 //! The interface of the Raft layer: proposals, reads and status. It exposes no openraft type.
 
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use holdfast_core::access::Policy;
-use holdfast_core::domain::{Applied, Command, EtcdCommand, Fault, Level, Proposal, ReplayKey, View};
+use holdfast_core::domain::{
+    Applied, Command, EtcdCommand, Fault, HistoryCommand, Level, Proposal, ReplayKey, View,
+};
 use holdfast_core::{LeaderId, LogTime, limits};
 use holdfast_peer::PeerPool;
 use holdfast_runtime::seeded_bugs::{self, SeededBug};
@@ -130,6 +133,7 @@ fn priority_of(command: &Command) -> ProposalPriority {
         | Command::Expire(_)
         | Command::Tick
         | Command::Compact(_)
+        | Command::History(HistoryCommand::Trim(_))
         | Command::Found { .. } => ProposalPriority::High,
         Command::CreateNamespace { .. }
         | Command::DeleteNamespace { .. }
@@ -143,6 +147,7 @@ fn priority_of(command: &Command) -> ProposalPriority {
         | Command::WriteBatch(_)
         | Command::RollbackPrefix(_)
         | Command::SetSchema(_)
+        | Command::History(_)
         | Command::Etcd(_)
         | Command::Proclaim(_) => ProposalPriority::Normal,
     }
@@ -193,6 +198,10 @@ pub(super) struct Inner {
     pub(super) state: StateHandle,
     pub(super) disks: DiskState,
     pub(super) health: Health,
+    /// Held during a scrub.
+    pub(super) scrubbing: tokio::sync::Mutex<()>,
+    /// The erasures that are known to be scrubbed.
+    pub(super) scrubbed: AtomicU64,
     status: watch::Receiver<Arc<Status>>,
     applied: watch::Receiver<AppliedPosition>,
     policy: watch::Receiver<Arc<Policy>>,
@@ -272,6 +281,8 @@ impl Handle {
                 state,
                 disks: DiskState::default(),
                 health: Health::default(),
+                scrubbing: tokio::sync::Mutex::default(),
+                scrubbed: AtomicU64::new(0),
                 status,
                 applied,
                 policy,
@@ -403,7 +414,10 @@ impl Handle {
         let Ok(permit) = permit else { return Err(ProposeError::Overloaded) };
         let proposal = Proposal { level, time: self.time_of(leader), replay, command };
         let bytes = proposal.encode();
-        let is_batch = matches!(proposal.command.inner(), Command::WriteBatch(_));
+        let is_batch = matches!(
+            proposal.command.inner(),
+            Command::WriteBatch(_) | Command::Etcd(EtcdCommand::Txn { .. })
+        );
         let bytes_max = if is_batch { limits::BATCH_ENTRY_BYTES_MAX } else { limits::ENTRY_BYTES_MAX };
         if bytes_max < bytes.len() {
             return Err(ProposeError::TooLarge { bytes: bytes.len(), bytes_max });

@@ -2,7 +2,6 @@
 //!
 //! The scan reads the whole state. Nothing waits for it, so it is throttled.
 
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tokio_util::sync::CancellationToken;
@@ -30,19 +29,25 @@ impl Handle {
         let known = self.status().last_log_index.unwrap_or(0);
         self.wait_applied(known).await;
         loop {
-            let (hash_tracker, counters) =
-                (Arc::clone(&self.consistency().hash_tracker), Arc::clone(&self.inner.counters));
-            let stop = stop.clone();
-            let scanning = tokio::task::spawn_blocking(move || scan(&hash_tracker, &counters, &stop));
-            if let Err(error) = scanning.await {
-                tracing::error!(%error, "state integrity scan failed");
+            drop(self.inner.scrubbing.lock().await);
+            let (handle, stop) = (self.clone(), stop.clone());
+            let scanning = tokio::task::spawn_blocking(move || {
+                // A scan keeps deleted rows in the files, so it gives way to a scrub.
+                let is_stopped = || stop.is_cancelled() || handle.inner.scrubbing.try_lock().is_err();
+                scan(&handle.consistency().hash_tracker, &handle.inner.counters, is_stopped)
+            });
+            match scanning.await {
+                Ok(None) => continue,
+                Ok(Some(())) => {}
+                Err(error) => tracing::error!(%error, "state integrity scan failed"),
             }
             tokio::time::sleep(SCAN_INTERVAL).await;
         }
     }
 }
 
-fn scan(hash_tracker: &HashTracker, counters: &RaftCounters, stop: &CancellationToken) {
+/// Returns `None` if it was stopped.
+fn scan(hash_tracker: &HashTracker, counters: &RaftCounters, is_stopped: impl Fn() -> bool) -> Option<()> {
     let (generation, state) = hash_tracker.current_state();
     let (mut rows, mut began) = (0_u32, Instant::now());
     let should_continue = || {
@@ -51,12 +56,15 @@ fn scan(hash_tracker: &HashTracker, counters: &RaftCounters, stop: &Cancellation
             std::thread::sleep(SLICE_PAUSE);
             began = Instant::now();
         }
-        !stop.is_cancelled()
+        !rows.is_multiple_of(ROWS_PER_CLOCK_CHECK) || !is_stopped()
     };
     let sound = state.read(|view| verify_rows(view, should_continue));
     let why = match sound {
-        Ok(None) => return,
-        Ok(Some(true)) => return counters.scan_completed(),
+        Ok(None) => return None,
+        Ok(Some(true)) => {
+            counters.scan_completed();
+            return Some(());
+        }
         Ok(Some(false)) => "rows do not match the state hash".to_owned(),
         Err(error) => error.to_string(),
     };
@@ -68,4 +76,5 @@ fn scan(hash_tracker: &HashTracker, counters: &RaftCounters, stop: &Cancellation
              members decides whether it stays in service"
         );
     }
+    Some(())
 }

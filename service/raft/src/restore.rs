@@ -12,8 +12,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 
+use holdfast_core::NamespaceName;
 use holdfast_core::access::Policy;
 use holdfast_core::domain::Lineage;
+use holdfast_core::domain::{ConfigItem, Machine};
 use holdfast_core::{Member, Revision};
 use holdfast_storage::data_dir::DataDir;
 use holdfast_storage::state_db::StateDb;
@@ -45,6 +47,63 @@ pub fn begin_lineage(state: &StateDb, lineage: &Lineage) -> io::Result<()> {
         more = batch.restore(lineage).map_err(io::Error::other)?;
         state.write(tables::rows(batch.finish()))?;
     }
+    mark_first_entry(state, lineage)
+}
+
+/// Loads the keys of an etcd snapshot into an empty state, as the first entry of a new lineage.
+pub struct EtcdImport<'a> {
+    state: &'a StateDb,
+    namespace: &'a NamespaceName,
+    machine: Machine,
+    items: Vec<ConfigItem>,
+    bytes: usize,
+}
+
+impl<'a> EtcdImport<'a> {
+    /// The memory of the keys that are written at a time.
+    const BATCH_BYTES: usize = 4 << 20;
+
+    /// Begins with the leases, which have these TTLs in milliseconds.
+    pub fn begin(
+        state: &'a StateDb,
+        lineage: &Lineage,
+        namespace: &'a NamespaceName,
+        leases: &BTreeMap<i64, u64>,
+    ) -> io::Result<Self> {
+        let (mut machine, reader) = (load_machine(state)?, LiveReader::new(state));
+        let mut batch = machine.batch(&reader);
+        batch.begin_etcd_import(lineage, namespace, leases).map_err(io::Error::other)?;
+        state.write(tables::rows(batch.finish()))?;
+        mark_first_entry(state, lineage)?;
+        Ok(Self { state, namespace, machine, items: Vec::new(), bytes: 0 })
+    }
+
+    /// Adds a key, at most once.
+    pub fn add(&mut self, item: ConfigItem) -> io::Result<()> {
+        self.bytes += size_of::<ConfigItem>() + item.key.as_bytes().len() + item.value.len();
+        self.items.push(item);
+        if self.bytes < Self::BATCH_BYTES { Ok(()) } else { self.write() }
+    }
+
+    fn write(&mut self) -> io::Result<()> {
+        let reader = LiveReader::new(self.state);
+        let mut batch = self.machine.batch(&reader);
+        self.bytes = 0;
+        self.items
+            .drain(..)
+            .try_for_each(|item| batch.import_etcd_key(self.namespace, item))
+            .map_err(io::Error::other)?;
+        Ok(self.state.write(tables::rows(batch.finish()))?)
+    }
+
+    /// Writes the last keys, and sorts the files, which would otherwise stall the node's first writes.
+    pub fn finish(mut self) -> io::Result<()> {
+        self.write()?;
+        Ok(self.state.rewrite().map(drop)?)
+    }
+}
+
+fn mark_first_entry(state: &StateDb, lineage: &Lineage) -> io::Result<()> {
     let contained = SnapshotMeta {
         last_log_id: Some(log_id(0, lineage.member, 0)),
         last_membership: StoredMembership::default(),

@@ -33,6 +33,7 @@ mod read;
 mod relay;
 mod request;
 mod respond;
+mod retention;
 mod router;
 mod schemas;
 mod server;

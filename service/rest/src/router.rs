@@ -22,7 +22,7 @@ use crate::respond::node_header;
 use crate::unread_body::UnreadBody;
 use crate::{
     App, access, authentication, backup, claims, cluster, config, console, elections, history, lock_sets,
-    locks, namespaces, openapi, pages, prefix, request, schemas, sessions, txn, watch,
+    locks, namespaces, openapi, pages, prefix, request, retention, schemas, sessions, txn, watch,
 };
 
 /// The header values that name this node and its cluster, built once.
@@ -89,6 +89,12 @@ pub(crate) fn routes() -> Vec<(String, MethodRouter<Arc<App>>)> {
         at(&format!("{namespace}/prefix/rollback"), post(prefix::rollback)),
         at(&format!("{namespace}/schema"), get(schemas::get).put(schemas::put).delete(schemas::delete)),
         at(&format!("{namespace}/schemas"), get(schemas::list)),
+        at(&format!("{namespace}/erase"), post(retention::erase)),
+        at(
+            &format!("{namespace}/retention"),
+            get(retention::get).post(retention::set).delete(retention::reset),
+        ),
+        at("/v1/cluster/retention", get(retention::get).post(retention::set)),
         at("/v1/cluster", get(cluster::status)),
         at("/v1/cluster/gossip", get(cluster::gossip)),
         at("/v1/cluster/bootstrap", post(cluster::bootstrap)),

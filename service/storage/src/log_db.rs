@@ -163,6 +163,8 @@ struct SharedLog {
     compactions: Mutex<Compactions>,
     watermark: Mutex<Watermark>,
     seen_wal: Mutex<SeenWal>,
+    /// Held by a purge, and by a rewrite of the purged range.
+    purging: Mutex<()>,
 }
 
 /// The state that depends on the order of writes. A writer holds its lock until the write is queued for the sync
@@ -230,6 +232,7 @@ impl LogDb {
             compactions: Mutex::new(Compactions::Undecided),
             watermark: Mutex::new(watermark),
             seen_wal: Mutex::new(seen_wal),
+            purging: Mutex::default(),
         });
         let sync = LogSync::start(Arc::clone(&log), sticky_error, path)?;
         Ok(Self { sync, log })
@@ -327,6 +330,7 @@ impl LogDb {
     /// Removes every entry up to `index` and keeps `row` as [`MetaRow::Purged`]. The caller has made sure that a durable
     /// state or snapshot holds them. Not synced. A position below an earlier one changes nothing.
     pub fn purge(&self, index: u64, row: &[u8]) -> Result<(), StorageError> {
+        let _purging = self.log.purging.lock();
         let mut writer = self.log.writer();
         if Some(index) <= writer.bounds.purged {
             return Ok(());

@@ -380,6 +380,12 @@ impl SnapshotStore {
         self.forget_unless(|kept| newest <= Some(kept.number));
     }
 
+    /// Like [`Self::keep_newest`], and also removes the older ones that are unreadable.
+    pub fn keep_newest_only(&self) {
+        self.keep_newest();
+        self.remove_unreadable(self.newest().map_or(0, |newest| newest.number));
+    }
+
     /// Removes all snapshots but one, because the others hold a state that must not be sent to any member.
     pub fn keep_only(&self, snapshot: &Arc<Snapshot>) {
         self.forget_unless(|kept| Arc::ptr_eq(kept, snapshot));

@@ -5,6 +5,8 @@
 //! is durable in the log, so the state on disk is never ahead of the log on disk.
 
 mod ingest;
+mod range_cache;
+pub(crate) mod rewrite;
 mod row_cache;
 
 use std::ops::ControlFlow;
@@ -21,6 +23,7 @@ use rocksdb::{
 
 use crate::durable;
 use crate::maintenance::{Compactions, MANIFEST_BYTES_MAX, MANIFEST_STEP_BYTES, Maintenance};
+use crate::state_db::range_cache::RangeCache;
 use crate::state_db::row_cache::RowCache;
 use crate::sticky_error::{StickyError, StorageError};
 use crate::wal_check::{self, Database};
@@ -46,6 +49,7 @@ pub struct StateDb {
     sticky_error: StickyError,
     compactions: Mutex<Compactions>,
     cache: RowCache,
+    ranges: RangeCache,
     /// Held during a write, which needs to know its sequence number beforehand.
     writing: Mutex<()>,
 }
@@ -86,6 +90,7 @@ impl StateDb {
             sticky_error: StickyError::default(),
             compactions: Mutex::new(Compactions::Undecided),
             cache: RowCache::default(),
+            ranges: RangeCache::default(),
             writing: Mutex::default(),
         }
     }
@@ -127,6 +132,7 @@ impl StateDb {
         let sequence = self.db.latest_sequence_number() + 1;
         for (key, value) in rows {
             self.cache.write(key.as_ref(), value.as_ref().map(V::as_ref), sequence);
+            self.ranges.write(key.as_ref(), value.as_ref().map(V::as_ref), sequence);
             match value {
                 Some(value) => batch.put(key, value),
                 None => batch.delete(key),
@@ -288,14 +294,30 @@ impl StateView<'_> {
         Ok(pairs)
     }
 
-    /// Calls `visit` with each pair in order of their keys, from `start` to before `end`, until it breaks off.
-    pub fn scan(
+    /// Calls `visit` with the last pair before `end`, and then with the last one up to each key that it returns, down to `start`.
+    pub fn seek_back(
+        &self,
+        start: &[u8],
+        end: &[u8],
+        mut visit: impl FnMut(&[u8], &[u8]) -> Option<Vec<u8>>,
+    ) -> Result<(), StorageError> {
+        self.state.sticky_error.check()?;
+        let mut iterator = self.snapshot.raw_iterator_opt(bounded(start, end));
+        iterator.seek_to_last();
+        while let Some(next) =
+            iterator.item().and_then(|(key, value)| visit(key, value)).filter(|next| *start <= **next)
+        {
+            iterator.seek_for_prev(next);
+        }
+        self.state.ended(&iterator)
+    }
+
+    fn scan_database(
         &self,
         start: &[u8],
         end: &[u8],
         visit: impl FnMut(&[u8], &[u8]) -> ControlFlow<()>,
     ) -> Result<(), StorageError> {
-        self.state.sticky_error.check()?;
         self.state.visit(self.snapshot.raw_iterator_opt(bounded(start, end)), start, visit)
     }
 

@@ -15,7 +15,7 @@ pub const ANY_KEY_BYTES_MAX: usize = 4_096;
 pub const VALUE_BYTES_MAX: usize = 1 << 20;
 /// A content type of a value.
 pub const CONTENT_TYPE_BYTES_MAX: usize = 256;
-/// An encoded log entry, except that of a batch.
+/// An encoded log entry, except that of a batch or an etcd transaction.
 pub const ENTRY_BYTES_MAX: usize = 2 << 20;
 /// A session name or a claim label, both meant for display.
 pub const LABEL_BYTES_MAX: usize = 256;
@@ -61,6 +61,20 @@ pub const TXN_OPS_MAX: usize = 128;
 pub const TXN_ANSWER_BYTES_MAX: usize = 4 << 20;
 /// Rows that one compaction batch deletes, so that its apply stays far below a heartbeat interval.
 pub const COMPACT_ROWS_MAX: u64 = 10_000;
+/// Versions that one trim, or one step of an erasure, deletes, for the same reason.
+pub const TRIM_VERSIONS_MAX: u64 = 2_000;
+/// The size at which it takes no further version, key or idempotency record.
+pub const TRIM_BYTES_MAX: u64 = 16 << 20;
+/// Keys that one step of an erasure examines.
+pub const ERASE_KEYS_MAX: usize = 1_000;
+/// Idempotency records that it examines.
+pub const ERASE_RECORDS_MAX: usize = 20_000;
+/// The highest setting for the retained versions of a key.
+pub const RETAINED_VERSIONS_MAX: u64 = 10_000;
+/// The longest retention: ten years.
+pub const RETAINED_MS_MAX: u64 = 315_360_000_000;
+/// The highest setting for the size of a history: 1 TiB.
+pub const RETAINED_BYTES_MAX: u64 = 1 << 40;
 /// Rows that one read for a watch scans, so that it does not delay other reads.
 pub const WATCH_ROWS_MAX: usize = 1_000;
 /// Bytes of values that one read for a watch returns, beyond the first revision.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use holdfast_core::domain::{Command, EtcdCommand};
+use holdfast_core::domain::{Command, EtcdCommand, HistoryCommand};
 use serde::{Deserialize, Serialize};
 use strum::VariantArray;
 
@@ -38,6 +38,9 @@ pub enum Goal {
     EtcdRevokeLease,
     EtcdCompact,
     EtcdAdvertise,
+    SetRetention,
+    Trim,
+    Erase,
 
     // The rare states begin here.
     SnapshotInstalled,
@@ -120,6 +123,9 @@ pub fn count_command(command: &Command) {
         Command::Etcd(EtcdCommand::RevokeLease { .. }) => Goal::EtcdRevokeLease,
         Command::Etcd(EtcdCommand::Compact { .. }) => Goal::EtcdCompact,
         Command::Etcd(EtcdCommand::Advertise { .. }) => Goal::EtcdAdvertise,
+        Command::History(HistoryCommand::SetRetention { .. }) => Goal::SetRetention,
+        Command::History(HistoryCommand::Trim(_)) => Goal::Trim,
+        Command::History(HistoryCommand::Erase(_)) => Goal::Erase,
     };
     goal.reach();
 }

@@ -3,14 +3,18 @@
 mod access;
 mod budget;
 mod calls;
+mod churn;
 mod clients;
 mod connections;
 mod differential;
+mod erasing;
 mod faults;
 mod gateway;
 mod generator;
 mod one_store;
+mod operating;
 mod patroni;
+mod snapshots;
 mod streams;
 mod write_cost;
 

@@ -47,6 +47,7 @@ mod split_brain;
 mod stalls;
 mod steps;
 mod store;
+mod store_move;
 mod suite;
 mod table;
 mod tenants;

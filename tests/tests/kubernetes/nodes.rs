@@ -64,6 +64,11 @@ impl NodeControl {
         self.script("store", &[action, name]).await.map(drop)
     }
 
+    /// Starts the API server on the store at these URLs.
+    pub(crate) async fn start_api_server(&self, store: &str) -> Result<()> {
+        self.script("apiserver", &[store]).await.map(drop)
+    }
+
     /// Partitions the pods of two nodes from each other.
     pub(crate) async fn cut(&self, one: &str, other: &str) -> Result<()> {
         self.script("node", &["cut", one, other]).await.map(drop)

@@ -1,16 +1,16 @@
-//! Kubernetes itself runs on Holdfast: the API server's only store is the etcd API of three nodes.
+//! Kubernetes itself moves from etcd to three nodes of Holdfast, runs on them, and moves back.
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 
 use crate::cluster::KubeCluster;
 use crate::helm_release::{HelmRelease, chart, repository, values_within};
-use crate::images;
 use crate::kube::Kube;
 use crate::nodes::NodeControl;
 use crate::program::run;
 use crate::retry::{TIMEOUT, eventually};
 use crate::suite::Suite;
+use crate::{images, store_move};
 
 const ENDPOINTS: &str = "127.0.0.1:7700,127.0.0.1:7710,127.0.0.1:7720";
 const DEPLOYMENT: &str = "deployment/web";
@@ -39,7 +39,9 @@ pub(crate) async fn run_steps(suite: &Suite, nodes: Option<&NodeControl>) -> Res
         kube.apply(&object.to_string()).await?;
         rolled_out(kube, RELEASES[0]).await
     };
-    suite.stage("a Deployment starts", created).await?;
+    suite.stage("a Deployment starts on etcd", created).await?;
+    suite.stage("Kubernetes moves to Holdfast", Box::pin(store_move::to_holdfast(kube, nodes))).await?;
+    holdfast(&["config", "retention", "--etcd-compact", "keep"]).await?;
     for release in &RELEASES[1..] {
         let rolled = async {
             let leader = leader().await?;
@@ -52,21 +54,37 @@ pub(crate) async fn run_steps(suite: &Suite, nodes: Option<&NodeControl>) -> Res
         };
         suite.stage("it rolls out while Holdfast's leader is killed", rolled).await?;
     }
-    let expired = eventually("events to expire", TIMEOUT, async || {
-        let events = kube.kubectl(&["get", "events", "-o", "name"]).await?;
-        ensure!(events.is_empty(), "{events}");
-        Ok(())
-    });
-    suite.step("its events expire with their leases", expired).await?;
+    suite.step("its events expire with their leases", events_expire(kube)).await?;
     suite
         .step("config history shows its past, though the API server has compacted it", history(kube))
         .await?;
+    suite.stage("Kubernetes moves back to etcd", Box::pin(store_move::to_etcd(kube, nodes))).await?;
+    let rolled = async {
+        kube.patch(
+            DEPLOYMENT,
+            &json!({"spec": {"template": {"metadata": {"annotations": {"release": "last"}}}}}),
+        )
+        .await?;
+        rolled_out(kube, "last").await?;
+        events_expire(kube).await
+    };
+    suite.step("there too it rolls out, and its events expire", rolled).await?;
     suite
         .step(
             "a HoldfastCluster serves etcdctl on its Service after spec.etcd is set",
             Box::pin(spec_etcd(kube)),
         )
-        .await
+        .await?;
+    suite.step("a HoldfastCluster starts from etcd's snapshot", Box::pin(store_move::from_backup(kube))).await
+}
+
+async fn events_expire(kube: &Kube) -> Result<()> {
+    eventually("events to expire", TIMEOUT, async || {
+        let events = kube.kubectl(&["get", "events", "-o", "name"]).await?;
+        ensure!(events.is_empty(), "{events}");
+        Ok(())
+    })
+    .await
 }
 
 async fn spec_etcd(kube: &Kube) -> Result<()> {

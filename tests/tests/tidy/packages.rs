@@ -49,6 +49,7 @@ const DIRECTION: &[(&str, &[&str])] = &[
         "holdfast-node",
         &[
             "holdfast-raft",
+            "holdfast-etcd-wire",
             "holdfast-storage",
             "holdfast-peer",
             "holdfast-api",

@@ -4,7 +4,7 @@ use holdfast_crds::cluster::FromBackup;
 use holdfast_crds::names::{self, DATA_VOLUME};
 use k8s_openapi::api::batch::v1::{Job, JobSpec};
 use k8s_openapi::api::core::v1::{
-    Container, PersistentVolumeClaimVolumeSource, PodSpec, PodTemplateSpec, Volume, VolumeMount,
+    Container, EnvVar, PersistentVolumeClaimVolumeSource, PodSpec, PodTemplateSpec, Volume, VolumeMount,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
@@ -42,6 +42,12 @@ pub fn restore_job(desired: &Desired, backup: &FromBackup) -> Job {
     }
     command.extend(backup.sha256.iter().map(|sha256| format!("--sha256={sha256}")));
     pod.containers[0].command = Some(command);
+    // For an etcd snapshot. Older images would reject a flag.
+    if let Some(namespace) = desired.pods.etcd_namespace.clone() {
+        let variable =
+            EnvVar { name: "HOLDFAST_ETCD_NAMESPACE".to_owned(), value: Some(namespace), value_from: None };
+        pod.containers[0].env.get_or_insert_default().push(variable);
+    }
     let template = PodTemplateSpec {
         metadata: Some(ObjectMeta { labels: Some(own_labels.clone()), ..ObjectMeta::default() }),
         spec: Some(pod),

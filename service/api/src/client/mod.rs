@@ -56,6 +56,7 @@ mod level;
 mod locks;
 mod pool;
 mod prefix;
+mod retention;
 mod session;
 #[cfg(feature = "tls")]
 mod settings;

@@ -6,6 +6,7 @@
 //! - Writes that are fenced by a lock or an election: [`WriteGuard`].
 //! - Atomic conditional writes to several keys: [`TxnRequest`] and [`TxnAnswer`].
 //! - Many keys at once: [`BatchRequest`], [`PrefixDiff`] and [`PrefixHistory`].
+//! - How much history is kept, and erasing: [`Retention`] and [`EraseRequest`].
 //! - Schemas: [`ConfigSchema`] and [`SchemaViolation`].
 
 mod batch;
@@ -13,6 +14,7 @@ mod guard;
 mod history;
 mod item;
 mod prefix;
+mod retention;
 mod schema;
 mod txn;
 pub(crate) mod value;
@@ -25,6 +27,7 @@ pub use history::{
 };
 pub use item::{ConfigItem, ConfigList, ETag, InvalidETag};
 pub use prefix::{KeyChange, PrefixDiff, PrefixHistory, PrefixRevision};
+pub use retention::{EraseRequest, EraseResult, Retention, RetentionChange};
 pub use schema::{ConfigSchema, SchemaList, SchemaReport, SchemaViolation};
 pub use txn::{
     CompareOp, RevisionTarget, TxnAnswer, TxnCompare, TxnDeleted, TxnKey, TxnOp, TxnPut, TxnRead, TxnRequest,

@@ -14,6 +14,7 @@ use holdfast_api::{ErrorCode, duration};
 use holdfast_runtime::exit::{ExitReason, Fatal};
 use jiff::Timestamp;
 
+pub(crate) use self::put::parse_size;
 use crate::access::put::RecordArgs as _;
 use crate::output;
 use crate::target::ClientTarget;

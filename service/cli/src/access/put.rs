@@ -205,7 +205,7 @@ impl RecordArgs for QuotaArgs {
     }
 }
 
-fn parse_size(text: &str) -> Result<u64, &'static str> {
+pub(crate) fn parse_size(text: &str) -> Result<u64, &'static str> {
     const EXPECTED: &str = "expected a whole number of bytes, KiB, MiB or GiB, such as 512MiB";
     let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
     let factor: u64 = match unit {

@@ -18,6 +18,7 @@ mod history;
 mod import;
 mod item;
 mod prefix;
+mod retention;
 mod schema;
 mod sync;
 mod value;
@@ -169,6 +170,31 @@ enum Command {
   holdfast config rollback --prefix app/ --to 812 -m 'Undo release 1.4'"
     )]
     Rollback(history::RollbackArgs),
+    /// Erase the earlier values of a key or prefix for good
+    ///
+    /// They leave the history and later backups at once, and each member then rewrites its files.
+    /// Current values stay, so delete or replace a secret first. The namespace as a whole can no
+    /// longer be listed, watched or rolled back from before the last of them was replaced. In a
+    /// secure cluster, this requires the role owner.
+    #[command(
+        verbatim_doc_comment,
+        after_help = "Examples:
+  holdfast config erase db/password
+  holdfast config erase --prefix /registry/secrets/"
+    )]
+    Erase(retention::EraseArgs),
+    /// Show or change how much history is kept
+    ///
+    /// A change also applies to the existing history. In a secure cluster, it requires the role
+    /// owner, or admin with --cluster.
+    #[command(
+        verbatim_doc_comment,
+        after_help = "Examples:
+  holdfast config retention
+  holdfast config retention -n jobs --versions 5 --age 1h --bytes 64MiB
+  holdfast config retention --cluster --etcd-compact free"
+    )]
+    Retention(retention::RetentionArgs),
     /// Manage the JSON Schemas that the values below a prefix must fit
     Schema(schema::SchemaArgs),
     /// Print changes as they happen, or run a command for each
@@ -280,6 +306,8 @@ pub async fn run(args: ConfigArgs, target: &ClientTarget) -> Result<ExitCode, Fa
         Command::History(args) => history::history(args, target).await?,
         Command::Diff(args) => return history::diff(args, target).await,
         Command::Rollback(args) => history::rollback(args, target).await?,
+        Command::Erase(args) => retention::erase(args, target).await?,
+        Command::Retention(args) => retention::retention(args, target).await?,
         Command::Schema(args) => schema::run(args, target).await?,
         Command::Watch(args) => return watch::watch(args, target).await,
         Command::Export(args) => export::export(args, target).await?,

@@ -78,6 +78,16 @@ pub(super) struct PrefixWriteArgs {
     all: bool,
 }
 
+/// Rejects the empty prefix unless `--all` confirms it.
+pub(super) fn check_not_empty(prefix: &str, all: bool) -> Result<(), Fatal> {
+    if prefix.is_empty() && !all {
+        let reason = "the prefix is empty, which matches every key of the namespace; nothing was changed\n  \
+                          next:  check for an unset variable, or confirm with --all";
+        return Err(Fatal::new(ExitReason::Usage, reason));
+    }
+    Ok(())
+}
+
 impl PrefixWriteArgs {
     /// Rejects these flags for a single key. The `requires` of clap would be waived by a flag that conflicts with
     /// `--prefix`, and a dry run would then write.
@@ -90,11 +100,7 @@ impl PrefixWriteArgs {
     }
 
     fn options(&self, prefix: &str, guard: Option<WriteGuard>) -> Result<PrefixOptions, Fatal> {
-        if prefix.is_empty() && !self.all {
-            let reason = "the prefix is empty, which matches every key of the namespace; nothing was changed\n  \
-                          next:  check for an unset variable, or confirm with --all";
-            return Err(Fatal::new(ExitReason::Usage, reason));
-        }
+        check_not_empty(prefix, self.all)?;
         Ok(PrefixOptions {
             all: self.all,
             unchanged_since: self.unchanged_since,

@@ -1,5 +1,6 @@
 //! The commands of the replicated log. `apply` reads nothing but the command and the state.
 
+use crate::domain::HistoryCommand;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -112,6 +113,8 @@ pub enum Command {
     },
     /// A command of the etcd API.
     Etcd(EtcdCommand),
+    /// Changes the history, or its retention.
+    History(HistoryCommand),
 }
 
 /// The parts of a config write that need cluster level 2.

@@ -104,6 +104,7 @@ impl<'a, T: Tables> Entry<'_, 'a, T> {
             }
             Command::SetSchema(set) => self.set_schema(set),
             Command::Etcd(command) => self.etcd(command),
+            Command::History(command) => self.history(command),
             Command::Access(change) => Ok(self.change_access(change)),
             Command::PutConfig(_)
             | Command::DeleteConfig(_)
@@ -114,7 +115,7 @@ impl<'a, T: Tables> Entry<'_, 'a, T> {
         }
     }
 
-    fn found(&mut self, cluster_id: &str, history_id: u64, settings: &Settings) -> Success {
+    pub(crate) fn found(&mut self, cluster_id: &str, history_id: u64, settings: &Settings) -> Success {
         if !self.meta.is_founded() {
             self.meta.cluster_id = Some(cluster_id.to_owned());
             self.meta.history_id = history_id;

@@ -65,6 +65,7 @@ impl Command {
             | Self::Expire(_)
             | Self::Compact(_)
             | Self::SetSchema(_)
+            | Self::History(_)
             | Self::Access(_) => None,
         }
     }
@@ -212,12 +213,11 @@ impl<T: Tables> View<'_, T> {
         if meta.revision < *to {
             return Err(Rejection::FutureRevision { revision: meta.revision }.into());
         }
-        match self.config_at(namespace, key, *to, meta.compacted_revision)? {
+        let oldest = self.compacted_revision(namespace)?;
+        match self.config_at(namespace, key, *to, oldest)? {
             ConfigAt::Item(old) => Ok(WrittenValue::of(&old)),
             ConfigAt::Absent => Err(Rejection::KeyNotFound.into()),
-            ConfigAt::Compacted => {
-                Err(Rejection::RevisionCompacted { oldest: meta.compacted_revision }.into())
-            }
+            ConfigAt::Compacted => Err(Rejection::RevisionCompacted { oldest }.into()),
         }
     }
 }

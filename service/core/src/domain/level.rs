@@ -13,7 +13,7 @@ use crate::domain::{Command, Compare, DeleteConfig, Fault, PutConfig, RollbackCo
 pub struct Level(pub u32);
 
 /// The highest level that this build supports.
-pub const LEVEL: Level = Level::ETCD;
+pub const LEVEL: Level = Level::HISTORY;
 
 impl Level {
     /// The level of the first release, and of every new cluster.
@@ -23,6 +23,8 @@ impl Level {
     pub const ACCESS: Self = Self(2);
     /// The level of the etcd API, and of keys that are not paths.
     pub const ETCD: Self = Self(3);
+    /// The level of retention for each namespace, and of erasing.
+    pub const HISTORY: Self = Self(4);
 
     /// Checks that a build that supports levels up to `supported` can use data of this level.
     ///
@@ -81,6 +83,7 @@ impl Command {
             | Self::RollbackPrefix(_)
             | Self::SetSchema(_) => (Level::ACCESS, true),
             Self::Etcd(_) => (Level::ETCD, true),
+            Self::History(_) => (Level::HISTORY, true),
         };
         if has_only_paths { level } else { Level::ETCD }
     }

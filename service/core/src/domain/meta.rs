@@ -14,7 +14,8 @@ pub struct Meta {
     pub revision: Revision,
     /// The replicated clock. It never goes back.
     pub time: LogTime,
-    /// The newest revision that superseded a compacted version. Config below it may be incomplete,
+    /// The compacted revision of all namespaces; from cluster level 4 on, each can have a higher one.
+    /// Config below it may be incomplete,
     /// and changes up to it cannot be watched.
     pub compacted_revision: Revision,
     /// No config change row is older than this revision. Invariant: at most the compacted revision.

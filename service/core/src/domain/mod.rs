@@ -30,6 +30,7 @@ mod view;
 mod access;
 mod etcd;
 mod event_log;
+mod history;
 mod key_write;
 mod keys;
 mod locks;
@@ -49,6 +50,7 @@ pub use etcd::{
     EtcdResult, EtcdTarget, EtcdTxn, KeySpan, RangeResult, ReadBudget, SortTarget, contender_suffix,
 };
 pub use event::{Change, Event};
+pub use history::{Compactor, Erase, EraseCursor, Erased, HistoryCommand, Retention, RetentionRules, Trim};
 pub use key_write::WriteCost;
 pub use keys::note::ChangeNote;
 pub use keys::prefix::{BatchLimit, BatchOutcome, BatchValue, RollbackPrefix, WriteBatch};
@@ -63,7 +65,7 @@ pub use restore::Lineage;
 pub use settings::Settings;
 pub use tables::record::{FORMAT as ROW_FORMAT, carried_checksum};
 pub use tables::state_hash::{Recount, StateHash};
-pub use tables::table::{Changes, Fault, MemoryTables, Row, Table, Tables};
+pub use tables::table::{Changes, Fault, MemoryTables, Row, RowSeeker, RowVisitor, Table, Tables};
 pub use view::{
     ClaimState, ClaimView, ConfigAt, ConfigEntry, ConfigHistory, ConfigItem, ConfigQuery, ConfigVersionView,
     ElectionValueView, EventPage, KeyDiff, LiveSession, LockSetState, LockSummary, LockView, NamespaceView,

@@ -81,6 +81,9 @@ impl<T: Tables> Entry<'_, '_, T> {
         if self.has_etcd_tables() {
             self.rows.delete(Table::EtcdFloor, key::namespace(name));
         }
+        if self.has_history_tables() {
+            self.set_retention(Some(name), None)?;
+        }
         self.meta.counters.namespaces -= 1;
         self.emit(revision, Change::NamespaceDeleted { name: name.clone() });
         Ok(Ok(Success::NamespaceDeleted))

@@ -1,5 +1,6 @@
 //! The results of `apply`: a success or a rejection, both plain data. A rejection changes nothing.
 
+use crate::domain::{Erased, RetentionRules};
 use serde::{Deserialize, Serialize};
 
 use std::collections::BTreeMap;
@@ -172,6 +173,18 @@ pub enum Success {
     },
     /// The etcd transaction is done.
     EtcdTxn(EtcdOutcome),
+    /// The retention is now this.
+    Retention(RetentionRules),
+    /// Superseded versions were deleted.
+    Trimmed {
+        versions: u64,
+        /// The size of their keys and values.
+        bytes: u64,
+        /// Whether the limits of an entry left some.
+        more: bool,
+    },
+    /// One step of an erasure is done.
+    Erased(Erased),
 }
 
 /// The result of one operation of a transaction.

@@ -13,6 +13,7 @@ mod watch;
 use std::borrow::Cow;
 
 pub use config::{ConfigAt, ConfigEntry, ConfigItem, ConfigQuery};
+pub(crate) use config::{entry_of, item_of};
 pub use history::{ConfigHistory, ConfigVersionView};
 pub use lock::{ClaimState, ElectionValueView, LockSetState, LockSummary, LockView, Waiter};
 pub use prefix::{KeyDiff, PrefixRevision};

@@ -60,7 +60,9 @@ fn name_of_success(success: &Success) -> &'static str {
         Success::Compacted { more: true, .. } => "a slice compacted",
         Success::Compacted { more: false, .. } => "all compacted",
         Success::AccessChanged { .. } | Success::Batch(_) | Success::SchemaSet { .. } => "level 2",
-        Success::EtcdTxn(_) => "level 3",
+        Success::EtcdTxn(_) | Success::Retention(_) | Success::Trimmed { .. } | Success::Erased(_) => {
+            "level 3"
+        }
     }
 }
 

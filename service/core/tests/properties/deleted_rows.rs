@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
 
 use holdfast_core::domain::{
-    Acquire, Changes, ClaimOwner, ClaimRef, Command, Compact, Expire, Fault, IfHeld, LEVEL, LockMode,
+    Acquire, Changes, ClaimOwner, ClaimRef, Command, Compact, Expire, Fault, IfHeld, Level, LockMode,
     LockRef, Machine, Precondition, Proposal, PutConfig, ReplayKey, Row, SessionRef, SessionSpec, Settings,
     Success, Table, Tables, View,
 };
@@ -120,7 +120,7 @@ impl CostStore {
     fn apply_keyed(&mut self, command: Command, replay: Option<ReplayKey>) -> Success {
         self.now_ms += 1;
         self.tables.passed.set(0);
-        let proposal = Proposal { level: LEVEL, time: LogTime::from_ms(self.now_ms), replay, command };
+        let proposal = Proposal { level: Level::ETCD, time: LogTime::from_ms(self.now_ms), replay, command };
         let mut batch = self.machine.batch(&self.tables);
         let applied = batch.apply(leader(), &proposal).expect("sound tables");
         let changes = batch.finish();
@@ -323,7 +323,8 @@ fn a_lock_of_ones_own_changes_few_rows() {
     let _ = store.apply(create_session(0, 0));
     let mut written = |command: Command| {
         store.now_ms += 1;
-        let proposal = Proposal { level: LEVEL, time: LogTime::from_ms(store.now_ms), replay: None, command };
+        let proposal =
+            Proposal { level: Level::ETCD, time: LogTime::from_ms(store.now_ms), replay: None, command };
         let mut batch = store.machine.batch(&store.tables);
         assert!(batch.apply(leader(), &proposal).expect("sound tables").outcome.is_ok());
         let changes = batch.finish();

@@ -8,9 +8,9 @@ use clap::Args;
 use holdfast_backup::ChecksumReader;
 use holdfast_cli::output;
 use holdfast_cli::progress::ByteProgress;
-use holdfast_core::Revision;
 use holdfast_core::access::{Binding, Kind, Policy, Spec, SubjectPattern};
-use holdfast_node::backup::{Restoration, RestoreError, RestoreRequest, RestoreStage, restore};
+use holdfast_core::{NamespaceName, Revision};
+use holdfast_node::backup::{EtcdSummary, Restoration, RestoreError, RestoreRequest, RestoreStage, restore};
 use holdfast_node::config::check_name;
 use holdfast_node::data_refused;
 use holdfast_runtime::exit::{ExitReason, Fatal};
@@ -26,9 +26,10 @@ const MIN_REVISION_MAX: u64 = 8_000_000_000_000_000;
 #[command(after_help = "Examples:
   holdfast restore nightly.backup --data-dir /var/lib/holdfast
   holdfast restore nightly.backup --data-dir /var/lib/holdfast --force --name n1
+  holdfast restore etcd-snapshot.db --data-dir /var/lib/holdfast
   holdfast restore s3://backups/nightly.backup --identity-file key.txt --data-dir data")]
 pub(super) struct RestoreArgs {
-    /// Backup file, s3:// URL, or - for standard input. A pipe is first copied to TMPDIR
+    /// Backup or etcd snapshot: a file, an s3:// URL, or - for standard input. A pipe is first copied to TMPDIR
     #[arg(value_name = "FILE")]
     file: PathBuf,
     /// Data directory to create for the first node of the new cluster
@@ -45,6 +46,9 @@ pub(super) struct RestoreArgs {
     /// Name that the node will be started with [default: the name given at its first start]
     #[arg(long)]
     name: Option<String>,
+    /// Namespace for the keys of an etcd snapshot; start the nodes with the same
+    #[arg(long, env = "HOLDFAST_ETCD_NAMESPACE", value_name = "NAME", default_value = "default", value_parser = |name: &str| NamespaceName::new(name))]
+    etcd_namespace: NamespaceName,
     #[command(flatten)]
     source: SourceArgs,
 }
@@ -64,7 +68,7 @@ fn min_revision(text: &str) -> Result<u64, String> {
 /// # Errors
 /// [`Fatal`] with the cause. Nothing has then been changed.
 pub(super) fn run(args: RestoreArgs) -> Result<(), Fatal> {
-    let RestoreArgs { file, data_dir, force, min_revision, name, source } = args;
+    let RestoreArgs { file, data_dir, force, min_revision, name, etcd_namespace, source } = args;
     if let Some(name) = &name {
         check_name(name).map_err(|error| Fatal::new(ExitReason::Usage, error.to_string()))?;
     }
@@ -78,7 +82,14 @@ pub(super) fn run(args: RestoreArgs) -> Result<(), Fatal> {
         size.set(bytes);
         identities.decode(ChecksumReader::new(stored, source.sha256.clone()))
     };
-    let request = RestoreRequest { open: &open, data_dir: &data_dir, replace: force, revision_min, name };
+    let request = RestoreRequest {
+        open: &open,
+        data_dir: &data_dir,
+        replace: force,
+        revision_min,
+        name,
+        etcd_namespace,
+    };
     let mut progress = ByteProgress::start();
     let restored = restore(&request, |stage, bytes| {
         let doing = match stage {
@@ -100,7 +111,7 @@ pub(super) fn run(args: RestoreArgs) -> Result<(), Fatal> {
         | RestoreError::Exhausted(_)
         | RestoreError::Rows(_) => unusable("restore", &file, &error),
     })?;
-    output::bytes(describe(&restored, &data_dir).as_bytes())
+    output::bytes(describe(&restored, &request).as_bytes())
 }
 
 /// Returns the error for a backup that cannot be used.
@@ -153,30 +164,56 @@ fn directory_in_use(data_dir: &Path, occupant: &Occupant) -> Fatal {
 }
 
 /// Describes the restored cluster and the next steps.
-fn describe(restored: &Restoration, data_dir: &Path) -> String {
-    let Restoration { backup, node_id, cluster_id, revision, kept, earlier, policy } = restored;
-    let (of, dir) = (&backup.manifest, data_dir.display());
-    let mut text = if *earlier {
-        format!("{dir} was already restored from this backup and never started; nothing was changed\n")
-    } else {
-        format!("restored revision {} of cluster {}, taken at {}\n", of.revision, of.cluster_id, of.made_at)
+fn describe(restored: &Restoration, request: &RestoreRequest<'_>) -> String {
+    let Restoration { backup, etcd, node_id, cluster_id, revision, kept, earlier, policy } = restored;
+    let (dir, namespace) = (request.data_dir.display(), &request.etcd_namespace);
+    let mut text = match (backup.as_ref().map(|backup| &backup.manifest), etcd) {
+        (Some(of), _) if !earlier => format!(
+            "restored revision {} of cluster {}, taken at {}\n",
+            of.revision, of.cluster_id, of.made_at
+        ),
+        (_, Some(etcd)) => describe_etcd(etcd, namespace),
+        _ => format!("{dir} was already restored from this backup and never started; nothing was changed\n"),
     };
     // Another restored cluster may have issued higher revisions since then.
     let since =
         if *earlier { " that restore; if another cluster was restored since then, use --force" } else { "" };
     text.push_str(&format!(
         "cluster   {cluster_id}, new, with node {node_id} as its only member\n\
-         revision  {revision}: above every revision and fencing token issued before{since}\n\
-         ended     all sessions, with their claims and ephemeral keys\n",
+         revision  {revision}: above every revision and fencing token issued before{since}\n"
     ));
+    let flags = if backup.is_some() {
+        text.push_str("ended     all sessions, with their claims and ephemeral keys\n");
+        String::new()
+    } else {
+        format!(" --etcd-listen HOST:2379 --etcd-namespace {namespace}")
+    };
     text.extend(policy.as_deref().map(describe_policy));
     if let Some(kept) = kept {
         text.push_str(&format!("kept      {} (the previous data)\n", kept.display()));
     }
     text.push_str(&format!(
-        "next      start the node: holdfast serve --data-dir {dir}\n          \
+        "next      start the node: holdfast serve --data-dir {dir}{flags}\n          \
          add nodes with empty data directories: holdfast cluster add --wait NODE_API_URL\n"
     ));
+    text
+}
+
+fn describe_etcd(etcd: &EtcdSummary, namespace: &NamespaceName) -> String {
+    let EtcdSummary { revision, keys, leases, orphans, users, roles, .. } = etcd;
+    let mut text = format!("restored revision {revision} of an etcd snapshot into namespace {namespace}\n");
+    text.push_str(&format!("keys      {keys}, without their earlier versions\n"));
+    text.push_str(&format!("leases    {leases}, whose TTLs start again with the node\n"));
+    if 0 < *orphans {
+        text.push_str(&format!(
+            "orphans   {orphans} of the keys had a lease that is gone, and never expire\n"
+        ));
+    }
+    for (kind, names) in
+        [("users", users), ("roles", roles)].into_iter().filter(|(_, names)| !names.is_empty())
+    {
+        text.push_str(&format!("left out  the {kind} {names:?}; replace them with `holdfast access`\n"));
+    }
     text
 }
 

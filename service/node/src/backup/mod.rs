@@ -8,6 +8,7 @@
 //! A backup holds the state's rows, not its database files, so it does not depend on the storage engine. Taking a
 //! backup verifies every byte, and a restore does so before it changes anything.
 
+pub(crate) mod etcd;
 mod format;
 #[cfg(test)]
 mod format_test;
@@ -17,6 +18,7 @@ mod restore;
 mod restore_test;
 mod unpack;
 
+pub use etcd::EtcdSummary;
 pub use format::{FORMAT, Manifest, hex};
 pub use pack::Packer;
 pub use restore::{Restoration, RestoreError, RestoreRequest, RestoreStage, restore};

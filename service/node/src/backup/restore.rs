@@ -1,4 +1,4 @@
-//! Makes the data directory of a new cluster from a backup.
+//! Makes the data directory of a new cluster from a backup, or from an etcd snapshot.
 //!
 //! The whole backup is verified before anything changes, and then read again to be copied. The new directory is
 //! installed only when it is complete and durable. Until then the target is empty or has its previous data.
@@ -7,16 +7,20 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use holdfast_core::NamespaceName;
 use holdfast_core::access::Policy;
 use holdfast_core::domain::Lineage;
 use holdfast_core::{NodeId, Revision};
+use holdfast_etcd_wire::snapshot::{self, Snapshot};
 use holdfast_raft as raft;
 use holdfast_runtime::seeded_bugs::{self, SeededBug};
 use holdfast_storage::data_dir::{NewDirectory, NodeIdentity, Occupant, OpenError, RestoreTarget, Restored};
 use holdfast_storage::state_db::StateDb;
 use holdfast_storage::sticky_error::StorageError;
 use jiff::Timestamp;
+use sha2::{Digest, Sha256};
 
+use crate::backup::etcd::{self, EtcdSummary};
 use crate::backup::unpack::{BackupError, BackupItem, BackupSummary, read};
 
 /// The start of 2025, in Unix milliseconds.
@@ -37,6 +41,8 @@ pub struct RestoreRequest<'a> {
     pub revision_min: Revision,
     /// The name of its node; without one, that of its first start.
     pub name: Option<String>,
+    /// The namespace for the keys of an etcd snapshot.
+    pub etcd_namespace: NamespaceName,
 }
 
 /// The current stage of a restore.
@@ -51,7 +57,10 @@ pub enum RestoreStage {
 /// The result of a restore.
 #[derive(Debug)]
 pub struct Restoration {
-    pub backup: BackupSummary,
+    /// `None` for an etcd snapshot.
+    pub backup: Option<BackupSummary>,
+    /// What it has loaded from an etcd snapshot.
+    pub etcd: Option<EtcdSummary>,
     /// The node of the directory.
     pub node_id: NodeId,
     pub cluster_id: String,
@@ -112,16 +121,23 @@ pub fn restore(
     request: &RestoreRequest<'_>,
     mut progress: impl FnMut(RestoreStage, u64),
 ) -> Result<Restoration, RestoreError> {
-    let backup =
-        read::<RestoreError>((request.open)()?, |bytes| progress(RestoreStage::Checking, bytes), |_| Ok(()))?;
-    backup.manifest.check_readable()?;
+    let checking = |bytes| progress(RestoreStage::Checking, bytes);
+    let (checksum, backup) = match etcd::detect((request.open)()?)? {
+        (true, file) => (request.identify(snapshot::copy_verified(file, io::sink(), checking)?), None),
+        (false, file) => {
+            let backup = read::<RestoreError>(file, checking, |_| Ok(()))?;
+            backup.manifest.check_readable()?;
+            (backup.sha256, Some(backup))
+        }
+    };
     let new = match NewDirectory::begin(request.data_dir, request.replace)? {
         RestoreTarget::Free(new) => new,
         RestoreTarget::Taken(Occupant::Restored(node, restored))
-            if request.is_met_by(&backup, &node, &restored) =>
+            if request.is_met_by(checksum, &node, &restored) =>
         {
             return Ok(Restoration {
                 backup,
+                etcd: None,
                 node_id: node.node_id,
                 cluster_id: node.cluster_id.unwrap_or_default(),
                 revision: restored.revision,
@@ -133,41 +149,69 @@ pub fn restore(
         RestoreTarget::Taken(occupant) => return Err(RestoreError::Taken(occupant)),
     };
     let state = StateDb::open(&new.state_dir())?;
-    let copied = read::<RestoreError>(
-        (request.open)()?,
-        |bytes| progress(RestoreStage::Copying, bytes),
-        |piece| match piece {
-            BackupItem::Manifest(_) => Ok(()),
-            BackupItem::Rows(rows) => Ok(state.write(rows.iter().map(|(key, value)| (key, Some(value))))?),
-        },
-    )?;
-    if copied != backup {
-        return Err(RestoreError::Changed);
-    }
     let cluster_id = format!("{:032x}", rand::random::<u128>());
     let identity = NodeIdentity::new_bootstrap_node(request.name.clone(), &cluster_id);
-    let revision = request.first_revision(raft::revision_of(&state).map_err(RestoreError::Rows)?)?;
-    let lineage = Lineage {
-        cluster_id: cluster_id.clone(),
-        // 53 bits, so that a client that reads it as a number reads it exactly.
-        history_id: rand::random::<u64>() >> 11,
-        revision,
-        member: identity.node_id,
+    let lineage = |last| {
+        Ok::<_, RestoreError>(Lineage {
+            cluster_id: cluster_id.clone(),
+            // 53 bits, so that a client that reads it as a number reads it exactly.
+            history_id: rand::random::<u64>() >> 11,
+            revision: request.first_revision(last)?,
+            member: identity.node_id,
+        })
     };
-    raft::begin_lineage(&state, &lineage).map_err(RestoreError::Rows)?;
+    let (file, copying) = ((request.open)()?, |bytes| progress(RestoreStage::Copying, bytes));
+    let (revision, etcd) = if let Some(backup) = &backup {
+        let copied = read::<RestoreError>(file, copying, |piece| match piece {
+            BackupItem::Manifest(_) => Ok(()),
+            BackupItem::Rows(rows) => Ok(state.write(rows.iter().map(|(key, value)| (key, Some(value))))?),
+        })?;
+        if copied != *backup {
+            return Err(RestoreError::Changed);
+        }
+        let lineage = lineage(raft::revision_of(&state).map_err(RestoreError::Rows)?)?;
+        raft::begin_lineage(&state, &lineage).map_err(RestoreError::Rows)?;
+        (lineage.revision, None)
+    } else {
+        // Its pages are read out of order, which a download or a decryption does not allow.
+        let copy = tempfile::tempfile_in(new.state_dir())?;
+        if request.identify(snapshot::copy_verified(file, &copy, copying)?) != checksum {
+            return Err(RestoreError::Changed);
+        }
+        let snapshot = Snapshot::open(copy)?;
+        let lineage = lineage(Revision::new(snapshot.revision()?.unsigned_abs()))?;
+        let summary = etcd::import(snapshot, |leases| {
+            raft::EtcdImport::begin(&state, &lineage, &request.etcd_namespace, leases)
+        })?;
+        (lineage.revision, Some(summary))
+    };
     let policy = raft::stored_policy(&state).map_err(RestoreError::Rows)?;
     let policy = (policy.revision() != Revision::ZERO).then_some(policy);
     state.flush()?;
     drop(state);
     let revision = revision.as_u64();
-    let kept = new.complete(&identity, &Restored { backup: backup.sha256, revision })?;
-    Ok(Restoration { backup, node_id: identity.node_id, cluster_id, revision, kept, earlier: false, policy })
+    let kept = new.complete(&identity, &Restored { backup: checksum, revision })?;
+    Ok(Restoration {
+        backup,
+        etcd,
+        node_id: identity.node_id,
+        cluster_id,
+        revision,
+        kept,
+        earlier: false,
+        policy,
+    })
 }
 
 impl RestoreRequest<'_> {
+    /// Returns the checksum of an etcd snapshot together with its namespace.
+    fn identify(&self, snapshot: [u8; 32]) -> [u8; 32] {
+        Sha256::new_with_prefix(snapshot).chain_update(self.etcd_namespace.as_str()).finalize().into()
+    }
+
     /// Whether a directory already holds the result of this request, which may be a retry.
-    fn is_met_by(&self, backup: &BackupSummary, node: &NodeIdentity, restored: &Restored) -> bool {
-        restored.backup == backup.sha256
+    fn is_met_by(&self, checksum: [u8; 32], node: &NodeIdentity, restored: &Restored) -> bool {
+        restored.backup == checksum
             && self.revision_min.as_u64() <= restored.revision
             && self.name.as_ref().is_none_or(|name| *name == node.name)
     }

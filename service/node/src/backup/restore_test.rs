@@ -74,7 +74,14 @@ impl RestorePaths {
 
     fn request(&self) -> RestoreRequest<'_> {
         let (open, data_dir) = (&*self.open, self.data_dir.as_path());
-        RestoreRequest { open, data_dir, replace: false, revision_min: Revision::ZERO, name: None }
+        RestoreRequest {
+            open,
+            data_dir,
+            replace: false,
+            revision_min: Revision::ZERO,
+            name: None,
+            etcd_namespace: holdfast_core::NamespaceName::default_namespace(),
+        }
     }
 
     fn restore(&self) -> Result<Restoration, RestoreError> {
@@ -127,7 +134,9 @@ fn a_restored_directory_matches_an_in_memory_restore() {
         };
         begin(&mut tables, &lineage);
         assert_eq!(found, tables, "seed {seed}");
-        assert!(restoration.backup.manifest.revision + 1_000_000_000 <= restoration.revision);
+        assert!(
+            restoration.backup.as_ref().unwrap().manifest.revision + 1_000_000_000 <= restoration.revision
+        );
     }
 }
 

@@ -3,17 +3,12 @@
 
 use clap::Args;
 use holdfast_core::domain::Settings;
+use holdfast_core::limits::{RETAINED_BYTES_MAX, RETAINED_MS_MAX, RETAINED_VERSIONS_MAX};
 
 use crate::config::ConfigError;
 
-/// The longest retention, in milliseconds: ten years.
-const RETENTION_MS_MAX: u64 = 315_360_000_000;
-/// Upper bound of `--found-history-bytes`: 1 TiB.
-const HISTORY_BYTES_MAX: u64 = 1 << 40;
 /// Upper bound of `--found-events`.
 const EVENTS_MAX: u64 = 10_000_000;
-/// Upper bound of `--found-history-versions`.
-const HISTORY_VERSIONS_MAX: u64 = 10_000;
 /// Upper bound of `--found-queue`.
 const QUEUE_MAX: u64 = 1_000_000;
 
@@ -59,18 +54,18 @@ pub(super) fn resolve(args: BootstrapArgs, file: BootstrapArgs) -> Result<Settin
         (
             "found-history-versions",
             args.history_versions.or(file.history_versions),
-            HISTORY_VERSIONS_MAX,
+            RETAINED_VERSIONS_MAX,
             &mut settings.history_versions,
         ),
-        ("found-history-ms", args.history_ms.or(file.history_ms), RETENTION_MS_MAX, &mut settings.history_ms),
+        ("found-history-ms", args.history_ms.or(file.history_ms), RETAINED_MS_MAX, &mut settings.history_ms),
         (
             "found-history-bytes",
             args.history_bytes.or(file.history_bytes),
-            HISTORY_BYTES_MAX,
+            RETAINED_BYTES_MAX,
             &mut settings.history_bytes_max,
         ),
         ("found-events", args.events.or(file.events), EVENTS_MAX, &mut settings.events_max),
-        ("found-events-ms", args.events_ms.or(file.events_ms), RETENTION_MS_MAX, &mut settings.events_ms),
+        ("found-events-ms", args.events_ms.or(file.events_ms), RETAINED_MS_MAX, &mut settings.events_ms),
         ("found-queue", args.queue.or(file.queue), QUEUE_MAX, &mut settings.queue_max),
     ] {
         let Some(given) = given else { continue };

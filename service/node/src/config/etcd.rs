@@ -1,9 +1,11 @@
 //! The flags of the etcd API.
 
 use std::net::SocketAddr;
+use std::ops::RangeInclusive;
 
 use clap::Args;
 use holdfast_core::NamespaceName;
+use holdfast_core::limits::TXN_OPS_MAX;
 use holdfast_runtime::tls::AccessMode;
 
 use crate::config::ConfigError;
@@ -11,12 +13,18 @@ use crate::config::node::{advertise, listen_address};
 
 /// The longest URL: a scheme, a DNS name and a port.
 const URL_BYTES_MAX: usize = 300;
+/// The settings for the longest list of a transaction. One entry applies it.
+const TXN_OPS: RangeInclusive<usize> = 1..=10_000;
+/// The settings for the largest write. Its log entry must fit a frame of the peer protocol.
+const WRITE_BYTES: RangeInclusive<usize> = 1_024..=3 << 20;
+/// The default of etcd.
+const WRITE_BYTES_DEFAULT: usize = 1_536 << 10;
 
 /// The flags of the etcd API.
 #[derive(Debug, Clone, Default, Args)]
 pub struct EtcdArgs {
     /// Listen address of the etcd v3 API (gRPC and JSON gateway), by convention on port 2379.
-    /// It raises the cluster level to 3, after which older versions cannot join [default: off]
+    /// It raises the cluster level, after which older versions cannot join [default: off]
     #[arg(long, env = "HOLDFAST_ETCD_LISTEN", value_name = "HOST:PORT")]
     etcd_listen: Option<String>,
     /// URL of this node in etcd's member list, to which some clients connect [default: the
@@ -27,6 +35,12 @@ pub struct EtcdArgs {
     /// [default: default]
     #[arg(long, env = "HOLDFAST_ETCD_NAMESPACE", value_name = "NAME")]
     etcd_namespace: Option<String>,
+    /// Most compares, or operations of one branch, in an etcd transaction (1 to 10000) [default: 128]
+    #[arg(long, env = "HOLDFAST_ETCD_MAX_TXN_OPS", value_name = "N")]
+    etcd_max_txn_ops: Option<usize>,
+    /// Largest etcd request that writes, in bytes (1024 to 3145728) [default: 1572864, 1.5 MiB]
+    #[arg(long, env = "HOLDFAST_ETCD_MAX_REQUEST_BYTES", value_name = "BYTES")]
+    etcd_max_request_bytes: Option<usize>,
 }
 
 /// The settings of the etcd API.
@@ -38,6 +52,10 @@ pub struct EtcdConfig {
     pub url: String,
     /// The namespace of the keys.
     pub namespace: NamespaceName,
+    /// The longest list of a transaction.
+    pub txn_ops_max: usize,
+    /// The largest request that writes.
+    pub write_bytes_max: usize,
 }
 
 impl EtcdArgs {
@@ -56,6 +74,14 @@ impl EtcdArgs {
     ) -> Result<Option<EtcdConfig>, ConfigError> {
         let url = self.etcd_advertise_url.or(file.etcd_advertise_url);
         let namespace = self.etcd_namespace.or(file.etcd_namespace);
+        let txn_ops_max = within(
+            "etcd-max-txn-ops",
+            self.etcd_max_txn_ops.or(file.etcd_max_txn_ops).unwrap_or(TXN_OPS_MAX),
+            TXN_OPS,
+        )?;
+        let write_bytes = self.etcd_max_request_bytes.or(file.etcd_max_request_bytes);
+        let write_bytes_max =
+            within("etcd-max-request-bytes", write_bytes.unwrap_or(WRITE_BYTES_DEFAULT), WRITE_BYTES)?;
         let Some(listen) = self.etcd_listen.or(file.etcd_listen) else {
             return match (url, namespace) {
                 (Some(url), _) => {
@@ -80,8 +106,15 @@ impl EtcdArgs {
                 .map_err(|error| ConfigError::invalid("etcd-namespace", name, error.to_string()))?,
             None => NamespaceName::default_namespace(),
         };
-        Ok(Some(EtcdConfig { addr, url, namespace }))
+        Ok(Some(EtcdConfig { addr, url, namespace, txn_ops_max, write_bytes_max }))
     }
+}
+
+fn within(field: &'static str, value: usize, range: RangeInclusive<usize>) -> Result<usize, ConfigError> {
+    if range.contains(&value) {
+        return Ok(value);
+    }
+    Err(ConfigError::invalid(field, value, format!("it must be from {} to {}", range.start(), range.end())))
 }
 
 fn checked_url(url: String) -> Result<String, ConfigError> {
@@ -103,7 +136,7 @@ mod tests {
 
     fn url(listen: Option<&str>, url: Option<&str>, host: Option<&str>) -> Result<Option<String>, String> {
         let (etcd_listen, etcd_advertise_url) = (listen.map(str::to_owned), url.map(str::to_owned));
-        let args = EtcdArgs { etcd_listen, etcd_advertise_url, etcd_namespace: None };
+        let args = EtcdArgs { etcd_listen, etcd_advertise_url, ..EtcdArgs::default() };
         let config = args.resolve(EtcdArgs::default(), host, AccessMode::Enforced);
         config.map(|config| config.map(|config| config.url)).map_err(|error| error.to_string())
     }

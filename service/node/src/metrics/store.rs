@@ -25,6 +25,8 @@ pub(super) fn observe(registry: &mut Registry, service: &Service, counted: &Raft
         /// 1 if this node rejects writes that add data, or would as the leader, because its own disk or the disks of too many
         /// voters are full; otherwise 0
         "disk_is_full" => gauge(raft.is_full()),
+        /// 1 from an erasure until this node has removed the erased values from its files, otherwise 0
+        "erase_pending" => gauge(raft.is_scrub_due()),
         /// 1 if the consistency check found that this node's state differs from that of a quorum, which takes the node out of
         /// service; otherwise 0
         "state_differs" => gauge(raft.is_withdrawn()),
@@ -38,15 +40,19 @@ pub(super) fn observe(registry: &mut Registry, service: &Service, counted: &Raft
         /// Total seconds spent updating the state hash since process start; included in `holdfast_state_apply_seconds`
         "state_hash_seconds" => ConstGauge::new(counted.hash_seconds()),
     }
-    let Ok((meta, keys)) = raft.read(|view| Ok((view.meta()?, count_keys(view)?))) else { return };
+    let Ok((meta, keys, compacted)) =
+        raft.read(|view| Ok((view.meta()?, count_keys(view)?, view.highest_compacted_revision()?)))
+    else {
+        return;
+    };
     register! { registry,
         /// Current revision of the store on this node
         "store_revision" => gauge(meta.revision.as_u64()),
         /// Number of config keys in all namespaces
         "config_keys" => gauge(keys),
-        /// Revision up to which config history is compacted: older versions may be missing, and changes up to it can no longer be
+        /// Highest revision up to which the config history of a namespace is compacted: older versions may be missing, and changes up to it can no longer be
         /// watched
-        "config_compacted_revision" => gauge(meta.compacted_revision.as_u64()),
+        "config_compacted_revision" => gauge(compacted.as_u64()),
         /// Revision up to which lock and session events are compacted and can no longer be watched
         "events_compacted_revision" => gauge(meta.events_compacted_revision.as_u64()),
         /// Number of live sessions

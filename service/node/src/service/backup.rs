@@ -11,8 +11,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream};
 use holdfast_core::access::{Need, authorize};
-use holdfast_core::{NodeId, Revision};
-use holdfast_raft::{Handle, ReadError};
+use holdfast_core::{NamespaceName, NodeId, Revision};
+use holdfast_raft::{Export, Handle, ReadError};
 use holdfast_runtime::drain::Drain;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
@@ -35,13 +35,20 @@ impl Default for BackupPermits {
 
 /// Parts that are packed before the client reads them.
 const PARTS_AHEAD_MAX: usize = 4;
+/// The size of a message of an etcd snapshot.
+const SNAPSHOT_PART_BYTES: usize = 32 << 10;
+
+/// Sends one part. It fails once the client has disconnected or the node stops.
+type Sink<'a, P> = dyn Fn(P) -> io::Result<()> + 'a;
+/// Writes the state in one format.
+type Encoder<P> = Box<dyn FnOnce(&Export<'_>, &Manifest, &Sink<'_, P>) -> io::Result<()> + Send>;
 
 /// A backup that is being made.
-pub struct Backup {
+pub struct Backup<P = Bytes> {
     /// The description of its state.
     pub manifest: Manifest,
     /// Its bytes. If it cannot be completed, they end with an error, and the front end must abort its response.
-    pub parts: BoxStream<'static, io::Result<Bytes>>,
+    pub parts: BoxStream<'static, io::Result<P>>,
 }
 
 /// The operation of a caller that may copy the whole state.
@@ -69,11 +76,55 @@ impl Service {
 impl BackupReader<'_> {
     /// Starts a backup. Unless it is `stale`, it has every write that was acknowledged before this call.
     pub async fn backup(self, stale: bool) -> Result<Backup> {
-        let audited = self.service.authorize(self.caller, backup_request()).await?;
-        audited.finish_with(self.start(stale).await, |backup| Some(Revision::new(backup.manifest.revision)))
+        self.audited(stale, |export, manifest, send| {
+            let (mut packer, first) = Packer::begin(manifest);
+            let mut sent = send(first);
+            let visit = |key: &[u8], value: &[u8]| {
+                if sent.is_ok() {
+                    sent = packer.row(key, value).map_or(Ok(()), send);
+                }
+                if sent.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+            };
+            export.rows(visit).map_err(io::Error::other)?;
+            sent.and_then(|()| send(packer.finish()))
+        })
+        .await
     }
 
-    async fn start(self, stale: bool) -> Result<Backup> {
+    /// Starts an etcd snapshot of a namespace. Each part has the number of the database's bytes that follow it. As in etcd, a node
+    /// without a leader sends the state that it has.
+    pub async fn etcd_snapshot(self, namespace: NamespaceName) -> Result<Backup<(Bytes, u64)>> {
+        self.service.read_state(None, |state| state.check_namespace(&namespace))?;
+        self.audited(!self.service.unready_reasons().is_empty(), move |export, _, send| {
+            let mut part = Vec::new();
+            let out = |bytes: &[u8], left| {
+                let mut left = left + bytes.len() as u64;
+                for piece in bytes.chunks(SNAPSHOT_PART_BYTES) {
+                    part.extend(piece);
+                    left -= piece.len() as u64;
+                    if SNAPSHOT_PART_BYTES <= part.len() || left == 0 {
+                        send((std::mem::take(&mut part).into(), left))?;
+                    }
+                }
+                Ok(())
+            };
+            export.read(|view| crate::backup::etcd::export(view, &namespace, out))
+        })
+        .await
+    }
+
+    async fn audited<P: Send + 'static>(
+        self,
+        stale: bool,
+        encode: impl FnOnce(&Export<'_>, &Manifest, &Sink<'_, P>) -> io::Result<()> + Send + 'static,
+    ) -> Result<Backup<P>> {
+        let audited = self.service.authorize(self.caller, backup_request()).await?;
+        audited.finish_with(self.start(stale, Box::new(encode)).await, |backup| {
+            Some(Revision::new(backup.manifest.revision))
+        })
+    }
+
+    async fn start<P: Send + 'static>(self, stale: bool, encode: Encoder<P>) -> Result<Backup<P>> {
         let Self { service, caller } = self;
         service.check_open()?;
         let permit = Arc::clone(&service.backups.0)
@@ -89,7 +140,7 @@ impl BackupReader<'_> {
         let (raft, drain, node) = (service.raft.clone(), service.drain.clone(), service.node_id);
         let packing = tokio::task::spawn_blocking(move || {
             let _permit = permit;
-            pack(&raft, &drain, node, stale, begin, &parts)
+            pack(&raft, &drain, node, stale, begin, &parts, encode)
         });
         let (this, reader) = (service.shared()?, caller.authenticated.clone());
         let check = move || {
@@ -111,52 +162,44 @@ impl BackupReader<'_> {
 }
 
 /// Reads the state and sends it part by part. It first sends the manifest, if there is a cluster.
-fn pack(
+fn pack<P>(
     raft: &Handle,
     drain: &Drain,
     node: NodeId,
     stale: bool,
     begin: oneshot::Sender<Manifest>,
-    parts: &mpsc::Sender<Bytes>,
+    parts: &mpsc::Sender<P>,
+    encode: Encoder<P>,
 ) -> std::result::Result<(), ReadError> {
-    // The channel closes when the client disconnects.
-    let send = |part| match parts.blocking_send(part) {
-        Ok(()) => ControlFlow::Continue(()),
-        Err(_) => ControlFlow::Break(()),
+    let send = |part| {
+        if drain.is_closed() {
+            return Err(io::Error::other("the node is shutting down"));
+        }
+        parts.blocking_send(part).map_err(|_| io::ErrorKind::BrokenPipe.into())
     };
     raft.export(|export| {
         let Some(manifest) = Manifest::of(export, node, stale) else { return Ok(()) };
-        let (mut packer, first) = Packer::begin(&manifest);
         let revision = manifest.revision;
-        if begin.send(manifest).is_err() || send(first).is_break() {
+        if begin.send(manifest.clone()).is_err() {
             return Ok(());
         }
-        let mut gone = false;
-        export.rows(|key, value| {
-            let next = packer.row(key, value).map_or(ControlFlow::Continue(()), send);
-            gone = next.is_break();
-            if drain.is_closed() { ControlFlow::Break(()) } else { next }
-        })?;
-        if gone {
-            tracing::info!(revision, "backup cancelled: the client disconnected");
-            return Ok(());
-        }
-        if drain.is_closed() {
-            return Err(ReadError::Failed { reason: "the node is shutting down".to_owned() });
-        }
-        if send(packer.finish()).is_continue() {
-            tracing::info!(revision, "backup completed");
+        match encode(export, &manifest, &send) {
+            Ok(()) => tracing::info!(revision, "backup completed"),
+            Err(_) if parts.is_closed() => {
+                tracing::info!(revision, "backup cancelled: the client disconnected")
+            }
+            Err(error) => return Err(ReadError::Failed { reason: error.to_string() }),
         }
         Ok(())
     })
 }
 
 /// Passes the parts on, each after `check` has confirmed that the caller may still have it.
-fn receive(
-    ready: mpsc::Receiver<Bytes>,
+fn receive<P: Send + 'static>(
+    ready: mpsc::Receiver<P>,
     packing: JoinHandle<std::result::Result<(), ReadError>>,
     check: impl Fn() -> Result<()> + Send + 'static,
-) -> BoxStream<'static, io::Result<Bytes>> {
+) -> BoxStream<'static, io::Result<P>> {
     Box::pin(stream::unfold(Some((ready, packing, check)), |left| async move {
         let (mut ready, packing, check) = left?;
         if let Some(part) = ready.recv().await {

@@ -137,12 +137,12 @@ fn item_at(
     namespace: &NamespaceName,
     key: &ConfigKey,
     at: Revision,
-    meta: &Meta,
 ) -> Result<Option<ConfigItem>> {
-    match state.view.config_at(namespace, key, at, meta.compacted_revision)? {
+    let oldest = state.view.compacted_revision(namespace)?;
+    match state.view.config_at(namespace, key, at, oldest)? {
         ConfigAt::Item(item) => Ok(Some(item)),
         ConfigAt::Absent => Ok(None),
-        ConfigAt::Compacted => Err(Rejection::RevisionCompacted { oldest: meta.compacted_revision }.into()),
+        ConfigAt::Compacted => Err(Rejection::RevisionCompacted { oldest }.into()),
     }
 }
 
@@ -165,10 +165,10 @@ impl Query for GetConfig {
 
     fn run(&self, state: &StateAt<'_>) -> Result<ConfigItem> {
         let Self { namespace, key, at } = self;
-        let meta = check_readable(state, namespace, *at)?;
+        check_readable(state, namespace, *at)?;
         let item = match at {
             None => state.view.config_get(namespace, key)?,
-            Some(at) => item_at(state, namespace, key, *at, &meta)?,
+            Some(at) => item_at(state, namespace, key, *at)?,
         };
         item.ok_or_else(|| ServiceError::KeyNotFound(format!("the key {key} does not exist")))
     }
@@ -197,9 +197,7 @@ impl Query for ListConfig {
         let Self { namespace, page: PageRequest { prefix, after, limit }, at, with_values } = self;
         let meta = check_readable(state, namespace, *at)?;
         let at = at.unwrap_or(meta.revision);
-        if at < meta.compacted_revision {
-            return Err(Rejection::RevisionCompacted { oldest: meta.compacted_revision }.into());
-        }
+        state.view.check_complete(namespace, at)??;
         let (after, limit, with_values) = (after.as_ref(), *limit, *with_values);
         Ok(state.view.config_list(&ConfigQuery {
             namespace,
@@ -283,8 +281,7 @@ impl Query for ConfigVersions {
     fn run(&self, state: &StateAt<'_>) -> Result<[Option<Bytes>; 2]> {
         let Self { namespace, key, from, to } = self;
         let meta = check_readable(state, namespace, Some(*from).max(*to))?;
-        let value =
-            |at| Ok::<_, ServiceError>(item_at(state, namespace, key, at, &meta)?.map(|item| item.value));
+        let value = |at| Ok::<_, ServiceError>(item_at(state, namespace, key, at)?.map(|item| item.value));
         match [value(*from)?, value(to.unwrap_or(meta.revision))?] {
             [None, None] => {
                 Err(ServiceError::KeyNotFound(format!("the key {key} did not exist at either revision")))

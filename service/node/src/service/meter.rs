@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::ops::Bound;
 
-use holdfast_core::domain::{Fault, Row, Table, Tables, View};
+use holdfast_core::domain::{Fault, Row, RowSeeker, RowVisitor, Table, Tables, View};
 use holdfast_raft::StateReader;
 use tokio_util::sync::CancellationToken;
 
@@ -13,6 +13,8 @@ const INLINE_ROWS_MAX: usize = 1_280;
 const INLINE_BYTES_MAX: usize = 4 << 20;
 /// The memory that a decoded row takes besides its bytes.
 const ROW_BYTES: usize = 128;
+/// The rows of a scan that are counted at a time.
+const SCANNED_ROWS_PER_CHECK: usize = 64;
 
 /// The work that one read may still do.
 #[derive(Debug)]
@@ -72,9 +74,13 @@ impl Meter {
     fn take(&self, table: Table, rows: usize, bytes: usize) -> Result<(), Fault> {
         // A read passes over this index of all namespaces, and keeps nothing of it.
         let bytes = if table == Table::ConfigChange { 0 } else { bytes + rows * ROW_BYTES };
+        self.spend(table, rows, bytes)
+    }
+
+    fn spend(&self, table: Table, rows: usize, bytes: usize) -> Result<(), Fault> {
         let is_cancelled = self.cancelled.as_ref().is_some_and(CancellationToken::is_cancelled);
         let left = self.rows.get().checked_sub(rows).zip(self.bytes.get().checked_sub(bytes));
-        let Some((rows, bytes)) = left.filter(|_| !is_cancelled) else {
+        let Some((rows, bytes)) = left.filter(|_| !is_cancelled && !self.is_exceeded()) else {
             self.is_exceeded.set(true);
             return Err(Fault::Read { table, reason: "the read is cancelled or over its budget".to_owned() });
         };
@@ -104,6 +110,36 @@ impl<'a, T: Tables> Metered<'a, T> {
 }
 
 impl<T: Tables> Tables for Metered<'_, T> {
+    /// Counts only the rows: the visitor limits what it keeps.
+    fn scan(
+        &self,
+        table: Table,
+        from: Bound<&[u8]>,
+        to: Bound<&[u8]>,
+        visit: &mut RowVisitor<'_>,
+    ) -> Result<(), Fault> {
+        let mut rows = 1;
+        self.tables.scan(table, from, to, &mut |key, value| {
+            rows += 1;
+            (rows < SCANNED_ROWS_PER_CHECK || self.meter.spend(table, std::mem::take(&mut rows), 0).is_ok())
+                && visit(key, value)
+        })?;
+        self.meter.spend(table, rows, 0)
+    }
+
+    fn seek_back(
+        &self,
+        table: Table,
+        from: Bound<&[u8]>,
+        to: Bound<&[u8]>,
+        visit: &mut RowSeeker<'_>,
+    ) -> Result<(), Fault> {
+        self.tables.seek_back(table, from, to, &mut |key, value| {
+            self.meter.take(table, 1, key.len() + value.len()).ok().and_then(|()| visit(key, value))
+        })?;
+        self.meter.spend(table, 1, 0)
+    }
+
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, Fault> {
         let value = self.tables.get(table, key)?;
         self.meter.take(table, 1, key.len() + value.as_ref().map_or(0, Vec::len))?;

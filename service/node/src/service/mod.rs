@@ -12,9 +12,11 @@ mod backup;
 mod browse;
 mod caller;
 mod cluster;
+mod compaction;
 mod error;
 mod etcd;
 mod forward;
+mod history;
 mod kv;
 mod leadership;
 mod locks;
@@ -67,6 +69,7 @@ pub use self::error::{ClusterRefusal, ServiceError};
 pub(crate) use self::etcd::OwnWrites;
 pub use self::etcd::{EtcdMember, EtcdStatus, GetLease, LeaseInfo, ListEtcdLocks, ListLeases, WatchSlot};
 pub(crate) use self::forward::Forwarder;
+pub use self::history::GetRetention;
 pub use self::kv::{
     ConfigVersions, GetConfig, GetHistory, KeyHistory, KeyWrite, ListConfig, TxnOutcome, WriteOptions,
 };

@@ -93,7 +93,9 @@ impl Query for DiffPrefix {
         state.check_namespace(namespace)?;
         let meta = state.view.meta()?;
         let revisions = [*from, to.unwrap_or(meta.revision)];
-        revisions.iter().try_for_each(|at| meta.check_complete(*at))?;
+        for at in revisions {
+            state.view.check_complete(namespace, at)??;
+        }
         Ok(state.view.config_diff(namespace, prefix, revisions, after.as_ref(), *limit)?)
     }
 }

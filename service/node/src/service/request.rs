@@ -5,7 +5,8 @@ use std::fmt;
 
 use holdfast_core::access::{AccessChange, Denial, Need, Policy, Requester, Resource, Verb, authorize};
 use holdfast_core::domain::{
-    ClaimRef, Command, EtcdCommand, EtcdOp, EtcdTxn, Fault, KeySpan, LockRef, Tables, TxnOp, View,
+    ClaimRef, Command, EtcdCommand, EtcdOp, EtcdTxn, Fault, HistoryCommand, KeySpan, LockRef, Tables, TxnOp,
+    View,
 };
 use holdfast_core::limits::KEY_BYTES_MAX;
 use holdfast_core::{ConfigKey, NamespaceName, SessionId};
@@ -143,8 +144,11 @@ fn command_action(command: &Command) -> (&'static str, AuditLevel) {
         Command::Etcd(EtcdCommand::GrantLease { .. }) => ("create-session", write),
         Command::Etcd(EtcdCommand::RevokeLease { .. }) => ("end-session", write),
         Command::Etcd(EtcdCommand::Compact { .. }) => ("compact", write),
+        Command::History(HistoryCommand::SetRetention { .. }) => ("set-retention", admin),
+        Command::History(HistoryCommand::Erase(_)) => ("erase", admin),
         Command::Found { .. }
         | Command::Tick
+        | Command::History(HistoryCommand::Trim(_))
         | Command::Expire(_)
         | Command::Compact(_)
         | Command::Etcd(EtcdCommand::Advertise { .. }) => ("maintain", admin),
@@ -223,8 +227,19 @@ fn write_command(f: &mut fmt::Formatter<'_>, command: &Command) -> fmt::Result {
         Command::Etcd(EtcdCommand::GrantLease { id, .. } | EtcdCommand::RevokeLease { id }) => {
             return write!(f, "{}", AccessRequest::Session(&SessionId::lease(*id)));
         }
-        Command::Etcd(EtcdCommand::Compact { namespace, .. }) => AccessRequest::Namespace(namespace),
-        Command::Access(AccessChange::SetKeys { .. })
+        Command::History(HistoryCommand::Erase(erase)) => {
+            let rest = if erase.span.is_single() { "" } else { "*" };
+            return write!(
+                f,
+                "{}/keys/{}{rest}",
+                erase.namespace,
+                span_text(&KeySpan::single(erase.span.key.clone()))
+            );
+        }
+        Command::History(HistoryCommand::SetRetention { namespace: Some(namespace), .. })
+        | Command::Etcd(EtcdCommand::Compact { namespace, .. }) => AccessRequest::Namespace(namespace),
+        Command::History(_)
+        | Command::Access(AccessChange::SetKeys { .. })
         | Command::Etcd(EtcdCommand::Advertise { .. })
         | Command::Found { .. }
         | Command::Tick

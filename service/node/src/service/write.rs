@@ -1,6 +1,7 @@
 //! Writes that are one log entry and nothing else.
 
 use futures_util::future::BoxFuture;
+
 use holdfast_core::Revision;
 use holdfast_core::access::{Actor, Requester};
 use holdfast_core::domain::{
@@ -12,6 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::service::forward::{Lane, Operation};
 use crate::service::request::AccessRequest;
+use crate::service::route::ATTEMPT_TIMEOUT;
 use crate::service::route::{Effect, Executor};
 use crate::service::{Caller, ClusterRefusal, Result, Revised, Service, ServiceError};
 
@@ -120,6 +122,18 @@ impl Service {
                 (result, _) => result,
             }
         }))
+    }
+
+    /// Proposes a command of this node itself, once.
+    pub(super) async fn propose_own(&self, write: &Propose) -> Result<Revised<Success>> {
+        let (status, requester) = (self.raft.status(), Requester::ANONYMOUS);
+        if status.leading.is_some() {
+            return Box::pin(write.execute(self, &requester)).await;
+        }
+        let (leader, _) = self.find_leader(&status, &mut false).await?;
+        let forwarded = self.forward(leader, status.term, write, &requester, None);
+        let timed_out = |_| ServiceError::no_leader("the leader did not respond");
+        tokio::time::timeout(ATTEMPT_TIMEOUT, forwarded).await.map_err(timed_out)?.0
     }
 
     /// Proposes a command on this node, and waits until it is applied. The state machine checks the requester's rights.

@@ -1,22 +1,21 @@
-//! The watchers of one etcd stream. Each is a cursor over the ring and the tables, and they take turns.
+//! A watcher of an etcd client: a cursor over the ring and the tables.
 //!
 //! Nothing is buffered: a watcher whose reader is slow falls back to the tables, and ends only when its position is compacted.
 //! A large update counts against the memory for responses, and waits for it.
 
-use std::collections::VecDeque;
+mod turns;
+
 use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_core::domain::{Change, ConfigItem, KeySpan, Rejection, Tables, View};
 use holdfast_core::{ConfigKey, NamespaceName, Revision};
 use holdfast_raft::Handle;
-use holdfast_runtime::seeded_bugs::{self, SeededBug};
-use tokio::sync::watch;
 use tokio::time::Instant;
 
+pub use self::turns::EtcdWatchers;
 use crate::service::{Lane, Meter, Metered, Permit, ServiceError, run_holding};
 use crate::watch::commit::{CommittedRevision, SharedChange, commits};
-use crate::watch::counters::FrameKind;
 use crate::watch::feed::{Feed, RingRead};
 
 /// The size at which an update takes no further revision.
@@ -25,8 +24,6 @@ const UPDATE_BYTES: usize = 1 << 20;
 const PROGRESS_PERIOD: Duration = Duration::from_secs(5);
 /// The most events whose previous items are read on an async worker.
 const INLINE_EVENTS_MAX: usize = 32;
-/// The changes that the watchers of a stream examine before they let other tasks run.
-const EXAMINED_PER_TURN: usize = 20_000;
 
 type Result<T> = std::result::Result<T, ServiceError>;
 /// Decides whether the reader may still get an update.
@@ -104,15 +101,14 @@ impl EventBatch {
     }
 }
 
-/// The watchers of one stream.
-pub struct EtcdWatchers {
-    feed: Feed,
-    raft: Handle,
-    head: watch::Receiver<Revision>,
-    /// By id, in the order of their next turns.
-    watchers: VecDeque<(i64, EtcdWatcher)>,
-    /// The revision at which a progress request is to be answered. No watcher passes it until then.
-    progress_at: Option<Revision>,
+impl EtcdWatch {
+    fn reports(&self, change: &Change) -> bool {
+        key_change(change).is_some_and(|(namespace, key, item)| {
+            (if item.is_some() { self.puts } else { self.deletes })
+                && *namespace == self.namespace
+                && self.span.contains(key.as_bytes())
+        })
+    }
 }
 
 /// Returns the namespace and the key of a config change, with the item unless it is a delete.
@@ -146,8 +142,10 @@ impl EtcdWatcher {
     ) -> Result<Self> {
         let meta = view.meta()?;
         let created = view.namespace(&watch.namespace)?.ok_or(Rejection::NamespaceNotFound)?.create_revision;
-        let oldest =
-            view.etcd_floor(&watch.namespace)?.unwrap_or_default().max(meta.compacted_revision.next());
+        let oldest = view
+            .etcd_floor(&watch.namespace)?
+            .unwrap_or_default()
+            .max(view.compacted_revision(&watch.namespace)?.next());
         let start = watch.start.unwrap_or_else(|| meta.revision.next()).max(created);
         Ok(Self {
             watch: Arc::new(watch),
@@ -299,11 +297,7 @@ fn select(
             break;
         }
         for change in changes {
-            if let Some((namespace, key, item)) = key_change(change.change())
-                && (if item.is_some() { watch.puts } else { watch.deletes })
-                && *namespace == watch.namespace
-                && watch.span.contains(key.as_bytes())
-            {
+            if watch.reports(change.change()) {
                 bytes += change.bytes();
                 batch.events.push(EtcdEvent {
                     revision: *revision,
@@ -333,7 +327,7 @@ fn add_previous(
         let (key, item) = event.key_and_item();
         if item.is_none_or(|item| 1 < item.version) {
             let Some(previous) = view.superseded_item(&watch.namespace, key, last)? else {
-                return Err(ServiceError::WatchCompacted(view.meta()?.compacted_revision.next()));
+                return Err(ServiceError::WatchCompacted(view.compacted_revision(&watch.namespace)?.next()));
             };
             bytes += previous.value.len();
             event.previous = Some(previous);
@@ -354,7 +348,7 @@ fn page(
     if view.namespace(&watch.namespace)?.is_none_or(|namespace| namespace.create_revision != created) {
         return Err(Rejection::NamespaceNotFound.into());
     }
-    let compacted = view.meta()?.compacted_revision;
+    let compacted = view.compacted_revision(&watch.namespace)?;
     if after < compacted {
         return Err(ServiceError::WatchCompacted(compacted.next()));
     }
@@ -362,85 +356,4 @@ fn page(
     let batch =
         select(watch, &commits(page.events).into_iter().map(Arc::new).collect::<Vec<_>>(), page.seen, limit);
     if watch.prev_kv { add_previous(view, watch, batch) } else { Ok(batch) }
-}
-
-impl EtcdWatchers {
-    pub(crate) fn new(feed: Feed, raft: Handle) -> Self {
-        Self { head: feed.watch_head(), feed, raft, watchers: VecDeque::new(), progress_at: None }
-    }
-
-    /// Adds a watcher under an id that is not in use.
-    pub fn add(&mut self, id: i64, watcher: EtcdWatcher) {
-        self.watchers.push_back((id, watcher));
-        if self.progress_at.is_some() {
-            self.request_progress();
-        }
-    }
-
-    /// Removes a watcher, if there is one with this id.
-    pub fn remove(&mut self, id: i64) {
-        self.watchers.retain(|(other, _)| *other != id);
-    }
-
-    /// Asks for an [`EtcdUpdate::Progress`] at this node's revision. There is none without a watcher, or while one starts
-    /// above that revision.
-    pub fn request_progress(&mut self) {
-        // The state can be a moment ahead of the applied position, and a cursor with it.
-        let revision = self.raft.read(|view| view.meta()).ok().map(|meta| meta.revision);
-        self.progress_at = revision
-            .filter(|revision| self.watchers.iter().all(|(_, watcher)| !watcher.starts_above(*revision)));
-    }
-
-    /// Returns the next update, or `None` if there is none now. It must not be cancelled for every request of the client,
-    /// or a long read would never end.
-    pub async fn poll(&mut self) -> Option<EtcdUpdate> {
-        // Before the ring is read, so that any later push ends `changed`.
-        self.head.borrow_and_update();
-        let mut idle = if self.progress_at.is_some() && seeded_bugs::active(SeededBug::EtcdProgressEarly) {
-            usize::MAX
-        } else {
-            0
-        };
-        let mut examined = 0;
-        while idle < self.watchers.len() {
-            if EXAMINED_PER_TURN <= examined {
-                examined = 0;
-                tokio::task::yield_now().await;
-            }
-            self.watchers.rotate_left(1);
-            let (id, watcher) = self.watchers.back_mut()?;
-            let (id, advanced) =
-                (*id, watcher.advance(&self.feed, &self.raft, self.progress_at, &mut examined).await);
-            let (events, has_more) = match advanced.and_then(|advanced| (watcher.check)().map(|()| advanced))
-            {
-                Ok(advanced) => advanced,
-                Err(error) => {
-                    self.watchers.pop_back();
-                    self.feed.counters().count_frame(FrameKind::Error);
-                    return Some(EtcdUpdate::Ended(id, error));
-                }
-            };
-            if !events.is_empty() || watcher.notify_at().is_some_and(|due| due <= Instant::now()) {
-                watcher.last_update = Instant::now();
-                if !events.is_empty() || !watcher.starts_above(self.raft.applied().revision) {
-                    let kind = if events.is_empty() { FrameKind::Progress } else { FrameKind::Change };
-                    self.feed.counters().count_frame(kind);
-                    return Some(EtcdUpdate::Events(id, watcher.cursor, events));
-                }
-            }
-            idle = if has_more { 0 } else { idle + 1 };
-        }
-        self.progress_at.take().filter(|_| !self.watchers.is_empty()).map(EtcdUpdate::Progress)
-    }
-
-    /// Waits until [`Self::poll`] may have an update. Cancel safe.
-    pub async fn changed(&mut self) {
-        let due = self.watchers.iter().filter_map(|(_, watcher)| watcher.notify_at()).min();
-        // The sender lives as long as the feed.
-        let pushed = self.head.changed();
-        match due {
-            Some(due) => drop(tokio::time::timeout_at(due, pushed).await),
-            None => drop(pushed.await),
-        }
-    }
 }

@@ -2,7 +2,7 @@
 //! the next one.
 //!
 //! The cost of a push does not depend on the number of watchers: it appends to the ring and
-//! notifies one task. That task wakes the streams, once for all pushes since it last ran.
+//! notifies one task. That task wakes the streams that are concerned, once for all pushes since it last ran.
 //!
 //! Serving a thousand streams takes milliseconds, during which writes wait for the CPU. The task therefore pauses after such a
 //! wake-up for as long as it took. Writes get half of the time, and each stream sends several revisions at once.
@@ -16,11 +16,12 @@ use holdfast_core::Revision;
 use holdfast_core::domain::Event;
 use holdfast_runtime::seeded_bugs::{self, SeededBug};
 use parking_lot::{Mutex, MutexGuard};
-use tokio::sync::{Notify, Semaphore, watch};
+use tokio::sync::{Notify, Semaphore};
 use tokio::time::Instant;
 
 use crate::watch::commit::{CommittedRevision, commits};
 use crate::watch::counters::WatchCounters;
+use crate::watch::index::{Interest, Subscription, WatchIndex};
 
 /// Maximum number of revisions in the ring: a few seconds of a busy store, for streams that lag
 /// slightly.
@@ -63,7 +64,7 @@ pub struct Feed {
 struct Inner {
     ring: Mutex<Ring>,
     pushed: Notify,
-    head: watch::Sender<Revision>,
+    index: Arc<Mutex<WatchIndex>>,
     reads: Arc<Semaphore>,
     open: AtomicUsize,
     ring_reads: AtomicUsize,
@@ -117,11 +118,13 @@ impl Feed {
 
     pub(super) fn with_limits(at: Revision, limits: RingLimits) -> Self {
         let ring = Ring { limits, commits: VecDeque::new(), bytes: 0, base: at, head: at, replaced: 0 };
+        let mut index = WatchIndex::default();
+        index.examined = at;
         Self {
             inner: Arc::new(Inner {
                 ring: Mutex::new(ring),
                 pushed: Notify::new(),
-                head: watch::Sender::new(at),
+                index: Arc::new(Mutex::new(index)),
                 reads: Arc::new(Semaphore::new(READS_MAX)),
                 open: AtomicUsize::new(0),
                 ring_reads: AtomicUsize::new(0),
@@ -152,8 +155,7 @@ impl Feed {
         loop {
             self.inner.pushed.notified().await;
             let began = Instant::now();
-            self.publish_head();
-            if PAUSE_STREAMS_MIN <= self.open() {
+            if PAUSE_STREAMS_MIN <= self.wake_concerned() {
                 self.wait_for_streams(began + PAUSE_MAX).await;
                 let spent = began.elapsed();
                 if PAUSE_MIN <= spent {
@@ -175,9 +177,29 @@ impl Feed {
         }
     }
 
-    pub(super) fn publish_head(&self) {
-        let head = self.ring().head;
-        self.inner.head.send_replace(head);
+    /// Wakes the parked watchers that the new revisions concern, and returns their number.
+    pub(super) fn wake_concerned(&self) -> usize {
+        let (mut index, mut woken) = (self.inner.index.lock(), 0);
+        let end = self.ring().head;
+        loop {
+            let (read, base) = {
+                let ring = self.ring();
+                (ring.after(index.examined, index.replaced), ring.base)
+            };
+            match read {
+                RingRead::Commits { commits, up_to, .. } => {
+                    woken += commits.iter().map(|commit| index.examine(commit)).sum::<usize>();
+                    index.examined = up_to;
+                    if end <= up_to {
+                        return woken;
+                    }
+                }
+                RingRead::Behind { replaced } => {
+                    woken += index.wake_all();
+                    (index.examined, index.replaced) = (base, replaced);
+                }
+            }
+        }
     }
 
     /// Acquires a permit for one more stream. Returns `None` if `streams_max` streams are open.
@@ -197,9 +219,9 @@ impl Feed {
         &self.inner.counters
     }
 
-    /// Subscribes to the newest pushed revision.
-    pub(super) fn watch_head(&self) -> watch::Receiver<Revision> {
-        self.inner.head.subscribe()
+    /// Adds a watcher to the index.
+    pub(super) fn subscribe(&self, interest: Interest) -> Subscription {
+        Subscription::new(&self.inner.index, interest)
     }
 
     pub(super) fn reads(&self) -> Arc<Semaphore> {

@@ -110,15 +110,12 @@ impl WatchBounds {
     /// Reads the bounds of a subject.
     pub fn of(view: &View<'_, impl Tables>, subject: &Subject) -> Result<Self, Fault> {
         let meta = view.meta()?;
-        let compacted = match subject {
-            Subject::Config { .. } => meta.compacted_revision,
-            Subject::Lock(_) | Subject::Session(_) => meta.events_compacted_revision,
-        };
+
         let created = match subject.namespace() {
             Some(namespace) => view.namespace(namespace)?.map(|namespace| namespace.create_revision),
             None => Some(Revision::ZERO),
         };
-        let oldest = compacted.next().max(created.unwrap_or_default());
+        let oldest = compacted_after(view, subject)?.max(created.unwrap_or_default());
         Ok(Self { revision: meta.revision, history: meta.history_id, created, oldest })
     }
 }
@@ -175,11 +172,11 @@ pub(super) fn page(
     Ok(Ok(HistoryPage { commits, scanned_to, is_gone: end.is_some_and(|end| end <= scanned_to) }))
 }
 
-/// Returns the oldest retained revision, regardless of the namespace.
+/// Returns the oldest retained revision, regardless of the namespace's creation.
 fn compacted_after(view: &View<'_, impl Tables>, subject: &Subject) -> Result<Revision, Fault> {
     let meta = view.meta()?;
     Ok(match subject {
-        Subject::Config { .. } => meta.compacted_revision.next(),
+        Subject::Config { namespace, .. } => view.compacted_revision(namespace)?.next(),
         Subject::Lock(_) | Subject::Session(_) => meta.events_compacted_revision.next(),
     })
 }
@@ -201,7 +198,7 @@ pub(super) fn list(
     if bounds.created != Some(target.created) {
         return Ok(Err(HistoryError::Gone));
     }
-    let compacted = view.meta()?.compacted_revision;
+    let compacted = view.compacted_revision(namespace)?;
     if *at < compacted {
         return Ok(Err(HistoryError::Compacted { oldest: bounds.oldest }));
     }

@@ -19,6 +19,7 @@ mod counters;
 mod etcd;
 mod feed;
 mod history;
+mod index;
 mod queue;
 mod stream;
 mod subject;

@@ -14,10 +14,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use holdfast_core::Revision;
 use holdfast_core::domain::ConfigEntry;
 use holdfast_runtime::drain::Drain;
-use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::service::{Charge, Lane, Permit, SMALL_BYTES_MAX, ServiceError, run_holding};
@@ -25,6 +25,7 @@ use crate::watch::commit::CommittedRevision;
 use crate::watch::counters::{EndKind, FrameKind};
 use crate::watch::feed::{Feed, RingRead, StreamPermit};
 use crate::watch::history::{HistoryError, HistoryPage, HistorySource, ListPage, Listing, WatchTarget};
+use crate::watch::index::{Subscription, Wakeups};
 use crate::watch::queue::{Delivery, DeliveryQueue, QueueFull, QueueLimits};
 use crate::watch::subject::FinalChange;
 
@@ -140,7 +141,8 @@ enum PendingEnd {
 /// A watch stream. The front end pulls its frames with [`WatchStream::next`].
 pub struct WatchStream<P> {
     feed: Feed,
-    head: watch::Receiver<Revision>,
+    wakeups: Arc<Wakeups>,
+    subscription: Subscription,
     source: P,
     drain: Drain,
     target: WatchTarget,
@@ -197,9 +199,10 @@ impl<P: HistorySource> WatchStream<P> {
             InitialFrame::Listing(listing) => (true, Some(listing)),
             InitialFrame::Changes => (true, None),
         };
-        let now = Instant::now();
+        let (now, wakeups) = (Instant::now(), Arc::default());
         Self {
-            head: feed.watch_head(),
+            subscription: feed.subscribe(target.subject.interest(Arc::clone(&wakeups))),
+            wakeups,
             replaced: feed.replaced(),
             feed: feed.clone(),
             source,
@@ -288,19 +291,17 @@ impl<P: HistorySource> WatchStream<P> {
             let due = self.last_frame + self.limits.progress_period;
             if at_head {
                 self.mode = StreamMode::Live;
+            }
+            if due <= Instant::now() && !(at_head && self.drain.behind().now_or_never().is_some()) {
+                return Some(WatchFrame::Progress(self.cursor));
+            }
+            if at_head && self.subscription.park(self.cursor, self.replaced) {
                 tokio::select! {
-                    // The channel closes only when the node stops, which also closes the drain.
-                    _ = self.head.changed() => continue,
-                    () = self.drain.closing() => continue,
-                    () = self.drain.behind() => {
-                        self.end_after_queue(PendingEnd::Error(WatchEndReason::Isolated));
-                        continue;
-                    }
+                    () = self.wakeups.wait() => {}
+                    () = self.drain.closing() => {}
+                    () = self.drain.behind() => self.end_after_queue(PendingEnd::Error(WatchEndReason::Isolated)),
                     () = tokio::time::sleep_until(due) => {}
                 }
-            }
-            if due <= Instant::now() {
-                return Some(WatchFrame::Progress(self.cursor));
             }
         }
     }
@@ -327,8 +328,8 @@ impl<P: HistorySource> WatchStream<P> {
 
     /// Advances the cursor by one batch, from the ring or from the state.
     async fn fetch(&mut self) -> FetchResult {
-        // Mark the head as seen before reading the ring, so that any later push wakes the stream.
-        self.head.borrow_and_update();
+        self.subscription.resume(&mut self.cursor);
+        self.wakeups.take();
         let replaced = match self.feed.after(self.cursor, self.replaced) {
             RingRead::Commits { commits, up_to, at_head } => {
                 if self.offer(commits.iter(), up_to) == Err(QueueFull) {

@@ -162,7 +162,7 @@ impl Simulation {
                 self.feed.replace(self.store.revision());
             }
         }
-        self.feed.publish_head();
+        self.feed.wake_concerned();
     }
 
     async fn step(&mut self) {
@@ -447,7 +447,7 @@ impl WatchFixture {
     fn write(&self, key: &str, bytes: usize) -> u64 {
         let (events, revision) = self.put(key, bytes);
         self.feed.push(events, revision);
-        self.feed.publish_head();
+        self.feed.wake_concerned();
         revision.as_u64()
     }
 
@@ -518,12 +518,12 @@ async fn a_stream_that_read_the_state_ahead_of_the_ring_delivers_no_duplicates()
     let (late, late_at) = node.put("b", 1);
     // The state has both writes. The ring is cleared, and receives their events only afterwards.
     node.feed.replace(early_at);
-    node.feed.publish_head();
+    node.feed.wake_concerned();
     assert_eq!(next_change(&mut stream).await, early_at.as_u64());
     assert_eq!(next_change(&mut stream).await, late_at.as_u64());
     node.feed.push(early, early_at);
     node.feed.push(late, late_at);
-    node.feed.publish_head();
+    node.feed.wake_concerned();
     wait_at_head(&mut stream);
     let next = node.write("a", 1);
     assert_eq!(next_change(&mut stream).await, next);

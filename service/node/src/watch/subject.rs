@@ -1,9 +1,13 @@
 //! The subject of a watch, and the filter that selects its changes.
 
+use std::sync::Arc;
+
 use holdfast_core::domain::{Change, ClaimRef, LockRef};
 use holdfast_core::{ConfigKey, NamespaceName, SessionId};
 
 use crate::watch::commit::EventForm;
+
+use crate::watch::index::{Interest, Topic, Wakeups};
 
 /// The keys, lock or session that a stream watches.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -89,6 +93,22 @@ impl Subject {
             Self::Config { .. } | Self::Lock(_) => EventForm::OfResource,
             Self::Session(_) => EventForm::OfSession,
         }
+    }
+
+    /// Returns what a stream of this subject waits for.
+    pub(super) fn interest(&self, stream: Arc<Wakeups>) -> Interest {
+        let topics = match self {
+            Self::Config { namespace, prefixes: Prefixes { exact: Some(key), .. } } => {
+                vec![Topic::keys(namespace, key.as_bytes())]
+            }
+            Self::Config { namespace, prefixes } => {
+                prefixes.texts.iter().map(|prefix| Topic::keys(namespace, prefix.as_bytes())).collect()
+            }
+            Self::Lock(lock) => vec![Topic::lock(lock)],
+            Self::Session(id) => vec![Topic::session(id)],
+        };
+        let subject = self.clone();
+        Interest { topics, matches: Box::new(move |change| subject.matches_change(change)), stream, id: 0 }
     }
 
     /// Returns whether a change concerns this subject.

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use holdfast_core::domain::{
-    Change, Command, Event, Fault, LEVEL, LockRef, Machine, MemoryTables, Proposal, View,
+    Change, Command, Event, Fault, Level, LockRef, Machine, MemoryTables, Proposal, View,
 };
 use holdfast_core::{LeaderId, LogTime, NodeId, Revision, Term};
 use parking_lot::Mutex;
@@ -56,7 +56,7 @@ impl MemoryStore {
     /// Applies a command at a fixed log time.
     pub(super) fn run(&self, command: Command) -> Vec<Event> {
         let leader = LeaderId { term: Term(1), node: NodeId::new(1).unwrap() };
-        self.apply(leader, &Proposal { level: LEVEL, time: LogTime::from_ms(1), replay: None, command })
+        self.apply(leader, &Proposal { level: Level::ETCD, time: LogTime::from_ms(1), replay: None, command })
     }
 
     pub(super) fn revision(&self) -> Revision {

@@ -41,6 +41,7 @@ impl Dialer {
             Ok(_) => metrics.connected(),
             Err(error) => {
                 metrics.dial_failed();
+                self.shared.metrics.count_dial_failure(self.peer);
                 match error {
                     DialError::Refused { rejection, .. } => {
                         self.shared.metrics.count_rejection_received(rejection.reason());

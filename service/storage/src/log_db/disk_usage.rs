@@ -43,6 +43,16 @@ impl LogDb {
         self.log.switch_bytes.store(bytes, Ordering::Relaxed);
     }
 
+    /// Rewrites the files without the purged entries, and returns whether that succeeded. Blocks.
+    #[must_use]
+    pub fn rewrite_purged(&self) -> bool {
+        // With a purge in its memtable, RocksDB would begin the next write-ahead log before this one is synced.
+        let _purging = self.log.purging.lock();
+        self.flush_memtable();
+        let last = self.bounds().purged.map(entry_key).filter(|_| self.log.sticky_error.check().is_ok());
+        last.is_some_and(|last| crate::state_db::rewrite::rewrite(&self.log.db, Some(&last)))
+    }
+
     /// Flushes the memtable and waits for that, so that a later compaction sees the purges and does not copy purged
     /// entries. Blocks all writes for the duration of a sync.
     pub fn flush_memtable(&self) {

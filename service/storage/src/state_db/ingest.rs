@@ -34,6 +34,7 @@ impl StateDb {
             file.open(&path)?;
             for (key, value) in rows {
                 self.cache.write(&key, value.as_deref(), sequence);
+                self.ranges.write(&key, value.as_deref(), sequence);
                 match value {
                     Some(value) => file.put(key, value)?,
                     None => file.delete(key)?,

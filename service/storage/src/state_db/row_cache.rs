@@ -54,7 +54,7 @@ enum Caching {
 
 /// `key` begins with the table's number.
 fn caching_of(key: &[u8]) -> Caching {
-    const READ_BY_ENTRIES: [u8; 11] = [
+    const READ_BY_ENTRIES: [u8; 13] = [
         Table::Meta.number(),
         Table::Namespace.number(),
         Table::Session.number(),
@@ -66,6 +66,8 @@ fn caching_of(key: &[u8]) -> Caching {
         Table::AccountUsage.number(),
         Table::NamespaceBytes.number(),
         Table::Schemas.number(),
+        Table::EtcdFloor.number(),
+        Table::Compacted.number(),
     ];
     match key.first() {
         Some(number) if READ_BY_ENTRIES.contains(number) => Caching::OnReadOrWrite,

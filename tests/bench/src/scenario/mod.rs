@@ -10,6 +10,7 @@ mod lock_cycle;
 mod million;
 mod ordinary;
 mod overload;
+mod ranges;
 mod requests;
 mod sessions;
 mod watchers;
@@ -73,6 +74,8 @@ pub(super) enum Scenario {
     Overload,
     /// A fourth node joins a cluster with half a million keys while clients write
     Join,
+    /// CPU for pages, old revisions, and puts beside unrelated watchers; needs --systems holdfast-etcd,etcd
+    Ranges,
 }
 
 impl Scenario {
@@ -96,6 +99,7 @@ impl Scenario {
             | Self::Hostile
             | Self::Flood
             | Self::Ordinary
+            | Self::Ranges
             | Self::Distant => false,
         }
     }
@@ -117,7 +121,10 @@ impl Scenario {
             }
         };
         let is_general = !has_tenants && !matches!(self, Self::Hostile | Self::Overload | Self::Join);
-        has_control && (is_general || matches!(system, SystemKind::Holdfast | SystemKind::Baseline))
+        let has_api = self != Self::Ranges || matches!(system, SystemKind::HoldfastEtcd | SystemKind::Etcd);
+        has_api
+            && has_control
+            && (is_general || matches!(system, SystemKind::Holdfast | SystemKind::Baseline))
     }
 
     /// Returns the cluster that the scenario runs on.
@@ -153,6 +160,7 @@ impl Scenario {
             Self::Ordinary => ordinary::reads(system).await,
             Self::Distant => ordinary::distant(system).await,
             Self::Overload => overload::measure(system, options).await,
+            Self::Ranges => Box::pin(ranges::measure(system)).await,
             Self::Join => join::measure(system, options).await,
         }
     }

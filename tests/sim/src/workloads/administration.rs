@@ -1,20 +1,20 @@
-//! A tenant whose role comes and goes and who works at its quota; namespaces, cluster levels and backups.
+//! A tenant whose role comes and goes and who works at its quota; namespaces, cluster levels, backups and erasing.
 
 use holdfast_api::access::{Binding, Quota, Token};
 use holdfast_api::client::{ClientError, WriteOptions};
-use holdfast_api::config::RollbackRequest;
-use holdfast_api::query::SnapshotQuery;
+use holdfast_api::config::{ConfigVersion, EraseRequest, RollbackRequest};
+use holdfast_api::query::{HistoryQuery, SnapshotQuery};
 use rand::{random_bool, random_range};
 use serde_json::json;
 use sha2::{Digest, Sha256};
 use tokio::time::sleep;
 
-use super::{Actor, JSON, random_key, recent_revision, request, settle};
+use super::{Actor, JSON, NAMESPACE, random_key, random_prefix, recent_revision, request, settle};
 use crate::coverage::Goal;
 use crate::expectation::Expectation::Prompt;
 use crate::model::{TENANT, model};
 use crate::os::secs;
-use crate::settings::random_ms;
+use crate::settings::{pick, random_ms};
 
 const SECRET: &str = "the-static-token-of-the-simulated-tenant";
 
@@ -88,6 +88,39 @@ pub(super) async fn administer(actor: &Actor) -> Option<()> {
         _ => drop(
             actor.timed(Prompt, "the removal of a namespace", client.delete_namespace("temporary")).await,
         ),
+    }
+    Some(())
+}
+
+/// Changes the retention, or erases a key's past values and checks that they are gone.
+pub(super) async fn shorten_history(Actor { client, .. }: &Actor) -> Option<()> {
+    sleep(random_ms(0..40_000)).await;
+    if random_bool(0.5) {
+        let change = json!({ "versions": pick(&[1, 3, 100]), "age_ms": pick(&[1, 5_000, 60_000]), "bytes": pick(&[2_000, 1 << 30]), "etcd_compact_frees": random_bool(0.7) });
+        return client
+            .set_retention(random_bool(0.5).then_some(NAMESPACE), &request(change))
+            .await
+            .ok()
+            .map(drop);
+    }
+    let (prefix, before) = (random_prefix(), model().revision);
+    let key = random_key(prefix);
+    client
+        .erase(
+            NAMESPACE,
+            &if random_bool(0.5) { EraseRequest::key(&key) } else { EraseRequest::prefix(prefix) },
+        )
+        .await
+        .ok()?;
+    for version in client.config_history(NAMESPACE, &key, &HistoryQuery::default()).await.ok()?.value.versions
+    {
+        let ConfigVersion::Written(written) = version else { continue };
+        let revision = written.item.mod_revision;
+        check!(
+            "erase",
+            before < revision || revision == model().keys.mod_revision(&key, before),
+            "{key} still has the value of revision {revision}"
+        );
     }
     Some(())
 }

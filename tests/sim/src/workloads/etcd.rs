@@ -107,7 +107,8 @@ pub(super) async fn use_keys(actor: &Actor) -> Option<()> {
         let prefix = random_prefix();
         match random_range(0..40) {
             0 => {
-                let compact = RevisionRequest { revision: recent_revision() as i64 };
+                let compact =
+                    CompactionRequest { revision: recent_revision() as i64, physical: random_bool(0.5) };
                 call::<_, HeaderResponse>(&grpc, "/etcdserverpb.KV/Compact", compact).await.ok()?;
             }
             1..4 => {
@@ -120,6 +121,17 @@ pub(super) async fn use_keys(actor: &Actor) -> Option<()> {
                 check_range(prefix, written - u64::from(0 < response.deleted), response.prev_kvs);
             }
             4..22 => written = swap(actor, &grpc, 0).await?,
+            22..26 => {
+                let at = recent_revision();
+                let response: RangeResponse = call(
+                    &grpc,
+                    "/etcdserverpb.KV/Range",
+                    RangeRequest { revision: at as i64, ..range(prefix) },
+                )
+                .await
+                .ok()?;
+                check_range(prefix, at, response.kvs);
+            }
             _ => {
                 // A node never falls behind a write that it has acknowledged.
                 let serializable = random_bool(0.3);

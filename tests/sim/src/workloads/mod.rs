@@ -91,7 +91,9 @@ pub async fn start(cluster: &'static Cluster) -> JoinSet<()> {
                     .expect("a healthy cluster accepts a policy");
                 repeat!(2 * administration::use_tenant, 1 * administration::change_binding);
             }
-            Feature::Administration => repeat!(1 * administration::administer),
+            Feature::Administration => {
+                repeat!(1 * administration::administer, 1 * administration::shorten_history)
+            }
             Feature::History => {}
         }
     }

@@ -92,7 +92,6 @@ async fn a_malformed_oversized_or_unsupported_call_changes_nothing() -> Result<(
         "cannot decode the request",
     )?;
     for (path, instead) in [
-        ("/etcdserverpb.Maintenance/Snapshot", "holdfast backup"),
         ("/etcdserverpb.Cluster/MemberAdd", "holdfast cluster"),
         ("/etcdserverpb.Auth/UserAdd", "holdfast access"),
         ("/other.Service/Method", "not a method of etcd"),

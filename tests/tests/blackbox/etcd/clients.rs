@@ -15,7 +15,7 @@ use super::differential::start_etcd;
 use super::{TIMEOUT, client, follower, get, installed, next, put, start, watch, watching};
 
 /// Returns etcdctl with these arguments, which are separated by spaces.
-async fn etcdctl(address: SocketAddr, args: &str) -> Result<Command> {
+pub(super) async fn etcdctl(address: SocketAddr, args: &str) -> Result<Command> {
     let mut command = Command::new(installed(".ci/tools/get-etcd", &[]).await?.with_file_name("etcdctl"));
     command.env_clear().args([
         "--dial-timeout=60s",
@@ -27,7 +27,7 @@ async fn etcdctl(address: SocketAddr, args: &str) -> Result<Command> {
 }
 
 /// Runs a command to its end. Returns its output, or fails with its errors.
-async fn output(mut command: Command, input: &str) -> Result<String> {
+pub(super) async fn output(mut command: Command, input: &str) -> Result<String> {
     let mut child = command
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())

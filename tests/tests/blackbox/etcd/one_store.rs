@@ -23,6 +23,7 @@ const KEYS: [(&[u8], &str); 6] = [
 async fn any_key_has_history_diff_rollback_and_export() -> Result<()> {
     let cluster = start(1).await?;
     let (etcd, shell) = (client(&cluster, 0)?, Shell::at(&cluster.endpoints())?);
+    shell.text(&["config", "retention", "--etcd-compact", "keep"])?;
     for (key, text) in KEYS {
         let first = put(&etcd, key, "old\n", 0).await?.to_string();
         let revision = put(&etcd, key, "new\n", 0).await?;

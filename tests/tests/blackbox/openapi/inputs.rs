@@ -190,6 +190,8 @@ fn set_out_of_range(sample: &mut SampleRequest<'_>) {
         set_json(sample, &json!({ "success": vec![get; 129] }));
     } else if path.contains("/lock-sets/") {
         set_json(sample, &json!({ "session": "a", "locks": [] }));
+    } else if path.ends_with("/retention") {
+        set_json(sample, &json!({ "versions": 0 }));
     } else {
         set_json(sample, &json!({ "ttl_ms": 1 }));
     }

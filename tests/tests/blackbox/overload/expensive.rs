@@ -211,6 +211,8 @@ async fn no_request_within_the_limits_costs_a_node_a_leader_or_a_lock() -> Resul
     let mut all = rest::requests(&admin.api, &owner.api).await?;
     all.extend(etcd::requests(&admin.grpc, &owner.grpc, &writer, &mut random).await?);
     all.shuffle(&mut random);
+    // Other requests need the history that it removes.
+    all.sort_by_key(|request| request.name == "erase");
 
     let (mut holder, memory) = (Holder::start(&cluster, "shop").await?, PeakMemory::watch(&cluster));
     let (mut known_terms, mut failures) = (terms(&cluster).await?, Vec::new());

@@ -12,6 +12,7 @@ use crate::domain::{
     Fault, Guard, Proclaim, PutConfig, RollbackConfig, RollbackPrefix, SetSchema, Table, Tables, Txn, TxnOp,
     View, WaitRef, WriteBatch, tables::key, tables::record,
 };
+use crate::domain::{Erase, HistoryCommand};
 use crate::{ConfigKey, NamespaceName, SessionId};
 
 /// Authorization against the state. Like [`authorize`](crate::access::authorize), these methods decide the same whether or
@@ -209,7 +210,14 @@ impl<T: Tables> Check<'_, T> {
             Command::Etcd(EtcdCommand::Compact { namespace, revision: _ }) => {
                 self.need(&Need::prefix(namespace, Verb::Write, Resource::Keys, ""))
             }
-            Command::Etcd(EtcdCommand::Advertise { .. }) => self.need(&Need::Admin),
+            Command::History(
+                HistoryCommand::SetRetention { namespace: Some(namespace), retention: _ }
+                | HistoryCommand::Erase(Erase { namespace, span: _, from: _ }),
+            ) => self.need(&Need::Owner(namespace.clone())),
+            Command::History(
+                HistoryCommand::SetRetention { namespace: None, retention: _ } | HistoryCommand::Trim(_),
+            )
+            | Command::Etcd(EtcdCommand::Advertise { .. }) => self.need(&Need::Admin),
         }
     }
 

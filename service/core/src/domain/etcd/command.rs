@@ -28,7 +28,7 @@ pub enum EtcdCommand {
         /// The lease's id.
         id: i64,
     },
-    /// Sets the oldest revision at which etcd clients may read a namespace. It deletes nothing.
+    /// Sets the oldest revision at which etcd clients may read a namespace. The leader may then trim the history.
     Compact {
         namespace: NamespaceName,
         /// The new floor.

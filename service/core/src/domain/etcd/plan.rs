@@ -175,7 +175,7 @@ impl<T: Tables> View<'_, T> {
         at: Revision,
         meta: &Meta,
     ) -> Result<(), PlanError> {
-        let oldest = self.etcd_floor(namespace)?.unwrap_or_default().max(meta.compacted_revision);
+        let oldest = self.etcd_floor(namespace)?.unwrap_or_default().max(self.compacted_revision(namespace)?);
         if at < oldest {
             return Err(Rejection::RevisionCompacted { oldest }.into());
         }

@@ -1,19 +1,20 @@
 //! Reads for etcd's API: the results of a transaction, leases, and the state that only that API has.
 
+mod range;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use holdfast_types::internal::LEASE_PREFIX;
 
-use crate::domain::etcd::plan::signed;
 use crate::domain::keys::compaction::Superseded;
 use crate::domain::keys::config::ConfigHead;
 use crate::domain::keys::prefix::{PlanError, split_fault};
 use crate::domain::sessions::session::keys_of;
 use crate::domain::tables::key::{KeyRange, KeyReader};
 use crate::domain::{
-    ConfigItem, EtcdLimit, EtcdOp, EtcdOutcome, EtcdRange, EtcdTxn, Fault, KeySpan, Meta, Rejection,
-    SortTarget, Table, Tables, View, tables::key, tables::record,
+    ConfigItem, EtcdLimit, EtcdOp, EtcdOutcome, EtcdRange, EtcdTxn, Fault, KeySpan, Meta, Rejection, Table,
+    Tables, View, tables::key, tables::record,
 };
 use crate::limits::{ETCD_KEYS_MAX, ETCD_RESPONSE_BYTES_MAX, PAGE_ROWS_MAX};
 use crate::{ConfigKey, NamespaceName, NodeId, Revision, SessionId};
@@ -200,134 +201,6 @@ impl<T: Tables> ResultReader<'_, T> {
             EtcdOp::Txn(nested) => self.txn(nested, now)?,
         })
     }
-
-    fn range(&mut self, range: &EtcdRange, at: &Moment) -> Result<RangeResult, PlanError> {
-        self.meta.check_complete(at.before)?;
-        let (view, namespace) = (self.view, self.namespace);
-        let limit = usize::try_from(range.limit).ok().filter(|limit| *limit != 0).unwrap_or(usize::MAX);
-        let mut selection = Selection { range, limit, items: Vec::new(), bytes: 0, matched: 0, count: 0 };
-        // The heads are right for all keys but those that changed since.
-        let changed = self.changed_keys(&range.span, at.before)?;
-        view.each_head(namespace, &range.span, &mut self.budget, |key, head, budget| {
-            if !changed.contains(&key) {
-                selection.add(without_value(key, head));
-            }
-            Ok(budget.check_bytes(selection.bytes)?)
-        })?;
-        for key in &changed {
-            let Some(item) = view.item_at(namespace, key, at.revision_of(key), self.created)? else {
-                continue;
-            };
-            self.budget.take_bytes(item.value.len() as u64)?;
-            selection.add(ConfigItem { value: Bytes::new(), ..item });
-        }
-        let by_value = range.sort_by == SortTarget::Value;
-        if !by_value {
-            selection.cut();
-        }
-        for item in &mut selection.items {
-            if by_value || !range.keys_only {
-                item.value = self.value(item)?;
-            }
-            self.budget.take_bytes(item_bytes(&item.key) + item.value.len() as u64)?;
-        }
-        if by_value {
-            selection.cut();
-            selection.items.iter_mut().filter(|_| range.keys_only).for_each(|item| item.value = Bytes::new());
-        }
-        selection.items.shrink_to_fit();
-        Ok(RangeResult { items: selection.items, more: limit < selection.matched, count: selection.count })
-    }
-
-    /// Returns the keys of a span that may have changed after a revision.
-    fn changed_keys(&mut self, span: &KeySpan, since: Revision) -> Result<BTreeSet<ConfigKey>, PlanError> {
-        let mut changed = BTreeSet::new();
-        if self.meta.revision <= since {
-            return Ok(changed);
-        }
-        if span.is_single() {
-            return Ok(ConfigKey::from_bytes(&span.key).into_iter().collect());
-        }
-        let rows = KeyRange::at_or_after(key::revision_prefix(since.next()));
-        let (namespace, mut bytes) = (self.namespace, 0);
-        self.view.each_row(Table::ConfigChange, rows, &mut self.budget, |row, _, budget| {
-            let mut reader = KeyReader::new(Table::ConfigChange, row);
-            reader.revision()?;
-            let (of, key) = reader.last_config()?;
-            if of == *namespace && span.contains(key.as_bytes()) {
-                let size = item_bytes(&key);
-                bytes += if changed.insert(key) { size } else { 0 };
-            }
-            Ok(budget.check_bytes(bytes)?)
-        })?;
-        Ok(changed)
-    }
-}
-
-/// The items that a range returns. It holds few more than the limit, unless it must sort by value.
-struct Selection<'r> {
-    range: &'r EtcdRange,
-    limit: usize,
-    items: Vec<ConfigItem>,
-    /// The memory of the items without their values.
-    bytes: u64,
-    /// The number of keys that passed the filters.
-    matched: usize,
-    count: u64,
-}
-
-impl Selection<'_> {
-    fn add(&mut self, item: ConfigItem) {
-        let within = |revision: Revision, [min, max]: [i64; 2]| {
-            let revision = signed(revision.as_u64());
-            min <= revision && (max == 0 || revision <= max)
-        };
-        let EtcdRange { count_only, mod_revisions, create_revisions, sort_by, .. } = *self.range;
-        self.count += 1;
-        if !count_only
-            && within(item.mod_revision, mod_revisions)
-            && within(item.create_revision, create_revisions)
-        {
-            self.matched += 1;
-            self.bytes += item_bytes(&item.key);
-            self.items.push(item);
-            if sort_by != SortTarget::Value
-                && self.limit.saturating_mul(2).max(PAGE_ROWS_MAX) <= self.items.len()
-            {
-                self.cut();
-            }
-        }
-    }
-
-    fn cut(&mut self) {
-        let EtcdRange { sort_by, descending, .. } = *self.range;
-        self.items.sort_by(|a, b| {
-            let order = match sort_by {
-                SortTarget::Key => a.key.cmp(&b.key),
-                SortTarget::Version => a.version.cmp(&b.version),
-                SortTarget::Create => a.create_revision.cmp(&b.create_revision),
-                SortTarget::Mod => a.mod_revision.cmp(&b.mod_revision),
-                SortTarget::Value => a.value.cmp(&b.value),
-            };
-            (if descending { order.reverse() } else { order }).then_with(|| a.key.cmp(&b.key))
-        });
-        self.items.truncate(self.limit);
-        self.bytes = self.items.iter().map(|item| item_bytes(&item.key)).sum();
-    }
-}
-
-fn without_value(key: ConfigKey, head: ConfigHead) -> ConfigItem {
-    let ConfigHead { create_revision, mod_revision, version, content_type, session, managed_by, .. } = head;
-    ConfigItem {
-        key,
-        value: Bytes::new(),
-        content_type,
-        create_revision,
-        mod_revision,
-        version,
-        session,
-        managed_by,
-    }
 }
 
 impl<T: Tables> View<'_, T> {
@@ -354,8 +227,16 @@ impl<T: Tables> View<'_, T> {
             let created = self.namespace(namespace)?.ok_or(Rejection::NamespaceNotFound)?.create_revision;
             let (branches, deleted) = (outcome.branches.iter(), outcome.deleted.iter());
             let values = (1 < txn.ops().len()).then(BTreeMap::new);
-            let mut reader =
-                ResultReader { view: *self, namespace, created, meta, branches, deleted, budget, values };
+            let mut reader = ResultReader {
+                view: View::with_meta(self.tables(), meta),
+                namespace,
+                created,
+                meta,
+                branches,
+                deleted,
+                budget,
+                values,
+            };
             let mut now = Moment { after: outcome.revision, ..Moment::at(outcome.before) };
             Ok((outcome.revision, reader.txn(txn, &mut now)?))
         };
@@ -410,15 +291,10 @@ impl<T: Tables> View<'_, T> {
         mut visit: impl FnMut(ConfigKey, ConfigHead, &mut ReadBudget) -> Result<(), PlanError>,
     ) -> Result<(), PlanError> {
         if !span.is_single() {
-            return self.each_row(
-                Table::ConfigHead,
-                span.head_rows(namespace),
-                budget,
-                |row, value, budget| {
-                    let (_, key) = KeyReader::new(Table::ConfigHead, row).last_config()?;
-                    visit(key, record::open(Table::ConfigHead, row, value)?, budget)
-                },
-            );
+            return self.each_row(Table::ConfigHead, span.rows(namespace), budget, |row, value, budget| {
+                let (_, key) = KeyReader::new(Table::ConfigHead, row).last_config()?;
+                visit(key, record::open(Table::ConfigHead, row, value)?, budget)
+            });
         }
         let Ok(key) = ConfigKey::from_bytes(&span.key) else { return Ok(()) };
         let Some(head) = self.head(namespace, &key)? else { return Ok(()) };

@@ -57,8 +57,11 @@ impl KeySpan {
         *self.key <= *key && (self.is_unbounded() || *key < *self.end)
     }
 
-    /// Returns the range of its heads, if it is not a single key.
-    pub(super) fn head_rows(&self, namespace: &NamespaceName) -> KeyRange {
+    /// Returns the range of its versions, and unless it is a single key, of its heads.
+    pub(crate) fn rows(&self, namespace: &NamespaceName) -> KeyRange {
+        if self.is_single() {
+            return KeyRange::prefix([key::config_prefix(namespace, &self.key), vec![0]].concat());
+        }
         let to = if self.is_unbounded() {
             key::prefix_end(&key::config_prefix(namespace, b"")).map_or(Bound::Unbounded, Bound::Excluded)
         } else {
@@ -77,6 +80,12 @@ impl KeySpan {
         let shared = &self.key[..self.shared_length().min(ANY_KEY_BYTES_MAX)];
         let text = shared.utf8_chunks().next().map_or("", |chunk| chunk.valid());
         Need::prefix(namespace, verb, Resource::Keys, text)
+    }
+
+    /// Returns a prefix that all its keys have.
+    #[must_use]
+    pub fn shared_prefix(&self) -> &[u8] {
+        &self.key[..self.shared_length()]
     }
 
     /// Returns the length of a prefix that all its keys have.
@@ -111,7 +120,7 @@ mod tests {
         #[test]
         fn the_rows_and_the_right_of_a_span_cover_its_keys(key in bytes(0), end in bytes(1), other in bytes(1)) {
             let (span, namespace) = (KeySpan { key, end }, NamespaceName::default_namespace());
-            let (rows, config) = (span.head_rows(&namespace), ConfigKey::from_bytes(&other).unwrap());
+            let (rows, config) = (span.rows(&namespace), ConfigKey::from_bytes(&other).unwrap());
             let row = key::config(&namespace, &config);
             let has_row = std::ops::RangeBounds::<[u8]>::contains(&(rows.from(), rows.to()), row.as_slice());
             prop_assert_eq!(has_row, span.contains(&other));

@@ -1,5 +1,6 @@
 //! Invariants of config keys, their versions and the history indexes.
 
+use crate::domain::Level;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::state::{ConfigRef, DecodedState};
@@ -19,10 +20,32 @@ pub(super) fn check(state: &DecodedState, violations: &mut Violations) {
     check_owners(state, violations);
     check_notes(state, violations);
     check_schemas(state, violations);
+    check_retention(state, violations);
     for (revision, _) in state.events.keys() {
         let kept = state.meta.events_compacted_revision <= *revision;
         violations.expect(kept, Invariant::EventsKept, || {
             format!("{revision} is kept, {} is dropped", state.meta.events_compacted_revision)
+        });
+    }
+}
+
+fn compacted(state: &DecodedState, (namespace, _): &ConfigRef) -> Revision {
+    state.compacted.get(namespace).copied().unwrap_or_default().max(state.meta.compacted_revision)
+}
+
+fn check_retention(state: &DecodedState, violations: &mut Violations) {
+    let has_rows = state.cluster_history.is_some() || !state.compacted.is_empty();
+    violations.expect(Level::HISTORY <= state.meta.level || !has_rows, Invariant::TablesWithinLevel, || {
+        format!("a cluster of {:?} has rows of level 4", state.meta.level)
+    });
+    for name in state.retentions.keys() {
+        violations.expect(state.namespaces.contains_key(name), Invariant::NamespaceExists, || {
+            format!("{name} has a retention")
+        });
+    }
+    for (name, compacted) in &state.compacted {
+        violations.expect(*compacted < state.meta.revision, Invariant::RevisionWithinStore, || {
+            format!("{name} is compacted at {compacted}")
         });
     }
 }
@@ -36,7 +59,7 @@ fn check_heads(state: &DecodedState, violations: &mut Violations) {
         });
     }
     for (config, versions) in &state.versions {
-        check_chain(state.meta.compacted_revision, config, versions, violations);
+        check_chain(compacted(state, config), config, versions, violations);
         let exists = versions.last_key_value().is_some_and(|(_, version)| is_put(version));
         violations.expect(!exists || state.heads.contains_key(config), Invariant::HeadIsNewest, || {
             format!("{config:?} has no head")
@@ -160,7 +183,7 @@ fn check_changes(state: &DecodedState, violations: &mut Violations) {
         .iter()
         .flat_map(|(config, versions)| versions.keys().map(move |revision| (*revision, config.clone())));
     let versions: BTreeSet<(Revision, ConfigRef)> = versions.collect();
-    let watchable = |place: &&(Revision, ConfigRef)| state.meta.compacted_revision < place.0;
+    let watchable = |place: &&(Revision, ConfigRef)| compacted(state, &place.1) < place.0;
     for place in versions.iter().filter(watchable) {
         violations.expect(state.changes.contains(place), Invariant::ChangesIndexed, || {
             format!("the change at {place:?} cannot be watched")

@@ -1,5 +1,6 @@
 //! The whole state, decoded.
 
+use crate::domain::history::{ClusterHistory, Retention};
 use serde::de::DeserializeOwned;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -75,6 +76,9 @@ pub(super) struct DecodedState {
     pub(super) schema_documents: BTreeMap<Vec<u8>, Schema>,
     pub(super) etcd_floors: BTreeMap<NamespaceName, Revision>,
     pub(super) etcd_urls: BTreeMap<NodeId, String>,
+    pub(super) cluster_history: Option<ClusterHistory>,
+    pub(super) retentions: BTreeMap<NamespaceName, Retention>,
+    pub(super) compacted: BTreeMap<NamespaceName, Revision>,
 }
 
 /// A row of claims that a session owns.
@@ -216,6 +220,9 @@ impl DecodedState {
             }
             Table::Schemas => drop(self.schemas.insert(k.last_namespace()?, row.open()?)),
             Table::SchemaDocument => drop(self.schema_documents.insert(key.to_vec(), row.open()?)),
+            Table::Retention if key.is_empty() => self.cluster_history = Some(row.open()?),
+            Table::Retention => drop(self.retentions.insert(k.last_namespace()?, row.open()?)),
+            Table::Compacted => drop(self.compacted.insert(k.last_namespace()?, row.open()?)),
             Table::EtcdFloor => drop(self.etcd_floors.insert(k.last_namespace()?, row.open()?)),
             Table::EtcdMember => drop(self.etcd_urls.insert(k.node()?, row.open()?)),
             Table::ReplayAccount => {

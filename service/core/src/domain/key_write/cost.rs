@@ -77,9 +77,13 @@ impl Command {
         match (self.key_write(), self.inner()) {
             (Some(KeyWrite::Put(_) | KeyWrite::Delete(_) | KeyWrite::Rollback(_)), _) => false,
             (Some(KeyWrite::Batch(_) | KeyWrite::RollbackPrefix(_)), _)
-            | (None, Self::Etcd(EtcdCommand::RevokeLease { .. })) => true,
+            | (None, Self::Etcd(EtcdCommand::RevokeLease { .. }) | Self::History(_)) => true,
             (Some(KeyWrite::Txn(txn)), _) => VALUE_READS_MAX < compared_values(txn).count(),
-            (Some(KeyWrite::Etcd(_, txn)), _) => txn.has_long_apply() || VALUE_READS_MAX < value_reads(txn),
+            (Some(KeyWrite::Etcd(_, txn)), _) => {
+                txn.has_long_apply()
+                    || VALUE_READS_MAX < value_reads(txn)
+                    || crate::limits::TXN_OPS_MAX < txn.success.len().max(txn.failure.len())
+            }
             (None, Self::EndSession { id }) => is_lease(id),
             (None, Self::Expire(expire)) => expire.sessions.iter().any(|session| is_lease(&session.id)),
             (None, _) => false,

@@ -68,7 +68,10 @@ impl<T: Tables> Entry<'_, '_, T> {
             KeyWrite::RollbackPrefix(rollback) => [Some(rollback.to), rollback.unchanged_since],
             KeyWrite::Txn(_) | KeyWrite::Etcd(..) => [None, None],
         };
-        Ok(needed.into_iter().flatten().try_for_each(|from| self.meta.check_complete(from))?)
+        needed
+            .into_iter()
+            .flatten()
+            .try_for_each(|from| Ok(self.view().check_complete(namespace, from)??))
     }
 
     /// Checks that each session that would own a key is live, and may own that many.

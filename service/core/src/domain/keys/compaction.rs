@@ -1,4 +1,4 @@
-//! Retention and compaction of the config history.
+//! Retention and compaction of the config history, below cluster level 4. See `history` for the later levels.
 //!
 //! A version is *superseded* by the next write or delete of its key. Only superseded versions are
 //! ever compacted:
@@ -46,10 +46,10 @@ pub(crate) struct Superseded {
 
 /// A key of the tables that are ordered by revision.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct RevisionKey {
-    revision: Revision,
-    namespace: NamespaceName,
-    key: ConfigKey,
+pub(crate) struct RevisionKey {
+    pub(crate) revision: Revision,
+    pub(crate) namespace: NamespaceName,
+    pub(crate) key: ConfigKey,
 }
 
 impl Superseded {
@@ -64,7 +64,7 @@ impl Superseded {
 }
 
 impl RevisionKey {
-    fn of_key(table: Table, key: &[u8]) -> Result<Self, Fault> {
+    pub(crate) fn of_key(table: Table, key: &[u8]) -> Result<Self, Fault> {
         let mut reader = KeyReader::new(table, key);
         let revision = reader.revision()?;
         let (namespace, key) = reader.last_config()?;
@@ -116,7 +116,7 @@ impl<T: Tables> Entry<'_, '_, T> {
     ) -> Result<Revision, Fault> {
         let kept = self.meta.settings.history_versions.max(1);
         let kept = if self.bugs().window_one_short { (kept - 1).max(1) } else { kept };
-        if newest <= kept {
+        if newest <= kept || self.has_history_tables() {
             return Ok(window);
         }
         let range = KeyRange::prefix(key::config_versions_prefix(namespace, key))
@@ -152,8 +152,9 @@ impl<T: Tables> Entry<'_, '_, T> {
         let Compact { superseded_before, history_bytes, rows } = *compact;
         let limit = rows.clamp(1, COMPACT_ROWS_MAX);
         let mut progress = CompactionProgress::default();
-        let more = self.prune(superseded_before, limit, &mut progress)?
-            || self.compact_by_size(history_bytes, limit, &mut progress)?
+        let more = (!self.has_history_tables()
+            && (self.prune(superseded_before, limit, &mut progress)?
+                || self.compact_by_size(history_bytes, limit, &mut progress)?))
             || self.drop_changes(limit, &mut progress)?;
         let compacted_revision = self.meta.compacted_revision;
         Ok(Ok(Success::Compacted { rows: progress.rows, compacted_revision, more }))
@@ -265,17 +266,29 @@ impl<T: Tables> Entry<'_, '_, T> {
         Ok(false)
     }
 
-    fn superseded(&self, row_key: &RevisionKey) -> Result<Option<Superseded>, Fault> {
+    pub(crate) fn superseded(&self, row_key: &RevisionKey) -> Result<Option<Superseded>, Fault> {
         self.rows.read(Table::Superseded, &row_key.row())
     }
 
-    /// Deletes the version that was superseded at `row_key`, and the delete marker if a delete
-    /// superseded it.
+    /// Deletes a version, and raises the store's compacted revision.
     fn drop_superseded(
         &mut self,
         row_key: &RevisionKey,
         superseded: &Superseded,
         progress: &mut CompactionProgress,
+    ) -> Result<(), Fault> {
+        self.delete_version(row_key, superseded)?;
+        let compacted = if self.bugs().compacted_too_low { superseded.version } else { row_key.revision };
+        self.meta.compacted_revision = self.meta.compacted_revision.max(compacted);
+        progress.rows += 1 + u64::from(superseded.by_delete);
+        Ok(())
+    }
+
+    /// Deletes the version that was superseded at `row_key`, and the delete marker if a delete superseded it.
+    pub(crate) fn delete_version(
+        &mut self,
+        row_key: &RevisionKey,
+        superseded: &Superseded,
     ) -> Result<(), Fault> {
         let RevisionKey { revision, namespace, key } = row_key;
         let version = |revision| key::config_version(namespace, key, revision);
@@ -284,16 +297,11 @@ impl<T: Tables> Entry<'_, '_, T> {
         if superseded.by_delete {
             self.rows.delete(Table::ConfigVersion, version(*revision));
             self.release_note(*revision)?;
-            progress.rows += 1;
         }
         self.rows.delete(Table::Superseded, row_key.row());
         self.rows.delete(Table::Prunable, row_key.row());
         self.meta.counters.superseded -= 1;
         self.meta.counters.history_bytes -= superseded.bytes;
-        let compacted = *revision;
-        let compacted = if self.bugs().compacted_too_low { superseded.version } else { compacted };
-        self.meta.compacted_revision = self.meta.compacted_revision.max(compacted);
-        progress.rows += 1;
         Ok(())
     }
 }

@@ -37,6 +37,21 @@ pub(crate) struct ConfigHead {
     pub(crate) window: Revision,
 }
 
+impl ConfigHead {
+    pub(crate) fn of(item: &ConfigItem, window: Revision) -> Self {
+        Self {
+            create_revision: item.create_revision,
+            mod_revision: item.mod_revision,
+            version: item.version,
+            content_type: item.content_type.clone(),
+            value_bytes: item.value.len() as u64,
+            session: item.session.clone(),
+            managed_by: item.managed_by.clone(),
+            window,
+        }
+    }
+}
+
 /// One version of a key, at its revision.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum ConfigVersion {
@@ -151,23 +166,14 @@ impl<T: Tables> Entry<'_, '_, T> {
             self.supersede(namespace, key, revision, &superseded);
         }
         let window = self.slide_window(namespace, key, window, version)?;
-        let head = ConfigHead {
-            create_revision,
-            mod_revision: revision,
-            version,
-            content_type: item.content_type.clone(),
-            value_bytes,
-            session: item.session.clone(),
-            managed_by: item.managed_by.clone(),
-            window,
-        };
+        let head = ConfigHead::of(&item, window);
         self.rows.put(Table::ConfigHead, key::config(namespace, key), &head);
         self.rows.put(Table::ConfigChange, key::config_by_revision(revision, namespace, key), &());
         self.emit(revision, Change::ConfigPut { namespace: namespace.clone(), item });
         Ok(WriteResult { create_revision, mod_revision: revision, version })
     }
 
-    fn put_version(&mut self, namespace: &NamespaceName, item: &ConfigItem) {
+    pub(crate) fn put_version(&mut self, namespace: &NamespaceName, item: &ConfigItem) {
         let version = ConfigVersion::Put {
             create_revision: item.create_revision,
             version: item.version,

@@ -198,7 +198,7 @@ impl<T: Tables> View<'_, T> {
         plan: &mut WritePlan<'_>,
     ) -> Result<(), PlanError> {
         let RollbackPrefix { namespace, prefix, to, unchanged_since, guard: _ } = rollback;
-        self.current_meta()?.check_complete(*to)?;
+        self.check_complete(namespace, *to)??;
         // The values need validation even if the condition fails, and the condition precedes the limits of the search.
         let items = split_fault(self.rollback_items(rollback, plan))?;
         let restored =

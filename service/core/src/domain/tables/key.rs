@@ -5,7 +5,7 @@
 //! the order. The encodings are a stored format: they never change for an
 //! existing table number.
 
-use std::ops::Bound;
+use std::ops::{Bound, RangeBounds};
 
 use crate::access::{KeySource, Kind, Subject, SubjectPattern};
 use crate::domain::{ClaimRef, Fault, LockRef, Table};
@@ -18,6 +18,9 @@ pub(crate) const META: &[u8] = b"";
 
 /// The key of the row of [`Table::Policy`] that has the policy's revision.
 pub(crate) const POLICY_REVISION: &[u8] = b"";
+
+/// The key of the row of [`Table::Retention`] that belongs to the cluster.
+pub(crate) const CLUSTER_HISTORY: &[u8] = b"";
 
 const NUL: u8 = 0;
 /// Precedes a byte of a config key that is written one higher.
@@ -84,6 +87,10 @@ impl KeyRange {
     pub(crate) fn up_to(mut self, key: Vec<u8>) -> Self {
         self.to = Bound::Included(key);
         self
+    }
+
+    pub(crate) fn contains(&self, key: &[u8]) -> bool {
+        RangeBounds::<[u8]>::contains(&(self.from(), self.to()), key)
     }
 
     pub(crate) fn from(&self) -> Bound<&[u8]> {

@@ -124,6 +124,20 @@ pub(crate) fn rows(
     tables.range(table, range.from(), range.to(), limit)
 }
 
+/// Visits the rows of a range while `visit` returns `true`. See [`Tables::scan`].
+pub(crate) fn scan<E: From<Fault>>(
+    tables: &impl Tables,
+    table: Table,
+    range: &KeyRange,
+    mut visit: impl FnMut(&[u8], &[u8]) -> Result<bool, E>,
+) -> Result<(), E> {
+    let mut failure = None;
+    tables.scan(table, range.from(), range.to(), &mut |row, value| {
+        visit(row, value).map_err(|error| failure = Some(error)) == Ok(true)
+    })?;
+    failure.map_or(Ok(()), Err)
+}
+
 impl Fault {
     /// Creates the fault for a corrupt row.
     pub(crate) fn damaged(table: Table, key: &[u8], what: &'static str) -> Self {

@@ -56,7 +56,9 @@ const fn lifecycle(table: Table) -> RowLifecycle {
         | Table::Schemas
         | Table::SchemaDocument
         | Table::EtcdFloor
-        | Table::EtcdMember => RowLifecycle::Changes,
+        | Table::EtcdMember
+        | Table::Retention
+        | Table::Compacted => RowLifecycle::Changes,
         Table::Holder
         | Table::Queue
         | Table::SessionClaimTombstone

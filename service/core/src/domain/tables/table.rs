@@ -79,11 +79,15 @@ pub enum Table {
     EtcdFloor = 0x22,
     /// Node id → the URL at which the member serves etcd clients.
     EtcdMember = 0x23,
+    /// Namespace name → its retention, and one row for the cluster. From here on, tables need level 4.
+    Retention = 0x24,
+    /// Namespace name → its compacted revision. Like the history, it outlives the namespace.
+    Compacted = 0x25,
 }
 
 impl Table {
     /// All tables, in the order of their numbers.
-    pub const ALL: [Self; 35] = [
+    pub const ALL: [Self; 37] = [
         Self::Meta,
         Self::Namespace,
         Self::Session,
@@ -119,6 +123,8 @@ impl Table {
         Self::SchemaDocument,
         Self::EtcdFloor,
         Self::EtcdMember,
+        Self::Retention,
+        Self::Compacted,
     ];
 
     /// The table's number on disk.
@@ -142,6 +148,11 @@ impl Table {
 /// A row: its key within the table, and its sealed value.
 pub type Row = (Vec<u8>, Vec<u8>);
 
+/// Takes the key and the value of a row, and returns whether to continue.
+pub type RowVisitor<'v> = dyn FnMut(&[u8], &[u8]) -> bool + 'v;
+/// Takes the key and the value of a row, and returns a lower key at which to continue.
+pub type RowSeeker<'v> = dyn FnMut(&[u8], &[u8]) -> Option<Vec<u8>> + 'v;
+
 /// Reads of the tables at one moment.
 pub trait Tables {
     /// Reads the value of a row.
@@ -163,6 +174,36 @@ pub trait Tables {
         to: Bound<&[u8]>,
         limit: usize,
     ) -> Result<Vec<Row>, Fault>;
+
+    /// Visits the rows of a range in order. `visit` must not read another range.
+    fn scan(
+        &self,
+        table: Table,
+        from: Bound<&[u8]>,
+        to: Bound<&[u8]>,
+        visit: &mut RowVisitor<'_>,
+    ) -> Result<(), Fault> {
+        let mut next = self.range(table, from, to, 1)?.pop();
+        while let Some((key, _)) = next.filter(|(key, value)| visit(key, value)) {
+            next = self.range(table, Bound::Excluded(&key), to, 1)?.pop();
+        }
+        Ok(())
+    }
+
+    /// Visits the last row of a range, and then the last one up to each key that `visit` returns.
+    fn seek_back(
+        &self,
+        table: Table,
+        from: Bound<&[u8]>,
+        to: Bound<&[u8]>,
+        visit: &mut RowSeeker<'_>,
+    ) -> Result<(), Fault> {
+        let mut next = self.range_back(table, from, to, 1)?.pop();
+        while let Some(key) = next.and_then(|(key, value)| visit(&key, &value)) {
+            next = self.range_back(table, from, Bound::Included(&key), 1)?.pop();
+        }
+        Ok(())
+    }
 
     /// The last `limit` rows of a range, the last one first.
     fn range_back(

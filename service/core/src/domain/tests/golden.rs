@@ -192,6 +192,7 @@ const fn command_name(command: &Command) -> &'static str {
         | Command::RollbackPrefix(_)
         | Command::SetSchema(_)
         | Command::Etcd(_)
+        | Command::History(_)
         | Command::Annotated { .. } => LATER_LEVEL,
     }
 }
@@ -338,6 +339,9 @@ const fn outcome_name(outcome: &Outcome) -> &'static str {
             Success::AccessChanged { .. }
             | Success::Batch(_)
             | Success::SchemaSet { .. }
+            | Success::Retention(_)
+            | Success::Trimmed { .. }
+            | Success::Erased(_)
             | Success::EtcdTxn(_) => LATER_LEVEL,
         },
         Err(rejection) => match rejection {

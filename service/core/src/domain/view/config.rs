@@ -101,8 +101,8 @@ impl<T: Tables> View<'_, T> {
         Ok(self.head(namespace, &key)?.map(|head| entry_of(key, head)))
     }
 
-    /// Reads a key at a revision that is not in the future. `compacted` is the store's
-    /// `compacted_revision`.
+    /// Reads a key at a revision that is not in the future. `compacted` is the namespace's
+    /// compacted revision.
     ///
     /// The retained versions of a key are its newest ones, without gaps, so a version that is found
     /// is correct even below `compacted`. Only if none is found there may one have been compacted.
@@ -178,7 +178,7 @@ impl<T: Tables> View<'_, T> {
     }
 
     /// The version of a key that was written at exactly this revision; none when that was a delete.
-    pub(crate) fn config_version(
+    pub fn config_version(
         &self,
         namespace: &NamespaceName,
         key: &ConfigKey,
@@ -192,8 +192,8 @@ impl<T: Tables> View<'_, T> {
         }
     }
 
-    /// Lists the keys of a namespace in order. `at` must not be below the store's
-    /// `compacted_revision`. A page ends early if its values are too large in total, or if it had
+    /// Lists the keys of a namespace in order. `at` must not be below the namespace's
+    /// compacted revision. A page ends early if its values are too large in total, or if it had
     /// to skip too many keys that did not exist at the revision; `next` continues it.
     pub fn config_list(&self, query: &ConfigQuery<'_>) -> Result<Page<ConfigEntry, ConfigKey>, Fault> {
         let newest = match query.at {
@@ -276,7 +276,7 @@ impl From<ConfigItem> for ConfigEntry {
     }
 }
 
-fn entry_of(key: ConfigKey, head: ConfigHead) -> ConfigEntry {
+pub(crate) fn entry_of(key: ConfigKey, head: ConfigHead) -> ConfigEntry {
     ConfigEntry {
         key,
         value: None,
@@ -291,7 +291,7 @@ fn entry_of(key: ConfigKey, head: ConfigHead) -> ConfigEntry {
 }
 
 /// The item of a version; none when it is a delete.
-pub(super) fn item_of(key: &ConfigKey, mod_revision: Revision, version: ConfigVersion) -> Option<ConfigItem> {
+pub(crate) fn item_of(key: &ConfigKey, mod_revision: Revision, version: ConfigVersion) -> Option<ConfigItem> {
     match version {
         ConfigVersion::Put {
             create_revision,

@@ -1,5 +1,6 @@
 //! Reads of a config key's versions, and the check whether compaction is due.
 
+use crate::domain::Level;
 use serde::{Deserialize, Serialize};
 
 use super::View;
@@ -106,8 +107,8 @@ impl<T: Tables> View<'_, T> {
         let meta = self.meta()?;
         let superseded_before = LogTime::from_ms(now.as_ms().saturating_sub(meta.settings.history_ms));
         let history_bytes = meta.settings.history_bytes_max;
-        let due = history_bytes < meta.counters.history_bytes
-            || self.oldest_prunable(superseded_before)?
+        let due = (meta.level < Level::HISTORY
+            && (history_bytes < meta.counters.history_bytes || self.oldest_prunable(superseded_before)?))
             || self.oldest_change()?.is_some_and(|oldest| oldest <= meta.compacted_revision);
         Ok(due.then_some(Compact { superseded_before, history_bytes, rows: COMPACT_ROWS_MAX }))
     }

@@ -41,8 +41,8 @@ pub struct KeyDiff {
 }
 
 impl<T: Tables> View<'_, T> {
-    /// Lists the keys under a prefix that differ between two revisions, neither of which may be below the store's
-    /// `compacted_revision`. A page ends early if it has read too many keys or bytes.
+    /// Lists the keys under a prefix that differ between two revisions, neither of which may be below the namespace's
+    /// compacted revision. A page ends early if it has read too many keys or bytes.
     pub fn config_diff(
         &self,
         namespace: &NamespaceName,
@@ -75,7 +75,7 @@ impl<T: Tables> View<'_, T> {
         Ok(Page { items, next: None })
     }
 
-    /// Lists the revisions that changed keys under a prefix, the newest first, down to the store's `compacted_revision`.
+    /// Lists the revisions that changed keys under a prefix, the newest first, down to the namespace's compacted revision.
     /// A page ends early if it has scanned too many changes, including those of other keys.
     pub fn prefix_history(
         &self,
@@ -89,7 +89,7 @@ impl<T: Tables> View<'_, T> {
             return Ok(Page { items, next: None });
         };
         let meta = self.meta()?;
-        let start = key::revision_prefix(meta.compacted_revision.max(created).next());
+        let start = key::revision_prefix(self.compacted_revision(namespace)?.max(created).next());
         let mut end = key::revision_prefix(before.unwrap_or(meta.revision.next()));
         let (mut scanned, mut last) = (0, None);
         loop {

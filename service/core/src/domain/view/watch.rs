@@ -19,8 +19,8 @@ pub struct EventPage {
 }
 
 impl<T: Tables> View<'_, T> {
-    /// Changes of the config keys of a namespace that `wanted` names, after a revision that is not below the store's
-    /// `compacted_revision`.
+    /// Changes of the config keys of a namespace that `wanted` names, after a revision that is not below the namespace's
+    /// compacted revision.
     pub fn config_events(
         &self,
         namespace: &NamespaceName,

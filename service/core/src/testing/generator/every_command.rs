@@ -2,6 +2,9 @@
 //!
 //! The model knows no policy, so the real machine runs alongside and decides which commands the model follows.
 
+use super::KEYS;
+use crate::ConfigKey;
+use crate::domain::{Erase, HistoryCommand, KeySpan, Retention, Trim};
 use std::ops::Range;
 
 use super::{Generator, LARGE_TEXT_BYTES, Profile, node};
@@ -65,6 +68,9 @@ generators! {
     Command::Etcd(EtcdCommand::RevokeLease { .. }) => 1, Generator::revoke_lease;
     Command::Etcd(EtcdCommand::Compact { .. }) => 1, Generator::etcd_compact;
     Command::Etcd(EtcdCommand::Advertise { .. }) => 1, Generator::advertise;
+    Command::History(HistoryCommand::SetRetention { .. }) => 1, Generator::set_retention;
+    Command::History(HistoryCommand::Trim(_)) => 4, Generator::trim;
+    Command::History(HistoryCommand::Erase(_)) => 2, Generator::erase;
 }
 
 /// Like [`history`](super::history), with every command. The cluster passes through each level.
@@ -88,13 +94,14 @@ pub fn history_with_every_command(seed: u64, len: usize) -> Vec<(LeaderId, Propo
         let command = proposal.command.inner();
         let is_followed = applied.outcome.is_ok()
             && (before < applied.revision || matches!(command, Command::Compact(_)))
-            && !matches!(command, Command::Access(_) | Command::SetSchema(_));
+            && !matches!(command, Command::Access(_) | Command::SetSchema(_) | Command::History(_));
         let command = if is_followed { command.clone() } else { Command::Tick };
         let _ = generator.model.apply(leader, &Proposal { command, replay: None, ..proposal });
         generator.model.revision = generator.model.revision.max(applied.revision);
         (leader, proposal)
     };
-    (0..len).map(entry).collect()
+    // Trims and erasures follow in further entries, because they leave rollbacks little to restore.
+    (0..len + len / 4).map(entry).collect()
 }
 
 fn record(name: String, spec: Spec) -> Command {
@@ -121,10 +128,11 @@ impl Generator {
         let level = match at {
             _ if at < bindings.start => Level::FIRST,
             _ if at < etcd_from => Level::ACCESS,
+            _ if at < 3 * etcd_from => Level::ETCD,
             _ => crate::domain::LEVEL,
         };
         loop {
-            let command = self.any_command();
+            let command = self.any_command(level);
             let is_large = matches!(command.inner(), Command::CreateSession { spec, .. } if LARGE_TEXT_BYTES <= spec.name.len());
             if command.level() <= level && !is_large {
                 return command;
@@ -132,9 +140,15 @@ impl Generator {
         }
     }
 
-    fn any_command(&mut self) -> Command {
-        let weighted: Vec<_> =
-            GENERATORS.iter().flat_map(|(weight, generate)| std::iter::repeat_n(generate, *weight)).collect();
+    fn any_command(&mut self, level: Level) -> Command {
+        let kinds = COMMAND_KINDS
+            .iter()
+            .take_while(|kind| Level::HISTORY <= level || !kind.contains("History"))
+            .count();
+        let weighted: Vec<_> = GENERATORS[..kinds]
+            .iter()
+            .flat_map(|(weight, generate)| std::iter::repeat_n(generate, *weight))
+            .collect();
         let mut command = weighted[self.random.index(weighted.len())](self);
         if command.written_namespace().is_some() && self.random.percent(85) {
             let message = if self.random.percent(30) { "why".to_owned() } else { String::new() };
@@ -149,6 +163,7 @@ impl Generator {
                 | Command::Expire(_)
                 | Command::Compact(_)
                 | Command::Access(_)
+                | Command::History(HistoryCommand::Trim(_))
         );
         if !self.random.percent(if is_privileged { 10 } else { 70 }) {
             return command;
@@ -196,6 +211,34 @@ impl Generator {
         let issuer = format!("https://issuer-{}", self.random.below(2));
         let keys = KeySet { issuer, keys: Vec::new(), outage: None };
         Command::Access(AccessChange::SetKeys { source: KeySource::Kubernetes, keys })
+    }
+
+    fn set_retention(&mut self) -> Command {
+        let retention = Retention { versions: Some(1 + self.random.below(3)), ..Retention::default() };
+        let namespace = self.random.percent(70).then(|| self.namespace());
+        Command::History(HistoryCommand::SetRetention {
+            namespace,
+            retention: self.random.percent(70).then_some(retention),
+        })
+    }
+
+    fn trim(&mut self) -> Command {
+        let keys = KEYS
+            .iter()
+            .filter_map(|key| Some((ConfigKey::new(*key).ok()?, self.recent_revision())))
+            .collect();
+        let (keep, generation) = (self.random.below(4), self.random.below(3) / 2);
+        Command::History(HistoryCommand::Trim(Trim { namespace: self.namespace(), keys, keep, generation }))
+    }
+
+    fn erase(&mut self) -> Command {
+        let key = KEYS[self.random.index(KEYS.len())];
+        let span = if self.random.percent(50) {
+            KeySpan::single(key.into())
+        } else {
+            KeySpan::prefix(key.as_bytes()[..self.random.index(2)].into())
+        };
+        Command::History(HistoryCommand::Erase(Erase { namespace: self.namespace(), span, from: None }))
     }
 
     fn advertise(&mut self) -> Command {

@@ -3,14 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_core::access::Requester;
 use holdfast_core::agreement::Standing;
-use holdfast_core::domain::{Command, EtcdCommand, Level};
+use holdfast_core::domain::{Command, EtcdCommand, HistoryCommand, Level, Retention};
 use holdfast_core::{NamespaceName, NodeId, Revision};
+use holdfast_raft::LevelReport;
 
-use crate::service::forward::Operation as _;
 use crate::service::request::AccessRequest;
-use crate::service::route::ATTEMPT_TIMEOUT;
 use crate::service::write::Propose;
 use crate::service::{Caller, Result, Revised, Service, ServiceError};
 
@@ -119,8 +117,12 @@ impl Service {
         let mut is_logged = false;
         loop {
             self.wait_for_leadership(|status| status.leader.is_some()).await;
-            match self.propose_own(&write).await {
-                Ok(revision) => return self.etcd_writes.record_start(revision),
+            let advertising = async {
+                self.adopt_etcd_defaults().await?;
+                self.propose_own(&write).await
+            };
+            match Box::pin(advertising).await {
+                Ok(Revised { revision, .. }) => return self.etcd_writes.record_start(revision),
                 Err(error @ (ServiceError::Cluster(..) | ServiceError::Unsupported)) if !is_logged => {
                     let reason = if let ServiceError::Cluster(_, why) = &error {
                         why
@@ -136,19 +138,45 @@ impl Service {
         }
     }
 
-    /// Proposes a command of this node itself, once. Returns the store's revision.
-    async fn propose_own(&self, write: &Propose) -> Result<Revision> {
-        let (status, requester) = (self.raft.status(), Requester::ANONYMOUS);
-        if status.leading.is_some() {
-            return Box::pin(write.execute(self, &requester)).await.map(|applied| applied.revision);
+    /// Makes compactions free old versions, if the cluster is new. One with older members keeps their behavior.
+    async fn adopt_etcd_defaults(&self) -> Result<()> {
+        let is_new = || self.raft.read(|view| view.is_new_to_etcd());
+        if is_new()? {
+            // This node may lag. Unlike a read, this also tells a leader that is too old.
+            self.reach(self.propose_own(&Propose::new(Command::Tick, None)).await?.revision).await?;
         }
-        let (leader, _) = self.find_leader(&status, &mut false).await?;
-        let forwarded = self.forward(leader, status.term, write, &requester, None);
-        let timed_out = |_| ServiceError::no_leader("the leader did not respond");
-        tokio::time::timeout(ATTEMPT_TIMEOUT, forwarded)
-            .await
-            .map_err(timed_out)?
-            .0
-            .map(|applied| applied.revision)
+        let is_older = |report: &LevelReport| report.supported.is_some_and(|level| level < Level::HISTORY);
+        if !is_new()? || self.raft.level_reports().await.iter().any(is_older) {
+            return Ok(());
+        }
+        let retention = Some(Retention { etcd_compact_frees: Some(true), ..Retention::default() });
+        let command = Command::History(HistoryCommand::SetRetention { namespace: None, retention });
+        self.propose_own(&Propose::new(command, None)).await.map(drop)
+    }
+
+    /// Deletes all that etcd clients have compacted, and rewrites this node's files without it, unless the retention keeps it.
+    pub async fn etcd_defragment(&self, caller: &Caller, namespace: &NamespaceName) -> Result<()> {
+        let audited = self.authorize(caller, AccessRequest::admin("defragment", "cluster")).await?;
+        let done = async {
+            if !self.raft.read(|view| view.retention(Some(namespace)))?.etcd_compact_frees {
+                return Ok(());
+            }
+            self.apply_committed(caller).await?;
+            self.free_compacted(namespace, true).await?;
+            self.apply_committed(caller).await?;
+            // It goes on if the client gives up. A node without the space for it reclaims by itself.
+            let raft = self.raft.clone();
+            if let Ok(Err(error)) = tokio::spawn(async move { raft.scrub().await }).await {
+                tracing::warn!(%error, "the files were not rewritten for a defragmentation");
+            }
+            Ok(())
+        };
+        audited.finish_with(Box::pin(done).await, |()| None)
+    }
+
+    /// Returns whether this node has no space for new data, and whether its state differs from the quorum's.
+    #[must_use]
+    pub fn etcd_alarms(&self) -> [bool; 2] {
+        [self.raft.is_full(), self.raft.is_withdrawn()]
     }
 }

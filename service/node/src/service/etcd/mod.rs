@@ -238,13 +238,23 @@ impl Service {
     }
 
     /// Sets the oldest revision at which etcd clients may read a namespace. Returns the store's revision.
+    /// If `is_physical`, it does not leave the old versions to the next periodic compaction.
     pub async fn etcd_compact(
         &self,
         caller: &Caller,
         namespace: NamespaceName,
         revision: Revision,
+        is_physical: bool,
     ) -> Result<Revision> {
-        Ok(self.etcd_write(caller, EtcdCommand::Compact { namespace, revision }).await?.revision)
+        let applied =
+            self.etcd_write(caller, EtcdCommand::Compact { namespace: namespace.clone(), revision }).await?;
+        if is_physical {
+            let unfinished = |_| {
+                ServiceError::unknown("the compaction was applied, but has not freed all versions yet", false)
+            };
+            Box::pin(self.free_compacted(&namespace, false)).await.map_err(unfinished)?;
+        }
+        Ok(applied.revision)
     }
 
     /// Executes a write, and waits until this node has applied it.
@@ -287,7 +297,9 @@ impl Service {
     /// Waits until this node has applied every write that was acknowledged before this call.
     async fn apply_committed(&self, caller: &Caller) -> Result<()> {
         let confirmed = self.route(caller, Effect::ReadOnly, |executor| self.read_index(caller, executor));
-        self.wait_applied(confirmed.await?).await
+        self.wait_applied(confirmed.await?).await?;
+        self.etcd_writes.record_caught_up();
+        Ok(())
     }
 
     async fn wait_applied(&self, index: u64) -> Result<()> {

@@ -29,6 +29,11 @@ impl OwnWrites {
     /// Records a revision that the cluster had after the start of this process.
     pub(super) fn record_start(&self, revision: Revision) {
         self.record(revision);
+        self.record_caught_up();
+    }
+
+    /// Records that this node has applied all that was committed before the start of this process.
+    pub(super) fn record_caught_up(&self) {
         self.covers_restart.store(true, Ordering::SeqCst);
     }
 

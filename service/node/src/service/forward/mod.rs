@@ -41,7 +41,8 @@ use self::serve::Remainders;
 use crate::service::route::{Effect, Executor};
 use crate::service::{Caller, Result, Service, ServiceError};
 use crate::service::{
-    acquire, browse, cluster, etcd, kv, locks, namespaces, prefix, read, report, schema, sessions, write,
+    acquire, browse, cluster, etcd, history, kv, locks, namespaces, prefix, read, report, schema, sessions,
+    write,
 };
 
 pub(super) const NO_RESPONSE: &str = "the request was forwarded to the leader, but no response arrived";
@@ -140,6 +141,7 @@ operations! {
     48 => etcd::GetLease,
     49 => etcd::ListLeases,
     50 => etcd::ListEtcdLocks,
+    51 => history::GetRetention,
     60 => browse::InspectLock,
     61 => browse::BrowseLocks,
     62 => browse::ContendedLocks,

@@ -8,6 +8,7 @@ mod locks;
 mod namespaces;
 mod pages;
 mod prefixes;
+mod retention;
 mod sessions;
 
 use holdfast_api::watch::Progress;
@@ -46,6 +47,7 @@ pub(super) fn all() -> Vec<RouteGroup> {
             prefixes::routes(),
         ),
         group("Schemas", "JSON Schemas that the values below a prefix must fit.", prefixes::schema_routes()),
+        group("Retention", "How much config history is kept, and erasing from it.", retention::routes()),
         group(
             "Namespaces",
             "Namespaces separate the locks and keys of different teams.",

@@ -93,7 +93,7 @@ pub(super) fn client(cluster: &Cluster, node: usize, token: Option<&str>) -> Res
 fn methods() -> Result<Vec<(&'static str, &'static str)>> {
     let source: &str = std::fs::read_to_string(in_checkout("service/etcd/src/method.rs"))?.leak();
     let constant = |name: &str| source.split_once(&format!("const {name}: &str = \""))?.1.split('"').next();
-    let rows = source.lines().skip_while(|line| !line.starts_with("static METHODS")).skip(1);
+    let rows = source.lines().skip_while(|line| !line.contains("static METHODS")).skip(1);
     let method = |row: &'static str| {
         let mut arguments = row.split_once('(')?.1.split(", ").map(|argument| argument.trim_matches('"'));
         let path = arguments.next()?;
@@ -282,7 +282,7 @@ pub(super) async fn requests(
     for name in ["MemberList", "Status", "AuthStatus"] {
         table.add(name, Reader, &Empty {});
     }
-    for name in ["Defragment", "Hash", "HashKV"] {
+    for name in ["Defragment", "Hash", "HashKV", "Snapshot"] {
         table.add(name, None, &Empty {});
     }
     table.add("MoveLeader", None, &MoveLeaderRequest { target_id: 1 });

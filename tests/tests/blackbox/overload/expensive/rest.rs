@@ -26,14 +26,14 @@ const ADMINISTRATIVE: &str = "addMember backUp bootstrap createNamespace deleteB
     deleteQuota deleteRevocation deleteRole deleteToken getAccessReport getBinding getCluster getClusterLevel getGossip \
     getIssuer getQuota getRevocation getRole getToken listBindings listIssuers listQuotas listRevocations listRoles \
     listTokens promoteMember putBinding putIssuer putQuota putRevocation putRole putToken raiseClusterLevel \
-    rebuildMember removeMember setMemberAddress transferLeader";
+    rebuildMember removeMember setMemberAddress transferLeader getClusterRetention setClusterRetention";
 /// The routes whose cost does not depend on the request, so that their examples serve.
 const CONSTANT: [(Role, &str); 2] = [
     (
         Anonymous,
         "getDescription getDescriptionPage getDescriptionPageFile getErrorPage listErrorPages toDescriptionPage toErrorPages",
     ),
-    (Reader, "checkAccess getNamespace getSelf listNamespaces"),
+    (Reader, "checkAccess getNamespace getRetention getSelf listNamespaces"),
 ];
 
 /// The revisions and tokens of the stored data.
@@ -161,6 +161,9 @@ fn table(stored: &Stored, broken_token: u64) -> Vec<(&'static str, Role, String,
         ("getSchema", Reader, text("/schema?prefix=checked/"), none()),
         ("listSchemas", Reader, text("/schemas"), none()),
         ("deleteSchema", Writer, text("/schema?prefix=unchecked/"), none()),
+("erase", Writer, text("/erase"), each(&|_| json!({ "prefix": "many/" }))),
+("setRetention", Writer, text("/retention"), each(&|round| json!({ "versions": 100 + round }))),
+("resetRetention", Writer, text("/retention"), none()),
         ("listEtcdLocks", Reader, format!("/etcd-locks?{page}"), none()),
         ("listLocks", Reader, format!("/locks?{page}"), none()),
         ("getLock", Reader, text("/locks/busy"), none()),

@@ -1,0 +1,247 @@
+//! Reads a range at a revision, in the cheaper of two ways.
+//!
+//! The current keys, corrected by the store's changes since the revision, suit a large range or a recent revision. A search
+//! of each key's versions suits a small range. Neither size is known, so both are tried with growing limits.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+use super::{Moment, RangeResult, ResultReader, item_bytes};
+use crate::domain::etcd::plan::signed;
+use crate::domain::keys::config::ConfigHead;
+use crate::domain::keys::prefix::PlanError;
+use crate::domain::tables::key::{self, KeyRange, KeyReader};
+use crate::domain::view::item_of;
+use crate::domain::{ConfigItem, EtcdRange, KeySpan, SortTarget, Table, Tables, tables::record};
+use crate::limits::PAGE_ROWS_MAX;
+use crate::{ConfigKey, Revision};
+
+/// The changes, and then the seeks, of the first attempts.
+const FIRST_STEPS: u64 = 64;
+/// The changes that can be scanned in the time of one seek.
+const CHANGES_PER_SEEK: u64 = 16;
+
+/// Keys by the rows of their heads.
+type ChangedKeys = BTreeMap<Vec<u8>, ConfigKey>;
+
+impl<T: Tables> ResultReader<'_, T> {
+    pub(super) fn range(&mut self, range: &EtcdRange, at: &Moment) -> Result<RangeResult, PlanError> {
+        self.view.check_complete(self.namespace, at.before)??;
+        let (mut changes, mut seeks) = (FIRST_STEPS, FIRST_STEPS);
+        let mut selection = loop {
+            if let Some(changed) = self.changed_keys(&range.span, at.before, changes)? {
+                break self.select_from_heads(range, at, &changed)?;
+            }
+            if let Some(selection) = self.select_from_versions(range, at, seeks)? {
+                break selection;
+            }
+            seeks *= 4;
+            changes = seeks * CHANGES_PER_SEEK;
+        };
+        let by_value = range.sort_by == SortTarget::Value;
+        if !by_value {
+            selection.cut();
+        }
+        for item in &mut selection.items {
+            if by_value || !range.keys_only {
+                item.value = self.value(item)?;
+            }
+            self.budget.take_bytes(item_bytes(&item.key) + item.value.len() as u64)?;
+        }
+        if by_value {
+            selection.cut();
+            selection.items.iter_mut().filter(|_| range.keys_only).for_each(|item| item.value = Bytes::new());
+        }
+        selection.items.shrink_to_fit();
+        Ok(RangeResult {
+            items: selection.items,
+            more: selection.limit < selection.matched,
+            count: selection.count,
+        })
+    }
+
+    /// Returns the keys of a span that may have changed after a revision, unless the store has more than `left` changes.
+    fn changed_keys(
+        &mut self,
+        span: &KeySpan,
+        since: Revision,
+        mut left: u64,
+    ) -> Result<Option<ChangedKeys>, PlanError> {
+        let mut changed = ChangedKeys::new();
+        if self.meta.revision <= since {
+            return Ok(Some(changed));
+        }
+        if span.is_single() {
+            changed
+                .extend(ConfigKey::from_bytes(&span.key).map(|key| (key::config(self.namespace, &key), key)));
+            return Ok(Some(changed));
+        }
+        let (rows, heads, mut bytes) =
+            (KeyRange::at_or_after(key::revision_prefix(since.next())), span.rows(self.namespace), 0);
+        record::scan(self.view.tables(), Table::ConfigChange, &rows, |row, _| {
+            self.budget.take_key()?;
+            let head = row.get(size_of::<Revision>()..).unwrap_or_default();
+            if heads.contains(head) && !changed.contains_key(head) {
+                let (_, key) = KeyReader::new(Table::ConfigChange, head).last_config()?;
+                bytes += item_bytes(&key);
+                self.budget.check_bytes(bytes)?;
+                changed.insert(head.to_vec(), key);
+            }
+            left -= 1;
+            Ok::<_, PlanError>(0 < left)
+        })?;
+        Ok((0 < left).then_some(changed))
+    }
+
+    /// The heads are right for all keys but the changed ones. Those after the last item are counted, but not decoded.
+    fn select_from_heads<'r>(
+        &mut self,
+        range: &'r EtcdRange,
+        at: &Moment,
+        changed: &ChangedKeys,
+    ) -> Result<Selection<'r>, PlanError> {
+        let (view, namespace, mut selection) = (self.view, self.namespace, Selection::new(range));
+        if !range.span.is_single() {
+            let mut skipped = changed.keys().map(Vec::as_slice).peekable();
+            record::scan(view.tables(), Table::ConfigHead, &range.span.rows(namespace), |row, value| {
+                self.budget.take_key()?;
+                while let Some(skipped) = skipped.next_if(|skipped| *skipped <= row) {
+                    if skipped == row {
+                        return Ok(true);
+                    }
+                }
+                if selection.is_full() {
+                    selection.count += 1;
+                } else {
+                    let (_, key) = KeyReader::new(Table::ConfigHead, row).last_config()?;
+                    selection.add(without_value(key, record::open(Table::ConfigHead, row, value)?));
+                    self.budget.check_bytes(selection.bytes)?;
+                }
+                Ok::<_, PlanError>(true)
+            })?;
+        } else if changed.is_empty() {
+            view.each_head(namespace, &range.span, &mut self.budget, |key, head, _| {
+                selection.add(without_value(key, head));
+                Ok(())
+            })?;
+        }
+        for key in changed.values() {
+            let Some(item) = view.item_at(namespace, key, at.revision_of(key), self.created)? else {
+                continue;
+            };
+            self.budget.take_bytes(item.value.len() as u64)?;
+            selection.add(ConfigItem { value: Bytes::new(), ..item });
+        }
+        Ok(selection)
+    }
+
+    /// Finds each key's version, from the last key to the first, unless that takes more than `left` seeks.
+    fn select_from_versions<'r>(
+        &mut self,
+        range: &'r EtcdRange,
+        at: &Moment,
+        mut left: u64,
+    ) -> Result<Option<Selection<'r>>, PlanError> {
+        let (view, namespace, mut selection) = (self.view, self.namespace, Selection::new(range));
+        let mut visit = |row: &[u8], value: &[u8]| -> Result<_, PlanError> {
+            self.budget.take_key()?;
+            let mut reader = KeyReader::new(Table::ConfigVersion, row);
+            let ((_, key), revision) = (reader.config()?, reader.revision()?);
+            let wanted = at.revision_of(&key);
+            if wanted < revision {
+                return Ok(key::config_version(namespace, &key, wanted));
+            }
+            if self.created <= revision
+                && let Some(item) = item_of(&key, revision, record::open(Table::ConfigVersion, row, value)?)
+            {
+                selection.add(ConfigItem { value: Bytes::new(), ..item });
+                self.budget.check_bytes(selection.bytes)?;
+            }
+            Ok(key::config(namespace, &key))
+        };
+        let (rows, mut failure) = (range.span.rows(namespace), None);
+        view.tables().seek_back(Table::ConfigVersion, rows.from(), rows.to(), &mut |row, value| {
+            left -= 1;
+            visit(row, value).map_err(|error| failure = Some(error)).ok().filter(|_| 0 < left)
+        })?;
+        failure.map_or(Ok((0 < left).then_some(selection)), Err)
+    }
+}
+
+/// The items that a range returns. It holds few more than the limit, unless it must sort by value.
+struct Selection<'r> {
+    range: &'r EtcdRange,
+    limit: usize,
+    items: Vec<ConfigItem>,
+    /// The memory of the items without their values.
+    bytes: u64,
+    /// The number of keys that passed the filters.
+    matched: usize,
+    count: u64,
+}
+
+impl<'r> Selection<'r> {
+    fn new(range: &'r EtcdRange) -> Self {
+        let limit = usize::try_from(range.limit).ok().filter(|limit| *limit != 0).unwrap_or(usize::MAX);
+        Self { range, limit, items: Vec::new(), bytes: 0, matched: 0, count: 0 }
+    }
+
+    /// Returns whether keys above all that it has seen can only add to the count.
+    fn is_full(&self) -> bool {
+        let EtcdRange { count_only, sort_by, descending, .. } = *self.range;
+        count_only || (sort_by == SortTarget::Key && !descending && self.limit < self.matched)
+    }
+
+    fn add(&mut self, item: ConfigItem) {
+        let within = |revision: Revision, [min, max]: [i64; 2]| {
+            let revision = signed(revision.as_u64());
+            min <= revision && (max == 0 || revision <= max)
+        };
+        let EtcdRange { count_only, mod_revisions, create_revisions, sort_by, .. } = *self.range;
+        self.count += 1;
+        if !count_only
+            && within(item.mod_revision, mod_revisions)
+            && within(item.create_revision, create_revisions)
+        {
+            self.matched += 1;
+            self.bytes += item_bytes(&item.key);
+            self.items.push(item);
+            if sort_by != SortTarget::Value
+                && self.limit.saturating_mul(2).max(PAGE_ROWS_MAX) <= self.items.len()
+            {
+                self.cut();
+            }
+        }
+    }
+
+    fn cut(&mut self) {
+        let EtcdRange { sort_by, descending, .. } = *self.range;
+        self.items.sort_by(|a, b| {
+            let order = match sort_by {
+                SortTarget::Key => a.key.cmp(&b.key),
+                SortTarget::Version => a.version.cmp(&b.version),
+                SortTarget::Create => a.create_revision.cmp(&b.create_revision),
+                SortTarget::Mod => a.mod_revision.cmp(&b.mod_revision),
+                SortTarget::Value => a.value.cmp(&b.value),
+            };
+            (if descending { order.reverse() } else { order }).then_with(|| a.key.cmp(&b.key))
+        });
+        self.items.truncate(self.limit);
+        self.bytes = self.items.iter().map(|item| item_bytes(&item.key)).sum();
+    }
+}
+
+fn without_value(key: ConfigKey, head: ConfigHead) -> ConfigItem {
+    let ConfigHead { create_revision, mod_revision, version, content_type, session, managed_by, .. } = head;
+    ConfigItem {
+        key,
+        value: Bytes::new(),
+        content_type,
+        create_revision,
+        mod_revision,
+        version,
+        session,
+        managed_by,
+    }
+}

@@ -1,0 +1,57 @@
+//! The config history from cluster level 4 on: retention that can be changed, for the cluster and for each namespace,
+//! and erasing.
+//!
+//! The leader's [`Compactor`] decides which versions are due, and names their keys in a [`Trim`]. Apply only guarantees
+//! that each key loses its oldest versions first, and raises the compacted revision of that one namespace.
+
+mod compactor;
+mod erase;
+mod retention;
+mod trim;
+
+use serde::{Deserialize, Serialize};
+
+pub use self::compactor::Compactor;
+pub use self::erase::{Erase, EraseCursor, Erased};
+pub(crate) use self::retention::ClusterHistory;
+pub use self::retention::{Retention, RetentionRules};
+pub use self::trim::Trim;
+use crate::NamespaceName;
+use crate::domain::entry::Entry;
+use crate::domain::{Fault, Level, Outcome, Rejection, Tables};
+
+/// A command that changes the history, or how much of it is kept.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum HistoryCommand {
+    /// Changes the retention of a namespace, or else of the cluster.
+    SetRetention {
+        namespace: Option<NamespaceName>,
+        /// The settings to change. `None` unsets all.
+        retention: Option<Retention>,
+    },
+    Trim(Trim),
+    Erase(Erase),
+}
+
+impl<T: Tables> Entry<'_, '_, T> {
+    /// Returns whether the cluster's level has the tables of this module.
+    pub(crate) fn has_history_tables(&self) -> bool {
+        Level::HISTORY <= self.meta.level
+    }
+
+    pub(crate) fn history(&mut self, command: &HistoryCommand) -> Result<Outcome, Fault> {
+        if let HistoryCommand::SetRetention { namespace: Some(namespace), .. }
+        | HistoryCommand::Erase(Erase { namespace, .. }) = command
+            && self.namespace(namespace)?.is_none()
+        {
+            return Ok(Err(Rejection::NamespaceNotFound));
+        }
+        Ok(Ok(match command {
+            HistoryCommand::SetRetention { namespace, retention } => {
+                self.set_retention(namespace.as_ref(), *retention)?
+            }
+            HistoryCommand::Trim(trim) => self.trim(trim)?,
+            HistoryCommand::Erase(erase) => self.erase(erase)?,
+        }))
+    }
+}

@@ -1,0 +1,162 @@
+//! Deletes the oldest versions of keys, and records up to which revision each namespace has lost some.
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+
+use serde::{Deserialize, Serialize};
+
+use crate::domain::entry::Entry;
+use crate::domain::keys::compaction::{RevisionKey, Superseded};
+use crate::domain::keys::config::ConfigVersion;
+use crate::domain::tables::key::{self, KeyRange, KeyReader};
+use crate::domain::{Fault, Level, Rejection, Success, Table, Tables, View, tables::record};
+use crate::limits::{TRIM_BYTES_MAX, TRIM_VERSIONS_MAX};
+use crate::{ConfigKey, NamespaceName, Revision};
+
+/// The versions that are in memory at a time.
+const VERSIONS_PER_READ: usize = 16;
+
+/// Deletes superseded versions, as many as one entry may. Repeating it continues with the rest.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Trim {
+    pub namespace: NamespaceName,
+    /// Each key loses the versions that were superseded up to its revision.
+    pub keys: BTreeMap<ConfigKey, Revision>,
+    /// The newest versions of an existing key that it keeps nevertheless.
+    pub keep: u64,
+    /// The generation of the retention settings that it follows. In any other, it does nothing.
+    pub generation: u64,
+}
+
+/// What one entry has deleted.
+#[derive(Debug, Default)]
+pub(super) struct Trimmed {
+    pub(super) versions: u64,
+    pub(super) bytes: u64,
+    /// The newest revision that superseded one of them.
+    compacted: Revision,
+}
+
+impl<T: Tables> View<'_, T> {
+    /// Returns the newest revision that superseded a deleted version of a namespace. Its config is complete from that
+    /// revision on, and the changes after it can be watched.
+    pub fn compacted_revision(&self, namespace: &NamespaceName) -> Result<Revision, Fault> {
+        let meta = self.current_meta()?;
+        if meta.level < Level::HISTORY {
+            return Ok(meta.compacted_revision);
+        }
+        let own: Option<Revision> =
+            record::read(self.tables(), Table::Compacted, &key::namespace(namespace))?;
+        Ok(own.unwrap_or_default().max(meta.compacted_revision))
+    }
+
+    /// Returns the highest compacted revision of any namespace.
+    pub fn highest_compacted_revision(&self) -> Result<Revision, Fault> {
+        let all =
+            self.collect_all(Table::Compacted, |row, value| record::open(Table::Compacted, row, value))?;
+        Ok(all.into_iter().fold(self.current_meta()?.compacted_revision, Revision::max))
+    }
+
+    /// Checks that the store has reached a revision, and that the history of a namespace is complete from it on.
+    pub fn check_complete(
+        &self,
+        namespace: &NamespaceName,
+        from: Revision,
+    ) -> Result<Result<(), Rejection>, Fault> {
+        let meta = self.current_meta()?;
+        if meta.revision <= from {
+            return Ok(meta.check_complete(from));
+        }
+        let oldest = self.compacted_revision(namespace)?;
+        Ok(if from < oldest { Err(Rejection::RevisionCompacted { oldest }) } else { Ok(()) })
+    }
+}
+
+impl<T: Tables> Entry<'_, '_, T> {
+    pub(super) fn trim(&mut self, trim: &Trim) -> Result<Success, Fault> {
+        let Trim { namespace, keys, keep, generation } = trim;
+        let (mut trimmed, mut more) = (Trimmed::default(), false);
+        if *generation == self.view().cluster_history()?.generation {
+            for (key, up_to) in keys {
+                more = more || self.trim_key(namespace, key, *up_to, *keep, &mut trimmed)?;
+            }
+        }
+        self.raise_compacted(namespace, &trimmed)?;
+        Ok(Success::Trimmed { versions: trimmed.versions, bytes: trimmed.bytes, more })
+    }
+
+    /// Deletes the versions of a key that were superseded up to a revision, oldest first. Returns whether the limits of
+    /// the entry left some.
+    pub(super) fn trim_key(
+        &mut self,
+        namespace: &NamespaceName,
+        key: &ConfigKey,
+        up_to: Revision,
+        keep: u64,
+        trimmed: &mut Trimmed,
+    ) -> Result<bool, Fault> {
+        let head = if 1 < keep { self.config_head(namespace, key)? } else { None };
+        let end = Bound::Excluded(key::config_version(namespace, key, up_to));
+        let mut range = KeyRange::between(key::config_versions_prefix(namespace, key), end);
+        let mut at = RevisionKey { revision: up_to, namespace: namespace.clone(), key: key.clone() };
+        loop {
+            let rows = record::rows(self.rows, Table::ConfigVersion, &range, VERSIONS_PER_READ)?;
+            let is_last = rows.len() < VERSIONS_PER_READ;
+            for (row, value) in rows {
+                let mut reader = KeyReader::new(Table::ConfigVersion, &row);
+                reader.config()?;
+                at.revision = reader.revision()?;
+                if self.trim_version(&at, trimmed)? {
+                    return Ok(true);
+                }
+                if let Some(head) = head.as_ref().filter(|head| head.create_revision <= at.revision)
+                    && let ConfigVersion::Put { version, .. } =
+                        record::open(Table::ConfigVersion, &row, &value)?
+                    && head.version - version < keep
+                {
+                    return Ok(false);
+                }
+                range = range.after(row);
+            }
+            if is_last {
+                return self.trim_version(&RevisionKey { revision: up_to, ..at }, trimmed);
+            }
+        }
+    }
+
+    /// Deletes the version that a revision superseded, if there is one. Returns whether the limits prevented that.
+    fn trim_version(&mut self, at: &RevisionKey, trimmed: &mut Trimmed) -> Result<bool, Fault> {
+        let Some(superseded) = self.superseded(at)? else { return Ok(false) };
+        if TRIM_VERSIONS_MAX <= trimmed.versions || TRIM_BYTES_MAX <= trimmed.bytes {
+            return Ok(true);
+        }
+        self.delete_version(at, &superseded)?;
+        let Superseded { version, bytes, by_delete, time: _ } = superseded;
+        for revision in std::iter::once(version).chain(by_delete.then_some(at.revision)) {
+            let row = key::config_by_revision(revision, &at.namespace, &at.key);
+            if self.meta.compacted_revision < revision || self.rows.get(Table::ConfigChange, &row)?.is_some()
+            {
+                self.rows.delete(Table::ConfigChange, row);
+            }
+        }
+        trimmed.versions += 1;
+        trimmed.bytes += bytes;
+        trimmed.compacted = trimmed.compacted.max(at.revision);
+        Ok(false)
+    }
+
+    pub(super) fn raise_compacted(
+        &mut self,
+        namespace: &NamespaceName,
+        trimmed: &Trimmed,
+    ) -> Result<(), Fault> {
+        if self.view().compacted_revision(namespace)? < trimmed.compacted {
+            self.rows.put(Table::Compacted, key::namespace(namespace), &trimmed.compacted);
+            // Clients of etcd watch from the revision that they just read.
+            if trimmed.compacted == self.meta.revision {
+                self.take_next_revision();
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,75 @@
+//! Ranges of etcd clients at every revision of a history that is long enough for both ways to read them.
+
+use std::collections::BTreeMap;
+
+use super::retention::delete;
+use super::{CheckedStore, default_ns, put, rev};
+use crate::Random;
+use crate::domain::{EtcdOp, EtcdRange, EtcdResult, EtcdTxn, KeySpan, RangeResult, ReadBudget};
+
+/// Returns `None` if it examines more than `keys` rows.
+fn read(store: &CheckedStore, range: EtcdRange, keys: u64) -> Option<RangeResult> {
+    let (txn, budget) = (EtcdTxn::of(EtcdOp::Range(range)), ReadBudget { keys, ..ReadBudget::response() });
+    let (_, EtcdResult::Txn(_, mut results)) =
+        store.view().etcd_result(&default_ns(), &txn, None, budget).unwrap().ok()?
+    else {
+        unreachable!()
+    };
+    let Some(EtcdResult::Range(_, result)) = results.pop() else { unreachable!() };
+    Some(result)
+}
+
+#[test]
+fn a_range_has_the_keys_of_its_revision() {
+    let (mut store, mut random) = (CheckedStore::founded(), Random::new(1));
+    let (mut states, mut commands) = (vec![BTreeMap::new()], Vec::new());
+    for number in 0..500 {
+        let (mut state, key) = (states[number].clone(), format!("k{}", random.below(120)));
+        if random.percent(40) && state.remove(&key).is_some() {
+            commands.push(delete(&key));
+        } else {
+            commands.push(put(&key, &number.to_string()));
+            state.insert(key, number.to_string());
+        }
+        states.push(state);
+    }
+    store.apply_all(commands);
+    for (at, state) in (1..).zip(&states) {
+        let (prefix, limit, descending) =
+            (["k", "k1", "k2", "k11"][random.index(4)], 1 + random.index(12), random.percent(20));
+        let mut expected: Vec<_> = state
+            .iter()
+            .filter(|(key, _)| key.starts_with(prefix))
+            .map(|(key, value)| (key.as_str(), value.as_bytes()))
+            .collect();
+        if descending {
+            expected.reverse();
+        }
+        let range = EtcdRange {
+            span: KeySpan::prefix(prefix.into()),
+            at: Some(rev(at)),
+            limit: limit as u64,
+            descending,
+            ..EtcdRange::default()
+        };
+        let found = read(&store, range, u64::MAX).unwrap();
+        assert_eq!(
+            (found.count, found.more),
+            (expected.len() as u64, limit < expected.len()),
+            "{prefix} at {at}"
+        );
+        expected.truncate(limit);
+        assert_eq!(
+            found.items.iter().map(|item| (item.key.as_str(), &*item.value)).collect::<Vec<_>>(),
+            expected
+        );
+    }
+}
+
+#[test]
+fn a_small_range_does_not_pay_for_the_changes_since_its_revision() {
+    let mut store = CheckedStore::founded();
+    store.apply_all((0..2_000).map(|number| put(&format!("a/{}", number % 20), "v")));
+    let range = EtcdRange { span: KeySpan::prefix("a/".into()), at: Some(rev(21)), ..EtcdRange::default() };
+    assert_eq!(read(&store, range, 120).map(|found| found.count), Some(20));
+}

@@ -1,0 +1,207 @@
+//! Repairs the `:authority` of etcd's Go client 3.5.0, which is `#initially=[…]`. The HTTP/2 library would reset each call.
+//!
+//! The value is overwritten in place as it is read, with a valid one that decodes to no more characters. HPACK's table on
+//! this side then keeps every entry that the client can refer to, under the same index. A connection whose first call
+//! needs no repair is not examined further.
+
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+const PREFACE_BYTES: usize = 24;
+const HEADERS: u8 = 1;
+const CONTINUATION: u8 = 9;
+const END_HEADERS: u8 = 4;
+/// The flags for padding and a priority, which that client never sends.
+const OTHER_LAYOUT: u8 = 0x28;
+const NAME: &[u8] = b":authority";
+
+/// The connection of an HTTP/2 client, from its first byte.
+pub(crate) struct Repaired<S> {
+    stream: S,
+    frames: Option<Frames>,
+}
+
+#[derive(Default)]
+struct Frames {
+    /// The part of the next frame header that has arrived.
+    head: Vec<u8>,
+    /// The rest of the current payload.
+    left: usize,
+    is_headers: bool,
+    ends_headers: bool,
+    fields: Fields,
+}
+
+/// Follows HPACK's representation of fields (RFC 7541, section 6), without decoding them.
+#[derive(Default)]
+struct Fields {
+    /// The strings of the current field that are incomplete: 2 with its name, and 1 with only its value.
+    strings: u8,
+    /// The shift of the next byte of an integer, and whether that is a length.
+    integer: Option<(u32, bool)>,
+    length: usize,
+    position: usize,
+    is_huffman: bool,
+    /// Whether all of the field so far is as in the invalid authority.
+    matches: bool,
+    has_repaired: bool,
+}
+
+impl Fields {
+    fn read(&mut self, byte: &mut u8) {
+        if let Some((shift, is_length)) = self.integer {
+            self.integer = (0x80 <= *byte).then_some(((shift + 7).min(21), is_length));
+            if !is_length {
+                return;
+            }
+            self.length = self.length.saturating_add(usize::from(*byte & 0x7f) << shift);
+        } else if self.position < self.length {
+            self.read_text(byte);
+            self.position += 1;
+        } else if 0 < self.strings {
+            (self.is_huffman, self.length, self.position) = (0x80 <= *byte, usize::from(*byte & 0x7f), 0);
+            self.integer = (self.length == 0x7f).then_some((0, true));
+            self.matches &= self.strings == 1 || usize::from(*byte) == NAME.len();
+        } else {
+            let (mask, is_literal) = match *byte {
+                0x80.. => (0x7f, false),
+                0x40.. => (0x3f, true),
+                0x20.. => (0x1f, false),
+                _ => (0x0f, true),
+            };
+            // 0 is a name that follows, and 1 is `:authority`.
+            let index = *byte & mask;
+            self.strings = u8::from(is_literal) << u8::from(index == 0);
+            (self.matches, self.integer) = (index <= 1, (index == mask).then_some((0, false)));
+            return;
+        }
+        self.strings -= u8::from(self.integer.is_none() && self.position == self.length);
+    }
+
+    fn read_text(&mut self, byte: &mut u8) {
+        // In Huffman's code, `#` is ff a, `+0` is ff 60, and `X` is fc.
+        let (matches, repaired) = match (self.strings, self.is_huffman, self.position) {
+            (2, _, at) => (NAME.get(at) == Some(byte), *byte),
+            (_, true, 0) => (*byte == 0xff, 0xff),
+            (_, true, 1) => (*byte >> 4 == 0xa, 0x60),
+            (_, true, _) => (true, 0xfc),
+            (_, false, at) => (0 < at || *byte == b'#', b'X'),
+        };
+        self.matches &= matches;
+        if self.matches {
+            self.has_repaired |= std::mem::replace(byte, repaired) != repaired;
+        }
+    }
+}
+
+impl Frames {
+    /// Returns whether the later bytes need to be examined too.
+    fn read(&mut self, mut bytes: &mut [u8]) -> bool {
+        loop {
+            let (payload, rest) = bytes.split_at_mut(self.left.min(bytes.len()));
+            self.left -= payload.len();
+            if self.is_headers {
+                payload.iter_mut().for_each(|byte| self.fields.read(byte));
+            }
+            let Some((byte, rest)) = rest.split_first_mut() else { return true };
+            if self.ends_headers && !self.fields.has_repaired {
+                return false;
+            }
+            self.head.push(*byte);
+            if let [a, b, c, kind, flags, _, _, _, _] = *self.head {
+                if kind == HEADERS && flags & OTHER_LAYOUT != 0 {
+                    return false;
+                }
+                self.left = u32::from_be_bytes([0, a, b, c]) as usize;
+                self.is_headers = matches!(kind, HEADERS | CONTINUATION);
+                self.ends_headers = self.is_headers && flags & END_HEADERS != 0;
+                self.head.clear();
+            }
+            bytes = rest;
+        }
+    }
+}
+
+impl<S> Repaired<S> {
+    pub(crate) fn new(stream: S) -> Self {
+        Self { stream, frames: Some(Frames { left: PREFACE_BYTES, ..Frames::default() }) }
+    }
+}
+
+impl<S: AsyncRead + Unpin> AsyncRead for Repaired<S> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let start = buffer.filled().len();
+        ready!(Pin::new(&mut self.stream).poll_read(context, buffer))?;
+        self.frames.take_if(|frames| !frames.read(&mut buffer.filled_mut()[start..]));
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl<S: AsyncWrite + Unpin> AsyncWrite for Repaired<S> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write(context, bytes)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        parts: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write_vectored(context, parts)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(context)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_authority_changes_wherever_the_reads_end() {
+        let frame = |kind, flags, payload: &[u8]| {
+            [&[0, 0, u8::try_from(payload.len()).unwrap(), kind, flags, 0, 0, 0, 1], payload].concat()
+        };
+        let connection = |raw: &[u8], huffman: &[u8]| {
+            let long =
+                [&b"\x3f\x01\x7f\x00\x7f\x01"[..], &[b'#'; 128], b"\x00\x01a\x00\x83\x00\x0a:authority\x03"]
+                    .concat();
+            [
+                frame(HEADERS, 0, &long),
+                frame(CONTINUATION, END_HEADERS, raw),
+                frame(0, 0, b"\x41\x01#"),
+                frame(HEADERS, END_HEADERS, &[b"\x41\x83", huffman, b"\x44\x01#"].concat()),
+            ]
+            .concat()
+        };
+        for size in 1..20 {
+            let (mut bytes, mut frames) = (connection(b"#a[", b"\xff\xa1\xff"), Frames::default());
+            assert!(bytes.chunks_mut(size).all(|part| frames.read(part)));
+            assert_eq!(bytes, connection(b"XXX", b"\xff\x60\xfc"));
+        }
+        let mut valid = connection(b"a:1", b"\xff\xd8\xff");
+        assert!(!Frames::default().read(&mut valid));
+        assert_eq!(valid, connection(b"a:1", b"\xff\xd8\xff"));
+    }
+}

@@ -1,0 +1,147 @@
+//! Converts between the state and etcd's snapshots, which have the current keys of one namespace and the leases.
+
+use std::collections::BTreeMap;
+use std::io::{self, Read};
+
+use bytes::Bytes;
+use holdfast_core::domain::{ConfigItem, Tables, View};
+use holdfast_core::limits::{ANY_KEY_BYTES_MAX, LEASE_KEYS_MAX};
+use holdfast_core::{ConfigKey, NamespaceName, Revision, SessionId};
+use holdfast_etcd_wire::KeyValue;
+use holdfast_etcd_wire::snapshot::{self, Snapshot};
+use holdfast_raft::EtcdImport;
+
+/// The largest value that is imported: the largest request that etcd recommends. It fits a part of a backup.
+const VALUE_BYTES_MAX: usize = 10 << 20;
+
+/// What a restore took from an etcd snapshot, and what it left out.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct EtcdSummary {
+    /// The revision of the snapshot.
+    pub revision: u64,
+    pub keys: u64,
+    pub leases: usize,
+    /// The keys whose lease is not in the snapshot. They never expire, as in etcd.
+    pub orphans: u64,
+    pub users: Vec<String>,
+    pub roles: Vec<String>,
+}
+
+/// Returns whether a file is a bbolt database, and a reader of all of it.
+pub(super) fn detect(mut file: impl Read) -> io::Result<(bool, impl Read)> {
+    let mut start = Vec::new();
+    file.by_ref().take(snapshot::MAGIC_END as u64).read_to_end(&mut start)?;
+    Ok((snapshot::has_magic(&start), io::Cursor::new(start).chain(file)))
+}
+
+/// Loads a snapshot. `begin` receives the TTL in milliseconds of each lease.
+pub(super) fn import<'s>(
+    snapshot: Snapshot,
+    begin: impl FnOnce(&BTreeMap<i64, u64>) -> io::Result<EtcdImport<'s>>,
+) -> io::Result<EtcdSummary> {
+    let leases: BTreeMap<_, _> = snapshot
+        .leases()?
+        .into_iter()
+        .map(|(id, ttl)| (id, ttl.clamp(1, 9_000_000_000).unsigned_abs() * 1_000))
+        .collect();
+    let (newest, [users, roles]) = (snapshot.revision()?, snapshot.users_and_roles()?);
+    let mut summary = EtcdSummary {
+        revision: newest.unsigned_abs(),
+        leases: leases.len(),
+        users,
+        roles,
+        ..EtcdSummary::default()
+    };
+    let (mut import, mut attached) = (begin(&leases)?, BTreeMap::<i64, u64>::new());
+    snapshot.each_key(|KeyValue { key, create_revision, mod_revision, version, value, lease }| {
+        let refused = |why: String| {
+            io::Error::other(format!("the key \"{}\" {why}", key[..key.len().min(100)].escape_ascii()))
+        };
+        if ![2, create_revision, mod_revision, newest].is_sorted() || version < 1 {
+            return Err(refused("has invalid revisions".to_owned()));
+        }
+        if VALUE_BYTES_MAX < value.len() {
+            return Err(refused(format!("has a value of more than {VALUE_BYTES_MAX} bytes")));
+        }
+        let (has_lease, count) =
+            (lease != 0 && leases.contains_key(&lease), attached.entry(lease).or_default());
+        *count += u64::from(has_lease);
+        if LEASE_KEYS_MAX < *count {
+            return Err(refused(format!("is one of more than {LEASE_KEYS_MAX} keys of lease {lease:x}")));
+        }
+        summary.keys += 1;
+        summary.orphans += u64::from(lease != 0 && !has_lease);
+        import.add(ConfigItem {
+            key: ConfigKey::from_bytes(&key)
+                .map_err(|_| refused(format!("is longer than {ANY_KEY_BYTES_MAX} bytes")))?,
+            value,
+            content_type: String::new(),
+            create_revision: Revision::new(create_revision.unsigned_abs()),
+            mod_revision: Revision::new(mod_revision.unsigned_abs()),
+            version: version.unsigned_abs(),
+            session: has_lease.then(|| SessionId::lease(lease)),
+            managed_by: String::new(),
+        })
+    })?;
+    // Sorting needs the disk space of this copy.
+    drop(snapshot);
+    import.finish().map(|()| summary)
+}
+
+/// Writes the snapshot of a namespace; see [`snapshot::write`] for `out`. It leaves out the keys of sessions that are not
+/// leases, which nothing would ever delete in etcd.
+pub(crate) fn export(
+    view: &View<'_, impl Tables>,
+    namespace: &NamespaceName,
+    out: impl FnMut(&[u8], u64) -> io::Result<()>,
+) -> io::Result<()> {
+    // etcd orders by revision, so all keys are in memory: their bytes in one buffer, and the rest beside it.
+    let (mut names, mut keys) = (Vec::new(), Vec::new());
+    let listed = view.each_key(namespace, |entry| {
+        if let Some(lease) = entry.session.as_ref().map_or(Some(0), SessionId::as_lease) {
+            let numbers = [entry.mod_revision.as_u64(), entry.create_revision.as_u64(), entry.version]
+                .map(u64::cast_signed);
+            keys.push((
+                numbers,
+                lease,
+                entry.value_bytes,
+                names.len()..names.len() + entry.key.as_bytes().len(),
+            ));
+            names.extend(entry.key.as_bytes());
+        }
+    });
+    listed.map_err(io::Error::other)?;
+    keys.sort_unstable_by_key(|([mod_revision, ..], ..)| *mod_revision);
+    let names = &Bytes::from(names);
+    let keys = |with_values| {
+        keys.iter().cloned().map(
+            move |([mod_revision, create_revision, version], lease, value_bytes, name)| {
+                let key = names.slice(name);
+                let value = if with_values {
+                    let (key, revision) = (
+                        ConfigKey::from_bytes(&key).map_err(io::Error::other)?,
+                        Revision::new(mod_revision.cast_unsigned()),
+                    );
+                    view.config_version(namespace, &key, revision)
+                        .map_err(io::Error::other)?
+                        .map(|item| item.value)
+                        .unwrap_or_default()
+                } else {
+                    vec![0; usize::try_from(value_bytes).map_err(io::Error::other)?].into()
+                };
+                Ok(KeyValue { key, create_revision, mod_revision, version, value, lease })
+            },
+        )
+    };
+    let sessions = view.live_sessions().map_err(io::Error::other)?.into_iter();
+    let leases = sessions
+        .filter_map(|session| Some((session.id.as_lease()?, (session.ttl_ms / 1_000).cast_signed())))
+        .collect();
+    snapshot::write(
+        view.meta().map_err(io::Error::other)?.revision.as_u64().cast_signed(),
+        &leases,
+        keys,
+        out,
+    )
+}

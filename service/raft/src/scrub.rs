@@ -1,0 +1,134 @@
+//! Removes deleted values from this node's files: the state, the snapshots, which share its old files, and the log.
+//!
+//! Each member does so by itself after it has applied an erasure, also if it was down at the time.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use holdfast_storage::maintenance::FILE_BYTES;
+use openraft::RaftSnapshotBuilder;
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, sleep};
+
+use crate::Handle;
+
+/// The interval at which the node looks for a new erasure.
+const CHECK_PERIOD: Duration = Duration::from_secs(1);
+/// The shortest pause after a scrub. It also lasts as long as that did, so that erasures cannot keep the disk busy.
+const PAUSE_MIN: Duration = Duration::from_secs(10);
+/// The time to wait for a reader, a snapshot or a purge.
+const STEP_TIMEOUT: Duration = Duration::from_secs(20);
+/// The time that members get to replicate the entries that are about to be purged. After it, they need a snapshot.
+const REPLICATION_TIMEOUT: Duration = Duration::from_secs(2);
+const POLL_PERIOD: Duration = Duration::from_millis(50);
+
+/// Polls a condition, and returns whether it was met in time.
+async fn within(timeout: Duration, is_met: impl Fn() -> bool) -> bool {
+    let deadline = Instant::now() + timeout;
+    while !is_met() && Instant::now() < deadline {
+        sleep(POLL_PERIOD).await;
+    }
+    is_met()
+}
+
+fn require(holds: bool, otherwise: &str) -> io::Result<()> {
+    if holds { Ok(()) } else { Err(io::Error::other(otherwise)) }
+}
+
+impl Handle {
+    /// Returns whether this node's files may still have a value that it knows to be erased.
+    #[must_use]
+    pub fn is_scrub_due(&self) -> bool {
+        self.inner.scrubbed.load(Ordering::Relaxed) < self.read(|view| view.erasures()).unwrap_or(0)
+    }
+
+    /// Scrubs the files after each erasure. Runs for the life of the node.
+    pub async fn scrub_after_erasures(self) {
+        loop {
+            sleep(CHECK_PERIOD).await;
+            let state = self.inner.state.current();
+            if self.read(|view| view.erasures()).unwrap_or(0) == 0 {
+                continue;
+            }
+            self.inner
+                .scrubbed
+                .store(spawn_blocking(move || state.scrubbed()).await.unwrap_or(0), Ordering::Relaxed);
+            if self.is_scrub_due() {
+                let began = Instant::now();
+                match self.scrub().await {
+                    Ok(()) => tracing::info!(
+                        elapsed_ms = began.elapsed().as_millis(),
+                        "removed erased values from this node's files"
+                    ),
+                    Err(error) => {
+                        tracing::warn!(%error, "erased values are still in this node's files; retrying")
+                    }
+                }
+                sleep(PAUSE_MIN.max(began.elapsed())).await;
+            }
+        }
+    }
+
+    /// Rewrites the files without all that was deleted before this call.
+    ///
+    /// # Errors
+    /// What prevents it for now.
+    pub async fn scrub(&self) -> io::Result<()> {
+        let _alone = self.inner.scrubbing.lock().await;
+        let (log, state) = self.databases();
+        let (erasures, index) = self
+            .export(|now| Ok((now.read(|view| view.erasures())?, now.applied_index)))
+            .map_err(io::Error::other)?;
+        let sequence = state.sequence();
+        let needed = 2 * state.size() + FILE_BYTES;
+        require(
+            needed <= self.inner.data.space().free_bytes,
+            &format!("the disk needs {} MiB of free space", needed >> 20),
+        )?;
+        let is_unread = within(STEP_TIMEOUT, || !state.has_view_before(sequence)).await;
+        require(is_unread, "a backup still reads the earlier state")?;
+        self.purge_through(index).await?;
+
+        let rewritten = Arc::clone(&state);
+        require(spawn_blocking(move || rewritten.rewrite()).await??, "the state was not rewritten")?;
+        let source = &self.consistency().rebuilds.source;
+        let old: Vec<_> = source
+            .store
+            .newest()
+            .into_iter()
+            .chain(source.store.second_newest())
+            .map(|old| Arc::downgrade(&old))
+            .collect();
+        source.clone().builder().await.build_snapshot().await?;
+        let store = Arc::clone(&source.store);
+        spawn_blocking(move || store.keep_newest_only()).await?;
+        require(spawn_blocking(move || log.rewrite_purged()).await?, "the Raft log was not rewritten")?;
+        // A reader keeps the files from which it began to read.
+        let sequence = state.sequence();
+        let is_released =
+            || old.iter().all(|old| old.strong_count() == 0) && !state.has_view_before(sequence);
+        require(
+            within(STEP_TIMEOUT, is_released).await,
+            "a member or a backup still reads the earlier files",
+        )?;
+        spawn_blocking(move || state.set_scrubbed(erasures)).await??;
+        self.inner.scrubbed.store(erasures, Ordering::Relaxed);
+        Ok(())
+    }
+
+    async fn purge_through(&self, index: u64) -> io::Result<()> {
+        let deadline = Instant::now() + STEP_TIMEOUT;
+        while self.status().snapshot_index < Some(index) {
+            require(Instant::now() < deadline, "the log is kept for a member that is catching up")?;
+            self.raft.trigger().snapshot().await.map_err(io::Error::other)?;
+            within(CHECK_PERIOD, || Some(index) <= self.status().snapshot_index).await;
+        }
+        within(REPLICATION_TIMEOUT, || self.status().matched.values().all(|matched| Some(index) <= *matched))
+            .await;
+        self.raft.trigger().purge_log(index).await.map_err(io::Error::other)?;
+        let is_purged = within(STEP_TIMEOUT, || Some(index) <= self.status().purged_index).await;
+        require(is_purged, "a member still replicates the earlier log entries")
+    }
+}

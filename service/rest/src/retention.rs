@@ -1,0 +1,132 @@
+//! The retention of the config history, and erasing from it.
+
+use std::sync::Arc;
+
+use axum::extract::{Path, Request, State};
+use axum::response::Response;
+use holdfast_api::config::{self as api, EraseRequest, EraseResult, RetentionChange};
+use holdfast_core::domain::{Erase, EraseCursor, KeySpan, Retention, RetentionRules};
+use holdfast_core::{ConfigKey, NamespaceName, limits};
+use holdfast_node::service::{GetRetention, Revised};
+use http::StatusCode;
+use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, percent_encode};
+use serde::Deserialize;
+
+use crate::error::ApiError;
+use crate::request::{self, Context, invalid_field};
+use crate::txn::named;
+use crate::{App, read, respond};
+
+fn scope(namespace: Option<Path<String>>) -> Result<Option<NamespaceName>, ApiError> {
+    namespace.map(|Path(name)| request::namespace(name)).transpose()
+}
+
+fn view(Revised { value, revision }: Revised<RetentionRules>) -> Response {
+    let (RetentionRules { versions, age_ms, bytes, etcd_compact_frees, own }, mut view) =
+        (value, api::Retention::default());
+    (view.versions, view.age_ms, view.bytes, view.etcd_compact_frees) =
+        (versions, age_ms, bytes, etcd_compact_frees);
+    let own = [
+        ("versions", own.versions),
+        ("age_ms", own.age_ms),
+        ("bytes", own.bytes),
+        ("etcd_compact_frees", own.etcd_compact_frees.map(u64::from)),
+    ];
+    view.inherited =
+        own.into_iter().filter(|(_, own)| own.is_none()).map(|(name, _)| name.to_owned()).collect();
+    respond::json(StatusCode::OK, &view, revision)
+}
+
+/// `GET …/retention`.
+pub(crate) async fn get(
+    State(app): State<Arc<App>>,
+    namespace: Option<Path<String>>,
+    request: Request,
+) -> Result<Response, ApiError> {
+    let (context, _) = Context::split(request);
+    Ok(view(app.service.read(&context.caller, read::mode(&context)?, GetRetention(scope(namespace)?)).await?))
+}
+
+/// `POST …/retention`.
+pub(crate) async fn set(
+    State(app): State<Arc<App>>,
+    namespace: Option<Path<String>>,
+    request: Request,
+) -> Result<Response, ApiError> {
+    let (context, body) = Context::without_query(request)?;
+    let namespace = scope(namespace)?;
+    if namespace.is_none() {
+        app.service.cluster_admin(&context.caller).await?;
+    }
+    let (RetentionChange { versions, age_ms, bytes, etcd_compact_frees, .. }, _) =
+        request::json(&context, body).await?;
+    let checked = |pointer, number: Option<u64>, max| {
+        number.map(|number| request::in_range(pointer, number, 1, max)).transpose()
+    };
+    let retention = Retention {
+        versions: checked("/versions", versions, limits::RETAINED_VERSIONS_MAX)?,
+        age_ms: checked("/age_ms", age_ms, limits::RETAINED_MS_MAX)?,
+        bytes: checked("/bytes", bytes, limits::RETAINED_BYTES_MAX)?,
+        etcd_compact_frees,
+    };
+    Ok(view(app.service.set_retention(&context.caller, namespace, Some(retention)).await?))
+}
+
+/// `DELETE …/retention`.
+pub(crate) async fn reset(
+    State(app): State<Arc<App>>,
+    namespace: Path<String>,
+    request: Request,
+) -> Result<Response, ApiError> {
+    let (context, _) = Context::without_query(request)?;
+    Ok(view(app.service.set_retention(&context.caller, scope(Some(namespace))?, None).await?))
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct EraseQuery {}
+
+/// `POST …/erase`.
+pub(crate) async fn erase(
+    State(app): State<Arc<App>>,
+    Path(namespace): Path<String>,
+    request: Request,
+) -> Result<Response, ApiError> {
+    let (context, body) = Context::with_keys(request);
+    let (namespace, EraseQuery {}) = (request::namespace(namespace)?, read::query(&context)?);
+    let (EraseRequest { key, prefix, all, from, .. }, _) = request::json(&context, body).await?;
+    let span = match (key, prefix) {
+        (Some(key), None) => KeySpan::single(named("/key", context.key(key))?.as_bytes().to_vec().into()),
+        (None, Some(prefix)) if all || !prefix.is_empty() => KeySpan::prefix(read::prefix(prefix)?.into()),
+        (None, Some(_)) => {
+            return Err(invalid_field(
+                "/prefix",
+                "the empty prefix matches every key of the namespace; confirm it with all",
+            ));
+        }
+        _ => return Err(invalid_field("/key", "give either a key or a prefix")),
+    };
+    let from = from
+        .map(|text| {
+            parse_cursor(&text)
+                .ok_or_else(|| invalid_field("/from", "it must be the next of an earlier response"))
+        })
+        .transpose()?;
+    let Revised { value, revision } =
+        app.service.erase(&context.caller, Erase { namespace, span, from }).await?;
+    let mut result = EraseResult::default();
+    (result.erased, result.existing) = (value.versions, value.existing);
+    result.next = value.next.map(|cursor| match cursor {
+        EraseCursor::Key(key) => format!("key:{key}"),
+        EraseCursor::Record(row) => format!("record:{}", percent_encode(&row, NON_ALPHANUMERIC)),
+    });
+    Ok(respond::json(StatusCode::OK, &result, revision))
+}
+
+fn parse_cursor(text: &str) -> Option<EraseCursor> {
+    match text.split_once(':')? {
+        ("key", key) => ConfigKey::from_text(key).ok().map(EraseCursor::Key),
+        ("record", row) => Some(EraseCursor::Record(percent_decode_str(row).collect())),
+        _ => None,
+    }
+}
