@@ -203,7 +203,7 @@ async fn a_command_raises_the_level_only_when_every_member_supports_it() -> Resu
     }
     let metrics = Metrics::scrape(nodes.cluster.http(), &nodes.cluster.nodes()[0].ops_url()).await?;
     ensure!(metrics.value("holdfast_cluster_level", &[]) == Some(5.0));
-    ensure!(metrics.sum("holdfast_cluster_member_supported_level", &[]) == Some(16.0));
+    ensure!(metrics.sum("holdfast_cluster_member_supported_level", &[]) == Some(20.0));
 
     // The kill loses the applied state, which was never flushed: only the log has the level.
     let message = nodes.failed_downgrade(1).await?;

@@ -70,7 +70,9 @@ spec:
                         minLength: 1
                         type: string
                       file:
-                        description: Name of the backup file in the PVC, from `status.file` of the HoldfastBackup.
+                        description: |-
+                          Name of the backup file in the PVC, from `status.file` of the HoldfastBackup,
+                          or of a file from `etcdctl snapshot save`.
                         pattern: ^[A-Za-z0-9][A-Za-z0-9._-]{0,252}$
                         type: string
                       identitySecretRef:
@@ -175,7 +177,7 @@ spec:
                 properties:
                   enabled:
                     default: false
-                    description: Serves the API. This raises the cluster level to 3, after which the cluster cannot run older versions.
+                    description: Serves the API. This raises the cluster level, after which the cluster cannot run older versions.
                     type: boolean
                   namespace:
                     default: default
