@@ -74,7 +74,7 @@ impl Handle {
     /// Rewrites the files without all that was deleted before this call.
     ///
     /// # Errors
-    /// What prevents it for now.
+    /// The disk lacks space, a reader still uses the old files, or the storage fails.
     pub async fn scrub(&self) -> io::Result<()> {
         let _alone = self.inner.scrubbing.lock().await;
         let (log, state) = self.databases();

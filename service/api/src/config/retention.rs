@@ -1,4 +1,4 @@
-//! How much history is kept, and erasing from it: `…/retention` and `/v1/namespaces/{ns}/erase`.
+//! History retention and erasure: `…/retention` and `/v1/namespaces/{ns}/erase`.
 
 use serde::{Deserialize, Serialize};
 

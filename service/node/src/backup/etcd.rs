@@ -14,7 +14,7 @@ use holdfast_raft::EtcdImport;
 /// The largest value that is imported: the largest request that etcd recommends. It fits a part of a backup.
 const VALUE_BYTES_MAX: usize = 10 << 20;
 
-/// What a restore took from an etcd snapshot, and what it left out.
+/// The imported and the omitted contents of an etcd snapshot.
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct EtcdSummary {

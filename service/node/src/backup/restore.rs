@@ -59,7 +59,7 @@ pub enum RestoreStage {
 pub struct Restoration {
     /// `None` for an etcd snapshot.
     pub backup: Option<BackupSummary>,
-    /// What it has loaded from an etcd snapshot.
+    /// The summary of an imported etcd snapshot.
     pub etcd: Option<EtcdSummary>,
     /// The node of the directory.
     pub node_id: NodeId,

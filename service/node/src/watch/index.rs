@@ -82,7 +82,7 @@ impl Wakeups {
     }
 }
 
-/// What a watcher waits for, and how to wake it.
+/// A watcher's filter, and the stream to wake.
 pub(super) struct Interest {
     pub(super) topics: Vec<Topic>,
     /// Decides for a change of one of the topics.

@@ -1,4 +1,4 @@
-//! What those who operate etcd rely on: probes, metrics and the settings for limits.
+//! The probes, metrics and configurable limits of the etcd port.
 
 use anyhow::{Result, ensure};
 use holdfast_etcd_wire::{Empty, HealthCheckRequest, HealthCheckResponse, PutRequest, RequestOp, TxnRequest};

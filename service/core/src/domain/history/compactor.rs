@@ -23,7 +23,7 @@ pub struct Compactor {
     bytes: BTreeMap<NamespaceName, u64>,
     counted: Revision,
     cursors: BTreeMap<(NamespaceName, Rule), Cursor>,
-    /// What the current round has yet to do.
+    /// The remaining work of the current round.
     goals: BTreeMap<(NamespaceName, Rule), Goal>,
 }
 

@@ -81,7 +81,7 @@ impl<T: Tables> View<'_, T> {
         })
     }
 
-    /// Returns whether the store has no config history and has not served etcd clients, and nobody has chosen what their
+    /// Returns whether the store has no config history and has not served etcd clients, and no setting says what their
     /// compactions do.
     pub fn is_new_to_etcd(&self) -> Result<bool, Fault> {
         let is_empty =

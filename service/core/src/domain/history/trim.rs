@@ -28,7 +28,7 @@ pub struct Trim {
     pub generation: u64,
 }
 
-/// What one entry has deleted.
+/// The versions that one entry has deleted.
 #[derive(Debug, Default)]
 pub(super) struct Trimmed {
     pub(super) versions: u64,

@@ -1,4 +1,4 @@
-//! What the compactor deletes, from cluster level 4 on.
+//! Retention and compaction, from cluster level 4 on.
 
 use super::{CheckedStore, config_key, default_ns, ns, put, rev};
 use crate::LogTime;
