@@ -57,6 +57,8 @@ pub enum RestoreTarget {
 pub struct NewDirectory {
     /// The directory being built.
     root: PathBuf,
+    /// Whether the restore created it.
+    is_new: bool,
     /// The name of its state.
     state: String,
     /// The directory that it will replace, if that holds data.
@@ -81,22 +83,28 @@ impl NewDirectory {
         {
             return Ok(RestoreTarget::Taken(occupant));
         }
+        let is_new = !target.exists();
         let held = lock(target)?;
         let target = fs::canonicalize(target).map_err(|source| io_error("resolve", target, source))?;
         match occupant(&target)? {
-            None => Self::make(target, None, vec![held]).map(RestoreTarget::Free),
+            None => Self::make(target, is_new, None, vec![held]).map(RestoreTarget::Free),
             Some(_) if replace => {
                 let beside = free_name_beside(&target)?;
                 let locks = vec![held, lock(&beside)?];
-                Self::make(beside, Some(target), locks).map(RestoreTarget::Free)
+                Self::make(beside, true, Some(target), locks).map(RestoreTarget::Free)
             }
             // Another process initialized it before the lock was acquired.
             Some(occupant) => Ok(RestoreTarget::Taken(occupant)),
         }
     }
 
-    fn make(root: PathBuf, replaces: Option<PathBuf>, locks: Vec<super::DirLock>) -> Result<Self, OpenError> {
-        let mut new = Self { root, state: String::new(), replaces, complete: false, _locks: locks };
+    fn make(
+        root: PathBuf,
+        is_new: bool,
+        replaces: Option<PathBuf>,
+        locks: Vec<super::DirLock>,
+    ) -> Result<Self, OpenError> {
+        let mut new = Self { root, is_new, state: String::new(), replaces, complete: false, _locks: locks };
         new.state = create_layout(&new.root)?;
         Ok(new)
     }
@@ -173,7 +181,7 @@ impl Drop for NewDirectory {
         if self.complete {
             return;
         }
-        let removed = if self.replaces.is_some() { remove(&self.root) } else { self.empty() };
+        let removed = if self.is_new { remove(&self.root) } else { self.empty() };
         // Any leftovers count as an interrupted first start.
         if let Err(error) = removed {
             tracing::warn!(%error, "failed to remove an incomplete data directory");

@@ -154,12 +154,7 @@ async fn a_damaged_snapshot_is_rejected_and_leaves_nothing() -> Result<()> {
         std::fs::write(&file, bytes)?;
         let error =
             shell.refusal(1, &["restore", &file.to_string_lossy(), "--data-dir", &data.to_string_lossy()])?;
-        let left: Vec<_> =
-            std::fs::read_dir(&data).into_iter().flatten().flatten().map(|entry| entry.file_name()).collect();
-        ensure!(
-            error.contains(cause) && left.iter().all(|name| name.eq_ignore_ascii_case("lock")),
-            "{error} left {left:?}"
-        );
+        ensure!(error.contains(cause) && !data.exists(), "{error}");
     }
     Ok(())
 }
