@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::ops::{Bound, ControlFlow};
 
-use holdfast_core::domain::{self, Changes, Fault, Row, RowSeeker, Table, Tables};
+use holdfast_core::domain::{self, Changes, Fault, Row, Table, Tables};
 use holdfast_storage::state_db::{StateDb, StateView};
 use holdfast_storage::sticky_error::StorageError;
 
@@ -111,17 +111,6 @@ impl Tables for StateReader<'_> {
             if visit(&key[1..], value) { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         };
         self.view.scan(&start(table, from), &end(table, to), visit).map_err(|error| fault(table, &error))
-    }
-
-    fn seek_back(
-        &self,
-        table: Table,
-        from: Bound<&[u8]>,
-        to: Bound<&[u8]>,
-        visit: &mut RowSeeker<'_>,
-    ) -> Result<(), Fault> {
-        let visit = |key: &[u8], value: &[u8]| visit(&key[1..], value).map(|next| row_key(table, &next));
-        self.view.seek_back(&start(table, from), &end(table, to), visit).map_err(|error| fault(table, &error))
     }
 
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, Fault> {

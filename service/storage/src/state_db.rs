@@ -294,24 +294,6 @@ impl StateView<'_> {
         Ok(pairs)
     }
 
-    /// Calls `visit` with the last pair before `end`, and then with the last one up to each key that it returns, down to `start`.
-    pub fn seek_back(
-        &self,
-        start: &[u8],
-        end: &[u8],
-        mut visit: impl FnMut(&[u8], &[u8]) -> Option<Vec<u8>>,
-    ) -> Result<(), StorageError> {
-        self.state.sticky_error.check()?;
-        let mut iterator = self.snapshot.raw_iterator_opt(bounded(start, end));
-        iterator.seek_to_last();
-        while let Some(next) =
-            iterator.item().and_then(|(key, value)| visit(key, value)).filter(|next| *start <= **next)
-        {
-            iterator.seek_for_prev(next);
-        }
-        self.state.ended(&iterator)
-    }
-
     fn scan_database(
         &self,
         start: &[u8],

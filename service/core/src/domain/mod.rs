@@ -65,7 +65,7 @@ pub use restore::Lineage;
 pub use settings::Settings;
 pub use tables::record::{FORMAT as ROW_FORMAT, carried_checksum};
 pub use tables::state_hash::{Recount, StateHash};
-pub use tables::table::{Changes, Fault, MemoryTables, Row, RowSeeker, RowVisitor, Table, Tables};
+pub use tables::table::{Changes, Fault, MemoryTables, Row, RowVisitor, Table, Tables};
 pub use view::{
     ClaimState, ClaimView, ConfigAt, ConfigEntry, ConfigHistory, ConfigItem, ConfigQuery, ConfigVersionView,
     ElectionValueView, EventPage, KeyDiff, LiveSession, LockSetState, LockSummary, LockView, NamespaceView,

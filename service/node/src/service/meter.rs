@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::ops::Bound;
 
-use holdfast_core::domain::{Fault, Row, RowSeeker, RowVisitor, Table, Tables, View};
+use holdfast_core::domain::{Fault, Row, RowVisitor, Table, Tables, View};
 use holdfast_raft::StateReader;
 use tokio_util::sync::CancellationToken;
 
@@ -125,19 +125,6 @@ impl<T: Tables> Tables for Metered<'_, T> {
                 && visit(key, value)
         })?;
         self.meter.spend(table, rows, 0)
-    }
-
-    fn seek_back(
-        &self,
-        table: Table,
-        from: Bound<&[u8]>,
-        to: Bound<&[u8]>,
-        visit: &mut RowSeeker<'_>,
-    ) -> Result<(), Fault> {
-        self.tables.seek_back(table, from, to, &mut |key, value| {
-            self.meter.take(table, 1, key.len() + value.len()).ok().and_then(|()| visit(key, value))
-        })?;
-        self.meter.spend(table, 1, 0)
     }
 
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, Fault> {

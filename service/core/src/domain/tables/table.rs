@@ -150,8 +150,6 @@ pub type Row = (Vec<u8>, Vec<u8>);
 
 /// Takes the key and the value of a row, and returns whether to continue.
 pub type RowVisitor<'v> = dyn FnMut(&[u8], &[u8]) -> bool + 'v;
-/// Takes the key and the value of a row, and returns a lower key at which to continue.
-pub type RowSeeker<'v> = dyn FnMut(&[u8], &[u8]) -> Option<Vec<u8>> + 'v;
 
 /// Reads of the tables at one moment.
 pub trait Tables {
@@ -186,21 +184,6 @@ pub trait Tables {
         let mut next = self.range(table, from, to, 1)?.pop();
         while let Some((key, _)) = next.filter(|(key, value)| visit(key, value)) {
             next = self.range(table, Bound::Excluded(&key), to, 1)?.pop();
-        }
-        Ok(())
-    }
-
-    /// Visits the last row of a range, and then the last one up to each key that `visit` returns.
-    fn seek_back(
-        &self,
-        table: Table,
-        from: Bound<&[u8]>,
-        to: Bound<&[u8]>,
-        visit: &mut RowSeeker<'_>,
-    ) -> Result<(), Fault> {
-        let mut next = self.range_back(table, from, to, 1)?.pop();
-        while let Some(key) = next.and_then(|(key, value)| visit(&key, &value)) {
-            next = self.range_back(table, from, Bound::Included(&key), 1)?.pop();
         }
         Ok(())
     }

@@ -7,20 +7,24 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::{Moment, RangeResult, ResultReader, item_bytes};
+use super::{Moment, RangeResult, ReadBudget, ResultReader, item_bytes};
 use crate::domain::etcd::plan::signed;
 use crate::domain::keys::config::ConfigHead;
 use crate::domain::keys::prefix::PlanError;
 use crate::domain::tables::key::{self, KeyRange, KeyReader};
 use crate::domain::view::item_of;
-use crate::domain::{ConfigItem, EtcdRange, KeySpan, SortTarget, Table, Tables, tables::record};
+use crate::domain::{ConfigItem, EtcdRange, Fault, KeySpan, SortTarget, Table, Tables, tables::record};
 use crate::limits::PAGE_ROWS_MAX;
 use crate::{ConfigKey, Revision};
 
-/// The changes, and then the seeks, of the first attempts.
-const FIRST_STEPS: u64 = 64;
-/// The changes that can be scanned in the time of one seek.
-const CHANGES_PER_SEEK: u64 = 16;
+/// The changes that the first attempt scans.
+const FIRST_CHANGES: u64 = 64;
+/// The steps of the first search of versions. A step is the time to scan one small row.
+const FIRST_STEPS: u64 = 768;
+const STEPS_PER_SEEK: u64 = 16;
+const BYTES_PER_STEP: u64 = 2 << 10;
+/// The values that a search keeps, to save reading them again.
+const KEPT_BYTES_MAX: usize = 256 << 10;
 
 /// Keys by the rows of their heads.
 type ChangedKeys = BTreeMap<Vec<u8>, ConfigKey>;
@@ -28,23 +32,23 @@ type ChangedKeys = BTreeMap<Vec<u8>, ConfigKey>;
 impl<T: Tables> ResultReader<'_, T> {
     pub(super) fn range(&mut self, range: &EtcdRange, at: &Moment) -> Result<RangeResult, PlanError> {
         self.view.check_complete(self.namespace, at.before)??;
-        let (mut changes, mut seeks) = (FIRST_STEPS, FIRST_STEPS);
+        let (mut changes, mut steps) = (FIRST_CHANGES, FIRST_STEPS);
         let mut selection = loop {
             if let Some(changed) = self.changed_keys(&range.span, at.before, changes)? {
                 break self.select_from_heads(range, at, &changed)?;
             }
-            if let Some(selection) = self.select_from_versions(range, at, seeks)? {
+            if let Some(selection) = self.select_from_versions(range, at, steps)? {
                 break selection;
             }
-            seeks *= 4;
-            changes = seeks * CHANGES_PER_SEEK;
+            steps *= 4;
+            changes = steps;
         };
         let by_value = range.sort_by == SortTarget::Value;
         if !by_value {
             selection.cut();
         }
         for item in &mut selection.items {
-            if by_value || !range.keys_only {
+            if item.value.is_empty() && (by_value || !range.keys_only) {
                 item.value = self.value(item)?;
             }
             self.budget.take_bytes(item_bytes(&item.key) + item.value.len() as u64)?;
@@ -136,36 +140,104 @@ impl<T: Tables> ResultReader<'_, T> {
         Ok(selection)
     }
 
-    /// Finds each key's version, from the last key to the first, unless that takes more than `left` seeks.
+    /// Finds each key's version, unless that takes more than `left` steps. It scans a short history, and seeks in a long one.
     fn select_from_versions<'r>(
         &mut self,
         range: &'r EtcdRange,
         at: &Moment,
         mut left: u64,
     ) -> Result<Option<Selection<'r>>, PlanError> {
-        let (view, namespace, mut selection) = (self.view, self.namespace, Selection::new(range));
-        let mut visit = |row: &[u8], value: &[u8]| -> Result<_, PlanError> {
-            self.budget.take_key()?;
-            let mut reader = KeyReader::new(Table::ConfigVersion, row);
-            let ((_, key), revision) = (reader.config()?, reader.revision()?);
-            let wanted = at.revision_of(&key);
-            if wanted < revision {
-                return Ok(key::config_version(namespace, &key, wanted));
+        let (view, namespace, created) = (self.view, self.namespace, self.created);
+        let (mut selection, mut rows) = (Selection::new(range), range.span.rows(namespace));
+        let mut room = if range.keys_only || self.values.is_some() { 0 } else { KEPT_BYTES_MAX };
+        let mut add = |found: Option<ConfigItem>, budget: &ReadBudget| {
+            let Some(mut item) = found else { return Ok(()) };
+            match room.checked_sub(item.value.len()) {
+                Some(rest) => room = rest,
+                None => item.value = Bytes::new(),
             }
-            if self.created <= revision
-                && let Some(item) = item_of(&key, revision, record::open(Table::ConfigVersion, row, value)?)
-            {
-                selection.add(ConfigItem { value: Bytes::new(), ..item });
-                self.budget.check_bytes(selection.bytes)?;
-            }
-            Ok(key::config(namespace, &key))
+            selection.add(item);
+            budget.check_bytes(selection.bytes)
         };
-        let (rows, mut failure) = (range.span.rows(namespace), None);
-        view.tables().seek_back(Table::ConfigVersion, rows.from(), rows.to(), &mut |row, value| {
-            left -= 1;
-            visit(row, value).map_err(|error| failure = Some(error)).ok().filter(|_| 0 < left)
-        })?;
-        failure.map_or(Ok((0 < left).then_some(selection)), Err)
+        // The steps of a long history. The key after one probably has one too.
+        let mut long = STEPS_PER_SEEK;
+        loop {
+            let mut current: Option<KeyVersions> = None;
+            record::scan(view.tables(), Table::ConfigVersion, &rows, |row, value| {
+                self.budget.take_key()?;
+                let (name, revision) = row.split_at(row.len().saturating_sub(size_of::<Revision>()));
+                if let Some(ended) = current.take_if(|versions| versions.name != name) {
+                    add(ended.item(created)?, &self.budget)?;
+                    long = STEPS_PER_SEEK;
+                }
+                let versions = match &mut current {
+                    Some(versions) => versions,
+                    None => current.insert(KeyVersions::new(name, at)?),
+                };
+                versions.visit(KeyReader::new(Table::ConfigVersion, revision).revision()?, value);
+                left -= 1;
+                Ok::<_, PlanError>(0 < left && versions.steps < long)
+            })?;
+            if left <= STEPS_PER_SEEK {
+                return Ok(None);
+            }
+            let Some(last) = current else { break };
+            if last.steps < long {
+                add(last.item(created)?, &self.budget)?;
+                break;
+            }
+            (left, long) = (left - STEPS_PER_SEEK, 2);
+            rows = rows.after(key::config_version(namespace, &last.key, Revision::new(u64::MAX)));
+            let found = if last.is_found {
+                last.item(created)?
+            } else {
+                view.item_at(namespace, &last.key, last.wanted, created)?
+            };
+            add(found, &self.budget)?;
+        }
+        Ok(Some(selection))
+    }
+}
+
+/// The scan of one key's versions, oldest first.
+struct KeyVersions {
+    /// The start of their rows.
+    name: Vec<u8>,
+    key: ConfigKey,
+    wanted: Revision,
+    /// The newest version so far that is not after the wanted revision.
+    best: Option<(Revision, Vec<u8>)>,
+    is_found: bool,
+    steps: u64,
+}
+
+impl KeyVersions {
+    fn new(name: &[u8], at: &Moment) -> Result<Self, Fault> {
+        let (_, key) = KeyReader::new(Table::ConfigVersion, name).config()?;
+        Ok(Self {
+            name: name.to_vec(),
+            wanted: at.revision_of(&key),
+            key,
+            best: None,
+            is_found: false,
+            steps: 0,
+        })
+    }
+
+    fn visit(&mut self, revision: Revision, value: &[u8]) {
+        self.steps += 1 + value.len() as u64 / BYTES_PER_STEP;
+        self.is_found = self.wanted <= revision;
+        if revision <= self.wanted {
+            self.best = Some((revision, value.to_vec()));
+        }
+    }
+
+    fn item(mut self, created: Revision) -> Result<Option<ConfigItem>, Fault> {
+        let Some((revision, value)) = self.best.filter(|(revision, _)| created <= *revision) else {
+            return Ok(None);
+        };
+        self.name.extend(key::revision_prefix(revision));
+        Ok(item_of(&self.key, revision, record::open(Table::ConfigVersion, &self.name, &value)?))
     }
 }
 
