@@ -339,7 +339,7 @@ mod tests {
     fn an_incomplete_directory_leaves_nothing() {
         let (_dir, root) = root();
         drop(begin(&root, false));
-        assert_eq!(names_in(&root).unwrap(), ["LOCK"]);
+        assert!(!root.exists());
         // As a crash leaves it.
         let mut cut_off = begin(&root, false);
         cut_off.complete = true;
