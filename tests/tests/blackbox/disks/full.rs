@@ -65,10 +65,11 @@ async fn flushes_and_compactions_of_a_burst_never_take_the_last_space() -> Resul
         disk.take("others", disk.free_bytes()? - (free_mib << 20))?;
         let write = async |number| loop {
             let url = cluster.nodes()[0].api_url() + &holdfast_api::path::config_key(NAMESPACE, &key(number));
-            match cluster.http().put(url).body(large.clone()).send().await?.status().as_u16() {
+            let response = cluster.http().put(url).body(large.clone()).send().await?;
+            match response.status().as_u16() {
                 200 | 201 | 429 => {}
                 507 => return Ok(()),
-                other => bail!("status {other} with {free_mib} MiB"),
+                other => bail!("status {other} with {free_mib} MiB: {}", response.text().await?),
             }
         };
         futures_util::future::try_join_all((0..16).map(write))

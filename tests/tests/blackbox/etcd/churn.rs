@@ -18,9 +18,11 @@ const ROUNDS: usize = 30;
 async fn write(etcd: GrpcClient, writer: usize) -> Result<()> {
     let (mut ticks, mut lease) = (tokio::time::interval(Duration::from_millis(25)), 0);
     let value = |bytes| Vec::from_iter(rand::random_iter::<u8>().take(bytes));
+    let mut next_lease = tokio::time::Instant::now();
     for number in 0_i64.. {
         ticks.tick().await;
-        if number % 200 == 0 {
+        if next_lease <= tokio::time::Instant::now() {
+            next_lease += Duration::from_secs(5);
             lease = grant(&etcd, 30).await?;
             etcd.call::<_, Empty>(
                 RANGE,
