@@ -16,6 +16,11 @@ use crate::counters::RaftCounters;
 use crate::state_machine::applied_row;
 use crate::types::{LogId, SnapshotMeta, StoredSnapshot, TypeConfig};
 
+/// A failed build stops the node, and a compaction can take every free block for a moment. So a build that finds the disk full
+/// is repeated.
+const FULL_RETRIES: u32 = 20;
+const FULL_PAUSE: std::time::Duration = std::time::Duration::from_millis(500);
+
 /// The files of a local or a received snapshot.
 pub(crate) enum SnapshotFiles {
     /// A snapshot in this node's store.
@@ -104,6 +109,7 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
     async fn build_snapshot(&mut self) -> Result<StoredSnapshot, io::Error> {
         let _build_lock = self.build_lock.take();
         let SnapshotSource { state: live, store: snapshots, counters, .. } = &self.source;
+        let mut retries = FULL_RETRIES;
         let snapshot = loop {
             let (state, store) = (live.current(), Arc::clone(snapshots));
             let source = Arc::clone(&state);
@@ -114,7 +120,15 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
                     Ok(codec::encode(&[], &row))
                 })
             });
-            let snapshot = built.await.map_err(io::Error::other)?.map_err(io::Error::other)?;
+            let snapshot = match built.await.map_err(io::Error::other)? {
+                Err(error) if 0 < retries && error.to_string().contains("No space left on device") => {
+                    tracing::warn!(%error, "failed to build a snapshot; retrying");
+                    retries -= 1;
+                    tokio::time::sleep(FULL_PAUSE).await;
+                    continue;
+                }
+                built => built.map_err(io::Error::other)?,
+            };
             if Arc::ptr_eq(&source, &live.current()) {
                 break snapshot;
             }

@@ -91,7 +91,7 @@ impl DiskBudget {
     /// Returns the size for a reserve that currently has `held` bytes. It grows only to its full
     /// size, so it never takes the last free space.
     fn reserve(self, held: u64) -> u64 {
-        let spare = self.total.saturating_sub(self.need());
+        let spare = self.total.saturating_sub(self.need() + self.compacting);
         if self.wanted <= spare { self.wanted } else { spare.min(held) }
     }
 
@@ -389,5 +389,10 @@ mod tests {
         assert_eq!(chosen(100_000, 100_000, 1_000), Compactions::Usual, "not all are merged at once");
         assert_eq!(compactions(needs(80, 80), Compactions::Paused, 178 * MIB).0, Compactions::Paused);
         assert_eq!(compactions(needs(80, 80), Compactions::Paused, 198 * MIB).0, Compactions::Usual);
+    }
+
+    #[test]
+    fn the_reserve_gives_way_to_a_running_compaction() {
+        assert_eq!(DiskBudget { compacting: 80 * MIB, ..budget(120, 20) }.reserve(32 * MIB), 4 * MIB);
     }
 }
