@@ -17,7 +17,7 @@ use crate::domain::{ConfigItem, EtcdRange, Fault, KeySpan, SortTarget, Table, Ta
 use crate::limits::PAGE_ROWS_MAX;
 use crate::{ConfigKey, Revision};
 
-/// The changes that the first attempt scans.
+/// The changes that the first attempt scans, if the revision is recent.
 const FIRST_CHANGES: u64 = 64;
 /// The steps of the first search of versions. A step is the time to scan one small row.
 const FIRST_STEPS: u64 = 768;
@@ -32,7 +32,8 @@ type ChangedKeys = BTreeMap<Vec<u8>, ConfigKey>;
 impl<T: Tables> ResultReader<'_, T> {
     pub(super) fn range(&mut self, range: &EtcdRange, at: &Moment) -> Result<RangeResult, PlanError> {
         self.view.check_complete(self.namespace, at.before)??;
-        let (mut changes, mut steps) = (FIRST_CHANGES, FIRST_STEPS);
+        let is_recent = self.meta.revision.as_u64().saturating_sub(at.before.as_u64()) <= FIRST_STEPS;
+        let (mut changes, mut steps) = (if is_recent { FIRST_CHANGES } else { 0 }, FIRST_STEPS);
         let mut selection = loop {
             if let Some(changed) = self.changed_keys(&range.span, at.before, changes)? {
                 break self.select_from_heads(range, at, &changed)?;
@@ -80,6 +81,9 @@ impl<T: Tables> ResultReader<'_, T> {
             changed
                 .extend(ConfigKey::from_bytes(&span.key).map(|key| (key::config(self.namespace, &key), key)));
             return Ok(Some(changed));
+        }
+        if left == 0 {
+            return Ok(None);
         }
         let (rows, heads, mut bytes) =
             (KeyRange::at_or_after(key::revision_prefix(since.next())), span.rows(self.namespace), 0);
