@@ -287,7 +287,78 @@ class Console(BrowserTest):
         expect(names).to_have_count(1)
         expect(self.page.get_by_role("link", name="Next page")).to_have_count(0)
 
-    def test_12_a_page_survives_a_leader_kill_and_the_loss_of_the_quorum_and_of_its_node(self):
+    def test_12_values_are_listed_and_searched_unless_they_are_secret(self):
+        self.origin = OPEN.url
+        OPEN.put("shop/limits.json", b'{"needle": 1}', "application/json")
+        OPEN.put("shop/password", b"needle-old")
+        OPEN.put("shop/password", b"needle-new")
+        OPEN.call("POST", "secrets", {"prefix": "shop/pass", "secret": True})
+        new, old = [version["mod_revision"] for version in OPEN.json("GET", "history/shop/password")["versions"]]
+        self.open("config?q=NEEDLE")
+        expect(self.page.locator("tbody th a")).to_have_text(["shop/limits.json"])
+        self.assertNotIn("needle-", self.open("config?prefix=shop/").text())
+        expect(self.page.locator(".excerpt")).to_have_text(['{"needle": 1}', "secret"])
+        self.assert_accessible()
+        self.assertNotIn("needle-", self.open("edit?key=shop/password").text())
+        for path in [
+            f"version?key=shop/password&revision={new}",
+            f"rollback?key=shop/password&revision={old}",
+            "delete?key=shop/password",
+            f"prefix-diff?prefix=shop/&revision={new}",
+            f"prefix-rollback?prefix=shop/&revision={old}",
+            "config?key=shop/password",
+        ]:
+            self.assertNotIn("needle-", self.open(path).text(), path)
+            self.assert_accessible()
+            self.follow("Show it")
+            self.shows("main", "needle-new")
+        self.follow("Edit")
+        expect(self.page.get_by_label("Value")).to_have_value("needle-new")
+
+        self.open("edit?key=shop/limits.json")
+        self.page.get_by_label("Value").fill("{broken")
+        self.press("Review changes")
+        self.shows("#syntax", "JSON")
+        expect(self.page.get_by_role("button", name="Save", exact=True)).to_have_count(0)
+
+    def test_13_a_prefix_is_rolled_back_only_as_it_was_shown(self):
+        OPEN.put("site/a", b"one")
+        OPEN.call("POST", "batch?message=launch", {"put": [{"key": f"site/{key}", "value": "two"} for key in "ab"]})
+        self.open("config?prefix=site/", OPEN.url)
+        self.follow("History")
+        self.shows("#history", "site/a and 1 more")
+        self.assert_accessible()
+        self.page.locator("#history .button").last.click()
+        expect(self.page.locator("del")).to_have_text(["two", "two"])
+        self.assert_accessible()
+        OPEN.put("site/c", b"late")
+        self.press("Roll back")
+        self.shows("[role=alert]", "nothing was written")
+        self.page.reload()
+        self.press("Roll back")
+        self.shows("h1", "History")
+        self.assertEqual([item["value"] for item in OPEN.json("GET", "config?prefix=site/&values=true")["items"]], ["one"])
+
+    def test_14_a_rollout_shows_its_consumers_and_can_be_aborted(self):
+        OPEN.put("web/a", b"one")
+        first = OPEN.json("POST", "releases", {"prefixes": ["web/"], "message": MARKUP})["revision"]
+        OPEN.call("POST", "rollout", {"prefix": "web/", "action": "rollback", "release": "v1"})
+        OPEN.call("POST", "releases", {"prefixes": ["web/"]})
+        for zone in "ab":
+            report = {"id": zone, "name": f"web-{zone}", "prefixes": ["web/"], "labels": {"zone": zone}, "error": MARKUP}
+            OPEN.call("POST", "consumers", {**report, "released": True, "received": first, "applied": first})
+        OPEN.call("POST", "rollout", {"prefix": "web/", "steps": [{"labels": {"zone": "a"}}, {"percent": 50}]})
+        self.open("releases", OPEN.url)
+        self.shows("tbody", "v2: step 1")
+        self.assert_accessible()
+        self.follow("web/")
+        expect(self.page.locator("#consumers .badge")).to_have_text(["pending", "up to date"])
+        self.assertEqual(self.page.locator("main").text_content().count(MARKUP), 3)
+        self.assert_accessible("light")
+        self.press("Abort")
+        self.shows("#withdrawn", "v2 was withdrawn")
+
+    def test_15_a_page_survives_a_leader_kill_and_the_loss_of_the_quorum_and_of_its_node(self):
         status = ENFORCED.json("GET", "/v1/cluster")
         [leader] = [member["name"] for member in status["members"] if member["id"] == status["leader"]]
         [killed] = [node for node in ENFORCED.nodes if node["name"] == leader]

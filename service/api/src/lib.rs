@@ -6,6 +6,7 @@
 //! | `header`, `path`, `query` | header names, request paths and query parameters |
 //! | `namespaces`, `sessions`, `config`, `cluster` | request and response bodies, one module per resource |
 //! | `claims`, `locks`, `lock_sets`, `elections` | request and response bodies for locks and elections |
+//! | `releases` | releases of config, rollouts and consumers |
 //! | `watch` | the events of watches |
 //! | `access` | roles, bindings and the other policy records, and the rights of a caller |
 //! | `gossip` | node status as reported by gossip |
@@ -33,6 +34,7 @@ pub mod lock_sets;
 pub mod locks;
 
 pub mod config;
+pub mod releases;
 
 pub mod watch;
 

@@ -172,3 +172,13 @@ pub struct ForceReleaseView {
     /// Revision of the release.
     pub revision: u64,
 }
+
+/// The minimum hold time of a held lock.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct HoldRequest {
+    /// The lock is granted to no other claim until this long after its grant, even if it is released or lost.
+    pub min_hold_ms: u64,
+}

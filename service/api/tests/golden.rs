@@ -844,3 +844,19 @@ fn requests_reject_unknown_fields() {
         }
     }
 }
+
+#[test]
+fn releases() {
+    use holdfast_api::releases::{Assignment, Release, ReleaseList, ReleaseStatus};
+    fn pinned<T: DeserializeOwned>(json: &str) -> T {
+        serde_json::from_str(json).unwrap()
+    }
+    check("release", &pinned::<Release>(include_str!("golden/release.json")));
+    check("assignment", &pinned::<Assignment>(include_str!("golden/assignment.json")));
+    check(
+        "secret_prefixes",
+        &pinned::<holdfast_api::config::SecretPrefixes>(include_str!("golden/secret_prefixes.json")),
+    );
+    check("release_list", &pinned::<ReleaseList>(include_str!("golden/release_list.json")));
+    check("release_status", &pinned::<ReleaseStatus>(include_str!("golden/release_status.json")));
+}

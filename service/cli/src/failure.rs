@@ -227,6 +227,9 @@ pub fn advice(error: &ClientError) -> Option<&'static str> {
         {
             Some("upgrade, start or remove the members that lack the cluster level, then retry")
         }
+        ClientError::Problem(problem) if problem.detail.contains("a value to erase") => {
+            Some("`holdfast config release rm PREFIX NAME...` deletes releases")
+        }
         ClientError::Problem(problem) if requires_tls(problem) => Some(
             "use https:// in --endpoint or HOLDFAST_ENDPOINT, and pass the cluster's CA with --ca-file or HOLDFAST_CA_FILE",
         ),
@@ -283,7 +286,7 @@ const fn advice_on(code: ErrorCode) -> Option<&'static str> {
         ErrorCode::KeyNotFound => "`holdfast config list` shows the keys",
         ErrorCode::MemberNotFound => "`holdfast cluster status` lists the members",
         ErrorCode::NamespaceNotEmpty => {
-            "delete its keys and release its claims first; `default` is never deleted"
+            "delete its keys and releases, and release its claims first; `default` is never deleted"
         }
         ErrorCode::LockHeld => "`holdfast lock get NAME` shows the holders and waiters",
         ErrorCode::TokenMismatch => {

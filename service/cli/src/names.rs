@@ -98,7 +98,7 @@ mod tests {
             assert_eq!(key(text).unwrap_err(), message);
         }
         assert_eq!(lock("/jobs/a").unwrap_err(), "a lock name cannot start with '/'; did you mean jobs/a?");
-        assert_eq!(election("/a b").unwrap_err(), "an election name cannot start with '/'");
+        assert_eq!(election("/!a").unwrap_err(), "an election name cannot start with '/'");
     }
 
     #[test]

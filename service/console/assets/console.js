@@ -156,7 +156,7 @@ async function submit(event) {
 
 // Keyboard
 
-const SECTIONS = { o: "overview", l: "locks", k: "config", s: "sessions", c: "cluster" };
+const SECTIONS = { o: "overview", l: "locks", k: "config", r: "releases", s: "sessions", c: "cluster" };
 let previousKey = "";
 
 function moveFocus(step) {

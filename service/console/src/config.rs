@@ -2,6 +2,8 @@
 
 pub(crate) mod edit;
 pub(crate) mod history;
+pub(crate) mod prefix;
+mod secret;
 mod tree;
 mod value;
 
@@ -13,6 +15,7 @@ use holdfast_core::{ConfigKey, Revision, limits};
 use holdfast_node::service::{BrowseConfig, GetConfig, PageRequest};
 
 use self::history::VersionRow;
+use self::secret::Masked;
 use self::tree::TreeRow;
 use crate::context::{Context, PAGE_ROWS, WithContext};
 use crate::error::{ConsoleError, Result};
@@ -71,6 +74,8 @@ async fn browse(
 
 struct EntryRow {
     link: Link,
+    /// `None` if it is masked.
+    value: Option<String>,
     /// Empty for a folder, as are the other fields.
     content_type: String,
     size: String,
@@ -81,6 +86,7 @@ struct EntryRow {
 #[template(path = "folder.html")]
 struct FolderPanel {
     heading: String,
+    related: [Link; 2],
     entries: Vec<EntryRow>,
     is_search: bool,
     /// Whether the caller may read only some of the keys, which the tree shows.
@@ -105,13 +111,20 @@ async fn folder(context: &Context, prefix: &str, search: &str) -> Result<FolderP
             break;
         }
     }
+    let masked = Masked::read(context).await?;
     let entries = found.iter().map(|(name, entry)| EntryRow {
+        value: masked.reveal_href(context, name).is_none().then(|| {
+            value::excerpt(entry.as_ref().and_then(|entry| entry.value.as_deref()).unwrap_or_default())
+        }),
         link: Link::new(
             &visible(if search.is_empty() { last_segment(name) } else { name }),
             href(context, name, entry.is_none()),
             false,
         ),
-        content_type: entry.as_ref().map(|entry| entry.content_type.clone()).unwrap_or_default(),
+        content_type: entry
+            .as_ref()
+            .map(|entry| entry.content_type.split(';').take(1).collect())
+            .unwrap_or_default(),
         size: entry.as_ref().map(|entry| size(entry.value_bytes)).unwrap_or_default(),
         revision: entry.as_ref().map(|entry| entry.mod_revision.to_string()).unwrap_or_default(),
     });
@@ -122,6 +135,8 @@ async fn folder(context: &Context, prefix: &str, search: &str) -> Result<FolderP
             ("", _) => visible(last_segment(prefix)),
             _ => format!("Keys that contain “{search}”"),
         },
+        related: [("History", "prefix-history"), ("Consumers", "rollout")]
+            .map(|(text, page)| Link::new(text, context.url(page, &[("prefix", prefix)]), false)),
         entries: entries.collect(),
         is_search: !search.is_empty(),
         is_restricted,
@@ -139,6 +154,8 @@ struct KeyPanel {
     item: Option<ConfigItem>,
     size: String,
     preview: value::Preview,
+    /// The URL that shows a masked value.
+    reveal_href: Option<String>,
     session_href: String,
     may_write: bool,
     is_editable: bool,
@@ -157,10 +174,11 @@ async fn key_panel(context: &Context, key: &ConfigKey) -> Result<KeyPanel> {
         name: visible(last_segment(key.as_str())),
         size: size(bytes.len() as u64),
         preview: value::preview(bytes),
+        reveal_href: Masked::read(context).await?.reveal_href(context, key.as_str()),
         session_href: session.map(|id| url("session", &[("id", id.as_str())])).unwrap_or_default(),
         may_write: context.may(Need::key(&context.namespace()?, Verb::Write, key)).await,
         is_editable: value::editable(bytes).is_some(),
-        edit_href: context.url("edit", &[("key", key.as_str())]),
+        edit_href: context.url("edit", &[("key", key.as_str()), ("reveal", context.get("reveal"))]),
         delete_href: context.url("delete", &[("key", key.as_str())]),
         versions,
         pager,

@@ -9,7 +9,7 @@ use axum::http::Method;
 use axum::{Extension, Form};
 use holdfast_core::access::Need;
 use holdfast_core::domain::{NamespaceView, Page};
-use holdfast_core::{ConfigKey, NamespaceName, Revision};
+use holdfast_core::{ConfigKey, NamespaceName, Revision, limits};
 use holdfast_node::service::{BrowseSessions, Caller, ListNamespaces, PageRequest, Query, ReadMode, Service};
 
 use crate::error::{ConsoleError, Result};
@@ -96,6 +96,11 @@ impl Context {
 
     pub(crate) fn optional_key(&self) -> Result<Option<ConfigKey>> {
         (!self.get("key").is_empty()).then(|| self.key()).transpose()
+    }
+
+    pub(crate) fn prefix(&self) -> Result<&str> {
+        let prefix = Some(self.get("prefix")).filter(|prefix| prefix.len() <= limits::KEY_BYTES_MAX);
+        prefix.ok_or_else(|| ConsoleError::invalid("The prefix is too long."))
     }
 
     pub(crate) fn revision(&self, name: &str) -> Result<Revision> {

@@ -108,6 +108,7 @@ impl From<Rejection> for ConsoleError {
                 Self { allowed, ..forbidden(denial.to_string()) }
             }
             Rejection::QuotaExceeded(exceeded) => forbidden(exceeded.to_string()),
+            Rejection::Release(why) => Self::conflict(why),
             Rejection::NotFounded => ServiceError::NotBootstrapped.into(),
             Rejection::NamespaceNotFound => Self::not_found("The namespace does not exist."),
             Rejection::SessionNotFound => Self::not_found("The session does not exist."),

@@ -20,10 +20,15 @@ use crate::offload::offload;
 use crate::{assets, sign_in};
 
 /// The sections: the text and the page of their links, and their other pages.
-const SECTIONS: [(&str, &str, &[&str]); 5] = [
+const SECTIONS: [(&str, &str, &[&str]); 6] = [
     ("Overview", "./", &[""]),
     ("Locks", "locks", &["lock", "force-release"]),
-    ("Config", "config", &["edit", "version", "rollback", "delete"]),
+    (
+        "Config",
+        "config",
+        &["edit", "version", "rollback", "delete", "prefix-history", "prefix-diff", "prefix-rollback"],
+    ),
+    ("Releases", "releases", &["rollout"]),
     ("Sessions", "sessions", &["session"]),
     ("Cluster", "cluster", &[]),
 ];
@@ -123,7 +128,7 @@ fn page(context: &Context, screen: &Screen, is_locked_out: bool) -> Response {
     let section = current.map_or("", |(_, page, _)| page);
     let namespace = context.namespace().map(String::from).unwrap_or_default();
     let sections = SECTIONS.iter().filter(|_| !is_locked_out);
-    let namespaces = context.namespaces.iter().filter(|_| matches!(section, "locks" | "config"));
+    let namespaces = context.namespaces.iter().filter(|_| matches!(section, "locks" | "config" | "releases"));
     let nonce = format!("{:032x}", rand::random::<u128>());
     let frame = Frame {
         screen,

@@ -18,6 +18,7 @@ mod locks;
 mod offload;
 mod overview;
 mod release;
+mod rollouts;
 mod sessions;
 mod sign_in;
 mod timeline;
@@ -43,6 +44,11 @@ pub fn routes(service: Arc<Service>) -> Router {
         .route("/console/version", get(config::history::version))
         .route("/console/rollback", get(config::history::rollback).post(config::history::rollback))
         .route("/console/delete", get(config::history::delete).post(config::history::delete))
+        .route("/console/prefix-history", get(config::prefix::history))
+        .route("/console/prefix-diff", get(config::prefix::diff))
+        .route("/console/prefix-rollback", get(config::prefix::rollback).post(config::prefix::rollback))
+        .route("/console/releases", get(rollouts::list))
+        .route("/console/rollout", get(rollouts::show).post(rollouts::abort))
         .route("/console/sessions", get(sessions::list))
         .route("/console/session", get(sessions::show))
         .route("/console/cluster", get(cluster::show))

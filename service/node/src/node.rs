@@ -159,6 +159,8 @@ impl Node {
             forwarder: Forwarder::default(),
             etcd_writes: OwnWrites::default(),
             validators: Default::default(),
+            consumers: Default::default(),
+            release_waiters: Default::default(),
             leader_changed: Notify::new(),
             metrics,
             gossip: gossip_snapshot,
@@ -421,6 +423,7 @@ fn start_background_tasks(service: &Arc<Service>, loops: &mut JoinSet<()>) {
     loops.spawn(service.waits.clone().close_expired());
     loops.spawn(service.leases.clone().expire(handle.clone()));
     loops.spawn(Arc::clone(service).compact_periodically());
+    loops.spawn(Arc::clone(service).run_releases());
     loops.spawn(handle.clone().scrub_after_erasures());
     loops.spawn(initialize_store(handle.clone(), Arc::clone(service)));
     loops.spawn(Arc::clone(service).raise_level_for_policy());
@@ -473,6 +476,7 @@ async fn initialize_store(handle: Handle, service: Arc<Service>) {
         let Some(cluster_id) = service.data.cluster_id() else { return };
         // 53 bits, so that a client that reads it as a number reads it exactly.
         let history_id = rand::random::<u64>() >> 11;
+        service.consumers.founded_by(handle.status().leading);
         let command = Command::Found { cluster_id, history_id, settings: service.config.bootstrap.clone() };
         if let Err(error) = handle.propose(command, None).await {
             tracing::debug!(%error, "failed to initialize the store; retrying");

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_core::domain::{Command, EtcdCommand, Fault, TxnOp, View};
+use holdfast_core::domain::{Command, EtcdCommand, Fault, HistoryCommand, ReleaseAction, TxnOp, View};
 use holdfast_core::{Member, NodeId};
 use holdfast_peer::{CallChannel, Peer, PeerPool};
 use holdfast_storage::log_db::LogDb;
@@ -134,6 +134,9 @@ impl Handle {
             Command::As { command, .. } | Command::Annotated { command, .. } => self.adds_data(command),
             // The policy is small and bounded, and a full disk must not prevent a revocation or a key rotation.
             Command::Access(_) => false,
+            Command::History(HistoryCommand::Release(release)) => {
+                matches!(release.action, ReleaseAction::Create(_))
+            }
             Command::Found { .. }
             | Command::Tick
             | Command::DeleteNamespace { .. }
@@ -144,6 +147,7 @@ impl Handle {
             | Command::DeleteConfig(_)
             | Command::Expire(_)
             | Command::Compact(_)
+            | Command::HoldLock { .. }
             | Command::History(_) => false,
             Command::CreateNamespace { .. }
             | Command::PutConfig(_)

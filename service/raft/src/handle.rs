@@ -147,6 +147,7 @@ fn priority_of(command: &Command) -> ProposalPriority {
         | Command::WriteBatch(_)
         | Command::RollbackPrefix(_)
         | Command::SetSchema(_)
+        | Command::HoldLock { .. }
         | Command::History(_)
         | Command::Etcd(_)
         | Command::Proclaim(_) => ProposalPriority::Normal,

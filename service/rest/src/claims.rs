@@ -197,3 +197,16 @@ async fn delete(
     let claim = claim_ref(kind, path)?;
     Ok(respond::no_content(app.service.release(&context.caller, claim).await?))
 }
+
+/// `POST …/claims/{claim}/hold`.
+pub(crate) async fn hold(
+    State(app): State<Arc<App>>,
+    Path(path): ClaimPath,
+    request: Request,
+) -> Result<Response, ApiError> {
+    let ((context, body), claim) = (Context::without_query(request)?, claim_ref(ContestKind::Lock, path)?);
+    let (holdfast_api::locks::HoldRequest { min_hold_ms, .. }, _) = request::json(&context, body).await?;
+    let min_hold_ms =
+        request::in_range("/min_hold_ms", min_hold_ms, 0, holdfast_core::limits::LOCK_DELAY_MS_MAX)?;
+    Ok(respond::no_content(app.service.hold_lock(&context.caller, claim, min_hold_ms).await?))
+}

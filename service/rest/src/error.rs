@@ -8,6 +8,7 @@ use holdfast_api::error::StuckView;
 use holdfast_api::locks::HolderView;
 use holdfast_api::{ErrorCode, Problem, header};
 use holdfast_core::access::{self, QuotaExceeded};
+use holdfast_core::domain::ReleaseRejection;
 use holdfast_core::domain::{EndReason, Holder, LockKind, Rejection, StuckWait};
 use holdfast_core::{InvalidName, Revision};
 use holdfast_node::auth::Denial;
@@ -386,6 +387,20 @@ pub(crate) fn from_rejection(rejection: Rejection) -> ApiError {
         .map(|p| p.with_revision(revision.as_u64())),
         Rejection::TooManySchemas { max } => bound("schemas per namespace", max),
         Rejection::EtcdTooLarge(limit) => unchanged(Code::TooLarge, &limit.to_string()),
+        Rejection::Release(why @ (ReleaseRejection::NotFound | ReleaseRejection::EmptyPrefix(_))) => {
+            unchanged(Code::KeyNotFound, &why.to_string())
+        }
+        Rejection::Release(why @ (ReleaseRejection::TooLarge | ReleaseRejection::NamespaceFull)) => {
+            unchanged(Code::TooLarge, &why.to_string())
+        }
+        Rejection::Release(why) => unchanged(Code::RevisionMismatch, &why.to_string()),
+        Rejection::TooManySecretPrefixes => unchanged(
+            Code::TooLarge,
+            &format!(
+                "a namespace can have at most {} secret prefixes",
+                holdfast_core::limits::SECRET_PREFIXES_MAX
+            ),
+        ),
         Rejection::LeaseCannotClaim => {
             unchanged(Code::InvalidField, "the session is an etcd lease, which cannot acquire locks")
         }

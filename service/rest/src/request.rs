@@ -221,7 +221,7 @@ impl Context {
 
     /// The guard of a write.
     pub(crate) fn guard(&self) -> Result<Option<Guard>, ApiError> {
-        let Some(text) = self.header(header::GUARD)? else { return Ok(None) };
+        let Some(text) = self.text_header(header::GUARD)? else { return Ok(None) };
         let WriteGuard { kind, name, token } = text
             .parse::<WriteGuard>()
             .map_err(|invalid| invalid_header(header::GUARD, &invalid.to_string()))?;

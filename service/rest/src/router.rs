@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, OnceLock};
 
+use crate::{releases, secrets};
 use axum::Router;
 use axum::extract::{Request, State};
 use axum::http::{HeaderValue, StatusCode};
@@ -66,6 +67,7 @@ pub(crate) fn routes() -> Vec<(String, MethodRouter<Arc<App>>)> {
         at(&format!("{lock}/events"), watch::contest(ContestKind::Lock)),
         at(&format!("{lock}/claims"), claims::all(ContestKind::Lock)),
         at(&format!("{lock}/claims/{{claim}}"), claims::one(ContestKind::Lock)),
+        at(&format!("{lock}/claims/{{claim}}/hold"), post(claims::hold)),
         at(
             &format!("{namespace}/lock-sets/{{claim}}"),
             put(lock_sets::put).get(lock_sets::get).delete(lock_sets::delete),
@@ -89,6 +91,11 @@ pub(crate) fn routes() -> Vec<(String, MethodRouter<Arc<App>>)> {
         at(&format!("{namespace}/prefix/rollback"), post(prefix::rollback)),
         at(&format!("{namespace}/schema"), get(schemas::get).put(schemas::put).delete(schemas::delete)),
         at(&format!("{namespace}/schemas"), get(schemas::list)),
+        at(&format!("{namespace}/releases"), get(releases::list).post(releases::create)),
+        at(&format!("{namespace}/release"), get(releases::get).delete(releases::delete)),
+        at(&format!("{namespace}/rollout"), get(releases::status).post(releases::roll_out)),
+        at(&format!("{namespace}/consumers"), post(releases::report)),
+        at(&format!("{namespace}/secrets"), get(secrets::list).post(secrets::mark)),
         at(&format!("{namespace}/erase"), post(retention::erase)),
         at(
             &format!("{namespace}/retention"),

@@ -37,9 +37,9 @@ fn spec(request: SessionRequest) -> Result<SessionSpec, ApiError> {
     })
 }
 
-fn checked_labels(labels: BTreeMap<String, String>) -> Result<BTreeMap<String, String>, ApiError> {
+pub(crate) fn checked_labels(labels: BTreeMap<String, String>) -> Result<BTreeMap<String, String>, ApiError> {
     if limits::SESSION_LABELS_MAX < labels.len() {
-        let why = format!("a session can have at most {} labels", limits::SESSION_LABELS_MAX);
+        let why = format!("there can be at most {} labels", limits::SESSION_LABELS_MAX);
         return Err(invalid_field("/labels", why));
     }
     labels

@@ -3,6 +3,7 @@
 //!
 //! Of the project's crates it depends only on `holdfast-api`, for reading text files.
 
+pub mod document;
 pub mod drain;
 pub mod exit;
 pub mod keys;

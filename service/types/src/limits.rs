@@ -194,3 +194,24 @@ pub const QUOTA_SESSIONS_DEFAULT: u64 = 5_000;
 pub const QUOTA_WRITES_DEFAULT: u64 = 500;
 /// Default quota of the bytes that an account writes per second.
 pub const QUOTA_WRITE_BYTES_DEFAULT: u64 = 1 << 20;
+
+/// Prefixes of one release or consumer.
+pub const LAYERS_MAX: usize = 16;
+/// Keys of one release. One entry copies them all.
+pub const RELEASE_KEYS_MAX: usize = 10_000;
+/// Their size with their values and metadata. One response carries them all.
+pub const RELEASE_BYTES_MAX: u64 = 4 << 20;
+/// The newest releases of a prefix that are kept by default.
+pub const RELEASES_KEPT_DEFAULT: u64 = 10;
+/// The highest setting for that.
+pub const RELEASES_KEPT_MAX: u64 = 100;
+/// Prefixes of one namespace that have releases.
+pub const RELEASED_PREFIXES_MAX: usize = 1_000;
+/// All releases of one namespace.
+pub const RELEASED_BYTES_MAX: u64 = 256 << 20;
+/// Steps of one rollout.
+pub const ROLLOUT_STEPS_MAX: usize = 16;
+/// The longest pause between two of them: 30 days.
+pub const ROLLOUT_PAUSE_MS_MAX: u64 = 2_592_000_000;
+/// Secret prefixes of one namespace.
+pub const SECRET_PREFIXES_MAX: usize = 256;

@@ -40,6 +40,10 @@ const SEGMENT_RULE: &str =
 /// The rule of a namespace name.
 const LABEL_RULE: &str = "a namespace must be a DNS label: up to 63 characters from a-z, 0-9 and '-', \
                           starting and ending with a letter or digit";
+/// The rules of a lock or election name.
+const LOCK_RULE: &str =
+    "a name's '/'-separated segments must not be empty, '.' or '..', or contain control characters";
+const LOCK_START_RULE: &str = "a name must not be '#', or start with a space, '!' or '\"'";
 /// The rule of a config key.
 const KEY_RULE: &str =
     "a key's '/'-separated segments must not be empty, '.' or '..', or contain control characters";
@@ -127,7 +131,7 @@ name_type!(
 #[serde(try_from = "String", into = "String")]
 pub struct LockName(String);
 
-name_type!(@new LockName, "lock name", validate_path_of_segments);
+name_type!(@new LockName, "lock name", validate_lock);
 name_type!(@text LockName);
 
 /// The prefix of election names inside the state machine. It sorts before every valid first
@@ -138,9 +142,27 @@ pub const ELECTION_MARK: char = '!';
 const LOCK_SETS: &str = "#";
 
 impl LockName {
+    /// A lock name whose segments are like ids. Any other needs cluster level 4.
+    pub fn plain(text: String) -> Result<Self, InvalidName> {
+        validate_path_of_segments("lock name", &text).map(|()| Self(text))
+    }
+
+    /// Returns whether every cluster level accepts it.
+    #[must_use]
+    pub fn is_plain(&self) -> bool {
+        self.is_lock_sets()
+            || validate_path_of_segments("lock name", self.as_election().unwrap_or(&self.0)).is_ok()
+    }
+
+    /// Returns whether a name can start with this text. The lowest characters are left to the state machine.
+    #[must_use]
+    pub fn can_start_with(text: &str) -> bool {
+        !text.starts_with(|first| first < '#')
+    }
+
     /// The name of an election from its text.
     pub fn election(text: &str) -> Result<Self, InvalidName> {
-        validate_path_of_segments("election name", text)?;
+        validate_lock("election name", text)?;
         Ok(Self(format!("{ELECTION_MARK}{text}")))
     }
 
@@ -277,6 +299,17 @@ fn check_segment(kind: &'static str, segment: &str, offset: usize) -> Result<(),
     Ok(())
 }
 
+fn validate_lock(kind: &'static str, text: &str) -> Result<(), InvalidName> {
+    check_length(kind, text, limits::LOCK_NAME_BYTES_MAX)?;
+    match validate_key(kind, text) {
+        Err(InvalidName::Malformed { at, .. }) => Err(InvalidName::Malformed { kind, at, rule: LOCK_RULE }),
+        _ if text == LOCK_SETS || !LockName::can_start_with(text) => {
+            Err(InvalidName::Malformed { kind, at: 0, rule: LOCK_START_RULE })
+        }
+        checked => checked,
+    }
+}
+
 fn validate_path_of_segments(kind: &'static str, text: &str) -> Result<(), InvalidName> {
     check_length(kind, text, limits::LOCK_NAME_BYTES_MAX)?;
     let mut offset = 0;
@@ -319,7 +352,7 @@ mod tests {
     fn one_byte_more_is_refused() {
         assert!(matches!(NamespaceName::new("a".repeat(64)), Err(InvalidName::TooLong { bytes: 64, .. })));
         assert!(matches!(ClaimId::new("a".repeat(129)), Err(InvalidName::TooLong { bytes: 129, .. })));
-        assert!(matches!(LockName::new("a".repeat(129)), Err(InvalidName::Malformed { at: 128, .. })));
+        assert!(matches!(LockName::plain("a".repeat(129)), Err(InvalidName::Malformed { at: 128, .. })));
         assert!(matches!(ConfigKey::new("k".repeat(1025)), Err(InvalidName::TooLong { .. })));
     }
 
@@ -351,7 +384,7 @@ mod tests {
         assert_eq!(at(NamespaceName::new("a-").unwrap_err()), 1);
         assert_eq!(at(NamespaceName::new("A").unwrap_err()), 0);
         assert_eq!(at(LockName::new("a//b").unwrap_err()), 2);
-        assert_eq!(at(LockName::new("a/.b").unwrap_err()), 2);
+        assert_eq!(at(LockName::new("a/..").unwrap_err()), 2);
         assert_eq!(at(ConfigKey::new("a/../b").unwrap_err()), 2);
         assert_eq!(at(ConfigKey::new("a\u{0}").unwrap_err()), 1);
         assert_eq!(at(ConfigKey::new("/a").unwrap_err()), 0);

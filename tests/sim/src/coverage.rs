@@ -41,6 +41,9 @@ pub enum Goal {
     SetRetention,
     Trim,
     Erase,
+    ConfigRelease,
+    MarkSecret,
+    HoldLock,
 
     // The rare states begin here.
     SnapshotInstalled,
@@ -63,6 +66,7 @@ pub enum Goal {
     SchemaChangedDuringWrite,
     WatchResumed,
     WatchCompacted,
+    ReleaseReceived,
     BackupTaken,
     HistoryChecked,
 }
@@ -126,6 +130,9 @@ pub fn count_command(command: &Command) {
         Command::History(HistoryCommand::SetRetention { .. }) => Goal::SetRetention,
         Command::History(HistoryCommand::Trim(_)) => Goal::Trim,
         Command::History(HistoryCommand::Erase(_)) => Goal::Erase,
+        Command::History(HistoryCommand::Release(_)) => Goal::ConfigRelease,
+        Command::History(HistoryCommand::MarkSecret { .. }) => Goal::MarkSecret,
+        Command::HoldLock { .. } => Goal::HoldLock,
     };
     goal.reach();
 }

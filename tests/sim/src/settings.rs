@@ -28,6 +28,7 @@ pub enum Feature {
     /// Sessions whose keepalives come irregularly, and often too late.
     LateKeepalives,
     Watches,
+    Releases,
     Etcd,
     /// TLS, roles and quotas.
     Tenants,
@@ -66,6 +67,8 @@ impl Settings {
             // Its checkers compare TTLs with the clients' clock.
             Feature::History => drift == 0.0 && random_bool(0.3),
             _ if is_complete => true,
+            // They raise the cluster level at once, and the lower levels need seeds too.
+            Feature::Releases => random_bool(0.25),
             Feature::Tenants => random_bool(0.08),
             _ => random_bool(0.55),
         };

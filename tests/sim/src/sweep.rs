@@ -64,6 +64,7 @@ fn run_seed(seed: u64, bug: Option<&str>, log: Option<&Targets>) -> Result<RunRe
             "glibc.malloc.arena_max=1:glibc.malloc.tcache_count=256:glibc.malloc.top_pad=16777216",
         ),
         ("CARGO_TARGET_TMPDIR", "."),
+        ("HOLDFAST_CLIENT_NAME", "simulation"),
     ]);
     command.env("CARGO_MANIFEST_DIR", holdfast_tests::harness::in_checkout("tests"));
     let (mut child, began) = (command.spawn().context("start the run")?, Instant::now());

@@ -17,7 +17,7 @@ use holdfast_tests::harness::in_checkout;
 use tokio::process::Command;
 
 /// Builds a command that has Python and Go on its `PATH`, and none of this process's Holdfast variables.
-fn tool(program: impl AsRef<OsStr>) -> Command {
+pub(crate) fn tool(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(in_checkout(".ci/tools/get-client-tools"));
     for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("HOLDFAST_")) {
         command.env_remove(name);
@@ -27,7 +27,7 @@ fn tool(program: impl AsRef<OsStr>) -> Command {
 }
 
 /// Runs a command that must succeed, and returns its standard output.
-async fn run(command: &mut Command) -> Result<String> {
+pub(crate) async fn run(command: &mut Command) -> Result<String> {
     let output = command.output().await.with_context(|| format!("run {command:?}"))?;
     let (printed, errors) = (String::from_utf8(output.stdout)?, String::from_utf8_lossy(&output.stderr));
     ensure!(output.status.success(), "{command:?}: {}\n{printed}{errors}", output.status);

@@ -293,6 +293,11 @@ async fn batches_messages_and_schemas_wait_for_every_member_and_the_largest_batc
             route("POST", "batch").json(&json!({"put": [{"key": "k", "value": "v"}]})),
             route("PUT", "config/k?message=why").body("v"),
             route("PUT", "schema?prefix=k").json(&json!({})),
+            route("POST", "releases").json(&json!({"prefixes": ["a/"]})),
+            route("POST", "rollout").json(&json!({"prefix": "a/"})),
+            route("DELETE", "release?prefix=a/&name=v1"),
+            route("POST", "secrets").json(&json!({"prefix": "a/", "secret": true})),
+            route("POST", "locks/a/claims/a/hold").json(&json!({"min_hold_ms": 1})),
             route("POST", "erase").json(&json!({"key": "k"})),
             raw_request("POST", "/v1/cluster/retention").json(&json!({"versions": 5})),
         ] {

@@ -77,6 +77,10 @@ pub(crate) async fn all_rejected(
             if code == "not-caught-up" && sample.takes("query", "message") {
                 // A message needs cluster level 2.
                 sample.query.push("message=text".to_owned());
+            } else if code == "outcome-unknown" && operation.path.ends_with("/erase") {
+                // The first request of an erasure reads before it writes, and so would fail definitely.
+                sample.body =
+                    Some(("application/json".to_owned(), br#"{"prefix":"a","from":"key:a"}"#.to_vec()));
             }
             let response = exchange(address, &request(&sample).bytes()).await;
             let response = response.unwrap_or_else(|error| panic!("{}: {error}", operation.name()));

@@ -23,6 +23,7 @@ mod modes;
 mod namespaces;
 mod prefixes;
 mod reads;
+mod releases;
 mod replays;
 mod schemas;
 mod sessions;

@@ -31,6 +31,7 @@ pub(crate) const UNINSTALL: Section = Section(GUIDE, "Uninstall");
 pub(crate) const FINALIZERS: Section = Section(GUIDE, "Finalizers without the operator");
 pub(crate) const BACKUP: Section = Section("docs/guides/backup.md", "On Kubernetes");
 pub(crate) const SIDECAR: Section = Section("docs/guides/managing-config.md", "Init container and sidecar");
+pub(crate) const RELEASES: Section = Section("docs/guides/releases.md", "On Kubernetes");
 pub(crate) const SCHEDULE: Section = Section("docs/guides/backup.md", "Scheduled backups");
 pub(crate) const RECOVER: Section = Section("docs/guides/backup.md", "Restore from a bucket");
 pub(crate) const TOKEN: Section = Section("docs/guides/security.md", "On Kubernetes");
@@ -144,7 +145,7 @@ mod tests {
     fn every_section_with_a_kubernetes_example_is_known_to_the_suites() {
         let run = [
             README, INSTALL, CREATE, TENANTS, GRANT, CHANGE, PLUGIN, CONFIG, DELETE, UNINSTALL, FINALIZERS,
-            BACKUP, TOKEN, OBSERVERS, OVERRIDES, SIDECAR, SCHEDULE, RECOVER, FORWARD,
+            BACKUP, TOKEN, OBSERVERS, OVERRIDES, SIDECAR, SCHEDULE, RECOVER, FORWARD, RELEASES,
         ];
         assert!(run.iter().all(|section| section.scripts().is_ok()));
         // Its commands need a registry.

@@ -39,6 +39,7 @@ mod platform;
 mod pods;
 mod program;
 mod pvcs;
+mod releases;
 mod resources;
 mod retry;
 mod security;
@@ -217,6 +218,12 @@ async fn lifecycle(suite: &Suite, nodes: Option<&NodeControl>) -> Result<()> {
         .step("a sidecar reloads a program after a HoldfastConfig changes", sidecar::reloads(&suite.kube))
         .await?;
     let backup = resources::run_steps(suite, &first).await?;
+    suite
+        .step(
+            "a broken release is withdrawn, and a good one outlasts the leader",
+            releases::roll_out(&suite.kube, &first, nodes),
+        )
+        .await?;
     let left_alone = async {
         release.upgrade(&chart, &alone).await?;
         first.delete().await

@@ -13,9 +13,9 @@ pub(crate) async fn reloads(kube: &Kube) -> Result<()> {
     let (shell, scripts) = (UserShell::open(kube).await?, examples::SIDECAR.scripts()?);
     let (change, setup) = scripts.split_last().context("the section has examples")?;
     shell.run(&setup.join("\n").replace(IMAGES.0, IMAGES.1)).await?;
-    serves(kube, "green").await?;
+    serves(kube, "web", "green").await?;
     shell.run(change).await?;
-    serves(kube, "blue").await?;
+    serves(kube, "web", "blue").await?;
     let restarts = kube
         .kubectl(&["get", "pod/web", "-o", "jsonpath={.status.containerStatuses[*].restartCount}"])
         .await?;
@@ -24,8 +24,8 @@ pub(crate) async fn reloads(kube: &Kube) -> Result<()> {
     kube.delete("holdfastconfigs/web").await
 }
 
-async fn serves(kube: &Kube, wanted: &str) -> Result<()> {
-    let path = format!("/api/v1/namespaces/{}/pods/web:8080/proxy/", kube.namespace());
+pub(crate) async fn serves(kube: &Kube, pod: &str, wanted: &str) -> Result<()> {
+    let path = format!("/api/v1/namespaces/{}/pods/{pod}:8080/proxy/", kube.namespace());
     eventually(&format!("nginx to serve {wanted}"), TIMEOUT, async || {
         let page = kube.kubectl(&["get", "--raw", &path]).await?;
         ensure!(page.trim() == wanted, "it serves {page:?}");

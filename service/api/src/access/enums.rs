@@ -110,6 +110,8 @@ open_enum! {
         Backup = "backup",
         /// Change the policy, the membership and the set of namespaces.
         Admin = "admin",
+        /// Create and roll out releases of keys. It includes `read`, but not `write`.
+        Publish = "publish",
     }
 }
 

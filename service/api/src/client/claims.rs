@@ -37,7 +37,7 @@ impl LockTarget {
         path::contest_claims(self.kind, &self.namespace, &self.name)
     }
 
-    fn claim_path(&self, claim: &str) -> String {
+    pub(super) fn claim_path(&self, claim: &str) -> String {
         path::contest_claim(self.kind, &self.namespace, &self.name, claim)
     }
 }

@@ -34,6 +34,8 @@ pub struct LockRequest {
     ttl: Duration,
     wait: Duration,
     label: Option<String>,
+    min_hold: Duration,
+    max_hold: Option<Duration>,
     /// The mode, the number of permits and the semaphore size.
     share: (Option<ClaimMode>, Option<u32>, Option<u32>),
 }
@@ -53,6 +55,8 @@ pub struct LockGuard {
     owner: LeaseOwner,
     /// Whether dropping the guard still has to give up the lock.
     armed: bool,
+    /// The task that ends the maximum hold time.
+    timer: Option<tokio::task::JoinHandle<()>>,
 }
 
 /// The session whose lease a guard depends on.
@@ -86,6 +90,8 @@ impl Client {
             ttl: TTL_DEFAULT,
             wait: Duration::ZERO,
             label: None,
+            min_hold: Duration::ZERO,
+            max_hold: None,
             share: (None, None, None),
         }
     }
@@ -129,7 +135,21 @@ impl LockRequest {
         self
     }
 
-    /// Sets a human-readable label for the claim.
+    /// Keeps others from acquiring the lock until this long after the grant, however early it is released or lost. A short job
+    /// then runs once, although its replicas start at different times. It is for locks, not elections, and at most 1 h.
+    pub const fn min_hold(mut self, time: Duration) -> Self {
+        self.min_hold = time;
+        self
+    }
+
+    /// Gives up the lock this long after the grant, so that a job that hangs does not keep it. The guard then reports a loss.
+    /// With [`session`](Self::session), the whole session is given up.
+    pub const fn max_hold(mut self, time: Duration) -> Self {
+        self.max_hold = Some(time);
+        self
+    }
+
+    /// Sets a human-readable label for the claim. Without a session or a claim id, the default has the host and the program.
     pub fn label(mut self, label: impl Into<String>) -> Self {
         self.label = Some(label.into());
         self
@@ -146,7 +166,33 @@ impl LockRequest {
     /// # Errors
     /// `lock-held` without a wait, `wait-timeout` with one, or the errors of [`Client::put_claim`].
     pub async fn acquire(self) -> Result<LockGuard, ClientError> {
-        let Self { client, path, is_resumable, session, ttl, wait, label, share: (mode, permits, of) } = self;
+        let (min_hold, max_hold) = (self.min_hold, self.max_hold);
+        let mut guard = self.acquire_claim().await?;
+        if !min_hold.is_zero()
+            && let Err(error) = Box::pin(guard.hold_at_least(min_hold)).await
+        {
+            let _ = Box::pin(guard.release()).await;
+            return Err(error);
+        }
+        if let Some(max_hold) = max_hold {
+            let (client, lease, claim) =
+                (guard.client.clone(), Arc::clone(guard.lease()), Arc::clone(&guard.claim));
+            guard.timer = Some(tokio::spawn(async move {
+                tokio::time::sleep(max_hold).await;
+                lease.end(Lost::GivenUp);
+                // If this fails, the session expires.
+                let _ = client.end_claim(&claim.path.target, &claim.path.claim).await;
+            }));
+        }
+        Ok(guard)
+    }
+
+    async fn acquire_claim(self) -> Result<LockGuard, ClientError> {
+        let Self {
+            client, path, is_resumable, session, ttl, wait, label, share: (mode, permits, of), ..
+        } = self;
+        let label =
+            label.or_else(|| (session.is_none() && !is_resumable).then(|| super::client_name().to_owned()));
         let request = ClaimRequest {
             session: session.as_ref().map(|session| session.id().to_owned()),
             ttl_ms: session.is_none().then(|| millis(ttl)),
@@ -172,7 +218,7 @@ impl LockRequest {
         {
             Ok(owner) => {
                 pending.path = None;
-                Ok(LockGuard { client, claim: Arc::new(claim), owner, armed: true })
+                Ok(LockGuard { client, claim: Arc::new(claim), owner, armed: true, timer: None })
             }
             Err(error) => {
                 pending.delete().await;
@@ -351,6 +397,15 @@ impl LockGuard {
         Ok(())
     }
 
+    async fn hold_at_least(&self, time: Duration) -> Result<(), ClientError> {
+        let ClaimAddress { target, claim } = &self.claim.path;
+        let call = super::Call::by_id(reqwest::Method::POST, target.claim_path(claim) + "/hold");
+        self.client
+            .empty(call.with_json(&crate::locks::HoldRequest { min_hold_ms: millis(time) }))
+            .await
+            .map(drop)
+    }
+
     fn lease(&self) -> &Arc<Lease> {
         match &self.owner {
             LeaseOwner::Own { handle, .. } => &handle.lease,
@@ -361,6 +416,7 @@ impl LockGuard {
 
 impl Drop for LockGuard {
     fn drop(&mut self) {
+        self.timer.iter().for_each(tokio::task::JoinHandle::abort);
         if !self.armed {
             return;
         }

@@ -53,9 +53,11 @@ mod guard;
 mod hedge;
 mod lease;
 mod level;
+mod live;
 mod locks;
 mod pool;
 mod prefix;
+mod releases;
 mod retention;
 mod session;
 #[cfg(feature = "tls")]
@@ -94,6 +96,7 @@ pub use config::{ConfigValue, ConfigWritten, IdempotencyKey, TxnOptions, WriteCo
 pub use error::{AttemptError, BuildError, ClientError, InvalidRequest, ProtocolError, SetupError, TlsFault};
 pub use guard::{LockGuard, LockRequest};
 pub use lease::Lost;
+pub use live::{ConfigError, ConfigFollower, ConfigSnapshot, ConfigSource, LiveConfig};
 pub use prefix::PrefixOptions;
 pub use session::{Session, SessionBuilder};
 #[cfg(feature = "tls")]
@@ -303,6 +306,22 @@ impl Call {
 
 fn header_name(name: &'static str) -> HeaderName {
     HeaderName::from_bytes(name.as_bytes()).expect("the header names of this crate are valid")
+}
+
+/// Returns the default name of this program's sessions, claims and consumers: `HOLDFAST_CLIENT_NAME`, or `host:program`.
+fn client_name() -> &'static str {
+    static NAME: std::sync::LazyLock<String> = std::sync::LazyLock::new(|| {
+        #[cfg(unix)]
+        let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
+        #[cfg(not(unix))]
+        let host = std::env::var("COMPUTERNAME").unwrap_or_default();
+        let program = std::path::PathBuf::from(std::env::args_os().next().unwrap_or_default());
+        let given = std::env::var("HOLDFAST_CLIENT_NAME").ok().filter(|name| !name.is_empty());
+        let name =
+            given.unwrap_or_else(|| format!("{host}:{}", program.file_name().unwrap_or_default().display()));
+        name.char_indices().filter(|(at, c)| *at < 250 && !c.is_control()).map(|(_, c)| c).collect()
+    });
+    &NAME
 }
 
 /// Returns a unique id: 128 random bits in hex.

@@ -33,7 +33,7 @@ const KEEPALIVE_ATTEMPT_MIN: Duration = Duration::from_millis(100);
 #[must_use]
 pub struct SessionBuilder {
     client: Client,
-    id: String,
+    id: Option<String>,
     ttl: Duration,
     name: Option<String>,
     labels: BTreeMap<String, String>,
@@ -61,7 +61,7 @@ impl Client {
     pub fn session(&self, ttl: Duration) -> SessionBuilder {
         SessionBuilder {
             client: self.clone(),
-            id: random_id(),
+            id: None,
             ttl,
             name: None,
             labels: BTreeMap::new(),
@@ -73,7 +73,7 @@ impl Client {
 impl SessionBuilder {
     /// Sets the session id, which is random by default. An id can be used only once.
     pub fn id(mut self, id: impl Into<String>) -> Self {
-        self.id = id.into();
+        self.id = Some(id.into());
         self
     }
 
@@ -102,6 +102,9 @@ impl SessionBuilder {
     /// See [`Client::put_session`].
     pub async fn start(self) -> Result<Session, ClientError> {
         let Self { client, id, ttl, name, labels, lock_delay } = self;
+        // Another process may repeat a session with a chosen id, and must send the same body.
+        let name = name.or_else(|| id.is_none().then(|| super::client_name().to_owned()));
+        let id = id.unwrap_or_else(random_id);
         let lock_delay_ms = (!lock_delay.is_zero()).then(|| millis(lock_delay));
         let request = SessionRequest { ttl_ms: Some(millis(ttl)), name, labels, lock_delay_ms };
         let reply = client.send_session(&id, &request).await?;

@@ -1,8 +1,12 @@
 //! Write guards, sent in the [`Holdfast-Guard`](crate::header::GUARD) header.
 
+use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
 use std::{fmt, str::FromStr};
 
 use crate::{claims::ContestKind, config::decimal};
+
+/// The characters of a name that the header has percent-encoded, besides those that are not ASCII.
+const ENCODED: &AsciiSet = &CONTROLS.add(b' ').add(b'%').add(b';');
 
 /// A fencing condition on a write. The write is applied only if the named lock is held, or the named election
 /// is led, with exactly this fencing token.
@@ -33,7 +37,7 @@ impl WriteGuard {
 
 impl fmt::Display for WriteGuard {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}={}; token={}", self.kind, self.name, self.token)
+        write!(f, "{}={}; token={}", self.kind, utf8_percent_encode(&self.name, ENCODED), self.token)
     }
 }
 
@@ -52,7 +56,8 @@ impl FromStr for WriteGuard {
             let (kind, name) = contest.trim().split_once('=')?;
             let kind = ContestKind::ALL.into_iter().find(|known| known.as_str() == kind)?;
             let token = decimal(token.trim().strip_prefix("token=")?)?;
-            (!name.is_empty()).then(|| Self { kind, name: name.to_owned(), token })
+            let name = percent_decode_str(name).decode_utf8().ok()?.into_owned();
+            (!name.is_empty()).then_some(Self { kind, name, token })
         };
         parse().ok_or_else(|| InvalidWriteGuard(text.to_owned()))
     }

@@ -16,6 +16,7 @@ mod item;
 mod prefix;
 mod retention;
 mod schema;
+mod secret;
 mod txn;
 pub(crate) mod value;
 
@@ -29,6 +30,7 @@ pub use item::{ConfigItem, ConfigList, ETag, InvalidETag};
 pub use prefix::{KeyChange, PrefixDiff, PrefixHistory, PrefixRevision};
 pub use retention::{EraseRequest, EraseResult, Retention, RetentionChange};
 pub use schema::{ConfigSchema, SchemaList, SchemaReport, SchemaViolation};
+pub use secret::{SecretMark, SecretPrefixes};
 pub use txn::{
     CompareOp, RevisionTarget, TxnAnswer, TxnCompare, TxnDeleted, TxnKey, TxnOp, TxnPut, TxnRead, TxnRequest,
     TxnResult,

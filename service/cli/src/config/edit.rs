@@ -32,6 +32,8 @@ pub(super) struct EditArgs {
     #[arg(long, value_name = "TYPE")]
     content_type: Option<String>,
     #[command(flatten)]
+    syntax: super::syntax::SyntaxArg,
+    #[command(flatten)]
     any: AnyKeyArg,
     #[command(flatten)]
     message: MessageArg,
@@ -39,10 +41,10 @@ pub(super) struct EditArgs {
 
 /// `holdfast config edit`.
 pub(super) async fn edit(args: EditArgs, target: &ClientTarget) -> Result<(), Fatal> {
-    let EditArgs { key, content_type, any, message } = args;
+    let EditArgs { key, content_type, any, syntax, message } = args;
     any_key::check_written(&key, any.any_key)?;
     let what = format!("edit {}", describe_key(target, &key));
-    let item = find(target, &key, None).await.map_err(|error| target.failed(&what, &error))?;
+    let item = find(target, &key, None, None).await.map_err(|error| target.failed(&what, &error))?;
     let before = text_of(target, &what, item.as_ref())?;
     let edit_file = EditFile::new(&key, &before).map_err(|error| temp_file_error(&what, &error))?;
     let is_finished = open_editor(&what, edit_file.path()).await?;
@@ -63,6 +65,11 @@ pub(super) async fn edit(args: EditArgs, target: &ClientTarget) -> Result<(), Fa
         .or_else(|| item.as_ref().map(|item| item.content_type.clone()))
         .unwrap_or_else(|| value::media_type([key.as_str()], &after).to_owned());
     // An edit preserves the manager and the session.
+    if let Err(fatal) =
+        syntax.check(&key, &content_type, &after, async { item.as_ref()?.value.clone() }).await
+    {
+        return Err(edit_file.kept(fatal, &key));
+    }
     let options = match &item {
         None => WriteOptions { condition: WriteCondition::Absent, ..WriteOptions::default() },
         Some(item) => WriteOptions {

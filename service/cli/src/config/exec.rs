@@ -5,26 +5,33 @@ use std::ffi::OsStr;
 use std::io::ErrorKind;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::process::CommandExt;
-use std::process::{Command, ExitCode};
+use std::process::{Command, ExitCode, Stdio};
+use std::time::{Duration, Instant};
 
 use clap::Args;
-use holdfast_api::config::ConfigItem;
+use holdfast_api::releases::ConsumerReport;
 use holdfast_api::terminal::printable;
 use holdfast_runtime::exit::{ExitReason, Fatal};
 
-use crate::config::export::read_folder;
+use crate::config::formats::directory::Files;
+use crate::config::source::{self, SourceArgs};
 use crate::target::ClientTarget;
 use crate::{names, output};
 
 /// Linux's limit for one variable, with its name, `=` and terminator.
 const VARIABLE_BYTES_MAX: usize = 128 << 10;
+/// Makes this command the child process that reports for the program.
+const REPORT_VARIABLE: &str = "_HOLDFAST_REPORT";
+const REPORT_PERIOD: Duration = Duration::from_secs(5);
 
 /// The flags of `holdfast config exec`.
 #[derive(Debug, Args)]
 pub(super) struct ExecArgs {
-    /// Prefix of the keys, such as app/. It is removed from the variable names
-    #[arg(value_name = "PREFIX", value_parser = names::folder)]
-    prefix: String,
+    /// Prefix of the keys, such as app/. It is removed from the variable names. Of several, a later one overrides an earlier one
+    #[arg(value_name = "PREFIX", required = true, value_parser = names::folder)]
+    prefixes: Vec<String>,
+    #[command(flatten)]
+    source: SourceArgs,
     /// Do not convert the names to upper case
     #[arg(long)]
     keep_case: bool,
@@ -35,34 +42,78 @@ pub(super) struct ExecArgs {
 
 /// `holdfast config exec`. Replaces this process, and returns only if that fails.
 pub(super) async fn exec(args: ExecArgs, target: &ClientTarget) -> Result<ExitCode, Fatal> {
-    let ExecArgs { prefix, keep_case, command } = args;
+    if let Some((parent, report)) =
+        std::env::var(REPORT_VARIABLE).ok().and_then(|json| serde_json::from_str(&json).ok())
+    {
+        report_for(parent, report, target).await;
+        return Ok(ExitCode::SUCCESS);
+    }
+    let ExecArgs { prefixes, source, keep_case, command } = args;
     let (program, arguments) = command.split_first().expect("a command is required");
     let cannot_run = |cause: &str| printable(&format!("cannot run {program}: {cause}"));
-    let items = read_folder(target, &prefix, None).await?;
-    let variables =
-        variables(&items, keep_case).map_err(|cause| Fatal::new(ExitReason::Refused, cannot_run(&cause)))?;
-    let variables = variables.iter().map(|(name, (_, value))| (name, OsStr::from_bytes(value)));
-    let error = Command::new(program).args(arguments).envs(variables).exec();
+    let mut follower = source.follow(target, &prefixes, program, true);
+    let snapshot = follower.next().await.map_err(|error| source::failed(target, &error))?;
+    source::warn_if_cached(&follower, &snapshot);
+    let variables = variables(source::files(&snapshot), keep_case);
+    match &variables {
+        Ok(_) => {
+            follower.applied(&snapshot).await.unwrap_or_else(|error| output::warning(&error.to_string()))
+        }
+        Err(cause) => follower.failed(&snapshot, cause),
+    }
+    target.mute_retry_warnings();
+    let report = follower.finish().await;
+    let variables = variables.map_err(|cause| Fatal::new(ExitReason::Refused, cannot_run(&cause)))?;
+    if source.released || source.name.is_some() {
+        let mut reporter = Command::new("/proc/self/exe");
+        reporter
+            .arg0("holdfast")
+            .args(std::env::args_os().skip(1))
+            .env(REPORT_VARIABLE, serde_json::json!([std::process::id(), report]).to_string());
+        if let Err(error) = reporter.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn()
+        {
+            output::warning(&format!("cannot start the process that reports this consumer: {error}"));
+        }
+    }
+    let error = Command::new(program)
+        .args(arguments)
+        .envs(variables.iter().map(|(name, value)| (name, OsStr::from_bytes(value))))
+        .exec();
     output::notice(&format!("error: {}", cannot_run(&error.to_string())));
     Ok(ExitCode::from(if error.kind() == ErrorKind::NotFound { 127 } else { 126 }))
 }
 
-/// Returns the key and the value of each variable.
-fn variables(items: &[ConfigItem], keep_case: bool) -> Result<BTreeMap<String, (&str, &[u8])>, String> {
-    let mut variables = BTreeMap::new();
-    for ConfigItem { key, value, .. } in items {
+/// Repeats a report for as long as the parent process runs.
+async fn report_for(parent: u32, mut report: ConsumerReport, target: &ClientTarget) {
+    let (client, mut due) = (target.client().with_deadline(REPORT_PERIOD), Instant::now() + REPORT_PERIOD);
+    while !report.leaving {
+        tokio::time::sleep(Duration::from_millis(200)).await;
+        report.leaving = std::os::unix::process::parent_id() != parent;
+        if report.leaving || due <= Instant::now() {
+            due = Instant::now() + REPORT_PERIOD;
+            let assigned =
+                client.report_consumer(&target.namespace, &report).await.ok().filter(|_| report.released);
+            report.received = assigned.map_or(report.received, |assigned| assigned.value.revision);
+        }
+    }
+}
+
+/// Returns the values by the names of their variables.
+pub(super) fn variables(values: Files, keep_case: bool) -> Result<Files, String> {
+    let (mut variables, mut keys) = (Files::new(), BTreeMap::new());
+    for (key, value) in values {
         let name = key.replace(|c: char| !c.is_alphanumeric(), "_");
         let name = if keep_case { name } else { name.to_uppercase() };
-        let value = value.as_deref().unwrap_or_default();
         if value.contains(&0) {
             return Err(format!("the value of {key:?} contains a NUL byte; use `holdfast config sync`"));
         }
         if VARIABLE_BYTES_MAX < name.len() + value.len() + 2 {
             return Err(format!("{key:?} exceeds {VARIABLE_BYTES_MAX} bytes; use `holdfast config sync`"));
         }
-        if let Some((other, _)) = variables.insert(name.clone(), (key.as_str(), value)) {
+        if let Some(other) = keys.insert(name.clone(), key.clone()) {
             return Err(format!("both {other:?} and {key:?} would be the variable {name}"));
         }
+        variables.insert(name, value);
     }
     Ok(variables)
 }

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
-use holdfast_api::config::ConfigItem;
+
 use holdfast_api::query::ListQuery;
 use holdfast_runtime::exit::{ExitReason, Fatal};
 
@@ -12,14 +12,17 @@ use crate::config::formats::{EnvReader, directory, write};
 use crate::config::item::list_all;
 use crate::progress::ProgressLine;
 use crate::target::ClientTarget;
-use crate::{names, output};
+use crate::{config::source, output};
 
 /// The flags of `holdfast config export`.
 #[derive(Debug, Args)]
 pub(super) struct ExportArgs {
-    /// Export only keys that start with this prefix
+    /// Export only keys that start with this prefix. Of several, a later one overrides an earlier one
     #[arg(value_name = "PREFIX")]
-    prefix: Option<String>,
+    prefixes: Vec<String>,
+    /// Export this release of the last PREFIX instead of the keys
+    #[arg(long, value_name = "NAME", conflicts_with = "at")]
+    release: Option<String>,
     /// Export the keys as of this revision
     #[arg(long, value_name = "REV")]
     at: Option<u64>,
@@ -53,13 +56,17 @@ enum ExportFormat {
     /// NAME=VALUE lines of a .env file
     #[value(alias = "dotenv")]
     Env,
+    /// TOML tables
+    Toml,
+    /// Java properties, with names joined by dots
+    Properties,
     /// A Kubernetes ConfigMap manifest
     Configmap,
 }
 
 /// `holdfast config export`.
 pub(super) async fn export(args: ExportArgs, target: &ClientTarget) -> Result<(), Fatal> {
-    let ExportArgs { prefix, at, format, to, name, env_reader } = args;
+    let ExportArgs { mut prefixes, release, at, format, to, name, env_reader } = args;
     let usage = |cause: &str| Fatal::new(ExitReason::Usage, cause);
     if to.is_some() != (format == ExportFormat::Directory) {
         return Err(usage("--to and --format directory go together; other formats go to standard output"));
@@ -70,20 +77,30 @@ pub(super) async fn export(args: ExportArgs, target: &ClientTarget) -> Result<()
     if env_reader.is_some() && format != ExportFormat::Env {
         return Err(usage("--env-reader needs --format env"));
     }
-    let folder = || names::folder(prefix.as_deref().unwrap_or_default()).map_err(|cause| usage(&cause));
-    let items = async || read_folder(target, &folder()?, at).await;
+    if format == ExportFormat::Ndjson {
+        if 1 < prefixes.len() || release.is_some() {
+            return Err(usage("layers and releases need another --format, such as yaml"));
+        }
+        return archive(prefixes.pop(), at, target).await;
+    }
+    let prefixes = source::folders(prefixes)?;
+    let last = prefixes.last().map_or("", String::as_str);
+    let snapshot = match release {
+        Some(release) => super::release::read(target, last, &release).await?.into(),
+        None => source::read(target, &prefixes, at).await?,
+    };
+    let items = source::items(&snapshot);
     let written = match format {
-        ExportFormat::Ndjson => return archive(prefix, at, target).await,
+        ExportFormat::Ndjson => unreachable!("it has returned above"),
         ExportFormat::Directory => {
-            let files = items().await?.into_iter().map(|item| (item.key, item.value.unwrap_or_default()));
-            directory::export(&to.unwrap_or_default(), &files.collect()).map(|()| String::new())
+            directory::export(&to.unwrap_or_default(), &source::files(&snapshot)).map(|()| String::new())
         }
-        ExportFormat::Json => write::json(&items().await?),
-        ExportFormat::Yaml => Ok(write::yaml(&items().await?)),
-        ExportFormat::Env => write::env(&items().await?, env_reader.as_deref().unwrap_or_default()),
-        ExportFormat::Configmap => {
-            write::config_map(&items().await?, &name.unwrap_or(object_name(&folder()?)))
-        }
+        ExportFormat::Json => write::json(&items),
+        ExportFormat::Yaml => write::yaml(&items),
+        ExportFormat::Toml => write::toml(&items),
+        ExportFormat::Properties => write::properties(&items),
+        ExportFormat::Env => write::env(&items, env_reader.as_deref().unwrap_or_default()),
+        ExportFormat::Configmap => write::config_map(&items, &name.unwrap_or(object_name(last))),
     };
     let text = written.map_err(|cause| {
         Fatal::new(
@@ -99,24 +116,6 @@ fn object_name(prefix: &str) -> String {
     let words: Vec<&str> =
         prefix.split(|c: char| !c.is_ascii_alphanumeric()).filter(|it| !it.is_empty()).collect();
     if words.is_empty() { "config".to_owned() } else { words.join("-").to_ascii_lowercase() }
-}
-
-/// Reads the items under a prefix at one revision, and removes the prefix from their keys.
-pub(super) async fn read_folder(
-    target: &ClientTarget,
-    folder: &str,
-    at: Option<u64>,
-) -> Result<Vec<ConfigItem>, Fatal> {
-    let prefix = (!folder.is_empty()).then(|| folder.to_owned());
-    let query = ListQuery { prefix, values: true, at_revision: at, ..ListQuery::default() };
-    let mut items = list_all(target, &query).await?.items;
-    if items.is_empty() {
-        output::warning(&format!("no key starts with {folder:?}"));
-    }
-    for item in &mut items {
-        item.key = item.key.strip_prefix(folder).unwrap_or(&item.key).to_owned();
-    }
-    Ok(items)
 }
 
 async fn archive(prefix: Option<String>, at: Option<u64>, target: &ClientTarget) -> Result<(), Fatal> {

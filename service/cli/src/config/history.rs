@@ -3,6 +3,7 @@
 use std::io::IsTerminal;
 use std::process::ExitCode;
 
+use crate::config::secret::{MASK, ShowSecrets};
 use clap::Args;
 use holdfast_api::client::{WriteCondition, WriteOptions};
 use holdfast_api::config::{
@@ -25,6 +26,8 @@ use crate::target::ClientTarget;
 pub(super) struct HistoryArgs {
     #[command(flatten)]
     selection: SelectionArgs,
+    #[command(flatten)]
+    secrets: ShowSecrets,
     /// Show only the newest N versions
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     limit: Option<u32>,
@@ -35,9 +38,11 @@ pub(super) struct HistoryArgs {
 pub(super) struct DiffArgs {
     #[command(flatten)]
     selection: SelectionArgs,
-    /// Revision to compare from
+    #[command(flatten)]
+    secrets: ShowSecrets,
+    /// Revision to compare from, or a prefix to compare KEY with
     #[arg(value_name = "FROM")]
-    from: u64,
+    from: String,
     /// Revision to compare to [default: the latest]
     #[arg(value_name = "TO")]
     to: Option<u64>,
@@ -48,6 +53,8 @@ pub(super) struct DiffArgs {
 pub(super) struct RollbackArgs {
     #[command(flatten)]
     selection: SelectionArgs,
+    #[command(flatten)]
+    secrets: ShowSecrets,
     /// Revision whose value to restore
     #[arg(long, value_name = "REV")]
     to: u64,
@@ -103,6 +110,13 @@ pub(super) async fn history(args: HistoryArgs, target: &ClientTarget) -> Result<
             && (query.cursor.is_none() || wanted <= merged.versions.len())
         {
             merged.versions.truncate(wanted);
+            if args.secrets.masked(target).await?.cover(&key) {
+                for AnnotatedVersion { version, .. } in &mut merged.versions {
+                    if let ConfigVersion::Written(written) = version {
+                        written.item.value = None;
+                    }
+                }
+            }
             return output::result(target.output, merged, show_history);
         }
     }
@@ -120,7 +134,7 @@ fn show_history(history: &AnnotatedHistory) -> Result<(), Fatal> {
             }
             ConfigVersion::Written(written) => {
                 let item = &written.item;
-                let value = value::preview(item.value.as_deref().unwrap_or_default());
+                let value = item.value.as_deref().map_or_else(|| MASK.to_owned(), value::preview);
                 (item.version.to_string(), owner(item), value)
             }
         };
@@ -134,19 +148,44 @@ fn show_history(history: &AnnotatedHistory) -> Result<(), Fatal> {
 
 /// `holdfast config diff`. The exit code is 1 when the two differ.
 pub(super) async fn diff(args: DiffArgs, target: &ClientTarget) -> Result<ExitCode, Fatal> {
-    let DiffArgs { selection, from, to } = args;
+    let DiffArgs { selection, secrets, from, to } = args;
+    let from = match from.parse() {
+        Ok(from) => from,
+        Err(_) if to.is_none() && (from.ends_with('/') || selection.key.ends_with('/')) => {
+            return super::compare::prefixes([&selection.key, &from], secrets, target).await;
+        }
+        Err(_) => {
+            return Err(Fatal::new(
+                ExitReason::Usage,
+                format!(
+                    "invalid value '{}' for '<FROM>': expected a revision, or a prefix that ends with /",
+                    printable(&from)
+                ),
+            ));
+        }
+    };
     let is_equal = match selection.existing(target).await? {
-        Selection::Key(key) => diff_key(key, from, to, target).await?,
-        Selection::Prefix(prefix) => prefix::diff(prefix, from, to, target).await?,
+        Selection::Key(key) => diff_key(key, from, to, secrets, target).await?,
+        Selection::Prefix(prefix) => prefix::diff(prefix, from, to, secrets, target).await?,
     };
     Ok(if is_equal { ExitCode::SUCCESS } else { ExitCode::from(ExitReason::Refused.code()) })
 }
 
-async fn diff_key(key: String, from: u64, to: Option<u64>, target: &ClientTarget) -> Result<bool, Fatal> {
+async fn diff_key(
+    key: String,
+    from: u64,
+    to: Option<u64>,
+    secrets: ShowSecrets,
+    target: &ClientTarget,
+) -> Result<bool, Fatal> {
     let query = DiffQuery { from, to, consistency: None, min_revision: None };
     let diff = target.client().diff_config(&target.namespace, &key, &query).await;
     let what = format!("compare versions of {}", describe_key(target, &key));
-    let diff = diff.map_err(|error| target.failed(&what, &error))?.value;
+    let mut diff = diff.map_err(|error| target.failed(&what, &error))?.value;
+    if secrets.masked(target).await?.cover(&key) {
+        (diff.unified, diff.from_sha256, diff.to_sha256) =
+            ((!diff.equal).then(|| format!("{MASK}\n")), None, None);
+    }
     output::result(target.output, &diff, |diff: &ConfigDiff| output::bytes(diff_text(diff).as_bytes()))?;
     Ok(diff.equal)
 }
@@ -198,12 +237,13 @@ fn for_terminal(unified: &str, colored: bool) -> String {
 
 /// `holdfast config rollback`.
 pub(super) async fn rollback(args: RollbackArgs, target: &ClientTarget) -> Result<(), Fatal> {
-    let RollbackArgs { selection, to, of_prefix, if_match, guard, managed_by, any, message } = args;
+    let RollbackArgs { selection, secrets, to, of_prefix, if_match, guard, managed_by, any, message } = args;
     let client = message.client(target.client());
     let key = match selection.written(any.any_key)? {
         Selection::Key(key) => key,
         Selection::Prefix(prefix) => {
-            return prefix::rollback((prefix, to), &of_prefix, guard.into_guard(), &client, target).await;
+            return prefix::rollback((prefix, to, secrets), &of_prefix, guard.into_guard(), &client, target)
+                .await;
         }
     };
     of_prefix.reject_for_key()?;

@@ -7,6 +7,7 @@ use std::time::Duration;
 use clap::Args;
 use holdfast_api::client::{ClientError, WriteCondition, WriteOptions};
 use holdfast_api::config::{ConfigItem, ConfigList, ETag, InvalidWriteGuard, WriteGuard};
+use holdfast_api::query::Consistency;
 use holdfast_api::query::{ListQuery, ReadQuery};
 use holdfast_api::sessions::SessionRequest;
 use holdfast_api::terminal::printable;
@@ -30,6 +31,9 @@ pub(super) struct GetArgs {
     /// Read the value as of this revision
     #[arg(long, value_name = "REV")]
     at: Option<u64>,
+    /// Read the local state of a node, which works without a quorum
+    #[arg(long)]
+    stale: bool,
 }
 
 /// The flags of `holdfast config put`.
@@ -61,6 +65,8 @@ pub(super) struct PutArgs {
     /// Name of the tool or team that manages the key (informational)
     #[arg(long, value_name = "TEXT")]
     managed_by: Option<String>,
+    #[command(flatten)]
+    syntax: super::syntax::SyntaxArg,
     #[command(flatten)]
     any: AnyKeyArg,
     #[command(flatten)]
@@ -105,7 +111,9 @@ impl GuardArg {
 
 /// Parses a guard. On the command line its parts are separated by a comma, which needs no quoting.
 fn guard(text: &str) -> Result<WriteGuard, InvalidWriteGuard> {
-    let guard = text.rsplit_once(',').map(|(contest, token)| format!("{contest};{token}").parse().ok());
+    let guard = text.rsplit_once(',').map(|(contest, token)| {
+        format!("{};{token}", contest.replace('%', "%25").replace(';', "%3B")).parse().ok()
+    });
     guard.flatten().ok_or_else(|| InvalidWriteGuard(text.to_owned()))
 }
 
@@ -141,15 +149,16 @@ pub(super) struct ListArgs {
 
 /// `holdfast config get`.
 pub(super) async fn get(args: GetArgs, target: &ClientTarget) -> Result<(), Fatal> {
-    let GetArgs { key, at } = args;
+    let GetArgs { key, at, stale } = args;
+    let consistency = stale.then_some(Consistency::Stale);
     any_key::check_existing(&key, "", target).await?;
     let failed = |error: ClientError| target.failed(&format!("read {}", describe_key(target, &key)), &error);
     if target.output == Format::Table {
-        let query = ReadQuery { at_revision: at, ..ReadQuery::default() };
+        let query = ReadQuery { at_revision: at, consistency, ..ReadQuery::default() };
         let response = target.client().get_config(&target.namespace, &key, &query).await;
         return output::bytes(&response.map_err(failed)?.value.bytes);
     }
-    let item = find(target, &key, at).await.map_err(failed)?;
+    let item = find(target, &key, at, consistency).await.map_err(failed)?;
     let missing = || failed(Problem::new(ErrorCode::KeyNotFound, format!("key {key} does not exist")).into());
     output::result(target.output, &item.ok_or_else(missing)?, |_| Ok(()))
 }
@@ -164,6 +173,7 @@ pub(super) async fn find(
     target: &ClientTarget,
     key: &str,
     at: Option<u64>,
+    consistency: Option<Consistency>,
 ) -> Result<Option<ConfigItem>, ClientError> {
     // A prefix cannot have an escaped byte. Without one, no key with this prefix comes before the key itself.
     let (prefix, limit) =
@@ -176,7 +186,8 @@ pub(super) async fn find(
             .collect(),
     );
     let limit = limit.filter(|_| key.len() <= limits::KEY_BYTES_MAX);
-    let mut query = ListQuery { prefix, limit, values: true, at_revision: at, ..ListQuery::default() };
+    let mut query =
+        ListQuery { prefix, limit, values: true, at_revision: at, consistency, ..ListQuery::default() };
     loop {
         let list = target.client().list_config(&target.namespace, &query).await?.value;
         let found = list.items.into_iter().find(|item| item.key == key);
@@ -222,6 +233,7 @@ pub(super) async fn put(args: PutArgs, target: &ClientTarget) -> Result<(), Fata
         ttl,
         managed_by,
         any,
+        syntax,
         message,
     } = args;
     any_key::check_written(&key, any.any_key)?;
@@ -234,6 +246,19 @@ pub(super) async fn put(args: PutArgs, target: &ClientTarget) -> Result<(), Fata
     let file = value.file.as_deref().and_then(Path::to_str);
     let content_type = content_type
         .unwrap_or_else(|| value::media_type(file.into_iter().chain([key.as_str()]), &bytes).to_owned());
+    let old = async {
+        Some(
+            target
+                .client()
+                .get_config(&target.namespace, &key, &ReadQuery::default())
+                .await
+                .ok()?
+                .value
+                .bytes
+                .to_vec(),
+        )
+    };
+    syntax.check(&key, &content_type, &bytes, old).await?;
     let client = message.client(target.client());
     let failed = |error| target.failed(&format!("write {}", describe_key(target, &key)), &error);
     if ttl.is_some() {

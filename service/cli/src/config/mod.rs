@@ -6,10 +6,12 @@
 //!   prefix   rm, history, diff and rollback with --prefix                        schema   JSON Schemas
 //!   sync     a directory that follows a prefix        exec     keys as environment variables
 //!   value    media types and previews of values        any_key  keys that are not paths
+//!   source   layers and releases for export, sync and exec        release  releases and rollouts
 //! ```
 
 mod any_key;
 mod archive;
+mod compare;
 mod edit;
 mod exec;
 mod export;
@@ -18,9 +20,13 @@ mod history;
 mod import;
 mod item;
 mod prefix;
+mod release;
 mod retention;
 mod schema;
+mod secret;
+mod source;
 mod sync;
+mod syntax;
 mod value;
 mod watch;
 
@@ -144,7 +150,7 @@ enum Command {
   holdfast config history app/settings.json --limit 1 -o json
   holdfast config history --prefix app/")]
     History(history::HistoryArgs),
-    /// Compare a key or a prefix at two revisions
+    /// Compare a key or a prefix at two revisions, or two prefixes
     ///
     /// Exits with 0 if the values are equal and with 1 if they differ.
     #[command(
@@ -152,7 +158,8 @@ enum Command {
         after_help = "Examples:
   holdfast config diff app/settings.json 812
   holdfast config diff app/settings.json 812 840
-  holdfast config diff --prefix app/ 812"
+  holdfast config diff --prefix app/ 812
+  holdfast config diff staging/ app/"
     )]
     Diff(history::DiffArgs),
     /// Restore a key or a prefix to an earlier revision
@@ -221,7 +228,7 @@ enum Command {
   holdfast config watch app/ --initial --exec -- ./reload.sh --quiet"
     )]
     Watch(watch::WatchArgs),
-    /// Export keys and values as JSON lines, JSON, YAML, .env, a ConfigMap or a directory
+    /// Export keys and values as JSON lines, a config file, a ConfigMap or a directory
     ///
     /// All keys are read at the same revision. In the default format, the first line is a header,
     /// and each further line is one key with its metadata. -o has no effect.
@@ -262,7 +269,19 @@ enum Command {
   gunzip -c app.ndjson.gz | holdfast config import - -n staging --prune"
     )]
     Import(import::ImportArgs),
-    /// Keep a directory equal to a prefix
+    /// Copy the keys that differ from one prefix to another, as one revision
+    #[command(after_help = "Example:\n  holdfast config promote staging/ app/ --dry-run")]
+    Promote(import::PromoteArgs),
+    /// Deliver config in named releases, step by step
+    ///
+    /// A release is an immutable copy of one or more prefixes, for consumers with --released. In a secure cluster, changes require
+    /// the verb publish or the role owner.
+    #[command(subcommand)]
+    Release(release::Command),
+    /// Manage the prefixes whose values the console, diffs and histories mask
+    #[command(subcommand)]
+    Secret(secret::Command),
+    /// Keep a directory equal to some prefixes, or to their release
     ///
     /// Each key becomes a file. All files are replaced at once, by switching the link DIR/..data as
     /// the kubelet does, so they are always those of one revision. While the cluster is unavailable,
@@ -273,7 +292,9 @@ enum Command {
     /// error is printed and the sync continues; with --once, the exit code is 1.
     #[command(
         verbatim_doc_comment,
+        override_usage = "holdfast config sync [OPTIONS] <PREFIX>... <DIR> [-- <CMD>...]",
         after_help = "Examples:
+  holdfast config sync base/ app/ /etc/app --file app.yaml --check 'server --verify {}'
   holdfast config sync app/ /etc/app --once
   holdfast config sync app/ /etc/app --exec -- systemctl reload app
   holdfast config sync web/ /etc/web --process nginx"
@@ -312,6 +333,9 @@ pub async fn run(args: ConfigArgs, target: &ClientTarget) -> Result<ExitCode, Fa
         Command::Watch(args) => return watch::watch(args, target).await,
         Command::Export(args) => export::export(args, target).await?,
         Command::Import(args) => Box::pin(import::import(args, target)).await?,
+        Command::Promote(args) => Box::pin(import::promote(args, target)).await?,
+        Command::Release(command) => return Box::pin(release::run(command, target)).await,
+        Command::Secret(command) => secret::run(command, target).await?,
         Command::Sync(args) => return Box::pin(sync::sync(args, target)).await,
         Command::Exec(args) => return exec::exec(args, target).await,
     }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::config::secret::{MASK, ShowSecrets};
 use clap::Args;
 use holdfast_api::client::{Client, PrefixOptions};
 use holdfast_api::config::{
@@ -11,6 +12,7 @@ use holdfast_api::config::{
 use holdfast_api::duration;
 use holdfast_api::query::{ListQuery, PrefixDiffQuery, PrefixHistoryQuery};
 use holdfast_api::terminal::printable;
+use holdfast_api::{ErrorCode, client::ClientError};
 use holdfast_runtime::exit::{ExitReason, Fatal};
 use similar::TextDiff;
 
@@ -28,7 +30,7 @@ const DIFF_TIMEOUT: Duration = Duration::from_millis(500);
 pub(super) struct SelectionArgs {
     /// The key, or with --prefix the start of the keys
     #[arg(value_name = "KEY")]
-    key: String,
+    pub(super) key: String,
     /// Act on all keys that start with KEY; `app` also matches `apple`, so end it with /
     #[arg(long)]
     prefix: bool,
@@ -152,15 +154,16 @@ pub(super) async fn remove(
 
 /// `holdfast config rollback --prefix`.
 pub(super) async fn rollback(
-    (prefix, to): (String, u64),
+    (prefix, to, secrets): (String, u64, ShowSecrets),
     args: &PrefixWriteArgs,
     guard: Option<WriteGuard>,
     client: &Client,
     target: &ClientTarget,
 ) -> Result<(), Fatal> {
     let options = args.options(&prefix, guard)?;
+    let to = complete_revision(&prefix, to, target).await;
     if args.dry_run {
-        return preview_rollback(prefix, to, target).await;
+        return preview_rollback(prefix, to, secrets, target).await;
     }
     any_key::warn_about_prefix(&prefix, target).await;
     let request = RollbackRequest { to_revision: to };
@@ -178,9 +181,47 @@ pub(super) async fn rollback(
     })
 }
 
-async fn preview_rollback(prefix: String, to: u64, target: &ClientTarget) -> Result<(), Fatal> {
+/// Returns a revision, or if that is compacted, the oldest one that is not, provided that the history of the prefix shows no change
+/// in between. The request that uses the result reports any error.
+async fn complete_revision(prefix: &str, wanted: u64, target: &ClientTarget) -> u64 {
+    let (client, namespace) = (target.client(), &target.namespace);
+    let list = ListQuery {
+        prefix: Some(prefix.to_owned()),
+        limit: Some(1),
+        at_revision: Some(wanted),
+        ..ListQuery::default()
+    };
+    let Err(ClientError::Problem(problem)) = client.list_config(namespace, &list).await else {
+        return wanted;
+    };
+    let Some(oldest) = problem.revision.filter(|_| problem.code() == ErrorCode::RevisionCompacted) else {
+        return wanted;
+    };
+    let query = PrefixHistoryQuery {
+        prefix: prefix.to_owned(),
+        limit: Some(1),
+        cursor: Some((oldest + 1).to_string()),
+        ..PrefixHistoryQuery::default()
+    };
+    let last =
+        client.prefix_history(namespace, &query).await.ok().and_then(|mut page| page.value.revisions.pop());
+    if last.is_none_or(|last| wanted < last.revision) {
+        return wanted;
+    }
+    output::warning(&format!(
+        "revision {wanted} is compacted, so revision {oldest} is used; it has the same values, but lacks any key that was deleted in between"
+    ));
+    oldest
+}
+
+async fn preview_rollback(
+    prefix: String,
+    to: u64,
+    secrets: ShowSecrets,
+    target: &ClientTarget,
+) -> Result<(), Fatal> {
     // Only `to` can be left out to mean the current revision, so the diff is read forward and reversed.
-    let mut diff = read_diff(prefix, to, None, target).await?;
+    let mut diff = read_diff(prefix, to, None, secrets, target).await?;
     std::mem::swap(&mut diff.from, &mut diff.to);
     diff.changes.iter_mut().for_each(|change| std::mem::swap(&mut change.from, &mut change.to));
     let differing = diff.changes.len();
@@ -210,9 +251,11 @@ pub(super) async fn diff(
     prefix: String,
     from: u64,
     to: Option<u64>,
+    secrets: ShowSecrets,
     target: &ClientTarget,
 ) -> Result<bool, Fatal> {
-    let diff = read_diff(prefix, from, to, target).await?;
+    let from = complete_revision(&prefix, from, target).await;
+    let diff = read_diff(prefix, from, to, secrets, target).await?;
     print_diff(target, &diff)?;
     Ok(diff.changes.is_empty())
 }
@@ -221,6 +264,7 @@ async fn read_diff(
     prefix: String,
     from: u64,
     to: Option<u64>,
+    secrets: ShowSecrets,
     target: &ClientTarget,
 ) -> Result<PrefixDiff, Fatal> {
     any_key::warn_about_prefix(&prefix, target).await;
@@ -233,6 +277,7 @@ async fn read_diff(
         changes.append(&mut page.changes);
         query.cursor = page.next_cursor.take();
         if query.cursor.is_none() {
+            secrets.mask(target, &mut changes).await?;
             return Ok(PrefixDiff { changes, ..page });
         }
     }
@@ -240,15 +285,16 @@ async fn read_diff(
 
 fn print_diff(target: &ClientTarget, diff: &PrefixDiff) -> Result<(), Fatal> {
     output::result(target.output, diff, |diff| {
-        let text = |change| diff_for_stdout(&unified(change, diff.from, diff.to));
+        let text =
+            |change| diff_for_stdout(&unified(change, &format!("@{}", diff.from), &format!("@{}", diff.to)));
         diff.changes.iter().try_for_each(|change| output::bytes(text(change).as_bytes()))
     })
 }
 
-/// Returns the unified diff of one key.
-fn unified(KeyChange { key, from: old, to: new }: &KeyChange, from: u64, to: u64) -> String {
-    let name = |item: &Option<ConfigItem>, revision: u64| match item {
-        Some(_) => format!("{key}@{revision}"),
+/// Returns the unified diff of one key, whose names get these suffixes. An item without a value is secret.
+pub(super) fn unified(KeyChange { from: old, to: new, .. }: &KeyChange, from: &str, to: &str) -> String {
+    let name = |item: &Option<ConfigItem>, suffix: &str| match item {
+        Some(item) => format!("{}{suffix}", item.key),
         None => "/dev/null".to_owned(),
     };
     let mut text = format!("--- {}\n+++ {}\n", name(old, from), name(new, to));
@@ -256,6 +302,9 @@ fn unified(KeyChange { key, from: old, to: new }: &KeyChange, from: u64, to: u64
         && old.content_type != new.content_type
     {
         text.push_str(&format!("media type {} became {}\n", old.content_type, new.content_type));
+    }
+    if old.iter().chain(new).any(|item| item.value.is_none()) {
+        return format!("{text}{MASK}\n");
     }
     let [old, new] =
         [old, new].map(|item| item.as_ref().and_then(|item| item.value.as_deref()).unwrap_or_default());

@@ -1,10 +1,12 @@
 //! `holdfast config schema`: the JSON Schemas that the values below a prefix must fit.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use holdfast_api::config::{ConfigSchema, SchemaReport};
-use holdfast_api::text;
+use holdfast_api::{ErrorCode, config::ConfigItem, query::ListQuery, terminal::printable, text};
+use holdfast_runtime::document::VALUES_KEYWORD;
 use holdfast_runtime::exit::{ExitReason, Fatal};
 use holdfast_types::limits;
 use serde_json::Value;
@@ -69,6 +71,10 @@ struct SetArgs {
     /// The same as FILE, spelled as in `config put`.
     #[arg(short, long, hide = true, conflicts_with = "path")]
     file: Option<PathBuf>,
+    /// How values are read: `parsed` as their media type says, also YAML and TOML; `tree` as the leaves of one imported document;
+    /// `json` as JSON or else as a string [default: as by the prefix's present schema, or parsed]
+    #[arg(long, value_name = "HOW", value_parser = ["parsed", "tree", "json"])]
+    values: Option<String>,
 }
 
 /// Runs the command.
@@ -78,15 +84,32 @@ pub(super) async fn run(args: SchemaArgs, target: &ClientTarget) -> Result<(), F
         target.failed(&format!("{verb} the schema of {}", describe_prefix(target, prefix)), &error)
     };
     match args.command {
-        Command::Set(SetArgs { prefix, path, file }) => {
-            let schema = read(&path.or(file).unwrap_or_default())?;
+        Command::Set(SetArgs { prefix, path, file, values }) => {
+            let mut schema = read(&path.or(file).unwrap_or_default())?;
+            let values = match values.map(Value::from).or_else(|| schema.get(VALUES_KEYWORD).cloned()) {
+                Some(values) => values,
+                None => match client.get_schema(namespace, &prefix).await {
+                    Ok(bound) => bound.value.schema[VALUES_KEYWORD].clone(),
+                    Err(error) if error.code() == Some(ErrorCode::KeyNotFound) => "parsed".into(),
+                    Err(error) => return Err(failed("set", &prefix, error)),
+                },
+            };
+            if !values.is_null() {
+                schema[VALUES_KEYWORD] = values;
+            }
             super::any_key::warn_about_prefix(&prefix, target).await;
             let report = client.put_schema(namespace, &prefix, &schema).await;
             show_report(target, &report.map_err(|error| failed("set", &prefix, error))?.value)
         }
         Command::Get(PrefixArg { prefix }) => {
             let bound = client.get_schema(namespace, &prefix).await;
-            let bound = bound.map_err(|error| failed("read", &prefix, error))?.value;
+            let mut bound = bound.map_err(|error| failed("read", &prefix, error))?.value;
+            // `set` adds it by default.
+            bound
+                .schema
+                .as_object_mut()
+                .into_iter()
+                .for_each(|schema| schema.retain(|name, value| name != VALUES_KEYWORD || value != "parsed"));
             output::result(target.output, &bound, |bound| output::line(&format!("{:#}", bound.schema)))
         }
         Command::List => {
@@ -111,6 +134,60 @@ pub(super) async fn run(args: SchemaArgs, target: &ClientTarget) -> Result<(), F
             output::done(target.output, &format!("schema of {} removed", describe_prefix(target, &prefix)))
         }
     }
+}
+
+/// Checks each whole tree that an import changes. The leader checks only single keys, and so misses a required one that is absent.
+pub(super) async fn check_trees(
+    target: &ClientTarget,
+    scope: &str,
+    changes: &[(&str, Option<&ConfigItem>)],
+) -> Result<(), Fatal> {
+    let schemas = match target.client().list_schemas(&target.namespace).await {
+        Err(error) if error.is_unsupported() => return Ok(()),
+        listed => listed.map_err(|error| target.failed("list the schemas", &error))?.value.items,
+    };
+    for ConfigSchema { prefix, schema, .. } in schemas {
+        if schema[VALUES_KEYWORD] != "tree"
+            || !prefix.starts_with(scope)
+            || !changes.iter().any(|(key, _)| key.starts_with(&prefix))
+        {
+            continue;
+        }
+        let query = ListQuery { prefix: Some(prefix.clone()), values: true, ..ListQuery::default() };
+        let present = super::item::list_all(target, &query).await?.items;
+        let items: BTreeMap<_, _> = present
+            .iter()
+            .map(|item| (item.key.as_str(), Some(item)))
+            .chain(changes.iter().copied())
+            .collect();
+        let items = items.into_iter().filter_map(|(key, item)| {
+            Some(ConfigItem {
+                key: key.strip_prefix(&prefix)?.trim_start_matches('/').to_owned(),
+                ..item?.clone()
+            })
+        });
+        let check = || {
+            let tree = super::formats::write::json(&items.collect::<Vec<_>>())?
+                .parse::<Value>()
+                .map_err(|error| error.to_string())?;
+            let validator =
+                jsonschema::options().offline().build(&schema).map_err(|error| error.to_string())?;
+            // The leader checks the leaves, and knows that one from `config put` can be a number.
+            let mistake = validator.iter_errors(&tree).find(|error| error.instance().is_object());
+            mistake.map_or(Ok(()), |error| {
+                Err(format!("at {:?}: {}", error.instance_path().as_str(), error.masked()))
+            })
+        };
+        check().map_err(|why| {
+            Fatal::new(
+                ExitReason::Refused,
+                printable(&format!(
+                    "the keys would not fit the schema of {prefix:?}: {why}; nothing was written"
+                )),
+            )
+        })?;
+    }
+    Ok(())
 }
 
 fn row(ConfigSchema { prefix, revision, schema }: &ConfigSchema) -> Vec<String> {

@@ -193,7 +193,7 @@ impl Contender<'_> {
             ContestKind::Lock => self.client.lock(namespace, name),
             ContestKind::Election => self.client.campaign(namespace, name),
         };
-        let request = request.session(self.session);
+        let request = request.session(self.session).min_hold(self.run.min_hold);
         let request = match (self.run.share.mode(), self.run.share.of) {
             (Some(ClaimMode::Shared), _) => request.shared(),
             (Some(ClaimMode::Permits), Some(of)) => request.permits(self.run.share.permits.unwrap_or(1), of),

@@ -26,6 +26,7 @@ pub(super) struct LockHolder<'a> {
     pub(super) run: &'a LockRun<'a>,
     pub(super) guard: &'a LockGuard,
     pub(super) session: &'a str,
+    pub(super) granted_ms: u64,
 }
 
 /// The outcome of running the command.
@@ -92,7 +93,7 @@ impl LockHolder<'_> {
     }
 
     fn start_guard(&self) -> io::Result<(UnixStream, Child)> {
-        let Self { run, guard, session } = self;
+        let Self { run, guard, session, .. } = self;
         let (ours, theirs) = UnixStream::pair()?;
         let child = Command::new(reexec::PROGRAM)
             .arg(reexec::GUARD)
@@ -119,7 +120,21 @@ impl LockHolder<'_> {
     /// reading it later would overestimate the lease.
     fn lease_end_ms(&self) -> u64 {
         let now_ms = boot_ms();
-        now_ms + u64::try_from(self.guard.remaining().as_millis()).unwrap_or(0)
+        let end_ms = now_ms + u64::try_from(self.guard.remaining().as_millis()).unwrap_or(0);
+        end_ms.min(
+            self.overdue_ms().saturating_add(self.run.timing.kill_after_ms() + self.run.timing.margin_ms()),
+        )
+    }
+
+    /// Returns the time at which `--max-hold` ends the command.
+    fn overdue_ms(&self) -> u64 {
+        self.granted_ms.saturating_add(
+            self.run.max_hold.and_then(|time| time.as_millis().try_into().ok()).unwrap_or(u64::MAX),
+        )
+    }
+
+    pub(super) fn is_overdue(&self) -> bool {
+        self.overdue_ms() <= boot_ms()
     }
 }
 
@@ -177,6 +192,7 @@ impl Supervisor<'_> {
             }
             GuardEvent::Failed { reason } => return Some(RunOutcome::NotStarted { reason }),
             GuardEvent::Stopped { signal } => self.command_stopped(signal),
+            GuardEvent::Terminating if self.held.is_overdue() => {}
             GuardEvent::Terminating => notify(&format!(
                 "cannot renew the lease on {}; sent SIGTERM to the command, SIGKILL follows in {}",
                 self.held.run.what(),

@@ -27,6 +27,7 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use crate::lock_run::timing::boot_ms;
 use clap::Args;
 use holdfast_api::claims::{ClaimMode, ContestKind};
 use holdfast_api::client::{Lost, Session};
@@ -78,7 +79,15 @@ pub struct RunArgs {
     /// How long to wait in the queue: a duration such as 500ms, 30s or 10m, 0 to try once, or
     /// `forever`
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = wait)]
+    #[arg(default_value_if("min_hold", clap::builder::ArgPredicate::IsPresent, "0"))]
     wait: WaitLimit,
+    /// Keep others out for this long after the grant, up to 1h, even if CMD ends sooner. A short
+    /// job then runs once, however its replicas are staggered. --wait defaults to 0 with it
+    #[arg(long, value_name = "TIME", value_parser = lock_delay)]
+    min_hold: Option<Duration>,
+    /// Stop CMD and release the lock this long after the grant
+    #[arg(long, value_name = "TIME", value_parser = duration::parse)]
+    max_hold: Option<Duration>,
     /// Grace period between SIGTERM and SIGKILL. Processes that outlive CMD get the same time
     /// to finish before SIGTERM
     /// [default: 5s, or a third of --ttl if that is less]
@@ -226,6 +235,8 @@ struct LockRun<'a> {
     timing: Timing,
     lock_delay: Duration,
     wait: WaitLimit,
+    min_hold: Duration,
+    max_hold: Option<Duration>,
     keep_daemons: bool,
     label: Option<String>,
     share: ShareArgs,
@@ -236,7 +247,7 @@ struct LockRun<'a> {
 impl LockRun<'_> {
     /// Returns advice on how to find the current holder.
     fn holder_advice(&self) -> String {
-        format!("`{} {}` shows the current holder", status_command(self.kind), self.name)
+        format!("`{} {}` shows the current holder", status_command(self.kind), crate::shell_word(&self.name))
     }
 
     /// Returns the end of the message of a failed acquire.
@@ -260,10 +271,27 @@ pub async fn run(
     kind: ContestKind,
     target: &ClientTarget,
 ) -> Result<ExitCode, Fatal> {
-    let RunArgs { name, ttl, wait, kill_after, lock_delay, keep_daemons, label, command } = args;
+    if args.min_hold.is_some() && kind == ContestKind::Election {
+        return Err(Fatal::new(ExitReason::Usage, "--min-hold is only for locks"));
+    }
+    let RunArgs { name, min_hold, max_hold, ttl, wait, kill_after, lock_delay, keep_daemons, label, command } =
+        args;
     let timing =
         Timing::new(ttl, kill_after).map_err(|error| Fatal::new(ExitReason::Usage, error.to_string()))?;
-    let run = LockRun { target, kind, name, timing, lock_delay, wait, keep_daemons, label, share, command };
+    let run = LockRun {
+        target,
+        kind,
+        name,
+        timing,
+        lock_delay,
+        wait,
+        min_hold: min_hold.unwrap_or_default(),
+        max_hold,
+        keep_daemons,
+        label,
+        share,
+        command,
+    };
     Ok(exit_code(Box::pin(execute(&run)).await))
 }
 
@@ -288,9 +316,16 @@ fn notify(text: &str) {
 async fn execute(run: &LockRun<'_>) -> Result<u8, RunError> {
     let mut signals = catch_signals()?;
     let (session, guard) = Box::pin(acquire::acquire(run, &mut signals)).await?;
-    let held = LockHolder { run, guard: &guard, session: session.id() };
+    let held = LockHolder { run, guard: &guard, session: session.id(), granted_ms: boot_ms() };
     let end = Box::pin(held.run_command(&mut signals)).await;
-    let outcome = exit_code_of(run, &end);
+    let outcome = if matches!(end, RunOutcome::Forced { lost: None, .. }) && held.is_overdue() {
+        Err(RunError::new(
+            RunExit::Lost,
+            format!("{} was held for --max-hold; the command was terminated", run.what()),
+        ))
+    } else {
+        exit_code_of(run, &end)
+    };
     if end.nothing_runs() {
         release(run, session, outcome.is_ok()).await;
     } else {

@@ -90,8 +90,20 @@ pub(crate) async fn acquire(args: AcquireArgs, target: &ClientTarget) -> Result<
     let AcquireArgs { name, ttl, wait, label, share } = args;
     let timing = Timing::new(ttl, None).map_err(|error| Fatal::new(ExitReason::Usage, error.to_string()))?;
     let (kind, command, lock_delay) = (ContestKind::Lock, Vec::new(), Duration::ZERO);
-    let run =
-        LockRun { target, kind, name, timing, lock_delay, wait, keep_daemons: false, label, share, command };
+    let run = LockRun {
+        target,
+        kind,
+        name,
+        timing,
+        lock_delay,
+        wait,
+        min_hold: Duration::ZERO,
+        max_hold: None,
+        keep_daemons: false,
+        label,
+        share,
+        command,
+    };
     Ok(exit_code(Box::pin(acquire_and_print(&run)).await))
 }
 

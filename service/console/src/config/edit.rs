@@ -7,8 +7,10 @@ use axum::response::{IntoResponse, Redirect, Response};
 use holdfast_core::domain::PutConfig;
 use holdfast_core::{ConfigKey, Revision, limits};
 use holdfast_node::service::WriteOptions;
+use holdfast_runtime::document::check_syntax;
 
 use super::history::base_of;
+use super::secret::Masked;
 use super::value::{self, Diff, EDITED_BYTES_MAX, contents};
 use super::{href, read_item};
 use crate::context::WithContext;
@@ -33,6 +35,7 @@ struct Editor<'a> {
     review: Option<(Diff, String)>,
     /// The change that another client made since the editor was opened.
     conflict: Option<Diff>,
+    syntax_error: Option<String>,
 }
 
 pub(crate) async fn open(Extension(context): WithContext) -> Result<Screen> {
@@ -41,6 +44,12 @@ pub(crate) async fn open(Extension(context): WithContext) -> Result<Screen> {
         Some(key) => read_item(&context, key, None).await?,
         None => None,
     };
+    if current.is_some() && Masked::read(&context).await?.reveal_href(&context, context.get("key")).is_some()
+    {
+        return Err(ConsoleError::invalid(
+            "This value is secret. Show it on the key's page, and then edit it.",
+        ));
+    }
     let (bytes, content_type) = contents(current.as_ref()).unwrap_or((&[][..], "text/plain"));
     let (value, is_crlf) = value::editable(bytes).ok_or_else(|| {
         ConsoleError::invalid(
@@ -60,6 +69,7 @@ pub(crate) async fn open(Extension(context): WithContext) -> Result<Screen> {
         base: base_of(current.as_ref()).0,
         review: None,
         conflict: None,
+        syntax_error: None,
     };
     Ok(Screen::new(if key.is_none() { "New key" } else { "Edit key" }, &editor))
 }
@@ -101,13 +111,16 @@ pub(crate) async fn submit(Extension(context): WithContext) -> Result<Response> 
         Box::pin(context.service.put_config(&context.caller, put, options)).await?;
         return Ok(target.into_response());
     }
-    let mut conflict = None;
+    let (mut conflict, masked) = (None, Masked::read(&context).await?);
     if opened_at != base && !(is_new && current.is_none()) {
         // A version that is compacted by now counts as absent.
         let opened = read_item(&context, &key, Some(opened_at)).await.unwrap_or_default();
-        conflict = Some(Diff::of(&context, contents(opened.as_ref()), contents(current.as_ref())).await?);
+        conflict =
+            Some(masked.diff(&context, &key, contents(opened.as_ref()), contents(current.as_ref())).await?);
     }
-    let diff = Diff::of(&context, contents(current.as_ref()), Some((value.as_bytes(), content_type))).await?;
+    let diff = masked
+        .diff(&context, &key, contents(current.as_ref()), Some((value.as_bytes(), content_type)))
+        .await?;
     let status = if conflict.is_some() { StatusCode::CONFLICT } else { StatusCode::OK };
     let editor = Editor {
         key: key.as_str(),
@@ -121,6 +134,7 @@ pub(crate) async fn submit(Extension(context): WithContext) -> Result<Response> 
         base,
         review: Some((diff, reviewed)),
         conflict,
+        syntax_error: check_syntax(content_type, value.as_bytes()).err(),
     };
     Ok(Screen::new("Review changes", &editor).with_status(status).into_response())
 }

@@ -10,6 +10,7 @@ use holdfast_core::domain::{
 use holdfast_core::{ConfigKey, Revision, limits};
 use holdfast_node::service::{GetHistory, KeyHistory, WriteOptions};
 
+use super::secret::Masked;
 use super::value::{Diff, contents};
 use super::{href, read_item};
 use crate::context::{Context, WithContext};
@@ -105,7 +106,10 @@ pub(crate) async fn version(Extension(context): WithContext) -> Result<Screen> {
     let page = ChangePage {
         heading: &heading,
         key: Link::new(&super::visible(key.as_str()), href(&context, key.as_str(), false), false),
-        diff: Diff::of(&context, contents(old.as_ref()), contents(new.as_ref())).await?,
+        diff: Masked::read(&context)
+            .await?
+            .diff(&context, &key, contents(old.as_ref()), contents(new.as_ref()))
+            .await?,
         action: "",
         base: revision,
         message: "",
@@ -159,7 +163,10 @@ async fn replace(context: &Context, to: Option<Revision>) -> Result<Response> {
     let page = ChangePage {
         heading: &heading,
         key: link,
-        diff: Diff::of(context, contents(current.as_ref()), contents(restored.as_ref())).await?,
+        diff: Masked::read(context)
+            .await?
+            .diff(context, &key, contents(current.as_ref()), contents(restored.as_ref()))
+            .await?,
         action: if to.is_some() { "Roll back" } else { "Delete" },
         base,
         message: context.get("message"),

@@ -8,7 +8,7 @@ use similar::{ChangeTag, TextDiff};
 
 use crate::context::Context;
 use crate::error::Result;
-use crate::format::size;
+use crate::format::{shorten, size};
 
 /// The largest value that is edited, compared line by line, or shown in full.
 pub(super) const EDITED_BYTES_MAX: usize = 256 << 10;
@@ -22,6 +22,11 @@ const COMPARE_TIMEOUT: Duration = Duration::from_millis(200);
 /// Returns a value as text, unless it is not UTF-8 or has a NUL, which HTML cannot carry.
 fn text(value: &[u8]) -> Option<&str> {
     std::str::from_utf8(value).ok().filter(|text| !text.contains('\0'))
+}
+
+/// Returns the start of a text value, on one line.
+pub(super) fn excerpt(value: &[u8]) -> String {
+    shorten(&text(value).unwrap_or_default().split_whitespace().take(40).collect::<Vec<_>>().join(" "), 60)
 }
 
 pub(super) struct Preview {
@@ -67,6 +72,8 @@ struct DiffRow {
 #[template(path = "diff.html")]
 pub(super) struct Diff {
     rows: Vec<DiffRow>,
+    /// The URL that shows a masked diff.
+    reveal_href: Option<String>,
 }
 
 /// A value and its content type, or `None` if the key does not exist.
@@ -90,6 +97,18 @@ impl Diff {
         Ok(diff)
     }
 
+    /// Tells only the kind of a change.
+    pub(super) fn masked(old: Contents<'_>, new: Contents<'_>, reveal_href: String) -> Self {
+        let text = match (old, new) {
+            _ if old == new => "No differences",
+            (None, _) => "The key is created",
+            (_, None) => "The key is deleted",
+            _ => "The key is updated",
+        };
+        let row = DiffRow { class: "note", old: String::new(), new: String::new(), text: text.to_owned() };
+        Self { rows: vec![row], reveal_href: Some(reveal_href) }
+    }
+
     fn compare(old: Contents<'_>, new: Contents<'_>) -> Self {
         let note = |text: String| DiffRow { class: "note", old: String::new(), new: String::new(), text };
         let mut rows = Vec::from_iter(match (old, new) {
@@ -107,7 +126,7 @@ impl Diff {
             let sizes =
                 format!("Binary or large value: {} → {}", size(old.len() as u64), size(new.len() as u64));
             rows.extend((old != new).then(|| note(sizes)));
-            return Self { rows };
+            return Self { rows, reveal_href: None };
         };
         let diff = TextDiff::configure().timeout(COMPARE_TIMEOUT).diff_lines(old_text, new_text);
         let number = |index: Option<usize>| index.map(|index| (index + 1).to_string()).unwrap_or_default();
@@ -120,7 +139,7 @@ impl Diff {
             for change in group.iter().flat_map(|op| diff.iter_changes(op)) {
                 if DIFF_ROWS_MAX <= rows.len() {
                     rows.push(note("Further changes are not shown".to_owned()));
-                    return Self { rows };
+                    return Self { rows, reveal_href: None };
                 }
                 rows.push(DiffRow {
                     class: match change.tag() {
@@ -138,7 +157,7 @@ impl Diff {
                 );
             }
         }
-        Self { rows }
+        Self { rows, reveal_href: None }
     }
 }
 

@@ -64,13 +64,16 @@ impl<'a> Grant<'a> {
             || match need {
                 Need::Rule { namespace, rule: Rule { verb, resource, name } } => {
                     let rules = self.rules_in(namespace);
-                    rules.iter().any(|rule| rule.allows(*verb, *resource) && rule.name.covers(name))
+                    let verb = if *verb == Verb::Publish && self.role == OWNER { Verb::Write } else { *verb };
+                    rules.iter().any(|rule| rule.allows(verb, *resource) && rule.name.covers(name))
                 }
                 Need::AnyLock { namespace, verb } => {
                     self.rules_in(namespace).iter().any(|rule| rule.allows(*verb, Resource::Locks))
                 }
                 Need::Namespace(namespace) => !self.rules_in(namespace).is_empty(),
-                Need::Session => self.rules.iter().any(|rule| rule.verb != Verb::Read),
+                Need::Session => {
+                    self.rules.iter().any(|rule| !matches!(rule.verb, Verb::Read | Verb::Publish))
+                }
                 Need::Monitor => self.role == MONITOR,
                 Need::Backup => self.role == BACKUP,
                 Need::Admin => false,

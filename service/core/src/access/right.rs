@@ -69,6 +69,8 @@ word_enum!(
         Acquire = "acquire",
         /// Release the claims of others by force.
         Break = "break",
+        /// Create and roll out releases of keys. It includes only `read`.
+        Publish = "publish",
     }
 );
 
@@ -78,7 +80,7 @@ impl Resource {
     pub const fn has(self, verb: Verb) -> bool {
         match verb {
             Verb::Read => true,
-            Verb::Write => matches!(self, Self::Keys),
+            Verb::Write | Verb::Publish => matches!(self, Self::Keys),
             Verb::Acquire | Verb::Break => !matches!(self, Self::Keys),
         }
     }
@@ -136,7 +138,10 @@ impl Rule {
 
     /// Returns whether the rule allows `verb` on any name of `resource`.
     pub(super) fn allows(&self, verb: Verb, resource: Resource) -> bool {
-        self.resource == resource && verb <= self.verb && resource.has(verb)
+        self.resource == resource
+            && verb <= self.verb
+            && resource.has(verb)
+            && (self.verb, verb) != (Verb::Publish, Verb::Write)
     }
 
     /// Checks that the rule can match something.
@@ -159,6 +164,14 @@ impl Rule {
         self.resource == Resource::Keys
             && self.check_name(ConfigKey::new).is_err()
             && self.check_name(ConfigKey::from_text).is_ok()
+    }
+
+    /// Returns whether it publishes, or matches only locks whose names are not plain.
+    pub(crate) fn needs_level_4(&self) -> bool {
+        self.verb == Verb::Publish
+            || (self.resource != Resource::Keys
+                && self.check_name(LockName::plain).is_err()
+                && self.check_name(LockName::new).is_ok())
     }
 
     fn check_name<N>(&self, new: fn(String) -> Result<N, InvalidName>) -> Result<(), InvalidName> {

@@ -115,6 +115,8 @@ pub enum Command {
     Etcd(EtcdCommand),
     /// Changes the history, or its retention.
     History(HistoryCommand),
+    /// Starts a lock delay that ends this long after the grant of a held claim, however early the claim ends.
+    HoldLock { claim: ClaimRef, min_hold_ms: u64 },
 }
 
 /// The parts of a config write that need cluster level 2.

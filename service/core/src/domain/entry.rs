@@ -104,6 +104,7 @@ impl<'a, T: Tables> Entry<'_, 'a, T> {
             }
             Command::SetSchema(set) => self.set_schema(set),
             Command::Etcd(command) => self.etcd(command),
+            Command::HoldLock { claim, min_hold_ms } => self.hold_lock(claim, *min_hold_ms),
             Command::History(command) => self.history(command),
             Command::Access(change) => Ok(self.change_access(change)),
             Command::PutConfig(_)

@@ -4,6 +4,7 @@
 mod access;
 mod config;
 mod locks;
+mod releases;
 mod sessions;
 mod state;
 mod totals;
@@ -119,11 +120,13 @@ pub enum Invariant {
     NoteCounted = 45,
     /// A namespace lists exactly its schemas, with their revisions, and it exists.
     SchemaIndexed = 46,
+    /// The rows of releases agree with each other, and a release that is in use exists.
+    ReleaseIndexed = 47,
 }
 
 impl Invariant {
     /// All of them, in the order of their numbers.
-    pub const ALL: [Self; 46] = [
+    pub const ALL: [Self; 47] = [
         Self::RowsReadable,
         Self::WithinUnits,
         Self::OwnerLive,
@@ -170,6 +173,7 @@ impl Invariant {
         Self::TablesWithinLevel,
         Self::NoteCounted,
         Self::SchemaIndexed,
+        Self::ReleaseIndexed,
     ];
 
     /// Its number.
@@ -200,6 +204,7 @@ pub fn check(tables: &impl Tables) -> Vec<Violation> {
     let state = DecodedState::read(tables, &mut violations);
     locks::check(&state, &mut violations);
     sessions::check(&state, &mut violations);
+    releases::check(&state, &mut violations);
     config::check(&state, &mut violations);
     access::check(&state, &mut violations);
     totals::check(&state, &mut violations);

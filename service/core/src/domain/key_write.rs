@@ -66,6 +66,7 @@ impl Command {
             | Self::Compact(_)
             | Self::SetSchema(_)
             | Self::History(_)
+            | Self::HoldLock { .. }
             | Self::Access(_) => None,
         }
     }
@@ -82,7 +83,7 @@ impl<'c> KeyWrite<'c> {
         self.scope().0
     }
 
-    const fn scope(self) -> (&'c NamespaceName, Option<&'c Guard>) {
+    pub(crate) const fn scope(self) -> (&'c NamespaceName, Option<&'c Guard>) {
         match self {
             Self::Put(PutConfig { namespace, guard, .. })
             | Self::Delete(DeleteConfig { namespace, guard, .. })

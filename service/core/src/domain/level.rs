@@ -3,6 +3,7 @@
 //! A proposal carries the level that its command needs, and the cluster's level is the highest level of any applied
 //! proposal. A [`Command::Tick`] with a higher level therefore raises the cluster's level and does nothing else.
 
+use crate::domain::{Acquire, Proclaim, WaitRef};
 use serde::{Deserialize, Serialize};
 
 use crate::access::{AccessChange, Record, Spec};
@@ -23,7 +24,7 @@ impl Level {
     pub const ACCESS: Self = Self(2);
     /// The level of the etcd API, and of keys that are not paths.
     pub const ETCD: Self = Self(3);
-    /// The level of retention for each namespace, and of erasing.
+    /// The level of retention for each namespace, erasing, releases, minimum hold times, and lock names that are not plain.
     pub const HISTORY: Self = Self(4);
 
     /// Checks that a build that supports levels up to `supported` can use data of this level.
@@ -83,15 +84,44 @@ impl Command {
             | Self::RollbackPrefix(_)
             | Self::SetSchema(_) => (Level::ACCESS, true),
             Self::Etcd(_) => (Level::ETCD, true),
-            Self::History(_) => (Level::HISTORY, true),
+            Self::History(_) | Self::HoldLock { .. } => (Level::HISTORY, true),
         };
-        if has_only_paths { level } else { Level::ETCD }
+        if !self.has_plain_lock_names() {
+            Level::HISTORY
+        } else if has_only_paths {
+            level
+        } else {
+            Level::ETCD
+        }
+    }
+
+    /// Earlier releases cannot decode any other name. An expiry names only claims that exist.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "a new command has at least level 4")]
+    fn has_plain_lock_names(&self) -> bool {
+        let names = match self {
+            Self::Acquire(Acquire { claim, .. })
+            | Self::Release { claim }
+            | Self::CancelWait(WaitRef { claim, .. }) => claim.lock.lock.is_plain(),
+            Self::ForceRelease { lock, .. } | Self::Proclaim(Proclaim { election: lock, .. }) => {
+                lock.lock.is_plain()
+            }
+            Self::AcquireSet(set) => set.locks.keys().all(crate::LockName::is_plain),
+            Self::Txn(txn) => !txn
+                .compare
+                .iter()
+                .any(|compare| matches!(compare, Compare::Lock { lock, .. } if !lock.is_plain())),
+            _ => true,
+        };
+        names && self.key_write().and_then(|write| write.scope().1).is_none_or(|guard| guard.lock.is_plain())
     }
 }
 
 impl Record {
     /// Returns the level that the cluster must have before the policy has this record.
     pub(crate) fn level(&self) -> Level {
+        if matches!(&self.spec, Spec::Role(role) if role.rules.iter().any(|rule| rule.needs_level_4())) {
+            return Level::HISTORY;
+        }
         let is_any_key =
             matches!(&self.spec, Spec::Role(role) if role.rules.iter().any(|rule| rule.names_any_key()));
         if is_any_key { Level::ETCD } else { Level::ACCESS }

@@ -50,7 +50,11 @@ pub use etcd::{
     EtcdResult, EtcdTarget, EtcdTxn, KeySpan, RangeResult, ReadBudget, SortTarget, contender_suffix,
 };
 pub use event::{Change, Event};
-pub use history::{Compactor, Erase, EraseCursor, Erased, HistoryCommand, Retention, RetentionRules, Trim};
+pub use history::{
+    Compactor, Erase, EraseCursor, Erased, HistoryCommand, NewRelease, Release, ReleaseAction,
+    ReleaseCommand, ReleaseRejection, Releases, Retention, RetentionRules, Rollout, RolloutAction,
+    RolloutStep, Trim, Withdrawal,
+};
 pub use key_write::WriteCost;
 pub use keys::note::ChangeNote;
 pub use keys::prefix::{BatchLimit, BatchOutcome, BatchValue, RollbackPrefix, WriteBatch};

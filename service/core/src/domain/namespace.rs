@@ -71,7 +71,8 @@ impl<T: Tables> Entry<'_, '_, T> {
         let Some(namespace) = self.namespace(name)? else {
             return Ok(Err(Rejection::NamespaceNotFound));
         };
-        if !namespace.is_empty() || *name == NamespaceName::default_namespace() {
+        let has_releases = self.has_history_tables() && !self.view().released_prefixes(name)?.is_empty();
+        if !namespace.is_empty() || has_releases || *name == NamespaceName::default_namespace() {
             return Ok(Err(Rejection::NamespaceNotEmpty));
         }
         let revision = self.take_revision();
@@ -83,6 +84,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         }
         if self.has_history_tables() {
             self.set_retention(Some(name), None)?;
+            self.forget_secrets(name)?;
         }
         self.meta.counters.namespaces -= 1;
         self.emit(revision, Change::NamespaceDeleted { name: name.clone() });

@@ -185,6 +185,10 @@ pub enum Success {
     },
     /// One step of an erasure is done.
     Erased(Erased),
+    /// The release that the command concerned.
+    Release(Box<crate::domain::Release>),
+    /// The command has no further result.
+    Done,
 }
 
 /// The result of one operation of a transaction.
@@ -419,4 +423,8 @@ pub enum Rejection {
     EtcdTooLarge(EtcdLimit),
     /// The session is an etcd lease, which owns only keys.
     LeaseCannotClaim,
+    /// The releases of the prefix do not allow it.
+    Release(crate::domain::ReleaseRejection),
+    /// The namespace has the maximum number of secret prefixes.
+    TooManySecretPrefixes,
 }

@@ -19,6 +19,7 @@ mod policy;
 mod prefixes;
 mod quotas;
 mod ranges;
+mod releases;
 mod replays;
 mod restore;
 mod retention;

@@ -60,9 +60,12 @@ fn name_of_success(success: &Success) -> &'static str {
         Success::Compacted { more: true, .. } => "a slice compacted",
         Success::Compacted { more: false, .. } => "all compacted",
         Success::AccessChanged { .. } | Success::Batch(_) | Success::SchemaSet { .. } => "level 2",
-        Success::EtcdTxn(_) | Success::Retention(_) | Success::Trimmed { .. } | Success::Erased(_) => {
-            "level 3"
-        }
+        Success::EtcdTxn(_)
+        | Success::Retention(_)
+        | Success::Trimmed { .. }
+        | Success::Erased(_)
+        | Success::Release(_)
+        | Success::Done => "level 3",
     }
 }
 
@@ -110,7 +113,10 @@ fn name_of_rejection(rejection: &Rejection) -> &'static str {
         | Rejection::PrefixChanged { .. }
         | Rejection::TooManySchemas { .. }
         | Rejection::NotValidated => "level 2",
-        Rejection::EtcdTooLarge(_) | Rejection::LeaseCannotClaim => "level 3",
+        Rejection::EtcdTooLarge(_)
+        | Rejection::LeaseCannotClaim
+        | Rejection::Release(_)
+        | Rejection::TooManySecretPrefixes => "level 3",
     }
 }
 

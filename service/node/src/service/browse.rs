@@ -141,7 +141,7 @@ impl Query for BrowseLocks {
     fn run(&self, state: &StateAt<'_>) -> Result<Page<LockDetails, LockName>> {
         let Self { namespace, filter, page: PageRequest { prefix, after, limit } } = self;
         let claims = state.view.namespace(namespace)?.ok_or(Rejection::NamespaceNotFound)?.claims;
-        let is_name = prefix.chars().next().is_none_or(|first| first.is_ascii_alphanumeric());
+        let is_name = LockName::can_start_with(prefix);
         let Page { items, next } = match filter {
             LockFilter::All if is_name => {
                 let Page { items, next } = state.view.locks(namespace, prefix, after.as_ref(), *limit)?;
@@ -252,7 +252,10 @@ impl Query for RecentEvents {
     }
 }
 
-/// Lists one level of the key tree, or searches the names below it. A folder ends with `/`, and has no entry.
+/// The largest value that [`BrowseConfig`] returns.
+const LISTED_VALUE_BYTES_MAX: u64 = 16 << 10;
+
+/// Lists one level of the key tree, or searches the keys below it. A folder ends with `/`, and has no entry.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct BrowseConfig {
     pub namespace: NamespaceName,
@@ -282,7 +285,10 @@ impl Query for BrowseConfig {
             let key = ConfigKey::from_text(&name)
                 .ok()
                 .filter(|_| !name.ends_with('/') || name == *prefix || !search.is_empty());
-            let entry = key.map(|key| state.view.config_entry(namespace, key)).transpose()?.flatten();
+            let mut entry = key.map(|key| state.view.config_entry(namespace, key)).transpose()?.flatten();
+            if let Some(entry) = entry.as_mut().filter(|entry| entry.value_bytes <= LISTED_VALUE_BYTES_MAX) {
+                entry.value = state.view.config_get(namespace, &entry.key)?.map(|item| item.value);
+            }
             items.push((name, entry));
         }
         Ok(Page { items, next: names.next })

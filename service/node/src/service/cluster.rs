@@ -254,7 +254,8 @@ fn membership_error(error: MembershipError, replayable: bool) -> ServiceError {
 }
 
 /// An API type in a forwarded result. It travels as JSON, because such types omit fields and gain new ones.
-pub(super) struct AsJson<T>(pub(super) T);
+#[derive(Debug)]
+pub struct AsJson<T>(pub T);
 
 impl<T: Serialize> Serialize for AsJson<T> {
     fn serialize<S: Serializer>(&self, serializer: S) -> std::result::Result<S::Ok, S::Error> {

@@ -197,7 +197,7 @@ impl Query for ListConfig {
         let Self { namespace, page: PageRequest { prefix, after, limit }, at, with_values } = self;
         let meta = check_readable(state, namespace, *at)?;
         let at = at.unwrap_or(meta.revision);
-        state.view.check_complete(namespace, at)??;
+        state.view.check_complete_under(namespace, prefix, at)??;
         let (after, limit, with_values) = (after.as_ref(), *limit, *with_values);
         Ok(state.view.config_list(&ConfigQuery {
             namespace,

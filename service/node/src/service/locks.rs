@@ -26,6 +26,11 @@ impl Service {
         Ok(self.write(caller, Propose::new(Command::Release { claim }, None)).await?.revision)
     }
 
+    /// Keeps the lock of a held claim from other claims until some time after its grant.
+    pub async fn hold_lock(&self, caller: &Caller, claim: ClaimRef, min_hold_ms: u64) -> Result<Revision> {
+        Ok(self.write(caller, Propose::new(Command::HoldLock { claim, min_hold_ms }, None)).await?.revision)
+    }
+
     /// Publishes the value of an election's leader.
     pub async fn proclaim(
         &self,
@@ -184,7 +189,7 @@ impl Query for ListLocks {
         let Self { namespace, page: PageRequest { prefix, after, limit }, queue_max } = self;
         state.check_namespace(namespace)?;
         // Elections are stored beside the locks, under names that no lock can have.
-        if prefix.starts_with(|first: char| !first.is_ascii_alphanumeric()) {
+        if !LockName::can_start_with(prefix) {
             return Ok(Page { items: Vec::new(), next: None });
         }
         let Page { items, next } = state.view.locks(namespace, prefix, after.as_ref(), *limit)?;

@@ -25,6 +25,7 @@ mod namespaces;
 mod policy;
 mod prefix;
 mod read;
+mod releases;
 mod report;
 mod request;
 mod revocation;
@@ -64,12 +65,12 @@ pub use self::browse::{
     LockDetails, LockFilter, RecentEvents, SessionSummary,
 };
 pub use self::caller::{Caller, Relay, RelayTarget};
-pub use self::cluster::{ClusterAdmin, MemberChange};
+pub use self::cluster::{AsJson, ClusterAdmin, MemberChange};
 pub use self::error::{ClusterRefusal, ServiceError};
 pub(crate) use self::etcd::OwnWrites;
 pub use self::etcd::{EtcdMember, EtcdStatus, GetLease, LeaseInfo, ListEtcdLocks, ListLeases, WatchSlot};
 pub(crate) use self::forward::Forwarder;
-pub use self::history::GetRetention;
+pub use self::history::{GetRetention, ListSecretPrefixes};
 pub use self::kv::{
     ConfigVersions, GetConfig, GetHistory, KeyHistory, KeyWrite, ListConfig, TxnOutcome, WriteOptions,
 };
@@ -79,6 +80,7 @@ pub use self::namespaces::{GetNamespace, ListNamespaces};
 pub use self::policy::{AccessAdmin, RecordChange, SelfInfo};
 pub use self::prefix::{DiffPrefix, GetPrefixHistory};
 pub use self::read::{PageRequest, Query, ReadMode};
+pub use self::releases::{GetRelease, GetReleaseStatus, ListReleases, REPORT_WAIT_MS_MAX};
 pub(crate) use self::report::DenialLog;
 pub use self::report::{Report, ReportRow};
 pub use self::revocation::record_time_now_ms;
@@ -119,6 +121,8 @@ pub struct Service {
     pub(crate) leases: Leases,
     pub(crate) waits: Waits,
     pub(crate) feed: Feed,
+    pub(crate) consumers: releases::Consumers,
+    pub(crate) release_waiters: releases::ReleaseWaiters,
     pub(crate) etcd_writes: OwnWrites,
     pub(crate) drain: Drain,
     pub(crate) tls: Option<Tls>,

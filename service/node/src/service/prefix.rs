@@ -64,6 +64,7 @@ impl Query for GetPrefixHistory {
         state.check_namespace(namespace)?;
         let (mut page, idle_ms) =
             (state.view.prefix_history(namespace, prefix, *before, *limit)?, state.idle_ms()?);
+        state.view.add_older_history(namespace, prefix, *before, *limit, &mut page)?;
         page.items.iter_mut().for_each(|item| item.age_ms += idle_ms);
         Ok(page)
     }
@@ -94,7 +95,7 @@ impl Query for DiffPrefix {
         let meta = state.view.meta()?;
         let revisions = [*from, to.unwrap_or(meta.revision)];
         for at in revisions {
-            state.view.check_complete(namespace, at)??;
+            state.view.check_complete_under(namespace, prefix, at)??;
         }
         Ok(state.view.config_diff(namespace, prefix, revisions, after.as_ref(), *limit)?)
     }

@@ -52,7 +52,7 @@ pub struct PageRequest<K> {
 
 /// This node's state at one moment.
 pub struct StateAt<'a> {
-    service: &'a Service,
+    pub(super) service: &'a Service,
     pub(super) view: &'a View<'a, Metered<'a>>,
     /// The replicated clock.
     pub(super) now: LogTime,

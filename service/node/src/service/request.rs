@@ -8,6 +8,7 @@ use holdfast_core::domain::{
     ClaimRef, Command, EtcdCommand, EtcdOp, EtcdTxn, Fault, HistoryCommand, KeySpan, LockRef, Tables, TxnOp,
     View,
 };
+use holdfast_core::domain::{ReleaseAction, ReleaseCommand, RolloutAction};
 use holdfast_core::limits::KEY_BYTES_MAX;
 use holdfast_core::{ConfigKey, NamespaceName, SessionId};
 
@@ -146,6 +147,18 @@ fn command_action(command: &Command) -> (&'static str, AuditLevel) {
         Command::Etcd(EtcdCommand::Compact { .. }) => ("compact", write),
         Command::History(HistoryCommand::SetRetention { .. }) => ("set-retention", admin),
         Command::History(HistoryCommand::Erase(_)) => ("erase", admin),
+        Command::History(HistoryCommand::MarkSecret { is_secret, .. }) => {
+            (if *is_secret { "mark-secret" } else { "unmark-secret" }, admin)
+        }
+        Command::History(HistoryCommand::Release(release)) => match release.action {
+            ReleaseAction::Create(_) => ("create-release", admin),
+            ReleaseAction::Delete(_) => ("delete-release", admin),
+            ReleaseAction::Rollout(RolloutAction::Abort { .. } | RolloutAction::Rollback { .. }) => {
+                ("withdraw-release", admin)
+            }
+            ReleaseAction::Rollout(_) => ("roll-out-release", admin),
+        },
+        Command::HoldLock { .. } => ("hold", write),
         Command::Found { .. }
         | Command::Tick
         | Command::History(HistoryCommand::Trim(_))
@@ -201,7 +214,11 @@ fn write_command(f: &mut fmt::Formatter<'_>, command: &Command) -> fmt::Result {
             let locks: Vec<_> = set.locks.keys().map(|lock| lock.as_str()).collect();
             return write!(f, "{}/lock-sets/{} ({})", set.namespace, set.claim, locks.join(","));
         }
-        Command::Release { claim } => AccessRequest::Claim(claim.clone()),
+        Command::History(
+            HistoryCommand::Release(ReleaseCommand { namespace, prefix, .. })
+            | HistoryCommand::MarkSecret { namespace, prefix, .. },
+        ) => AccessRequest::Prefix(namespace, Resource::Keys, prefix),
+        Command::HoldLock { claim, .. } | Command::Release { claim } => AccessRequest::Claim(claim.clone()),
         Command::CancelWait(wait) => AccessRequest::Claim(wait.claim.clone()),
         Command::ForceRelease { lock, .. } => AccessRequest::Lock(lock),
         Command::Proclaim(proclaim) => AccessRequest::Lock(&proclaim.election),

@@ -1,6 +1,7 @@
 //! JSON Schemas on key prefixes: binding and reading them, and the leader's validation of writes.
 
 mod cost;
+mod documents;
 mod pool;
 mod validator;
 mod worker;

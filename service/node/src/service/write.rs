@@ -61,7 +61,11 @@ impl Operation for Propose {
     fn effect(&self) -> Effect {
         // The id of a lease can be granted again, so a second revocation could end another lease.
         let is_repeatable = is_release(&self.command) && !matches!(self.command, Command::Etcd(_));
-        if self.replay.is_some() || is_repeatable { Effect::Idempotent } else { Effect::Once }
+        if self.replay.is_some() || is_repeatable || matches!(self.command, Command::HoldLock { .. }) {
+            Effect::Idempotent
+        } else {
+            Effect::Once
+        }
     }
 
     fn lane(&self) -> Lane {

@@ -38,7 +38,7 @@ fn role(right: &Right) -> &str {
     match right.verb.as_str() {
         "read" => "viewer",
         "write" | "acquire" => "user",
-        "break" => "owner",
+        "break" | "publish" => "owner",
         role => role,
     }
 }
@@ -64,7 +64,12 @@ fn manifest(audience: &str, subject: &str, right: &Right) -> Option<String> {
     }
     let Right { verb, resource, name, .. } = right;
     // A key may contain `*`, but a rule can have it only at its end.
-    match name.as_deref().and_then(|name| name.split_inclusive('*').next()) {
+    // A `HoldfastAccess` has no rule with this verb.
+    match name
+        .as_deref()
+        .filter(|_| verb.as_str() != "publish")
+        .and_then(|name| name.split_inclusive('*').next())
+    {
         Some(name) => {
             writeln!(spec, "  rules: [{{verb: {verb}, resource: {resource}, name: {}}}]", quoted(name))
         }

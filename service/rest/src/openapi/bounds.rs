@@ -16,6 +16,8 @@ fn field_limits() -> Vec<(&'static str, &'static str, Value)> {
     let permits = || number(1, limits::PERMITS_MAX);
     let address = || json!({ "pattern": format!("^[!-~]{{1,253}}:{PORT}$") });
     let list = |length_max: usize| json!({ "maxItems": length_max });
+    let folder = json!({ "type": "string", "maxLength": limits::KEY_BYTES_MAX, "pattern": "(^|/)$" });
+    let layers = || json!({ "minItems": 1, "maxItems": limits::LAYERS_MAX, "items": folder });
     let put = |schema| {
         [
             (schema, "key", config_key()),
@@ -69,6 +71,19 @@ fn field_limits() -> Vec<(&'static str, &'static str, Value)> {
         ("RetentionChange", "versions", number(1, limits::RETAINED_VERSIONS_MAX)),
         ("RetentionChange", "age_ms", number(1, limits::RETAINED_MS_MAX)),
         ("RetentionChange", "bytes", number(1, limits::RETAINED_BYTES_MAX)),
+        ("HoldRequest", "min_hold_ms", number(0, limits::LOCK_DELAY_MS_MAX)),
+        ("ReleaseRequest", "prefixes", layers()),
+        ("ReleaseRequest", "name", id()),
+        ("ReleaseRequest", "message", json!({ "maxLength": limits::MESSAGE_BYTES_MAX })),
+        ("ReleaseRequest", "keep", number(1, limits::RELEASES_KEPT_MAX)),
+        ("RolloutRequest", "steps", list(limits::ROLLOUT_STEPS_MAX)),
+        ("RolloutRequest", "pause_ms", number(0, limits::ROLLOUT_PAUSE_MS_MAX)),
+        ("RolloutStep", "percent", number(1, 100)),
+        ("ConsumerReport", "prefixes", layers()),
+        ("ConsumerReport", "id", text(limits::ID_BYTES_MAX)),
+        ("ConsumerReport", "name", text(limits::LABEL_BYTES_MAX)),
+        ("ConsumerReport", "applied", revision()),
+        ("ConsumerReport", "wait_ms", number(0, holdfast_node::service::REPORT_WAIT_MS_MAX)),
         ("EraseRequest", "key", config_key()),
         ("TxnRequest", "compare", list(limits::TXN_OPS_MAX)),
         ("TxnRequest", "success", list(limits::TXN_OPS_MAX)),
@@ -105,9 +120,12 @@ const ID: &str = "^[A-Za-z0-9][A-Za-z0-9._:-]*$";
 /// Canonical base64: padded, with the unused bits zero.
 const BASE64: &str = "^([A-Za-z0-9+/]{4})*([A-Za-z0-9+/][AQgw]==|[A-Za-z0-9+/]{2}[AEIMQUYcgkosw048]=)?$";
 
+/// The pattern of a lock or election name.
+pub(super) const LOCK_NAME: &str =
+    r#"(?![ !"]|#$)(?!\.{1,2}(/|$))[^/\x00-\x1f\x7f-\x9f]+(/(?!\.{1,2}(/|$))[^/\x00-\x1f\x7f-\x9f]+)*"#;
+
 fn lock_name() -> Value {
-    let segment = "[A-Za-z0-9][A-Za-z0-9._:-]{0,127}";
-    json!({ "maxLength": limits::LOCK_NAME_BYTES_MAX, "pattern": format!("^{segment}(/{segment})*$") })
+    json!({ "maxLength": limits::LOCK_NAME_BYTES_MAX, "pattern": format!("^{LOCK_NAME}$") })
 }
 
 pub(super) fn config_key() -> Value {

@@ -12,7 +12,7 @@ const SEGMENT: &str = "[A-Za-z0-9][A-Za-z0-9._:-]{0,127}";
 
 /// Describes a path parameter, by the name that the router uses.
 pub(super) fn in_path(name: &str, method: &str, path: &str) -> Value {
-    let segments = format!("{SEGMENT}(/{SEGMENT})*");
+    let segments = super::bounds::LOCK_NAME.to_owned();
     // Only the server creates ids with this prefix, but any client may use them.
     let own = if method == "put" { "(?!c-)" } else { "" };
     let (about, pattern, length_max, example) = match name {
@@ -125,9 +125,9 @@ pub(super) enum RequestHeader {
 /// A header of a request.
 pub(super) fn in_header(kind: RequestHeader) -> Value {
     let number = "(0|[1-9][0-9]{0,15})";
-    let lock_name = format!("{SEGMENT}(/{SEGMENT})*");
+    let lock_name = "[#-:<-~][!-:<-~]*";
     // Valid segments may be too long together. An election name that is also in the path is limited there.
-    let bounded = format!("(?=[^;]{{1,{}}};){lock_name}", limits::LOCK_NAME_BYTES_MAX);
+    let bounded = format!("(?=[^;]{{1,{}}};){lock_name}", 3 * limits::LOCK_NAME_BYTES_MAX);
     let (name, about, pattern, example) = match kind {
         RequestHeader::IdempotencyKey => (
             header::IDEMPOTENCY_KEY,
@@ -156,7 +156,7 @@ pub(super) fn in_header(kind: RequestHeader) -> Value {
         ),
         RequestHeader::Guard => (
             header::GUARD,
-            "Write only if this lock is held, or this election is led, with exactly this fencing token.",
+            "Write only if this lock is held, or this election is led, with exactly this fencing token. Percent-encode `%`, `;`, spaces and what is not ASCII in the name.",
             format!("(lock|election)={bounded}; token={number}"),
             "lock=jobs/nightly; token=812",
         ),

@@ -1,5 +1,6 @@
 //! The scenarios. Each one runs on a new cluster and returns its measurements.
 
+mod consumers;
 mod contended;
 mod failover;
 mod flood;
@@ -76,6 +77,8 @@ pub(super) enum Scenario {
     Join,
     /// CPU for pages, old revisions, and puts beside unrelated watchers; needs --systems holdfast-etcd,etcd
     Ranges,
+    /// A release for 5,000 consumers, and their status
+    Consumers,
 }
 
 impl Scenario {
@@ -87,6 +90,7 @@ impl Scenario {
             | Self::SilentLeader
             | Self::Million
             | Self::Idle
+            | Self::Consumers
             | Self::Overload
             | Self::Join => true,
             Self::Put
@@ -120,7 +124,8 @@ impl Scenario {
                 matches!(self, Self::Put | Self::Get | Self::Mixed | Self::LockCycle) || has_tenants
             }
         };
-        let is_general = !has_tenants && !matches!(self, Self::Hostile | Self::Overload | Self::Join);
+        let is_general =
+            !has_tenants && !matches!(self, Self::Consumers | Self::Hostile | Self::Overload | Self::Join);
         let has_api = self != Self::Ranges || matches!(system, SystemKind::HoldfastEtcd | SystemKind::Etcd);
         has_api
             && has_control
@@ -161,6 +166,7 @@ impl Scenario {
             Self::Distant => ordinary::distant(system).await,
             Self::Overload => overload::measure(system, options).await,
             Self::Ranges => Box::pin(ranges::measure(system)).await,
+            Self::Consumers => Box::pin(consumers::measure(system)).await,
             Self::Join => join::measure(system, options).await,
         }
     }

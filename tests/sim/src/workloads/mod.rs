@@ -7,6 +7,7 @@ mod etcd;
 mod history;
 mod keys;
 mod locks;
+mod releases;
 mod single_attempts;
 mod watches;
 
@@ -84,6 +85,7 @@ pub async fn start(cluster: &'static Cluster) -> JoinSet<()> {
                 1 * watches::watch_without_library,
                 1 * watches::watch_lock
             ),
+            Feature::Releases => repeat!(1 * releases::publish, 3 * releases::consume, 1 * locks::run_job),
             Feature::Etcd => repeat!(1 * etcd::use_keys, 2 * etcd::use_lease, 1 * etcd::watch),
             Feature::Tenants => {
                 administration::create_tenant(&Actor::new(cluster))

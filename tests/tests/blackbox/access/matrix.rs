@@ -84,7 +84,7 @@ impl Who {
             "authenticated" => return self.is_authenticated(),
             "namespace" | "read keys" | "read locks" | "read elections" => &[Viewer, User, Holder, Owner],
             "write keys" | "acquire locks" | "acquire elections" => &[User, Holder, Owner],
-            "break locks" | "own namespace" => &[Owner],
+            "break locks" | "publish keys" | "own namespace" => &[Owner],
             "session" => &[User, Holder, Owner, OtherTenant],
             "owner" => &[Holder],
             "monitor" => &[Monitor],

@@ -174,7 +174,7 @@ async fn a_usage_error_is_2_and_suggests_a_fix() -> Result<()> {
         ),
         (&["any"], "-- <CMD>"),
         (&["any", "true"], "unexpected argument 'true'"),
-        (&["no good name", "--", "true"], "invalid value 'no good name'"),
+        (&["!no good name", "--", "true"], "invalid value '!no good name'"),
     ];
     for (args, message) in cases {
         let output = program.output(args).await?;

@@ -132,12 +132,21 @@ fn name_missing_key(sample: &mut SampleRequest<'_>) {
     set_path(sample, "key", "never/written");
     if sample.operation.path.ends_with("/schema") {
         sample.query = vec!["prefix=never/bound".to_owned()];
+    } else if sample.operation.path.ends_with("/releases") {
+        set_json(sample, &json!({ "prefixes": ["never/"] }));
+    } else if sample.operation.path.ends_with("/rollout") {
+        set_json(sample, &json!({ "prefix": "never/" }));
     }
 }
 
 fn set_old_revision(sample: &mut SampleRequest<'_>) {
-    if !super::set_unchanged_since(sample, 1) {
-        set_header(sample, "If-Match", "\"1\"");
+    match sample.operation.path.rsplit('/').next() {
+        Some("releases") => set_json(sample, &json!({ "prefixes": ["released/"], "name": "v1" })),
+        Some("release") => sample.query = vec!["prefix=released/&name=v1".to_owned()],
+        Some("rollout") => set_json(sample, &json!({ "prefix": "released/", "action": "abort" })),
+        Some("erase") => set_json(sample, &json!({ "prefix": "released/" })),
+        _ if super::set_unchanged_since(sample, 1) => {}
+        _ => set_header(sample, "If-Match", "\"1\""),
     }
 }
 
@@ -182,6 +191,12 @@ fn set_stale_guard(sample: &mut SampleRequest<'_>) {
 }
 
 fn set_out_of_range(sample: &mut SampleRequest<'_>) {
+    const BOUNDED: [(&str, &str); 4] = [
+        ("/releases", "keep"),
+        ("/rollout", "pause_ms"),
+        ("/consumers", "wait_ms"),
+        ("/hold", "min_hold_ms"),
+    ];
     let path = sample.operation.path.as_str();
     if sample.takes("query", "limit") {
         sample.query.push("limit=0".to_owned());
@@ -190,6 +205,10 @@ fn set_out_of_range(sample: &mut SampleRequest<'_>) {
         set_json(sample, &json!({ "success": vec![get; 129] }));
     } else if path.contains("/lock-sets/") {
         set_json(sample, &json!({ "session": "a", "locks": [] }));
+    } else if let Some((_, field)) = BOUNDED.iter().find(|(end, _)| path.ends_with(end)) {
+        let mut body: Value = serde_json::from_slice(&sample.body.as_ref().expect("a body").1).expect("JSON");
+        body[field] = json!(FUTURE);
+        set_json(sample, &body);
     } else if path.ends_with("/retention") {
         set_json(sample, &json!({ "versions": 0 }));
     } else {
@@ -197,7 +216,7 @@ fn set_out_of_range(sample: &mut SampleRequest<'_>) {
     }
 }
 
-/// Creates the objects that the requests refer to: a namespace, a readable item, and an ended session for both PUT and
+/// Creates the objects that the requests refer to: a namespace, a readable item, a release, and an ended session for both PUT and
 /// POST.
 async fn prepare(node: &NodeClient) {
     let made = node.send(raw_request("PUT", format!("/v1/namespaces/{NAMESPACE}"))).await;
@@ -205,6 +224,16 @@ async fn prepare(node: &NodeClient) {
     let item = format!("/v1/namespaces/{NAMESPACE}/config/app/settings");
     let written = node.send(raw_request("PUT", item).body("blue")).await;
     assert!([200, 201].contains(&written.status), "{}", written.shown());
+    for (route, body) in [
+        ("batch", json!({ "put": [{ "key": "released/a", "value": "" }] })),
+        ("releases", json!({ "prefixes": ["released/"] })),
+        ("rollout", json!({ "prefix": "released/", "action": "rollback", "release": "v1" })),
+        ("batch", json!({ "delete": ["released/a"] })),
+    ] {
+        let done =
+            node.send(raw_request("POST", format!("/v1/namespaces/{NAMESPACE}/{route}")).json(&body)).await;
+        assert!(done.status < 300, "{}", done.shown());
+    }
     node.send(raw_request("DELETE", "/v1/sessions/described-ended")).await.expect(204);
     let keyed = raw_request("POST", "/v1/sessions").header("Idempotency-Key", "described-ended");
     let made = node.send(keyed.json(&json!({ "ttl_ms": 15_000 }))).await;

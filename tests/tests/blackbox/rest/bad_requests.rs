@@ -81,20 +81,8 @@ async fn a_bad_name_is_rejected_in_every_position() {
 #[tokio::test]
 async fn a_bad_lock_name_or_key_is_rejected() {
     let fixture = RestFixture::alone().await;
-    let long_segment = "x".repeat(129);
     let long_name = format!("{0}%2F{0}", "x".repeat(128));
-    let locks = [
-        "a%2F",
-        "%2Fa",
-        "a%2F%2Fb",
-        "a%20b",
-        "a%00b",
-        "..",
-        "a%2F..%2Fb",
-        "%C3%B6",
-        &long_segment,
-        &long_name,
-    ];
+    let locks = ["a%2F", "%2Fa", "a%2F%2Fb", "%20a", "a%00b", "..", "a%2F..%2Fb", "%23", "!a", &long_name];
     let long_key = "k".repeat(1_025);
     let keys = [
         "a//b",
@@ -368,7 +356,7 @@ async fn an_invalid_header_is_rejected() {
         ] {
             rejected(&node, put().header(name, value), 400, "invalid-header").await;
         }
-        rejected(&node, put().header("Holdfast-Guard", "lock=a b; token=1"), 400, "invalid-name").await;
+        rejected(&node, put().header("Holdfast-Guard", "lock=a//b; token=1"), 400, "invalid-name").await;
         let compressed =
             raw_request("PUT", &key).header("Transfer-Encoding", "gzip, chunked").body("1\r\nx\r\n0\r\n\r\n");
         rejected(&node, compressed, 400, "invalid-header").await;
@@ -376,7 +364,7 @@ async fn an_invalid_header_is_rejected() {
         rejected(&node, put().header("Content-Type", long_type), 400, "invalid-header").await;
         let both = put().header("If-Match", "\"1\"").header("If-None-Match", "*");
         rejected(&node, both, 400, "invalid-header").await;
-        rejected(&node, put().header("Holdfast-Guard", "election=a b; token=1"), 400, "invalid-name").await;
+        rejected(&node, put().header("Holdfast-Guard", "election=a%00b; token=1"), 400, "invalid-name").await;
         for name in ["If-Match", "Holdfast-Guard", "Holdfast-Managed-By", "Idempotency-Key", "Content-Type"] {
             let value = match name {
                 "If-Match" => "*",

@@ -3,7 +3,7 @@
 use holdfast_api::text;
 use serde_json::Value;
 
-use crate::config::formats::{InputError, InputFormat, env, toml};
+use crate::config::formats::{InputError, InputFormat, env, ini, toml};
 use crate::config::{archive, value};
 
 /// The part of a large file that is searched for an export header.
@@ -36,6 +36,17 @@ fn significant_lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
 /// Returns the first line that is not blank or a comment, with its number.
 pub(super) fn first_line(text: &str) -> (usize, &str) {
     significant_lines(text).next().unwrap_or((1, ""))
+}
+
+/// Returns whether a file whose name fits no other format starts like an INI file, has sections, and is not TOML.
+pub(super) fn is_ini(text: &str, name: &str) -> bool {
+    let (first, has_extension) =
+        (first_line(text).1, value::extension(name).is_some_and(|it| it.eq_ignore_ascii_case("ini")));
+    let is_section =
+        |line: &str| ini::section(line).is_some_and(|name| name.starts_with(char::is_alphanumeric));
+    let starts_so =
+        first.starts_with(';') || is_section(first) || (has_extension && text.lines().any(is_section));
+    starts_so && !name.is_empty() && by_name(name).is_none() && toml::parse(text).is_err()
 }
 
 /// Chooses the syntax. The file's name decides, except that an export is recognized under any name.

@@ -76,7 +76,7 @@ pub(super) fn config_maps(documents: &[Node], entries: &mut Entries<'_>) -> Resu
             for (section, is_binary) in [("data", false), ("binaryData", true)] {
                 let Some(data) = field(object, section) else { continue };
                 let members = data.members().ok_or_else(|| InputError::at(data.line, "expected a map"))?;
-                for Member { line, name, value } in members {
+                for Member { line, name, value, .. } in members {
                     let text = string(value)?;
                     let bytes = if is_binary { base64(text, *line)? } else { text.into() };
                     entries.add(*line, name, bytes, None)?;

@@ -9,14 +9,9 @@ use crate::config::formats::InputError;
 use crate::config::formats::tree::{LineIndex, Member, Node, NodeKind, check_depth};
 
 pub(super) fn parse(text: &str) -> Result<Node, InputError> {
-    parse_at_depth(text, 0)
-}
-
-/// Parses a value that is nested in `depth` maps.
-pub(super) fn parse_at_depth(text: &str, depth: usize) -> Result<Node, InputError> {
     let text = without_comments(text);
     let raw = serde_json::from_str(&text).map_err(|error| failed(1, &error))?;
-    Document { start: text.as_ptr().addr(), lines: LineIndex::of(&text) }.node(raw, depth)
+    Document { start: text.as_ptr().addr(), lines: LineIndex::of(&text) }.node(raw, 0)
 }
 
 /// Describes an error in a text that starts on `line`.
@@ -89,7 +84,7 @@ impl Document {
             Some(b'{') => {
                 let members = self.decode::<RawMembers<'_>>(raw)?.0.into_iter().map(|(name, value)| {
                     let (line, name) = (self.line(name), self.decode::<String>(name)?.into());
-                    Ok(Member { line, name, value: self.node(value, depth + 1)? })
+                    Ok(Member { line, name, is_plain: false, value: self.node(value, depth + 1)? })
                 });
                 NodeKind::map(members.collect::<Result<_, InputError>>()?)?
             }

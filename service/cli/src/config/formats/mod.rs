@@ -9,7 +9,10 @@ mod detect;
 pub(super) mod directory;
 mod dumps;
 mod env;
+mod ini;
 pub(super) mod json;
+pub(super) mod leaf;
+mod profiles;
 mod properties;
 #[cfg(test)]
 mod tests;
@@ -27,9 +30,11 @@ use clap::ValueEnum;
 use holdfast_api::config::ConfigItem;
 use holdfast_api::terminal::printable;
 use holdfast_api::text::{self, TextError};
+use holdfast_runtime::document::{self, Syntax};
 use holdfast_types::limits;
 
 pub(super) use self::env::EnvReader;
+pub(super) use self::profiles::Profile;
 use crate::config::archive::{Archive, ArchiveError};
 use crate::config::value;
 use crate::{names, output};
@@ -62,6 +67,8 @@ pub(super) enum InputFormat {
     Env,
     /// Java properties
     Properties,
+    /// INI, with a folder for each section
+    Ini,
     /// Kubernetes ConfigMap manifests, in YAML or JSON
     Configmap,
     /// The output of `consul kv export`
@@ -102,6 +109,8 @@ pub(super) enum Fidelity {
     Values,
     /// Values, and whether each is a string.
     Types,
+    /// Values and media types.
+    MediaTypes,
     /// Values, media types and managers.
     Metadata,
 }
@@ -114,7 +123,18 @@ impl Fidelity {
             && item.session == existing.session
             && match self {
                 Self::Values => true,
-                Self::Types => has_same_type || write::is_literal(item) == write::is_literal(existing),
+                Self::Types => {
+                    has_same_type || {
+                        let meaning = |it: &ConfigItem| {
+                            (
+                                leaf::write(it, Syntax::Yaml, &mut |_| {}),
+                                document::names(&it.key, &it.content_type),
+                            )
+                        };
+                        meaning(item) == meaning(existing)
+                    }
+                }
+                Self::MediaTypes => has_same_type,
                 Self::Metadata => has_same_type && item.managed_by == existing.managed_by,
             }
     }
@@ -141,6 +161,7 @@ pub(super) struct ReadOptions<'a> {
     pub(super) bytes_max: Option<u64>,
     /// Whether to accept keys that are not paths.
     pub(super) any_key: bool,
+    pub(super) profiles: &'a [Profile],
 }
 
 /// Reads a file, a directory, or standard input for `-`.
@@ -148,7 +169,10 @@ pub(super) fn read(path: &Path, options: ReadOptions<'_>) -> Result<Input, Input
     if path == Path::new("-") {
         return read_file(output::stdin().lock(), "", options);
     }
-    if path.is_dir() && options.format.is_none_or(|format| format == InputFormat::Directory) {
+    if path.is_dir()
+        && options.profiles.is_empty()
+        && options.format.is_none_or(|format| format == InputFormat::Directory)
+    {
         let mut entries = Entries::new(options);
         directory::read(path, options.bytes_max.unwrap_or(INPUT_BYTES_MAX_DEFAULT), &mut entries)?;
         return Ok(entries.finish(Fidelity::Values));
@@ -163,7 +187,7 @@ pub(super) fn read(path: &Path, options: ReadOptions<'_>) -> Result<Input, Input
 }
 
 fn read_file(mut source: impl Read, name: &str, options: ReadOptions<'_>) -> Result<Input, InputError> {
-    let ReadOptions { format, prefix, bytes_max, any_key } = options;
+    let ReadOptions { format, prefix, bytes_max, any_key, profiles } = options;
     let limit = bytes_max.unwrap_or(INPUT_BYTES_MAX_DEFAULT);
     let mut bytes = Vec::new();
     source.by_ref().take(limit.saturating_add(1)).read_to_end(&mut bytes).map_err(TextError::Io)?;
@@ -178,27 +202,63 @@ fn read_file(mut source: impl Read, name: &str, options: ReadOptions<'_>) -> Res
     let named = format.or_else(|| detect::by_name(name));
     let text = decode(&bytes, named == Some(InputFormat::Properties))?;
     drop(bytes);
-    let chosen = format.map_or_else(|| detect::by_content(&text, named), Ok)?;
+    let chosen = format.map_or_else(
+        || if detect::is_ini(&text, name) { Ok(InputFormat::Ini) } else { detect::by_content(&text, named) },
+        Ok,
+    )?;
+    if !profiles.is_empty() && !matches!(chosen, InputFormat::Yaml | InputFormat::Properties) {
+        return Err(InputError::Other("only YAML and properties have profiles".to_owned()));
+    }
     let mut entries = Entries::new(options);
     let documents = match chosen {
         InputFormat::Ndjson => return Ok(Archive::read(text.as_bytes(), u64::MAX, prefix, any_key)?.into()),
         InputFormat::Directory => return Err(InputError::Other("it is not a directory".to_owned())),
-        InputFormat::Env | InputFormat::Properties => {
+        InputFormat::Ini | InputFormat::Env | InputFormat::Properties => {
             let (kind, pairs) = if chosen == InputFormat::Env {
-                ("a .env file", env::parse(&text)?)
+                let pairs = env::parse(&text)?;
+                let referring = pairs.iter().filter(|pair| {
+                    pair.value.contains("${")
+                        || pair
+                            .value
+                            .split('$')
+                            .skip(1)
+                            .any(|rest| rest.starts_with(|c: char| c.is_ascii_uppercase()))
+                });
+                entries.notices.extend(referring.map(|pair| {
+                    format!(
+                        "line {}: the reference in {:?} is stored as written, not expanded",
+                        pair.line, pair.name
+                    )
+                }));
+                ("a .env file", pairs)
+            } else if chosen == InputFormat::Ini {
+                ("INI", ini::parse(&text, &mut entries.notices)?)
             } else {
                 ("Java properties", properties::parse(&text)?)
             };
             if named.is_none() {
                 entries.notices.push(format!("reading the input as {kind}; --format selects another format"));
             }
-            entries.assign(pairs)?;
+            let ends: Vec<_> = (1..)
+                .zip(text.lines())
+                .filter(|(_, line)| matches!(line.trim_end(), "#---" | "!---"))
+                .map(|(at, _)| at)
+                .collect();
+            let parts: Vec<_> =
+                pairs.chunk_by(|a, b| ends.binary_search(&a.line) == ends.binary_search(&b.line)).collect();
+            entries.add_documents(&parts, options, |part, entries| entries.assign(part))?;
             return Ok(entries.finish(Fidelity::Values));
         }
         InputFormat::Json | InputFormat::Consul | InputFormat::Etcd => vec![json::parse(&text)?],
         InputFormat::Configmap if detect::first_line(&text).1.starts_with('{') => vec![json::parse(&text)?],
         InputFormat::Yaml | InputFormat::Configmap => yaml::parse(&text)?,
-        InputFormat::Toml => vec![toml::parse(&text)?],
+        InputFormat::Toml => vec![toml::parse(&text).map_err(|error| {
+            if named.is_some() {
+                error
+            } else {
+                InputError::Other(format!("{error}; for an INI file, add --format ini"))
+            }
+        })?],
     };
     let shape = format.or_else(|| dumps::recognize(&documents));
     if shape == Some(InputFormat::Configmap) {
@@ -208,7 +268,16 @@ fn read_file(mut source: impl Read, name: &str, options: ReadOptions<'_>) -> Res
     } else if shape == Some(InputFormat::Etcd) {
         documents.iter().try_for_each(|document| dumps::etcd(document, &mut entries))?;
     } else {
-        documents.iter().try_for_each(|document| document.flatten(&mut entries))?;
+        let syntax = if chosen == InputFormat::Toml {
+            Syntax::Toml
+        } else if chosen == InputFormat::Yaml {
+            Syntax::Yaml
+        } else {
+            Syntax::Json
+        };
+        entries.add_documents(&documents, options, |document, entries| {
+            leaf::flatten(document, syntax, entries)
+        })?;
         return Ok(entries.finish(Fidelity::Types));
     }
     Ok(entries.finish(Fidelity::Values))
@@ -228,7 +297,7 @@ fn decode(bytes: &[u8], allows_latin1: bool) -> Result<String, TextError> {
 }
 
 /// One `name=value` of a flat format.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 struct Assignment {
     line: usize,
     name: String,
@@ -277,9 +346,30 @@ impl<'a> Entries<'a> {
         Ok(())
     }
 
+    /// Adds the documents of a file, by their profiles if they have any.
+    fn add_documents<D>(
+        &mut self,
+        documents: &[D],
+        options: ReadOptions<'a>,
+        add: impl Fn(&D, &mut Self) -> Result<(), InputError>,
+    ) -> Result<(), InputError> {
+        if 1 < documents.len() || !options.profiles.is_empty() {
+            let separate = documents.iter().map(|document| {
+                let mut entries = Self::new(options);
+                add(document, &mut entries).map(|()| entries)
+            });
+            if let Some(combined) = profiles::combine(separate.collect::<Result<_, _>>()?, options)? {
+                *self = combined;
+                return Ok(());
+            }
+            self.notices.push(format!("the {} documents of the file are merged", documents.len()));
+        }
+        documents.iter().try_for_each(|document| add(document, self))
+    }
+
     /// Adds assignments. The last one of a name counts, as for the programs that read such files.
-    fn assign(&mut self, pairs: Vec<Assignment>) -> Result<(), InputError> {
-        pairs.into_iter().try_for_each(|Assignment { line, name, value }| {
+    fn assign(&mut self, pairs: &[Assignment]) -> Result<(), InputError> {
+        pairs.iter().cloned().try_for_each(|Assignment { line, name, value }| {
             if let Some((first, _)) = self.items.remove(&format!("{}{name}", self.prefix)) {
                 self.notices.push(format!("line {line}: {name:?} replaces the value on line {first}"));
             }

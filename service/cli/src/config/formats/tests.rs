@@ -72,8 +72,7 @@ fn scalars_keep_their_text_and_lists_become_json() {
     let yaml =
         "a: 1.10\nb: no\nc:\nd: ~\ne: {}\nf: [007, 1.10, '2', ~, {x: true}]\ng: |\n  x\nh: &n\ni: &t ~\n";
     let list = r#"f=["007",1.10,"2",null,{"x":true}]"#;
-    assert_eq!(lines("a.yml", yaml), ["a=1.10", "b=no", "c=", "d=~", list, "g=x\n", "h=", "i=~"]);
-    assert_eq!(import("a.yml", yaml).unwrap().notices, ["line 5: skipped \"e\", which is an empty map"]);
+    assert_eq!(lines("a.yml", yaml), ["a=1.10", "b=no", "c=", "d=~", "e={}", list, "g=x\n", "h=", "i=~"]);
     let json = r##"{"a": 1.10, "b": 1e400, "c": null, "d": [ 1.0, ], "e": "// \" #", "f": []}"##;
     assert_eq!(lines("a.json", json), ["a=1.10", "b=1e400", "c=null", "d=[1.0]", "e=// \" #", "f=[]"]);
     let toml = "a = 1_000\nb = 0xff\nc = 1979-05-27 07:32:00Z\n[[d]]\nz = 1.10\ny = 'x'\n";
@@ -100,7 +99,7 @@ fn env_values_are_unquoted_but_never_expanded() {
     let env = "A=old\nexport B=\nC = $PATH ${HOME} # x\nD='a\\n\n# b' # x\nE=\"\\\"\\n\\d$PATH\"\nF=a#b=c\nA=#fff\nG= # x\n";
     let expected = ["A=#fff", "B=", "C=$PATH ${HOME}", "D=a\\n\n# b", "E=\"\n\\d$PATH", "F=a#b=c", "G="];
     assert_eq!(lines(".env.local", env), expected);
-    assert_eq!(import(".env", env).unwrap().notices, ["line 8: \"A\" replaces the value on line 1"]);
+    assert_eq!(import(".env", env).unwrap().notices[2..], ["line 8: \"A\" replaces the value on line 1"]);
 }
 
 #[test]
@@ -114,7 +113,7 @@ fn any_key_keeps_the_keys_of_every_format_unchanged() {
         let options = ReadOptions { any_key: true, ..ReadOptions::default() };
         let items = read_file(text.as_bytes(), name, options).unwrap().items;
         assert_eq!(items.iter().map(|item| &item.key).collect::<Vec<_>>(), keys);
-        assert!(import(name, text).is_err(), "{text}");
+        assert!(import(name, text).ok().is_none_or(|input| input.items[0].key == "%2Fapi/port"), "{text}");
     }
 }
 
@@ -129,7 +128,6 @@ fn an_error_names_the_line_and_the_cause() {
     for (name, text, expected) in [
         ("a.json", "{\n\"a\": 1\n\"b\": 2}", "line 3: invalid JSON: expected `,` or `}`"),
         ("a.json", "{\"a\": 1,\n\"a\": 2}", "line 2: \"a\" is already set on line 1"),
-        ("a.json", "{\"a/b\": 1,\n\"a\": {\"b\": 2}}", "line 2: key \"a/b\": it is already set on line 1"),
         ("a.json", "\n[1]", "line 2: the top level must be a map"),
         ("a.json", "{} /* open", "line 1: invalid JSON: trailing characters"),
         ("a.json", &deep, "line 2: the nesting is deeper than 64 levels"),
@@ -140,7 +138,6 @@ fn an_error_names_the_line_and_the_cause() {
             "line 1: the dump is incomplete",
         ),
         ("a.yaml", "a: 1\n b: 2", "line 2: invalid YAML"),
-        ("a.yaml", "routes:\n  /api: 1", "line 2: key \"routes//api\": a key cannot contain '//'"),
         ("a.yaml", "a: 1\n---\na: 2", "line 3: key \"a\": it is already set on line 1"),
         ("a.yaml", "a: !include b", "line 1: the tag !include is not supported"),
         ("a.yaml", "a: &a [*a]", "line 1: an alias refers to a node that contains it"),
@@ -247,7 +244,7 @@ fn an_import_of_an_export_gives_equal_keys_unless_the_export_is_refused() {
         let items = random_items(&mut Random::new(seed));
         let texts = [
             ("a.json", write::json(&items)),
-            ("a.yaml", Ok(write::yaml(&items))),
+            ("a.yaml", write::yaml(&items)),
             ("a.env", write::env(&items, &[EnvReader::value_variants()[usize::try_from(seed % 4).unwrap()]])),
             ("map.yaml", write::config_map(&items, "a")),
         ];
@@ -268,8 +265,12 @@ fn an_import_of_an_export_gives_equal_keys_unless_the_export_is_refused() {
 
 #[test]
 fn an_export_keeps_types_and_quotes_what_older_yaml_would_misread() {
-    let items = import("a.yaml", "a: {n: 1.10, s: '1.10'}\nb: no\nc: [1]\nd: \"x\\ny\\n\"\n").unwrap().items;
-    assert_eq!(write::yaml(&items), "a:\n  \"n\": 1.10\n  s: \"1.10\"\nb: \"no\"\nc: [1]\nd: |\n  x\n  y\n");
+    let items =
+        import("a.yaml", "a: {'n': 1.10, s: '1.10'}\nb: 'no'\nc: [1]\nd: \"x\\ny\\n\"\n").unwrap().items;
+    assert_eq!(
+        write::yaml(&items).unwrap(),
+        "a:\n  \"n\": 1.10\n  s: \"1.10\"\nb: \"no\"\nc: [1]\nd: |\n  x\n  y\n"
+    );
     assert_eq!(
         write::json(&items[..2]).unwrap(),
         "{\n  \"a\": {\n    \"n\": 1.10,\n    \"s\": \"1.10\"\n  }\n}\n"
@@ -332,4 +333,45 @@ fn by_default_an_env_export_refuses_only_what_could_define_another_variable() {
     for (name, value) in [("A", "it's \"\nB=1"), ("A", "it's \" B=1"), ("A", "C:\\"), ("A B", "1")] {
         assert!(super::env::best_assignment(name, value).is_err(), "{value:?}");
     }
+}
+
+#[test]
+fn profiles_become_layers_or_are_skipped_with_a_notice() {
+    let yaml = "server: {port: 1}\n---\nspring.config.activate.on-profile: a | b\nserver.port: 2\n---\nspring: {profiles: '!b'}\nx: 3\n";
+    let properties = "server/port=1\n#---\nspring.config.activate.on-profile=a,b\nserver.port=2\n#---\nspring.profiles=!(b)\nx=3\n";
+    for (name, text) in [("a.yml", yaml), ("a.properties", properties)] {
+        let read = |profiles: &[&str]| {
+            let profiles: Vec<_> = profiles.iter().map(|text| Profile::parse(text).unwrap()).collect();
+            let input = read_file(
+                text.as_bytes(),
+                name,
+                ReadOptions { profiles: &profiles, ..ReadOptions::default() },
+            )
+            .ok()?;
+            assert_eq!(input.notices.len(), 2);
+            Some(
+                pairs(&input.items)
+                    .iter()
+                    .map(|(key, value)| format!("{key}={} ", value.escape_ascii()))
+                    .collect::<String>(),
+            )
+        };
+        assert_eq!(read(&[]).unwrap(), "server/port=1 x=3 ");
+        assert_eq!(read(&["b"]).unwrap(), "server/port=2 ");
+        assert_eq!(read(&["a=A", "b=B"]).unwrap(), "A/server/port=2 A/x=3 B/server/port=2 server/port=1 ");
+        assert_eq!(read(&["c"]), None);
+    }
+}
+
+#[test]
+fn ini_has_sections_and_properties_have_the_names_of_spring() {
+    assert_eq!(
+        lines("my.cnf", "; a\n[db] ; b\nurl = x://y\n  z\n\nquick\n[b c]\n\tk: v\n\tl=w\n"),
+        ["b c/k=v", "b c/l=w", "db/quick=", "db/url=x://y\nz"]
+    );
+    let items = import("a.yaml", "a: {'[/**]': [' ö🔒', {b: 0x10}], 'c =': ~, d: {}}").unwrap().items;
+    assert_eq!(
+        lines("a.properties", write::properties(&items).unwrap()),
+        ["a.c ==", "a[/**][0]= ö🔒", "a[/**][1].b=16"]
+    );
 }

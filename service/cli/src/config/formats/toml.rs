@@ -35,7 +35,12 @@ fn node(
             members.sort_by_key(|(name, _)| name.span().start);
             let members = members.into_iter().map(|(name, value)| {
                 let line = lines.line(name.span().start);
-                Ok(Member { line, name: name.get_ref().as_ref().into(), value: child(value)? })
+                Ok(Member {
+                    line,
+                    name: name.get_ref().as_ref().into(),
+                    is_plain: false,
+                    value: child(value)?,
+                })
             });
             NodeKind::Map(members.collect::<Result<_, InputError>>()?)
         }

@@ -1,11 +1,11 @@
-//! The document tree that JSON, YAML and TOML share, and its conversion to keys.
+//! The document tree that JSON, YAML and TOML share.
 
 use std::collections::HashMap;
 use std::rc::Rc;
 
-use holdfast_types::limits;
+use holdfast_runtime::document::is_ambiguous;
 
-use crate::config::formats::{Entries, InputError};
+use crate::config::formats::InputError;
 
 /// The depth of maps and lists in a document.
 pub(super) const NESTING_MAX: usize = 64;
@@ -24,6 +24,8 @@ pub(super) enum NodeKind {
     Text(Rc<str>),
     /// A number or a boolean whose spelling is valid JSON.
     Literal(Rc<str>),
+    /// Any other unquoted scalar that may not be a string, such as `0o640`, `no` or a date.
+    Plain(Rc<str>),
     /// Null, in the spelling of the file.
     Null(Rc<str>),
     Binary(Rc<[u8]>),
@@ -36,11 +38,13 @@ pub(super) enum NodeKind {
 pub(super) struct Member {
     pub(super) line: usize,
     pub(super) name: Rc<str>,
+    /// Whether the name is unquoted, and may not be a string.
+    pub(super) is_plain: bool,
     pub(super) value: Node,
 }
 
 impl NodeKind {
-    /// Classifies an unquoted scalar. One that JSON cannot spell the same way, such as `007`, is text.
+    /// Classifies an unquoted scalar.
     pub(super) fn unquoted(text: &str) -> Self {
         let is_number = text.starts_with(|c: char| c == '-' || c.is_ascii_digit())
             && serde_json::from_str::<serde::de::IgnoredAny>(text).is_ok();
@@ -48,6 +52,7 @@ impl NodeKind {
             "" | "~" | "null" | "Null" | "NULL" => Self::Null(text.into()),
             "true" | "false" => Self::Literal(text.into()),
             _ if is_number => Self::Literal(text.into()),
+            _ if is_ambiguous(text) => Self::Plain(text.into()),
             _ => Self::Text(text.into()),
         }
     }
@@ -82,7 +87,11 @@ impl Node {
 
     /// Returns the text of a scalar that is not null.
     pub(super) fn text(&self) -> Option<&str> {
-        if let NodeKind::Text(text) | NodeKind::Literal(text) = &self.kind { Some(text) } else { None }
+        if let NodeKind::Text(text) | NodeKind::Literal(text) | NodeKind::Plain(text) = &self.kind {
+            Some(text)
+        } else {
+            None
+        }
     }
 
     pub(super) const fn is_null(&self) -> bool {
@@ -92,71 +101,6 @@ impl Node {
     pub(super) fn get(&self, name: &str) -> Option<&Self> {
         self.members()?.iter().find(|member| &*member.name == name).map(|member| &member.value)
     }
-
-    /// Adds one item for each scalar and list of a document.
-    pub(super) fn flatten(&self, entries: &mut Entries<'_>) -> Result<(), InputError> {
-        let cause = "the top level must be a map; to store the file as one value, use \
-                     `holdfast config put KEY -f FILE`";
-        flatten(self.members().ok_or_else(|| InputError::at(self.line, cause))?, "", entries)
-    }
-
-    /// Appends the value as compact JSON.
-    pub(super) fn write_json(&self, json: &mut String) -> Result<(), InputError> {
-        match &self.kind {
-            NodeKind::Text(text) => json.push_str(&quote(text)),
-            NodeKind::Literal(text) => json.push_str(text),
-            NodeKind::Null(_) => json.push_str("null"),
-            NodeKind::Binary(_) => return Err(InputError::at(self.line, "a list cannot hold binary data")),
-            NodeKind::List(items) => {
-                json.push('[');
-                for (index, item) in items.iter().enumerate() {
-                    json.push_str(if index == 0 { "" } else { "," });
-                    item.write_json(json)?;
-                }
-                json.push(']');
-            }
-            NodeKind::Map(members) => {
-                json.push('{');
-                for (index, member) in members.iter().enumerate() {
-                    json.push_str(&format!("{}{}:", if index == 0 { "" } else { "," }, quote(&member.name)));
-                    member.value.write_json(json)?;
-                }
-                json.push('}');
-            }
-        }
-        Ok(())
-    }
-}
-
-fn flatten(members: &[Member], parent: &str, entries: &mut Entries<'_>) -> Result<(), InputError> {
-    for Member { line, name, value } in members {
-        let name = format!("{parent}{name}");
-        let (bytes, media) = match &value.kind {
-            NodeKind::Map(_) if limits::KEY_BYTES_MAX < name.len() => {
-                return Err(InputError::at(
-                    *line,
-                    format!("a key is longer than {} bytes", limits::KEY_BYTES_MAX),
-                ));
-            }
-            NodeKind::Map(members) => {
-                if members.is_empty() {
-                    entries.notices.push(format!("line {line}: skipped {name:?}, which is an empty map"));
-                }
-                flatten(members, &format!("{name}/"), entries)?;
-                continue;
-            }
-            NodeKind::Text(text) => (text.as_bytes().to_vec(), None),
-            NodeKind::Null(text) => (text.as_bytes().to_vec(), (&**text == "null").then_some(JSON)),
-            NodeKind::Binary(bytes) => (bytes.to_vec(), None),
-            NodeKind::Literal(_) | NodeKind::List(_) => {
-                let mut json = String::new();
-                value.write_json(&mut json)?;
-                (json.into_bytes(), Some(JSON))
-            }
-        };
-        entries.add(*line, &name, bytes, media)?;
-    }
-    Ok(())
 }
 
 /// Returns whether YAML needs an escape for a character, in addition to those that JSON escapes.

@@ -1,19 +1,20 @@
-//! Writes items as JSON, YAML, `.env` or a ConfigMap, such that an import gives the same keys and values.
+//! Writes items as JSON, YAML, TOML, properties, `.env` or a ConfigMap, such that an import gives the same keys and values.
 //!
 //! YAML is not left to a serializer: one would reformat `1.10`, and leave `no` unquoted, which Kubernetes and
 //! other readers of YAML 1.1 take for a boolean.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::BTreeMap;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use holdfast_api::config::ConfigItem;
+use holdfast_runtime::document::{self, Syntax};
 
-use crate::config::formats::tree::{JSON, NodeKind, is_unprintable, quote};
-use crate::config::formats::{EnvReader, env, json};
+use crate::config::formats::tree::{Node, NodeKind, is_unprintable, quote};
+use crate::config::formats::{EnvReader, env, leaf};
 
 /// The depth of an export's maps. Deeper segments stay joined by `/`.
-const EXPORT_DEPTH: usize = 16;
+const EXPORT_DEPTH: usize = 60;
 /// The size of a ConfigMap's values, as Kubernetes limits it.
 const CONFIG_MAP_BYTES_MAX: usize = 1 << 20;
 /// The longest map key that YAML parsers accept without `?`, with a margin.
@@ -27,63 +28,78 @@ fn text(item: &ConfigItem) -> Option<&str> {
     std::str::from_utf8(bytes(item)).ok()
 }
 
-/// Returns whether a value is a number, a boolean, null or a list, in the form that an import stores.
-pub(super) fn is_literal(item: &ConfigItem) -> bool {
-    let Some(text) = text(item).filter(|_| item.content_type == JSON) else { return false };
-    let Ok(node) = json::parse_at_depth(text, EXPORT_DEPTH + 1) else { return false };
-    let mut written = String::new();
-    !matches!(node.kind, NodeKind::Map(_) | NodeKind::Text(_))
-        && node.write_json(&mut written).is_ok()
-        && written == text
+/// Writes a value that is not a string, and warns if it loses its type.
+fn typed(item: &ConfigItem, to: Syntax) -> Result<Option<String>, String> {
+    let mut is_lossy = false;
+    let written = leaf::write(item, to, &mut |_| is_lossy = true);
+    if is_lossy {
+        crate::output::warning(&format!(
+            "{:?} has an unquoted value such as no, inf or a date, which becomes a string in this format",
+            item.key
+        ));
+    }
+    written
 }
 
-/// Items nested by the segments of their keys.
+fn string(item: &ConfigItem) -> Result<&str, String> {
+    text(item).ok_or_else(|| format!("the value of {:?} is binary", item.key))
+}
+
+fn inline(item: &ConfigItem, to: Syntax) -> Result<String, String> {
+    typed(item, to)?.map_or_else(|| string(item).map(quote), Ok)
+}
+
+/// Items nested by their names.
 enum Nested<'a> {
     Item(&'a ConfigItem),
     Map(NestedMap<'a>),
 }
 
-type NestedMap<'a> = BTreeMap<&'a str, Nested<'a>>;
+/// Each name has whether it is unquoted.
+type NestedMap<'a> = BTreeMap<String, (bool, Nested<'a>)>;
 
 /// Nests items. A name cannot have both a value and a map, so `a/b` stays one name beside `a`.
-fn nest(items: &[ConfigItem]) -> NestedMap<'_> {
-    let keys: HashSet<&str> = items.iter().map(|item| item.key.as_str()).collect();
+fn nest(items: &[ConfigItem]) -> Result<NestedMap<'_>, String> {
+    let mut paths: Vec<_> =
+        items.iter().map(|item| (document::names(&item.key, &item.content_type), item)).collect();
+    paths.sort_by_key(|(names, _)| names.len());
     let mut root = NestedMap::new();
-    for item in items {
-        let (mut map, mut start) = (&mut root, 0);
-        for (end, _) in item.key.match_indices('/').take(EXPORT_DEPTH) {
-            // A map under the name `<<` is a merge in YAML.
-            if keys.contains(&item.key[..end]) || &item.key[start..end] == "<<" {
-                break;
-            }
-            map = match map.entry(&item.key[start..end]).or_insert_with(|| Nested::Map(NestedMap::new())) {
-                Nested::Map(map) => map,
-                Nested::Item(_) => unreachable!("the name is not a key"),
+    for (names, item) in paths {
+        let (mut map, mut rest) = (&mut root, &names[..]);
+        while let [(name, is_plain), below @ ..] = rest
+            && (!below.is_empty() || leaf::is_empty_map(item))
+            && names.len() - rest.len() < EXPORT_DEPTH
+            && !matches!(map.get(name), Some((_, Nested::Item(_))))
+        {
+            let (_, Nested::Map(inner)) =
+                map.entry(name.clone()).or_insert((*is_plain, Nested::Map(NestedMap::new())))
+            else {
+                unreachable!("the name is not an item")
             };
-            start = end + 1;
+            (map, rest) = (inner, below);
         }
-        map.insert(&item.key[start..], Nested::Item(item));
+        let name = rest.iter().map(|(name, _)| name.as_str()).collect::<Vec<_>>().join("/");
+        if !rest.is_empty() && map.insert(name, (matches!(rest, [(_, true)]), Nested::Item(item))).is_some() {
+            return Err(format!("{:?} has the same name as another key", item.key));
+        }
     }
-    root
+    Ok(root)
 }
 
 pub(in crate::config) fn json(items: &[ConfigItem]) -> Result<String, String> {
     let mut out = String::new();
-    json_map(&nest(items), "\n", &mut out)?;
+    json_map(&nest(items)?, "\n", &mut out)?;
     Ok(out + "\n")
 }
 
 fn json_map(map: &NestedMap<'_>, newline: &str, out: &mut String) -> Result<(), String> {
     out.push('{');
     let inner = format!("{newline}  ");
-    for (index, (name, nested)) in map.iter().enumerate() {
+    for (index, (name, (_, nested))) in map.iter().enumerate() {
         out.push_str(&format!("{}{inner}{}: ", if index == 0 { "" } else { "," }, quote(name)));
         match nested {
             Nested::Map(map) => json_map(map, &inner, out)?,
-            Nested::Item(item) => {
-                let text = text(item).ok_or_else(|| format!("the value of {:?} is binary", item.key))?;
-                out.push_str(&if is_literal(item) { text.to_owned() } else { quote(text) });
-            }
+            Nested::Item(item) => out.push_str(&inline(item, Syntax::Json)?),
         }
     }
     out.push_str(if map.is_empty() { "" } else { newline });
@@ -91,16 +107,83 @@ fn json_map(map: &NestedMap<'_>, newline: &str, out: &mut String) -> Result<(), 
     Ok(())
 }
 
-pub(in crate::config) fn yaml(items: &[ConfigItem]) -> String {
-    let mut out = if items.is_empty() { "{}\n" } else { "" }.to_owned();
-    yaml_map(&nest(items), "", &mut out);
-    out
+pub(in crate::config) fn toml(items: &[ConfigItem]) -> Result<String, String> {
+    Ok(toml_table(&nest(items)?, "")?.trim_start().to_owned())
 }
 
-fn yaml_map(map: &NestedMap<'_>, indent: &str, out: &mut String) {
+fn toml_table(map: &NestedMap<'_>, path: &str) -> Result<String, String> {
+    let (mut values, mut tables) = (String::new(), String::new());
+    for (name, (_, nested)) in map {
+        let is_bare = !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || "_-".contains(c));
+        let name = if is_bare { name.clone() } else { quote(name) };
+        match nested {
+            Nested::Map(map) => {
+                tables.push_str(&format!("\n[{path}{name}]\n{}", toml_table(map, &format!("{path}{name}."))?))
+            }
+            Nested::Item(item) => values.push_str(&format!("{name} = {}\n", inline(item, Syntax::Toml)?)),
+        }
+    }
+    Ok(values + &tables)
+}
+
+/// Writes Java properties in ASCII. As in Spring, names are joined by `.`, and the items of a list have `[0]` and so on.
+pub(in crate::config) fn properties(items: &[ConfigItem]) -> Result<String, String> {
+    let mut pairs = BTreeMap::new();
+    for item in items.iter().filter(|item| !leaf::is_empty_map(item)) {
+        let names = document::names(&item.key, &item.content_type);
+        let name = names.iter().fold(String::new(), |path, (name, _)| property_name(&path, name));
+        let parsed =
+            leaf::write(item, Syntax::Json, &mut |_| {})?.and_then(|text| super::json::parse(&text).ok());
+        add_properties(
+            name,
+            &parsed.unwrap_or(Node { line: 0, kind: NodeKind::Text(string(item)?.into()) }),
+            &mut pairs,
+        )?;
+    }
+    let escape = |text: &str, special: &str| -> String {
+        let escape = |(at, unit): (usize, u16)| match u8::try_from(unit).map(char::from) {
+            Ok(c) if special.contains(c) || (at, c) == (0, ' ') => format!("\\{c}"),
+            Ok(c @ ' '..='~') => c.to_string(),
+            Ok('\n') => r"\n".to_owned(),
+            _ => format!("\\u{unit:04x}"),
+        };
+        text.encode_utf16().enumerate().map(escape).collect()
+    };
+    Ok(pairs
+        .iter()
+        .map(|(name, value)| format!("{}={}\n", escape(name, "\\ =:#!"), escape(value, "\\")))
+        .collect())
+}
+
+fn property_name(path: &str, name: &str) -> String {
+    format!("{path}{}{name}", if path.is_empty() || name.starts_with('[') { "" } else { "." })
+}
+
+fn add_properties(name: String, node: &Node, pairs: &mut BTreeMap<String, String>) -> Result<(), String> {
+    if let Some(members) = node.members() {
+        members
+            .iter()
+            .try_for_each(|member| add_properties(property_name(&name, &member.name), &member.value, pairs))
+    } else if let Some(items @ [_, ..]) = node.list() {
+        items
+            .iter()
+            .enumerate()
+            .try_for_each(|(at, item)| add_properties(format!("{name}[{at}]"), item, pairs))
+    } else {
+        let old = pairs.insert(name.clone(), node.text().unwrap_or_default().to_owned());
+        old.map_or(Ok(()), |_| Err(format!("two keys would be the property {name:?}")))
+    }
+}
+
+pub(in crate::config) fn yaml(items: &[ConfigItem]) -> Result<String, String> {
+    let mut out = if items.is_empty() { "{}\n" } else { "" }.to_owned();
+    yaml_map(&nest(items)?, "", &mut out).map(|()| out)
+}
+
+fn yaml_map(map: &NestedMap<'_>, indent: &str, out: &mut String) -> Result<(), String> {
     let inner = format!("{indent}  ");
-    for (name, nested) in map {
-        let key = yaml_scalar(name);
+    for (name, (is_plain, nested)) in map {
+        let key = if *is_plain { name.clone() } else { yaml_scalar(name) };
         let is_simple = key.len() <= SIMPLE_KEY_BYTES_MAX;
         out.push_str(&if is_simple {
             format!("{indent}{key}:")
@@ -109,18 +192,19 @@ fn yaml_map(map: &NestedMap<'_>, indent: &str, out: &mut String) {
         });
         match nested {
             Nested::Map(map) => {
-                out.push('\n');
-                yaml_map(map, &inner, out);
+                out.push_str(if map.is_empty() { " {}\n" } else { "\n" });
+                yaml_map(map, &inner, out)?;
             }
-            Nested::Item(item) => out.push_str(&match text(item) {
-                Some(text) if *name != "<<" && !text.contains("\"<<\":") && is_literal(item) => {
-                    format!(" {text}\n")
+            Nested::Item(item) => out.push_str(&match (typed(item, Syntax::Yaml)?, text(item)) {
+                (Some(typed), _) => format!(" {typed}\n"),
+                (None, Some(text)) if document::parameter(&item.content_type, "scalar") != Some("binary") => {
+                    yaml_value(text, &inner)
                 }
-                Some(text) => yaml_value(text, &inner),
-                None => format!(" !!binary {}\n", STANDARD.encode(bytes(item))),
+                (None, _) => format!(" !!binary {}\n", STANDARD.encode(bytes(item))),
             }),
         }
     }
+    Ok(())
 }
 
 /// Quotes a string, unless every version of YAML reads it as that string.
@@ -160,7 +244,7 @@ pub(in crate::config) fn env(items: &[ConfigItem], readers: &[EnvReader]) -> Res
         warning.iter().for_each(|warning| crate::output::warning(warning));
         Ok(line)
     };
-    items.iter().map(line).collect()
+    items.iter().filter(|item| !leaf::is_empty_map(item)).map(line).collect()
 }
 
 pub(in crate::config) fn config_map(items: &[ConfigItem], name: &str) -> Result<String, String> {
@@ -168,7 +252,7 @@ pub(in crate::config) fn config_map(items: &[ConfigItem], name: &str) -> Result<
         return Err(format!("a ConfigMap holds at most {CONFIG_MAP_BYTES_MAX} bytes"));
     }
     let (mut data, mut binary) = (String::new(), String::new());
-    for item in items {
+    for item in items.iter().filter(|item| !leaf::is_empty_map(item)) {
         let key = &item.key;
         let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
         if 253 < key.len() || key.starts_with("..") || !key.chars().all(is_allowed) {

@@ -65,6 +65,8 @@ impl TreeBuilder<'_> {
             match event.tag().map(Tag::suffix) {
                 Some("binary") => NodeKind::Binary(dumps::base64(text, line)?.into()),
                 Some("str") => NodeKind::Text(text.into()),
+                Some("float") if text.parse::<i128>().is_ok() => NodeKind::unquoted(&format!("{text}.0")),
+                None if text == "<<" && style == ScalarStyle::Plain => NodeKind::Plain(text.into()),
                 None if style != ScalarStyle::Plain => NodeKind::Text(text.into()),
                 // The parser reports a missing value as `~`.
                 _ if text == "~" && span.slice(self.text) != Some("~") => NodeKind::unquoted(""),
@@ -87,16 +89,24 @@ impl TreeBuilder<'_> {
     fn map(&mut self, depth: usize) -> Result<NodeKind, InputError> {
         let (mut members, mut merged) = (Vec::new(), Vec::new());
         while let Some(key) = self.node(depth)? {
-            let line = key.line;
-            let (NodeKind::Text(name) | NodeKind::Literal(name) | NodeKind::Null(name)) = key.kind else {
+            let (line, is_plain) = (key.line, !matches!(key.kind, NodeKind::Text(_)));
+            let (NodeKind::Text(name)
+            | NodeKind::Literal(name)
+            | NodeKind::Plain(name)
+            | NodeKind::Null(name)) = key.kind
+            else {
                 return Err(InputError::at(line, "a map key must be a scalar"));
             };
             let value = self.node(depth)?.ok_or_else(|| InputError::at(line, "a map key has no value"))?;
             let sources = value.list().unwrap_or(std::slice::from_ref(&value));
-            if &*name == "<<" && !sources.is_empty() && sources.iter().all(|it| it.members().is_some()) {
+            if &*name == "<<"
+                && is_plain
+                && !sources.is_empty()
+                && sources.iter().all(|it| it.members().is_some())
+            {
                 merged.extend(sources.iter().filter_map(Node::members).flatten().cloned());
             } else {
-                members.push(Member { line, name, value });
+                members.push(Member { line, name, is_plain, value });
             }
         }
         if !merged.is_empty() {
@@ -111,7 +121,7 @@ impl TreeBuilder<'_> {
         check_depth(depth, line)?;
         self.expanded += NODE_BYTES;
         match &node.kind {
-            NodeKind::Text(text) | NodeKind::Literal(text) | NodeKind::Null(text) => {
+            NodeKind::Text(text) | NodeKind::Literal(text) | NodeKind::Plain(text) | NodeKind::Null(text) => {
                 self.expanded += text.len()
             }
             NodeKind::Binary(bytes) => self.expanded += bytes.len(),

@@ -9,7 +9,7 @@ use holdfast_api::config::{
     TxnRequest,
 };
 use holdfast_api::{ErrorCode, Problem};
-use holdfast_runtime::exit::Fatal;
+use holdfast_runtime::exit::{ExitReason, Fatal};
 use holdfast_types::limits;
 use http::HeaderValue;
 
@@ -31,6 +31,8 @@ pub(super) struct ImportWriter<'a> {
     pub(super) scope: &'a str,
     /// The revision at which the remaining steps are known to be right.
     pub(super) revision: u64,
+    /// Whether to fail rather than use several revisions.
+    pub(super) is_atomic: bool,
 }
 
 impl ImportWriter<'_> {
@@ -62,6 +64,12 @@ impl ImportWriter<'_> {
             let (client, done) = (self.target.client().with_message(self.message), total - rest.len());
             let size = if uses_batches { batch_size(rest) } else { txn_size(rest) };
             let steps = &rest[..size.max(1)];
+            if self.is_atomic && steps.len() < total {
+                return Err(Fatal::new(
+                    ExitReason::Refused,
+                    format!("cannot copy the keys as one revision, because {reason}; nothing was written"),
+                ));
+            }
             let outcome = if uses_batches {
                 self.batch(&client, steps).await
             } else if size == 0 {

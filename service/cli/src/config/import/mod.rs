@@ -19,10 +19,11 @@ use holdfast_runtime::exit::{ExitReason, Fatal};
 use serde::Serialize;
 use similar::TextDiff;
 
-use crate::config::formats::{self, Input, InputError, InputFormat, ReadOptions};
+use crate::config::formats::{self, Fidelity, Input, InputError, InputFormat, Profile, ReadOptions};
 use crate::config::import::apply::ImportWriter;
 use crate::config::import::plan::{EphemeralPolicy, ImportPlan, ImportStep};
 use crate::config::item::{cannot_read, list_all};
+use crate::config::secret::{MASK, ShowSecrets};
 use crate::config::{AnyKeyArg, MessageArg};
 use crate::target::ClientTarget;
 use crate::{names, output};
@@ -42,16 +43,16 @@ pub(super) struct ImportArgs {
     /// Format of the input [default: detected from its name and content]
     #[arg(long, value_enum)]
     format: Option<InputFormat>,
-    /// Print the changes as a diff, without applying them
-    #[arg(long)]
-    dry_run: bool,
+    /// Import the documents of a Spring profile: as a layer under PREFIX, or merged into the others. Can be repeated
+    #[arg(long, value_name = "NAME[=PREFIX]", value_parser = Profile::parse)]
+    profile: Vec<Profile>,
     /// Delete the keys under --prefix, or under the exported prefix, that are not in the input
     #[arg(long)]
     prune: bool,
     #[command(flatten)]
     any: AnyKeyArg,
     #[command(flatten)]
-    message: MessageArg,
+    write: WriteArgs,
     /// How to handle ephemeral keys, which belonged to a session when exported
     #[arg(long, value_enum, value_name = "HOW", default_value_t = EphemeralPolicy::Skip)]
     ephemeral: EphemeralPolicy,
@@ -59,6 +60,47 @@ pub(super) struct ImportArgs {
     /// `holdfast config export`, otherwise 64 MiB]
     #[arg(long, value_name = "BYTES")]
     max_bytes: Option<u64>,
+}
+
+/// The flags that `import` and `promote` share.
+#[derive(Debug, Args)]
+struct WriteArgs {
+    /// Print the changes as a diff, without applying them
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    message: MessageArg,
+    #[command(flatten)]
+    secrets: ShowSecrets,
+    #[command(flatten)]
+    syntax: super::syntax::SyntaxArg,
+}
+
+/// The flags of `holdfast config promote`.
+#[derive(Debug, Args)]
+pub(super) struct PromoteArgs {
+    /// Prefix to copy from
+    #[arg(value_name = "FROM", value_parser = names::folder)]
+    from: String,
+    /// Prefix to copy to
+    #[arg(value_name = "TO", value_parser = names::folder)]
+    to: String,
+    /// Also delete the keys that only TO has
+    #[arg(long)]
+    prune: bool,
+    #[command(flatten)]
+    write: WriteArgs,
+}
+
+/// The keys to write.
+struct Transfer<'a> {
+    input: &'a Input,
+    /// The prefixes that it is compared with.
+    prefixes: Vec<&'a str>,
+    prune: bool,
+    ephemeral: EphemeralPolicy,
+    /// For a promotion, which is one revision or fails: the prefix that the keys come from.
+    origin: Option<&'a str>,
 }
 
 /// The output of an import or a dry run.
@@ -81,15 +123,83 @@ pub(super) async fn import(args: ImportArgs, target: &ClientTarget) -> Result<()
     if input.items.is_empty() && input.scope.is_none() {
         output::warning("the input has no keys");
     }
-    let scope =
-        input.scope.as_deref().or(args.prefix.as_deref()).unwrap_or_else(|| common_prefix(&input.items));
-    let prefix = (!scope.is_empty()).then(|| scope.to_owned());
-    let query = ListQuery { prefix, values: true, ..ListQuery::default() };
+    let own = input
+        .scope
+        .as_deref()
+        .or(args.prefix.as_deref())
+        .unwrap_or_else(|| common_prefix(input.items.iter().map(|item| &*item.key)));
+    let prefixes = args.profile.iter().filter_map(|profile| profile.prefix.as_deref()).chain([own]).collect();
+    transfer(
+        Transfer { input: &input, prefixes, prune: args.prune, ephemeral: args.ephemeral, origin: None },
+        &args.write,
+        target,
+    )
+    .await
+}
+
+/// `holdfast config promote`.
+pub(super) async fn promote(
+    PromoteArgs { from, to, prune, write }: PromoteArgs,
+    target: &ClientTarget,
+) -> Result<(), Fatal> {
+    if from.starts_with(&to) || to.starts_with(&from) {
+        return Err(Fatal::new(ExitReason::Usage, "one prefix contains the other"));
+    }
+    let items = super::source::read(target, std::slice::from_ref(&from), None).await?.items;
+    if items.is_empty() {
+        return Err(Fatal::new(ExitReason::NotFound, "there is nothing to promote"));
+    }
+    let items = items
+        .into_iter()
+        .map(|(name, item)| ConfigItem { key: format!("{to}{name}"), managed_by: None, ..item })
+        .collect();
+    let input = Input { items, scope: None, fidelity: Fidelity::MediaTypes, notices: Vec::new() };
+    transfer(
+        Transfer {
+            input: &input,
+            prefixes: vec![&to],
+            prune,
+            ephemeral: EphemeralPolicy::Skip,
+            origin: Some(&from),
+        },
+        &write,
+        target,
+    )
+    .await
+}
+
+async fn transfer(
+    Transfer { input, prefixes, prune, ephemeral, origin }: Transfer<'_>,
+    args: &WriteArgs,
+    target: &ClientTarget,
+) -> Result<(), Fatal> {
+    let scope = if let [only] = prefixes[..] { only } else { common_prefix(prefixes.iter().copied()) };
     let compare = async || {
-        let present = list_all(target, &query).await?;
-        Ok((present.revision, plan::plan(&input, present.items, args.prune, args.ephemeral)))
+        let (mut present, mut at_revision) = (Vec::new(), None);
+        for prefix in &prefixes {
+            let prefix = (!prefix.is_empty()).then(|| (*prefix).to_owned());
+            let list =
+                list_all(target, &ListQuery { prefix, values: true, at_revision, ..ListQuery::default() })
+                    .await?;
+            at_revision = Some(list.revision);
+            present.extend(list.items);
+        }
+        Ok((at_revision.unwrap_or_default(), plan::plan(input, present, prune, ephemeral)))
     };
     let (revision, plan) = compare().await?;
+    let (changes, mut previous): (Vec<_>, _) =
+        (plan.steps.iter().map(|step| (step.key(), step.item())).collect(), plan.previous.iter());
+    // A string in a document is not a file, whatever its name is.
+    for step in plan.steps.iter().filter(|_| input.fidelity != Fidelity::Types) {
+        let old = matches!(step, ImportStep::Update(..)).then(|| previous.next()).flatten();
+        let Some(new) = step.item() else { continue };
+        args.syntax
+            .check(&new.key, &new.content_type, new.value.as_deref().unwrap_or_default(), async {
+                old.cloned()
+            })
+            .await?;
+    }
+    super::schema::check_trees(target, scope, &changes).await?;
     for key in &plan.skipped {
         output::notice(&format!("skipped: {} belonged to a session", printable(key)));
     }
@@ -101,8 +211,12 @@ pub(super) async fn import(args: ImportArgs, target: &ClientTarget) -> Result<()
         if apply::batch_size(&plan.steps) < plan.steps.len() {
             output::warning("the import would go in batches, because it is too large for one revision");
         }
+        let secrets = args.secrets.masked(target).await?;
+        let is_secret = |key: &str| {
+            secrets.cover(key) || origin.is_some_and(|origin| secrets.cover(&key.replacen(scope, origin, 1)))
+        };
         return output::result(target.output, &report, |report| {
-            output::line(&(describe(&plan) + &summary(report)))
+            output::line(&(describe(&plan, is_secret) + &summary(report)))
         });
     }
     let writer = ImportWriter {
@@ -110,12 +224,16 @@ pub(super) async fn import(args: ImportArgs, target: &ClientTarget) -> Result<()
         message: args.message.message.as_deref().unwrap_or_default(),
         scope,
         revision,
+        is_atomic: origin.is_some(),
     };
     report.revisions = Box::pin(writer.apply(&plan, compare)).await?;
     output::result(target.output, &report, |report| {
         match report.revisions[..] {
             [] => {}
-            [revision] => output::notice(&format!("imported as revision {revision}")),
+            [revision] => output::notice(&format!(
+                "{} as revision {revision}",
+                origin.map_or("imported", |_| "promoted")
+            )),
             [first, .., last] => output::notice(&format!("imported in revisions {first} to {last}")),
         }
         output::line(&summary(report))
@@ -129,8 +247,13 @@ fn read(args: &ImportArgs) -> Result<Input, Fatal> {
         Fatal::new(ExitReason::Usage, format!("cannot import {name}: {cause}\n  nothing was written"))
     };
     let prefix = args.prefix.as_deref().unwrap_or_default();
-    let options =
-        ReadOptions { format: args.format, prefix, bytes_max: args.max_bytes, any_key: args.any.any_key };
+    let options = ReadOptions {
+        format: args.format,
+        prefix,
+        bytes_max: args.max_bytes,
+        any_key: args.any.any_key,
+        profiles: &args.profile,
+    };
     let input = match formats::read(&args.path, options) {
         Ok(input) => input,
         Err(InputError::Text(TextError::Io(error))) => return Err(cannot_read(&path, &error)),
@@ -151,12 +274,12 @@ fn read(args: &ImportArgs) -> Result<Input, Fatal> {
     Ok(input)
 }
 
-/// Returns the longest prefix of all keys, which are sorted.
-fn common_prefix(items: &[ConfigItem]) -> &str {
-    let (Some(first), Some(last)) = (items.first(), items.last()) else { return "" };
-    let shared = first.key.chars().zip(last.key.chars());
+/// Returns the longest prefix of all keys.
+fn common_prefix<'a>(keys: impl Iterator<Item = &'a str> + Clone) -> &'a str {
+    let (Some(first), Some(last)) = (keys.clone().min(), keys.max()) else { return "" };
+    let shared = first.chars().zip(last.chars());
     let shared = shared.take_while(|(one, other)| one == other && *one != holdfast_types::ConfigKey::ESCAPE);
-    &first.key[..shared.map(|(c, _)| c.len_utf8()).sum()]
+    &first[..shared.map(|(c, _)| c.len_utf8()).sum()]
 }
 
 fn report(plan: &ImportPlan, dry_run: bool) -> ImportReport {
@@ -175,7 +298,7 @@ fn report(plan: &ImportPlan, dry_run: bool) -> ImportReport {
 }
 
 /// Lists the steps, each with an indented diff of its value.
-fn describe(plan: &ImportPlan) -> String {
+fn describe(plan: &ImportPlan, is_secret: impl Fn(&str) -> bool) -> String {
     let (mut text, mut previous) = (String::new(), plan.previous.iter());
     for step in &plan.steps {
         let (verb, old) = match step {
@@ -187,6 +310,8 @@ fn describe(plan: &ImportPlan) -> String {
         if let Some(new) = step.item().and_then(|item| item.value.as_ref()) {
             let diff = if old == Some(new) {
                 "(only its metadata changes)".to_owned()
+            } else if is_secret(step.key()) {
+                MASK.to_owned()
             } else {
                 diff(old.map_or(&[], Vec::as_slice), new)
             };

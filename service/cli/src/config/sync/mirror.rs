@@ -58,8 +58,14 @@ impl Mirror {
         }
     }
 
-    /// Makes the directory equal to `files`. After a failure or a crash, it has one whole revision.
-    pub(super) fn publish(&self, revision: u64, files: &Files) -> io::Result<Published> {
+    /// Makes the directory equal to `files`. After a failure or a crash, it has one whole revision. `check` gets the
+    /// path of the new files before they are visible.
+    pub(super) async fn publish(
+        &self,
+        revision: u64,
+        files: &Files,
+        check: impl AsyncFnOnce(&Path) -> io::Result<()>,
+    ) -> io::Result<Published> {
         let (mut published, mut wanted) = (Published::default(), Vec::new());
         for (name, value) in files {
             match directory::obstacle(name, files) {
@@ -84,6 +90,7 @@ impl Mirror {
             directory::populate(&new, wanted.iter().copied(), |name, value, path| {
                 unchanged(name, value).is_some_and(|old| fs::hard_link(old, path).is_ok())
             })?;
+            check(&new).await.inspect_err(|_| drop(fs::remove_dir_all(&new)))?;
             symlink(&name, &link)?;
             self.handle.sync_all()?;
             fs::rename(link, self.root.join(DATA_LINK))?;
@@ -146,6 +153,12 @@ fn count_files(directory: &Path) -> io::Result<usize> {
 mod tests {
     use super::*;
 
+    impl Mirror {
+        fn write(&self, revision: u64, files: &Files) -> io::Result<Published> {
+            futures_util::FutureExt::now_or_never(self.publish(revision, files, async |_| Ok(()))).unwrap()
+        }
+    }
+
     fn files(pairs: &[(&str, &str)]) -> Files {
         pairs.iter().map(|(name, value)| ((*name).to_owned(), value.as_bytes().to_vec())).collect()
     }
@@ -163,10 +176,10 @@ mod tests {
             ["../outside/x", "a/../../../outside/x", &absolute, "..data", "..holdfast-1/x", &long, "a"];
         let pairs: Vec<_> =
             skipped.iter().chain(&["a/b", "link/x", "mine"]).map(|name| (*name, "1")).collect();
-        assert_eq!(mirror.publish(1, &files(&pairs)).unwrap().warnings.len(), skipped.len() + 2);
+        assert_eq!(mirror.write(1, &files(&pairs)).unwrap().warnings.len(), skipped.len() + 2);
         assert_eq!(count_files(&root.join(DATA_LINK)).unwrap(), 3);
         assert_eq!(fs::read(root.join("a/b")).unwrap(), b"1");
-        mirror.publish(2, &files(&[("a", "2")])).unwrap();
+        mirror.write(2, &files(&[("a", "2")])).unwrap();
         assert_eq!(fs::read(root.join("a")).unwrap(), b"2");
         assert_eq!(fs::read(root.join("mine")).unwrap(), b"foreign");
         assert_eq!(fs::read_dir(root.join("link")).unwrap().count(), 0);
@@ -176,7 +189,7 @@ mod tests {
     fn only_a_difference_makes_a_new_snapshot_and_two_are_kept() {
         let scratch = tempfile::tempdir().unwrap();
         let (root, mirror) = (scratch.path(), Mirror::open(scratch.path()).unwrap());
-        let publish = |pairs: &[(&str, &str)]| mirror.publish(1, &files(pairs)).unwrap().is_changed;
+        let publish = |pairs: &[(&str, &str)]| mirror.write(1, &files(pairs)).unwrap().is_changed;
         assert!(publish(&[]) && !publish(&[]));
         assert!(publish(&[("a", "1"), ("b", "1")]) && !publish(&[("a", "1"), ("b", "1")]));
         let previous = mirror.current().unwrap().unwrap();

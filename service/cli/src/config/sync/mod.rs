@@ -1,49 +1,65 @@
-//! `holdfast config sync`: keeps a directory equal to a prefix.
+//! `holdfast config sync`: keeps a directory equal to some prefixes, or to their release.
 //!
 //! ```text
-//!   watch with the initial state ──▶ files in memory ──▶ mirror ──▶ reload the program
-//!      ▲                                                   │
-//!      └────────── any error, after a pause ◀──────────────┘
+//!   follower ──▶ new files ──▶ check ──▶ switch the mirror ──▶ reload the program ──▶ report the result
 //! ```
 
+mod check;
 mod mirror;
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::io;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use holdfast_api::client::{Watch, WatchItem};
-use holdfast_api::query::{Initial, WatchQuery};
+use holdfast_api::client::{ConfigError, ConfigFollower, ConfigSnapshot};
+use holdfast_api::duration;
 use holdfast_api::terminal::printable;
-use holdfast_api::watch::Change;
 use holdfast_runtime::exit::{ExitReason, Fatal};
 use rustix::process::{Signal, kill_process};
 use tokio::process::Command;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, timeout_at};
 
-use crate::config::formats::directory::Files;
+use crate::config::formats::directory::{self, DATA_LINK, Files};
+use crate::config::formats::write;
+use crate::config::source::{self, SourceArgs};
 use crate::config::sync::mirror::Mirror;
+use crate::config::syntax::SyntaxArg;
+use crate::config::{exec, value};
 use crate::descendants::{self, Descendants, GRACE_DEFAULT};
+use crate::output;
 use crate::signal::StopSignal;
 use crate::target::ClientTarget;
-use crate::{names, output};
 
-/// The pause before the state is read again after an error.
+/// The pause before files that could not be put in place are tried again. It doubles up to the maximum.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
-/// The time for which further revisions are collected, so that a backlog causes one swap and one reload.
-const COALESCE_TIME: Duration = Duration::from_millis(50);
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(30);
 
 /// The flags of `holdfast config sync`.
 #[derive(Debug, Args)]
 pub(super) struct SyncArgs {
-    /// Prefix of the keys, such as app/. It is removed from the file names
-    #[arg(value_name = "PREFIX", value_parser = names::folder)]
-    prefix: String,
-    /// Directory for the files. It is created if it is missing
-    #[arg(value_name = "DIR")]
-    directory: PathBuf,
+    /// Prefixes of the keys, such as app/, and then the directory, which is created if it is missing. A prefix is removed from the
+    /// file names, and a later one overrides an earlier one
+    #[arg(value_name = "PREFIX... DIR", required = true)]
+    places: Vec<PathBuf>,
+    #[command(flatten)]
+    source: SourceArgs,
+    /// Write all keys into one file with this name in DIR
+    #[arg(long, value_name = "NAME")]
+    file: Option<String>,
+    /// Format of --file [default: from its name]
+    #[arg(long, value_enum, requires = "file")]
+    format: Option<FileFormat>,
+    /// Shell command that must accept the new files before they replace the old. {} stands for their directory, or for the --file
+    #[arg(long, value_name = "COMMAND")]
+    check: Option<String>,
+    /// Time after which --check counts as failed
+    #[arg(long, value_name = "TIME", default_value = "1m", value_parser = duration::parse)]
+    check_timeout: Duration,
+    #[command(flatten)]
+    syntax: SyntaxArg,
     /// Exit after the first sync
     #[arg(long)]
     once: bool,
@@ -73,23 +89,75 @@ enum ReloadSignal {
     Term,
 }
 
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum FileFormat {
+    #[value(alias = "yml")]
+    Yaml,
+    Json,
+    Toml,
+    #[value(alias = "dotenv")]
+    Env,
+    Properties,
+}
+
+impl FileFormat {
+    fn write(self, snapshot: &ConfigSnapshot) -> Result<String, String> {
+        match self {
+            Self::Yaml => write::yaml(&source::items(snapshot)),
+            Self::Json => write::json(&source::items(snapshot)),
+            Self::Toml => write::toml(&source::items(snapshot)),
+            Self::Properties => write::properties(&source::items(snapshot)),
+            Self::Env => {
+                // Names that came from a `.env` file keep their case.
+                let is_flat = snapshot.items.keys().all(|name| !name.contains('/'));
+                let variables = exec::variables(source::files(snapshot), is_flat)?.into_iter();
+                write::env(
+                    &variables.map(|(name, value)| value::new_item(name, value, None)).collect::<Vec<_>>(),
+                    &[],
+                )
+            }
+        }
+    }
+}
+
 /// `holdfast config sync`.
-pub(super) async fn sync(args: SyncArgs, target: &ClientTarget) -> Result<ExitCode, Fatal> {
-    let mut stop = if args.exec { StopSignal::catch_all() } else { StopSignal::catch() }?;
-    let mirror = Mirror::open(&args.directory).map_err(|error| cannot_write(&args, &error))?;
-    let descendants = args.exec.then(Descendants::adopt).transpose();
+pub(super) async fn sync(mut args: SyncArgs, target: &ClientTarget) -> Result<ExitCode, Fatal> {
+    let usage = |cause: &str| Fatal::new(ExitReason::Usage, cause);
+    let directory = args
+        .places
+        .pop()
+        .filter(|_| !args.places.is_empty())
+        .ok_or_else(|| usage("give a prefix and a directory"))?;
+    let prefixes = source::folders(args.places.iter().map(|prefix| prefix.to_string_lossy()))?;
+    if let Some(name) = &args.file {
+        directory::obstacle(name, &Files::new())
+            .map_or(Ok(()), |cause| Err(usage(&format!("invalid --file: {cause}"))))?;
+        let named = || name.rsplit('.').find_map(|extension| FileFormat::from_str(extension, true).ok());
+        args.format = Some(
+            args.format
+                .or_else(named)
+                .ok_or_else(|| usage("the name of --file shows no format; add --format"))?,
+        );
+    }
+    let has_children = args.exec || args.check.is_some();
+    let mut stop = if has_children { StopSignal::catch_all() } else { StopSignal::catch() }?;
+    let mirror = Mirror::open(&directory).map_err(|error| cannot_write(&directory, &error))?;
+    let descendants = has_children.then(Descendants::adopt).transpose();
     let descendants = descendants
         .map_err(|error| Fatal::new(ExitReason::Refused, format!("cannot track child processes: {error}")))?;
+    let mut follower = args.source.follow(target, &prefixes, &directory.to_string_lossy(), args.once);
     let mut syncer = Syncer {
         args: &args,
+        directory,
         target,
         mirror,
         descendants: descendants.as_ref(),
         has_synced: false,
+        is_reloaded: false,
         warnings: BTreeSet::new(),
     };
     let outcome = tokio::select! {
-        outcome = Box::pin(syncer.run()) => outcome,
+        outcome = Box::pin(syncer.run(&mut follower)) => outcome,
         () = stop.received() => {
             if args.once { Err(Fatal::new(ExitReason::Refused, "the sync was interrupted")) } else { Ok(()) }
         }
@@ -97,107 +165,127 @@ pub(super) async fn sync(args: SyncArgs, target: &ClientTarget) -> Result<ExitCo
     if let Some(descendants) = descendants {
         descendants.terminate(GRACE_DEFAULT).await;
     }
+    target.mute_retry_warnings();
+    follower.finish().await;
     outcome.map(|()| stop.exit_code())
 }
 
-fn cannot_write(args: &SyncArgs, error: &std::io::Error) -> Fatal {
-    Fatal::new(ExitReason::Refused, format!("cannot sync to {}: {error}", args.directory.display()))
+fn cannot_write(directory: &Path, error: &io::Error) -> Fatal {
+    Fatal::new(ExitReason::Refused, format!("cannot sync to {}: {error}", directory.display()))
 }
 
 struct Syncer<'a> {
     args: &'a SyncArgs,
+    directory: PathBuf,
     target: &'a ClientTarget,
     mirror: Mirror,
     descendants: Option<&'a Descendants>,
     has_synced: bool,
+    /// Whether the command has succeeded for the present files. An earlier run may have ended between its swap and its command.
+    is_reloaded: bool,
     /// The warnings that still apply. Each is printed once.
     warnings: BTreeSet<String>,
 }
 
 impl Syncer<'_> {
-    /// Follows the prefix. Before the first sync, only an unavailable cluster is worth waiting for.
-    async fn run(&mut self) -> Result<(), Fatal> {
-        while let Err(fatal) = self.follow().await {
-            if self.args.once || !(self.has_synced || fatal.exit == ExitReason::Unavailable) {
-                return Err(fatal);
-            }
-            self.warn(BTreeSet::from([format!("keeping the current files and retrying: {}", fatal.reason)]));
-            sleep(RETRY_PAUSE).await;
-        }
-        Ok(())
-    }
-
-    /// Reads the state, and then applies changes until an error. A compacted watch and a restored cluster are
-    /// errors like any other: the next call reads the state again.
-    async fn follow(&mut self) -> Result<(), Fatal> {
-        let prefix = Some(self.args.prefix.clone()).filter(|prefix| !prefix.is_empty());
-        let query = WatchQuery {
-            prefix: prefix.into_iter().collect(),
-            initial: Some(Initial::State),
-            ..WatchQuery::default()
-        };
-        let mut watch = self.target.client().watch_config(&self.target.namespace, &query);
-        let mut files = Files::new();
+    /// Applies each config. Before the first sync, it gives up on a request that is rejected, and on a directory that it cannot write.
+    async fn run(&mut self, follower: &mut ConfigFollower) -> Result<(), Fatal> {
+        let (mut retry, mut pause) = (None, RETRY_PAUSE);
         loop {
-            let Some(mut revision) = self.advance(&mut watch, &mut files).await? else { continue };
-            let deadline = Instant::now() + COALESCE_TIME;
-            while !self.args.once
-                && Instant::now() < deadline
-                && let Ok(advanced) = timeout_at(deadline, self.advance(&mut watch, &mut files)).await
-            {
-                revision = advanced?.unwrap_or(revision);
+            let next = match retry.clone() {
+                Some((at, snapshot)) => timeout_at(at, follower.next()).await.unwrap_or(Ok(snapshot)),
+                None => follower.next().await,
+            };
+            let snapshot = match next {
+                Ok(snapshot) => snapshot,
+                Err(error) => {
+                    let (fatal, is_request) =
+                        (source::failed(self.target, &error), matches!(error, ConfigError::Request(_)));
+                    retry = retry.filter(|_| is_request);
+                    self.keep_files(!is_request || fatal.exit == ExitReason::Unavailable, fatal)?;
+                    continue;
+                }
+            };
+            source::warn_if_cached(follower, &snapshot);
+            if let Err(error) = self.publish(&snapshot).await {
+                follower.failed(&snapshot, &error.to_string());
+                (retry, pause) = (Some((Instant::now() + pause, snapshot)), RETRY_PAUSE_MAX.min(2 * pause));
+                self.keep_files(error.raw_os_error().is_none(), cannot_write(&self.directory, &error))?;
+                continue;
             }
-            self.publish(revision, &files).await?;
+            (retry, pause) = (None, RETRY_PAUSE);
+            match self.reload(&snapshot).await.inspect_err(|failure| follower.failed(&snapshot, failure)) {
+                Ok(()) => follower
+                    .applied(&snapshot)
+                    .await
+                    .unwrap_or_else(|error| output::warning(&error.to_string())),
+                Err(failure) if self.args.once => return Err(Fatal::new(ExitReason::Refused, failure)),
+                Err(failure) => output::warning(&failure),
+            }
             if self.args.once {
                 return Ok(());
             }
         }
     }
 
-    /// Applies the next item of the watch, and returns its revision unless it only reports progress.
-    async fn advance(&self, watch: &mut Watch<Change>, files: &mut Files) -> Result<Option<u64>, Fatal> {
-        let item = Box::pin(watch.next()).await.map_err(|error| {
-            self.target.watch_failed(&format!("watch keys in namespace {}", self.target.namespace), error)
-        })?;
-        let (revision, changes) = match item {
-            WatchItem::State(state) => (state.revision, state.items.into_iter().map(Change::Put).collect()),
-            WatchItem::Change(event) => (event.revision, event.changes),
-            WatchItem::Progress(_) => return Ok(None),
-        };
-        for change in changes {
-            let Some(name) = change.key().strip_prefix(&self.args.prefix).map(str::to_owned) else {
-                continue;
-            };
-            match change {
-                Change::Put(item) => files.insert(name, item.value.unwrap_or_default()),
-                Change::Delete(_) | Change::Expire(_) => files.remove(&name),
-            };
+    /// Returns an error, unless the sync should wait for its cause to pass.
+    fn keep_files(&mut self, may_pass: bool, fatal: Fatal) -> Result<(), Fatal> {
+        if self.args.once || !(self.has_synced || may_pass) {
+            return Err(fatal);
         }
-        Ok(Some(revision))
+        self.warn(BTreeSet::from([format!("keeping the current files and retrying: {}", fatal.reason)]));
+        Ok(())
     }
 
-    async fn publish(&mut self, revision: u64, files: &Files) -> Result<(), Fatal> {
-        let mut published =
-            self.mirror.publish(revision, files).map_err(|error| cannot_write(self.args, &error))?;
-        if files.is_empty() {
-            published.warnings.insert(format!("no key starts with {:?}", self.args.prefix));
+    async fn files(&self, snapshot: &ConfigSnapshot) -> Result<Files, String> {
+        if let Some((name, format)) = self.args.file.clone().zip(self.args.format) {
+            return Ok([(name, format.write(snapshot)?.into_bytes())].into());
         }
+        let files = source::files(snapshot);
+        for (name, new) in files.iter().filter(|(name, _)| directory::obstacle(name, &files).is_none()) {
+            let old = async { std::fs::read(self.directory.join(DATA_LINK).join(name)).ok() };
+            self.args
+                .syntax
+                .check(name, &snapshot.items[name].content_type, new, old)
+                .await
+                .map_err(|fatal| fatal.reason)?;
+        }
+        Ok(files)
+    }
+
+    /// Checks the new files, and puts them in place.
+    async fn publish(&mut self, snapshot: &ConfigSnapshot) -> io::Result<()> {
+        let files = self.files(snapshot).await.map_err(io::Error::other)?;
+        let check = async |new: &Path| {
+            let Some(text) = &self.args.check else { return Ok(()) };
+            let path = std::path::absolute(
+                self.args.file.as_ref().map_or_else(|| new.to_owned(), |name| new.join(name)),
+            )?;
+            let checked =
+                check::run(self.prepare(&mut check::command(text, &path), snapshot), self.args.check_timeout)
+                    .await;
+            self.descendants.map(Descendants::reap);
+            checked.map_err(io::Error::other)
+        };
+        let published = self.mirror.publish(snapshot.revision, &files, check).await?;
         self.warn(published.warnings);
         let is_first = !std::mem::replace(&mut self.has_synced, true);
-        if !published.is_changed && !is_first {
-            return Ok(());
+        if published.is_changed || is_first {
+            output::notice(&format!("synced {} to {}", source::version(snapshot), self.directory.display()));
+            self.is_reloaded = false;
         }
-        output::notice(&format!("synced revision {revision} to {}", self.args.directory.display()));
         if published.is_changed {
             self.signal(is_first);
         }
-        // An earlier run may have ended between its swap and its command, so the first sync always runs it.
-        match self.run_command(revision).await {
-            Err(failure) if self.args.once => return Err(Fatal::new(ExitReason::Refused, failure)),
-            Err(failure) => output::warning(&failure),
-            Ok(()) => {}
-        }
         Ok(())
+    }
+
+    fn prepare<'c>(&self, command: &'c mut Command, snapshot: &ConfigSnapshot) -> &'c mut Command {
+        command
+            .env("HOLDFAST_REVISION", snapshot.revision.to_string())
+            .envs(snapshot.release.iter().map(|name| ("HOLDFAST_RELEASE", name)))
+            .env("HOLDFAST_NAMESPACE", &self.target.namespace)
+            .stdin(std::process::Stdio::null())
     }
 
     fn warn(&mut self, warnings: BTreeSet<String>) {
@@ -226,21 +314,18 @@ impl Syncer<'_> {
         }
     }
 
-    async fn run_command(&self, revision: u64) -> Result<(), String> {
-        let Some((program, arguments)) = self.args.command.split_first() else { return Ok(()) };
-        let status = Command::new(program)
-            .args(arguments)
-            .env("HOLDFAST_REVISION", revision.to_string())
-            .env("HOLDFAST_NAMESPACE", &self.target.namespace)
-            .stdin(std::process::Stdio::null())
-            .status()
-            .await;
+    async fn reload(&mut self, snapshot: &ConfigSnapshot) -> Result<(), String> {
+        let Some((program, arguments)) = self.args.command.split_first().filter(|_| !self.is_reloaded) else {
+            return Ok(());
+        };
+        let status = self.prepare(Command::new(program).args(arguments), snapshot).status().await;
+        self.is_reloaded = status.as_ref().is_ok_and(std::process::ExitStatus::success);
         self.descendants.map(Descendants::reap);
         let failure = match status {
             Ok(status) if status.success() => return Ok(()),
             Ok(status) => status.to_string(),
             Err(error) => format!("cannot run the command: {error}"),
         };
-        Err(format!("{} failed at revision {revision}: {failure}", printable(program)))
+        Err(format!("{} failed at {}: {failure}", printable(program), source::version(snapshot)))
     }
 }

@@ -13,6 +13,7 @@ use crate::domain::{
     View, WaitRef, WriteBatch, tables::key, tables::record,
 };
 use crate::domain::{Erase, HistoryCommand};
+use crate::domain::{ReleaseAction, ReleaseCommand};
 use crate::{ConfigKey, NamespaceName, SessionId};
 
 /// Authorization against the state. Like [`authorize`](crate::access::authorize), these methods decide the same whether or
@@ -152,6 +153,16 @@ impl<T: Tables> Check<'_, T> {
             }
             Command::ForceRelease { lock, token: _, reason: _ } => self.need(&Need::lock(Verb::Break, lock)),
             Command::Proclaim(proclaim) => self.proclaim(proclaim),
+            Command::HoldLock { claim, min_hold_ms: _ } => {
+                self.need(&Need::lock(Verb::Acquire, &claim.lock)).and_then(|()| self.release(claim))
+            }
+            Command::History(HistoryCommand::Release(ReleaseCommand { namespace, prefix, action })) => {
+                self.need(&Need::prefix(namespace, Verb::Publish, Resource::Keys, prefix))?;
+                let ReleaseAction::Create(release) = action else { return Ok(()) };
+                release.base.iter().try_for_each(|base| {
+                    self.need(&Need::prefix(namespace, Verb::Read, Resource::Keys, base))
+                })
+            }
             Command::PutConfig(PutConfig {
                 namespace,
                 key,
@@ -212,6 +223,7 @@ impl<T: Tables> Check<'_, T> {
             }
             Command::History(
                 HistoryCommand::SetRetention { namespace: Some(namespace), retention: _ }
+                | HistoryCommand::MarkSecret { namespace, prefix: _, is_secret: _ }
                 | HistoryCommand::Erase(Erase { namespace, span: _, from: _ }),
             ) => self.need(&Need::Owner(namespace.clone())),
             Command::History(

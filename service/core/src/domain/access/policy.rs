@@ -68,7 +68,11 @@ impl<T: Tables> Entry<'_, '_, T> {
             AccessChange::Put(record) => {
                 self.policy.check_put(record).map_err(Rejection::InvalidAccess)?;
                 if self.meta.level < record.level() {
-                    let why = "a rule for keys that are not paths needs cluster level 3";
+                    let why = if record.level() == crate::domain::Level::ETCD {
+                        "a rule for keys that are not paths needs cluster level 3"
+                    } else {
+                        "a rule of the role needs cluster level 4"
+                    };
                     return Err(Rejection::InvalidAccess(crate::access::InvalidAccess(why.to_owned())));
                 }
                 let old = self.policy.get(record.kind(), &record.name).map(|old| old.record.clone());

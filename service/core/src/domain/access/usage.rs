@@ -157,6 +157,7 @@ impl<T: Tables> View<'_, T> {
             | Command::Compact(_)
             | Command::Proclaim(_)
             | Command::SetSchema(_)
+            | Command::HoldLock { .. }
             | Command::History(_)
             | Command::Access(_) => Ok(None),
         }

@@ -1,26 +1,32 @@
 //! The config history from cluster level 4 on: retention that can be changed, for the cluster and for each namespace,
-//! and erasing.
+//! erasing, and releases.
 //!
 //! The leader's [`Compactor`] decides which versions are due, and names their keys in a [`Trim`]. Apply only guarantees
 //! that each key loses its oldest versions first, and raises the compacted revision of that one namespace.
 
 mod compactor;
 mod erase;
+mod release;
 mod retention;
+mod rollout;
+mod secret;
 mod trim;
 
 use serde::{Deserialize, Serialize};
 
 pub use self::compactor::Compactor;
 pub use self::erase::{Erase, EraseCursor, Erased};
+pub use self::release::{NewRelease, Release, ReleaseAction, ReleaseCommand, ReleaseRejection, Releases};
 pub(crate) use self::retention::ClusterHistory;
 pub use self::retention::{Retention, RetentionRules};
+pub use self::rollout::{Rollout, RolloutAction, RolloutStep, Withdrawal};
 pub use self::trim::Trim;
 use crate::NamespaceName;
 use crate::domain::entry::Entry;
+use crate::domain::keys::prefix::split_fault;
 use crate::domain::{Fault, Level, Outcome, Rejection, Tables};
 
-/// A command that changes the history, or how much of it is kept.
+/// A command that changes the history, how much of it is kept, its releases, or how it is shown.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum HistoryCommand {
     /// Changes the retention of a namespace, or else of the cluster.
@@ -31,6 +37,12 @@ pub enum HistoryCommand {
     },
     Trim(Trim),
     Erase(Erase),
+    Release(ReleaseCommand),
+    MarkSecret {
+        namespace: NamespaceName,
+        prefix: String,
+        is_secret: bool,
+    },
 }
 
 impl<T: Tables> Entry<'_, '_, T> {
@@ -41,6 +53,8 @@ impl<T: Tables> Entry<'_, '_, T> {
 
     pub(crate) fn history(&mut self, command: &HistoryCommand) -> Result<Outcome, Fault> {
         if let HistoryCommand::SetRetention { namespace: Some(namespace), .. }
+        | HistoryCommand::Release(ReleaseCommand { namespace, .. })
+        | HistoryCommand::MarkSecret { namespace, .. }
         | HistoryCommand::Erase(Erase { namespace, .. }) = command
             && self.namespace(namespace)?.is_none()
         {
@@ -52,6 +66,10 @@ impl<T: Tables> Entry<'_, '_, T> {
             }
             HistoryCommand::Trim(trim) => self.trim(trim)?,
             HistoryCommand::Erase(erase) => self.erase(erase)?,
+            HistoryCommand::Release(command) => return split_fault(self.change_releases(command)),
+            HistoryCommand::MarkSecret { namespace, prefix, is_secret } => {
+                return self.mark_secret(namespace, prefix, *is_secret);
+            }
         }))
     }
 }

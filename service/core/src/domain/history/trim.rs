@@ -15,6 +15,9 @@ use crate::{ConfigKey, NamespaceName, Revision};
 
 /// The versions that are in memory at a time.
 const VERSIONS_PER_READ: usize = 16;
+/// The levels of folders that have a compacted revision of their own, and the rows of each level.
+const FOLDER_DEPTH: u8 = 3;
+const FOLDER_ROWS: u32 = 4_096;
 
 /// Deletes superseded versions, as many as one entry may. Repeating it continues with the rest.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,6 +38,18 @@ pub(super) struct Trimmed {
     pub(super) bytes: u64,
     /// The newest revision that superseded one of them.
     compacted: Revision,
+    /// The same for each of their folders, by its row.
+    folders: BTreeMap<Vec<u8>, Revision>,
+}
+
+/// Returns the rows of the outermost folders of a name. Folders share a row by a hash, which bounds the table. Each depth has
+/// its own rows, so that many short-lived folders do not affect those above them.
+fn folder_rows(namespace: &NamespaceName, name: &[u8]) -> impl Iterator<Item = Vec<u8>> {
+    let ends = (0..name.len()).filter(|at| name[*at] == b'/');
+    (0..FOLDER_DEPTH).zip(ends).map(|(depth, end)| {
+        let hash = crc32c::crc32c(&name[..end]) % FOLDER_ROWS;
+        [&key::text_prefix(namespace, "")[..], &[depth], &hash.to_be_bytes()].concat()
+    })
 }
 
 impl<T: Tables> View<'_, T> {
@@ -63,11 +78,27 @@ impl<T: Tables> View<'_, T> {
         namespace: &NamespaceName,
         from: Revision,
     ) -> Result<Result<(), Rejection>, Fault> {
+        self.check_complete_under(namespace, "", from)
+    }
+
+    /// Like [`Self::check_complete`], for the keys under a prefix. Versions that were compacted below level 4 count for all prefixes.
+    pub fn check_complete_under(
+        &self,
+        namespace: &NamespaceName,
+        prefix: &str,
+        from: Revision,
+    ) -> Result<Result<(), Rejection>, Fault> {
         let meta = self.current_meta()?;
         if meta.revision <= from {
             return Ok(meta.check_complete(from));
         }
-        let oldest = self.compacted_revision(namespace)?;
+        let mut oldest = self.compacted_revision(namespace)?;
+        if from < oldest && Level::HISTORY <= meta.level {
+            for row in folder_rows(namespace, prefix.as_bytes()) {
+                let own: Option<Revision> = record::read(self.tables(), Table::CompactedFolder, &row)?;
+                oldest = oldest.min(own.unwrap_or_default().max(meta.compacted_revision));
+            }
+        }
         Ok(if from < oldest { Err(Rejection::RevisionCompacted { oldest }) } else { Ok(()) })
     }
 }
@@ -142,6 +173,10 @@ impl<T: Tables> Entry<'_, '_, T> {
         trimmed.versions += 1;
         trimmed.bytes += bytes;
         trimmed.compacted = trimmed.compacted.max(at.revision);
+        for row in folder_rows(&at.namespace, at.key.as_bytes()) {
+            let newest = trimmed.folders.entry(row).or_default();
+            *newest = at.revision.max(*newest);
+        }
         Ok(false)
     }
 
@@ -150,6 +185,11 @@ impl<T: Tables> Entry<'_, '_, T> {
         namespace: &NamespaceName,
         trimmed: &Trimmed,
     ) -> Result<(), Fault> {
+        for (row, revision) in &trimmed.folders {
+            if self.rows.read(Table::CompactedFolder, row)? < Some(*revision) {
+                self.rows.put(Table::CompactedFolder, row.clone(), revision);
+            }
+        }
         if self.view().compacted_revision(namespace)? < trimmed.compacted {
             self.rows.put(Table::Compacted, key::namespace(namespace), &trimmed.compacted);
             // Clients of etcd watch from the revision that they just read.

@@ -79,6 +79,10 @@ pub(super) struct DecodedState {
     pub(super) cluster_history: Option<ClusterHistory>,
     pub(super) retentions: BTreeMap<NamespaceName, Retention>,
     pub(super) compacted: BTreeMap<NamespaceName, Revision>,
+    pub(super) releases: BTreeMap<Vec<u8>, crate::domain::Releases>,
+    pub(super) release_keys: BTreeMap<Revision, u64>,
+    pub(super) released_prefixes: BTreeMap<NamespaceName, BTreeMap<String, u64>>,
+    pub(super) rollouts: Vec<(NamespaceName, String)>,
 }
 
 /// A row of claims that a session owns.
@@ -223,6 +227,16 @@ impl DecodedState {
             Table::Retention if key.is_empty() => self.cluster_history = Some(row.open()?),
             Table::Retention => drop(self.retentions.insert(k.last_namespace()?, row.open()?)),
             Table::Compacted => drop(self.compacted.insert(k.last_namespace()?, row.open()?)),
+            Table::CompactedFolder => row.open::<Revision>().map(drop)?,
+            Table::Releases => drop(self.releases.insert(key.to_vec(), row.open()?)),
+            Table::ReleaseItems => drop(
+                self.release_keys
+                    .insert(k.revision()?, row.open::<Vec<crate::domain::ConfigItem>>()?.len() as u64),
+            ),
+            Table::ReleasedPrefixes if key.is_empty() => row.open::<Revision>().map(drop)?,
+            Table::ReleasedPrefixes => drop(self.released_prefixes.insert(k.last_namespace()?, row.open()?)),
+            Table::Rollout => self.rollouts.push(row.open()?),
+            Table::SecretPrefixes => drop(row.open::<Vec<String>>()?),
             Table::EtcdFloor => drop(self.etcd_floors.insert(k.last_namespace()?, row.open()?)),
             Table::EtcdMember => drop(self.etcd_urls.insert(k.node()?, row.open()?)),
             Table::ReplayAccount => {

@@ -10,6 +10,7 @@ use crate::domain::{
     Command, Compare, EtcdCommand, EtcdOp, EtcdPut, EtcdTarget, EtcdTxn, Fault, KeyTest, ReadBudget,
     Rejection, Table, Tables, Txn, TxnOp, View, tables::key, tables::record,
 };
+use crate::domain::{HistoryCommand, NewRelease, ReleaseAction, ReleaseCommand};
 use crate::limits::{LEASE_LONG_KEY_BYTES, LEASE_LONG_KEYS_BYTES_MAX, SESSION_OWNED_MAX};
 use crate::{ConfigKey, NamespaceName, SessionId};
 
@@ -57,17 +58,18 @@ impl Command {
     /// Returns whether only [`View::write_cost`] knows its cost, which [`Command::sent_bytes`] does not bound.
     #[must_use]
     pub fn has_stored_cost(&self) -> bool {
-        self.key_write().is_some_and(|write| match write {
-            KeyWrite::Put(_) | KeyWrite::Delete(_) => false,
-            KeyWrite::Rollback(_) | KeyWrite::RollbackPrefix(_) => true,
-            KeyWrite::Batch(batch) => batch.prune || batch.unchanged_since.is_some(),
-            KeyWrite::Txn(txn) => compared_values(txn).next().is_some(),
-            KeyWrite::Etcd(_, txn) => {
-                txn.has_long_apply()
-                    || 0 < value_reads(txn)
-                    || txn.puts().any(|put| long_key_lease(put).is_some())
-            }
-        })
+        new_release(self).is_some()
+            || self.key_write().is_some_and(|write| match write {
+                KeyWrite::Put(_) | KeyWrite::Delete(_) => false,
+                KeyWrite::Rollback(_) | KeyWrite::RollbackPrefix(_) => true,
+                KeyWrite::Batch(batch) => batch.prune || batch.unchanged_since.is_some(),
+                KeyWrite::Txn(txn) => compared_values(txn).next().is_some(),
+                KeyWrite::Etcd(_, txn) => {
+                    txn.has_long_apply()
+                        || 0 < value_reads(txn)
+                        || txn.puts().any(|put| long_key_lease(put).is_some())
+                }
+            })
     }
 
     /// Returns whether it may read or write many keys, so that applying it can take longer than a heartbeat interval.
@@ -89,6 +91,11 @@ impl Command {
             (None, _) => false,
         }
     }
+}
+
+fn new_release(command: &Command) -> Option<(&ReleaseCommand, &NewRelease)> {
+    let Command::History(HistoryCommand::Release(command)) = command.inner() else { return None };
+    if let ReleaseAction::Create(new) = &command.action { Some((command, new)) } else { None }
 }
 
 fn compared_values(txn: &Txn) -> impl Iterator<Item = &ConfigKey> {
@@ -116,6 +123,10 @@ impl<T: Tables> View<'_, T> {
     /// would make the end of a lease too costly, which cannot be refused later.
     pub fn write_cost(&self, command: &Command) -> Result<Result<WriteCost, Rejection>, Fault> {
         let mut cost = WriteCost { written: command.sent_bytes() as u64, read: 0 };
+        if let Some((ReleaseCommand { namespace, prefix, .. }, new)) = new_release(command) {
+            cost.written = split_fault(self.plan_release(namespace, new.base.iter().chain([prefix])))?
+                .map_or(0, |(_, bytes)| bytes);
+        }
         match command.key_write() {
             None | Some(KeyWrite::Put(_) | KeyWrite::Delete(_)) => {}
             Some(KeyWrite::Rollback(_) | KeyWrite::Batch(_) | KeyWrite::RollbackPrefix(_)) => {

@@ -54,7 +54,7 @@ impl<T: Tables> Entry<'_, '_, T> {
             self.namespace(namespace)?.ok_or(Rejection::NamespaceNotFound)?;
         }
         self.check_guard(namespace, guard)?;
-        let needed = match plan.write {
+        let (prefix, needed) = match plan.write {
             KeyWrite::Put(PutConfig { key, precondition, .. })
             | KeyWrite::Delete(DeleteConfig { key, precondition, .. })
             | KeyWrite::Rollback(RollbackConfig { key, precondition, .. }) => {
@@ -64,14 +64,16 @@ impl<T: Tables> Entry<'_, '_, T> {
                 };
                 return Ok(precondition.check(current)?);
             }
-            KeyWrite::Batch(batch) => [None, batch.unchanged_since],
-            KeyWrite::RollbackPrefix(rollback) => [Some(rollback.to), rollback.unchanged_since],
-            KeyWrite::Txn(_) | KeyWrite::Etcd(..) => [None, None],
+            KeyWrite::Batch(batch) => (&batch.prefix, [None, batch.unchanged_since]),
+            KeyWrite::RollbackPrefix(rollback) => {
+                (&rollback.prefix, [Some(rollback.to), rollback.unchanged_since])
+            }
+            KeyWrite::Txn(_) | KeyWrite::Etcd(..) => return Ok(()),
         };
         needed
             .into_iter()
             .flatten()
-            .try_for_each(|from| Ok(self.view().check_complete(namespace, from)??))
+            .try_for_each(|from| Ok(self.view().check_complete_under(namespace, prefix, from)??))
     }
 
     /// Checks that each session that would own a key is live, and may own that many.

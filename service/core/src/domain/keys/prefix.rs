@@ -198,7 +198,7 @@ impl<T: Tables> View<'_, T> {
         plan: &mut WritePlan<'_>,
     ) -> Result<(), PlanError> {
         let RollbackPrefix { namespace, prefix, to, unchanged_since, guard: _ } = rollback;
-        self.check_complete(namespace, *to)??;
+        self.check_complete_under(namespace, prefix, *to)??;
         // The values need validation even if the condition fails, and the condition precedes the limits of the search.
         let items = split_fault(self.rollback_items(rollback, plan))?;
         let restored =

@@ -6,3 +6,4 @@ pub(super) mod election;
 pub(super) mod holders;
 pub(super) mod lock;
 pub(super) mod lock_set;
+mod min_hold;

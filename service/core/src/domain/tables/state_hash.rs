@@ -58,6 +58,12 @@ const fn lifecycle(table: Table) -> RowLifecycle {
         | Table::EtcdFloor
         | Table::EtcdMember
         | Table::Retention
+        | Table::CompactedFolder
+        | Table::Releases
+        | Table::ReleaseItems
+        | Table::ReleasedPrefixes
+        | Table::Rollout
+        | Table::SecretPrefixes
         | Table::Compacted => RowLifecycle::Changes,
         Table::Holder
         | Table::Queue

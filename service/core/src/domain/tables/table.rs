@@ -83,11 +83,23 @@ pub enum Table {
     Retention = 0x24,
     /// Namespace name → its compacted revision. Like the history, it outlives the namespace.
     Compacted = 0x25,
+    /// (namespace, depth, hash) → the compacted revision of the folders with that hash.
+    CompactedFolder = 0x26,
+    /// (namespace, prefix) → its releases.
+    Releases = 0x27,
+    /// Revision → the items of a release.
+    ReleaseItems = 0x28,
+    /// Namespace name → its prefixes that have releases, and one row with the revision of their last change.
+    ReleasedPrefixes = 0x29,
+    /// (namespace, prefix) → the same, while a rollout is in progress.
+    Rollout = 0x2a,
+    /// Namespace name → its secret prefixes.
+    SecretPrefixes = 0x2b,
 }
 
 impl Table {
     /// All tables, in the order of their numbers.
-    pub const ALL: [Self; 37] = [
+    pub const ALL: [Self; 43] = [
         Self::Meta,
         Self::Namespace,
         Self::Session,
@@ -125,6 +137,12 @@ impl Table {
         Self::EtcdMember,
         Self::Retention,
         Self::Compacted,
+        Self::CompactedFolder,
+        Self::Releases,
+        Self::ReleaseItems,
+        Self::ReleasedPrefixes,
+        Self::Rollout,
+        Self::SecretPrefixes,
     ];
 
     /// The table's number on disk.

@@ -192,6 +192,7 @@ const fn command_name(command: &Command) -> &'static str {
         | Command::RollbackPrefix(_)
         | Command::SetSchema(_)
         | Command::Etcd(_)
+        | Command::HoldLock { .. }
         | Command::History(_)
         | Command::Annotated { .. } => LATER_LEVEL,
     }
@@ -342,6 +343,8 @@ const fn outcome_name(outcome: &Outcome) -> &'static str {
             | Success::Retention(_)
             | Success::Trimmed { .. }
             | Success::Erased(_)
+            | Success::Release(_)
+            | Success::Done
             | Success::EtcdTxn(_) => LATER_LEVEL,
         },
         Err(rejection) => match rejection {
@@ -383,6 +386,8 @@ const fn outcome_name(outcome: &Outcome) -> &'static str {
             | Rejection::TooManySchemas { .. }
             | Rejection::EtcdTooLarge(_)
             | Rejection::LeaseCannotClaim
+            | Rejection::Release(_)
+            | Rejection::TooManySecretPrefixes
             | Rejection::NotValidated => LATER_LEVEL,
         },
     }

@@ -320,6 +320,9 @@ fn break_one(invariant: Invariant, rows: &mut RawTables) {
             key::revision_prefix(rev(17)),
             &NoteRow { note: ChangeNote::default(), versions: 2 },
         ),
+        Invariant::ReleaseIndexed => {
+            rows.put(Table::Rollout, key::text_prefix(&default_ns(), "a"), &(default_ns(), "a"))
+        }
         Invariant::SchemaIndexed => {
             rows.put(Table::Schemas, key::namespace(&default_ns()), &BTreeMap::from([("a", rev(1))]))
         }
@@ -350,7 +353,7 @@ fn each_broken_invariant_is_reported_and_no_other() {
 #[test]
 fn invariants_are_numbered_without_gaps() {
     let numbers: Vec<u8> = Invariant::ALL.iter().map(|invariant| invariant.number()).collect();
-    assert_eq!(numbers, (1..=46).collect::<Vec<u8>>());
+    assert_eq!(numbers, (1..=47).collect::<Vec<u8>>());
 }
 
 #[test]

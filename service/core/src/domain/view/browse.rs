@@ -1,4 +1,4 @@
-//! Reads for browsing: the locks that are in use, one level of the key tree, a search of key names, and the newest events.
+//! Reads for browsing: the locks that are in use, one level of the key tree, a search of keys, and the newest events.
 
 use std::ops::Bound;
 
@@ -14,6 +14,8 @@ use crate::{LockName, LogTime, NamespaceName};
 
 /// Keys that one page of a search examines.
 const SEARCHED_KEYS_MAX: usize = 20_000;
+/// Bytes of their values.
+const SEARCHED_BYTES_MAX: usize = 8 << 20;
 /// Events that a read of the newest events examines.
 const SEARCHED_EVENTS_MAX: usize = 10_000;
 
@@ -37,8 +39,8 @@ impl<T: Tables> View<'_, T> {
         let mut range = if are_elections {
             KeyRange::prefix(row(&format!("{ELECTION_MARK}{prefix}")))
         } else {
-            // Elections and lock sets sort before the first character that a lock name can have.
-            KeyRange::prefix(row(prefix)).not_before(&row("0"))
+            // Elections and lock sets sort before every lock name.
+            KeyRange::prefix(row(prefix)).not_before(&row("#\u{1}"))
         };
         let mut items: Vec<LockName> = Vec::new();
         loop {
@@ -89,7 +91,7 @@ impl<T: Tables> View<'_, T> {
         }
     }
 
-    /// Lists the keys with a prefix whose names contain `text`, in any case. A page may end early, or be empty.
+    /// Lists the keys with a prefix whose names or values contain `text`, in any case. Secret values never match. A page may end early, or be empty.
     pub fn config_search(
         &self,
         namespace: &NamespaceName,
@@ -100,6 +102,7 @@ impl<T: Tables> View<'_, T> {
     ) -> Result<Page<String, String>, Fault> {
         let (text, mut items) = (text.to_lowercase(), Vec::new());
         let mut next = after.map(str::to_owned);
+        let (secrets, mut bytes) = (self.secret_prefixes(namespace)?, 0);
         for _ in 0..SEARCHED_KEYS_MAX / PAGE_ROWS_MAX {
             let mut range = KeyRange::prefix(config_row(namespace, prefix));
             if let Some(last) = &next {
@@ -107,8 +110,19 @@ impl<T: Tables> View<'_, T> {
             }
             let rows = record::rows(self.0, Table::ConfigHead, &range, PAGE_ROWS_MAX)?;
             for (row, _) in &rows {
-                let name = String::from(KeyReader::new(Table::ConfigHead, row).last_config()?.1);
-                if name.to_lowercase().contains(&text) {
+                if SEARCHED_BYTES_MAX < bytes {
+                    return Ok(Page { items, next });
+                }
+                let key = KeyReader::new(Table::ConfigHead, row).last_config()?.1;
+                let mut is_match = key.as_str().to_lowercase().contains(&text);
+                if !is_match && !secrets.iter().any(|secret| key.has_prefix(secret)) {
+                    let value = self.config_get(namespace, &key)?.map(|item| item.value).unwrap_or_default();
+                    bytes += value.len();
+                    is_match =
+                        std::str::from_utf8(&value).is_ok_and(|value| value.to_lowercase().contains(&text));
+                }
+                let name = String::from(key);
+                if is_match {
                     if limit <= items.len() {
                         return Ok(Page { items, next });
                     }

@@ -1,5 +1,6 @@
 //! Reads of the history of a key prefix: its revisions, and the difference between two of them.
 
+use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use serde::{Deserialize, Serialize};
@@ -7,10 +8,13 @@ use serde::{Deserialize, Serialize};
 use super::{ConfigItem, Page, View};
 use crate::domain::keys::compaction::Superseded;
 use crate::domain::keys::config::ConfigVersion;
-use crate::domain::tables::key::KeyReader;
+use crate::domain::tables::key::{KeyRange, KeyReader};
 use crate::domain::{ChangeNote, Fault, Table, Tables, tables::key, tables::record};
 use crate::limits::{PAGE_ROWS_MAX, PAGE_VALUE_BYTES_MAX, PREFIX_SCAN_MAX};
 use crate::{ConfigKey, LogTime, NamespaceName, Revision};
+
+/// The versions under a prefix that one page of its history scans below the compacted revision.
+const OLDER_VERSIONS_MAX: usize = 200_000;
 
 /// A revision that changed keys under a prefix. The counts cover only those keys.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -121,6 +125,61 @@ impl<T: Tables> View<'_, T> {
                 end = row;
             }
         }
+    }
+
+    /// Continues the last page of [`Self::prefix_history`] below the compacted revision, from the versions that the keys still
+    /// have. It adds nothing if those are too many to scan.
+    pub fn add_older_history(
+        &self,
+        namespace: &NamespaceName,
+        prefix: &str,
+        before: Option<Revision>,
+        limit: usize,
+        page: &mut Page<PrefixRevision, Revision>,
+    ) -> Result<(), Fault> {
+        let Some(created) = self.namespace(namespace)?.map(|namespace| namespace.create_revision) else {
+            return Ok(());
+        };
+        let older = created..self.compacted_revision(namespace)?.next().min(before.unwrap_or(Revision::MAX));
+        if page.next.is_some() || older.is_empty() {
+            return Ok(());
+        }
+        let (mut found, mut left) = (BTreeMap::new(), OLDER_VERSIONS_MAX);
+        record::scan(
+            self.0,
+            Table::ConfigVersion,
+            &KeyRange::prefix(key::config_prefix(namespace, prefix.as_bytes())),
+            |row, value| {
+                let mut reader = KeyReader::new(Table::ConfigVersion, row);
+                let ((_, key), revision) = (reader.config()?, reader.revision()?);
+                if older.contains(&revision) {
+                    let (_, [created, updated, deleted]) = found.entry(revision).or_insert((key, [0; 3]));
+                    *match record::open(Table::ConfigVersion, row, value)? {
+                        ConfigVersion::Put { version: 1, .. } => created,
+                        ConfigVersion::Put { .. } => updated,
+                        ConfigVersion::Deleted { .. } => deleted,
+                    } += 1;
+                    if limit + 1 < found.len() {
+                        found.pop_first();
+                    }
+                }
+                left -= 1;
+                Ok::<_, Fault>(0 < left)
+            },
+        )?;
+        for (revision, (key, [created, updated, deleted])) in found.into_iter().rev().filter(|_| 0 < left) {
+            if limit <= page.items.len() {
+                page.next = page.items.last().map(|last| last.revision);
+                break;
+            }
+            page.items.push(PrefixRevision {
+                created,
+                updated,
+                deleted,
+                ..self.prefix_revision(namespace, key, revision, self.meta()?.time)?
+            });
+        }
+        Ok(())
     }
 
     /// Returns a revision that changed a key, without counts.

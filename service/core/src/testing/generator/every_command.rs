@@ -5,6 +5,7 @@
 use super::KEYS;
 use crate::ConfigKey;
 use crate::domain::{Erase, HistoryCommand, KeySpan, Retention, Trim};
+use crate::domain::{NewRelease, ReleaseAction, ReleaseCommand, RolloutAction, RolloutStep};
 use std::ops::Range;
 
 use super::{Generator, LARGE_TEXT_BYTES, Profile, node};
@@ -71,6 +72,9 @@ generators! {
     Command::History(HistoryCommand::SetRetention { .. }) => 1, Generator::set_retention;
     Command::History(HistoryCommand::Trim(_)) => 4, Generator::trim;
     Command::History(HistoryCommand::Erase(_)) => 2, Generator::erase;
+    Command::History(HistoryCommand::Release(_)) => 16, Generator::config_release;
+    Command::History(HistoryCommand::MarkSecret { .. }) => 1, |g| Command::History(HistoryCommand::MarkSecret { namespace: g.namespace(), prefix: "a".to_owned(), is_secret: g.random.percent(60) });
+    Command::HoldLock { .. } => 3, |g| Command::HoldLock { claim: g.some_claim(), min_hold_ms: g.random.below(50_000) };
 }
 
 /// Like [`history`](super::history), with every command. The cluster passes through each level.
@@ -239,6 +243,34 @@ impl Generator {
             KeySpan::prefix(key.as_bytes()[..self.random.index(2)].into())
         };
         Command::History(HistoryCommand::Erase(Erase { namespace: self.namespace(), span, from: None }))
+    }
+
+    fn config_release(&mut self) -> Command {
+        let release = self.random.percent(50).then(|| format!("v{}", 1 + self.random.below(3)));
+        let action = match self.random.below(11) {
+            0..4 => ReleaseAction::Create(NewRelease {
+                name: release,
+                keep: Some(1 + self.random.below(2)),
+                ..NewRelease::default()
+            }),
+            4 => ReleaseAction::Delete(release),
+            5 => ReleaseAction::Rollout(RolloutAction::Promote),
+            6 => ReleaseAction::Rollout(RolloutAction::Abort { seen: None, reason: String::new() }),
+            7 => ReleaseAction::Rollout(RolloutAction::Rollback { release }),
+            8 => {
+                ReleaseAction::Rollout(RolloutAction::Advance { seen: self.recent_revision(), rank: Some(1) })
+            }
+            _ => ReleaseAction::Rollout(RolloutAction::Start {
+                release,
+                steps: vec![RolloutStep::Percent(50); self.random.index(2)],
+                pause_ms: 0,
+            }),
+        };
+        Command::History(HistoryCommand::Release(ReleaseCommand {
+            namespace: self.namespace(),
+            prefix: String::new(),
+            action,
+        }))
     }
 
     fn advertise(&mut self) -> Command {

@@ -331,7 +331,11 @@ impl Model {
             Command::RollbackPrefix(rollback) => self.rollback_prefix(rollback, events),
             Command::Annotated { annotation: _, command } => self.run(leader, command, events),
             Command::Etcd(command) => self.etcd(command, events),
-            Command::As { .. } | Command::Access(_) | Command::History(_) | Command::SetSchema(_) => {
+            Command::As { .. }
+            | Command::Access(_)
+            | Command::HoldLock { .. }
+            | Command::History(_)
+            | Command::SetSchema(_) => {
                 panic!("the model has no access control, schemas or trims")
             }
         }

@@ -1,7 +1,9 @@
 //! Compiles one JSON Schema within limits, and validates config values against it.
 
+use super::documents;
 use holdfast_core::ConfigKey;
 use holdfast_core::limits::SCHEMA_BYTES_MAX;
+use holdfast_runtime::document::{self, VALUES_KEYWORD};
 use jsonschema::{PatternOptions, ValidationError};
 use serde_json::Value;
 
@@ -20,12 +22,17 @@ pub(super) struct Validator {
     prefix: String,
     schema: jsonschema::Validator,
     largest_union: usize,
+    /// The schema, if it has [`VALUES_KEYWORD`].
+    parsing: Option<Value>,
 }
 
 impl Validator {
     pub(super) fn compile(prefix: String, document: &[u8]) -> Result<Self, String> {
         let (schema, largest_union) = compile(document).map_err(|why| printable(&why))?;
-        Ok(Self { prefix, schema, largest_union })
+        let parsing = serde_json::from_slice::<Value>(without_bom(document))
+            .ok()
+            .filter(|root| matches!(root[VALUES_KEYWORD].as_str(), Some("parsed" | "tree")));
+        Ok(Self { prefix, schema, largest_union, parsing })
     }
 
     /// Validates a value as JSON if it is JSON, and else as a string. Unless its media type is JSON, a value such as `8080`
@@ -36,7 +43,7 @@ impl Validator {
         value: &[u8],
         content_type: &str,
     ) -> Result<(), Violation> {
-        let Self { prefix, schema, largest_union } = self;
+        let Self { prefix, schema, largest_union, parsing } = self;
         let violation = |pointer: &str, message: String| Violation {
             key: key.clone(),
             prefix: prefix.clone(),
@@ -51,8 +58,34 @@ impl Validator {
             Ok(text) => schema.validate(&Value::from(text)).map_err(of_error),
             Err(_) => Err(violation("", "value is not UTF-8 text".to_owned())),
         };
-        let is_text = !is_json(content_type);
-        match serde_json::from_slice::<Value>(without_bom(value)) {
+        let (mut is_text, mut read) =
+            (!is_json(content_type), serde_json::from_slice::<Value>(without_bom(value)));
+        if let Some(root) = parsing {
+            let declared =
+                documents::parse(without_bom(value), content_type).map_err(|why| violation("", why))?;
+            if let Some(mut documents) = declared {
+                (is_text, read) = (false, Ok(documents.pop().unwrap_or_default()));
+                documents.iter().try_for_each(|document| schema.validate(document).map_err(of_error))?;
+            }
+            let names = document::names(
+                key.as_str().get(prefix.len()..).unwrap_or_default().trim_start_matches('/'),
+                content_type,
+            );
+            let is_member = root["properties"].get(&names[0].0).is_some()
+                && (!read.as_ref().is_ok_and(Value::is_object)
+                    || document::parameter(content_type, "scalar").is_some());
+            if is_member || root[VALUES_KEYWORD] == "tree" {
+                let text = is_text.then(|| Value::from(String::from_utf8_lossy(value)));
+                return documents::check_leaf(schema, &names, read.ok(), text)
+                    .map_err(|(pointer, message)| violation(&pointer, message));
+            }
+            // Every string fits keywords that are about objects and lists.
+            let expects_document = root["type"].is_null()
+                && ["properties", "required", "items"].iter().any(|keyword| !root[keyword].is_null());
+            is_text &=
+                !(expects_document && matches!(without_bom(value).trim_ascii_start(), [b'{' | b'[', ..]));
+        }
+        match read {
             Ok(json) if schema.is_valid(&json) => Ok(()),
             Ok(json) if LOCATED_ERRORS_MAX < largest_union.saturating_mul(inner_values(&json)) => {
                 let message = "value does not match, and the schema's `anyOf` or `oneOf` is too complex to locate the mistake";

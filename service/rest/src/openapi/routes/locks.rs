@@ -200,6 +200,13 @@ fn lock_routes() -> Vec<Route> {
             "A page of locks, sorted by name.",
             &[golden!("etcd_lock_list")],
         ),
+Route::post("/v1/namespaces/{namespace}/locks/{lock}/claims/{claim}/hold", "holdLock", "Set the minimum hold time of a held lock")
+.needs("acquire locks")
+.about("Starts a lock delay, which neither a release nor a loss of the claim ends. A request is safe to repeat.")
+.takes::<holdfast_api::locks::HoldRequest>(serde_json::json!({ "min_hold_ms": 30_000 }))
+.errors(&[ErrorCode::OutOfRange, ErrorCode::ClaimNotFound])
+.raises_the_level()
+.empty_response(204, "No other claim is granted the lock before that time."),
         Route::post(
             "/v1/namespaces/{namespace}/locks/{lock}/force-release",
             "forceRelease",

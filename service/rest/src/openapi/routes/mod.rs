@@ -8,6 +8,7 @@ mod locks;
 mod namespaces;
 mod pages;
 mod prefixes;
+mod releases;
 mod retention;
 mod sessions;
 
@@ -47,6 +48,11 @@ pub(super) fn all() -> Vec<RouteGroup> {
             prefixes::routes(),
         ),
         group("Schemas", "JSON Schemas that the values below a prefix must fit.", prefixes::schema_routes()),
+        group(
+            "Releases",
+            "Deliver config in named releases, step by step, and see who runs which.",
+            releases::routes(),
+        ),
         group("Retention", "How much config history is kept, and erasing from it.", retention::routes()),
         group(
             "Namespaces",

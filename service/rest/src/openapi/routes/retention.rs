@@ -32,8 +32,9 @@ pub(super) fn routes() -> Vec<Route> {
             .about(
                 "The values are removed from the history and from later backups, and soon after from the files of each \
                  member. Current values stay. The namespace is compacted up to the revision that replaced the newest erased \
-                 value. A request is safe to repeat.",
+                 value. It is rejected while a release has one of the values. A request is safe to repeat.",
             )
+            .errors(&[ErrorCode::RevisionMismatch])
             .takes_any_key()
             .takes::<EraseRequest>(json!({ "key": "db/password" }))
             .asks_the_leader()

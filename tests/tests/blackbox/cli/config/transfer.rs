@@ -1,6 +1,8 @@
 //! `config export`, `import`, `sync` and `exec`.
 
 mod formats;
+mod layers;
+mod releases;
 mod sync;
 
 use std::path::PathBuf;

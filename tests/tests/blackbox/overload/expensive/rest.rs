@@ -33,7 +33,7 @@ const CONSTANT: [(Role, &str); 2] = [
         Anonymous,
         "getDescription getDescriptionPage getDescriptionPageFile getErrorPage listErrorPages toDescriptionPage toErrorPages",
     ),
-    (Reader, "checkAccess getNamespace getRetention getSelf listNamespaces"),
+    (Reader, "checkAccess getNamespace getRetention getSelf listNamespaces listReleases listSecretPrefixes"),
 ];
 
 /// The revisions and tokens of the stored data.
@@ -53,6 +53,10 @@ fn lock_set(session: &str, prefix: &str) -> Value {
     let locks: Vec<_> =
         (0..64).map(|lock| json!({ "name": format!("{prefix}/{lock:0128}"), "mode": "shared" })).collect();
     json!({ "session": session, "locks": locks })
+}
+
+fn first_release() -> Value {
+    json!({ "prefix": "released/", "action": "rollback", "release": "v1" })
 }
 
 fn session() -> Value {
@@ -93,6 +97,12 @@ async fn store(admin: &Api, writer: &Api) -> Result<Stored> {
         *version = admin.get(NAMESPACE).await?.header("revision").parse()?;
     }
     write(admin, Method::POST, "/batch", batch("doomed/", "").to_string()).await?;
+    write(admin, Method::POST, "/batch", batch("released/", &"r".repeat(200)).to_string()).await?;
+    for prefix in ["released/", "doomed/"] {
+        write(admin, Method::POST, "/releases", json!({ "prefixes": [prefix] }).to_string()).await?;
+    }
+    write(admin, Method::POST, "/rollout", first_release().to_string()).await?;
+    write(writer, Method::PUT, "/locks/job/claims/a", json!({ "ttl_ms": TTL_MS }).to_string()).await?;
     write(admin, Method::PUT, "/config/doomed-key", "0".repeat(VALUE_BYTES)).await?;
     for prefix in ["checked/", "unchecked/"] {
         write(admin, Method::PUT, &format!("/schema?prefix={prefix}"), schema(0).to_string()).await?;
@@ -161,9 +171,17 @@ fn table(stored: &Stored, broken_token: u64) -> Vec<(&'static str, Role, String,
         ("getSchema", Reader, text("/schema?prefix=checked/"), none()),
         ("listSchemas", Reader, text("/schemas"), none()),
         ("deleteSchema", Writer, text("/schema?prefix=unchecked/"), none()),
-("erase", Writer, text("/erase"), each(&|_| json!({ "prefix": "many/" }))),
-("setRetention", Writer, text("/retention"), each(&|round| json!({ "versions": 100 + round }))),
-("resetRetention", Writer, text("/retention"), none()),
+        ("erase", Writer, text("/erase"), each(&|_| json!({ "prefix": "many/" }))),
+        ("setRetention", Writer, text("/retention"), each(&|round| json!({ "versions": 100 + round }))),
+        ("resetRetention", Writer, text("/retention"), none()),
+        ("createRelease", Writer, text("/releases"), each(&|_| json!({ "prefixes": ["released/"], "keep": 1 }))),
+        ("getRelease", Reader, text("/release?prefix=released/&name=v1"), none()),
+        ("deleteRelease", Writer, text("/release?prefix=doomed/&name=*"), none()),
+        ("changeRollout", Writer, text("/rollout"), json(first_release())),
+        ("getRollout", Reader, text("/rollout?prefix=released/"), none()),
+        ("reportConsumer", Reader, text("/consumers"), json(json!({ "id": "a", "name": "a", "prefixes": ["released/"], "released": true }))),
+        ("markSecret", Writer, text("/secrets"), each(&|round| json!({ "prefix": "secret/", "secret": round == 0 }))),
+        ("holdLock", Writer, text("/locks/job/claims/a/hold"), json(json!({ "min_hold_ms": 3_600_000 }))),
         ("listEtcdLocks", Reader, format!("/etcd-locks?{page}"), none()),
         ("listLocks", Reader, format!("/locks?{page}"), none()),
         ("getLock", Reader, text("/locks/busy"), none()),
@@ -250,7 +268,8 @@ fn pages(stored: &Stored) -> impl Iterator<Item = Expensive> {
     let revision = stored.versions[0];
     let console = format!(
         "?ns=default locks?q=absent lock?name=busy config?prefix=large/a/ config?q=absent config?key=text edit?key=text \
-         version?key=text&revision={revision} rollback?key=text&revision={revision} sessions session?id=crowded"
+         version?key=text&revision={revision} rollback?key=text&revision={revision} sessions session?id=crowded \
+         prefix-history?prefix=many/ prefix-rollback?prefix=large/&revision={revision} releases rollout?prefix=released/"
     );
     let console: Vec<_> =
         console.split(' ').map(|page| (Writer, Port::Api, format!("/console/{page}"))).collect();

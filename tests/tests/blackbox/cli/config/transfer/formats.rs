@@ -57,9 +57,11 @@ async fn a_file_is_imported_exported_and_passed_to_a_program() -> Result<()> {
     assert_eq!(keys(&shell.json(&["config", "list"])?), ["app/db/port", "app/motd", "app/tags", "apple"]);
     ensure!(shell.text(&["config", "history", "app/motd"])?.contains("Release 1"));
 
-    for (prefix, format, count) in
-        [("app", "json", 3), ("app", "yaml", 3), ("app/db", "env", 1), ("app/db", "configmap", 1)]
-    {
+    // JSON has no other way to spell this number.
+    let exported: Value =
+        serde_json::from_slice(&bytes(&shell, &["config", "export", "app", "--format", "json"])?)?;
+    assert_eq!(exported, json!({ "db": { "port": 7 }, "motd": "Grüße", "tags": ["a"] }));
+    for (prefix, format, count) in [("app", "yaml", 3), ("app/db", "env", 1), ("app/db", "configmap", 1)] {
         let exported = bytes(&shell, &["config", "export", prefix, "--format", format])?;
         let (report, _) = import(&shell, &["--prefix", prefix, "--prune"], &exported)?;
         ensure!(report["unchanged"] == count && revisions(&report) == 0, "{format}: {report}");
@@ -74,7 +76,7 @@ async fn a_file_is_imported_exported_and_passed_to_a_program() -> Result<()> {
         import(&shell, &["--prefix", "copy", "--prune"], &bytes(&shell, &["config", "export", "app/db"])?)?;
     ensure!(report["created"] == json!(["copy/app/db/port"]), "{report}");
 
-    std::fs::write(&file, "motd: changed\n/api: 1\n")?;
+    std::fs::write(&file, "motd: changed\nmotd: again\n")?;
     let message = shell.refusal(USAGE, &args[..6])?;
     ensure!(message.contains("app.yaml: line 2: ") && message.contains("nothing was written"), "{message}");
     std::fs::write(&file, "")?;

@@ -21,10 +21,10 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 const UNAVAILABLE: i32 = 5;
 
 /// A process that is killed when the test ends.
-struct Running(Child);
+pub(super) struct Running(Child);
 
 impl Running {
-    fn sync(shell: &Shell, folder: &Path, log: &Path, more: &[&str]) -> Result<Self> {
+    pub(super) fn sync(shell: &Shell, folder: &Path, log: &Path, more: &[&str]) -> Result<Self> {
         let args = [&["config", "sync", "app", text(folder)?], more].concat();
         Ok(Self(shell.command(&args).stdout(Stdio::null()).stderr(File::create(log)?).spawn()?))
     }
@@ -40,7 +40,7 @@ impl Drop for Running {
     }
 }
 
-async fn contains(path: &Path, wanted: &str) -> Result<()> {
+pub(super) async fn contains(path: &Path, wanted: &str) -> Result<()> {
     poll(&format!("{wanted:?} in {}", path.display()), TIMEOUT, async || match fs::read_to_string(path) {
         Ok(text) if text.contains(wanted) => Polled::Ready(()),
         other => Polled::NotYet(format!("{other:?}")),

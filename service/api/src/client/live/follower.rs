@@ -1,0 +1,302 @@
+//! Receives config and reports what became of it. Both run in the background, so a consumer that is busy is still listed.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::sync::{Notify, watch};
+use tokio::task::{JoinSet, spawn_blocking};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+use super::{ConfigError, ConfigSnapshot, ConfigSource};
+use crate::client::{ClientError, WatchError, WatchItem, millis};
+use crate::query::{Initial, WatchQuery};
+use crate::releases::ConsumerReport;
+use crate::watch::Change;
+
+/// The time between two equal reports.
+const REPORT_PERIOD: Duration = Duration::from_secs(10);
+/// The pause after an error, and the time that a last report may take.
+const PAUSE: Duration = Duration::from_secs(1);
+/// The time after which the last good copy is used.
+const CACHE_DELAY: Duration = Duration::from_secs(2);
+/// The time for which further revisions are collected, so that a backlog is one change.
+const COALESCE_TIME: Duration = Duration::from_millis(50);
+/// The characters of an error that are reported.
+const ERROR_CHARS_MAX: usize = 250;
+
+/// A consumer of config. Created by [`ConfigSource::follow`].
+#[derive(Debug)]
+#[must_use]
+pub struct ConfigFollower {
+    shared: Arc<Shared>,
+    tasks: JoinSet<()>,
+    is_first: bool,
+    is_cached: bool,
+}
+
+#[derive(Debug)]
+struct Shared {
+    source: ConfigSource,
+    report: watch::Sender<ConsumerReport>,
+    /// The newest config and the error after it, until they are taken.
+    inbox: Mutex<(Option<ConfigSnapshot>, Option<ConfigError>)>,
+    arrived: Notify,
+}
+
+impl ConfigFollower {
+    pub(super) fn start(source: ConfigSource) -> Self {
+        let report = watch::Sender::new(source.report.clone());
+        let (shared, mut tasks) = (
+            Arc::new(Shared { source, report, inbox: Mutex::default(), arrived: Notify::new() }),
+            JoinSet::new(),
+        );
+        tasks.spawn(Arc::clone(&shared).receive());
+        if !shared.source.report.released && !shared.source.report.once {
+            tasks.spawn(Arc::clone(&shared).report_keys());
+        }
+        Self { shared, tasks, is_first: true, is_cached: false }
+    }
+
+    /// Waits for the next config, and skips those that are outdated by then. Pass it to [`Self::applied`] or [`Self::failed`].
+    /// This method is cancel-safe.
+    ///
+    /// # Errors
+    /// The reason why there is none for now. The follower keeps trying, so call this method again.
+    pub async fn next(&mut self) -> Result<Arc<ConfigSnapshot>, ConfigError> {
+        let cached = if self.is_first { self.last_good().await } else { None };
+        let next = match cached {
+            Some(cached) => timeout(CACHE_DELAY, self.shared.take())
+                .await
+                .ok()
+                .filter(|next| !next.as_ref().is_err_and(ConfigError::is_outage))
+                .ok_or(cached),
+            None => Ok(self.shared.take().await),
+        };
+        (self.is_first, self.is_cached) = (false, next.is_err());
+        next.unwrap_or_else(Ok).map(Arc::new)
+    }
+
+    /// Returns whether the config that [`Self::next`] returned last is the copy on disk.
+    #[must_use]
+    pub const fn is_cached(&self) -> bool {
+        self.is_cached
+    }
+
+    async fn last_good(&self) -> Option<ConfigSnapshot> {
+        let (path, source) = (self.shared.source.cache.clone()?, self.shared.cache_id());
+        spawn_blocking(move || ConfigSnapshot::load(&path, &source)).await.ok()?
+    }
+
+    /// Applies the first config, or the last good copy if that one is rejected.
+    pub(super) async fn first<T>(
+        &mut self,
+        mut load: impl FnMut(&ConfigSnapshot) -> Result<T, String>,
+    ) -> Result<T, ConfigError> {
+        let mut snapshot = self.next().await?;
+        let mut loaded = load(&snapshot).inspect_err(|error| self.failed(&snapshot, error));
+        if loaded.is_err()
+            && let Some(cached) = self.last_good().await
+        {
+            (loaded, snapshot) = (load(&cached).or(loaded), Arc::new(cached));
+        }
+        let value = loaded.map_err(ConfigError::Rejected)?;
+        self.applied(&snapshot).await.map(|()| value)
+    }
+
+    /// Reports that a config is in effect, and saves it as the last good copy.
+    ///
+    /// # Errors
+    /// [`ConfigError::Cache`].
+    pub async fn applied(&self, snapshot: &Arc<ConfigSnapshot>) -> Result<(), ConfigError> {
+        let mut saved = Ok(());
+        if let Some(path) = self.shared.source.cache.clone().filter(|_| !self.is_cached) {
+            let (snapshot, source) = (Arc::clone(snapshot), self.shared.cache_id());
+            saved = spawn_blocking(move || snapshot.save(&path, &source))
+                .await
+                .unwrap_or(Ok(()))
+                .map_err(ConfigError::Cache);
+        }
+        self.shared.update(|report| {
+            (report.applied, report.keys) = (snapshot.revision, snapshot.keys);
+            report.failed &= report.received != snapshot.revision;
+            report.error = saved.as_ref().err().map(ToString::to_string).or_else(|| report.error.take());
+        });
+        saved
+    }
+
+    /// Reports that a config could not be applied. If it is the release of a rollout, that is aborted.
+    pub fn failed(&self, snapshot: &ConfigSnapshot, error: &str) {
+        self.shared.fail(snapshot.revision, error);
+    }
+
+    /// Stops following, sends a last report, and returns that. A consumer that is only dropped stays listed for 20 s.
+    pub async fn finish(mut self) -> ConsumerReport {
+        self.tasks.shutdown().await;
+        self.shared.update(|report| report.leaving = !report.once && !report.failed);
+        let (report, ConfigSource { client, namespace, .. }) =
+            (self.shared.report.borrow().clone(), &self.shared.source);
+        if report.received != 0 || report.released {
+            let _ = client.with_deadline(PAUSE).report_consumer(namespace, &report).await;
+        }
+        report
+    }
+
+    pub(super) async fn close(self) {
+        self.finish().await;
+    }
+}
+
+impl Shared {
+    fn cache_id(&self) -> String {
+        format!("{} {:?} {}", self.source.namespace, self.source.report.prefixes, self.source.report.released)
+    }
+
+    fn update(&self, change: impl FnOnce(&mut ConsumerReport)) {
+        self.report.send_modify(|report| {
+            change(report);
+            report.sequence += 1;
+        });
+    }
+
+    fn fail(&self, revision: u64, error: &str) {
+        self.update(|report| {
+            report.failed |= report.received == revision;
+            report.error = Some(error.chars().take(ERROR_CHARS_MAX).collect());
+        });
+    }
+
+    fn inbox(&self) -> MutexGuard<'_, (Option<ConfigSnapshot>, Option<ConfigError>)> {
+        self.inbox.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    async fn take(&self) -> Result<ConfigSnapshot, ConfigError> {
+        loop {
+            {
+                let (snapshot, error) = &mut *self.inbox();
+                if let Some(next) = snapshot.take().map(Ok).or_else(|| error.take().map(Err)) {
+                    return next;
+                }
+            }
+            self.arrived.notified().await;
+        }
+    }
+
+    fn deliver(&self, snapshot: ConfigSnapshot) {
+        self.update(|report| (report.received, report.failed) = (snapshot.revision, false));
+        if let Some(prefix) = snapshot.empty_prefixes.first().filter(|_| !self.source.allows_empty) {
+            let error = ConfigError::Empty(prefix.clone());
+            self.fail(snapshot.revision, &error.to_string());
+            return self.deliver_error(error);
+        }
+        *self.inbox() = (Some(snapshot), None);
+        self.arrived.notify_one();
+    }
+
+    fn deliver_error(&self, error: ConfigError) {
+        self.inbox().1 = Some(error);
+        self.arrived.notify_one();
+    }
+
+    async fn receive(self: Arc<Self>) {
+        loop {
+            let ended = if self.source.report.released {
+                Box::pin(self.follow_releases()).await
+            } else {
+                Box::pin(self.follow_keys()).await
+            };
+            let Err(error) = ended else { return };
+            self.deliver_error(error.into());
+            sleep(PAUSE).await;
+        }
+    }
+
+    /// Each report waits for another release.
+    async fn follow_releases(&self) -> Result<(), ClientError> {
+        let (mut reports, mut wait_ms) = (self.report.subscribe(), 0);
+        loop {
+            let mut report = ConsumerReport { wait_ms, ..reports.borrow_and_update().clone() };
+            report.stale = self.source.is_stale && report.sequence == 0;
+            let assigned = tokio::select! {
+                assigned = self.source.client.report_consumer(&self.source.namespace, &report) => assigned?.value,
+                _ = reports.changed() => continue,
+            };
+            if let Some(release) = assigned.release {
+                self.deliver(release.into());
+                if report.once {
+                    return Ok(());
+                }
+                // Replacing a request that waits would close its connection.
+                let _ =
+                    timeout(PAUSE, reports.wait_for(|now| now.failed || now.applied == now.received)).await;
+            } else if assigned.revision == 0 {
+                self.update(|report| (report.received, report.failed) = (0, false));
+                self.deliver_error(ConfigError::NoRelease(report.prefixes.pop().unwrap_or_default()));
+            }
+            wait_ms = millis(REPORT_PERIOD);
+        }
+    }
+
+    /// A compacted watch and a restored cluster are errors like any other: the next call reads the state again.
+    async fn follow_keys(&self) -> Result<(), ClientError> {
+        let ConfigSource {
+            client, namespace, report: ConsumerReport { prefixes, once, .. }, is_stale, ..
+        } = &self.source;
+        if (*once || *is_stale) && self.report.borrow().sequence == 0 {
+            self.deliver(self.source.read(None).await?);
+        }
+        if *once {
+            return Ok(());
+        }
+        let prefix = if prefixes.iter().any(String::is_empty) { Vec::new() } else { prefixes.clone() };
+        let mut watch = client.watch_config(
+            namespace,
+            &WatchQuery { prefix, initial: Some(Initial::State), ..WatchQuery::default() },
+        );
+        let (mut items, mut revision, mut due) = (BTreeMap::new(), 0, None);
+        loop {
+            if due.take_if(|due| *due <= Instant::now()).is_some() {
+                self.deliver(ConfigSnapshot::merge(prefixes, revision, items.values().cloned()));
+            }
+            let next = match due {
+                Some(due) => timeout_at(due, watch.next()).await,
+                None => Ok(watch.next().await),
+            };
+            let changes: Vec<_>;
+            (revision, changes, due) = match next {
+                Ok(Ok(WatchItem::State(state))) => {
+                    (state.revision, state.items.into_iter().map(Change::Put).collect(), Some(Instant::now()))
+                }
+                Ok(Ok(WatchItem::Change(event))) => {
+                    (event.revision, event.changes, due.or_else(|| Some(Instant::now() + COALESCE_TIME)))
+                }
+                Ok(Ok(WatchItem::Progress(_))) | Err(_) => continue,
+                Ok(Err(
+                    WatchError::Compacted(problem)
+                    | WatchError::HistoryChanged(problem)
+                    | WatchError::Gone(problem),
+                )) => return Err(ClientError::Problem(problem)),
+                Ok(Err(WatchError::Failed(error))) => return Err(error),
+                Ok(Err(WatchError::Ended)) => return Ok(()),
+            };
+            for change in changes {
+                match change {
+                    Change::Put(item) => items.insert(item.key.clone(), item),
+                    Change::Delete(gone) | Change::Expire(gone) => items.remove(&gone.key),
+                };
+            }
+        }
+    }
+
+    /// The keys arrive whether or not the reports do, as on a cluster of an earlier version.
+    async fn report_keys(self: Arc<Self>) {
+        let mut reports = self.report.subscribe();
+        reports.mark_changed();
+        loop {
+            let _ = timeout(REPORT_PERIOD, reports.changed()).await;
+            sleep(COALESCE_TIME).await;
+            let report = reports.borrow_and_update().clone();
+            let _ = self.source.client.report_consumer(&self.source.namespace, &report).await;
+        }
+    }
+}

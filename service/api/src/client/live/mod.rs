@@ -1,0 +1,229 @@
+//! Config for applications: layered prefixes or their releases, read once or kept up to date in memory.
+
+mod follower;
+mod snapshot;
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use tokio::sync::{oneshot, watch};
+
+pub use self::follower::ConfigFollower;
+pub use self::snapshot::ConfigSnapshot;
+use crate::client::{Client, ClientError, client_name, random_id};
+use crate::query::{Consistency, ListQuery};
+use crate::releases::ConsumerReport;
+
+/// The reason why there is no new config.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum ConfigError {
+    /// A request failed.
+    #[error(transparent)]
+    Request(#[from] ClientError),
+    /// This prefix has no keys, as after a typing mistake.
+    #[error("no key starts with {0:?}")]
+    Empty(String),
+    /// This prefix has no release for the consumer.
+    #[error("no release of {0:?} has been rolled out")]
+    NoRelease(String),
+    /// The program's callback rejected the config.
+    #[error("the config was rejected: {0}")]
+    Rejected(String),
+    /// The last good copy cannot be written.
+    #[error("cannot save the last good copy: {0}")]
+    Cache(#[from] std::io::Error),
+}
+
+impl ConfigError {
+    /// Returns whether the cluster did not respond, or cannot serve requests now.
+    fn is_outage(&self) -> bool {
+        matches!(self, Self::Request(ClientError::Problem(problem)) if problem.retryable || 500 <= problem.status())
+            || matches!(
+                self,
+                Self::Request(ClientError::Unreachable { .. } | ClientError::OutcomeUnknown { .. })
+            )
+    }
+}
+
+/// A builder for reading or following config. Created by [`Client::config`].
+#[derive(Debug, Clone)]
+#[must_use]
+pub struct ConfigSource {
+    client: Client,
+    namespace: String,
+    report: ConsumerReport,
+    is_stale: bool,
+    allows_empty: bool,
+    cache: Option<PathBuf>,
+}
+
+impl Client {
+    /// Selects the keys under some prefixes, of which a later one overrides an earlier one. A missing `/` is added to each.
+    pub fn config(
+        &self,
+        namespace: impl Into<String>,
+        prefixes: impl IntoIterator<Item = impl Into<String>>,
+    ) -> ConfigSource {
+        let folder =
+            |prefix: String| if prefix.is_empty() || prefix.ends_with('/') { prefix } else { prefix + "/" };
+        let mut prefixes: Vec<_> = prefixes.into_iter().map(Into::into).map(folder).collect();
+        prefixes.extend(prefixes.is_empty().then(String::new));
+        let report = ConsumerReport { prefixes, name: client_name().to_owned(), ..ConsumerReport::default() };
+        ConfigSource {
+            client: self.clone(),
+            namespace: namespace.into(),
+            report,
+            is_stale: false,
+            allows_empty: false,
+            cache: None,
+        }
+    }
+}
+
+impl ConfigSource {
+    /// Follows the releases of the last prefix instead of the keys.
+    pub const fn released(mut self, released: bool) -> Self {
+        self.report.released = released;
+        self
+    }
+
+    /// Sets the name of this consumer. The default has the host and the program.
+    pub fn name(mut self, name: impl Into<String>) -> Self {
+        self.report.name = name.into();
+        self
+    }
+
+    /// Adds a label by which a rollout can select this consumer.
+    pub fn label(mut self, key: impl Into<String>, value: impl Into<String>) -> Self {
+        self.report.labels.insert(key.into(), value.into());
+        self
+    }
+
+    /// Starts from the local state of a node, which works without a quorum.
+    pub const fn stale(mut self, stale: bool) -> Self {
+        self.is_stale = stale;
+        self
+    }
+
+    /// Accepts a prefix without keys.
+    pub const fn allow_empty(mut self, allow: bool) -> Self {
+        self.allows_empty = allow;
+        self
+    }
+
+    /// Reports that this consumer applies only its first config, so that no rollout waits for it.
+    pub const fn once(mut self, once: bool) -> Self {
+        self.report.once = once;
+        self
+    }
+
+    /// Keeps the last good config in a file, and starts from it if the cluster does not respond within 2 s.
+    pub fn cache(mut self, path: impl Into<PathBuf>) -> Self {
+        self.cache = Some(path.into());
+        self
+    }
+
+    /// Reads the keys at one revision, by default the current one. It ignores releases, and reports nothing.
+    ///
+    /// # Errors
+    /// `revision-compacted`, or any other [`ClientError`].
+    pub async fn read(&self, mut revision: Option<u64>) -> Result<ConfigSnapshot, ClientError> {
+        let (mut items, consistency) = (BTreeMap::new(), self.is_stale.then_some(Consistency::Stale));
+        for prefix in &self.report.prefixes {
+            let prefix = Some(prefix.clone()).filter(|prefix| !prefix.is_empty());
+            let mut query = ListQuery {
+                prefix,
+                values: true,
+                at_revision: revision,
+                consistency,
+                ..ListQuery::default()
+            };
+            loop {
+                let page = self.client.list_config(&self.namespace, &query).await?.value;
+                items.extend(page.items.into_iter().map(|item| (item.key.clone(), item)));
+                (revision, query.at_revision, query.cursor) =
+                    (revision.or(Some(page.revision)), None, page.next_cursor);
+                if query.cursor.is_none() {
+                    break;
+                }
+            }
+        }
+        Ok(ConfigSnapshot::merge(&self.report.prefixes, revision.unwrap_or_default(), items.into_values()))
+    }
+
+    /// Starts to follow the config. Use this instead of [`Self::live`] if applying it takes time.
+    pub fn follow(mut self) -> ConfigFollower {
+        self.report.id = random_id();
+        ConfigFollower::start(self)
+    }
+
+    /// Returns the first config, and keeps it up to date in the background.
+    ///
+    /// `load` gets each new config, and returns the value that [`LiveConfig::get`] has from then on. It must not block. After an
+    /// error the previous value stays, and a rollout of that config is aborted.
+    ///
+    /// # Errors
+    /// The reason why there is no first config.
+    pub async fn live<T, E>(
+        self,
+        mut load: impl FnMut(&ConfigSnapshot) -> Result<T, E> + Send + 'static,
+    ) -> Result<LiveConfig<T>, ConfigError>
+    where
+        T: Send + Sync + 'static,
+        E: std::fmt::Display,
+    {
+        let (mut follower, (sender, first)) = (self.follow(), oneshot::channel());
+        let mut load =
+            move |snapshot: &ConfigSnapshot| load(snapshot).map(Arc::new).map_err(|error| error.to_string());
+        tokio::spawn(async move {
+            let value = match follower.first(&mut load).await {
+                Ok(value) => watch::Sender::new(value),
+                Err(error) => {
+                    follower.close().await;
+                    return drop(sender.send(Err(error)));
+                }
+            };
+            drop(sender.send(Ok(LiveConfig(value.subscribe()))));
+            loop {
+                let next = tokio::select! {
+                    next = follower.next() => next,
+                    () = value.closed() => return follower.close().await,
+                };
+                let Ok(snapshot) = next else { continue };
+                match load(&snapshot) {
+                    Ok(new) => drop((value.send_replace(new), follower.applied(&snapshot).await)),
+                    Err(error) => follower.failed(&snapshot, &error),
+                }
+            }
+        });
+        first.await.unwrap_or_else(|_| Err(ConfigError::Rejected("the callback panicked".to_owned())))
+    }
+}
+
+/// Config that is replaced as a whole when it changes. It stops following when its last clone is dropped.
+#[derive(Debug)]
+pub struct LiveConfig<T>(watch::Receiver<Arc<T>>);
+
+impl<T> Clone for LiveConfig<T> {
+    fn clone(&self) -> Self {
+        Self(self.0.clone())
+    }
+}
+
+impl<T> LiveConfig<T> {
+    /// Returns the current value without a request.
+    #[must_use]
+    pub fn get(&self) -> Arc<T> {
+        Arc::clone(&self.0.borrow())
+    }
+
+    /// Waits for a value that this method has not returned yet, other than the first.
+    pub async fn changed(&mut self) -> Arc<T> {
+        if self.0.changed().await.is_err() {
+            std::future::pending::<()>().await;
+        }
+        Arc::clone(&self.0.borrow_and_update())
+    }
+}

@@ -1,0 +1,104 @@
+//! The merged keys of several prefixes, and their copy on disk.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::Path;
+
+use serde::{Deserialize, Serialize};
+
+use crate::config::ConfigItem;
+use crate::releases::Release;
+
+/// The keys of one or more prefixes at one revision.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ConfigSnapshot {
+    /// The revision of the keys or of the release.
+    pub revision: u64,
+    /// The name of the release, if it is one.
+    pub release: Option<String>,
+    /// The items by their keys without the prefix.
+    pub items: BTreeMap<String, ConfigItem>,
+    /// The prefixes that have no key.
+    pub empty_prefixes: Vec<String>,
+    /// See [`ConsumerReport::keys`](crate::releases::ConsumerReport::keys).
+    pub(super) keys: u64,
+}
+
+impl ConfigSnapshot {
+    /// Merges items. A key belongs to the longest of its prefixes, and replaces whatever earlier prefixes have at, above or below
+    /// its name. An empty map, `{}`, leaves the keys below it.
+    #[must_use]
+    pub fn merge(prefixes: &[String], revision: u64, items: impl IntoIterator<Item = ConfigItem>) -> Self {
+        let (mut layers, mut counts) = (vec![BTreeMap::new(); prefixes.len()], vec![0; prefixes.len()]);
+        for item in items {
+            let matching = (0..prefixes.len())
+                .filter(|at| item.key.starts_with(&prefixes[*at]))
+                .inspect(|at| counts[*at] += 1);
+            if let Some(at) = matching.max_by_key(|at| prefixes[*at].len()) {
+                layers[at].insert(item.key[prefixes[at].len()..].to_owned(), item);
+            }
+        }
+        let mut items: BTreeMap<String, ConfigItem> = BTreeMap::new();
+        for mut layer in layers {
+            layer.retain(|name, item| {
+                // `0` is the character after `/`.
+                let below: Vec<_> = items
+                    .range(format!("{name}/")..format!("{name}0"))
+                    .map(|(name, _)| name.clone())
+                    .collect();
+                let counts = below.is_empty() || item.value.as_deref() != Some(b"{}");
+                let above = name.match_indices('/').map(|(at, _)| &name[..at]);
+                above
+                    .chain(below.iter().map(String::as_str))
+                    .filter(|_| counts)
+                    .for_each(|name| drop(items.remove(name)));
+                counts
+            });
+            items.append(&mut layer);
+        }
+        let empty_prefixes = prefixes
+            .iter()
+            .zip(&counts)
+            .filter(|(_, count)| **count == 0)
+            .map(|(prefix, _)| prefix.clone())
+            .collect();
+        Self { revision, release: None, items, empty_prefixes, keys: counts.iter().sum() }
+    }
+
+    /// Returns a value by its key without the prefix.
+    #[must_use]
+    pub fn get(&self, name: &str) -> Option<&[u8]> {
+        self.items.get(name)?.value.as_deref()
+    }
+
+    /// Like [`Self::get`], for a value that is UTF-8.
+    #[must_use]
+    pub fn text(&self, name: &str) -> Option<&str> {
+        std::str::from_utf8(self.get(name)?).ok()
+    }
+
+    /// Reads a copy, if it is intact and of this source.
+    pub(super) fn load(path: &Path, source: &str) -> Option<Self> {
+        let (of, snapshot): (String, Self) = serde_json::from_slice(&fs::read(path).ok()?).ok()?;
+        (of == source).then_some(snapshot)
+    }
+
+    /// Replaces the copy atomically. Only its owner can read it.
+    pub(super) fn save(&self, path: &Path, source: &str) -> io::Result<()> {
+        path.parent().map_or(Ok(()), fs::create_dir_all)?;
+        let (temporary, mut options) = (path.with_extension(crate::client::random_id()), File::options());
+        #[cfg(unix)]
+        std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+        let mut file = options.write(true).create_new(true).open(&temporary)?;
+        let written = file.write_all(&serde_json::to_vec(&(source, self))?).and_then(|()| file.sync_all());
+        written.and_then(|()| fs::rename(&temporary, path)).inspect_err(|_| drop(fs::remove_file(&temporary)))
+    }
+}
+
+impl From<Release> for ConfigSnapshot {
+    fn from(Release { name, revision, prefixes, items, .. }: Release) -> Self {
+        Self { release: Some(name), ..Self::merge(&prefixes, revision, items.unwrap_or_default()) }
+    }
+}

@@ -1,0 +1,32 @@
+//! Prefixes whose values the console and the CLI mask: `/v1/namespaces/{ns}/secrets`.
+
+use serde::{Deserialize, Serialize};
+
+/// The prefixes of a namespace that are marked secret.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub struct SecretPrefixes {
+    /// Those that apply to keys which the caller may read.
+    pub prefixes: Vec<String>,
+}
+
+/// A request to mark a prefix as secret, or to remove the mark.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct SecretMark {
+    /// Key prefix.
+    pub prefix: String,
+    /// Whether its values are masked.
+    pub secret: bool,
+}
+
+impl SecretPrefixes {
+    /// Returns whether the value of a key is secret.
+    #[must_use]
+    pub fn cover(&self, key: &str) -> bool {
+        self.prefixes.iter().any(|prefix| key.starts_with(prefix))
+    }
+}

@@ -1,0 +1,49 @@
+//! Reads INI files as Python's `configparser` does, without interpolation. Each section becomes a folder.
+
+use crate::config::formats::{Assignment, InputError};
+
+/// Returns the name in a section header.
+pub(super) fn section(line: &str) -> Option<&str> {
+    let (name, rest) = line.trim().strip_prefix('[')?.split_once(']')?;
+    (rest.is_empty() || rest.trim_start().starts_with([';', '#'])).then(|| name.trim())
+}
+
+pub(super) fn parse(text: &str, notices: &mut Vec<String>) -> Result<Vec<Assignment>, InputError> {
+    // The indentation of the last name, while its value can continue.
+    let (mut pairs, mut folder, mut open) = (Vec::<Assignment>::new(), String::new(), None);
+    for (line, whole) in (1..).zip(text.lines()) {
+        let (text, indent) = (whole.trim(), whole.len() - whole.trim_start().len());
+        if text.starts_with([';', '#']) || (text.is_empty() && open.is_none()) {
+            continue;
+        } else if let Some(last) =
+            pairs.last_mut().filter(|_| open.is_some_and(|open| text.is_empty() || open < indent))
+        {
+            last.value.extend(["\n", text]);
+        } else if let Some(name) = section(text) {
+            notices.extend(
+                (name == "DEFAULT")
+                    .then(|| format!("line {line}: the other sections do not inherit from DEFAULT")),
+            );
+            (folder, open) = (format!("{name}/"), None);
+        } else {
+            let bare = (!text.contains([' ', '['])).then_some((text, ""));
+            let (name, value) = text
+                .split_once(['=', ':'])
+                .or(bare)
+                .ok_or_else(|| InputError::at(line, "invalid INI: expected [section] or name = value"))?;
+            if value.trim().starts_with(['"', '\''])
+                || [" ;", " #", "\t;", "\t#", "%(", "${"].iter().any(|mark| value.contains(mark))
+            {
+                notices.push(format!("line {line}: quotes, comments and references stay part of the value"));
+            }
+            pairs.push(Assignment {
+                line,
+                name: format!("{folder}{}", name.trim()),
+                value: value.trim().to_owned(),
+            });
+            open = Some(indent);
+        }
+    }
+    pairs.iter_mut().for_each(|pair| pair.value.truncate(pair.value.trim_end().len()));
+    Ok(pairs)
+}

@@ -1,0 +1,132 @@
+//! The documents of a Spring file that are active only in some profiles.
+
+use std::collections::BTreeMap;
+use std::iter::Peekable;
+use std::str::SplitWhitespace;
+
+use crate::config::formats::{Entries, InputError, ReadOptions};
+use crate::names;
+
+/// The longest condition. It bounds the recursion.
+const CONDITION_BYTES_MAX: usize = 1_000;
+
+/// A value of `--profile`.
+#[derive(Debug, Clone)]
+pub(in crate::config) struct Profile {
+    name: String,
+    /// The prefix of its layer. Without one, it is merged into the base.
+    pub(in crate::config) prefix: Option<String>,
+}
+
+impl Profile {
+    pub(in crate::config) fn parse(text: &str) -> Result<Self, String> {
+        let (name, prefix) = text.split_once('=').map_or((text, None), |(name, prefix)| (name, Some(prefix)));
+        Ok(Self { name: name.to_owned(), prefix: prefix.map(names::folder).transpose()? })
+    }
+}
+
+/// Removes the keys that activate a document, and returns their line and their condition. A cloud platform counts as a profile.
+fn take_condition(document: &mut Entries<'_>) -> Option<(usize, String)> {
+    let (mut found, mut first) = (BTreeMap::<_, Vec<_>>::new(), None);
+    document.items.retain(|key, (line, item)| {
+        let name = key[document.prefix.len()..]
+            .split('[')
+            .next()
+            .unwrap_or_default()
+            .replace('/', ".")
+            .replace(['-', '_'], "")
+            .to_lowercase();
+        let activates = matches!(
+            &*name,
+            "spring.profiles" | "spring.config.activate.onprofile" | "spring.config.activate.oncloudplatform"
+        );
+        if activates {
+            first = Some(*line);
+            found.entry(name).or_default().push(
+                String::from_utf8_lossy(item.value.as_deref().unwrap_or_default())
+                    .replace(['[', ']', '"'], ""),
+            );
+        }
+        !activates
+    });
+    let parts: Vec<_> = found.values().map(|any| any.join(",")).collect();
+    Some((first?, if parts.len() == 1 { parts.concat() } else { format!("({})", parts.join(") & (")) }))
+}
+
+/// Returns a condition with spaces around its operators.
+fn spaced(condition: &str) -> String {
+    "!&|,()".chars().fold(condition.to_owned(), |text, c| text.replace(c, &format!(" {c} ")))
+}
+
+/// Evaluates the operators of a level and all that bind more tightly.
+fn holds(tokens: &mut Peekable<SplitWhitespace<'_>>, level: usize, active: &[&str]) -> bool {
+    let Some(operator) = [",", "|", "&"].get(level) else {
+        return match tokens.next().unwrap_or_default() {
+            "!" => !holds(tokens, level, active),
+            "(" => (holds(tokens, 0, active), tokens.next()).0,
+            name => active.contains(&name) || (name == "default" && active.is_empty()),
+        };
+    };
+    let mut result = holds(tokens, level + 1, active);
+    while tokens.next_if_eq(operator).is_some() {
+        let next = holds(tokens, level + 1, active);
+        result = if *operator == "&" { result && next } else { result || next };
+    }
+    result
+}
+
+/// Combines the documents by the selected profiles. Returns `None` if neither the file nor the command has a profile.
+pub(super) fn combine<'a>(
+    mut documents: Vec<Entries<'a>>,
+    options: ReadOptions<'a>,
+) -> Result<Option<Entries<'a>>, InputError> {
+    let conditions: Vec<_> = documents.iter_mut().map(take_condition).collect();
+    let is_named = |name: &str| {
+        conditions
+            .iter()
+            .flatten()
+            .any(|(_, condition)| spaced(condition).split_whitespace().any(|word| word == name))
+    };
+    if let Some(Profile { name, .. }) = options.profiles.iter().find(|profile| !is_named(&profile.name)) {
+        return Err(InputError::Other(format!("no document has the profile {name:?}")));
+    } else if conditions.iter().all(Option::is_none) {
+        return Ok(None);
+    }
+    let (layers, merged): (Vec<_>, Vec<_>) =
+        options.profiles.iter().partition(|profile| profile.prefix.is_some());
+    let merged: Vec<_> = merged.iter().map(|profile| profile.name.as_str()).collect();
+    let (mut all, mut spellings) = (Entries::new(options), BTreeMap::new());
+    for (mut document, condition) in documents.into_iter().zip(conditions) {
+        let mut prefixes = vec![options.prefix];
+        if let Some((line, condition)) = condition {
+            if CONDITION_BYTES_MAX < condition.len() {
+                return Err(InputError::at(line, "the list of profiles is too long"));
+            }
+            let is_active = |more: &[&str]| {
+                holds(&mut spaced(&condition).split_whitespace().peekable(), 0, &[&merged, more].concat())
+            };
+            let matching = layers.iter().filter(|layer| is_active(&[&layer.name]));
+            // A layer cannot take anything away from the base.
+            if !is_active(&[]) || matching.clone().count() < layers.len() {
+                prefixes = matching.filter_map(|layer| layer.prefix.as_deref()).collect();
+            }
+            all.notices.push(match prefixes[..] {
+                [] => format!("line {line}: skipped the document of the profile {condition:?}; --profile NAME=PREFIX imports a profile as a layer"),
+                _ => format!("line {line}: the document of the profile {condition:?} goes to {prefixes:?}"),
+            });
+        }
+        all.notices.append(&mut document.notices);
+        for (key, (line, item)) in document.items {
+            // Spring takes `a.b` and a nested `b` for one property, so a later one must have the key of the first.
+            let name = &key[options.prefix.len()..];
+            for prefix in &prefixes {
+                let name: &String =
+                    spellings.entry(name.replace('/', ".")).or_insert_with(|| name.to_owned());
+                all.prefix = prefix;
+                all.items.remove(&format!("{prefix}{name}"));
+                all.add(line, name, item.value.clone().unwrap_or_default(), Some(&item.content_type))?;
+            }
+        }
+    }
+    Ok(Some(all))
+}

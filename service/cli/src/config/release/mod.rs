@@ -1,0 +1,239 @@
+//! `holdfast config release`: creates releases, and rolls them out.
+
+mod status;
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use holdfast_api::client::ClientError;
+use holdfast_api::releases::{Release, ReleaseRequest, RolloutAction, RolloutRequest, RolloutStep};
+use holdfast_api::terminal::printable;
+use holdfast_api::{ErrorCode, duration};
+use holdfast_runtime::exit::{ExitReason, Fatal};
+
+use self::status::WaitArgs;
+use crate::config::prefix::describe_prefix;
+use crate::config::secret::ShowSecrets;
+use crate::config::{compare, source};
+use crate::target::ClientTarget;
+use crate::{failure, names, output};
+
+#[derive(Debug, Args)]
+pub(super) struct PrefixArg {
+    /// Prefix that the releases belong to
+    #[arg(value_parser = names::folder)]
+    prefix: String,
+}
+
+#[derive(Debug, Subcommand)]
+pub(super) enum Command {
+    /// Create a release of the current keys. No consumer gets it before a rollout
+    #[command(after_help = "Example:\n  holdfast config release create base/ app/ -m 'Raise the timeout'")]
+    Create {
+        /// Prefixes of the keys. A later one overrides an earlier one, and the release belongs to the last
+        #[arg(value_name = "PREFIX", required = true, value_parser = names::folder)]
+        prefixes: Vec<String>,
+        /// Name of the release [default: v and its number]
+        #[arg(long)]
+        name: Option<String>,
+        /// Description of the release
+        #[arg(short, long, value_name = "TEXT", value_parser = super::message)]
+        message: Option<String>,
+        /// From now on, keep this many of the newest releases, besides those in use [default: as before, or 10]
+        #[arg(long, value_name = "N")]
+        keep: Option<u64>,
+    },
+    /// List the releases of a prefix, or the newest one of every prefix
+    #[command(after_help = "Example:\n  holdfast config release list app/")]
+    List {
+        /// Prefix that the releases belong to
+        #[arg(value_parser = names::folder)]
+        prefix: Option<String>,
+    },
+    /// Compare two releases, or a release and the keys. Exits with 1 if they differ
+    #[command(
+        after_help = "Examples:\n  holdfast config release diff app/\n  holdfast config release diff app/ v6 v7"
+    )]
+    Diff {
+        #[command(flatten)]
+        of: PrefixArg,
+        /// First release [default: the current one]
+        from: Option<String>,
+        /// Second release [default: the keys as they are now]
+        to: Option<String>,
+        #[command(flatten)]
+        secrets: ShowSecrets,
+    },
+    /// Give a release to the consumers, step by step
+    ///
+    /// A step ends when all its consumers have applied the release, and the last step reaches all consumers. If one reports a
+    /// failure, all return to the current release.
+    #[command(
+        after_help = "Examples:\n  holdfast config release rollout app/ --wait\n  holdfast config release rollout app/ v7 --step canary=true --step 20% --pause 5m"
+    )]
+    Rollout {
+        #[command(flatten)]
+        of: PrefixArg,
+        /// Release [default: the newest]
+        name: Option<String>,
+        /// Consumers of a step: a share such as 20%, or labels such as zone=a,canary=true. Can be repeated
+        #[arg(long, value_parser = step)]
+        step: Vec<RolloutStep>,
+        /// Time between the end of a step and the next one
+        #[arg(long, value_name = "TIME", default_value = "1m", value_parser = duration::parse)]
+        pause: Duration,
+        #[command(flatten)]
+        wait: WaitArgs,
+    },
+    /// End the rollout, and give its release to all consumers
+    #[command(after_help = "Example:\n  holdfast config release promote app/")]
+    Promote(PrefixArg),
+    /// End the rollout, and return its consumers to the current release
+    #[command(after_help = "Example:\n  holdfast config release abort app/")]
+    Abort(PrefixArg),
+    /// Return all consumers to an earlier release at once
+    #[command(after_help = "Example:\n  holdfast config release rollback app/")]
+    Rollback {
+        #[command(flatten)]
+        of: PrefixArg,
+        /// Release [default: the one that the current one replaced]
+        name: Option<String>,
+    },
+    /// Show the rollout of a prefix, and what each consumer has applied
+    #[command(after_help = "Example:\n  holdfast config release status app/ --wait --consumers 10")]
+    Status {
+        #[command(flatten)]
+        of: PrefixArg,
+        #[command(flatten)]
+        wait: WaitArgs,
+    },
+    /// Delete releases that are not in use
+    #[command(after_help = "Example:\n  holdfast config release rm app/ v1 v2")]
+    Rm {
+        #[command(flatten)]
+        of: PrefixArg,
+        /// Releases, or '*' for all, also those in use
+        #[arg(value_name = "NAME", required = true)]
+        names: Vec<String>,
+    },
+}
+
+fn step(text: &str) -> Result<RolloutStep, String> {
+    let mut step = RolloutStep::default();
+    if text.contains('=') {
+        step.labels = Some(text.split(',').map(source::label).collect::<Result<_, _>>()?);
+    } else {
+        let percent = text
+            .strip_suffix('%')
+            .and_then(|number| number.parse().ok())
+            .filter(|percent| (1..=100).contains(percent));
+        step.percent =
+            Some(percent.ok_or("expected a share from 1% to 100%, or labels such as canary=true")?);
+    }
+    Ok(step)
+}
+
+/// The usual advice for these codes is about keys.
+fn failed(target: &ClientTarget, verb: &str, prefix: &str, error: &ClientError) -> Fatal {
+    let what = format!("{verb} of {}", describe_prefix(target, prefix));
+    if let ClientError::Problem(problem) = error
+        && matches!(problem.code(), ErrorCode::KeyNotFound | ErrorCode::RevisionMismatch)
+    {
+        let advice =
+            format!("`holdfast config release list {}` shows its releases", names::shell_word(prefix));
+        return target.refused(failure::exit_reason(error), &what, &printable(&problem.detail), &advice);
+    }
+    target.failed(&what, error)
+}
+
+/// Reads a release with its keys.
+pub(super) async fn read(target: &ClientTarget, prefix: &str, name: &str) -> Result<Release, Fatal> {
+    let release = target.client().get_release(&target.namespace, prefix, name).await;
+    Ok(release.map_err(|error| failed(target, "read a release", prefix, &error))?.value)
+}
+
+fn request(of: PrefixArg, action: RolloutAction, release: Option<String>) -> RolloutRequest {
+    let mut request = RolloutRequest::default();
+    (request.prefix, request.action, request.release) = (of.prefix, action, release);
+    request
+}
+
+async fn change(target: &ClientTarget, request: &RolloutRequest) -> Result<Release, Fatal> {
+    let release = target.client().change_rollout(&target.namespace, request).await;
+    Ok(release.map_err(|error| failed(target, "change the rollout", &request.prefix, &error))?.value)
+}
+
+pub(super) async fn run(command: Command, target: &ClientTarget) -> Result<ExitCode, Fatal> {
+    let (release, result) = match command {
+        Command::Create { prefixes, name, message, keep } => {
+            let (mut request, prefix) =
+                (ReleaseRequest::default(), prefixes.last().cloned().unwrap_or_default());
+            // A forgotten layer would take its keys from every consumer.
+            if let Some(last) =
+                status::read(target, &prefix).await?.releases.first().filter(|last| last.prefixes != prefixes)
+            {
+                output::warning(&format!("release {} has other prefixes: {:?}", last.name, last.prefixes));
+            }
+            (request.prefixes, request.name, request.message, request.keep) =
+                (prefixes, name, message.unwrap_or_default(), keep);
+            let release = target.client().create_release(&target.namespace, &request).await;
+            (
+                release.map_err(|error| failed(target, "create a release", &prefix, &error))?.value,
+                "is created; `holdfast config release rollout` delivers it",
+            )
+        }
+        Command::Rollout { of, name, step, pause, wait } => {
+            let mut request = request(of, RolloutAction::Start, name);
+            (request.steps, request.pause_ms) =
+                (step, Some(pause.as_millis().try_into().unwrap_or(u64::MAX)));
+            let release = change(target, &request).await?;
+            if wait.wait.is_some() {
+                return status::show(target, &request.prefix, &wait, Some(&release.name)).await;
+            }
+            (release, "is being rolled out")
+        }
+        Command::Promote(of) => {
+            (change(target, &request(of, RolloutAction::Promote, None)).await?, "is current")
+        }
+        Command::Abort(of) => {
+            (change(target, &request(of, RolloutAction::Abort, None)).await?, "is withdrawn")
+        }
+        Command::Rollback { of, name } => {
+            (change(target, &request(of, RolloutAction::Rollback, name)).await?, "is current")
+        }
+        Command::Status { of, wait } => return status::show(target, &of.prefix, &wait, None).await,
+        Command::List { prefix } => return status::list(target, prefix).await.map(|()| ExitCode::SUCCESS),
+        Command::Diff { of: PrefixArg { prefix }, from, to, secrets } => {
+            let from = if from.is_some() { from } else { status::read(target, &prefix).await?.current };
+            let from = read(
+                target,
+                &prefix,
+                &from.ok_or_else(|| {
+                    Fatal::new(ExitReason::NotFound, "the prefix has no current release; name one")
+                })?,
+            )
+            .await?;
+            let to = match to {
+                Some(to) => read(target, &prefix, &to).await?.into(),
+                None => source::read(target, &from.prefixes, None).await?,
+            };
+            return compare::print(&from.into(), &to, secrets, target).await;
+        }
+        Command::Rm { of: PrefixArg { prefix }, names } => {
+            for name in names {
+                target
+                    .client()
+                    .delete_release(&target.namespace, &prefix, &name)
+                    .await
+                    .map_err(|error| failed(target, "delete a release", &prefix, &error))?;
+                output::done(target.output, &format!("release {name} is deleted"))?;
+            }
+            return Ok(ExitCode::SUCCESS);
+        }
+    };
+    output::result(target.output, &release, |release| {
+        output::line(&format!("release {} {result}", release.name))
+    })
+    .map(|()| ExitCode::SUCCESS)
+}

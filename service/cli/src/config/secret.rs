@@ -1,0 +1,83 @@
+//! `holdfast config secret`, and the masking of values in diffs and histories.
+
+use clap::{Args, Subcommand};
+use holdfast_api::config::{ConfigItem, KeyChange, SecretPrefixes};
+use holdfast_runtime::exit::Fatal;
+
+use crate::config::prefix::describe_prefix;
+use crate::output;
+use crate::target::ClientTarget;
+
+/// The text that stands for a secret value.
+pub(super) const MASK: &str = "(secret)";
+
+#[derive(Debug, Subcommand)]
+pub(super) enum Command {
+    /// Mark a prefix as secret
+    #[command(after_help = "Example:\n  holdfast config secret add app/credentials/")]
+    Add {
+        /// Start of the keys
+        prefix: String,
+    },
+    /// Remove the mark
+    #[command(after_help = "Example:\n  holdfast config secret rm app/credentials/")]
+    Rm {
+        /// Prefix that is marked
+        prefix: String,
+    },
+    /// List the secret prefixes
+    #[command(after_help = "Example:\n  holdfast config secret list")]
+    List,
+}
+
+pub(super) async fn run(command: Command, target: &ClientTarget) -> Result<(), Fatal> {
+    let (prefix, is_secret) = match command {
+        Command::Add { prefix } => (prefix, true),
+        Command::Rm { prefix } => (prefix, false),
+        Command::List => {
+            let list = ShowSecrets { show_secrets: false }.masked(target).await?;
+            return output::result(target.output, &list, |list| {
+                output::table(&["PREFIX"], &Vec::from_iter(list.prefixes.iter().map(|it| vec![it.clone()])))
+            });
+        }
+    };
+    let shown = describe_prefix(target, &prefix);
+    target
+        .client()
+        .mark_secret(&target.namespace, &prefix, is_secret)
+        .await
+        .map_err(|error| target.failed(&format!("mark {shown}"), &error))?;
+    output::done(target.output, &format!("{shown} is {}marked secret", if is_secret { "" } else { "not " }))
+}
+
+/// A flag of the commands that print diffs or histories.
+#[derive(Debug, Clone, Copy, Args)]
+pub(super) struct ShowSecrets {
+    /// Do not mask the values under secret prefixes
+    #[arg(long)]
+    show_secrets: bool,
+}
+
+impl ShowSecrets {
+    /// Returns the prefixes to mask.
+    pub(super) async fn masked(self, target: &ClientTarget) -> Result<SecretPrefixes, Fatal> {
+        if self.show_secrets {
+            return Ok(SecretPrefixes::default());
+        }
+        match target.client().secret_prefixes(&target.namespace).await {
+            Err(error) if error.is_unsupported() => Ok(SecretPrefixes::default()),
+            listed => Ok(listed.map_err(|error| target.failed("list the secret prefixes", &error))?.value),
+        }
+    }
+
+    /// Removes both values of each change that involves a secret key.
+    pub(super) async fn mask(self, target: &ClientTarget, changes: &mut [KeyChange]) -> Result<(), Fatal> {
+        let secrets = self.masked(target).await?;
+        for KeyChange { from, to, .. } in changes {
+            if from.iter().chain(&*to).any(|item| secrets.cover(&item.key)) {
+                from.iter_mut().chain(to).for_each(|item: &mut ConfigItem| item.value = None);
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,49 @@
+//! Masks the values under secret prefixes, until the URL asks for them.
+
+use holdfast_core::ConfigKey;
+use holdfast_node::service::{ListSecretPrefixes, ReadMode};
+
+use super::value::{Contents, Diff};
+use crate::context::Context;
+use crate::error::Result;
+
+/// The prefixes that this page masks.
+pub(super) struct Masked(Vec<String>);
+
+impl Masked {
+    pub(super) async fn read(context: &Context) -> Result<Self> {
+        if context.get("reveal") == "1" {
+            return Ok(Self(Vec::new()));
+        }
+        // A local read also works under a leader of an earlier release.
+        let read =
+            context.service.read(&context.caller, ReadMode::Stale, ListSecretPrefixes(context.namespace()?));
+        let prefixes = match context.read(ListSecretPrefixes(context.namespace()?)).await {
+            Ok(prefixes) => prefixes,
+            Err(_) => Box::pin(read).await?.value,
+        };
+        Ok(Self(prefixes))
+    }
+
+    /// Returns the URL of this page with its secrets, if it masks this key.
+    pub(super) fn reveal_href(&self, context: &Context, key: &str) -> Option<String> {
+        let separator = if context.page.contains('?') { '&' } else { '?' };
+        self.0
+            .iter()
+            .any(|prefix| key.starts_with(prefix))
+            .then(|| format!("{}{separator}reveal=1", context.page))
+    }
+
+    pub(super) async fn diff(
+        &self,
+        context: &Context,
+        key: &ConfigKey,
+        old: Contents<'_>,
+        new: Contents<'_>,
+    ) -> Result<Diff> {
+        match self.reveal_href(context, key.as_str()) {
+            Some(href) => Ok(Diff::masked(old, new, href)),
+            None => Diff::of(context, old, new).await,
+        }
+    }
+}
