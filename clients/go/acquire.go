@@ -22,6 +22,7 @@ type acquisition struct {
 	// entries returns what a keepalive lists for a grant, or nil if the grant is not what was requested.
 	entries func(claimView) []listedClaim
 	waitEnd time.Time
+	locks   map[lockName]Mode
 }
 
 // claimView is the state of a claim or lock set.
@@ -45,6 +46,9 @@ func (a acquisition) run(ctx context.Context) (*claim, error) {
 	if err := (&request{path: a.path(a.parent...)}).validate(); err != nil {
 		return nil, err
 	}
+	if a.minHold < 0 || a.maxHold < 0 || a.minHold > 0 && a.parent[0] != "locks" {
+		return nil, invalid("a hold time is negative, or MinHold is not for a single lock")
+	}
 	a.waitEnd = time.Now().Add(a.wait)
 	for {
 		c := &claim{id: randomID(), session: a.session, ownsSession: a.session == nil}
@@ -55,9 +59,12 @@ func (a acquisition) run(ctx context.Context) (*claim, error) {
 				return nil, err
 			}
 		}
+		c.want, c.unwant = a.wants.add(a.locks, a.scoped)
 		if err = a.hold(ctx, c); err == nil {
+			context.AfterFunc(c.ctx, c.unwant)
 			return c, nil
 		}
+		c.unwant()
 		// Only a definite rejection leaves no claim behind that could still be granted.
 		var e *Error
 		if c.ownsSession || a.waits() || c.untrack != nil || !errors.As(err, &e) || e.Applied != AppliedNo {
@@ -88,8 +95,15 @@ func (a acquisition) hold(caller context.Context, c *claim) error {
 
 	startedAt := a.now()
 	view := claimView{State: "queued"}
+	nested := a.waits() && a.wants.isNested(caller, c.want)
+	if nested {
+		a.wait, a.limited = 0, true
+	}
 	for view.State == "queued" {
-		reply, err := a.call(ctx, a.request(c))
+		reply, err := a.callInTurn(ctx, c)
+		if nested && errors.Is(err, ErrLockHeld) {
+			return &Error{Applied: AppliedNo, Code: ErrWouldDeadlock, Status: http.StatusConflict, Detail: "the caller already holds this lock, and would wait for itself"}
+		}
 		if err == nil {
 			view = claimView{}
 			err = reply.decode(&view)
@@ -107,7 +121,14 @@ func (a acquisition) hold(caller context.Context, c *claim) error {
 	for i := range c.entries {
 		c.entries[i].Namespace, c.entries[i].Claim, c.entries[i].State = a.namespace, c.id, "held"
 	}
-	c.ctx, c.untrack = lease.track(caller, c.entries)
+	a.wants.grant(c.want)
+	c.ctx, c.untrack = lease.track(context.WithValue(caller, c.want, true), c.entries)
+	if a.minHold > 0 {
+		body := encode(map[string]any{"min_hold_ms": milliseconds(a.minHold)})
+		if _, err := a.call(ctx, request{method: http.MethodPost, path: c.path + "/hold", header: jsonHeader(), body: body}); err != nil {
+			return err
+		}
+	}
 	// A response that took long may describe a grant that has been revoked since.
 	if a.now()-startedAt > hedgeDelay {
 		if err := c.session.renew(ctx, false); err != nil {
@@ -120,7 +141,29 @@ func (a acquisition) hold(caller context.Context, c *claim) error {
 	if c.ownsSession {
 		context.AfterFunc(c.ctx, func() { lease.end(context.Cause(c.ctx)) })
 	}
+	if a.maxHold > 0 {
+		// After a failed release, the claim expires or the session keeps trying.
+		timer := time.AfterFunc(a.maxHold, func() { c.untrack(ErrMaxHold); _ = c.Release() })
+		context.AfterFunc(c.ctx, func() { timer.Stop() })
+	}
 	return nil
+}
+
+// callInTurn sends the request, and repeats it while only other users of the session are in its way.
+func (a acquisition) callInTurn(ctx context.Context, c *claim) (*response, error) {
+	for rounds := 0; ; rounds++ {
+		var e *Error
+		reply, err := a.call(ctx, a.request(c))
+		if !errors.As(err, &e) || e.Code != ErrWouldDeadlock || a.wants.isInCycle(ctx, c.want, e.problem) {
+			return reply, err
+		}
+		if !a.limited {
+			a.waitEnd = time.Now().Add(waitMax)
+		}
+		if a.wants.awaitTurn(ctx, c.want, a.waitEnd, rounds); a.limited && time.Until(a.waitEnd) <= 0 {
+			return nil, &Error{Applied: AppliedNo, Code: ErrWaitTimeout, Status: http.StatusRequestTimeout, Detail: "the lock was not acquired in time"}
+		}
+	}
 }
 
 func (a acquisition) request(c *claim) request {

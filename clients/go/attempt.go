@@ -131,7 +131,7 @@ func classify(r *response) outcome {
 		}
 		return outcome{err: failure(AppliedUnknown, ErrProtocol, "status %d without a problem document", r.status)}
 	}
-	p.clusterID = r.header.Get("Cluster-Id")
+	p.clusterID, p.problem = r.header.Get("Cluster-Id"), string(r.body)
 	o := outcome{err: &p.Error, retryAfter: time.Duration(min(p.RetryAfterMS, 60_000)) * time.Millisecond}
 	switch {
 	case p.Applied == AppliedYes:

@@ -12,9 +12,13 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"os"
+	"path/filepath"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
+	"unicode"
 )
 
 // Config configures a [Client]. Only Endpoints is required.
@@ -99,9 +103,15 @@ func New(config Config) (*Client, error) {
 // closes both.
 func (c *Client) InNamespace(namespace string) *Client { return &Client{c.transport, namespace} }
 
-// Close stops all calls, watches and keepalives, and cancels the contexts of all sessions and locks. It
-// releases nothing: a lock that is still held becomes free when its TTL expires.
+// Close stops all calls, watches and keepalives, and cancels the contexts of all sessions and locks. It then
+// releases them, which can take 5 s while the cluster is unreachable.
 func (c *Client) Close() {
+	var group sync.WaitGroup
+	for end := range c.closers.Range {
+		group.Add(1)
+		go func() { defer group.Done(); (*end.(*func()))() }()
+	}
+	group.Wait()
 	c.close()
 	c.pool.CloseIdleConnections()
 }
@@ -118,9 +128,25 @@ type transport struct {
 	logger                  *slog.Logger
 	now                     func() time.Duration
 
-	open  context.Context
-	close context.CancelFunc
+	open    context.Context
+	close   context.CancelFunc
+	closers sync.Map
+	wants   wants
 }
+
+// atClose makes Close call a function, unless ctx is done before.
+func (t *transport) atClose(ctx context.Context, end func()) {
+	t.closers.Store(&end, nil)
+	context.AfterFunc(ctx, func() { t.closers.Delete(&end) })
+}
+
+// clientName returns the default name of this program's sessions and consumers.
+var clientName = sync.OnceValue(func() string {
+	host, _ := os.Hostname()
+	program, _ := os.Executable()
+	name := cmp.Or(os.Getenv("HOLDFAST_CLIENT_NAME"), host+":"+filepath.Base(program))
+	return strings.Join(strings.FieldsFunc(strings.ToValidUTF8(name[:min(len(name), 250)], ""), unicode.IsControl), "")
+})
 
 func (t *transport) warn(message string, args ...any) {
 	if t.logger != nil {

@@ -81,7 +81,7 @@ func Fenced(guard Guard) WriteOption {
 	if guard.Election {
 		kind = "election"
 	}
-	return header("Holdfast-Guard", fmt.Sprintf("%s=%s; token=%d", kind, guard.Name, guard.Token))
+	return header("Holdfast-Guard", fmt.Sprintf("%s=%s; token=%d", kind, strings.ReplaceAll(url.PathEscape(guard.Name), "%2F", "/"), guard.Token))
 }
 
 // ContentType sets the media type of a put. The default is application/octet-stream.

@@ -43,6 +43,7 @@ var (
 	ErrSessionEnded   = errors.New("the server has ended the session")
 	ErrRevoked        = errors.New("the server no longer lists the lock as held")
 	ErrClusterChanged = errors.New("the endpoint belongs to a different cluster now")
+	ErrMaxHold        = errors.New("the maximum hold time has passed")
 	ErrReleased       = errors.New("released by this process")
 	ErrClosed         = errors.New("the client is closed")
 )
@@ -73,6 +74,7 @@ type Error struct {
 	Revision uint64 `json:"revision"`
 
 	cause     error
+	problem   string // the whole document
 	clusterID string
 }
 

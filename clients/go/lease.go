@@ -128,8 +128,8 @@ func (l *lease) renew(sentAt time.Duration, claims []listedClaim) {
 	}
 }
 
-// track returns a context that ends with the lease or the claim, and a function that ends it as released.
-func (l *lease) track(values context.Context, entries []listedClaim) (context.Context, func()) {
+// track returns a context that ends with the lease or the claim, and a function that ends it.
+func (l *lease) track(values context.Context, entries []listedClaim) (context.Context, func(cause error)) {
 	ctx, cancel := l.newContext(values)
 	g := &grant{entries, l.now(), cancel}
 	l.mutex.Lock()
@@ -139,11 +139,11 @@ func (l *lease) track(values context.Context, entries []listedClaim) (context.Co
 	} else {
 		l.grants[g] = struct{}{}
 	}
-	return ctx, func() {
+	return ctx, func(cause error) {
 		l.mutex.Lock()
 		defer l.mutex.Unlock()
 		l.remainingLocked()
-		cancel(ErrReleased)
+		cancel(cause)
 		delete(l.grants, g)
 	}
 }

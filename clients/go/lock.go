@@ -12,11 +12,13 @@ import (
 type LockOption interface{ apply(*lockOptions) }
 
 type lockOptions struct {
-	session   *Session
-	ttl, wait time.Duration
-	limited   bool // whether wait applies
-	label     string
-	mode      Mode
+	session          *Session
+	ttl, wait        time.Duration
+	limited          bool // whether wait applies
+	label            string
+	mode             Mode
+	minHold, maxHold time.Duration
+	scoped           bool // whether the caller is WithLock
 }
 
 type lockOption func(*lockOptions)
@@ -28,7 +30,13 @@ func (c *Client) acquisition(options []LockOption, parent ...string) acquisition
 	for _, option := range options {
 		option.apply(&a.lockOptions)
 	}
-	a.fields = a.mode.fields()
+	a.fields, a.limited, a.locks = a.mode.fields(), a.limited || a.minHold > 0, map[lockName]Mode{}
+	switch parent[0] {
+	case "locks":
+		a.locks[lockName{namespace: c.namespace, lock: parent[1]}] = a.mode
+	case "elections":
+		a.locks[lockName{namespace: c.namespace, election: parent[1]}] = a.mode
+	}
 	return a
 }
 
@@ -47,6 +55,13 @@ func Wait(limit time.Duration) LockOption {
 
 // Label sets a text that is shown with the lock's holder.
 func Label(label string) LockOption { return lockOption(func(o *lockOptions) { o.label = label }) }
+
+// MinHold keeps others from acquiring a single lock until this long after the grant, even if it is released sooner. A
+// short job then runs once, however its replicas are staggered. [Wait] defaults to zero with it.
+func MinHold(d time.Duration) LockOption { return lockOption(func(o *lockOptions) { o.minHold = d }) }
+
+// MaxHold releases the lock this long after the grant, and cancels its context with [ErrMaxHold].
+func MaxHold(d time.Duration) LockOption { return lockOption(func(o *lockOptions) { o.maxHold = d }) }
 
 // Mode is the way in which a lock is held, and a [LockOption]. The zero value is exclusive.
 type Mode struct {
@@ -83,7 +98,9 @@ type claim struct {
 	ownsSession bool
 	entries     []listedClaim
 	ctx         context.Context
-	untrack     func()
+	untrack     func(cause error)
+	want        *want
+	unwant      func()
 }
 
 // Context returns a context that is cancelled on loss or release; [context.Cause] tells why. It has the
@@ -102,8 +119,9 @@ func (c *claim) Session() *Session { return c.session }
 func (c *claim) Release() error { return c.end(c.session.transport.timeout) }
 
 func (c *claim) end(timeout time.Duration) error {
+	defer c.unwant()
 	if c.untrack != nil {
-		c.untrack()
+		c.untrack(ErrReleased)
 	}
 	if c.ownsSession {
 		return c.session.close(timeout)
@@ -153,7 +171,7 @@ func (l *Lock) Guard() Guard { return Guard{Name: l.entries[0].Lock, Token: l.To
 // of work is cancelled when ctx is, or when the lock is lost. The result joins the error of work with the
 // cause of any loss. A failed release is only logged, because the work is done and the lock becomes free anyway.
 func (c *Client) WithLock(ctx context.Context, name string, work func(context.Context, *Lock) error, options ...LockOption) error {
-	lock, err := c.Lock(ctx, name, options...)
+	lock, err := c.Lock(ctx, name, append(slices.Clip(options), lockOption(func(o *lockOptions) { o.scoped = true }))...)
 	if err != nil {
 		return err
 	}
@@ -185,7 +203,7 @@ func (c *Client) LockSet(ctx context.Context, locks map[string]Mode, options ...
 	names, list := slices.Sorted(maps.Keys(locks)), []any{}
 	for _, name := range names {
 		fields := locks[name].fields()
-		fields["name"] = name
+		fields["name"], a.locks[lockName{namespace: c.namespace, lock: name}] = name, locks[name]
 		list = append(list, fields)
 	}
 	a.fields["locks"] = list

@@ -104,3 +104,45 @@ func TestObserveFollowsAnElection(t *testing.T) {
 	wantText(t, observe(), "<nil>")
 	wantError(t, leadership.Publish(ctx, nil), ErrStaleToken)
 }
+
+func TestNestingFailsAtOnce(t *testing.T) {
+	ctx, client := onNode(t)
+	wantError(t, client.WithLock(ctx, "a", func(context.Context, *Lock) error { return errorOf(client.Lock(ctx, "a")) }), ErrWouldDeadlock)
+	wantError(t, errorOf(client.Lock(must(client.Lock(ctx, "a")).Context(), "a")), ErrWouldDeadlock)
+}
+
+func TestTheGoroutinesOfASessionQueue(t *testing.T) {
+	ctx, client := onNode(t)
+	shared, results := InSession(must(client.NewSession(ctx, SessionOptions{}))), make(chan error)
+	first := must(client.Lock(ctx, "a", shared))
+	wantError(t, errorOf(client.Lock(ctx, "a", shared)), ErrWouldDeadlock)
+	for _, wait := range []time.Duration{time.Minute, time.Minute, 100 * time.Millisecond} {
+		go func() {
+			results <- client.WithLock(ctx, "a", func(context.Context, *Lock) error { return nil }, shared, Wait(wait))
+		}()
+	}
+	wantError(t, <-results, ErrWaitTimeout)
+	check(first.Release())
+	check(<-results)
+	check(<-results)
+}
+
+func TestHoldTimes(t *testing.T) {
+	ctx, client := onNode(t)
+	job := must(client.Lock(ctx, "größe; 100%", MinHold(time.Minute)))
+	must(client.Put(ctx, "k", nil, Fenced(job.Guard())))
+	check(job.Release())
+	wantError(t, errorOf(client.Lock(ctx, "größe; 100%", MinHold(time.Minute))), ErrLockHeld)
+	stuck := must(client.Lock(ctx, "b", TTL(time.Hour), MaxHold(50*time.Millisecond)))
+	must(client.Lock(ctx, "b"))
+	wantLoss(t, stuck.Context(), ErrMaxHold)
+}
+
+func TestCloseReleasesLocks(t *testing.T) {
+	ctx, client := onNode(t)
+	other := connect(t, startNode()).InNamespace(client.namespace)
+	lock := must(other.Lock(ctx, "a"))
+	other.Close()
+	wantLoss(t, lock.Context(), ErrClosed)
+	must(client.Lock(ctx, "a", Wait(0)))
+}

@@ -13,7 +13,7 @@ import (
 type SessionOptions struct {
 	// TTL is how long the session outlives its last keepalive, from 1 s to 1 h. The default is 15 s.
 	TTL time.Duration
-	// Name is shown with the locks that the session holds.
+	// Name is shown with the locks that the session holds. The default has the host and the program.
 	Name string
 	// LockDelay is how long a lock stays unavailable after the session loses it other than by a release.
 	LockDelay time.Duration
@@ -32,9 +32,7 @@ type Session struct {
 func (c *Client) NewSession(ctx context.Context, options SessionOptions) (*Session, error) {
 	s := &Session{transport: c.transport, id: randomID(), ttl: cmp.Or(options.TTL, 15*time.Second).Truncate(time.Millisecond)}
 	fields := map[string]any{"ttl_ms": s.ttl.Milliseconds(), "lock_delay_ms": milliseconds(options.LockDelay)}
-	if options.Name != "" {
-		fields["name"] = options.Name
-	}
+	fields["name"] = cmp.Or(options.Name, clientName())
 	// The id is new, so the session is younger than the first attempt, whichever attempt created it.
 	renewedAt := c.now()
 	r := request{method: http.MethodPut, path: s.path(), header: jsonHeader(), body: encode(fields), hedge: c.hedgeAfter(overdueAfter)}
@@ -52,6 +50,10 @@ func (c *Client) NewSession(ctx context.Context, options SessionOptions) (*Sessi
 		}
 	}
 	s.lease = newLease(ctx, c.transport, s.ttl, renewedAt)
+	c.atClose(s.lease.ctx.Context, func() {
+		s.lease.end(ErrClosed)
+		_ = s.close(min(cleanUpTimeout, c.timeout)) // otherwise it expires
+	})
 	go s.keepAlive(renewedAt)
 	return s, nil
 }

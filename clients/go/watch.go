@@ -9,6 +9,7 @@ import (
 	"iter"
 	"net/http"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -60,7 +61,7 @@ func (c *Client) WatchKey(ctx context.Context, key string, options WatchOptions)
 
 func (c *Client) watchConfig(ctx context.Context, parameter, subject string, options WatchOptions) iter.Seq2[Event, error] {
 	return func(yield func(Event, error) bool) {
-		w := watch{Client: c, WatchOptions: options, path: c.path("watch"), parameter: parameter, subject: subject}
+		w := watch{Client: c, WatchOptions: options, path: c.path("watch"), parameter: parameter, subjects: []string{subject}}
 		if err := w.run(ctx, func(event Event) bool { return yield(event, nil) }); err != nil {
 			yield(Event{}, err)
 		}
@@ -71,9 +72,10 @@ func (c *Client) watchConfig(ctx context.Context, parameter, subject string, opt
 type watch struct {
 	*Client
 	WatchOptions
-	path               string
-	parameter, subject string // the query parameter that selects keys, and its value
-	anyOp              bool   // whether the changes are other than config changes
+	path      string
+	parameter string   // the query parameter that selects keys
+	subjects  []string // its values
+	anyOp     bool     // whether the changes are other than config changes
 
 	established bool
 	failures    int       // since the last event
@@ -133,8 +135,8 @@ func (w *watch) request() request {
 		attemptTimeout: w.attemptTimeout + 5*time.Second,
 		hedge:          w.hedgeAfter(hedgeDelay),
 	}
-	if w.subject != "" || w.parameter == "key" {
-		r.query.Set(w.parameter, w.subject)
+	if len(w.subjects) > 0 && !slices.Contains(w.subjects, "") || w.parameter == "key" {
+		r.query[w.parameter] = w.subjects
 	}
 	if w.After != "" {
 		r.header["Last-Event-ID"] = w.After

@@ -24,12 +24,12 @@ def force_release(http, name, token):
     http.post(f"/namespaces/default/locks/{name}/force-release", json=body).raise_for_status()
 
 
-def test_a_lock_excludes_others_until_it_is_released(client):
+def test_a_lock_excludes_others_until_it_is_released(client, node, connect):
     with client.lock("a/b") as first:
         with pytest.raises(holdfast.LockHeldError):
             client.lock("a/b", wait=0).acquire()
         with pytest.raises(holdfast.WaitTimeoutError):
-            client.lock("a/b", wait=0.01).acquire()
+            connect(node).lock("a/b", wait=0.01).acquire()
     assert (first.held, first.reason, first.lost.is_set()) == (False, "released", True)
     with pytest.raises(holdfast.InvalidRequestError):
         first.acquire()
@@ -98,13 +98,13 @@ def test_a_cancelled_wait_leaves_the_queue(node, client, http):
         assert view(http, "cancel")["queue"] == []
 
 
-def test_an_interrupted_wait_leaves_the_queue(client, http):
+def test_an_interrupted_wait_leaves_the_queue(client, http, node, connect):
     def interrupt():
         eventually(lambda: view(http, "interrupt")["queue"])
         signal.pthread_kill(threading.main_thread().ident, signal.SIGINT)
 
     previous = signal.signal(signal.SIGINT, signal.default_int_handler)
-    with client.lock("interrupt"):
+    with connect(node).lock("interrupt"):
         threading.Thread(target=interrupt).start()
         with pytest.raises(KeyboardInterrupt):
             client.lock("interrupt").acquire()
@@ -112,10 +112,10 @@ def test_an_interrupted_wait_leaves_the_queue(client, http):
         assert view(http, "interrupt")["queue"] == []
 
 
-def test_a_wait_longer_than_the_servers_limit_keeps_its_claim(client, http, monkeypatch):
+def test_a_wait_longer_than_the_servers_limit_keeps_its_claim(client, http, monkeypatch, node, connect):
     monkeypatch.setattr(_claim, "_WAIT_MAX", 0.02)
     with ThreadPoolExecutor(1) as threads:
-        with client.lock("long"):
+        with connect(node).lock("long"):
             waiting = threads.submit(client.lock("long").acquire)
             (queued,) = eventually(lambda: view(http, "long")["queue"])
             with pytest.raises(holdfast.WaitTimeoutError):
@@ -154,6 +154,7 @@ def test_closing_a_client_ends_its_locks_and_calls(client, http):
         client.close()
         assert isinstance(waiting.exception(TIMEOUT), holdfast.ClosedError)
     assert (lock.held, lock.reason, lock.lost.is_set()) == (False, "closed", True)
+    assert view(http, "closed")["holders"] == []
     with pytest.raises(holdfast.ClosedError):
         client.get("k")
 

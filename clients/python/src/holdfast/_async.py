@@ -1,15 +1,20 @@
 """The asyncio client. The blocking client runs this one on a thread of its own."""
 
 import asyncio
-from collections.abc import Iterable, Sequence
+import functools
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Sequence
 from types import TracebackType
-from typing import Any, Self, Unpack
+from typing import Any, ParamSpec, TypeVar
 
+from . import _compat
 from ._claim import set_fields
+from ._compat import Self, Unpack
 from ._errors import InvalidRequestError, ProblemError, decoding
+from ._follower import ConfigOptions
 from ._handles import Handle, LockHandle, LockOptions, SessionHandle, claim
 from ._holder import TTL_DEFAULT, Holder, SessionHolder
 from ._lease import Hold
+from ._live import AsyncLiveConfig
 from ._settings import ClientOptions, Settings
 from ._stream import Stream
 from ._transport import Transport
@@ -18,6 +23,9 @@ from ._values import Guard, Item, Leader, WatchEvent
 from ._watch import AsyncWatch, config_events, leaders
 from ._wire import Call, decode_value, integer, media_type, query, to_bytes
 from ._write import write
+
+P = ParamSpec("P")
+T = TypeVar("T")
 
 
 class _Lost(asyncio.Event):
@@ -36,11 +44,12 @@ class _AsyncHandle(Handle):
         self._holder = holder
         self.lost: asyncio.Event = _Lost(holder.hold)
         """Set when this stops being held, also by a release."""
-        self._scope: asyncio.Timeout | None = None
+        self._scope: _compat.Timeout | None = None
         holder.hold.on_end(self._ended)
 
     async def acquire(self) -> Self:
         """Acquires this and starts renewing it. Cancelling the call leaves the queue."""
+        self._holder.want.owner = asyncio.current_task()
         await self._holder.acquire()
         return self
 
@@ -55,8 +64,9 @@ class _AsyncHandle(Handle):
 
     async def __aenter__(self) -> Self:
         """Acquires this. A loss cancels the block, which then raises LockLostError."""
+        self._holder.want.is_scoped = True
         await self.acquire()
-        self._scope = await asyncio.timeout(None).__aenter__()
+        self._scope = await _compat.timeout(None).__aenter__()
         return self
 
     async def __aexit__(
@@ -88,7 +98,7 @@ class AsyncLeadership(AsyncLock):
 
 
 class AsyncClient:
-    """A client for one namespace of a cluster. Use it on one event loop.
+    """A client for one namespace of a cluster. Each lock and watch belongs to the event loop that started it.
 
     Without `endpoints`, settings come from the HOLDFAST_* variables and the pod directory.
     """
@@ -97,8 +107,9 @@ class AsyncClient:
         self._transport = Transport(Settings(endpoints, options))
 
     async def close(self) -> None:
-        """Stops all renewals and closes the connections. Locks that were not released expire after their TTL."""
-        await self._transport.pool.close()
+        """Releases all locks and sessions, which can take 5 s without a cluster, and closes the connections."""
+        pool, self._transport.is_closing = self._transport.pool, True
+        await pool.close()
 
     async def __aenter__(self) -> Self:
         return self
@@ -113,6 +124,21 @@ class AsyncClient:
     def lock(self, name: str, *, shared: bool = False, **options: Unpack[LockOptions]) -> AsyncLock:
         """Returns an exclusive or shared lock to acquire."""
         return AsyncLock(claim(self._transport, "lock", name, options, mode="shared" if shared else "exclusive"))
+
+    def locked(
+        self, name: str | Callable[..., str], **options: Unpack[LockOptions]
+    ) -> Callable[[Callable[P, Awaitable[T]]], Callable[P, Coroutine[Any, Any, T]]]:
+        """Returns a decorator that holds a lock during each call. `name` may be a function of the call's arguments."""
+
+        def decorate(function: Callable[P, Awaitable[T]]) -> Callable[P, Coroutine[Any, Any, T]]:
+            @functools.wraps(function)
+            async def call(*args: P.args, **kwargs: P.kwargs) -> T:
+                async with self.lock(name(*args, **kwargs) if callable(name) else name, **options):
+                    return await function(*args, **kwargs)
+
+            return call
+
+        return decorate
 
     def semaphore(self, name: str, size: int, *, permits: int = 1, **options: Unpack[LockOptions]) -> AsyncLock:
         """Returns `permits` of a semaphore with `size` permits, to acquire."""
@@ -142,7 +168,7 @@ class AsyncClient:
         """Yields the leader of an election now and whenever it or its value changes. Brief states may be skipped."""
         path = self._transport.path("elections", name, "events")
         source = leaders(lambda: Stream(self._transport, path, {}, {"initial": "state"}), lambda: self.leader(name))
-        return AsyncWatch(self._transport.pool, source)
+        return AsyncWatch(self._transport, source)
 
     async def get(self, key: str, *, at_revision: int | None = None, stale: bool = False) -> Item | None:
         """Reads a key, or returns None if it does not exist. The read is linearizable unless `stale` is true."""
@@ -250,7 +276,11 @@ class AsyncClient:
             start = {"from_revision": from_revision}
         subject = {"prefix": list(prefixes), "key": key}
         stream = Stream(self._transport, self._transport.path("watch"), subject, start, after)
-        return AsyncWatch(self._transport.pool, config_events(stream), after)
+        return AsyncWatch(self._transport, config_events(stream), after)
+
+    async def config(self, *prefixes: str, **options: Unpack[ConfigOptions]) -> AsyncLiveConfig:
+        """Returns the keys of these prefixes, of which a later one wins, and keeps them up to date."""
+        return await AsyncLiveConfig(self._transport, prefixes, options)._start()
 
     def _key(self, key: str) -> str:
         return self._transport.path("config", *key.split("/"))

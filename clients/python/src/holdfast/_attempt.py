@@ -1,6 +1,5 @@
 """One HTTP attempt, and the meaning of its failure."""
 
-import asyncio
 import json
 import ssl
 from dataclasses import dataclass
@@ -8,7 +7,7 @@ from typing import Any
 
 import httpx
 
-from . import _clock
+from . import _clock, _compat
 from ._errors import HoldfastError, InvalidRequestError, ProtocolError, UnreachableError, from_problem
 from ._pool import Pool
 from ._settings import Settings
@@ -40,7 +39,7 @@ async def attempt(settings: Settings, pool: Pool, call: Call, endpoint: int, wai
     connection = pool.take(endpoint, context)
     is_usable = False
     try:
-        async with asyncio.timeout((call.attempt_timeout or settings.attempt_timeout) + wait):
+        async with _compat.timeout((call.attempt_timeout or settings.attempt_timeout) + wait):
             sent_at = _clock.now()
             response = await connection.handle_async_request(request)
             is_open = call.is_stream and response.status_code == 200

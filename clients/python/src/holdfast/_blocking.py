@@ -1,16 +1,20 @@
 """The blocking client, which delegates to the asyncio client. Any thread may use it."""
 
-import asyncio
 import functools
+import inspect
 import threading
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Concatenate, Generic, ParamSpec, Self, TypeVar, Unpack
+from typing import Concatenate, Generic, ParamSpec, TypeVar
 
+from . import _compat, _threads
 from ._async import AsyncClient
-from ._errors import HoldfastError
-from ._handles import Handle, LockHandle, SessionHandle
+from ._compat import Self, Unpack
+from ._errors import HoldfastError, InvalidRequestError
+from ._follower import ConfigOptions
+from ._handles import Handle, LockHandle, LockOptions, SessionHandle
 from ._holder import Holder
 from ._lease import Hold
+from ._live import LiveConfig
 from ._runner import Runner
 from ._settings import ClientOptions
 from ._watch import AsyncWatch
@@ -30,6 +34,8 @@ class _Lost(threading.Event):
         return super().is_set() or self._hold.state()[1] is not None
 
     def wait(self, timeout: float | None = None) -> bool:
+        if timeout is None:
+            _threads.wait(self)
         return self.is_set() or super().wait(timeout) or self.is_set()
 
 
@@ -38,14 +44,16 @@ class _BlockingHandle(Handle):
         self._runner, self._holder = runner, holder
         self.lost: threading.Event = _Lost(holder.hold)
         """Set when this stops being held, also by a release."""
+        self._set_lost = _threads.setter(self.lost)
         # The callback refers to this handle, so garbage collection cannot stop the runner while the lock is held.
         holder.hold.on_end(self._ended)
 
     def _ended(self) -> None:
-        self.lost.set()
+        self._set_lost()
 
     def acquire(self) -> Self:
         """Acquires this and starts renewing it. An interrupt leaves the queue."""
+        self._holder.want.owner, self._holder.want.is_alone = threading.current_thread(), _threads.is_alone()
         try:
             self._runner.run(self._holder.acquire)
         except HoldfastError:
@@ -61,6 +69,7 @@ class _BlockingHandle(Handle):
 
     def __enter__(self) -> Self:
         """Acquires this. If it is lost meanwhile, the block raises LockLostError when it ends."""
+        self._holder.want.is_scoped = True
         return self.acquire()
 
     def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
@@ -105,7 +114,7 @@ class Watch(Generic[T]):
         """Returns the next event. After a TimeoutError, the watch continues without a gap."""
 
         async def read() -> T:
-            async with asyncio.timeout(timeout):
+            async with _compat.timeout(timeout):
                 return await anext(self._watch)
 
         try:
@@ -164,7 +173,7 @@ class Client:
         self._runner = Runner(self._client)
 
     def close(self) -> None:
-        """Stops all renewals and closes the connections. Locks that were not released expire after their TTL."""
+        """Releases all locks and sessions, which can take 5 s without a cluster, and closes the connections."""
         self._runner.close()
 
     def __enter__(self) -> Self:
@@ -172,6 +181,29 @@ class Client:
 
     def __exit__(self, *_: object) -> None:
         self.close()
+
+    def locked(
+        self, name: str | Callable[..., str], **options: Unpack[LockOptions]
+    ) -> Callable[[Callable[P, T]], Callable[P, T]]:
+        """Returns a decorator that holds a lock during each call. `name` may be a function of the call's arguments."""
+
+        def decorate(function: Callable[P, T]) -> Callable[P, T]:
+            lazy = (inspect.iscoroutinefunction, inspect.isgeneratorfunction, inspect.isasyncgenfunction)
+            if any(is_lazy(function) for is_lazy in lazy):
+                raise InvalidRequestError("a generator or coroutine would run after the release of its lock")
+
+            @functools.wraps(function)
+            def call(*args: P.args, **kwargs: P.kwargs) -> T:
+                with self.lock(name(*args, **kwargs) if callable(name) else name, **options):
+                    return function(*args, **kwargs)
+
+            return call
+
+        return decorate
+
+    def config(self, *prefixes: str, **options: Unpack[ConfigOptions]) -> LiveConfig:
+        """Returns the keys of these prefixes, of which a later one wins, and keeps them up to date."""
+        return LiveConfig(self._client._transport, prefixes, options)._start(self._runner.run)
 
     session = _handle(AsyncClient.session, Session)
     lock = _handle(AsyncClient.lock, Lock)

@@ -4,13 +4,16 @@ import asyncio
 import math
 from collections.abc import Iterable
 from contextlib import suppress
+from itertools import takewhile
 from typing import Any, Literal
 
 from . import _clock
-from ._errors import HoldfastError, InvalidRequestError, ProblemError, decoding, from_problem, has_code
+from ._compat import timeout
+from ._errors import HoldfastError, InvalidRequestError, LockHeldError, ProblemError, decoding, from_problem, has_code
 from ._holder import TTL_DEFAULT, Holder, SessionHolder
 from ._keepalive import Keepalive, is_first, send_keepalive
-from ._transport import HEDGE_DELAY, OVERDUE, Transport
+from ._settings import client_name
+from ._transport import HEDGE_DELAY, OVERDUE, Transport, backoff
 from ._values import Guard
 from ._wire import Call, Reply, integer, media_type, millis, to_bytes
 from ._write import write
@@ -34,10 +37,18 @@ class ClaimHolder(Holder):
         ttl: float | None = None,
         wait: float | None = None,
         label: str | None = None,
+        min_hold: float = 0,
+        max_hold: float | None = None,
     ) -> None:
         super().__init__(transport, "the lock set" if name is None else f"the {kind} {name!r}")
         if session and (ttl is not None or session.transport is not transport):
             raise InvalidRequestError("a session has its own ttl, and must belong to the same client")
+        if min_hold and (name is None or kind != "lock"):
+            raise InvalidRequestError("min_hold is only for a single lock")
+        self._min_hold_ms, self._max_hold = millis(min_hold), None if max_hold is None else millis(max_hold) / 1000
+        wait = 0 if wait is None and min_hold else wait
+        label = client_name() if label is None and name is not None and not session else label
+        self.want.locks = {(kind, it["name"]): it for it in fields.get("locks", [fields | {"name": name}])}
         self._kind, self._name, self._fields = kind, name, fields | {"label": label}
         self._ttl = millis(TTL_DEFAULT if ttl is None else ttl) / 1000
         self._wait = math.inf if wait is None or wait == math.inf else millis(wait) / 1000
@@ -70,7 +81,12 @@ class ClaimHolder(Holder):
             self.hold.on_end(lambda: own.hold.end("released"))
         if self._session:
             self._session.check()
-        reply = await self._wait_for_grant()
+        wants = self.transport.pool.wants
+        wants.append(self.want)
+        self.hold.on_end(lambda: wants.remove(self.want))
+        self.hold.on_end(self.want.ended.set)
+        reply = await (self._try_nested() if self._wait and self.want.is_nested(wants) else self._wait_for_grant())
+        self.want.is_held = True
         with decoding():
             view = reply.json()
             if view["state"] != "held":
@@ -90,11 +106,40 @@ class ClaimHolder(Holder):
             await Keepalive.start(self.transport, self.session_id, self._ttl, reply, self.hold)
         if self.initial_value is not None:
             await self.publish(self.initial_value)
+        if self._min_hold_ms:
+            await self.transport.send(Call("POST", f"{self._path}/hold", "id", body={"min_hold_ms": self._min_hold_ms}))
+        if self._max_hold is not None:
+            timer = self.transport.pool.spawn(self._give_up_at(self.hold.known_at + self._max_hold))
+            self.hold.on_end(timer.cancel)
+
+    async def _give_up_at(self, deadline: float) -> None:
+        await _clock.sleep_until(deadline)
+        await self.give_up("deadline")
+
+    async def _try_nested(self) -> Reply:
+        self._wait = 0
+        try:
+            return await self._wait_for_grant()
+        except LockHeldError as error:
+            detail = f"this thread or task already holds {self.description}, and would wait for itself"
+            problem = {"code": "would-deadlock", "status": 409, "applied": "no", "detail": detail, "stuck": []}
+            raise from_problem(problem) from error
+
+    async def _wait_for_turn(self, until: float, rounds: int) -> None:
+        """Waits for the other users of the session, because the server does not queue a session behind itself."""
+        wants = self.transport.pool.wants
+        earlier = takewhile(lambda it: it is not self.want, wants)
+        ahead = [it for it in earlier if it.locks.keys() & self.want.locks.keys()]
+        with suppress(TimeoutError):
+            async with timeout(min(until - _clock.now(), OVERDUE * len(ahead) or backoff(rounds))):
+                await (ahead[-1] if ahead else self.want).ended.wait()
+        if self.hold.state()[1]:
+            self.check()
 
     async def _wait_for_grant(self) -> Reply:
         owner = {"session": self._session.id} if self._session else {"ttl_ms": millis(self._ttl)}
         body = self._fields | owner | {"keep_waiting": self._wait > _WAIT_MAX}
-        left, until = self._wait, _clock.now() + self._wait
+        left, until, rounds = self._wait, _clock.now() + self._wait, 0
         while True:
             call = Call("PUT", self._path, "id", body=body, wait=min(left, _WAIT_MAX), hedge=self._until_overdue)
             existed, self._may_exist = self._may_exist, True
@@ -105,10 +150,16 @@ class ClaimHolder(Holder):
                 self._may_exist = existed or error.applied != "no"
                 if isinstance(error, ProblemError) and error.problem.get("reason") == "timed-out":
                     raise from_problem(_TIMED_OUT) from error
-                raise
-            if reply.response.status_code != 202:
-                reply.is_repeated |= existed
-                return reply
+                if not (isinstance(error, ProblemError) and error.code == "would-deadlock"):
+                    raise
+                if self.want.is_in_cycle(self.transport.pool.wants, error.problem.get("stuck", [])):
+                    raise
+                await self._wait_for_turn(until, rounds)
+                rounds += 1
+            else:
+                if reply.response.status_code != 202:
+                    reply.is_repeated |= existed
+                    return reply
             if (left := until - _clock.now()) <= 0:
                 raise from_problem(_TIMED_OUT)
 

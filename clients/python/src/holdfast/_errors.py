@@ -54,6 +54,10 @@ class LockLostError(HoldfastError):
     applied: Applied = "unknown"
 
 
+class ConfigError(HoldfastError):
+    """A prefix has no keys or no release, or the callback rejected the config."""
+
+
 class ProblemError(HoldfastError):
     """The server returned an error. `problem` is the whole problem document."""
 

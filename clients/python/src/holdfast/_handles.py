@@ -78,7 +78,11 @@ class LockOptions(TypedDict, total=False):
     session: SessionHandle | None
     """An acquired session that owns the lock, in place of `ttl`."""
     label: str | None
-    """A text that is shown with the claim."""
+    """A text that is shown with the claim. Without a session, the default has the host and the program."""
+    min_hold: float
+    """Keeps others out until this long after the grant, even after a release. `wait` then defaults to 0."""
+    max_hold: float | None
+    """Releases the lock this long after the grant, which counts as a loss."""
 
 
 def claim(

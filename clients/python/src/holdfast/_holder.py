@@ -1,12 +1,16 @@
 """The life cycle that sessions and claims share, and its implementation for sessions."""
 
 import asyncio
+import os
 import secrets
 from abc import ABC, abstractmethod
+from collections.abc import Awaitable
 
-from ._errors import HoldfastError, InvalidRequestError, LockLostError, decoding
+from ._deadlock import Want
+from ._errors import ClosedError, HoldfastError, InvalidRequestError, LockLostError, decoding
 from ._keepalive import Keepalive
-from ._lease import Hold
+from ._lease import Hold, Reason
+from ._settings import client_name
 from ._transport import OVERDUE, Transport, log
 from ._wire import Call, integer, millis, path
 
@@ -22,6 +26,8 @@ class Holder(ABC):
         self.id = secrets.token_hex(16)
         self.hold = Hold()
         self.is_acquired = False
+        self.want = Want({})
+        self._pid = os.getpid()
         self._is_started = False
         self._may_exist = False
 
@@ -34,14 +40,27 @@ class Holder(ABC):
     async def acquire(self) -> None:
         if self._is_started or self.hold.state()[1]:
             raise InvalidRequestError(f"this object for {self.description} has been used; request a new one")
-        self._is_started = True
+        if self.transport.is_closing:
+            raise ClosedError("the client is closed")
+        if self._pid != os.getpid():
+            # Two processes would repeat the same id, and so both get the grant.
+            raise ClosedError(f"this object for {self.description} was made before a fork; request a new one")
+        self._is_started, on_close = True, self.transport.pool.on_close
+        on_close[self] = lambda: self.give_up("closed")
+        self.hold.on_end(lambda: on_close.pop(self))
         try:
             await self._create()
             self.check()
-        except BaseException:
+        except BaseException as error:
             await self.abandon()
+            if isinstance(error, HoldfastError) and self.transport.is_closing:
+                raise ClosedError("the client is closed") from error
             raise
         self.is_acquired = True
+
+    def give_up(self, reason: Reason) -> Awaitable[None]:
+        self.hold.end(reason)
+        return self.abandon()
 
     def check(self) -> None:
         left, reason = self.hold.state()
@@ -50,7 +69,8 @@ class Holder(ABC):
 
     async def release(self, deadline: float | None = None) -> None:
         self.hold.end("released")
-        await self._delete(deadline)
+        if self._pid == os.getpid():  # A forked child never releases the locks of its parent.
+            await self._delete(deadline)
 
     async def abandon(self) -> None:
         """Releases within a short time, even if the caller is cancelled, and only logs a failure."""
@@ -77,7 +97,11 @@ class SessionHolder(Holder):
     def __init__(self, transport: Transport, ttl: float, name: str | None = None, lock_delay: float = 0) -> None:
         super().__init__(transport, "the session")
         self._path = path("sessions", self.id)
-        self._body = {"ttl_ms": millis(ttl), "name": name, "lock_delay_ms": millis(lock_delay)}
+        self._body = {
+            "ttl_ms": millis(ttl),
+            "name": client_name() if name is None else name,
+            "lock_delay_ms": millis(lock_delay),
+        }
 
     async def _create(self) -> None:
         self._may_exist = True

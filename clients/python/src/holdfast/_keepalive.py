@@ -1,9 +1,9 @@
 """The task that renews a session."""
 
 from contextlib import suppress
-from typing import Self
 
 from . import _clock
+from ._compat import Self
 from ._errors import HoldfastError, decoding, has_code
 from ._lease import Grant, Hold, Lease
 from ._transport import HEDGE_DELAY, Transport
@@ -20,7 +20,7 @@ class Keepalive:
         task.add_done_callback(lambda _: self.lease.end("closed"))
         owner.attach(self.lease)
         owner.on_end(task.cancel)
-        owner.on_end(lambda: self.lease.end("session-ended"))
+        owner.on_end(lambda: self.lease.end("closed" if transport.is_closing else "session-ended"))
 
     @classmethod
     async def start(cls, transport: Transport, session: str, ttl: float, created: Reply, owner: Hold) -> Self:

@@ -6,11 +6,12 @@ counts from when that keepalive was sent therefore ends first, whatever the netw
 Any thread may read a lease. Only the client's event loop changes it.
 """
 
-import threading
+import os
 from collections.abc import Callable
+from contextlib import nullcontext
 from typing import Literal
 
-from . import _clock
+from . import _clock, _threads
 
 Reason = Literal["deadline", "session-ended", "revoked", "released", "closed"]
 Grant = tuple[str, str, str, str, int]
@@ -26,11 +27,11 @@ class Lease:
         self.holds: set[Hold] = set()
         self._reason: Reason | None = None
         # The clock is read under the mutex, so that no renewal can undo an expiry that a reader has seen.
-        self._mutex = threading.Lock()
+        self._mutex, self._pid = _threads.mutex(), os.getpid()
 
     def state(self) -> tuple[float, Reason | None]:
         """Returns the remaining time, or else the reason for the end."""
-        with self._mutex:
+        with self._mutex if self._pid == os.getpid() else nullcontext():  # A fork may have copied it locked.
             left = self.expires_at - _clock.now()
             return (left, None) if left > 0 and not self._reason else (0, self._reason or "deadline")
 

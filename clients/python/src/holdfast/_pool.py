@@ -7,10 +7,12 @@ drop the connections to a frozen node without breaking the requests in flight, n
 import asyncio
 import ssl
 from collections import defaultdict
-from collections.abc import Coroutine
+from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any, TypeVar
 
 import httpx
+
+from ._deadlock import Want
 
 T = TypeVar("T")
 
@@ -19,8 +21,14 @@ _LIMITS = httpx.Limits(max_connections=1, keepalive_expiry=30)
 
 
 class Pool:
-    def __init__(self) -> None:
-        self.is_closed = False
+    """The state of a client on one event loop."""
+
+    def __init__(self, *, is_closed: bool) -> None:
+        self.is_closed = is_closed
+        self.hedge_turn = asyncio.Lock()
+        self.wants: list[Want] = []
+        self.on_close: dict[object, Callable[[], Awaitable[None]]] = {}
+        """Ends what the client has on the server, the newest first."""
         self._idle: defaultdict[int, list[httpx.AsyncHTTPTransport]] = defaultdict(list)
         self._open: set[httpx.AsyncHTTPTransport] = set()
         self._context: ssl.SSLContext | None = None
@@ -63,7 +71,10 @@ class Pool:
                 self.drop(idle.pop())
 
     async def close(self) -> None:
-        self.is_closed = True
+        try:
+            await asyncio.gather(*[end() for end in reversed(list(self.on_close.values()))])
+        finally:
+            self.is_closed = True
         while self._tasks:
             await cancel(*self._tasks)
         for connection in list(self._open):

@@ -1,6 +1,8 @@
 """Settings from arguments, environment variables and the volume that a Kubernetes pod mounts."""
 
 import os
+import socket
+import sys
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, TypedDict
@@ -114,3 +116,11 @@ def _parse_endpoint(text: str, scheme: str) -> str:
     except (httpx.InvalidURL, ValueError):
         pass
     raise SetupError(f"invalid endpoint {text!r}: expected [http:// or https://]host:port, with an optional path")
+
+
+def client_name() -> str:
+    """Returns the default name of this program's sessions, claims and consumers."""
+    path = Path(sys.argv[0] if sys.argv and sys.argv[0] not in ("", "-", "-c") else "python")
+    program = path.parent.name if path.name == "__main__.py" else path.name
+    name = os.environ.get("HOLDFAST_CLIENT_NAME") or f"{socket.gethostname()}:{program}"
+    return "".join(filter(str.isprintable, name)).encode()[:250].decode(errors="ignore")

@@ -8,7 +8,7 @@ from contextlib import aclosing
 from dataclasses import dataclass
 from typing import Any
 
-from . import _clock
+from . import _clock, _compat
 from ._attempt import NETWORK_ERRORS
 from ._errors import (
     HoldfastError,
@@ -104,7 +104,7 @@ class Stream:
                 raise ProtocolError("the response is not an event stream")
             active_at = _clock.now()
             while True:
-                async with asyncio.timeout(active_at + _SILENCE_MAX - _clock.now()):
+                async with _compat.timeout(active_at + _SILENCE_MAX - _clock.now()):
                     chunk = await anext(chunks)
                 with decoding():
                     frames = parser.push(chunk)

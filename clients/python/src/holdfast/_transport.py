@@ -31,10 +31,20 @@ def backoff(rounds: int) -> float:
 class Transport:
     def __init__(self, settings: Settings) -> None:
         self.settings = settings
-        self.pool = Pool()
-        self.hedge_turn = asyncio.Lock()
+        self.is_closing = False
+        self._pools: dict[asyncio.AbstractEventLoop, Pool] = {}
         self.current = 0
         """The endpoint at which calls start."""
+
+    @property
+    def pool(self) -> Pool:
+        """The pool of the running loop. That of a parent process is kept, so that nothing touches its connections."""
+        loop = asyncio.get_running_loop()
+        if loop not in self._pools:
+            for ended in [it for it in list(self._pools) if it.is_closed()]:
+                self._pools.pop(ended, None)
+            self._pools[loop] = Pool(is_closed=self.is_closing)
+        return self._pools[loop]
 
     def path(self, *segments: str) -> str:
         return path("namespaces", self.settings.namespace, *segments)
@@ -110,7 +120,7 @@ class _Attempts:
     async def _hedge_trigger(self) -> None:
         hedge = self.call.hedge
         await (hedge(self.call) if callable(hedge) else asyncio.sleep(hedge or 0))
-        async with self.transport.hedge_turn:
+        async with self.pool.hedge_turn:
             await asyncio.sleep(_HEDGE_SPACING)
 
     def _cancel_hedge(self) -> None:

@@ -2,8 +2,9 @@
 
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import Any, Literal, Self
+from typing import Any, Literal
 
+from ._compat import Self
 from ._values import Item
 from ._wire import encode_value, integer, media_type
 

@@ -3,11 +3,13 @@
 import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import aclosing, suppress
-from typing import Generic, Self, TypeVar
+from typing import Generic, TypeVar
 
+from ._compat import Self
 from ._errors import ClosedError, CompactedError, HistoryChangedError, HoldfastError, decoding
 from ._pool import Pool, cancel
 from ._stream import Stream
+from ._transport import Transport
 from ._values import Change, Item, Leader, WatchEvent
 
 T = TypeVar("T")
@@ -18,10 +20,11 @@ Source = AsyncGenerator[tuple[str, list[T]], None]
 class AsyncWatch(Generic[T]):
     """An async iterator that connects when it is first read. Cancelling a read loses nothing."""
 
-    def __init__(self, pool: Pool, source: Source[T], position: str | None = None) -> None:
+    def __init__(self, transport: Transport, source: Source[T], position: str | None = None) -> None:
         self.position = position
         """Everything up to this event id has been delivered. Pass it as `after` to resume in a new watch."""
-        self._pool, self._source = pool, source
+        self._transport, self._source = transport, source
+        self._pool: Pool | None = None
         self._reading: asyncio.Task[tuple[str, T] | HoldfastError] | None = None
         self._is_closed = False
 
@@ -29,6 +32,9 @@ class AsyncWatch(Generic[T]):
         return self
 
     async def __anext__(self) -> T:
+        self._pool = self._pool or self._transport.pool
+        if self._pool is not self._transport.pool:
+            raise ClosedError("the watch belongs to another process or event loop; resume it from its position")
         while not self._is_closed:
             reading = self._reading = self._reading or self._pool.spawn(self._read())
             await asyncio.wait([reading])
@@ -43,7 +49,7 @@ class AsyncWatch(Generic[T]):
 
     async def _read(self) -> tuple[str, T] | HoldfastError:
         try:
-            while not self._pool.is_closed:
+            while not self._transport.pool.is_closed:
                 position, items = await anext(self._source)
                 if items:
                     return position, items[0]
@@ -55,6 +61,8 @@ class AsyncWatch(Generic[T]):
     async def close(self) -> None:
         """Closes the connection and ends the iteration."""
         self._is_closed = True
+        if self._pool is not self._transport.pool:
+            return
         if self._reading:
             await cancel(self._reading)
         await self._source.aclose()

@@ -2,6 +2,7 @@
 
 import secrets
 from typing import Any
+from urllib.parse import quote
 
 from ._values import Guard
 from ._wire import Call, header
@@ -25,5 +26,6 @@ def write(
     elif if_revision is not None:
         headers["If-Match"] = f'"{if_revision:d}"'
     if guard is not None:
-        headers["Holdfast-Guard"] = f"{guard.kind}={guard.name}; token={guard.token:d}"
+        subject = quote(header(f"{guard.kind}={guard.name};")[:-1], safe="/:=")
+        headers["Holdfast-Guard"] = f"{subject}; token={guard.token:d}"
     return Call(method, target, "key", {name: header(value) for name, value in headers.items()}, body)

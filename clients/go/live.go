@@ -1,0 +1,145 @@
+package holdfast
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+const cacheDelay = 2 * time.Second
+
+// ErrNoConfig means that a prefix has no keys, or no release that has been rolled out.
+var ErrNoConfig = errors.New("no config")
+
+// LiveOptions configures a [LiveConfig].
+type LiveOptions struct {
+	// Released follows the releases of the last prefix instead of the keys.
+	Released bool
+	// OnChange gets each config, also the first, before it takes effect. An error rejects it, and aborts its rollout.
+	OnChange func(*Snapshot) error
+	// CacheFile keeps the last good config, which is used if the cluster does not respond within 2 s.
+	CacheFile string
+	// Name is shown in `config release status`. The default has the host and the program.
+	Name string
+	// Labels let a rollout select this consumer.
+	Labels map[string]string
+	// AllowEmpty accepts a prefix without keys.
+	AllowEmpty bool
+
+	_ struct{}
+}
+
+// LiveConfig is config in memory that is replaced as a whole when it changes.
+type LiveConfig struct {
+	follower *follower
+	options  LiveOptions
+	source   string // identifies the config in the cache
+	current  atomic.Pointer[Snapshot]
+	close    func()
+}
+
+// Live returns the keys of some prefixes, of which a later one wins, and keeps them up to date. ctx limits only this call.
+func (c *Client) Live(ctx context.Context, prefixes []string, options LiveOptions) (*LiveConfig, error) {
+	if prefixes = slices.Clone(prefixes); len(prefixes) == 0 {
+		return nil, invalid("no prefix")
+	}
+	for at, prefix := range prefixes {
+		if prefix != "" && !strings.HasSuffix(prefix, "/") {
+			prefixes[at] += "/"
+		}
+	}
+	following, stop := context.WithCancel(c.open)
+	l := &LiveConfig{options: options, source: fmt.Sprintf("%s %q %t", c.namespace, prefixes, options.Released)}
+	l.follower = c.follow(following, report{
+		ID: randomID(), Name: cmp.Or(options.Name, clientName()), Labels: maps.Clone(options.Labels), Prefixes: prefixes, Released: options.Released,
+	})
+	l.close = sync.OnceFunc(func() { stop(); l.follower.leave() })
+	c.atClose(following, l.close)
+	if err := l.applyFirst(ctx); err != nil {
+		l.close()
+		return nil, err
+	}
+	go func() {
+		for {
+			select {
+			case config := <-l.follower.newest:
+				if err := l.apply(config); err != nil {
+					c.warn("keeping the current config", "error", err)
+				}
+			case <-following.Done():
+				return
+			}
+		}
+	}()
+	return l, nil
+}
+
+// Current returns the config in effect, without a request. Read values that belong together from one snapshot.
+func (l *LiveConfig) Current() *Snapshot { return l.current.Load() }
+
+// Close stops following. The last config can still be read.
+func (l *LiveConfig) Close() { l.close() }
+
+func (l *LiveConfig) applyFirst(ctx context.Context) error {
+	var late <-chan time.Time
+	cached := loadSnapshot(l.options.CacheFile, l.source)
+	if cached != nil {
+		late = time.After(cacheDelay)
+	}
+	select {
+	case config := <-l.follower.newest:
+		if err := l.apply(config); err == nil || cached == nil || errors.Is(err, ErrNoConfig) {
+			return err
+		}
+	case err := <-l.follower.failures:
+		if cached == nil || !isTransient(err) {
+			return err
+		}
+	case <-ctx.Done():
+		if cached == nil || ctx.Err() != context.DeadlineExceeded {
+			return context.Cause(ctx)
+		}
+	case <-l.follower.open.Done():
+		return ErrClosed
+	case <-late:
+	}
+	l.follower.warn("using the last good config", "revision", cached.Revision)
+	return l.apply(cached)
+}
+
+// apply makes a config the current one unless it is rejected, and reports the result.
+func (l *LiveConfig) apply(config *Snapshot) (err error) {
+	if at := slices.Index(config.counts, 0); at >= 0 && !l.options.AllowEmpty {
+		err = fmt.Errorf("%w: no key starts with %q", ErrNoConfig, config.layers.Prefixes[at])
+	} else if l.options.OnChange != nil {
+		err = l.options.OnChange(config)
+	}
+	reported := err
+	if err == nil {
+		if l.current.Store(config); l.options.CacheFile != "" {
+			reported = config.save(l.options.CacheFile, l.source)
+		}
+	}
+	l.follower.update(true, func(r *report) {
+		if r.Received == config.Revision {
+			r.Failed = err != nil
+		}
+		if reported != nil {
+			r.Error = fmt.Sprintf("%.250s", reported)
+		}
+		if err == nil {
+			r.Applied, r.Keys = config.Revision, 0
+			for _, count := range config.counts {
+				r.Keys += count
+			}
+		}
+	})
+	return err
+}

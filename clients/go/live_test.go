@@ -1,0 +1,57 @@
+package holdfast
+
+import (
+	"net/http"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+)
+
+func TestLiveMergesLayers(t *testing.T) {
+	ctx, client := onNode(t)
+	for key, value := range map[string]string{"1/a": "1", "1/b/c": "1", "1/d": "1", "1/e/f": "1", "2/b": "2", "2/e": "{}"} {
+		must(client.Put(ctx, key, []byte(value)))
+	}
+	wantError(t, errorOf(client.Live(ctx, []string{"1", "typo"}, LiveOptions{})), ErrNoConfig)
+	seen := make(chan map[string]string, 2)
+	must(client.Live(ctx, []string{"1", "2/"}, LiveOptions{OnChange: func(config *Snapshot) error {
+		values := map[string]string{}
+		for name := range config.Items {
+			values[name] = config.Text(name)
+		}
+		seen <- values
+		return nil
+	}}))
+	must(client.Put(ctx, "2/d/x", []byte("2")))
+	wantText(t, <-seen, "map[a:1 b:2 d:1 e/f:1]")
+	wantText(t, <-seen, "map[a:1 b:2 d/x:2 e/f:1]")
+}
+
+func TestARejectedReleaseIsWithdrawnAndTheCopyStaysGood(t *testing.T) {
+	ctx, client := onNode(t)
+	release := func(port string) string {
+		must(client.Put(ctx, "app/port", []byte(port)))
+		must(client.call(ctx, write(http.MethodPost, client.path("releases"), []byte(`{"prefixes":["app/"]}`), nil)))
+		must(client.call(ctx, write(http.MethodPost, client.path("rollout"), []byte(`{"prefix":"app/"}`), nil)))
+		status := read(client.path("rollout"), nil)
+		status.query.Set("prefix", "app/")
+		for {
+			if body := string(must(client.call(ctx, status)).body); !strings.Contains(body, `"steps"`) {
+				return body
+			}
+		}
+	}
+	prefixes, options := []string{"app/"}, LiveOptions{Released: true, CacheFile: filepath.Join(t.TempDir(), "copy")}
+	options.OnChange = func(config *Snapshot) error { return errorOf(strconv.Atoi(config.Text("port"))) }
+	wantError(t, errorOf(client.Live(ctx, prefixes, options)), ErrNoConfig)
+	release("80")
+	config := must(client.Live(ctx, prefixes, options))
+	wantText(t, strings.Contains(release("eighty"), `"withdrawn":"v2"`), "true")
+	wantText(t, config.Current().Text("port"), "80")
+	release("81")
+	config.Close()
+	down := connect(t, Config{Endpoints: []string{serve(t, dropConnection)}, Namespace: client.namespace, Timeout: 100 * time.Millisecond})
+	wantText(t, must(down.Live(ctx, prefixes, options)).Current().Text("port"), "81")
+}

@@ -1,0 +1,203 @@
+"""Receives config and reports what became of it. Both run in the background, so a busy consumer is still listed."""
+
+import asyncio
+import os
+import secrets
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import aclosing, suppress
+from pathlib import Path
+from typing import Any, TypedDict
+
+from . import _snapshot
+from ._compat import timeout
+from ._errors import ClosedError, ConfigError, HoldfastError, ProblemError, decoding
+from ._pool import cancel
+from ._settings import client_name
+from ._snapshot import ConfigSnapshot
+from ._stream import Stream
+from ._transport import Transport, log
+from ._values import Item
+from ._watch import config_events
+from ._wire import Call, integer
+
+_REPORT_PERIOD = 10
+_PAUSE = 1.0
+"""The pause after an error, and the time that a last report may take."""
+_CACHE_DELAY = 2.0
+
+
+class ConfigOptions(TypedDict, total=False):
+    """The keyword arguments of a live config."""
+
+    released: bool
+    """Follows the releases of the last prefix instead of the keys."""
+    on_change: Callable[[ConfigSnapshot], object]
+    """Gets each config, also the first, before it takes effect. An exception rejects it, and aborts its rollout."""
+    cache: str | os.PathLike[str]
+    """A file for the last good config, which is used if the cluster does not respond within 2 s."""
+    name: str
+    """The name in `config release status`. The default has the host and the program."""
+    labels: Mapping[str, str]
+    """Labels by which a rollout can select this consumer."""
+    allow_empty: bool
+    """Accepts a prefix without keys."""
+
+
+class Follower:
+    def __init__(self, transport: Transport, prefixes: Sequence[str], options: ConfigOptions) -> None:
+        if unknown := options.keys() - ConfigOptions.__optional_keys__:
+            raise TypeError(f"unexpected keyword arguments {sorted(unknown)}")
+        self._transport, self._options, self._is_released = transport, options, options.get("released", False)
+        self._prefixes = [prefix and prefix.removesuffix("/") + "/" for prefix in prefixes] or [""]
+        self._source = f"{transport.settings.namespace} {self._prefixes} {self._is_released}"
+        self._report: dict[str, Any] = {
+            "id": secrets.token_hex(16), "sequence": 0, "prefixes": self._prefixes, "released": self._is_released,
+            "name": options.get("name") or client_name(), "labels": dict(options.get("labels", {})),
+            "received": 0, "failed": False,
+        }  # fmt: skip
+        self._newest: ConfigSnapshot | None = None
+        self._error: HoldfastError | None = None
+        self._arrived, self._updated = asyncio.Event(), asyncio.Event()
+        self._tasks: list[asyncio.Task[None]] = []
+        self._is_closed = False
+
+    async def start(self, fallback: ConfigSnapshot | None = None) -> list[ConfigSnapshot]:
+        """Returns the configs to start with, the best first."""
+        pool = self._transport.pool
+        pool.on_close[self] = self.close
+        self._tasks = [pool.spawn(self._receive()), *([] if self._is_released else [pool.spawn(self._report_keys())])]
+        if fallback is None and (cache := self._options.get("cache")):
+            fallback = await asyncio.to_thread(_snapshot.load, Path(cache), self._source)
+        if fallback is None:
+            return [await self.next()]
+        try:
+            async with timeout(_CACHE_DELAY):
+                return [await self.next(), fallback]
+        except (TimeoutError, HoldfastError) as error:
+            if isinstance(error, ConfigError) or (isinstance(error, ProblemError) and error.status < 429):
+                raise
+        log.warning("the cluster does not respond; using the last good config, of revision %d", fallback.revision)
+        return [fallback]
+
+    async def next(self) -> ConfigSnapshot:
+        """Returns the newest config that has not been returned, or raises the reason why there is none for now."""
+        while not self._is_closed:
+            if (config := self._newest) is not None:
+                self._newest = None
+                return config
+            if error := self._error:
+                self._error = None
+                raise error
+            self._arrived.clear()
+            await self._arrived.wait()
+        raise ClosedError("the config is closed")
+
+    async def settle(self, config: ConfigSnapshot, error: Exception | None) -> None:
+        """Reports that a config is in effect, or why it is not."""
+        if error:
+            log.warning("rejected the config of revision %d: %r", config.revision, error)
+            return self._fail(config, error)
+        if cache := self._options.get("cache"):
+            try:
+                await asyncio.to_thread(_snapshot.save, Path(cache), self._source, config)
+            except OSError as cause:
+                log.warning("cannot save the last good config: %s", cause)
+                self._update(error=f"cannot save the last good copy: {cause.strerror}")
+        failed = self._report["failed"] and self._report["received"] != config.revision
+        return self._update(
+            applied=config.revision, keys=sum(map(config._counts.__getitem__, config.prefixes)), failed=failed
+        )
+
+    async def close(self) -> None:
+        self._is_closed = True
+        self._arrived.set()
+        if self._transport.pool.on_close.pop(self, None):
+            await cancel(*self._tasks)
+            self._update(leaving=not self._report["failed"])
+            with suppress(HoldfastError):
+                await self._send(deadline=_PAUSE)
+
+    def _update(self, **fields: object) -> None:
+        self._report = self._report | fields | {"sequence": self._report["sequence"] + 1}
+        self._updated.set()
+
+    def _fail(self, config: ConfigSnapshot, error: Exception) -> None:
+        text = f"{type(error).__name__}: {error}"[:250].encode(errors="replace").decode()
+        self._update(failed=self._report["failed"] or self._report["received"] == config.revision, error=text)
+
+    def _deliver(self, config: ConfigSnapshot) -> None:
+        self._update(received=config.revision, failed=False)
+        empty = [prefix for prefix, count in config._counts.items() if not count]
+        if empty and not self._options.get("allow_empty"):
+            self._error = ConfigError(f"no key starts with {empty[0]!r}")
+            self._fail(config, self._error)
+        else:
+            self._newest, self._error = config, None
+        self._arrived.set()
+
+    async def _send(self, wait: int = 0, deadline: float | None = None) -> Any:
+        call = Call("POST", self._transport.path("consumers"), body=self._report, wait=wait, deadline=deadline)
+        reply = await self._transport.send(call)
+        with decoding():
+            return reply.json()
+
+    async def _until_updated(self, seconds: float) -> None:
+        with suppress(TimeoutError):
+            async with timeout(seconds):
+                await self._updated.wait()
+
+    async def _receive(self) -> None:
+        while True:
+            try:
+                await (self._follow_releases() if self._is_released else self._follow_keys())
+            except HoldfastError as error:
+                self._error = error
+                self._arrived.set()
+            await asyncio.sleep(_PAUSE)
+
+    async def _follow_releases(self) -> None:
+        """Each report waits for another release, unless it is outdated first."""
+        spawn, wait = self._transport.pool.spawn, 0
+        while True:
+            self._updated.clear()
+            sent, outdated = (
+                spawn(self._send(wait, wait + self._transport.settings.deadline)),
+                spawn(self._updated.wait()),
+            )
+            try:
+                await asyncio.wait([sent, outdated], return_when=asyncio.FIRST_COMPLETED)
+            finally:
+                await cancel(sent, outdated)
+            if sent.cancelled():
+                continue
+            assigned, wait = sent.result(), _REPORT_PERIOD
+            with decoding():
+                if release := assigned.get("release"):
+                    items = map(Item.from_json, release["items"])
+                    self._deliver(ConfigSnapshot(release["prefixes"], release["revision"], items, release["name"]))
+                    self._updated.clear()
+                    await self._until_updated(_PAUSE)  # Replacing a request that waits would close its connection.
+                elif not integer(assigned["revision"]):
+                    self._update(received=0, failed=False)
+                    self._error = ConfigError(f"no release of {self._prefixes[-1]!r} has been rolled out")
+                    self._arrived.set()
+
+    async def _follow_keys(self) -> None:
+        items: dict[str, Item | None] = {}
+        subject = {"prefix": self._prefixes if all(self._prefixes) else []}
+        stream = Stream(self._transport, self._transport.path("watch"), subject, {"initial": "state"})
+        async with aclosing(config_events(stream)) as source:
+            async for _, events in source:
+                for event in events:
+                    items = {key: it for key, it in items.items() if it} | {it.key: it.item for it in event.changes}
+                    self._deliver(ConfigSnapshot(self._prefixes, event.revision, filter(None, items.values()), None))
+                    await asyncio.sleep(0)  # A backlog must not delay keepalives.
+
+    async def _report_keys(self) -> None:
+        """The keys arrive whether or not the reports do, as on a cluster of an earlier version."""
+        while True:
+            await asyncio.sleep(0.05)
+            self._updated.clear()
+            with suppress(HoldfastError):
+                await self._send()
+            await self._until_updated(_REPORT_PERIOD)
