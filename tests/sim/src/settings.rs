@@ -83,7 +83,8 @@ impl Settings {
             heartbeat_ms: pick(&[100, 100, 100, 75]),
             // Far below what the flags allow, so that a short run purges its log and sends snapshots.
             snapshot_bytes: pick(&[16 << 10, 16 << 10, 64 << 10, 1 << 20]),
-            transfer_bytes_per_second: pick(&[20_000, 100_000_000]),
+            // A minority and a new member share this rate. Each needs more than the rate at which the log grows.
+            transfer_bytes_per_second: pick(&[20_000 * (voters as u64 / 2 + 1), 100_000_000]),
             retention_ms: pick(&[5_000, 30_000, 3_600_000]),
             latency: micros(50)..micros(pick(&[200, 1_000, 5_000])),
             sync_time: micros(100)..micros(pick(&[500, 3_000, 10_000])),
