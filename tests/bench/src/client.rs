@@ -46,6 +46,15 @@ impl BenchClient {
         }
     }
 
+    /// Makes an existing session the owner of the locks that the client acquires afterwards.
+    pub(super) fn use_session(&mut self, session: &str) -> Result<()> {
+        match self {
+            Self::Holdfast(client) => client.session = Some(session.to_owned()),
+            Self::Etcd(client) => client.lease = Some(session.parse()?),
+        }
+        Ok(())
+    }
+
     /// Renews a session.
     pub(super) async fn keep_alive(&mut self, session: &str) -> Result<()> {
         match self {

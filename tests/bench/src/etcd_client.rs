@@ -16,7 +16,7 @@ use crate::etcd_message::{GrantPermissionRequest, NamePair, Permission};
 pub(super) struct EtcdClient {
     grpc: GrpcClient,
     /// The lease that its locks belong to.
-    lease: Option<i64>,
+    pub(super) lease: Option<i64>,
     keepalives: Option<GrpcStream<LeaseId, LeaseResponse>>,
 }
 

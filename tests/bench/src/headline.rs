@@ -2,6 +2,7 @@
 
 use anyhow::{Context, Result, ensure};
 
+use crate::aged::AgedClusters;
 use crate::figures::{Figure, Measurement, median_of};
 use crate::options::{AccessControl, BenchOptions, SystemKind};
 use crate::report::{self, HostInfo};
@@ -10,9 +11,11 @@ use crate::schedule;
 use crate::summary::{self, Comparison, Summary};
 use crate::system::Binaries;
 
+const MILLION: &str = "load and restart, 1000000 keys";
+
 /// The rows of the table: the published names of the load and of the figure, then the case and the figure that supply it.
 #[rustfmt::skip]
-const ROWS: [(&str, &str, &str, Figure); 17] = [
+const ROWS: [(&str, &str, &str, Figure); 21] = [
     ("Writes, 64 clients", "writes/s", "put, 64 clients", Figure::PerSecond),
     ("Writes, 64 clients", "p99 ms", "put, 64 clients", Figure::P99Ms),
     ("Linearizable reads, 64 clients", "reads/s", "get, 64 clients", Figure::PerSecond),
@@ -27,6 +30,10 @@ const ROWS: [(&str, &str, &str, Figure); 17] = [
     ("Leader silent", "median ms to the next write", "leader silent", Figure::MedianMs),
     ("Idle", "CPU of the busiest node, % of a core", "idle", Figure::NodeCpuPercent),
     ("Idle", "memory of the largest node, MB", "idle", Figure::MemoryMb),
+    ("etcd API: writes, 64 clients", "writes/s", "put, 64 clients", Figure::PerSecond),
+    ("etcd API: loading a million keys", "keys/s", MILLION, Figure::PerSecond),
+    ("etcd API: a million keys", "memory of the largest node, MB", MILLION, Figure::MemoryMb),
+    ("etcd API: a million keys", "seconds from a crash to the first read", MILLION, Figure::RestartSeconds),
     ("Writes, 64 clients, enforced", "writes/s", "put, 64 clients, enforced", Figure::PerSecond),
     ("Linearizable reads, 64 clients, enforced", "reads/s", "get, 64 clients, enforced", Figure::PerSecond),
     ("Lock cycles, 64 clients, enforced", "cycles/s", "lock and unlock, 64 clients, enforced", Figure::PerSecond),
@@ -49,10 +56,14 @@ pub(super) async fn run(
     };
     let open = with(AccessControl::Open, &[64]);
     let also_alone = with(AccessControl::Open, &[1, 64]);
-    let enforced = with(AccessControl::Enforced, &[64]);
-    let mut runs = Vec::new();
+    let enforced = BenchOptions { new_store: true, ..with(AccessControl::Enforced, &[64]) };
+    let over_grpc =
+        BenchOptions { systems: vec![SystemKind::HoldfastEtcd, SystemKind::Etcd], ..open.clone() };
+    let mut both_apis = also_alone.clone();
+    both_apis.systems.push(SystemKind::HoldfastEtcd);
+    let (mut runs, mut aged) = (Vec::new(), AgedClusters::default());
     for (scenario, options) in [
-        (Scenario::Put, &also_alone),
+        (Scenario::Put, &both_apis),
         (Scenario::Get, &open),
         (Scenario::LockCycle, &also_alone),
         (Scenario::Contended, &open),
@@ -61,11 +72,12 @@ pub(super) async fn run(
         (Scenario::Failover, &open),
         (Scenario::SilentLeader, &open),
         (Scenario::Idle, &open),
+        (Scenario::Million, &over_grpc),
         (Scenario::Put, &enforced),
         (Scenario::Get, &enforced),
         (Scenario::LockCycle, &enforced),
     ] {
-        runs.extend(schedule::measure(scenario, options, binaries).await?);
+        runs.extend(schedule::measure(scenario, options, binaries, &mut aged).await?);
     }
     let command = format!("{} --kills {}", options.arguments("--headline"), options.kills);
     let command = format!("make bench BENCH=\"{command}\"");
@@ -81,17 +93,25 @@ pub(super) async fn run(
 fn comparisons(runs: &[Measurement]) -> Result<Vec<Comparison>> {
     let mut rows = Vec::new();
     for (load, name, case, figure) in ROWS {
-        let of = |system: SystemKind| {
+        let of = |system: SystemKind, figure: Figure| {
             median_of(runs.iter().filter(|run| run.case == case && run.system == system), figure)
                 .map(|median| (median * 1e3).round() / 1e3)
                 .with_context(|| format!("{} has no valid measurement of {case:?}", system.name()))
         };
+        let holdfast =
+            if load.starts_with("etcd API") { SystemKind::HoldfastEtcd } else { SystemKind::Holdfast };
+        let cpu_us = |system| of(system, Figure::ServersCpuPerThousand).map(|ms| (ms * 1e3).round());
         rows.push(Comparison {
+            cpu_us: if figure == Figure::PerSecond {
+                Some([cpu_us(holdfast)?, cpu_us(SystemKind::Etcd)?])
+            } else {
+                None
+            },
             load: load.to_owned(),
             figure: name.to_owned(),
             higher_is_better: matches!(figure, Figure::PerSecond | Figure::EventsPerSecond),
-            holdfast: of(SystemKind::Holdfast)?,
-            etcd: of(SystemKind::Etcd)?,
+            holdfast: of(holdfast, figure)?,
+            etcd: of(SystemKind::Etcd, figure)?,
         });
     }
     Ok(rows)

@@ -18,13 +18,12 @@ const WAIT_MS: u64 = 600_000;
 pub(super) struct HoldfastClient {
     connection: HttpConnection,
     /// The session that its locks belong to.
-    session: Option<String>,
-    claims: u64,
+    pub(super) session: Option<String>,
 }
 
 impl HoldfastClient {
     pub(super) fn new(server: Server) -> Result<Self> {
-        Ok(Self { connection: HttpConnection::new(server)?, session: None, claims: 0 })
+        Ok(Self { connection: HttpConnection::new(server)?, session: None })
     }
 
     async fn expect(
@@ -87,8 +86,7 @@ impl HoldfastClient {
     /// Acquires a lock, waiting until it is free. Returns the path of the claim.
     pub(super) async fn lock(&mut self, name: &str) -> Result<Bytes> {
         let session = self.session.as_deref().context("locking requires a session")?;
-        self.claims += 1;
-        let path = format!("{NAMESPACE}/locks/{name}/claims/{session}-{}", self.claims);
+        let path = format!("{NAMESPACE}/locks/{name}/claims/{:032x}", rand::random::<u128>());
         let body = format!("{{\"session\":\"{session}\",\"wait_ms\":{WAIT_MS}}}");
         self.expect(Method::PUT, &path, true, body.into(), &[StatusCode::CREATED]).await?;
         Ok(path.into())

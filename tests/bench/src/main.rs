@@ -12,6 +12,7 @@
 //!
 //! [`headline`] and [`scaling`] run fixed selections of the scenarios, and print the tables of the documentation.
 
+mod aged;
 mod chart;
 mod client;
 mod closed_loop;

@@ -9,7 +9,8 @@ use crate::holdfast::ClusterShape;
 use crate::scenario::Scenario;
 
 /// The options that `--headline` and `--scaling` set themselves or do not use.
-const FIXED_OPTIONS: [&str; 11] = [
+const FIXED_OPTIONS: [&str; 12] = [
+    "new_store",
     "clients",
     "contenders",
     "watchers",
@@ -69,6 +70,9 @@ pub(super) struct BenchOptions {
     /// Repetitions of each scenario; the systems alternate in order
     #[arg(long, default_value_t = 3)]
     pub(super) repeats: usize,
+    /// Give every measurement a new cluster. By default, put, get, mixed, lock-cycle, contended and sessions share aged ones
+    #[arg(long)]
+    pub(super) new_store: bool,
     /// Leaders killed by `failover`, and stopped by `silent-leader`
     #[arg(long, default_value_t = 30)]
     pub(super) kills: usize,

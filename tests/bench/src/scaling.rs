@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 
+use crate::aged::AgedClusters;
 use crate::figures::{Figure, Measurement, count, median_of};
 use crate::holdfast::ClusterShape;
 use crate::markdown::{self, number};
@@ -143,7 +144,9 @@ async fn measure_growth(
     let mut runs = Vec::new();
     for size in sizes {
         (growth.set_size)(&mut options, size);
-        runs.push(schedule::measure(growth.scenario, &options, binaries).await?);
+        runs.push(
+            schedule::measure(growth.scenario, &options, binaries, &mut AgedClusters::default()).await?,
+        );
     }
     let mut rows = Vec::new();
     for selector in growth.rows {
@@ -163,7 +166,7 @@ async fn measure_shapes(mut options: BenchOptions, binaries: &Binaries) -> Resul
         options.shape = shape;
         let mut runs = Vec::new();
         for scenario in [Scenario::Put, Scenario::Get, Scenario::LockCycle] {
-            runs.extend(schedule::measure(scenario, &options, binaries).await?);
+            runs.extend(schedule::measure(scenario, &options, binaries, &mut AgedClusters::default()).await?);
         }
         ensure_delayed(&runs, Figure::SyncMs, shape.disk_delay)?;
         ensure_delayed(&runs, Figure::RoundTripMs, 2 * shape.network_delay)?;

@@ -1,4 +1,4 @@
-//! Runs each scenario on both systems in alternating order (A B, then B A), each time on a new cluster.
+//! Runs each scenario on both systems in alternating order (A B, then B A).
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -8,11 +8,12 @@ use clap::ValueEnum as _;
 use holdfast_tests::harness::{Binary, Scratch, raise_open_files};
 use tokio::signal::unix::{SignalKind, signal};
 
+use crate::aged::AgedClusters;
 use crate::figures::Measurement;
 use crate::options::{AccessControl, BenchOptions, SystemKind, TargetNodes};
 use crate::report::{self, HostInfo};
 use crate::scenario::Scenario;
-use crate::system::{Binaries, System, etcd_on_path};
+use crate::system::{Binaries, etcd_on_path};
 use crate::{headline, scaling, summary};
 
 /// The pause between two clusters, in which the disk completes the previous cluster's writes.
@@ -65,7 +66,7 @@ async fn run(options: &BenchOptions) -> Result<bool> {
     let runs = if options.headline {
         headline::run(options, &binaries, &machine).await?
     } else if options.scaling {
-        scaling::run(options, &binaries, &machine).await?
+        scaling::run(&BenchOptions { new_store: true, ..options.clone() }, &binaries, &machine).await?
     } else {
         run_scenarios(options, &binaries, &machine).await?
     };
@@ -94,9 +95,9 @@ async fn run_scenarios(
     }
     let scenarios =
         if options.scenarios.is_empty() { Scenario::value_variants() } else { &options.scenarios };
-    let mut runs = Vec::new();
+    let (mut runs, mut aged) = (Vec::new(), AgedClusters::default());
     for scenario in scenarios {
-        runs.extend(measure(*scenario, &options, binaries).await?);
+        runs.extend(measure(*scenario, &options, binaries, &mut aged).await?);
     }
     report::print(machine, &runs, options.json)?;
     Ok(runs)
@@ -107,6 +108,7 @@ pub(super) async fn measure(
     scenario: Scenario,
     options: &BenchOptions,
     binaries: &Binaries,
+    aged: &mut AgedClusters,
 ) -> Result<Vec<Measurement>> {
     let mut order: Vec<_> = options
         .systems
@@ -118,7 +120,7 @@ pub(super) async fn measure(
     let mut runs = Vec::new();
     for _ in 0..repeats {
         for &(system, control) in &order {
-            let measured = Box::pin(measure_one(scenario, system, control, binaries, options)).await;
+            let measured = Box::pin(measure_one(scenario, system, control, binaries, options, aged)).await;
             let measured = measured.unwrap_or_else(|error| vec![aborted(scenario, system, &error)]);
             measured.iter().for_each(|run| report::progress(&report::run_line(run)));
             report::save(options.save.as_deref(), &measured)?;
@@ -142,13 +144,15 @@ async fn measure_one(
     control: AccessControl,
     binaries: &Binaries,
     options: &BenchOptions,
+    aged: &mut AgedClusters,
 ) -> Result<Vec<Measurement>> {
-    let mut system = Box::pin(System::start(kind, control, scenario.shape(options.shape), binaries))
-        .await
-        .with_context(|| format!("start {}", kind.name()))?;
-    let measured = Box::pin(scenario.measure(&mut system, options)).await;
+    let mut cluster = Box::pin(aged.take(scenario, (kind, control), options, binaries)).await?;
+    let measured = Box::pin(scenario.measure(&mut cluster, options)).await;
     let mut runs = measured.with_context(|| format!("measure {scenario:?} of {}", kind.name()))?;
-    drop(system);
+    // Its sessions would expire during the next measurement.
+    if scenario != Scenario::Sessions {
+        aged.put_back((kind, control), cluster)?;
+    }
     runs.iter_mut().for_each(|run| run.system = kind);
     if scenario.uses_only_the_leader() {
         runs.iter_mut().for_each(|run| run.case = TargetNodes::Leader.name_case(&run.case));

@@ -28,6 +28,9 @@ pub(super) struct Comparison {
     pub(super) higher_is_better: bool,
     pub(super) holdfast: f64,
     pub(super) etcd: f64,
+    /// For a throughput: the CPU time of all nodes for one operation, of Holdfast and of etcd.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) cpu_us: Option<[f64; 2]>,
 }
 
 impl Comparison {
@@ -60,12 +63,14 @@ impl Summary {
                 number(row.holdfast),
                 number(row.etcd),
                 number(row.ratio()),
+                row.cpu_us.map(|cpu| cpu.map(number).join(" / ")).unwrap_or_default(),
             ]
         };
         let rows: Vec<_> = self.rows.iter().map(cells).collect();
-        let table = markdown::table(&["Load", "Figure", "Holdfast", "etcd", "Ratio"], 2, &rows);
+        let table = markdown::table(&["Load", "Figure", "Holdfast", "etcd", "Ratio", "CPU µs"], 2, &rows);
         format!(
-            "{table}\n- **Ratio:** above 1 means that Holdfast is better.\n- **Command:** `{}`\n- **Machine:** {}\n",
+            "{table}\n- **Ratio:** above 1 means that Holdfast is better.\n\
+             - **CPU µs:** the CPU time of all nodes for one operation, of Holdfast / of etcd.\n- **Command:** `{}`\n- **Machine:** {}\n",
             self.command, self.machine
         )
     }
@@ -117,6 +122,7 @@ mod tests {
             higher_is_better,
             holdfast,
             etcd: 1_000.0,
+            cpu_us: higher_is_better.then_some([100.0, 300.0]),
         };
         let rows = vec![row("writes/s", true), row("p99 ms", false)];
         Summary { command: "make bench".to_owned(), machine: "two cores".to_owned(), rows }
@@ -152,7 +158,7 @@ mod tests {
             text.starts_with("before\n") && text.ends_with("after\n") && !text.contains("stale"),
             "{text}"
         );
-        assert!(text.contains("| writes/s | 4,000 | 1,000 | 4.00 |"), "{text}");
+        assert!(text.contains("| writes/s | 4,000 | 1,000 | 4.00 | 100 / 300 |"), "{text}");
         assert!(text.contains("| p99 ms | 4,000 | 1,000 | 0.25 |"), "{text}");
         assert!(read(&json.with_extension("svg")).unwrap().contains("Writes: p99 ms"));
 

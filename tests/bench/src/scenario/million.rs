@@ -27,6 +27,7 @@ pub(super) async fn measure(system: &mut System, options: &BenchOptions) -> Resu
     load(system, options.keys, WRITERS).await?;
     let loading = began.elapsed();
     tokio::time::sleep(PAUSE).await;
+    let cpu_seconds: f64 = system.servers_cpu_seconds()?.iter().sum();
     let (memory, disk) = (system.memory_mb()?, system.disk_mb()?);
     for node in 0..NODES {
         system.kill(node)?;
@@ -44,6 +45,7 @@ pub(super) async fn measure(system: &mut System, options: &BenchOptions) -> Resu
         system: system.kind(),
         figures: vec![
             (Figure::PerSecond, count(options.keys) / loading.as_secs_f64()),
+            (Figure::ServersCpuPerThousand, 1e3 * cpu_seconds / count(options.keys)),
             (Figure::MemoryMb, memory),
             (Figure::DiskMb, disk),
             (Figure::RestartSeconds, restart.as_secs_f64()),

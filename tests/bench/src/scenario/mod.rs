@@ -1,4 +1,4 @@
-//! The scenarios. Each one runs on a new cluster and returns its measurements.
+//! The scenarios. Each one runs on a cluster and returns its measurements.
 
 mod consumers;
 mod contended;
@@ -21,6 +21,8 @@ use std::sync::Arc;
 use anyhow::Result;
 use clap::ValueEnum;
 
+pub(super) use self::lock_cycle::age_locks;
+use crate::aged::AgedCluster;
 use crate::figures::Measurement;
 use crate::holdfast::ClusterShape;
 use crate::options::{AccessControl, BenchOptions, SystemKind};
@@ -33,6 +35,8 @@ use crate::system::System;
 pub(super) const VALUE_BYTES: usize = 256;
 /// The keys that reads and writes choose from.
 const KEYS: usize = 10_000;
+/// The versions of each key in an aged store: more than Holdfast retains by count.
+const AGED_VERSIONS: usize = 101;
 /// Keys per transaction when keys are preloaded.
 const TXN_KEYS: usize = 100;
 
@@ -108,6 +112,14 @@ impl Scenario {
         }
     }
 
+    /// Returns whether the scenario runs on an aged store by default.
+    pub(super) fn is_aged(self) -> bool {
+        matches!(
+            self,
+            Self::Put | Self::Get | Self::Mixed | Self::LockCycle | Self::Contended | Self::Sessions
+        )
+    }
+
     /// Returns whether the scenario ignores `--target`, because it tests what the leader withstands.
     pub(super) fn uses_only_the_leader(self) -> bool {
         matches!(self, Self::Hostile | Self::Overload | Self::Join)
@@ -141,17 +153,20 @@ impl Scenario {
         }
     }
 
-    /// Measures a fresh cluster.
+    /// Measures a cluster.
     pub(super) async fn measure(
         self,
-        system: &mut System,
+        AgedCluster { system, has_keys, sessions }: &mut AgedCluster,
         options: &BenchOptions,
     ) -> Result<Vec<Measurement>> {
+        if matches!(self, Self::Put | Self::Get | Self::Mixed) && !*has_keys {
+            load(system, KEYS, 4).await?;
+        }
         match self {
             Self::Put => requests::measure(system, options, RequestMix::Put).await,
             Self::Get => requests::measure(system, options, RequestMix::Get).await,
             Self::Mixed => requests::measure(system, options, RequestMix::Both).await,
-            Self::LockCycle => lock_cycle::measure(system, options).await,
+            Self::LockCycle => lock_cycle::measure(system, options, sessions).await,
             Self::Contended => contended::measure(system, options).await,
             Self::Watch => watchers::measure(system, options, WriteRate::Adaptive).await,
             Self::WatchLag => watchers::measure(system, options, WriteRate::Fixed).await,
@@ -182,6 +197,14 @@ fn value() -> Arc<str> {
     use rand::Rng as _;
     let mut random = rand::rng();
     (0..VALUE_BYTES).map(|_| char::from(random.random_range(b'a'..=b'z'))).collect::<String>().into()
+}
+
+/// Writes all versions of the keys of an aged store.
+pub(super) async fn age_keys(system: &System) -> Result<()> {
+    for _ in 0..AGED_VERSIONS {
+        load(system, KEYS, 10).await?;
+    }
+    Ok(())
 }
 
 /// Preloads keys, in transactions.

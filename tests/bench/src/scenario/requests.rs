@@ -8,7 +8,7 @@ use crate::client::BenchClient;
 use crate::closed_loop::{Operation, Window, drive, measurement, sample_counters};
 use crate::figures::Measurement;
 use crate::options::BenchOptions;
-use crate::scenario::{KEYS, VALUE_BYTES, key, load, value};
+use crate::scenario::{KEYS, VALUE_BYTES, key, value};
 use crate::system::System;
 
 /// The kinds of requests that the clients send.
@@ -69,11 +69,10 @@ pub(super) async fn measure(
     options: &BenchOptions,
     mix: RequestMix,
 ) -> Result<Vec<Measurement>> {
-    load(system, KEYS, 4).await?;
     measure_loaded(system, options, &Requests::new(mix, KEYS), &options.clients).await
 }
 
-/// Like [`measure`], for keys that exist already.
+/// Like [`measure`], for any keys and clients.
 pub(super) async fn measure_loaded(
     system: &System,
     options: &BenchOptions,
