@@ -7,6 +7,7 @@ use std::sync::Arc;
 use crate::access::Policy;
 use crate::domain::entry::Entry;
 use crate::domain::machine::{Machine, OldestTimes};
+use crate::domain::shortcuts::Shortcuts;
 use crate::domain::tables::overlay::Overlay;
 use crate::domain::{Applied, Changes, Fault, Meta, Proposal, StateHash, Table, Tables, tables::key};
 use crate::{LeaderId, NodeId, Revision};
@@ -22,6 +23,7 @@ pub struct Batch<'a, T> {
     /// Copied at the first change.
     pub(crate) policy: Arc<Policy>,
     pub(crate) oldest: OldestTimes,
+    pub(crate) shortcuts: Shortcuts,
 }
 
 /// A former member. Its id is rejected permanently.
@@ -49,6 +51,7 @@ impl<'a, T: Tables> Batch<'a, T> {
             meta: &mut self.meta,
             policy: &mut self.policy,
             oldest: &mut self.oldest,
+            shortcuts: &mut self.shortcuts,
             events: Vec::new(),
             unsettled: BTreeSet::new(),
             bugs: self.machine.bugs,
@@ -93,6 +96,7 @@ impl<'a, T: Tables> Batch<'a, T> {
         }
         self.machine.meta = self.meta;
         self.machine.policy = self.policy;
+        self.machine.shortcuts = self.shortcuts;
         self.machine.oldest = self.oldest;
         self.machine.low_water_marks.clone_from(self.rows.low_water_marks());
         self.rows.into_changes()

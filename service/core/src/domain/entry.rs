@@ -7,6 +7,7 @@ use crate::access::Policy;
 use crate::domain::key_write::WritePlan;
 use crate::domain::keys::prefix::split_fault;
 use crate::domain::machine::{OldestTimes, SeededBugs};
+use crate::domain::shortcuts::Shortcuts;
 use crate::domain::tables::overlay::Overlay;
 use crate::domain::{
     Applied, Change, Command, Event, Fault, LockRef, Meta, Outcome, Proposal, Rejection, Settings, Success,
@@ -21,6 +22,7 @@ pub(crate) struct Entry<'e, 'a, T> {
     pub(crate) meta: &'e mut Meta,
     pub(crate) policy: &'e mut Arc<Policy>,
     pub(crate) oldest: &'e mut OldestTimes,
+    pub(crate) shortcuts: &'e mut Shortcuts,
     pub(crate) events: Vec<Event>,
     /// Locks that lost a claim. Their waiters are granted only after all removals of the entry.
     pub(crate) unsettled: BTreeSet<LockRef>,

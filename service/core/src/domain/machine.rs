@@ -6,6 +6,7 @@ use crate::LogTime;
 use crate::access::Policy;
 use crate::domain::apply_batch::Batch;
 use crate::domain::low_water_marks::LowWaterMarks;
+use crate::domain::shortcuts::Shortcuts;
 use crate::domain::tables::overlay::Overlay;
 use crate::domain::{Fault, LEVEL, Level, Meta, Table, Tables, View, tables::key, tables::record};
 
@@ -17,6 +18,7 @@ pub struct Machine {
     pub(crate) policy: Arc<Policy>,
     pub(crate) oldest: OldestTimes,
     pub(crate) low_water_marks: LowWaterMarks,
+    pub(crate) shortcuts: Shortcuts,
     pub(crate) bugs: SeededBugs,
     pub(crate) checks_stale_meta: bool,
     /// The highest level that this machine applies.
@@ -101,6 +103,7 @@ impl Machine {
             supported,
             oldest: OldestTimes::UNKNOWN,
             low_water_marks: LowWaterMarks::default(),
+            shortcuts: Shortcuts::default(),
             bugs: SeededBugs::default(),
             checks_stale_meta: false,
         })
@@ -123,7 +126,7 @@ impl Machine {
     pub fn batch<'a, T: Tables>(&'a mut self, base: &'a T) -> Batch<'a, T> {
         let (meta, policy, oldest) = (self.meta.clone(), Arc::clone(&self.policy), self.oldest);
         let rows = Overlay::new(base, self.low_water_marks.clone());
-        Batch { machine: self, rows, meta, policy, oldest }
+        Batch { shortcuts: std::mem::take(&mut self.shortcuts), machine: self, rows, meta, policy, oldest }
     }
 
     /// Enables seeded bugs.

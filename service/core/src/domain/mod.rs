@@ -24,6 +24,7 @@ mod entry;
 mod low_water_marks;
 mod machine;
 mod meta;
+mod shortcuts;
 mod tables;
 mod view;
 

@@ -32,7 +32,10 @@ impl Proposal {
     /// The bytes of this proposal.
     #[must_use]
     pub fn encode(&self) -> Bytes {
-        let bytes = postcard::to_extend(self, vec![FORMAT_FIRST]).expect("a proposal holds only plain data");
+        // Most proposals fit without growing.
+        let mut bytes = Vec::with_capacity(512);
+        bytes.push(FORMAT_FIRST);
+        let bytes = postcard::to_io(self, bytes).expect("a proposal holds only plain data");
         Bytes::from(bytes)
     }
 

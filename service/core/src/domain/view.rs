@@ -157,8 +157,9 @@ impl<'a, T: Tables> View<'a, T> {
         Self(tables, None)
     }
 
-    /// A view of the tables of an unfinished batch, which lack its metadata.
-    pub(super) const fn with_meta(tables: &'a T, meta: &'a Meta) -> Self {
+    /// A view that takes this metadata instead of its row, which lags in an unfinished batch.
+    #[doc(hidden)]
+    pub const fn with_meta(tables: &'a T, meta: &'a Meta) -> Self {
         Self(tables, Some(meta))
     }
 

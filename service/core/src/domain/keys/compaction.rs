@@ -111,14 +111,42 @@ impl<T: Tables> Entry<'_, '_, T> {
         &mut self,
         namespace: &NamespaceName,
         key: &ConfigKey,
-        window: Revision,
-        newest: u64,
+        old: &ConfigHead,
+        revision: Revision,
     ) -> Result<Revision, Fault> {
         let kept = self.meta.settings.history_versions.max(1);
         let kept = if self.bugs().window_one_short { (kept - 1).max(1) } else { kept };
-        if newest <= kept || self.has_history_tables() {
-            return Ok(window);
+        if self.has_history_tables() {
+            return Ok(old.window);
         }
+        let known =
+            self.shortcuts.add_version(&key::config(namespace, key), [old.mod_revision, revision], kept);
+        if old.version < kept {
+            return Ok(old.window);
+        }
+        let scan = || self.find_window(namespace, key, old.window, old.version + 2 - kept);
+        let (window, is_prunable) = match known {
+            // Compacting either version would have raised the compacted revision.
+            Some([left, next]) if left == old.window && self.meta.compacted_revision < left => {
+                debug_assert_eq!(scan()?, (next, true));
+                (next, true)
+            }
+            Some(_) | None => scan()?,
+        };
+        if is_prunable {
+            self.rows.put(Table::Prunable, key::config_by_revision(window, namespace, key), &());
+        }
+        Ok(window)
+    }
+
+    /// Returns the start of the window whose oldest version is `oldest`, and whether a retained version has left it.
+    fn find_window(
+        &self,
+        namespace: &NamespaceName,
+        key: &ConfigKey,
+        window: Revision,
+        oldest: u64,
+    ) -> Result<(Revision, bool), Fault> {
         let range = KeyRange::prefix(key::config_versions_prefix(namespace, key))
             .after(key::config_version(namespace, key, window));
         let Some((row, value)) = record::rows(self.rows, Table::ConfigVersion, &range, 1)?.pop() else {
@@ -131,14 +159,11 @@ impl<T: Tables> Entry<'_, '_, T> {
         // If compaction by size removed the edge of the window, the next version may be newer than
         // the edge.
         match record::open(Table::ConfigVersion, &row, &value)? {
-            ConfigVersion::Put { version, .. } if version <= newest - kept + 1 => {
+            ConfigVersion::Put { version, .. } if version <= oldest => {
                 let row = key::config_by_revision(next, namespace, key);
-                if self.rows.read::<Superseded>(Table::Superseded, &row)?.is_some() {
-                    self.rows.put(Table::Prunable, row, &());
-                }
-                Ok(next)
+                Ok((next, self.rows.read::<Superseded>(Table::Superseded, &row)?.is_some()))
             }
-            ConfigVersion::Put { .. } => Ok(window),
+            ConfigVersion::Put { .. } => Ok((window, false)),
             ConfigVersion::Deleted { .. } => Err(Fault::damaged(
                 Table::ConfigVersion,
                 &row,

@@ -143,11 +143,11 @@ impl<T: Tables> Entry<'_, '_, T> {
         let owner = head.as_ref().and_then(|head| head.session.as_ref());
         self.change_owner(namespace, key, owner, session.as_ref())?;
         self.resize_key(namespace, key, head.as_ref().map(|head| head.value_bytes), Some(value_bytes))?;
-        let (create_revision, version, window) = match &head {
-            Some(head) => (head.create_revision, head.version + 1, head.window),
+        let (create_revision, version) = match &head {
+            Some(head) => (head.create_revision, head.version + 1),
             None => {
                 self.update_namespace(namespace, |namespace| namespace.keys += 1)?;
-                (revision, 1, revision)
+                (revision, 1)
             }
         };
         let item = ConfigItem {
@@ -161,11 +161,12 @@ impl<T: Tables> Entry<'_, '_, T> {
             managed_by,
         };
         self.put_version(namespace, &item);
+        let mut window = revision;
         if let Some(head) = &head {
             let superseded = Superseded::by_put(key, head, self.meta.time);
             self.supersede(namespace, key, revision, &superseded);
+            window = self.slide_window(namespace, key, head, revision)?;
         }
-        let window = self.slide_window(namespace, key, window, version)?;
         let head = ConfigHead::of(&item, window);
         self.rows.put(Table::ConfigHead, key::config(namespace, key), &head);
         self.rows.put(Table::ConfigChange, key::config_by_revision(revision, namespace, key), &());

@@ -21,6 +21,9 @@ use crate::domain::{
 use crate::limits::DROPPED_PER_ENTRY_MAX;
 use crate::{FencingToken, LogTime, Revision, SessionId};
 
+/// The tombstones that a session at its limit reads with one scan.
+const READ_AHEAD: usize = 32;
+
 /// The tombstone of an ended session.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SessionTombstone {
@@ -184,14 +187,15 @@ impl<T: Tables> Entry<'_, '_, T> {
         self.rows.put(Table::SessionClaimTombstone, key::session_claim_tombstone(id, revision, claim), &());
         session.tombstones += 1;
         while self.meta.settings.session_tombstones_max < session.tombstones {
-            if self.forget_claims_of(id, &mut session.tombstones_from, 1)? == 0 {
+            let Some(oldest) = self.take_oldest_tombstone(id, session.tombstones_from, revision)? else {
                 let key = key::session(id);
                 return Err(Fault::damaged(
                     Table::Session,
                     &key,
                     "its tombstone count includes missing tombstones",
                 ));
-            }
+            };
+            session.tombstones_from = self.forget_claim(oldest)?;
             session.tombstones -= 1;
         }
         Ok(())
@@ -213,6 +217,7 @@ impl<T: Tables> Entry<'_, '_, T> {
 
     /// Adds the claim tombstones of an ended explicit session to the age index.
     pub(crate) fn age_claims_of(&mut self, id: &SessionId, session: &Session, revision: Revision) {
+        self.shortcuts.forget_session(id);
         if session.tombstones != 0 {
             self.meta.counters.tombstones += session.tombstones;
             self.age(revision, AgedItem::SessionClaims(id.clone()));
@@ -321,19 +326,41 @@ impl<T: Tables> Entry<'_, '_, T> {
         from: &mut Revision,
         limit: usize,
     ) -> Result<usize, Fault> {
-        let range = KeyRange::prefix(key::session_prefix(id));
-        let range = range.starting_at(key::session_tombstones(id, *from));
-        let rows = record::rows(self.rows, Table::SessionClaimTombstone, &range, limit)?;
-        for (key, value) in &rows {
-            record::open::<()>(Table::SessionClaimTombstone, key, value)?;
-            let mut reader = KeyReader::new(Table::SessionClaimTombstone, key);
-            reader.session()?;
-            *from = reader.revision()?;
-            let claim = reader.last_claim()?;
-            self.rows.delete(Table::Claim, key::claim(&claim));
-            self.rows.delete(Table::SessionClaimTombstone, key.clone());
+        let rows = oldest_tombstones(self.rows, id, *from, limit)?;
+        let count = rows.len();
+        for row in rows {
+            *from = self.forget_claim(row)?;
         }
-        Ok(rows.len())
+        Ok(count)
+    }
+
+    /// Returns the index row of the oldest claim tombstone of a live session, which the caller must delete.
+    fn take_oldest_tombstone(
+        &mut self,
+        id: &SessionId,
+        from: Revision,
+        now: Revision,
+    ) -> Result<Option<Vec<u8>>, Fault> {
+        let ahead = self.shortcuts.tombstones_of(id);
+        if let Some(oldest) = ahead.pop() {
+            debug_assert_eq!(oldest_tombstones(self.rows, id, from, 1)?.first(), Some(&oldest));
+            return Ok(Some(oldest));
+        }
+        let mut rows = oldest_tombstones(self.rows, id, from, READ_AHEAD)?.into_iter();
+        // This revision may still add rows between its own.
+        let (oldest, open) = (rows.next(), key::session_tombstones(id, now));
+        ahead.extend(rows.rev().filter(|row| *row < open));
+        Ok(oldest)
+    }
+
+    /// Deletes the claim tombstone of an index row, and returns its revision.
+    fn forget_claim(&mut self, row: Vec<u8>) -> Result<Revision, Fault> {
+        let mut reader = KeyReader::new(Table::SessionClaimTombstone, &row);
+        reader.session()?;
+        let revision = reader.revision()?;
+        self.rows.delete(Table::Claim, key::claim(&reader.last_claim()?));
+        self.rows.delete(Table::SessionClaimTombstone, row);
+        Ok(revision)
     }
 
     /// Deletes old idle locks. Re-indexing a lock that was used meanwhile counts against the limit
@@ -354,4 +381,18 @@ impl<T: Tables> Entry<'_, '_, T> {
         }
         Ok(())
     }
+}
+
+/// Returns the first index rows of a session's claim tombstones, none of which is older than `from`.
+fn oldest_tombstones(
+    tables: &impl Tables,
+    id: &SessionId,
+    from: Revision,
+    limit: usize,
+) -> Result<Vec<Vec<u8>>, Fault> {
+    let range = KeyRange::prefix(key::session_prefix(id)).starting_at(key::session_tombstones(id, from));
+    let rows = record::rows(tables, Table::SessionClaimTombstone, &range, limit)?;
+    rows.into_iter()
+        .map(|(row, value)| record::open(Table::SessionClaimTombstone, &row, &value).map(|()| row))
+        .collect()
 }

@@ -185,6 +185,10 @@ pub(crate) fn config_prefix(namespace: &NamespaceName, start: &[u8]) -> Vec<u8> 
     let mut bytes = Vec::with_capacity(namespace.as_str().len() + start.len() + 10);
     bytes.extend_from_slice(namespace.as_str().as_bytes());
     bytes.push(NUL);
+    if start.iter().all(|byte| ESCAPE < *byte) {
+        bytes.extend_from_slice(start);
+        return bytes;
+    }
     for byte in start {
         match *byte {
             NUL | ESCAPE => bytes.extend([ESCAPE, byte + 1]),
@@ -218,8 +222,8 @@ pub(crate) fn revision_prefix(revision: Revision) -> Vec<u8> {
 
 /// Returns the key of a config key's row in the tables that are ordered by revision.
 pub(crate) fn config_by_revision(revision: Revision, namespace: &NamespaceName, key: &ConfigKey) -> Vec<u8> {
-    let mut bytes = revision_prefix(revision);
-    bytes.extend_from_slice(&config(namespace, key));
+    let mut bytes = config(namespace, key);
+    bytes.splice(..0, revision.as_u64().to_be_bytes());
     bytes
 }
 
@@ -228,9 +232,7 @@ pub(crate) fn session_key(id: &SessionId, namespace: &NamespaceName, key: &Confi
 }
 
 pub(crate) fn event(revision: Revision, ordinal: u32) -> Vec<u8> {
-    let mut bytes = revision_prefix(revision);
-    bytes.extend_from_slice(&ordinal.to_be_bytes());
-    bytes
+    [&revision.as_u64().to_be_bytes()[..], &ordinal.to_be_bytes()].concat()
 }
 
 pub(crate) fn replay(scope: &[u8; 32]) -> Vec<u8> {

@@ -15,6 +15,8 @@ const FORMAT_FIRST: u8 = 1;
 
 /// The format byte and the checksum.
 const HEADER_BYTES: usize = 5;
+/// Most rows fit a buffer of this size.
+const COVERED_BYTES: usize = 1 << 10;
 
 /// Encodes records. It reuses one buffer, so that each record is allocated at its exact size.
 #[derive(Debug, Default)]
@@ -36,15 +38,15 @@ impl RecordEncoder {
         key: &[u8],
         record: &R,
     ) -> Vec<u8> {
-        let mut bytes = std::mem::take(&mut self.growing);
-        bytes.clear();
-        bytes.extend_from_slice(&[format, 0, 0, 0, 0]);
-        let mut bytes = postcard::to_extend(record, bytes).expect("a record holds only plain data");
-        let checksum = checksum(table, key, format, &bytes[HEADER_BYTES..]);
-        bytes[1..HEADER_BYTES].copy_from_slice(&checksum.to_le_bytes());
-        let sealed = bytes.as_slice().to_vec();
-        self.growing = bytes;
-        sealed
+        // All that the checksum covers is contiguous, because each call to compute it costs as much as a small row.
+        let covered = &mut self.growing;
+        covered.clear();
+        covered.reserve(COVERED_BYTES);
+        covered.push(table.number());
+        covered.extend_from_slice(key);
+        covered.push(format);
+        postcard::to_io(record, &mut *covered).expect("a record holds only plain data");
+        [&[format][..], &crc32c::crc32c(covered).to_le_bytes(), &covered[key.len() + 2..]].concat()
     }
 }
 
