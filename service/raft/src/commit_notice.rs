@@ -101,10 +101,20 @@ impl<S: Stream<Item = AppendEntriesRequest> + Unpin> Appends<S> {
 impl Handle {
     /// Tells the followers at once that the entries applied here are committed, because a request waits for that there.
     pub fn announce_commit(&self) {
-        let applied = self.applied().index;
+        self.announce_commit_to_all(self.applied().index);
+    }
+
+    /// Does the same for the entry that is about to be proposed, so that the followers apply it while the leader does.
+    pub fn announce_next_commit(&self) {
+        self.announce_commit_to_all(
+            self.applied().index.map(|applied| applied + self.proposals_pending() as u64 + 1),
+        );
+    }
+
+    fn announce_commit_to_all(&self, index: Option<u64>) {
         self.inner
             .urgent_commit
-            .send_if_modified(|urgent| std::mem::replace(&mut urgent.all, applied) != applied);
+            .send_if_modified(|UrgentCommits { all, .. }| std::mem::replace(all, index.max(*all)) < index);
     }
 
     /// Tells one follower of each commit up to `index` at once, because a request waits for that there. The entry need not

@@ -400,7 +400,7 @@ impl Handle {
             return Err(ProposeError::DiskReserve);
         }
         let level = level_of(&command);
-        if Level::FIRST < level {
+        if Level::FIRST < level && self.cluster_level() < level {
             match Box::pin(self.raise_level(level)).await {
                 // Only the outcome of the raise is unknown. The command itself was not proposed.
                 Err(ProposeError::Unknown { .. }) => return Err(ProposeError::NoQuorum),

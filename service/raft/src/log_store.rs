@@ -22,6 +22,7 @@ use openraft::storage::{
     IOFlushed, LeaderBoundedStreamError, LeaderBoundedStreamResult, LogState, RaftLogStorage,
 };
 use openraft::{OptionalSend, RaftLogReader};
+use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 
 use crate::codec::{self, Encoded};
@@ -36,6 +37,8 @@ const READ_BYTES_MAX: usize = 2 << 20;
 #[derive(Clone)]
 pub(crate) struct LogStore {
     db: Arc<LogDb>,
+    /// A copy of its row, which every round of replication and of reads needs.
+    vote: Arc<Mutex<Option<Vote>>>,
 }
 
 impl LogStore {
@@ -44,9 +47,11 @@ impl LogStore {
     /// # Errors
     /// [`LogOpenError`], which names what is damaged.
     pub(crate) fn open(path: &Path) -> Result<Self, LogOpenError> {
-        let store = Self { db: Arc::new(LogDb::open(path, codec::newest_entry_kind())?) };
+        let store =
+            Self { db: Arc::new(LogDb::open(path, codec::newest_entry_kind())?), vote: Arc::default() };
         let damaged = |source: RecordError| StorageError::Record { path: path.to_owned(), source };
         let vote = store.meta::<Vote>(MetaRow::Vote)?.map_err(damaged)?;
+        *store.vote.lock() = vote;
         probe::report(|| RaftStep::Vote(vote.map(|vote| (vote.leader_id.term, vote.leader_id.node_id))));
         for row in [MetaRow::Committed, MetaRow::Purged] {
             store.meta::<LogId>(row)?.map_err(damaged)?;
@@ -81,6 +86,7 @@ impl LogStore {
     /// are durable, or a crash could leave log entries that contradict it.
     pub(crate) async fn wait_synced(&self) -> Result<(), StorageError> {
         let (done, synced) = callback();
+        self.db.write_deferred()?;
         self.db.sync(done);
         synced.await.unwrap_or_else(|_| Err(self.stopped()))
     }
@@ -130,7 +136,8 @@ impl LogStore {
 
     /// Returns the last saved vote.
     pub(super) fn vote(&self) -> io::Result<Option<Vote>> {
-        self.read_meta(MetaRow::Vote)
+        self.sticky_error().check()?;
+        Ok(*self.vote.lock())
     }
 
     /// Returns the id of the last purged entry.
@@ -276,6 +283,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
         let is_confirmation = vote.committed && self.vote()? == Some(Vote { committed: false, ..*vote });
         let (done, synced) = callback();
+        *self.vote.lock() = Some(*vote);
         self.db.save_vote(&codec::encode(MetaRow::Vote.key(), vote), done);
         // This vote is durable already, and no entry was appended since. That it won is no promise: a crash that loses this write
         // loses the leader's entries too, before they are acknowledged. Waiting would block heartbeats for longer than a lease
@@ -291,10 +299,11 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
         // openraft only ever moves it forward; there is nothing to save before the first.
         let Some(committed) = committed else { return Ok(()) };
-        Ok(self.db.put_meta(MetaRow::Committed, &codec::encode(MetaRow::Committed.key(), &committed))?)
+        Ok(self.db.defer_committed(codec::encode(MetaRow::Committed.key(), &committed))?)
     }
 
     async fn read_committed(&mut self) -> Result<Option<LogId>, io::Error> {
+        self.db.write_deferred()?;
         self.read_meta(MetaRow::Committed)
     }
 

@@ -64,6 +64,8 @@ struct ProposalQueue {
     bytes: usize,
     groups: usize,
     next_ticket: u64,
+    /// The proposals of the previous group.
+    last_group: usize,
 }
 
 impl ProposalQueue {
@@ -132,11 +134,13 @@ impl Proposer {
     /// Lets requests that are ready to be read join the next group.
     async fn gather(&self) {
         let (mut waiting, mut idle_yields) = (0, 0);
+        // Each yield is a system call, which a lone writer would pay for in vain.
+        let idle_yields_max = if self.queue.lock().last_group <= 2 { 0 } else { IDLE_YIELDS_MAX };
         for _ in 0..GATHER_YIELDS_MAX {
             tokio::task::yield_now().await;
             let before = std::mem::replace(&mut waiting, self.queue.lock().waiting());
             idle_yields = if before < waiting { 0 } else { idle_yields + 1 };
-            if idle_yields == IDLE_YIELDS_MAX || GROUP_PROPOSALS_MAX <= waiting {
+            if idle_yields_max <= idle_yields || GROUP_PROPOSALS_MAX <= waiting {
                 return;
             }
         }
@@ -171,6 +175,7 @@ impl Proposer {
             group.push(next);
         }
         queue.bytes -= bytes;
+        queue.last_group = group.len();
         Some(group)
     }
 }

@@ -81,7 +81,8 @@ impl Handle {
         let (erasures, index) = self
             .export(|now| Ok((now.read(|view| view.erasures())?, now.applied_index)))
             .map_err(io::Error::other)?;
-        let sequence = state.sequence();
+        let written = Arc::clone(&state);
+        let sequence = spawn_blocking(move || written.write_back().map(|()| written.sequence())).await??;
         let needed = 2 * state.size() + FILE_BYTES;
         require(
             needed <= self.inner.data.space().free_bytes,

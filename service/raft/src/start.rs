@@ -380,7 +380,7 @@ async fn watch_status(
                 // These change only with the leadership, the membership or a stop, a moment before the full metrics do.
                 _ = server_metrics.changed(), if positions_moved && !is_changing => is_changing = true,
                 // A leader serves once the first entry of its term is applied. Later entries need no immediate update.
-                changed = applied.changed(), if status.borrow().leading.is_none() => {
+                changed = applied.changed(), if published.role == ServerState::Leader && status.borrow().leading.is_none() => {
                     if changed.is_err() {
                         return;
                     }

@@ -9,6 +9,7 @@ mod replacement;
 mod seeded;
 #[cfg(test)]
 pub(crate) mod state_machine_test;
+mod write_back;
 
 use std::collections::BTreeSet;
 use std::io;
@@ -231,6 +232,10 @@ impl StateMachine {
         let Some(last) = entries.last() else { return Ok(()) };
         let is_long = last.has_long_apply();
         self.wait_flushed(last.entry.0.log_id.index()).await?;
+        if entries[0].is_own_release() {
+            // Lets the commit index leave first, in case the next holder waits on a follower. Releases lead their group.
+            tokio::task::yield_now().await;
+        }
         let mut entries = entries.into_iter();
         while 0 < entries.len() {
             // The receiver is gone only during shutdown.
@@ -245,6 +250,7 @@ impl StateMachine {
             } else {
                 bytes = self.write_batch(&mut entries, permit)?;
             }
+            write_back::if_due(&self.state.current()).await?;
             if APPLY_BYTES_MAX <= bytes {
                 // Events hold the written values, so large ones must not pile up in the channel.
                 drop(self.notices.reserve_many(self.notices.max_capacity()).await);
@@ -256,9 +262,11 @@ impl StateMachine {
 
     /// Returns a state machine that continues in place of this one, which must apply nothing more.
     fn hand_over(&mut self) -> Self {
+        // A copy lacks the caches of its original.
+        let copy = self.machine.clone();
         Self {
             state: self.state.clone(),
-            machine: self.machine.clone(),
+            machine: std::mem::replace(&mut self.machine, copy),
             last_applied: self.last_applied,
             membership: self.membership.clone(),
             hash: self.hash,
@@ -342,11 +350,15 @@ impl StateMachine {
             (HASH_KEY, codec::encode(&HASH_KEY, &self.hash)),
         ];
         self.publish_policy();
-        let rows = tables::rows(changes).chain(own.map(|(key, value)| (key.to_vec(), Some(value.into()))));
         if bytes < INGEST_BYTES_MIN {
-            state.write(rows)?;
+            state.write_behind(|add| {
+                tables::for_each_row(changes, &mut *add);
+                own.iter().for_each(|(key, value)| add(key, Some(value)));
+            })?;
         } else {
-            state.ingest(rows)?;
+            state.ingest(
+                tables::rows(changes).chain(own.map(|(key, value)| (key.to_vec(), Some(value.into())))),
+            )?;
         }
         self.counters.applied(begun.elapsed(), hashed);
         if let Some(last) = self.last_applied {

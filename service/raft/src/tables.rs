@@ -9,6 +9,8 @@ use holdfast_storage::sticky_error::StorageError;
 
 /// The key prefix of the rows that belong to Raft rather than to the core. No table has this number.
 pub(super) const RAFT_ROWS: u8 = 0xf0;
+/// Most keys fit a buffer of this size.
+const KEY_BYTES: usize = 128;
 
 /// The tables at one moment.
 pub struct StateReader<'a> {
@@ -33,7 +35,7 @@ pub(super) struct LiveReader<'a> {
 impl<'a> LiveReader<'a> {
     /// The tables of a state.
     pub(super) fn new(state: &'a StateDb) -> Self {
-        Self { state, key_buffer: RefCell::default() }
+        Self { state, key_buffer: RefCell::new(Vec::with_capacity(KEY_BYTES)) }
     }
 }
 
@@ -170,4 +172,14 @@ impl Tables for LiveReader<'_> {
 /// Converts a batch's changes to database rows, in key order.
 pub(super) fn rows(changes: Changes) -> impl Iterator<Item = (Vec<u8>, Option<Vec<u8>>)> {
     changes.into_iter().map(|((table, key), value)| (row_key(table, &key), value))
+}
+
+/// Like [`rows`], without an allocation for each.
+pub(super) fn for_each_row(changes: Changes, mut visit: impl FnMut(&[u8], Option<&[u8]>)) {
+    let mut full = Vec::with_capacity(KEY_BYTES);
+    for ((table, key), value) in changes {
+        full.clear();
+        put_row_key(&mut full, table, &key);
+        visit(&full, value.as_deref());
+    }
 }

@@ -45,3 +45,9 @@ mod watermark;
 /// RocksDB's format of table files. Snapshots are sent to other members as these files, so an upgrade of RocksDB must not
 /// change it: a member of an older release could not read them.
 const TABLE_FORMAT_VERSION: i32 = 7;
+
+/// Returns options with which a memtable starts to search where it last inserted a key with the same first byte.
+fn options_for_sorted_writes() -> rocksdb::Options {
+    let hint = "memtable_insert_with_hint_prefix_extractor=rocksdb.FixedPrefix.1";
+    rocksdb::Options::default().get_options_from_string(hint).expect("RocksDB has this option")
+}

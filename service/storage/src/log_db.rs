@@ -48,6 +48,8 @@ const WAL_STEP_BYTES: u64 = 8 << 20;
 const ROW_OVERHEAD_BYTES: u64 = 128;
 /// Replication and apply read the newest entries. This many bytes of them are cached outside RocksDB.
 const TAIL_CACHE_BYTES_MAX: usize = 32 << 20;
+/// And at most this many, so that their memory is reused while it is still in the CPU cache.
+const TAIL_CACHE_ROWS_MAX: usize = 1_024;
 const BLOCK_CACHE_BYTES: usize = 8 << 20;
 const OPEN_FILES_MAX: i32 = 64;
 const INFO_LOG_BYTES_MAX: usize = 1 << 20;
@@ -167,8 +169,7 @@ struct SharedLog {
     purging: Mutex<()>,
 }
 
-/// The state that depends on the order of writes. A writer holds its lock until the write is queued for the sync
-/// thread.
+/// The state that depends on the order of writes.
 #[derive(Debug, Default)]
 struct WriteState {
     bounds: LogBounds,
@@ -179,6 +180,8 @@ struct WriteState {
     purged_bytes: u64,
     /// Something was written since the last mark.
     unsynced: bool,
+    /// The row [`MetaRow::Committed`], until the next write carries it.
+    committed: Option<Bytes>,
 }
 
 impl LogDb {
@@ -279,8 +282,8 @@ impl LogDb {
     /// # Errors
     /// When the rows do not follow the last one, and when the database has failed; then `done` is called with an error too.
     pub fn append(&self, first: u64, rows: Vec<Bytes>, done: FlushCallback) -> Result<(), StorageError> {
-        let mut writer = self.log.writer();
-        let appended = self.log.append(&mut writer, first, rows);
+        // The lock is free before the sync thread wakes, which needs it first.
+        let appended = self.log.append(&mut self.log.writer(), first, rows);
         match &appended {
             Ok(()) => self.sync.request(SyncRequest::Append(done)),
             Err(error) => done(Err(error.clone())),
@@ -371,6 +374,17 @@ impl LogDb {
         self.log.write(&mut writer, batch)
     }
 
+    /// Sets [`MetaRow::Committed`] with the next write, or else with the next sync.
+    pub fn defer_committed(&self, row: Bytes) -> Result<(), StorageError> {
+        self.log.writer().committed = Some(row);
+        self.log.sticky_error.check()
+    }
+
+    /// Writes what [`Self::defer_committed`] has left. Not synced.
+    pub fn write_deferred(&self) -> Result<(), StorageError> {
+        self.log.write_deferred(&mut self.log.writer())
+    }
+
     /// A metadata row.
     pub fn meta(&self, row: MetaRow) -> Result<Option<Bytes>, StorageError> {
         self.log.sticky_error.check()?;
@@ -393,6 +407,13 @@ impl LogDb {
     /// Calls `done` when everything written so far is durable, truncations and purges included.
     pub fn sync(&self, done: FlushCallback) {
         self.sync.request(SyncRequest::Other(done));
+    }
+}
+
+impl Drop for LogDb {
+    fn drop(&mut self) {
+        // Without it, the next start only waits for a leader to tell it.
+        let _ = self.write_deferred();
     }
 }
 
@@ -424,6 +445,9 @@ impl SharedLog {
     /// The one place where the log is written.
     fn write(&self, writer: &mut WriteState, mut batch: WriteBatch) -> Result<(), StorageError> {
         self.sticky_error.check()?;
+        if let Some(row) = writer.committed.take() {
+            batch.put(MetaRow::Committed.key(), row);
+        }
         batch.put_log_data(WRITE_END);
         let bytes = u64::try_from(batch.size_in_bytes()).unwrap_or(u64::MAX);
         let rows = u64::try_from(batch.len()).unwrap_or(u64::MAX);
@@ -431,6 +455,10 @@ impl SharedLog {
         writer.memtable_bytes += bytes + rows * ROW_OVERHEAD_BYTES;
         writer.unsynced = true;
         Ok(())
+    }
+
+    fn write_deferred(&self, writer: &mut WriteState) -> Result<(), StorageError> {
+        if writer.committed.is_some() { self.write(writer, WriteBatch::default()) } else { Ok(()) }
     }
 
     fn append(&self, writer: &mut WriteState, first: u64, rows: Vec<Bytes>) -> Result<(), StorageError> {
@@ -443,7 +471,8 @@ impl SharedLog {
         if rows.is_empty() {
             return self.sticky_error.check();
         }
-        let mut batch = WriteBatch::default();
+        let mut batch =
+            WriteBatch::with_capacity_bytes(rows.iter().map(|row| row.len() + 16).sum::<usize>() + 128);
         let mut last = first;
         for (index, row) in (first..).zip(&rows) {
             batch.put(entry_key(index), row);
@@ -532,6 +561,10 @@ impl SharedLog {
 impl Wal for SharedLog {
     fn mark(&self) -> bool {
         let mut writer = self.writer();
+        if !writer.unsynced {
+            // A failure is sticky.
+            let _ = self.write_deferred(&mut writer);
+        }
         writer.marked = writer.bounds.last.or(writer.bounds.purged);
         std::mem::take(&mut writer.unsynced)
     }
@@ -585,7 +618,7 @@ impl TailCache {
         }
         self.bytes += rows.iter().map(Bytes::len).sum::<usize>();
         self.rows.extend(rows);
-        while TAIL_CACHE_BYTES_MAX < self.bytes {
+        while TAIL_CACHE_BYTES_MAX < self.bytes || TAIL_CACHE_ROWS_MAX < self.rows.len() {
             self.drop_first();
         }
     }
@@ -674,7 +707,7 @@ fn options() -> Options {
     let mut table = BlockBasedOptions::default();
     table.set_format_version(super::TABLE_FORMAT_VERSION);
     table.set_block_cache(&Cache::new_lru_cache(BLOCK_CACHE_BYTES));
-    let mut options = Options::default();
+    let mut options = super::options_for_sorted_writes();
     options.set_block_based_table_factory(&table);
     options.set_manual_wal_flush(true);
     options.set_wal_recovery_mode(DBRecoveryMode::TolerateCorruptedTailRecords);

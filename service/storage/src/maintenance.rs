@@ -58,7 +58,7 @@ impl Compactions {
 /// A database's demand for disk space.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct SpaceDemand {
-    /// Bytes in memtables, which a flush will write to new files.
+    /// Bytes in memory, which a flush will write to new files.
     pub unflushed: u64,
     /// Bytes of its files.
     pub files: u64,
@@ -76,6 +76,8 @@ pub struct Maintenance<'a> {
     pub(super) compactions: &'a Mutex<Compactions>,
     /// The live bytes of its files, if its owner knows them.
     pub(super) live: Option<u64>,
+    /// The bytes that its owner has yet to write to it.
+    pub(super) buffered: u64,
 }
 
 impl Maintenance<'_> {
@@ -84,7 +86,7 @@ impl Maintenance<'_> {
         let number = |name: &PropName| self.db.property_int_value(name).ok().flatten().unwrap_or(0);
         let files = number(properties::LIVE_SST_FILES_SIZE);
         let live = self.live.map_or(files, |live| live.min(files));
-        SpaceDemand { unflushed: number(properties::CUR_SIZE_ALL_MEM_TABLES), files, live }
+        SpaceDemand { unflushed: number(properties::CUR_SIZE_ALL_MEM_TABLES) + self.buffered, files, live }
     }
 
     /// Returns the disk space that the running compaction has taken so far, if one runs.

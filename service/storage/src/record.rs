@@ -106,7 +106,9 @@ impl RecordKind {
 
     /// The envelope around a payload that `write` appends. `key` is the row's key, or empty on a wire.
     pub fn seal(self, key: &[u8], write: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
-        let mut record = vec![0; HEADER_LEN];
+        // Positions, votes and the head of an entry fit without growing.
+        let mut record = Vec::with_capacity(64);
+        record.resize(HEADER_LEN, 0);
         write(&mut record);
         self.seal_in_place(key, &mut record, &[]);
         record

@@ -4,10 +4,12 @@
 //! entries because there is one column family, and the Raft log replays the rest. An entry is applied only after it
 //! is durable in the log, so the state on disk is never ahead of the log on disk.
 
+mod buffer;
 mod ingest;
 mod range_cache;
 pub(crate) mod rewrite;
 mod row_cache;
+mod write_behind;
 
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
@@ -21,6 +23,9 @@ use rocksdb::{
     WriteBatch, properties,
 };
 
+use self::buffer::{Buffer, Span};
+pub use self::write_behind::WriteBack;
+use self::write_behind::{Buffers, Layers};
 use crate::durable;
 use crate::maintenance::{Compactions, MANIFEST_BYTES_MAX, MANIFEST_STEP_BYTES, Maintenance};
 use crate::state_db::range_cache::RangeCache;
@@ -50,7 +55,10 @@ pub struct StateDb {
     compactions: Mutex<Compactions>,
     cache: RowCache,
     ranges: RangeCache,
-    /// Held during a write, which needs to know its sequence number beforehand.
+    buffers: RwLock<Buffers>,
+    /// Held while a buffer is frozen.
+    writing_back: Mutex<ingest::BulkLoad>,
+    /// Held during a write to the database, which needs to know its sequence number beforehand.
     writing: Mutex<()>,
 }
 
@@ -73,6 +81,7 @@ impl StateDb {
         wal_check::check_and_cut(path, Database::State)?;
         let db = DB::open(&options(), path)
             .map_err(|error| StorageError::failed("open the state", path, &error))?;
+        ingest::remove_leftovers(path)?;
         Ok(Self::of(db, path))
     }
 
@@ -91,6 +100,8 @@ impl StateDb {
             compactions: Mutex::new(Compactions::Undecided),
             cache: RowCache::default(),
             ranges: RangeCache::default(),
+            buffers: RwLock::new(Buffers::new(None)),
+            writing_back: Mutex::default(),
             writing: Mutex::default(),
         }
     }
@@ -111,6 +122,9 @@ impl StateDb {
     /// When the database fails or has failed; damage counts.
     pub fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
         self.sticky_error.check()?;
+        if let Some(value) = self.buffers.read().live().get(key) {
+            return Ok(value);
+        }
         let found = self.cache.get(key, self.db.latest_sequence_number(), || self.db.get(key));
         found.map_err(|error| self.fail("read the state", &error))
     }
@@ -126,8 +140,17 @@ impl StateDb {
         K: AsRef<[u8]>,
         V: AsRef<[u8]>,
     {
-        self.sticky_error.check()?;
-        let mut batch = WriteBatch::with_capacity_bytes(BATCH_CAPACITY_BYTES);
+        self.write_back()?;
+        self.store(rows, BATCH_CAPACITY_BYTES)
+    }
+
+    /// Writes a batch of about `bytes` to the caches and the database.
+    fn store<K: AsRef<[u8]>, V: AsRef<[u8]>>(
+        &self,
+        rows: impl IntoIterator<Item = (K, Option<V>)>,
+        bytes: usize,
+    ) -> Result<(), StorageError> {
+        let mut batch = WriteBatch::with_capacity_bytes(bytes);
         let _writing = self.writing.lock();
         let sequence = self.db.latest_sequence_number() + 1;
         for (key, value) in rows {
@@ -143,7 +166,13 @@ impl StateDb {
 
     /// Calls `read` with a view in which nothing changes.
     pub fn read<T>(&self, read: impl FnOnce(&StateView<'_>) -> T) -> T {
-        read(&StateView { state: self, snapshot: self.db.snapshot() })
+        read(&self.view())
+    }
+
+    fn view(&self) -> StateView<'_> {
+        // Under one lock, so that the snapshot has no row of the active buffer.
+        let buffers = self.buffers.read();
+        StateView { state: self, layers: buffers.fixed(), snapshot: self.db.snapshot() }
     }
 
     /// [`StateView::scan`] of the current state, for the single writer. Nothing else changes the state, so it needs
@@ -152,10 +181,15 @@ impl StateDb {
         &self,
         start: &[u8],
         end: &[u8],
-        visit: impl FnMut(&[u8], &[u8]) -> ControlFlow<()>,
+        mut visit: impl FnMut(&[u8], &[u8]) -> ControlFlow<()>,
     ) -> Result<(), StorageError> {
         self.sticky_error.check()?;
-        self.visit(self.db.raw_iterator_opt(bounded(start, end)), start, visit)
+        let layers = self.buffers.read().fixed();
+        layers.scan(
+            Span { start, end, is_back: false },
+            |visit| self.visit(self.db.raw_iterator_opt(bounded(start, end)), start, visit),
+            &mut visit,
+        )
     }
 
     /// [`Self::scan`] from the last key before `end` down to `start`.
@@ -163,10 +197,15 @@ impl StateDb {
         &self,
         start: &[u8],
         end: &[u8],
-        visit: impl FnMut(&[u8], &[u8]) -> ControlFlow<()>,
+        mut visit: impl FnMut(&[u8], &[u8]) -> ControlFlow<()>,
     ) -> Result<(), StorageError> {
         self.sticky_error.check()?;
-        self.visit_back(self.db.raw_iterator_opt(bounded(start, end)), visit)
+        let layers = self.buffers.read().fixed();
+        layers.scan(
+            Span { start, end, is_back: true },
+            |visit| self.visit_back(self.db.raw_iterator_opt(bounded(start, end)), visit),
+            &mut visit,
+        )
     }
 
     fn visit(
@@ -204,21 +243,33 @@ impl StateDb {
         iterator.status().map_err(|error| self.fail("read the state", &error))
     }
 
-    /// Returns the size in bytes of the table files and the memtables. It does no I/O.
+    /// Returns the size in bytes of the table files, the memtables and the buffers. It does no I/O.
     pub fn size(&self) -> u64 {
         let parts = [properties::LIVE_SST_FILES_SIZE, properties::CUR_SIZE_ALL_MEM_TABLES];
-        parts.into_iter().filter_map(|part| self.db.property_int_value(part).ok().flatten()).sum()
+        parts.into_iter().filter_map(|part| self.db.property_int_value(part).ok().flatten()).sum::<u64>()
+            + self.buffered_bytes()
+    }
+
+    fn buffered_bytes(&self) -> u64 {
+        self.buffers.read().live().total(Buffer::bytes)
     }
 
     /// Returns the flush and compaction controls.
     pub fn maintenance(&self) -> Maintenance<'_> {
         let Self { db, dir, sticky_error, compactions, .. } = self;
-        Maintenance { db, path: &dir.path, sticky_error, compactions, live: None }
+        Maintenance {
+            db,
+            path: &dir.path,
+            sticky_error,
+            compactions,
+            live: None,
+            buffered: self.buffered_bytes(),
+        }
     }
 
     /// Makes everything written so far durable. Blocks: not for an async worker.
     pub fn flush(&self) -> Result<(), StorageError> {
-        self.sticky_error.check()?;
+        self.write_back()?;
         self.db.flush().map_err(|error| self.fail("flush the state", &error))
     }
 
@@ -228,7 +279,7 @@ impl StateDb {
     /// # Errors
     /// When RocksDB or the file system refuses.
     pub fn checkpoint(&self, path: &Path) -> Result<(), StorageError> {
-        self.sticky_error.check()?;
+        self.write_back()?;
         let failed = |error: &rocksdb::Error| StorageError::failed("create a checkpoint", path, error);
         let checkpoint = Checkpoint::new(&self.db).map_err(|error| failed(&error))?;
         checkpoint.create_checkpoint(path).map_err(|error| failed(&error))?;
@@ -264,6 +315,7 @@ fn bounded(start: &[u8], end: &[u8]) -> ReadOptions {
 /// The state at one moment.
 pub struct StateView<'a> {
     state: &'a StateDb,
+    layers: Layers,
     snapshot: Snapshot<'a>,
 }
 
@@ -271,6 +323,9 @@ impl StateView<'_> {
     /// The value of `key`.
     pub fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
         self.state.sticky_error.check()?;
+        if let Some(value) = self.layers.get(key) {
+            return Ok(value);
+        }
         let found = self.state.cache.get(key, self.snapshot.sequence_number(), || self.snapshot.get(key));
         found.map_err(|error| self.state.fail("read the state", &error))
     }
@@ -278,7 +333,7 @@ impl StateView<'_> {
     /// Estimates the number of pairs. Recently overwritten keys count more than once.
     pub fn estimated_pairs(&self) -> u64 {
         let pairs = self.state.db.property_int_value(rocksdb::properties::ESTIMATE_NUM_KEYS);
-        pairs.ok().flatten().unwrap_or(0)
+        pairs.ok().flatten().unwrap_or(0) + self.layers.total(Buffer::changes)
     }
 
     /// Up to `limit` pairs in order of their keys, from `start` to before `end`.
@@ -292,6 +347,22 @@ impl StateView<'_> {
             if pairs.len() < limit { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         })?;
         Ok(pairs)
+    }
+
+    /// Calls `visit` with each pair in order of their keys, from `start` to before `end`, until it breaks off. `visit` must
+    /// not begin another scan.
+    pub fn scan(
+        &self,
+        start: &[u8],
+        end: &[u8],
+        mut visit: impl FnMut(&[u8], &[u8]) -> ControlFlow<()>,
+    ) -> Result<(), StorageError> {
+        self.state.sticky_error.check()?;
+        self.layers.scan(
+            Span { start, end, is_back: false },
+            |visit| self.scan_cached(start, end, visit),
+            &mut visit,
+        )
     }
 
     fn scan_database(
@@ -308,10 +379,14 @@ impl StateView<'_> {
         &self,
         start: &[u8],
         end: &[u8],
-        visit: impl FnMut(&[u8], &[u8]) -> ControlFlow<()>,
+        mut visit: impl FnMut(&[u8], &[u8]) -> ControlFlow<()>,
     ) -> Result<(), StorageError> {
         self.state.sticky_error.check()?;
-        self.state.visit_back(self.snapshot.raw_iterator_opt(bounded(start, end)), visit)
+        self.layers.scan(
+            Span { start, end, is_back: true },
+            |visit| self.state.visit_back(self.snapshot.raw_iterator_opt(bounded(start, end)), visit),
+            &mut visit,
+        )
     }
 
     /// Calls `visit` with each pair before `end` in key order, until it breaks. Does not fill the block cache, which
@@ -324,6 +399,14 @@ impl StateView<'_> {
         end: &[u8],
         mut visit: impl FnMut(&[u8], &[u8]) -> ControlFlow<()>,
     ) -> Result<(), StorageError> {
+        self.layers.scan(
+            Span { start: &[], end, is_back: false },
+            |visit| self.sweep_database(end, visit),
+            &mut visit,
+        )
+    }
+
+    fn sweep_database(&self, end: &[u8], visit: &mut buffer::Visitor<'_>) -> Result<(), StorageError> {
         let mut options = bounded(&[], end);
         options.fill_cache(false);
         let mut iterator = self.snapshot.raw_iterator_opt(options);
@@ -408,7 +491,18 @@ fn options() -> Options {
     // Filters stay in memory, at 1.25 bytes per row. A large one would not fit its shard of the block cache, and
     // would be read again for every lookup.
     table.set_cache_index_and_filter_blocks(false);
-    let mut options = Options::default();
+    let by_name = concat!(
+        // A compaction writes no file that spans two tables, so that the files of a bulk load fit in between.
+        "sst_partitioner_factory={id=SstPartitionerFixedPrefixFactory;length=1};",
+        // Otherwise a new file of the last level is rewritten as soon as any view ends.
+        "bottommost_file_compaction_delay=600",
+    );
+    let mut options = super::options_for_sorted_writes()
+        .get_options_from_string(by_name)
+        .expect("RocksDB has these options");
+    // Most lookups that get this far are of rows that no memtable has.
+    options.set_memtable_whole_key_filtering(true);
+    options.set_memtable_prefix_bloom_ratio(0.02);
     options.set_block_based_table_factory(&table);
     options.set_paranoid_checks(true);
     options.set_compression_type(DBCompressionType::Lz4);

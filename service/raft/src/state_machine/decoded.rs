@@ -2,7 +2,7 @@
 
 use std::io;
 
-use holdfast_core::domain::Proposal;
+use holdfast_core::domain::{Command, Proposal};
 use openraft::storage::EntryResponder;
 
 use crate::hash_tracker::is_comparison_index;
@@ -29,6 +29,15 @@ impl DecodedEntry {
     /// Returns the size of the encoded proposal.
     pub(super) fn bytes(&self) -> usize {
         if let Payload::Normal(bytes) = &self.entry.0.payload { bytes.0.len() } else { 0 }
+    }
+
+    /// Returns whether this node has proposed it, to release a claim.
+    pub(super) fn is_own_release(&self) -> bool {
+        self.entry.1.is_some()
+            && self
+                .proposal
+                .as_ref()
+                .is_some_and(|proposal| matches!(proposal.command.inner(), Command::Release { .. }))
     }
 
     pub(super) fn has_long_apply(&self) -> bool {

@@ -34,6 +34,7 @@ impl LogDb {
             sticky_error: &self.log.sticky_error,
             compactions: &self.log.compactions,
             live: Some(live),
+            buffered: 0,
         }
     }
 

@@ -1,16 +1,49 @@
-//! Writes a very large batch as one table file. An ordinary write would copy it twice in memory: into a write batch, and into
-//! the memtable.
+//! Writes rows as table files, past the memtable: a very large batch, which would be copied twice in memory, and the rows of a
+//! bulk load, which compactions would rewrite several times.
 
-use std::io::ErrorKind;
+use std::path::Path;
 
+use holdfast_core::domain::Table;
 use rocksdb::{IngestExternalFileOptions, SstFileWriter};
 
-use super::{StateDb, options};
+use super::buffer::ChangedRow;
+use super::{OPEN_FILES_MAX, StateDb, bounded, options};
+use crate::durable;
+use crate::maintenance::Compactions;
 use crate::sticky_error::StorageError;
 
 const ACTION: &str = "write the state";
-/// The name of the file until RocksDB takes it over.
+/// The start of a file's name until RocksDB takes it over.
 const FILE: &str = "ingest.tmp";
+/// This many new keys in a buffer are a bulk load, and a table with this many rows gets a file of its own.
+const TABLE_ROWS_MIN: usize = 2_000;
+/// Rows among older ones go to level 0. RocksDB merges that with all of the next level once it has a twentieth of its size.
+const NEW_PER_OLD_ROW_MIN: usize = 25;
+/// Small files go to level 0, where RocksDB slows down writes at 20.
+const LEVEL_0_FILES_MAX: usize = 12;
+
+/// Removes what a crash has left. It may be a second name of a live file, which must not be truncated.
+pub(super) fn remove_leftovers(dir: &Path) -> Result<(), StorageError> {
+    let remove = |names: Vec<String>| {
+        names
+            .iter()
+            .filter(|name| name.starts_with(FILE))
+            .try_for_each(|name| std::fs::remove_file(dir.join(name)))
+    };
+    durable::names_in(dir).and_then(remove).map_err(|error| StorageError::failed(ACTION, dir, &error))
+}
+
+/// How steadily the last buffers belonged to a bulk load. Each change between files and the memtable costs a compaction.
+#[derive(Default)]
+pub(super) struct BulkLoad(u8);
+
+impl BulkLoad {
+    /// Counts a buffer, and returns whether to ingest it: from the third in a row on, and still after one exception.
+    pub(super) fn continues(&mut self, fits: bool) -> bool {
+        self.0 = if fits { 5.min(self.0 + 1) } else { self.0.saturating_sub(3) };
+        3 <= self.0
+    }
+}
 
 impl StateDb {
     /// Like [`Self::write`], for at least one row, in strictly ascending order of their keys. Blocks until they are on disk.
@@ -18,33 +51,84 @@ impl StateDb {
         &self,
         rows: impl IntoIterator<Item = (Vec<u8>, Option<Vec<u8>>)>,
     ) -> Result<(), StorageError> {
-        // The state on disk must stay a prefix of the applied entries.
-        self.flush()?;
-        let path = self.path().join(FILE);
-        // What a crash left may be a second name of a live file, which must not be truncated.
-        if let Err(error) = std::fs::remove_file(&path)
-            && error.kind() != ErrorKind::NotFound
-        {
-            return Err(self.sticky_error.fail(StorageError::failed(ACTION, &path, &error)));
+        self.write_back()?;
+        self.ingest_files([rows])
+    }
+
+    /// Splits the sorted rows of a buffer into files, if they add many keys in ranges that no file covers. No compaction has
+    /// to merge those, whereas the file of a memtable spans all tables.
+    pub(super) fn files_of_bulk_load<'a>(
+        &self,
+        rows: &'a [ChangedRow<'a>],
+    ) -> Option<Vec<&'a [ChangedRow<'a>]>> {
+        let before = |table: u8| rows.partition_point(|row| *row.0 < [table][..]);
+        let keys = before(Table::ConfigHead.number() + 1) - before(Table::ConfigHead.number());
+        // Any other policy means that disk space may be short.
+        if keys < TABLE_ROWS_MIN || *self.compactions.lock() != Compactions::Usual {
+            return None;
         }
-        let _writing = self.writing.lock();
-        let (sequence, options) = (self.db.latest_sequence_number() + 1, options());
-        let ingest = || {
-            let mut file = SstFileWriter::create(&options);
-            file.open(&path)?;
-            for (key, value) in rows {
-                self.cache.write(&key, value.as_deref(), sequence);
-                self.ranges.write(&key, value.as_deref(), sequence);
-                match value {
-                    Some(value) => file.put(key, value)?,
-                    None => file.delete(key)?,
+        let (newest, lower): (Vec<_>, Vec<_>) =
+            self.db.live_files().ok()?.into_iter().partition(|file| file.level == 0);
+        if LEVEL_0_FILES_MAX <= newest.len() || OPEN_FILES_MAX * 3 / 4 <= i32::try_from(lower.len()).ok()? {
+            return None;
+        }
+        let (mut files, mut taken, mut at) = (Vec::new(), 0, 0);
+        for table in rows.chunk_by(|one, next| one.0.first() == next.0.first()) {
+            if TABLE_ROWS_MIN <= table.len() {
+                // Concurrent writers overlap with the end of the previous buffer.
+                let last = table.last()?.0;
+                let mut existing = self.db.raw_iterator_opt(bounded(table[0].0, last));
+                existing.seek_to_last();
+                let (among_old, new) =
+                    table.split_at(table.partition_point(|row| Some(row.0) <= existing.key()));
+                let is_covered = lower
+                    .iter()
+                    .any(|file| (file.start_key.as_deref()..=file.end_key.as_deref()).contains(&Some(last)));
+                if is_covered || new.len() < among_old.len() * NEW_PER_OLD_ROW_MIN {
+                    return None;
                 }
+                files.extend([&rows[taken..at], among_old, new]);
+                taken = at + table.len();
             }
-            file.finish()?;
+            at += table.len();
+        }
+        files.push(&rows[taken..]);
+        files.retain(|file| !file.is_empty());
+        Some(files)
+    }
+
+    /// Adds files whose ranges do not overlap, all or none.
+    pub(super) fn ingest_files<K: AsRef<[u8]>>(
+        &self,
+        files: impl IntoIterator<Item: IntoIterator<Item = (K, Option<K>)>>,
+    ) -> Result<(), StorageError> {
+        let _writing = self.writing.lock();
+        // While a snapshot exists, the files get a new sequence number, as the caches expect.
+        let (before, options) = (self.db.snapshot(), options());
+        let (sequence, mut paths) = (before.sequence_number() + 1, Vec::new());
+        let ingest = || {
+            // The state on disk must stay a prefix of the applied entries.
+            self.db.flush()?;
+            for rows in files {
+                let (mut file, path) =
+                    (SstFileWriter::create(&options), self.path().join(format!("{FILE}{}", paths.len())));
+                file.open(&path)?;
+                for (key, value) in rows {
+                    self.cache.write(key.as_ref(), None, sequence);
+                    self.ranges.write(key.as_ref(), value.as_ref().map(K::as_ref), sequence);
+                    match value {
+                        Some(value) => file.put(key, value)?,
+                        None => file.delete(key)?,
+                    }
+                }
+                file.finish()?;
+                paths.push(path);
+            }
             let mut moving = IngestExternalFileOptions::default();
             moving.set_move_files(true);
-            self.db.ingest_external_file_opts(&moving, vec![&path])
+            self.db.ingest_external_file_opts(&moving, paths)
         };
+        remove_leftovers(self.path()).map_err(|error| self.sticky_error.fail(error))?;
         ingest().map_err(|error| self.fail(ACTION, &error))
     }
 }
@@ -54,8 +138,38 @@ mod tests {
     use holdfast_core::domain::Table;
     use tempfile::TempDir;
 
-    use super::{FILE, StateDb};
+    use super::{Compactions, FILE, StateDb};
     use crate::testing::copy_dir;
+
+    #[test]
+    fn new_ranges_become_files_and_overwrites_do_not() {
+        let dir = TempDir::new().unwrap();
+        let (path, crashed) = (dir.path().join("state"), dir.path().join("crashed"));
+        StateDb::create(&path).unwrap();
+        let state = StateDb::open(&path).unwrap();
+        state.maintenance().set_compactions(Compactions::Usual);
+        assert_eq!([true; 3].map(|fits| state.writing_back.lock().continues(fits)), [false, false, true]);
+        let head = Table::ConfigHead.number();
+        let key = |table: u8, name: u16| [&[table][..], &name.to_be_bytes()].concat();
+        let load = |value: u8| {
+            let keys = [(1, 1), (2, 1), (head, 5_000), (head + 1, 5_000), (0xf0, 1)]
+                .into_iter()
+                .flat_map(|(table, rows)| (0..rows).map(move |name| key(table, name)));
+            state.write_behind(|add| keys.for_each(|key| add(&key, Some(&[value; 1_000])))).unwrap();
+            state.write_back().unwrap();
+            state.db.live_files().unwrap().len()
+        };
+        let read = |state: &StateDb| {
+            let listed = state.range(&[head], &[head, 0xff], usize::MAX).unwrap().len();
+            (listed, [2, head, 0xf0].map(|table| state.get(&key(table, 0)).unwrap().map(|value| value[0])))
+        };
+        // This fills both caches.
+        assert_eq!(read(&state), (0, [None; 3]));
+        assert_eq!((load(1), read(&state)), (4, (5_000, [Some(1); 3])));
+        assert_eq!((load(2), read(&state)), (4, (5_000, [Some(2); 3])));
+        copy_dir(&path, &crashed);
+        assert_eq!(read(&StateDb::open(&crashed).unwrap()), (5_000, [Some(1); 3]));
+    }
 
     #[test]
     fn ingested_rows_are_hidden_from_older_views_and_survive_a_crash_with_all_earlier_ones() {
@@ -75,7 +189,7 @@ mod tests {
 
         let files = std::fs::read_dir(&path).unwrap().map(|file| file.unwrap().path());
         let newest = files.filter(|file| file.extension().is_some_and(|end| end == "sst")).max().unwrap();
-        std::fs::hard_link(newest, path.join(FILE)).unwrap();
+        std::fs::hard_link(newest, path.join(format!("{FILE}0"))).unwrap();
         state.ingest([(key(3), Some(vec![2]))]).unwrap();
         copy_dir(&path, &crashed);
         assert_eq!(read(&StateDb::open(&crashed).unwrap()), [Some(vec![0]), Some(vec![1]), Some(vec![2])]);

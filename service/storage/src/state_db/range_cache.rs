@@ -157,15 +157,13 @@ impl RangeCache {
 }
 
 impl StateView<'_> {
-    /// Calls `visit` with each pair in order of their keys, from `start` to before `end`, until it breaks off. `visit` must
-    /// not begin another scan.
-    pub fn scan(
+    /// Scans the database, or a copy of the range.
+    pub(super) fn scan_cached(
         &self,
         start: &[u8],
         end: &[u8],
         mut visit: impl FnMut(&[u8], &[u8]) -> ControlFlow<()>,
     ) -> Result<(), StorageError> {
-        self.state.sticky_error.check()?;
         if !is_cached(start) || !is_cached(end) || end <= start {
             return self.scan_database(start, end, visit);
         }
@@ -196,7 +194,7 @@ impl StateView<'_> {
         if !cache.reserve(start, end, bytes) {
             return Ok(());
         }
-        let (base, mut rows, mut bytes) = (StateView { state, snapshot: state.db.snapshot() }, Vec::new(), 0);
+        let (base, mut rows, mut bytes) = (state.view(), Vec::new(), 0);
         drop(writing);
         // A failure is sticky, so nothing reads the unfinished copy.
         base.scan_database(start, end, |key, value| {

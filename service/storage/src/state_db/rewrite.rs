@@ -13,7 +13,7 @@ use crate::sticky_error::StorageError;
 const SCRUBBED: &str = "scrubbed";
 
 impl StateDb {
-    /// Returns the sequence number of the last write.
+    /// Returns the sequence number of the last write that has reached the database.
     #[must_use]
     pub fn sequence(&self) -> u64 {
         self.db.latest_sequence_number()
