@@ -53,13 +53,17 @@ type outcome struct {
 	retryAfter time.Duration
 }
 
-// attempt sends a request to one endpoint.
-func (t *transport) attempt(ctx context.Context, r *request, endpoint int) outcome {
+// attempt sends a request to one endpoint, or to the leader in its place.
+func (t *transport) attempt(ctx context.Context, r *request, endpoint int, w way) outcome {
 	body, wait := r.body, time.Duration(0)
 	if r.waitingBody != nil {
 		body, wait = r.waitingBody()
 	}
-	ctx, stop := context.WithTimeout(ctx, r.attemptTimeout+wait)
+	base, timeout := t.endpoints[endpoint], r.attemptTimeout
+	if w.base != "" {
+		base, timeout = w.base, min(timeout, directTimeout)
+	}
+	ctx, stop := context.WithTimeout(ctx, timeout+wait)
 	defer stop()
 	// An event stream outlives its attempt, so the connection has a context of its own.
 	connection, hangUp := context.WithCancel(context.WithoutCancel(ctx))
@@ -69,7 +73,6 @@ func (t *transport) attempt(ctx context.Context, r *request, endpoint int) outco
 	// itself, and the response then says nothing about the first.
 	var connections atomic.Int32
 	trace := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { connections.Add(1) }}
-	base := t.endpoints[endpoint]
 	wire, err := http.NewRequestWithContext(httptrace.WithClientTrace(connection, trace), r.method, base+r.path, bytes.NewReader(body))
 	if err != nil {
 		return outcome{err: failure(AppliedNo, ErrInvalid, "%w", err)}
@@ -81,7 +84,10 @@ func (t *transport) attempt(ctx context.Context, r *request, endpoint int) outco
 	if strings.Contains(r.path, "%2F") {
 		wire.Header.Set("Holdfast-Path", r.path) // in case a proxy decodes the path
 	}
-	if token := t.token(base); token != "" {
+	if w.asks {
+		wire.Header.Set("Prefer", "leader-address")
+	}
+	if token := t.token(t.endpoints[endpoint]); token != "" {
 		wire.Header.Set("Authorization", "Bearer "+token)
 	}
 

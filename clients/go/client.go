@@ -45,6 +45,9 @@ type Config struct {
 	AttemptTimeout time.Duration
 	// Timeout limits a call with all its retries, excluding any wait for a lock. The default is 30 s.
 	Timeout time.Duration
+	// EndpointsOnly keeps all requests on the endpoints. By default, a client with many writes sends them to
+	// the leader's own address while it can reach that.
+	EndpointsOnly bool
 	// Logger, if set, receives failed attempts and skipped watch events.
 	Logger *slog.Logger
 
@@ -70,6 +73,10 @@ func New(config Config) (*Client, error) {
 		timeout:        cmp.Or(config.Timeout, 30*time.Second),
 		logger:         config.Logger,
 		now:            leaseClock,
+	}
+	t.keepalives.includedAt = map[*Session]time.Duration{}
+	if !config.EndpointsOnly {
+		t.direct = &directRoute{}
 	}
 	for _, text := range config.Endpoints {
 		endpoint, err := parseEndpoint(text, config.CAFile+config.CertFile+config.ServerName != "")
@@ -132,6 +139,9 @@ type transport struct {
 	close   context.CancelFunc
 	closers sync.Map
 	wants   wants
+
+	direct     *directRoute // nil if it is disabled
+	keepalives sharedKeepalives
 }
 
 // atClose makes Close call a function, unless ctx is done before.

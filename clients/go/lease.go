@@ -78,6 +78,13 @@ func (l *lease) remaining() time.Duration {
 	return l.remainingLocked()
 }
 
+// renewedAt returns the send time of the request that renewed it last.
+func (l *lease) renewedAt() time.Duration {
+	l.mutex.Lock()
+	defer l.mutex.Unlock()
+	return l.expiresAt - l.usable
+}
+
 func (l *lease) remainingLocked() time.Duration {
 	left := l.expiresAt - l.now()
 	if left <= 0 {

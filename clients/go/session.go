@@ -94,7 +94,14 @@ func (t *transport) delete(ctx context.Context, path string, timeout time.Durati
 func (s *Session) path() string { return "/v1/sessions/" + s.id }
 
 func (s *Session) keepAlive(sentAt time.Duration) {
+	defer s.transport.keepalives.join(s)()
 	for s.lease.remaining() > 0 {
+		sentAt = max(sentAt, s.lease.renewedAt())
+		if due := sentAt + s.sharedPeriod() - s.transport.now(); due > 0 {
+			sleep(s.lease.ctx, min(due, clockCheckInterval))
+			continue
+		}
+		s.transport.keepalives.renewAll(s)
 		if due := sentAt + s.ttl/3 - s.transport.now(); due > 0 {
 			sleep(s.lease.ctx, min(due, clockCheckInterval))
 			continue
@@ -140,12 +147,14 @@ func (s *Session) keepalive(ctx context.Context, background bool) (sentAt time.D
 	return reply.sentAt, claims, err
 }
 
+type sessionView struct {
+	TTL    int64         `json:"ttl_ms"`
+	Claims []listedClaim `json:"claims"`
+}
+
 // decodeView checks that a response confirms the session's TTL, and returns the claims that it lists.
 func (s *Session) decodeView(reply *response) ([]listedClaim, error) {
-	var view struct {
-		TTL    int64         `json:"ttl_ms"`
-		Claims []listedClaim `json:"claims"`
-	}
+	var view sessionView
 	if err := reply.decode(&view); err != nil {
 		return nil, err
 	}

@@ -7,6 +7,8 @@ pub const CLUSTER_ID: &str = "Cluster-Id";
 /// Response header: the id of the node that executed the request. For a forwarded request, this is the
 /// leader.
 pub const SERVED_BY: &str = "Served-By";
+/// The `host:port` of the leader, in the response to a forwarded request with `Prefer: leader-address`.
+pub const LEADER_ADDRESS: &str = "Leader-Address";
 /// Internal request header: the request has already been forwarded once and must not be forwarded again.
 pub const FORWARDED: &str = "Holdfast-Forwarded";
 /// Internal request header: the id of the node that a forwarded request is for. Any other node, such as one

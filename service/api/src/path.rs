@@ -59,6 +59,9 @@ pub fn session(id: &str) -> String {
     format!("{SESSIONS}/{}", segment(id))
 }
 
+/// The keepalive for several sessions.
+pub const KEEPALIVES: &str = "/v1/keepalives";
+
 /// `/v1/sessions/{id}/keepalive`
 #[must_use]
 pub fn keepalive(id: &str) -> String {

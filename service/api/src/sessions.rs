@@ -103,6 +103,29 @@ pub struct KeepaliveView {
     pub claims: Vec<ClaimRef>,
 }
 
+/// The most sessions of a [`KeepalivesRequest`].
+pub const KEEPALIVES_MAX: usize = 256;
+
+/// Request to renew several sessions.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct KeepalivesRequest {
+    /// Ids of the sessions.
+    #[cfg_attr(feature = "schema", schema(max_items = 256))]
+    pub sessions: Vec<String>,
+}
+
+/// Response to a keepalive for several sessions.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub struct KeepalivesView {
+    /// The renewed sessions, by id. Any other needs a keepalive of its own, which renews it or gives the reason.
+    pub renewed: BTreeMap<String, KeepaliveView>,
+}
+
 /// A page of sessions, sorted by id.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]

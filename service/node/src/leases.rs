@@ -17,7 +17,7 @@ use holdfast_runtime::scheduling::next_tick;
 use holdfast_runtime::seeded_bugs::{self, SeededBug};
 use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Semaphore, SemaphorePermit, mpsc, watch};
 use tokio::time::Instant;
 
 use crate::metrics::ActivityMetrics;
@@ -37,6 +37,10 @@ const REJECTED_PAUSE: Duration = Duration::from_millis(50);
 const FOLLOW_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a keepalive waits for committed entries to be applied. It is short, so that a slow disk costs no lease.
 const APPLY_TIMEOUT: Duration = Duration::from_millis(50);
+/// The renewals in flight for requests with several sessions. More would delay the keepalives that leases depend on.
+const SHARED_RENEWALS_MAX: usize = 1_024;
+/// How long such a request waits for its turn.
+const SHARED_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The deadlines of one node, filled while it leads. Cheap to clone.
 #[derive(Clone)]
@@ -46,6 +50,7 @@ pub(crate) struct Leases {
 
 struct Inner {
     origin: Instant,
+    shared: Semaphore,
     current: Mutex<Current>,
     followed: watch::Sender<Followed>,
 }
@@ -112,7 +117,14 @@ fn renewable(
 impl Default for Leases {
     fn default() -> Self {
         let followed = watch::Sender::new(Followed::default());
-        Self { inner: Arc::new(Inner { origin: Instant::now(), current: Mutex::default(), followed }) }
+        Self {
+            inner: Arc::new(Inner {
+                origin: Instant::now(),
+                shared: Semaphore::new(SHARED_RENEWALS_MAX),
+                current: Mutex::default(),
+                followed,
+            }),
+        }
     }
 }
 
@@ -120,6 +132,12 @@ impl Leases {
     /// This node's monotonic clock, in milliseconds.
     pub(crate) fn now_ms(&self) -> u64 {
         u64::try_from(self.inner.origin.elapsed().as_millis()).unwrap_or(u64::MAX)
+    }
+
+    /// Waits a limited time until this many sessions may be renewed together.
+    pub(crate) async fn admit_shared(&self, sessions: usize) -> Option<SemaphorePermit<'_>> {
+        let turn = self.inner.shared.acquire_many(u32::try_from(sessions).ok()?);
+        tokio::time::timeout(SHARED_TIMEOUT, turn).await.ok()?.ok()
     }
 
     fn current(&self) -> MutexGuard<'_, Current> {

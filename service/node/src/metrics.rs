@@ -41,7 +41,7 @@ pub(crate) use activity::ActivityMetrics;
 /// The labels of a request.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub struct RequestLabels {
-    method: String,
+    method: &'static str,
     route: String,
     code: u16,
 }
@@ -50,9 +50,9 @@ impl RequestLabels {
     /// The labels of a request; `route` is the pattern that matched, never the path.
     pub fn new(method: &str, route: &str, code: u16) -> Self {
         // A client may invent methods; labels stay a closed set.
-        let known = matches!(method, "GET" | "PUT" | "POST" | "DELETE" | "HEAD" | "OPTIONS" | "PATCH");
-        let method = if known { method } else { "other" };
-        Self { method: method.to_owned(), route: route.to_owned(), code }
+        let known = ["GET", "PUT", "POST", "DELETE", "HEAD", "OPTIONS", "PATCH"];
+        let method = known.into_iter().find(|known| *known == method).unwrap_or("other");
+        Self { method, route: route.to_owned(), code }
     }
 }
 

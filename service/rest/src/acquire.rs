@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use axum::response::Response;
 use holdfast_api::claims::{ClaimView, HeldClaim, QueuedClaim};
 use holdfast_api::lock_sets::{HeldLock, HeldSet, LockSetView, QueuedLock, QueuedSet};
-use holdfast_core::domain::{Acquire, AcquireSet, Holder};
+use holdfast_core::domain::{Acquire, AcquireSet, ClaimRef, Holder};
 use holdfast_core::{ClaimId, FencingToken, LockName, SessionId};
 use holdfast_node::service::{Acquired, Acquisition, Positions, Revised, Tokens};
 use http::StatusCode;
@@ -15,18 +15,22 @@ use crate::error::{self, ApiError};
 use crate::request::Context;
 use crate::{App, respond};
 
-/// Acquires the locks of a request whose body was parsed into `sent`.
+/// Acquires the locks of a request whose body was parsed into `sent`, after it has `released` a claim.
 pub(super) async fn acquire(
     app: &App,
     context: &Context,
     acquisition: Acquisition,
+    released: Option<ClaimRef>,
     sent: &(impl Serialize + Sync),
 ) -> Result<Response, ApiError> {
     context.relay.shrink_body(sent);
     let (Acquisition::Claim(Acquire { label, .. }) | Acquisition::Set(AcquireSet { label, .. })) =
         &acquisition;
     let (claim, label) = (acquisition.claim().claim, label.clone());
-    let Revised { value, revision } = app.service.acquire(&context.caller, acquisition).await?;
+    let Revised { value, revision } = match released {
+        Some(released) => Box::pin(app.service.requeue(&context.caller, released, acquisition)).await?,
+        None => app.service.acquire(&context.caller, acquisition).await?,
+    };
     Ok(match value {
         Acquired::Held { session, remaining_ms, tokens, is_new } => {
             let status = if is_new { StatusCode::CREATED } else { StatusCode::OK };

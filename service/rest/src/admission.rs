@@ -16,8 +16,8 @@ use http::Method;
 use crate::authentication::{Identified, closing, is_public};
 use crate::connection::OVERFLOW_TIMEOUT;
 use crate::error::ApiError;
-use crate::request::{Admitted, BATCH_BODY_BYTES_MAX, TXN_BODY_BYTES_MAX};
-use crate::respond::node_header;
+use crate::request::{Admitted, BATCH_BODY_BYTES_MAX, TXN_BODY_BYTES_MAX, conditions};
+use crate::respond::{self, node_header};
 use crate::{App, browser};
 
 fn priority(method: &Method, route: &str) -> Priority {
@@ -41,7 +41,7 @@ fn priority(method: &Method, route: &str) -> Priority {
 fn is_for_locks(route: &str) -> bool {
     match route.strip_prefix("/v1/namespaces/{namespace}/") {
         Some(rest) => ["locks/", "elections/", "lock-sets/"].iter().any(|kind| rest.starts_with(kind)),
-        None => route.starts_with("/v1/sessions/"),
+        None => route.starts_with("/v1/sessions/") || route == path::KEEPALIVES,
     }
 }
 
@@ -69,7 +69,7 @@ pub(super) async fn admit(
     app: &App,
     identified: Identified,
     connection: &ClientConnection,
-    request: Request,
+    request: Box<Request>,
     route: &str,
     next: Next,
 ) -> Response {
@@ -89,8 +89,9 @@ pub(super) async fn admit(
         connection.activity().protect();
     }
     let may_hold = is_for_locks && !request.method().is_safe();
-    let response =
-        handle(app, identified, request, (priority, is_for_locks), is_excess, next).await.into_response();
+    let response = handle(app, identified, request, route, (priority, is_for_locks), is_excess, next)
+        .await
+        .into_response();
     if response.status().is_success() && (route.ends_with("/watch") || route.ends_with("/events")) {
         connection.activity().mark_streaming();
     }
@@ -120,7 +121,8 @@ fn share_connection(
 async fn handle(
     app: &App,
     Identified { caller, account }: Identified,
-    mut request: Request,
+    mut request: Box<Request>,
+    route: &str,
     (priority, is_for_locks): (Priority, bool),
     is_excess: bool,
     next: Next,
@@ -128,26 +130,47 @@ async fn handle(
     let (admission, body_bytes) = (app.service.admission(), body_bytes(&request, priority));
     let demand = Demand::new(priority, body_bytes.unwrap_or(0)).for_locks(is_for_locks);
     let permit = Arc::new(admission.admit_demand(account.as_ref(), demand).await?);
-    let only_reads = request.method().is_safe();
+    // The loss of a response to keepalives is harmless too.
+    let only_reads = request.method().is_safe() || route == path::KEEPALIVES;
+    let wants_leader = wants_leader_address(request.headers());
     let admitted = Admitted::new(&request, caller, Arc::clone(&permit));
     request.extensions_mut().insert(admitted.clone());
     if body_bytes.is_none() {
-        request = request.map(|chunked| body::metered(chunked, Arc::clone(&permit)));
+        *request = request.map(|chunked| body::metered(chunked, Arc::clone(&permit)));
     }
     if is_excess {
-        request = request.map(|sent| body::within(sent, OVERFLOW_TIMEOUT));
+        *request = request.map(|sent| body::within(sent, OVERFLOW_TIMEOUT));
     }
-    let response = browser::guard(app.service.config().hosts, request, next).await;
+    let checked = match browser::check(app.service.config().hosts, &request) {
+        Ok(()) => conditions::reject_unsupported(&mut request, route).await,
+        forbidden => forbidden,
+    };
+    let mut response = match checked {
+        Ok(()) => next.run(*request).await,
+        Err(error) => error.into_response(),
+    };
+    browser::sandbox(response.headers_mut());
     if permit.is_body_rejected() {
         // The handler could not read the body, so it did nothing.
         return Err(admission.reject(Limit::Bodies).into());
     }
     let mut response = admitted.relay.take_response().unwrap_or(response);
     if let Some((leader, revision)) = admitted.caller.served_by() {
-        response.headers_mut().insert(header::SERVED_BY, node_header(leader));
-        response.headers_mut().entry(header::REVISION).or_insert_with(|| revision.as_u64().into());
+        response.headers_mut().insert(respond::SERVED_BY, node_header(leader));
+        response.headers_mut().entry(respond::REVISION).or_insert_with(|| revision.as_u64().into());
+        if wants_leader && let Some(Ok(address)) = app.service.api_address(leader).map(TryInto::try_into) {
+            response.headers_mut().insert(header::LEADER_ADDRESS, address);
+        }
     }
     count_response(admission, &permit, response, only_reads).await
+}
+
+/// Returns whether a client asks for the leader's address, and would not bypass an HTTP proxy with it.
+fn wants_leader_address(headers: &http::HeaderMap) -> bool {
+    let is_of_proxy =
+        |name: &str| name.starts_with("x-forwarded-") || matches!(name, "forwarded" | "via" | "x-real-ip");
+    headers.get(respond::PREFER).is_some_and(|value| value == "leader-address")
+        && !headers.keys().any(|name| is_of_proxy(name.as_str()))
 }
 
 /// Counts a large response until its client has read it. Without capacity, it is dropped if its request changed nothing.

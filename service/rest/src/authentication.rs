@@ -3,7 +3,7 @@
 use axum::extract::Request;
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use holdfast_api::{ErrorCode, header};
+use holdfast_api::ErrorCode;
 use holdfast_core::access::Actor;
 use holdfast_node::auth::{Authenticated, Credentials};
 use holdfast_node::front_end::ClientConnection;
@@ -16,7 +16,7 @@ use http::{HeaderMap, HeaderValue, StatusCode};
 use crate::access::hint;
 use crate::error::ApiError;
 use crate::request::invalid_header;
-use crate::{App, admission};
+use crate::{App, admission, respond};
 
 /// The caller of a request that may go on to admission.
 pub(crate) struct Identified {
@@ -31,7 +31,7 @@ pub(crate) fn is_public(route: &str) -> bool {
 }
 
 /// Authenticates a request, and then admits and handles it.
-pub(super) async fn handle(app: &App, mut request: Request, route: &str, next: Next) -> Response {
+pub(super) async fn handle(app: &App, mut request: Box<Request>, route: &str, next: Next) -> Response {
     let tls = app.service.tls();
     let is_enforced = tls.is_some_and(|tls| tls.mode().is_enforced());
     let connection: ClientConnection = request.extensions().get().cloned().unwrap_or_default();
@@ -44,7 +44,7 @@ pub(super) async fn handle(app: &App, mut request: Request, route: &str, next: N
             let subject = identified.caller.requester.subject().cloned();
             let response = admission::admit(app, identified, &connection, request, route, next).await;
             match subject.filter(|_| response.status() == StatusCode::FORBIDDEN) {
-                Some(subject) => hint::add(&app.service, &subject, response).await,
+                Some(subject) => Box::pin(hint::add(&app.service, &subject, response)).await,
                 None => response,
             }
         }
@@ -82,7 +82,7 @@ pub(crate) async fn identify(
         is_tls: connection.is_tls(),
         address: Some(connection.address()),
     };
-    let request_id = headers.get(header::REQUEST_ID).and_then(|id| id.to_str().ok());
+    let request_id = headers.get(respond::REQUEST_ID).and_then(|id| id.to_str().ok());
     let caller = service.authenticate(credentials, request_id).await?;
     if !mode.is_secure() {
         return Ok(Identified { caller, account: None });

@@ -23,10 +23,20 @@ const SANDBOX: &str = "sandbox; default-src 'none'";
 
 /// Handles a request with all three defences.
 pub(super) async fn guard(hosts: Hosts, request: Request, next: Next) -> Response {
+    let mut response = match check(hosts, &request) {
+        Ok(()) => next.run(request).await,
+        Err(error) => error.into_response(),
+    };
+    sandbox(response.headers_mut());
+    response
+}
+
+/// Rejects a request with a foreign host name, and a cross-origin write.
+pub(super) fn check(hosts: Hosts, request: &Request) -> Result<(), ApiError> {
     let headers = request.headers();
     let is_foreign = |host: &HeaderValue| !host.to_str().is_ok_and(is_local);
-    let forbidden = |detail: &str| ApiError::new(ErrorCode::Forbidden, detail).into_response();
-    let mut response = if hosts == Hosts::Loopback && headers.get(header::HOST).is_some_and(is_foreign) {
+    let forbidden = |detail: &str| Err(ApiError::new(ErrorCode::Forbidden, detail));
+    if hosts == Hosts::Loopback && headers.get(header::HOST).is_some_and(is_foreign) {
         forbidden(
             "`holdfast dev` accepts only localhost and loopback addresses in the Host header; use one of \
              these, or run `holdfast serve`; nothing was changed",
@@ -37,12 +47,14 @@ pub(super) async fn guard(hosts: Hosts, request: Request, next: Next) -> Respons
              origin; nothing was changed",
         )
     } else {
-        next.run(request).await
-    };
-    let headers = response.headers_mut();
+        Ok(())
+    }
+}
+
+/// Keeps a browser from running a response.
+pub(super) fn sandbox(headers: &mut HeaderMap) {
     headers.entry(header::CONTENT_SECURITY_POLICY).or_insert(HeaderValue::from_static(SANDBOX));
     headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
-    response
 }
 
 /// Returns whether a browser sent the request for a page of another origin. Other clients send neither header.

@@ -22,6 +22,15 @@ use crate::{App, read, respond};
 /// Namespace, lock or election, and claim of a path.
 type ClaimPath = Path<(String, String, String)>;
 
+#[derive(serde::Deserialize, utoipa::IntoParams)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct ClaimQuery {
+    /// Id of another claim of this lock or election, to release first and in the same commit. An error says nothing about
+    /// that claim, so delete it after one.
+    #[param(pattern = "^[A-Za-z0-9][A-Za-z0-9._:-]{0,127}$")]
+    release: Option<String>,
+}
+
 /// The route of all claims of a lock, or of all candidates of an election.
 pub(crate) fn all(kind: ContestKind) -> MethodRouter<Arc<App>> {
     post(move |app, path, request| create(kind, app, path, request))
@@ -41,13 +50,22 @@ async fn put_claim(
     Path(path): ClaimPath,
     request: Request,
 ) -> Result<Response, ApiError> {
-    let (context, body) = Context::without_query(request)?;
+    let (context, body) = Context::split(request);
+    let ClaimQuery { release } = read::query(&context)?;
     let claim = claim_ref(kind, path)?;
     if claim.claim.is_reserved() {
         return Err(reserved("claim"));
     }
+    let released =
+        release.map(ClaimId::new).transpose()?.map(|id| ClaimRef { lock: claim.lock.clone(), claim: id });
+    if released.as_ref() == Some(&claim) {
+        return Err(ApiError::new(
+            ErrorCode::InvalidField,
+            "query: release names the new claim, but an id can be used only once",
+        ));
+    }
     let (sent, _) = request::json::<ClaimRequest>(&context, body).await?;
-    acquire::acquire(&app, &context, acquisition(claim, &sent)?, &sent).await
+    acquire::acquire(&app, &context, acquisition(claim, &sent)?, released, &sent).await
 }
 
 /// `POST …/claims`: acquires the lock with an id that this node chooses before it forwards the request.
@@ -64,7 +82,7 @@ async fn create(
     let keyed = context.idempotency_key()?.is_some();
     let (sent, _) = request::json::<ClaimRequest>(&context, body).await?;
     context.relay.put_at(&location);
-    let acquiring = acquire::acquire(&app, &context, acquisition(claim.clone(), &sent)?, &sent);
+    let acquiring = acquire::acquire(&app, &context, acquisition(claim.clone(), &sent)?, None, &sent);
     // Such a client asks to stay queued without a request, and can find the claim through its session.
     let outlives_request = sent.keep_waiting && sent.session.is_some();
     let result = if keyed || outlives_request {

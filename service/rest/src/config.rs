@@ -109,7 +109,7 @@ fn value(
     let mut response = if condition.needs_value(item.mod_revision)? {
         let media_type =
             HeaderValue::from_str(&item.content_type).unwrap_or(HeaderValue::from_static(OCTETS));
-        let mut response = respond::with_revision(Response::new(Body::from(item.value)), revision);
+        let mut response = respond::empty(StatusCode::OK, revision).map(|_| Body::from(item.value));
         response.headers_mut().insert(http::header::CONTENT_TYPE, media_type);
         response
     } else {

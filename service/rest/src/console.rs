@@ -78,7 +78,7 @@ pub(crate) async fn handle(
     match identify(app, console, request.headers_mut(), &connection, route).await {
         Ok(identified) => {
             let route = if is_locked_out(&identified.caller.requester) { PUBLIC_ROUTE } else { route };
-            admission::admit(app, identified, &connection, request, route, next).await
+            admission::admit(app, identified, &connection, Box::new(request), route, next).await
         }
         Err(error) => error.into_response(),
     }

@@ -24,8 +24,8 @@ use sha2::{Digest, Sha256};
 use tokio::time::Instant;
 
 use crate::error::{self, ApiError};
-use crate::lock_names;
 use crate::relay::HttpRelay;
+use crate::{lock_names, respond};
 
 /// The media type of a value that was sent without one, or with the form type that `curl -d` sends by
 /// default.
@@ -62,10 +62,10 @@ pub(crate) struct Admitted {
 impl Admitted {
     pub(crate) fn new(request: &Request, identity: Authenticated, permit: Arc<Permit>) -> Self {
         let relay = Arc::new(HttpRelay::new(Arc::clone(&permit)));
-        let is_relayed = request.headers().contains_key(header::FORWARDED);
+        let is_relayed = request.headers().contains_key(respond::FORWARDED);
         // The router has set it.
         let id =
-            request.headers().get(header::REQUEST_ID).and_then(|id| id.to_str().ok()).unwrap_or_default();
+            request.headers().get(respond::REQUEST_ID).and_then(|id| id.to_str().ok()).unwrap_or_default();
         let caller = with_relay(Caller::new(identity, permit).with_request_id(id), &relay, is_relayed);
         Self { caller: Arc::new(caller), relay }
     }
@@ -303,7 +303,8 @@ async fn receive(context: &Context, body: Body, bytes_max: usize) -> Result<Byte
         Ok(collected) => collected,
         Err(_) => {
             let rest =
-                context.caller.permit().while_waiting(tokio::time::timeout_at(until, collecting)).await?;
+                Box::pin(context.caller.permit().while_waiting(tokio::time::timeout_at(until, collecting)))
+                    .await?;
             let late = |_| error::overloaded("timed out reading the request body; nothing was changed");
             rest.map_err(late)?
         }

@@ -2,22 +2,34 @@
 
 use axum::body::Body;
 use axum::response::{IntoResponse, Response};
-use holdfast_api::{ErrorCode, Problem, header};
+use holdfast_api::{ErrorCode, Problem};
 use holdfast_core::domain::Rejection;
 use holdfast_core::{NodeId, Revision};
-use http::{HeaderValue, StatusCode};
+use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use http_body_util::{BodyExt, Collected};
 use serde::Serialize;
 
 use crate::error::{self, ApiError};
 use crate::request::Context;
 
+// The names that every request needs. A text would be parsed and copied at each use.
+pub(crate) const CLUSTER_ID: HeaderName = HeaderName::from_static("cluster-id");
+pub(crate) const FORWARDED: HeaderName = HeaderName::from_static("holdfast-forwarded");
+pub(crate) const FORWARDED_TO: HeaderName = HeaderName::from_static("holdfast-forwarded-to");
+pub(crate) const PREFER: HeaderName = HeaderName::from_static("prefer");
+pub(crate) const REQUEST_ID: HeaderName = HeaderName::from_static("request-id");
+pub(crate) const REVISION: HeaderName = HeaderName::from_static("revision");
+pub(crate) const SERVED_BY: HeaderName = HeaderName::from_static("served-by");
+
+/// The headers of a usual response, once it is complete.
+const HEADERS: usize = 12;
+
 /// Returns a JSON response that reflects a revision.
 pub(crate) fn json(status: StatusCode, value: &impl Serialize, revision: Revision) -> Response {
     let body = serde_json::to_vec(value).expect("views hold only plain data");
-    let mut response = (status, body).into_response();
+    let mut response = empty(status, revision).map(|_| Body::from(body));
     response.headers_mut().insert(http::header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
-    with_revision(response, revision)
+    response
 }
 
 /// Returns the result of a read as JSON. That of a scan is rendered as part of it, because that can take as long as reading it.
@@ -55,6 +67,7 @@ pub(crate) fn no_content(revision: Revision) -> Response {
 pub(crate) fn empty(status: StatusCode, revision: Revision) -> Response {
     let mut response = Response::new(Body::empty());
     *response.status_mut() = status;
+    *response.headers_mut() = HeaderMap::with_capacity(HEADERS);
     with_revision(response, revision)
 }
 
@@ -85,7 +98,15 @@ pub(crate) async fn created_at(
 
 /// Returns a node id as a header value.
 pub(crate) fn node_header(node: NodeId) -> HeaderValue {
-    HeaderValue::from_str(&node.to_string()).expect("hex digits are ASCII")
+    hex_header(node.as_u64())
+}
+
+/// Returns 16 hex digits.
+pub(crate) fn hex_header(number: u64) -> HeaderValue {
+    let digits = number
+        .to_be_bytes()
+        .map(|byte| [byte >> 4, byte & 15].map(|digit| b"0123456789abcdef"[usize::from(digit)]));
+    HeaderValue::from_bytes(digits.as_flattened()).expect("hex digits are ASCII")
 }
 
 /// Returns a text for an optional field, in which empty means absent.
@@ -95,6 +116,6 @@ pub(crate) fn non_empty(text: String) -> Option<String> {
 
 /// Sets the revision that the response reflects.
 pub(crate) fn with_revision(mut response: Response, revision: Revision) -> Response {
-    response.headers_mut().insert(header::REVISION, HeaderValue::from(revision.as_u64()));
+    response.headers_mut().insert(REVISION, HeaderValue::from(revision.as_u64()));
     response
 }

@@ -9,8 +9,8 @@ use axum::http::{HeaderValue, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::{MethodRouter, get, post, put};
+use holdfast_api::ErrorCode;
 use holdfast_api::claims::ContestKind;
-use holdfast_api::{ErrorCode, header};
 use holdfast_core::NodeId;
 use holdfast_node::front_end::ClientConnection;
 use holdfast_node::metrics::RequestLabels;
@@ -19,7 +19,7 @@ use tracing::Instrument;
 
 use crate::error::{self, ApiError};
 use crate::explain::Explaining;
-use crate::respond::node_header;
+use crate::respond::{self, hex_header, node_header};
 use crate::unread_body::UnreadBody;
 use crate::{
     App, access, authentication, backup, claims, cluster, config, console, elections, history, lock_sets,
@@ -59,6 +59,7 @@ pub(crate) fn routes() -> Vec<(String, MethodRouter<Arc<App>>)> {
         at("/v1/sessions", get(sessions::list).post(sessions::post)),
         at("/v1/sessions/{session}", put(sessions::put).get(sessions::get).delete(sessions::delete)),
         at("/v1/sessions/{session}/keepalive", post(sessions::keepalive)),
+        at(holdfast_api::path::KEEPALIVES, post(sessions::keepalives)),
         at("/v1/sessions/{session}/events", get(watch::session)),
         at(&format!("{namespace}/locks"), get(locks::list)),
         at(&format!("{namespace}/etcd-locks"), get(locks::list_etcd)),
@@ -125,11 +126,11 @@ pub(crate) fn routes() -> Vec<(String, MethodRouter<Arc<App>>)> {
 
 /// Returns the routes with their middleware.
 pub(crate) fn router(app: Arc<App>) -> Explaining {
-    let conditions = axum::middleware::from_fn(request::conditions::reject_unsupported);
     let of_access = if app.service.tls().is_some() { access::routes() } else { Vec::new() };
-    let routes = routes().into_iter().chain(of_access).fold(Router::new(), |router, (path, methods)| {
-        router.route(&path, methods.route_layer(conditions.clone()))
-    });
+    let routes = routes()
+        .into_iter()
+        .chain(of_access)
+        .fold(Router::new(), |router, (path, methods)| router.route(&path, methods));
     let routes = routes
         .merge(app.console.as_ref().map(console::Console::router).unwrap_or_default())
         .fallback(no_route)
@@ -148,29 +149,31 @@ async fn no_route(State(app): State<Arc<App>>, request: Request) -> ApiError {
 }
 
 /// Returns the request's id: the client's if it is usable, else a new one.
-fn request_id(request: &Request) -> String {
-    let given = request.headers().get(header::REQUEST_ID).and_then(|value| value.to_str().ok());
+fn request_id(request: &Request) -> HeaderValue {
+    let given = request.headers().get(respond::REQUEST_ID).and_then(|value| value.to_str().ok());
     match given {
         Some(id) if !id.is_empty() && id.len() <= 128 && id.bytes().all(|b| b.is_ascii_graphic()) => {
-            id.to_owned()
+            // A copy, so that the read buffer of the connection can be reused.
+            HeaderValue::from_str(id).expect("it is visible ASCII")
         }
-        Some(_) | None => format!("{:016x}", rand::random::<u64>()),
+        Some(_) | None => hex_header(rand::random()),
     }
 }
 
 /// Middleware that gives a request its id, span and metrics, and its response the common headers. The other steps of every
 /// request are functions that it calls, because each layer of a router costs several allocations per request.
-async fn around(State(app): State<Arc<App>>, mut request: Request, next: Next) -> Response {
+async fn around(State(app): State<Arc<App>>, request: Request, next: Next) -> Response {
+    // Boxed, because every function below would have two copies of it in its future.
+    let mut request = Box::new(request);
     let unread = UnreadBody::track(&mut request);
     let began = std::time::Instant::now();
     let id = request_id(&request);
-    let id_header = HeaderValue::from_str(&id).expect("a request id is visible ASCII");
-    request.headers_mut().insert(header::REQUEST_ID, id_header.clone());
+    request.headers_mut().insert(respond::REQUEST_ID, id.clone());
     let method = request.method().clone();
     let matched = request.extensions().get::<axum::extract::MatchedPath>().cloned();
     let route = matched.as_ref().map_or("unmatched", axum::extract::MatchedPath::as_str);
     // At debug level, so that it costs nothing otherwise.
-    let span = tracing::debug_span!("request", request_id = %id, node = %app.service.node_id(), method = %method, route);
+    let span = tracing::debug_span!("request", request_id = %id.to_str().unwrap_or_default(), node = %app.service.node_id(), method = %method, route);
     let in_flight = app.service.metrics().request_began();
     let mut response = if is_for_another(&app, &request) {
         error::no_leader(
@@ -186,7 +189,7 @@ async fn around(State(app): State<Arc<App>>, mut request: Request, next: Next) -
         Redirect::to("console/").into_response()
     } else if let Some(console) = app.console.as_ref().filter(|_| route.starts_with("/console")) {
         // Boxed, so that other requests need no memory for this case.
-        Box::pin(console::handle(&app, console, request, route, next).instrument(span.clone())).await
+        Box::pin(console::handle(&app, console, *request, route, next).instrument(span.clone())).await
     } else {
         authentication::handle(&app, request, route, next).instrument(span.clone()).await
     };
@@ -196,15 +199,15 @@ async fn around(State(app): State<Arc<App>>, mut request: Request, next: Next) -
             .into_response();
     }
     let headers = response.headers_mut();
-    headers.insert(header::REQUEST_ID, id_header);
-    if !headers.contains_key(header::SERVED_BY) {
-        headers.insert(header::SERVED_BY, app.headers.served_by.clone());
+    headers.insert(respond::REQUEST_ID, id);
+    if !headers.contains_key(respond::SERVED_BY) {
+        headers.insert(respond::SERVED_BY, app.headers.served_by.clone());
     }
     if let Some(cluster) = app.headers.cluster(&app.service) {
-        headers.insert(header::CLUSTER_ID, cluster);
+        headers.insert(respond::CLUSTER_ID, cluster);
     }
-    if !headers.contains_key(header::REVISION) {
-        headers.insert(header::REVISION, HeaderValue::from(app.service.revision().as_u64()));
+    if !headers.contains_key(respond::REVISION) {
+        headers.insert(respond::REVISION, HeaderValue::from(app.service.revision().as_u64()));
     }
     // Behind a load balancer, a client that keeps its connection never reaches another node.
     if response.status() == StatusCode::SERVICE_UNAVAILABLE || app.service.is_out_of_service() {
@@ -220,7 +223,7 @@ async fn around(State(app): State<Arc<App>>, mut request: Request, next: Next) -
 /// Returns whether another node relayed the request to a third one, which had this address before.
 fn is_for_another(app: &App, request: &Request) -> bool {
     // Over TLS, the header is a client's, and is rejected as such.
-    request.headers().get(header::FORWARDED_TO).is_some_and(|meant| *meant != app.headers.served_by)
+    request.headers().get(respond::FORWARDED_TO).is_some_and(|meant| *meant != app.headers.served_by)
         && !request.extensions().get().is_some_and(ClientConnection::is_tls)
 }
 

@@ -7,7 +7,8 @@ use axum::body::Body;
 use axum::extract::{Path, Request, State};
 use axum::response::Response;
 use holdfast_api::sessions::{
-    ClaimRef as ClaimRefView, KeepaliveView, LiveState, SessionList, SessionRequest, SessionView,
+    ClaimRef as ClaimRefView, KEEPALIVES_MAX, KeepaliveView, KeepalivesRequest, KeepalivesView, LiveState,
+    SessionList, SessionRequest, SessionView,
 };
 use holdfast_api::{ErrorCode, path};
 use holdfast_core::domain::{ClaimView, SessionSpec};
@@ -132,10 +133,38 @@ pub(crate) async fn keepalive(
     if request::has_parameters(&context, body).await? {
         return Err(ApiError::new(ErrorCode::TooLarge, "a keepalive request must not have a body"));
     }
-    let Renewed { ttl_ms, remaining_ms, claims, revision } =
-        app.service.keepalive(&context.caller, id).await?;
-    respond::rendered(&context, claims.len(), move || {
-        let view = KeepaliveView { ttl_ms, remaining_ms, claims: claims.iter().map(claim_ref).collect() };
+    let renewed = app.service.keepalive(&context.caller, id).await?;
+    respond::rendered(&context, renewed.claims.len(), move || {
+        respond::json(StatusCode::OK, &keepalive_view(&renewed), renewed.revision)
+    })
+    .await
+}
+
+fn keepalive_view(Renewed { ttl_ms, remaining_ms, claims, .. }: &Renewed) -> KeepaliveView {
+    KeepaliveView {
+        ttl_ms: *ttl_ms,
+        remaining_ms: *remaining_ms,
+        claims: claims.iter().map(claim_ref).collect(),
+    }
+}
+
+/// `POST /v1/keepalives`: renews several sessions.
+pub(crate) async fn keepalives(State(app): State<Arc<App>>, request: Request) -> Result<Response, ApiError> {
+    let (context, body) = Context::without_query(request)?;
+    let (KeepalivesRequest { sessions, .. }, _) = request::json(&context, body).await?;
+    if KEEPALIVES_MAX < sessions.len() {
+        return Err(invalid_field(
+            "/sessions",
+            format!("one request can renew at most {KEEPALIVES_MAX} sessions"),
+        ));
+    }
+    let ids = sessions.into_iter().map(SessionId::new).collect::<Result<_, _>>()?;
+    let renewed = app.service.keepalive_many(&context.caller, ids).await?;
+    let revision =
+        renewed.iter().map(|(_, one)| one.revision).max().unwrap_or_else(|| app.service.revision());
+    respond::rendered(&context, renewed.iter().map(|(_, one)| one.claims.len()).sum(), move || {
+        let mut view = KeepalivesView::default();
+        view.renewed.extend(renewed.into_iter().map(|(id, one)| (id.into(), keepalive_view(&one))));
         respond::json(StatusCode::OK, &view, revision)
     })
     .await

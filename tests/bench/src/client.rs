@@ -66,7 +66,7 @@ impl BenchClient {
     /// Acquires a lock, waiting until it is free. Returns the argument for [`Self::unlock`].
     pub(super) async fn lock(&mut self, name: &str) -> Result<Bytes> {
         match self {
-            Self::Holdfast(client) => client.lock(name).await,
+            Self::Holdfast(client) => client.lock(name, None).await,
             Self::Etcd(client) => client.lock(name).await,
         }
     }

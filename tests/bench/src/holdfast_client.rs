@@ -1,7 +1,8 @@
 //! A REST client of Holdfast that uses one connection.
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
+use holdfast_api::sessions::KeepalivesView;
 use holdfast_tests::harness::Server;
 use http::{Method, StatusCode};
 use http_body_util::BodyExt as _;
@@ -83,12 +84,24 @@ impl HoldfastClient {
         self.expect(Method::POST, &path, false, Bytes::new(), &[StatusCode::OK]).await.map(drop)
     }
 
-    /// Acquires a lock, waiting until it is free. Returns the path of the claim.
-    pub(super) async fn lock(&mut self, name: &str) -> Result<Bytes> {
+    pub(super) async fn keep_all_alive(&mut self, sessions: &[&str]) -> Result<()> {
+        let body = serde_json::to_vec(&serde_json::json!({ "sessions": sessions }))?;
+        let response =
+            self.expect(Method::POST, "/v1/keepalives", true, body.into(), &[StatusCode::OK]).await?;
+        let renewed = serde_json::from_slice::<KeepalivesView>(&response)?.renewed.len();
+        ensure!(renewed == sessions.len(), "{renewed} of {} sessions were renewed", sessions.len());
+        Ok(())
+    }
+
+    /// Acquires a lock, waiting until it is free. Returns the path of the claim. The same request releases `held`.
+    pub(super) async fn lock(&mut self, name: &str, held: Option<&Bytes>) -> Result<Bytes> {
         let session = self.session.as_deref().context("locking requires a session")?;
         let path = format!("{NAMESPACE}/locks/{name}/claims/{:032x}", rand::random::<u128>());
         let body = format!("{{\"session\":\"{session}\",\"wait_ms\":{WAIT_MS}}}");
-        self.expect(Method::PUT, &path, true, body.into(), &[StatusCode::CREATED]).await?;
+        let held = held.and_then(|held| std::str::from_utf8(held).ok()?.rsplit('/').next());
+        let target = held.map(|claim| format!("{path}?release={claim}"));
+        self.expect(Method::PUT, target.as_ref().unwrap_or(&path), true, body.into(), &[StatusCode::CREATED])
+            .await?;
         Ok(path.into())
     }
 

@@ -9,7 +9,9 @@ use crate::holdfast::ClusterShape;
 use crate::scenario::Scenario;
 
 /// The options that `--headline` and `--scaling` set themselves or do not use.
-const FIXED_OPTIONS: [&str; 12] = [
+const FIXED_OPTIONS: [&str; 14] = [
+    "loaders",
+    "separate",
     "new_store",
     "clients",
     "contenders",
@@ -73,12 +75,18 @@ pub(super) struct BenchOptions {
     /// Give every measurement a new cluster. By default, put, get, mixed, lock-cycle, contended and sessions share aged ones
     #[arg(long)]
     pub(super) new_store: bool,
+    /// Send each keepalive of `sessions` and each release of `contended` by itself, as earlier releases require
+    #[arg(long)]
+    pub(super) separate: bool,
     /// Leaders killed by `failover`, and stopped by `silent-leader`
     #[arg(long, default_value_t = 30)]
     pub(super) kills: usize,
     /// Keys written by `million`
     #[arg(long, default_value_t = 1_000_000)]
     pub(super) keys: usize,
+    /// The clients that write them, each in ascending order
+    #[arg(long, default_value = "8")]
+    pub(super) loaders: std::num::NonZeroUsize,
     /// The nodes that the clients connect to; several are measured in turn on the same cluster. `hostile`,
     /// `overload` and `join` always use the leader
     #[arg(long, value_enum, value_delimiter = ',', default_values_t = [TargetNodes::All])]

@@ -1,5 +1,6 @@
 //! Requests to a node that is not the leader: it forwards them on the peer port, and serves reads and lock waits itself.
 
+mod combined;
 mod late;
 
 use std::collections::BTreeMap;

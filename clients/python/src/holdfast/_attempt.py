@@ -35,8 +35,8 @@ async def attempt(settings: Settings, pool: Pool, call: Call, endpoint: int, wai
         request = _request(settings, call, settings.endpoints[endpoint], wait)
     except (httpx.InvalidURL, TypeError, ValueError) as error:
         return Failure(InvalidRequestError(str(error)), is_final=True)
-    context = settings.tls.context()
-    connection = pool.take(endpoint, context)
+    base, context = call.base or settings.endpoints[endpoint], settings.tls.context()
+    connection = pool.take(base, context)
     is_usable = False
     try:
         async with _compat.timeout((call.attempt_timeout or settings.attempt_timeout) + wait):
@@ -47,7 +47,7 @@ async def attempt(settings: Settings, pool: Pool, call: Call, endpoint: int, wai
         is_usable = True
     except NETWORK_ERRORS as error:
         is_unsent = isinstance(error, httpx.ConnectError | httpx.ConnectTimeout)
-        message = f"{settings.endpoints[endpoint]}: {str(error) or type(error).__name__}"
+        message = f"{base}: {str(error) or type(error).__name__}"
         is_tls_fault = is_unsent and _is_tls_fault(error)
         return Failure(UnreachableError(message), is_uncertain=not is_unsent, is_tls_fault=is_tls_fault)
     finally:
@@ -55,7 +55,7 @@ async def attempt(settings: Settings, pool: Pool, call: Call, endpoint: int, wai
             pool.drop(connection)
     if is_open:
         return Reply(response, body, endpoint, sent_at, connection)
-    pool.put_back(endpoint, context, connection)
+    pool.put_back(base, context, connection)
     return Reply(response, body, endpoint, sent_at) if response.is_success else classify(response.status_code, body)
 
 
@@ -67,11 +67,12 @@ def _request(settings: Settings, call: Call, endpoint: str, wait: float) -> http
         body, headers["Content-Type"] = to_bytes(json.dumps(fields, ensure_ascii=False)), b"application/json"
     if "%2F" in (path := call.target.partition("?")[0]):
         headers["Holdfast-Path"] = path.encode()  # A proxy may decode the path.
-    if settings.token and (token := settings.token.for_endpoint(endpoint)):
+    if call.target.startswith("/v1/") and settings.token and (token := settings.token.for_endpoint(endpoint)):
         headers["Authorization"] = f"Bearer {token}".encode()
     extensions: dict[str, Any] = {"timeout": {"connect": _CONNECT_TIMEOUT}, "sni_hostname": settings.server_name}
     pairs = [(name.encode(), value) for name, value in headers.items()]
-    return httpx.Request(call.method, endpoint + call.target, headers=pairs, content=body, extensions=extensions)
+    url = (call.base or endpoint) + call.target
+    return httpx.Request(call.method, url, headers=pairs, content=body, extensions=extensions)
 
 
 async def _read(response: httpx.Response) -> bytes:

@@ -1,13 +1,22 @@
-"""The task that renews a session."""
+"""The task that renews a session.
+
+One keepalive for all sessions of a client is sent a little before a session's own, which follows only if that session
+has not been renewed by then. So no lease depends on the shared one.
+"""
 
 from contextlib import suppress
+from typing import Any
 
 from . import _clock
 from ._compat import Self
-from ._errors import HoldfastError, decoding, has_code
+from ._errors import HoldfastError, ProblemError, ProtocolError, decoding, has_code
 from ._lease import Grant, Hold, Lease
 from ._transport import HEDGE_DELAY, Transport
 from ._wire import Call, Reply, integer, path
+
+_SHARED_MAX = 256
+_REJECTED_PAUSE = 60.0
+"""The pause after a server that lacks the shared keepalive, or rejects it for good."""
 
 
 class Keepalive:
@@ -18,6 +27,9 @@ class Keepalive:
         self.lease = Lease(ttl, sent_at)
         task = transport.pool.spawn(self._run(sent_at))
         task.add_done_callback(lambda _: self.lease.end("closed"))
+        leases = transport.pool.leases
+        leases[session] = self.lease
+        task.add_done_callback(lambda _: leases.pop(session, None))
         owner.attach(self.lease)
         owner.on_end(task.cancel)
         owner.on_end(lambda: self.lease.end("closed" if transport.is_closing else "session-ended"))
@@ -42,12 +54,39 @@ class Keepalive:
 
     async def _run(self, sent_at: float) -> None:
         while not self._transport.pool.is_closed:
+            await _clock.sleep_until(min(sent_at + self.lease.shared_period, self.lease.expires_at))
+            self._renew_all()
             await _clock.sleep_until(min(sent_at + self._ttl / 3, self.lease.expires_at))
             if not (left := self.lease.state()[0]):
                 return
+            if sent_at < self.lease.renewed_at:
+                sent_at = self.lease.renewed_at
+                continue
             sent_at = _clock.now()
             with suppress(HoldfastError):
                 await self.renew(persist_for=left)
+
+    def _renew_all(self) -> None:
+        """If this session is due, starts to renew it with all that will be due before its next turn."""
+        pool, now, period = self._transport.pool, _clock.now(), self.lease.shared_period
+        if now < max(self.lease.shared_due_at, pool.shared_keepalives_from):
+            return
+        due = [(name, it) for name, it in pool.leases.items() if it.shared_due_at <= now + period and it.state()[0]]
+        for _, lease in due:
+            lease.shared_due_at = now + lease.shared_period
+        for first in range(0, len(due) - 1, _SHARED_MAX):
+            pool.spawn(self._renew_together(dict(due[first : first + _SHARED_MAX])))
+
+    async def _renew_together(self, leases: dict[str, Lease]) -> None:
+        call = Call("POST", path("keepalives"), "id", body={"sessions": [*leases]}, deadline=self.lease.shared_period)
+        try:
+            reply = await self._transport.send(call)
+            with decoding():
+                for session, view in reply.json()["renewed"].items():
+                    leases[session].renew(reply.sent_at, _grants(view))
+        except HoldfastError as error:
+            if isinstance(error, ProtocolError) or (isinstance(error, ProblemError) and error.status < 429):
+                self._transport.pool.shared_keepalives_from = _clock.now() + _REJECTED_PAUSE
 
 
 def is_first(reply: Reply) -> bool:
@@ -64,11 +103,14 @@ async def send_keepalive(
     call.deadline, call.is_persistent = persist_for, persist_for is not None
     reply = await transport.send(call)
     with decoding():
-        view = reply.json()
-        integer(view["ttl_ms"])  # A 200 from another service renews nothing.
-        return reply.sent_at, {
-            (claim["namespace"], kind, claim[kind], claim["claim"], claim["fencing_token"])
-            for claim in view.get("claims", [])
-            for kind in ("lock", "election")
-            if kind in claim and claim.get("state") == "held"
-        }
+        return reply.sent_at, _grants(reply.json())
+
+
+def _grants(view: dict[str, Any]) -> set[Grant]:
+    integer(view["ttl_ms"])  # A 200 from another service renews nothing.
+    return {
+        (claim["namespace"], kind, claim[kind], claim["claim"], claim["fencing_token"])
+        for claim in view.get("claims", [])
+        for kind in ("lock", "election")
+        if kind in claim and claim.get("state") == "held"
+    }

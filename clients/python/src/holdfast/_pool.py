@@ -13,6 +13,7 @@ from typing import Any, TypeVar
 import httpx
 
 from ._deadlock import Want
+from ._lease import Lease
 
 T = TypeVar("T")
 
@@ -27,9 +28,12 @@ class Pool:
         self.is_closed = is_closed
         self.hedge_turn = asyncio.Lock()
         self.wants: list[Want] = []
+        self.leases: dict[str, Lease] = {}
+        """The sessions that are being renewed."""
+        self.shared_keepalives_from = 0.0
         self.on_close: dict[object, Callable[[], Awaitable[None]]] = {}
         """Ends what the client has on the server, the newest first."""
-        self._idle: defaultdict[int, list[httpx.AsyncHTTPTransport]] = defaultdict(list)
+        self._idle: defaultdict[str, list[httpx.AsyncHTTPTransport]] = defaultdict(list)
         self._open: set[httpx.AsyncHTTPTransport] = set()
         self._context: ssl.SSLContext | None = None
         self._tasks: set[asyncio.Task[Any]] = set()
@@ -42,7 +46,7 @@ class Pool:
         task.add_done_callback(self._tasks.discard)
         return task
 
-    def take(self, endpoint: int, context: ssl.SSLContext) -> httpx.AsyncHTTPTransport:
+    def take(self, endpoint: str, context: ssl.SSLContext) -> httpx.AsyncHTTPTransport:
         if context is not self._context:
             self.clear()
             self._context = context
@@ -51,7 +55,7 @@ class Pool:
         self._open.add(connection)
         return connection
 
-    def put_back(self, endpoint: int, context: ssl.SSLContext, connection: httpx.AsyncHTTPTransport) -> None:
+    def put_back(self, endpoint: str, context: ssl.SSLContext, connection: httpx.AsyncHTTPTransport) -> None:
         if self.is_closed or context is not self._context or len(self._idle[endpoint]) >= _IDLE_MAX:
             self.drop(connection)
         else:

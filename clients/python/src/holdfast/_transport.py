@@ -6,6 +6,7 @@ import random
 
 from . import _clock
 from ._attempt import Failure, attempt
+from ._direct import DirectRoute
 from ._errors import ClosedError, HoldfastError, OutcomeUnknownError, ProblemError, UnreachableError, has_code
 from ._pool import Pool
 from ._settings import Settings
@@ -33,6 +34,7 @@ class Transport:
         self.settings = settings
         self.is_closing = False
         self._pools: dict[asyncio.AbstractEventLoop, Pool] = {}
+        self.direct = DirectRoute()
         self.current = 0
         """The endpoint at which calls start."""
 
@@ -113,7 +115,8 @@ class _Attempts:
             self.pool.clear()
         self._cancel_hedge()
         wait = max(self.call.wait - int(_clock.now() - self.started_at), 0)
-        task = self.pool.spawn(attempt(self.transport.settings, self.pool, self.call, self.next, wait))
+        send = attempt if self.in_flight or self.failures else self.transport.direct.attempt
+        task = self.pool.spawn(send(self.transport.settings, self.pool, self.call, self.next, wait))
         self.in_flight[task] = self.next
         self.next = (self.next + 1) % self.endpoints
 

@@ -31,6 +31,8 @@ struct ClaimProbe {
 pub(super) struct AcquireCall {
     /// The path of the claim.
     pub(super) path: String,
+    /// The claim that the same request releases.
+    pub(super) release: Option<String>,
     pub(super) wait: Duration,
     /// Whether the claim creates its own session, which the server renews only while a request waits.
     pub(super) has_own_session: bool,
@@ -42,7 +44,9 @@ impl Client {
         acquire: AcquireCall,
         body: &(impl Serialize + Sync),
     ) -> Result<CallResponse, ClientError> {
-        let call = Call::by_id(Method::PUT, acquire.path.clone()).with_json(body).with_wait(acquire.wait);
+        let query = acquire.release.as_ref().map(|claim| format!("?release={claim}")).unwrap_or_default();
+        let call =
+            Call::by_id(Method::PUT, acquire.path.clone() + &query).with_json(body).with_wait(acquire.wait);
         let started_at = Instant::now();
         let overdue = || -> Sleep<'_> { Box::pin(self.response_overdue(&acquire, started_at)) };
         self.send_hedged(call, Hedge::When(&overdue)).await

@@ -25,6 +25,7 @@ pub struct ClientBuilder {
     #[cfg(feature = "tls")]
     tls: TlsOptions,
     prefers_tls: bool,
+    follows_leader: bool,
     pub(super) namespace: String,
     clock: Arc<dyn LeaseClock>,
     pub(super) timeouts: ClientTimeouts,
@@ -57,6 +58,13 @@ impl ClientBuilder {
     /// Replaces the endpoints. A clone of the builder can thus address one node with the same credentials.
     pub fn endpoints(mut self, endpoints: impl IntoIterator<Item = impl Into<String>>) -> Self {
         self.endpoints = endpoints.into_iter().map(Into::into).collect();
+        self
+    }
+
+    /// Keeps all requests on the endpoints. By default, a client with many writes sends them to the leader's own address
+    /// while it can reach that.
+    pub const fn endpoints_only(mut self) -> Self {
+        self.follows_leader = false;
         self
     }
 
@@ -128,7 +136,14 @@ impl ClientBuilder {
             #[cfg(feature = "tls")]
             tls: self.tls,
         })?;
-        let transport = Arc::new(Transport::new(pool, endpoints, token, self.on_retry, self.decoder));
+        let transport = Arc::new(Transport::new(
+            pool,
+            endpoints,
+            token,
+            self.on_retry,
+            self.decoder,
+            self.follows_leader,
+        ));
         Ok(Client {
             transport,
             clock: self.clock,
@@ -164,6 +179,7 @@ impl Client {
             #[cfg(feature = "tls")]
             tls: TlsOptions::default(),
             prefers_tls: false,
+            follows_leader: true,
             namespace: "default".to_owned(),
             clock: Arc::new(BootClock),
             timeouts: ClientTimeouts {

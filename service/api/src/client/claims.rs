@@ -49,7 +49,18 @@ impl Client {
         claim: &str,
         request: &ClaimRequest,
     ) -> Result<CallResponse, ClientError> {
+        self.send_claim_after(None, target, claim, request).await
+    }
+
+    pub(super) async fn send_claim_after(
+        &self,
+        release: Option<String>,
+        target: &LockTarget,
+        claim: &str,
+        request: &ClaimRequest,
+    ) -> Result<CallResponse, ClientError> {
         let acquire = AcquireCall {
+            release,
             path: target.claim_path(claim),
             wait: Duration::from_millis(request.wait_ms),
             has_own_session: request.session.is_none(),
@@ -132,7 +143,12 @@ impl Client {
         request: &LockSetRequest,
     ) -> Result<Answer<LockSetView>, ClientError> {
         let wait = Duration::from_millis(request.wait_ms);
-        let acquire = AcquireCall { path: path::lock_set(namespace, claim), wait, has_own_session: false };
+        let acquire = AcquireCall {
+            path: path::lock_set(namespace, claim),
+            release: None,
+            wait,
+            has_own_session: false,
+        };
         read_json(&self.send_acquire(acquire, request).await?)
     }
 

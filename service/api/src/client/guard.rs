@@ -166,8 +166,49 @@ impl LockRequest {
     /// # Errors
     /// `lock-held` without a wait, `wait-timeout` with one, or the errors of [`Client::put_claim`].
     pub async fn acquire(self) -> Result<LockGuard, ClientError> {
+        self.acquire_releasing(None).await
+    }
+
+    /// Releases `held` as [`LockGuard::release`] does, and then [acquires](Self::acquire). For the same lock that is one
+    /// request, so workers that take turns pass the lock on faster.
+    ///
+    /// # Errors
+    /// Those of both calls.
+    pub async fn acquire_after(self, mut held: LockGuard) -> Result<LockGuard, ClientError> {
+        if held.claim.path.target != self.path.target
+            || !Arc::ptr_eq(&held.client.transport, &self.client.transport)
+        {
+            held.release().await?;
+            return self.acquire().await;
+        }
+        held.timer.iter().for_each(tokio::task::JoinHandle::abort);
+        if let LeaseOwner::Own { handle, .. } = &held.owner {
+            handle.stop().await;
+        }
+        let mut acquiring = Box::pin(self.clone().acquire_releasing(Some(held.claim().to_owned())));
+        let (acquired, released) =
+            match tokio::time::timeout(self.client.timeouts.overdue, &mut acquiring).await {
+                Ok(Ok(guard)) => {
+                    held.armed = false;
+                    return Ok(guard);
+                }
+                Ok(failed) => (failed, held.release().await),
+                // An overloaded node admits a release, but not this request.
+                Err(_) => tokio::join!(acquiring, held.release()),
+            };
+        match acquired {
+            // An earlier release of the server rejects the parameter.
+            Err(error) if error.code() == Some(ErrorCode::InvalidField) => {
+                released?;
+                self.acquire().await
+            }
+            acquired => acquired,
+        }
+    }
+
+    async fn acquire_releasing(self, release: Option<String>) -> Result<LockGuard, ClientError> {
         let (min_hold, max_hold) = (self.min_hold, self.max_hold);
-        let mut guard = self.acquire_claim().await?;
+        let mut guard = self.acquire_claim(release).await?;
         if !min_hold.is_zero()
             && let Err(error) = Box::pin(guard.hold_at_least(min_hold)).await
         {
@@ -187,7 +228,7 @@ impl LockRequest {
         Ok(guard)
     }
 
-    async fn acquire_claim(self) -> Result<LockGuard, ClientError> {
+    async fn acquire_claim(self, release: Option<String>) -> Result<LockGuard, ClientError> {
         let Self {
             client, path, is_resumable, session, ttl, wait, label, share: (mode, permits, of), ..
         } = self;
@@ -204,7 +245,7 @@ impl LockRequest {
             ..ClaimRequest::default()
         };
         let mut pending = PendingClaim::new(&client, path.clone(), session.clone(), is_resumable);
-        let granted = Box::pin(grant(&client, &path, &request)).await;
+        let granted = Box::pin(grant(&client, &path, &request, release)).await;
         let (held, reply) = match granted {
             Ok(granted) => granted,
             Err(error) => return pending.settle(Err(error)).await,
@@ -232,8 +273,9 @@ async fn grant(
     client: &Client,
     path: &ClaimAddress,
     request: &ClaimRequest,
+    release: Option<String>,
 ) -> Result<(HeldClaim, CallResponse), ClientError> {
-    let reply = client.send_claim(&path.target, &path.claim, request).await?;
+    let reply = client.send_claim_after(release, &path.target, &path.claim, request).await?;
     match read_json(&reply)?.value {
         ClaimView::Held(held) => Ok((held, reply)),
         ClaimView::Queued(_) | ClaimView::Released(_) | ClaimView::Lost(_) => {

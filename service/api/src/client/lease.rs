@@ -47,6 +47,8 @@ fn usable(ttl: Duration) -> Duration {
 struct LeaseState {
     /// Invariant: once this time has passed or `end` is set, the lease never becomes live again.
     expires_at: LeaseTime,
+    /// The send time of the request that renewed it last.
+    renewed_at: LeaseTime,
     end: Option<Lost>,
     /// The claims that the latest acknowledged keepalive listed, and its send time.
     listed: Option<ClaimList>,
@@ -69,12 +71,17 @@ pub(crate) struct Lease {
 impl Lease {
     /// Creates a lease that was granted or renewed by a request sent at `sent_at`.
     pub(crate) fn new(clock: Arc<dyn LeaseClock>, ttl: Duration, sent_at: LeaseTime) -> Self {
-        let state = LeaseState { expires_at: sent_at + usable(ttl), end: None, listed: None };
+        let state =
+            LeaseState { expires_at: sent_at + usable(ttl), renewed_at: sent_at, end: None, listed: None };
         Self { clock, ttl, state: watch::Sender::new(state) }
     }
 
     pub(crate) const fn ttl(&self) -> Duration {
         self.ttl
+    }
+
+    pub(crate) fn renewed_at(&self) -> LeaseTime {
+        self.state.borrow().renewed_at
     }
 
     /// Records an acknowledged keepalive. An expired lease stays expired, because the loss may already have
@@ -85,6 +92,7 @@ impl Lease {
             expire_if_due(state, self.clock.now());
             if state.end.is_none() {
                 state.expires_at = state.expires_at.max(expires_at);
+                state.renewed_at = state.renewed_at.max(sent_at);
                 if state.listed.as_ref().is_none_or(|listed| listed.sent_at < sent_at) {
                     state.listed = Some(ClaimList { sent_at, claims });
                 }

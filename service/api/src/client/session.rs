@@ -18,6 +18,7 @@ use crate::{
     client::{
         Client, ClientError, LeaseTime,
         claims::LockTarget,
+        keepalives::{self, Participant},
         lease::{Lease, Lost, WatchedClaim},
         millis, random_id, read_json,
     },
@@ -296,12 +297,19 @@ impl KeepaliveTask {
 
     async fn keep_alive(&self, mut last_sent_at: LeaseTime) {
         let clock = self.client.clock();
+        let participant = Participant::new(&self.client, &self.id, &self.lease);
         loop {
-            let due_at = last_sent_at + self.lease.ttl() / 3;
+            let due = async {
+                clock.sleep_until(last_sent_at + keepalives::period(&self.lease)).await;
+                participant.renew_all();
+                clock.sleep_until(last_sent_at + self.lease.ttl() / 3).await;
+            };
             tokio::select! {
                 // Releases must never starve keepalives.
                 biased;
-                () = clock.sleep_until(due_at) => {
+                () = due => if last_sent_at < self.lease.renewed_at() {
+                    last_sent_at = self.lease.renewed_at();
+                } else {
                     last_sent_at = clock.now();
                     // Retrying beyond the lease is pointless, because the session is lost by then.
                     let mut client = self.client.with_deadline(self.lease.remaining());
@@ -309,7 +317,7 @@ impl KeepaliveTask {
                     // An error that does not end the session may be transient, and the next keepalive is due
                     // soon enough.
                     let _ = keep_alive_once(&client, &self.id, &self.lease).await;
-                }
+                },
                 () = self.abandoned.added.notified() => {}
             }
             self.release_abandoned(last_sent_at + self.lease.ttl() / 3).await;
@@ -337,8 +345,8 @@ impl KeepaliveTask {
     }
 }
 
-/// Returns whether retrying a release that failed with this error is pointless.
-fn is_definite(error: &ClientError) -> bool {
+/// Returns whether retrying a request that failed with this error is pointless.
+pub(super) fn is_definite(error: &ClientError) -> bool {
     match error {
         ClientError::Problem(problem) => !problem.retryable && problem.code() != ErrorCode::Unauthenticated,
         ClientError::Protocol { .. } | ClientError::InvalidRequest(_) => true,

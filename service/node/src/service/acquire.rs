@@ -23,11 +23,12 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-pub(super) use self::leader::{DropWait, EndWait, Enqueue, RenewWait};
+pub(super) use self::leader::{DropWait, EndWait, Enqueue, RenewWait, Requeue};
 use self::leader::{OpenRequest, WaitProgress};
 use crate::service::read::StateAt;
 use crate::service::request::AccessRequest;
 use crate::service::route::{Effect, Executor};
+use crate::service::write::Propose;
 use crate::service::{Caller, Result, Revised, Service, ServiceError};
 use crate::waits::{RENEW_PERIOD, Waiter};
 
@@ -166,22 +167,66 @@ impl Service {
     pub async fn acquire(&self, caller: &Caller, acquisition: Acquisition) -> Result<Revised<Acquired>> {
         let command = acquisition.command();
         let audited = self.authorize(caller, AccessRequest::Write(&command)).await?;
-        audited.finish(self.acquire_authorized(caller, acquisition).await)
+        audited.finish(self.acquire_authorized(caller, acquisition, None).await)
+    }
+
+    /// Like [`Self::release`] and then [`Self::acquire`], in one commit. An error says nothing about the release.
+    pub async fn requeue(
+        &self,
+        caller: &Caller,
+        released: ClaimRef,
+        acquisition: Acquisition,
+    ) -> Result<Revised<Acquired>> {
+        let (release, acquire) = (Command::Release { claim: released.clone() }, acquisition.command());
+        let release = self.authorize(caller, AccessRequest::Write(&release)).await?;
+        let acquire = self.authorize(caller, AccessRequest::Write(&acquire)).await?;
+        let acquired = acquire.finish(self.acquire_authorized(caller, acquisition, Some(&released)).await)?;
+        release.finish_with(Ok(acquired), |_| None)
+    }
+
+    /// Sends a claim to the leader once, after the release that precedes it, if any.
+    async fn enqueue(
+        &self,
+        caller: &Caller,
+        executor: Executor,
+        mut enqueue: Enqueue,
+        released: Option<&ClaimRef>,
+    ) -> Result<Revised<Acquired>> {
+        if let Some(released) = released {
+            let both = Requeue { released: released.clone(), enqueue };
+            match Box::pin(self.call(caller, executor, &both)).await {
+                Err(ServiceError::Unsupported) => enqueue = both.enqueue,
+                result => return result,
+            }
+            let release = Propose::new(Command::Release { claim: both.released }, None);
+            Box::pin(self.call(caller, executor, &release)).await?;
+        }
+        self.call(caller, executor, &enqueue).await
     }
 
     async fn acquire_authorized(
         &self,
         caller: &Caller,
         acquisition: Acquisition,
+        released: Option<&ClaimRef>,
     ) -> Result<Revised<Acquired>> {
         let (wait, _) = acquisition.wait();
         if wait.is_zero() {
-            return self.on_leader(caller, &Enqueue { acquisition, request: None }).await;
+            let attempt = |executor| {
+                self.enqueue(
+                    caller,
+                    executor,
+                    Enqueue { acquisition: acquisition.clone(), request: None },
+                    released,
+                )
+            };
+            let tried: BoxFuture<'_, _> = Box::pin(self.route(caller, Effect::Idempotent, attempt));
+            return tried.await;
         }
         // Once its claim is queued, the request cannot be rejected.
         caller.permit.reserve_wait()?;
         let (until, acquisition) = (Instant::now() + wait, &acquisition);
-        let attempt = |executor| self.acquire_and_wait(caller, executor, acquisition, until);
+        let attempt = |executor| self.acquire_and_wait(caller, executor, acquisition, released, until);
         let waited: BoxFuture<'_, _> = Box::pin(self.route(caller, Effect::WaitsUntil(until), attempt));
         tokio::select! {
             biased;
@@ -208,6 +253,7 @@ impl Service {
         caller: &Caller,
         executor: Executor,
         acquisition: &Acquisition,
+        released: Option<&ClaimRef>,
         until: Instant,
     ) -> Result<Revised<Acquired>> {
         let (claim, id, asked_at) = (acquisition.claim(), rand::random(), Instant::now());
@@ -215,7 +261,12 @@ impl Service {
         let mut policy = self.raft.watch_policy();
         policy.mark_unchanged();
         let first = self
-            .call(caller, executor, &Enqueue { acquisition: acquisition.clone(), request: Some(id) })
+            .enqueue(
+                caller,
+                executor,
+                Enqueue { acquisition: acquisition.clone(), request: Some(id) },
+                released,
+            )
             .await?;
         let Acquired::Queued { session, enqueued, remaining_ms, .. } = first.value else { return Ok(first) };
         caller.permit.begin_wait();
@@ -226,7 +277,7 @@ impl Service {
         let leadership = if let Executor::Local(leader) = executor { Some(leader) } else { None };
         let detail = tokio::select! {
             biased;
-            result = wait.run(acquisition, until, (asked_at, remaining_ms)) => return result,
+            result = Box::pin(wait.run(acquisition, until, (asked_at, remaining_ms))) => return result,
             () = self.wait_for_leadership(|now| now.leading != leadership) => {
                 "the leader changed; the claim stays queued"
             }

@@ -134,7 +134,7 @@ impl<Q: Query> Operation for Q {
             return result;
         }
         let permit = leader.admission.forwarded(leader.account(requester).as_ref());
-        permit.scan_until_cancelled(leader.deferred_query(requester, None, self)).await?
+        Box::pin(permit.scan_until_cancelled(leader.deferred_query(requester, None, self))).await?
     }
 }
 
@@ -241,7 +241,7 @@ impl Service {
                     })
                     .await
                 }
-                ReadMode::AtLeast(revision) => self.read_at_least(caller, revision, &query).await,
+                ReadMode::AtLeast(revision) => Box::pin(self.read_at_least(caller, revision, &query)).await,
                 ReadMode::Stale => self.read_local(caller, None, &query).await,
             })
         })
@@ -296,7 +296,8 @@ impl Service {
         if let Some(result) = self.run_inline(caller.requester(), now, query) {
             return result;
         }
-        caller.permit.scan_until_cancelled(self.deferred_query(caller.requester(), now, query)).await?
+        Box::pin(caller.permit.scan_until_cancelled(self.deferred_query(caller.requester(), now, query)))
+            .await?
     }
 
     /// An empty node would report that nothing exists, which no revision of the store does, and clients would not try another node.
@@ -375,9 +376,16 @@ impl Service {
     ) -> Result<Revised<T>> {
         let now = now.unwrap_or_else(|| self.log_time());
         self.raft.read(|view| {
-            let revision = view.meta()?.revision;
-            let result = meter.read(view, |view| read(&StateAt { service: self, view, now, reader: None }));
-            Ok(result.map(|value| Revised { value, revision }))
+            let meta = view.meta()?;
+            let result = meter.read(view, |view| {
+                read(&StateAt {
+                    service: self,
+                    view: &View::with_meta(view.tables(), &meta),
+                    now,
+                    reader: None,
+                })
+            });
+            Ok(result.map(|value| Revised { value, revision: meta.revision }))
         })?
     }
 

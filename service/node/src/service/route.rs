@@ -10,6 +10,7 @@
 //! An isolated node keeps no request: it ends those in flight and does not wait for a leader, so that the client can try
 //! another node.
 
+use std::pin::{Pin, pin};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -127,7 +128,7 @@ impl Service {
             }
             *caller.server() = None;
             let result = if let Some(leader) = now.leading {
-                self.until_isolated(effect, attempt(Executor::Local(leader))).await
+                self.until_isolated(effect, pin!(attempt(Executor::Local(leader)))).await
             } else if caller.is_relayed {
                 Err(ServiceError::not_leading())
             } else {
@@ -209,11 +210,11 @@ impl Service {
         self.raft.has_lost_quorum().then(|| ServiceError::of_proposal(ProposeError::NoQuorum, false))
     }
 
-    /// Runs an attempt on this node as the leader, until it loses its quorum.
+    /// Runs an attempt on this node as the leader, until it loses its quorum. A future by value would be stored twice.
     pub(super) async fn until_isolated<T>(
         &self,
         effect: Effect,
-        attempt: impl Future<Output = Result<T>>,
+        attempt: Pin<&mut impl Future<Output = Result<T>>>,
     ) -> Result<T> {
         tokio::select! {
             biased;
@@ -249,7 +250,7 @@ impl Service {
         let (node, gossiped_term) = self.find_leader(status, may_use_gossip).await?;
         let (term, replicates) = (gossiped_term.unwrap_or(status.term), gossiped_term.is_none());
         let until = if let Effect::WaitsUntil(until) = effect { Some(until) } else { None };
-        let attempt = async {
+        let attempt = pin!(async {
             match attempt(Executor::Remote { node, term, replicates }).await {
                 Err(ServiceError::Unsupported) => {
                     let relay = caller.relay.as_ref().ok_or(ServiceError::Unsupported)?;
@@ -265,7 +266,7 @@ impl Service {
                 }
                 result => result,
             }
-        };
+        });
         let deposed = async {
             self.wait_for_leadership(|now| term < now.term && now.leader.is_some()).await;
             if effect == Effect::Once {
@@ -318,9 +319,14 @@ impl Service {
         })
     }
 
+    /// Returns the address that a member advertises to clients.
+    pub fn api_address(&self, member: NodeId) -> Option<String> {
+        self.raft.status().membership.members.get(&member).map(|member| member.api.clone())
+    }
+
     /// Returns the API addresses of a member: where gossip last saw it, and then its name.
     pub(super) fn relay_target(&self, to: NodeId) -> RelayTarget {
-        let api = self.raft.status().membership.members.get(&to).map(|member| member.api.clone());
+        let api = self.api_address(to);
         let seen_at = api.as_ref().and_then(|api| self.peers.address_book().borrow().find(to, api));
         let addresses = seen_at.map(|address| address.to_string()).into_iter().chain(api).collect();
         RelayTarget { from: self.node_id, to, addresses }

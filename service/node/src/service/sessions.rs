@@ -1,5 +1,8 @@
 //! Sessions, which own claims and ephemeral keys and expire unless they are renewed.
 
+use std::collections::BTreeSet;
+
+use futures_util::future::{BoxFuture, join_all};
 use holdfast_core::access::Requester;
 use holdfast_core::domain::{
     ClaimView, Command, Page, Rejection, SessionSpec, SessionState, SessionView, Success,
@@ -19,6 +22,9 @@ use crate::service::{Caller, PageRequest, Query, Result, Revised, Service, Servi
 const LISTED_OWNED_MAX: u64 = 10_000;
 /// A session that owns more claims and keys than this is not read on an async worker.
 const INLINE_OWNED_MAX: u64 = 128;
+
+/// One that owns more than this is not renewed together with others, which bounds the cost of such a request.
+const SHARED_OWNED_MAX: u64 = 16;
 
 /// A live session and what it owns.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -63,7 +69,11 @@ impl Service {
     }
 
     fn is_large_session(&self, id: &SessionId) -> bool {
-        matches!(self.raft.read(|view| view.session(id)), Ok(Some(SessionState::Live(live))) if INLINE_OWNED_MAX < live.owned)
+        self.owns_more(id, INLINE_OWNED_MAX)
+    }
+
+    fn owns_more(&self, id: &SessionId, than: u64) -> bool {
+        matches!(self.raft.read(|view| view.session(id)), Ok(Some(SessionState::Live(live))) if than < live.owned)
     }
 
     /// Creates a session, or renews it if it exists with these settings. Also returns whether this call created it.
@@ -97,6 +107,38 @@ impl Service {
         audited.finish_with(self.route(caller, Effect::Idempotent, attempt).await, |renewed| {
             Some(renewed.revision)
         })
+    }
+
+    /// Renews those of the sessions that can be renewed at once, and returns them. For any other, [`Self::keepalive`] does
+    /// it or gives the reason.
+    pub async fn keepalive_many(
+        &self,
+        caller: &Caller,
+        ids: BTreeSet<SessionId>,
+    ) -> Result<Vec<(SessionId, Renewed)>> {
+        self.recheck(&caller.authenticated)?;
+        let Some(_turn) = self.leases.admit_shared(ids.len()).await else { return Ok(Vec::new()) };
+        let small = ids.into_iter().filter(|id| !self.owns_more(id, SHARED_OWNED_MAX));
+        let keepalives: &Vec<_> = &small.map(|id| Keepalive { id, may_wait_for_disk: false }).collect();
+        let attempt = |executor| async move {
+            let mut calls = Vec::with_capacity(keepalives.len());
+            for keepalive in keepalives {
+                calls.push(self.call(caller, executor, keepalive));
+            }
+            let mut results = join_all(calls).await;
+            // Any error but a rejection concerns the leader, and with it the whole request.
+            let failed =
+                results.iter().position(|result| !matches!(result, Ok(_) | Err(ServiceError::Rejected(_))));
+            failed.map(|at| results.swap_remove(at)).transpose()?;
+            Ok(results)
+        };
+        let routed: BoxFuture<'_, _> = Box::pin(self.route(caller, Effect::Idempotent, attempt));
+        let results = routed.await?;
+        let renewed = keepalives.iter().zip(results).filter_map(|(Keepalive { id, .. }, result)| {
+            let (result, audited) = (result.transpose()?, self.begin(caller, AccessRequest::Renew(id)));
+            Some((id.clone(), audited.finish_with(result, |renewed| Some(renewed.revision)).ok()?))
+        });
+        Ok(renewed.collect())
     }
 
     /// Ends a session, and with it everything that it owns.

@@ -148,6 +148,9 @@ impl Service {
         replay: Option<ReplayKey>,
         effect: Effect,
     ) -> Result<Revised<Success>> {
+        if matches!(&command, Command::Release { claim } if self.waits.has_rival(claim)) {
+            self.raft.announce_next_commit();
+        }
         // In mode `permissive`, writes must work beside members that do not support the policy yet.
         let has_level = self.is_policy_ready() || Level::FIRST < command.level();
         if has_level && requester.actor == Actor::AdminToken && command.written_namespace().is_some() {

@@ -51,8 +51,9 @@ fn keepalives_and_releases_are_exempt_and_administration_has_its_own_priority() 
 #[test]
 fn the_reserve_for_locks_is_for_the_routes_of_one_lock_election_lock_set_or_session() {
     for (route, _) in crate::router::routes() {
-        let names_one =
-            ["{lock}", "{election}", "{claim}", "{session}"].iter().any(|name| route.contains(name));
+        let names_one = ["{lock}", "{election}", "{claim}", "{session}", "/keepalives"]
+            .iter()
+            .any(|name| route.contains(name));
         assert_eq!(is_for_locks(&route), names_one, "{route}");
     }
 }

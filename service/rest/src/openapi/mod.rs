@@ -162,6 +162,20 @@ fn error_response(codes: &[ErrorCode], problem: &Value) -> Value {
     })
 }
 
+/// Returns whether a route of the API has a handler for a method.
+pub(crate) fn has_operation(method: &http::Method, path: &str) -> bool {
+    static ALL: LazyLock<Vec<(&str, &str)>> = LazyLock::new(|| {
+        routes::all()
+            .into_iter()
+            .flat_map(|group| group.routes)
+            .map(|route| (route.method, route.path))
+            .collect()
+    });
+    let (method, path) =
+        (if method == http::Method::HEAD { "GET" } else { method.as_str() }, path.replace("{*", "{"));
+    ALL.iter().any(|known| known.1 == path && known.0.to_ascii_uppercase() == method)
+}
+
 /// The example on the page of a code.
 fn example(code: ErrorCode) -> Value {
     json!({ "summary": code.title(), "value": pages::example(code) })
@@ -184,6 +198,7 @@ fn headers() -> Value {
             text("^[0-9a-f]{16}$"),
             json!("0011223344556677"),
         ),
+        header::LEADER_ADDRESS: header("Address of the leader, if the request has `Prefer: leader-address` and was forwarded.", text("^[!-~]+$"), json!("node-1:7700")),
         header::REQUEST_ID: header(
             "Identifies the request in the nodes' logs. A client can set its own id in the request.",
             text("^[!-~]{1,128}$"),

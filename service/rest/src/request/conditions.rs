@@ -1,9 +1,7 @@
 //! Conditions of requests. A route either evaluates a condition or rejects the request; it never ignores one.
 
 use axum::body::{Body, HttpBody as _};
-use axum::extract::{MatchedPath, Request};
-use axum::middleware::Next;
-use axum::response::Response;
+use axum::extract::Request;
 use headers::{HeaderMapExt as _, IfNoneMatch};
 use holdfast_api::ErrorCode;
 use holdfast_api::config::ETag;
@@ -15,36 +13,46 @@ use percent_encoding::percent_decode_str;
 use serde::Deserialize;
 
 use crate::error::{self, ApiError};
+use crate::openapi;
 use crate::request::{Context, has_parameters, invalid_header};
 
-/// Middleware of every route: rejects the parts of a request that its handler would ignore or misread.
+/// Rejects the parts of a request that its handler would ignore or misread. One without a handler gets the router's error.
 ///
 /// It runs on the node that received the request, so it does not depend on which headers are forwarded.
-pub(crate) async fn reject_unsupported(request: Request, next: Next) -> Result<Response, ApiError> {
-    let route = request.extensions().get::<MatchedPath>().map_or("", MatchedPath::as_str);
+pub(crate) async fn reject_unsupported(request: &mut Request, route: &str) -> Result<(), ApiError> {
+    let method = request.method().clone();
+    let reject = |error| if openapi::has_operation(&method, route) { Err(error) } else { Ok(()) };
     for (name, value) in request.headers() {
-        if let Some(why) = unsupported(request.method(), route, name, value) {
-            return Err(invalid_header(name.as_str(), why));
+        if let Some(why) = unsupported(&method, route, name, value) {
+            return reject(invalid_header(name.as_str(), why));
         }
     }
     if !route.starts_with("/v1/") {
-        return Ok(next.run(request).await);
+        return Ok(());
     }
     // The query parser would replace invalid bytes, and so select other keys.
     if percent_decode_str(request.uri().query().unwrap_or_default()).decode_utf8().is_err() {
-        return Err(ApiError::new(ErrorCode::InvalidField, "the percent-decoded query is not valid UTF-8"));
+        return reject(ApiError::new(
+            ErrorCode::InvalidField,
+            "the percent-decoded query is not valid UTF-8",
+        ));
     }
-    let takes_no_body =
-        request.method().is_safe() || request.method() == Method::DELETE || route.ends_with("/rebuild");
-    if !takes_no_body || request.body().is_end_stream() {
-        return Ok(next.run(request).await);
+    let takes_no_body = method.is_safe() || method == Method::DELETE || route.ends_with("/rebuild");
+    if takes_no_body && !request.body().is_end_stream() && Box::pin(take_parameters(request)).await? {
+        return reject(ApiError::new(
+            ErrorCode::InvalidField,
+            "this request takes no parameters in its body",
+        ));
     }
-    let (parts, body) = request.into_parts();
-    let (context, body) = Context::split(Request::from_parts(parts.clone(), body));
-    if has_parameters(&context, body).await? {
-        return Err(ApiError::new(ErrorCode::InvalidField, "this request takes no parameters in its body"));
-    }
-    Ok(next.run(Request::from_parts(parts, Body::empty())).await)
+    Ok(())
+}
+
+/// Removes the body of a request, and returns whether it had parameters.
+async fn take_parameters(request: &mut Request) -> Result<bool, ApiError> {
+    let (parts, body) = std::mem::take(request).into_parts();
+    *request = Request::from_parts(parts.clone(), Body::empty());
+    let (context, body) = Context::split(Request::from_parts(parts, body));
+    has_parameters(&context, body).await
 }
 
 /// Returns why a route cannot honour a header, if it cannot.

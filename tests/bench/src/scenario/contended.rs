@@ -28,8 +28,10 @@ pub(super) async fn measure(system: &System, options: &BenchOptions) -> Result<V
         }
         let window = Window::after(options.warmup(), options.measured());
         let lock = format!("wanted-by-{number}-{}", runs.len());
-        let ((stats, fairness), samples) =
-            tokio::try_join!(run_contenders(clients, window, &lock), sample_counters(system, window))?;
+        let ((stats, fairness), samples) = tokio::try_join!(
+            run_contenders(clients, window, &lock, options.separate),
+            sample_counters(system, window)
+        )?;
         let case = target.name_case(&format!("one lock, {number} clients"));
         let mut run = measurement(case, system, window, stats, &samples);
         run.figures.extend([(Figure::Fairness, fairness), (Figure::DiskMb, system.disk_mb()?)]);
@@ -43,11 +45,12 @@ async fn run_contenders(
     clients: Vec<BenchClient>,
     window: Window,
     lock: &str,
+    is_separate: bool,
 ) -> Result<(RequestStats, f64)> {
     let released = LastRelease::default();
     let mut running = JoinSet::new();
     for client in clients {
-        running.spawn(contend(client, window, lock.to_owned(), Arc::clone(&released)));
+        running.spawn(contend(client, window, lock.to_owned(), Arc::clone(&released), is_separate));
     }
     let (mut all, mut grants) = (RequestStats::default(), Vec::new());
     while let Some(ended) = running.join_next().await {
@@ -65,23 +68,33 @@ async fn contend(
     window: Window,
     lock: String,
     released: LastRelease,
+    is_separate: bool,
 ) -> RequestStats {
-    let mut stats = RequestStats::default();
+    let (mut stats, mut held) = (RequestStats::default(), None);
     while Instant::now() < window.end {
-        let waited_from = Instant::now();
-        let held = match client.lock(&lock).await {
-            Ok(held) => held,
-            Err(error) => {
-                stats.count(window, waited_from, Err(error));
-                continue;
-            }
-        };
-        let released_at = released.lock().unwrap_or_else(PoisonError::into_inner).replace(Instant::now());
-        stats.count(window, released_at.unwrap_or(waited_from).max(waited_from), Ok(()));
         let began = Instant::now();
-        if let Err(error) = client.unlock(&held).await {
-            stats.count(window, began, Err(error));
+        let granted = async {
+            match (&mut client, held.take()) {
+                (BenchClient::Holdfast(client), held) if !is_separate => {
+                    return client.lock(&lock, held.as_ref()).await;
+                }
+                (client, Some(held)) => client.unlock(&held).await?,
+                (_, None) => {}
+            }
+            client.lock(&lock).await
+        };
+        match granted.await {
+            Ok(claim) => {
+                held = Some(claim);
+                let released_at =
+                    released.lock().unwrap_or_else(PoisonError::into_inner).replace(Instant::now());
+                stats.count(window, released_at.unwrap_or(began).max(began), Ok(()));
+            }
+            Err(error) => stats.count(window, began, Err(error)),
         }
+    }
+    if let Some(held) = held {
+        stats.count(window, Instant::now(), client.unlock(&held).await);
     }
     stats
 }

@@ -30,7 +30,7 @@ impl Operation for Flood {
         match number % 100 {
             0..3 => client.put(&key(KEYS + number), self.0.clone()).await,
             3..6 => client.list("bench/").await,
-            6..30 => client.lock("flooded").await.map(drop),
+            6..30 => client.lock("flooded", None).await.map(drop),
             _ => client.put(&key(KEYS + number), Bytes::new()).await,
         }
     }

@@ -11,7 +11,6 @@ use crate::scenario::requests::{RequestMix, Requests, measure_loaded};
 use crate::scenario::{VALUE_BYTES, key, load};
 use crate::system::{NODES, System};
 
-const WRITERS: usize = 8;
 /// The clients that read and write after the restart.
 const CLIENTS: usize = 64;
 /// The pause before memory usage is read.
@@ -24,7 +23,7 @@ const RESTART_TIMEOUT: Duration = Duration::from_secs(120);
 /// Writes the keys, kills all nodes and starts them, and then reads and writes among all keys.
 pub(super) async fn measure(system: &mut System, options: &BenchOptions) -> Result<Vec<Measurement>> {
     let began = Instant::now();
-    load(system, options.keys, WRITERS).await?;
+    load(system, options.keys, options.loaders.get()).await?;
     let loading = began.elapsed();
     tokio::time::sleep(PAUSE).await;
     let cpu_seconds: f64 = system.servers_cpu_seconds()?.iter().sum();

@@ -3,7 +3,8 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Result, anyhow};
+use holdfast_api::sessions::KEEPALIVES_MAX;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -37,7 +38,8 @@ pub(super) async fn measure(system: &System, options: &BenchOptions) -> Result<V
         groups.push(opened??);
     }
     let window = Window::after(renewal_period(options.session_ttl), options.measured().max(MEASURED_MIN));
-    let (stats, samples) = tokio::try_join!(renew_all(groups, window), sample_counters(system, window))?;
+    let (stats, samples) =
+        tokio::try_join!(renew_all(groups, window, options.separate), sample_counters(system, window))?;
     let case = target.name_case(&format!("{} sessions", options.sessions));
     let mut run = measurement(case, system, window, stats, &samples);
     let (before, after) = (&samples.before, &samples.after);
@@ -84,16 +86,38 @@ impl SessionGroup {
     }
 }
 
-async fn renew_all(groups: Vec<SessionGroup>, window: Window) -> Result<RequestStats> {
+async fn renew_all(groups: Vec<SessionGroup>, window: Window, is_separate: bool) -> Result<RequestStats> {
     let mut running = JoinSet::new();
-    for group in groups {
-        running.spawn(renew(group, window));
+    for (number, group) in (0..).zip(groups) {
+        if let (BenchClient::Holdfast(_), false) = (&group.client, is_separate) {
+            let start = Instant::now() + group.period * number / u32::try_from(CONNECTIONS)?;
+            running.spawn(renew_together(group, start, window));
+        } else {
+            running.spawn(renew(group, window));
+        }
     }
     let mut all = RequestStats::default();
     while let Some(stats) = running.join_next().await {
         all.add(stats?);
     }
     Ok(all)
+}
+
+/// Renews the sessions of one connection together, as Holdfast's client libraries do.
+async fn renew_together(mut group: SessionGroup, start: Instant, window: Window) -> RequestStats {
+    let (mut stats, mut ticks) = (RequestStats::default(), tokio::time::interval_at(start, group.period));
+    let sessions: Vec<_> = group.sessions.iter().map(|(_, id)| id.as_str()).collect();
+    while ticks.tick().await < window.end
+        && let BenchClient::Holdfast(client) = &mut group.client
+    {
+        for some in sessions.chunks(KEEPALIVES_MAX) {
+            let (began, renewed) = (Instant::now(), client.keep_all_alive(some).await);
+            for _ in some {
+                stats.count(window, began, renewed.as_ref().copied().map_err(|error| anyhow!("{error:#}")));
+            }
+        }
+    }
+    stats
 }
 
 /// Renews the sessions of one connection in turn, spread evenly over the renewal period.

@@ -37,13 +37,21 @@ async fn send(id: String, request: RequestBuilder) -> Option<Value> {
 }
 
 pub(super) async fn claim(actor: &Actor) -> Option<()> {
-    let (id, (lock, wait_ms)) = (unique_id("claim"), pick(&[("tried", 0), ("tried", 0), ("awaited", 3_000)]));
+    let (mut id, (lock, wait_ms)) =
+        (unique_id("claim"), pick(&[("tried", 0), ("tried", 0), ("awaited", 3_000)]));
     let body = json!({ "ttl_ms": 1_000, "wait_ms": wait_ms });
     let held =
         send(id.clone(), to_any_node(actor, Method::PUT, &path::claim(NAMESPACE, lock, &id)).json(&body))
             .await?;
     model().locks.check_grant(&id, held["fencing_token"].as_u64().expect("a grant has a token"));
     sleep(random_ms(0..1_200)).await;
+    if random_bool(0.4) {
+        let next = unique_id("claim");
+        let requeue = format!("{}?release={id}", path::claim(NAMESPACE, lock, &next));
+        let again = send(next.clone(), to_any_node(actor, Method::PUT, &requeue).json(&body)).await?;
+        model().locks.check_grant(&next, again["fencing_token"].as_u64().expect("a grant has a token"));
+        id = next;
+    }
     loop {
         actor.client.delete_claim(NAMESPACE, lock, &id).await.ok()?;
         random_bool(0.2).then_some(())?;
@@ -69,6 +77,15 @@ pub(super) async fn renew_late(actor: &Actor) -> Option<()> {
     loop {
         sleep(random_ms(ttl_ms / 6..if random_bool(0.9) { ttl_ms / 2 } else { 2 * ttl_ms })).await;
         sent = os::now();
+        if random_bool(0.3) {
+            let shared = to_any_node(actor, Method::POST, path::KEEPALIVES)
+                .json(&json!({ "sessions": [id, "unknown"] }));
+            let view = async { shared.timeout(ms(300)).send().await?.json::<Value>().await };
+            if view.await.is_ok_and(|view| view["renewed"][&id].is_object()) {
+                actor.promise(&id, sent, ms(ttl_ms));
+                continue;
+            }
+        }
         let keepalive =
             to_any_node(actor, Method::POST, &path::keepalive(&id)).timeout(ms(pick(&[300, 300, 6_000])));
         match keepalive.send().await.map(|response| response.status().as_u16()) {

@@ -112,6 +112,7 @@ fn break_name(sample: &mut SampleRequest<'_>) {
     match sample.path.values_mut().next() {
         // Not UTF-8 once it is decoded.
         Some(parameter) => "%FF".clone_into(parameter),
+        None if sample.operation.path == "/v1/keepalives" => set_json(sample, &json!({ "sessions": [" "] })),
         // A list cursor ends with a name.
         None => sample.query.push("cursor=1.%20".to_owned()),
     }

@@ -247,7 +247,18 @@ async fn sessions(api: &NodeApi) -> Result<()> {
     rejected(api.post(&format!("{path}/keepalive")), 410, "session-expired").await
 }
 
+/// The client's call must work whichever of the member and the leader know the combined request.
+async fn requeue(api: &NodeApi) -> Result<()> {
+    let client = holdfast_api::client::Client::new([&api.endpoint])?;
+    let lock = || client.lock(&api.namespace, "turns");
+    let first = lock().acquire().await?;
+    let (token, second) = (first.fencing_token(), lock().acquire_after(first).await?);
+    ensure!(token < second.fencing_token());
+    Ok(second.release().await?)
+}
+
 async fn locks(api: &NodeApi) -> Result<()> {
+    Box::pin(requeue(api)).await?;
     const LOCK: &str = "locks/jobs%2Fa";
     let (one, other) = (api.open_session("one").await?, api.open_session("other").await?);
     let mut events = api.watch(&format!("{LOCK}/events")).await?;

@@ -45,6 +45,26 @@ async fn a_session_is_kept_alive_beyond_its_ttl() {
 }
 
 #[tokio::test]
+async fn only_a_session_that_the_shared_keepalive_missed_sends_its_own() {
+    let clock = Arc::new(ManualClock::default());
+    let shared = json(200, &serde_json::json!({ "renewed": { "a": keepalive_view(Vec::new()) } }));
+    let server = MockServer::start([created(), created(), MockAction::Respond(shared), renewed()]).await;
+    let client = client_on(&clock, &[&server]);
+    let start = async |id| client.session(TTL).id(id).start().await.unwrap();
+    let sessions = [start("a").await, start("b").await];
+    tokio::task::yield_now().await;
+    let (early, rest) = (TTL * 3 / 10, TTL / 20);
+    for (session, step, left) in [(0, early, [USABLE, USABLE - early]), (1, rest, [USABLE - rest, USABLE])] {
+        let renewed = sessions[session].lease().renewed();
+        clock.advance(step);
+        with_timeout(renewed).await;
+        assert_eq!(sessions.each_ref().map(Session::remaining), left);
+    }
+    assert_eq!(server.lines()[2..], ["POST /v1/keepalives", "POST /v1/sessions/b/keepalive"]);
+    assert_eq!(server.requests()[2].json(), serde_json::json!({ "sessions": ["a", "b"] }));
+}
+
+#[tokio::test]
 async fn a_lease_counts_from_when_the_put_was_sent() {
     let clock = Arc::new(ManualClock::default());
     let (respond, signal) = oneshot::channel();

@@ -90,13 +90,19 @@ impl Operation for Enqueue {
     }
 
     async fn execute(&self, leader: &Service, requester: &Requester) -> Result<Revised<Acquired>> {
-        let (own_ttl_ms, received_at_ms) = (self.acquisition.own_ttl_ms(), leader.leases.now_ms());
         if let (Acquisition::Claim(acquire), Some(_)) = (&self.acquisition, self.request)
             && leader.waits.has_rival(&acquire.claim)
         {
             // The claim will only be queued. In a group of its own, it would delay the holder's release by a whole commit.
             leader.raft.wait_for_next_proposal(QUEUED_CLAIM_DELAY_MAX).await;
         }
+        self.propose(leader, requester).await
+    }
+}
+
+impl Enqueue {
+    async fn propose(&self, leader: &Service, requester: &Requester) -> Result<Revised<Acquired>> {
+        let (own_ttl_ms, received_at_ms) = (self.acquisition.own_ttl_ms(), leader.leases.now_ms());
         let Revised { value, revision } =
             leader.propose(requester, self.acquisition.command(), None, self.effect()).await?;
         let mut value = leader.acquired(value)?;
@@ -122,6 +128,47 @@ impl Operation for Enqueue {
             }
         }
         Ok(Revised { value, revision })
+    }
+}
+
+/// Proposes a release and then a claim, which are two entries that share a commit.
+#[derive(Serialize, Deserialize)]
+pub(in crate::service) struct Requeue {
+    pub(super) released: ClaimRef,
+    pub(super) enqueue: Enqueue,
+}
+
+impl Operation for Requeue {
+    type Output = Revised<Acquired>;
+
+    const PREDATES_TERMS: bool = false;
+
+    fn effect(&self) -> Effect {
+        Effect::Idempotent
+    }
+
+    fn lane(&self) -> Lane {
+        Lane::Write
+    }
+
+    async fn execute(&self, leader: &Service, requester: &Requester) -> Result<Revised<Acquired>> {
+        let release = |claim| leader.propose(requester, Command::Release { claim }, None, self.effect());
+        match tokio::join!(biased; release(self.released.clone()), self.enqueue.propose(leader, requester)) {
+            (Ok(_), acquired) | (Err(_), acquired @ Err(ServiceError::OutcomeUnknown { .. })) => acquired,
+            (Err(error), Err(_)) => Err(error),
+            (Err(error), Ok(_)) => {
+                // A rejected request must leave no claim.
+                if matches!(error, ServiceError::Rejected(_))
+                    && Box::pin(release(self.enqueue.acquisition.claim())).await.is_ok()
+                {
+                    return Err(error);
+                }
+                Err(ServiceError::unknown(
+                    "the new claim exists, but the old one may not have been released",
+                    true,
+                ))
+            }
+        }
     }
 }
 

@@ -64,6 +64,9 @@ pub(super) trait Operation: Tagged {
     /// Whether other nodes reject it.
     const NEEDS_LEADER: bool = true;
 
+    /// Whether a release knows it that accepts no term with an operation.
+    const PREDATES_TERMS: bool = true;
+
     fn effect(&self) -> Effect;
 
     fn lane(&self) -> Lane;
@@ -122,6 +125,7 @@ operations! {
     16 => report::ListDenials,
     17 => etcd::ProposeForFollower,
     18 => super::releases::RecordReport,
+    19 => acquire::Requeue,
     31 => read::FollowerReadIndex,
     32 => namespaces::GetNamespace,
     33 => namespaces::ListNamespaces,
@@ -203,7 +207,10 @@ struct BatchResults {
 }
 
 fn encode(value: &impl Serialize) -> Bytes {
-    postcard::to_stdvec(value).expect("operations and results hold only plain data").into()
+    // Most fit without growing.
+    postcard::to_io(value, Vec::with_capacity(512))
+        .expect("operations and results hold only plain data")
+        .into()
 }
 
 fn encode_operation<O: Tagged>(operation: &O) -> Bytes {
@@ -218,7 +225,10 @@ fn encode_request<O: Tagged>(requester: &Requester, operation: &O) -> Bytes {
 }
 
 fn with_term(term: u64, request: &[u8]) -> Bytes {
-    [&encode(&(TERM_TAG, term)), request].concat().into()
+    let mut head = [0; 11];
+    [postcard::to_slice(&(TERM_TAG, term), &mut head).expect("a term has at most ten bytes"), request]
+        .concat()
+        .into()
 }
 
 /// Splits the term off a request. A damaged one stays, and makes the request invalid.
@@ -330,7 +340,7 @@ impl Service {
             }
             let response = self.link(leader, term).call(lane, request, request_id.clone()).await;
             match decode_result(operation, response) {
-                (Err(ServiceError::Unsupported), _) if is_bound => {
+                (Err(ServiceError::Unsupported), _) if is_bound && O::PREDATES_TERMS => {
                     self.forwarder.unchecked_term.fetch_max(term, Ordering::SeqCst);
                 }
                 result => return result,

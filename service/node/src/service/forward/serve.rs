@@ -102,7 +102,7 @@ pub(super) async fn execute<O: Operation>(
         let term = leader.raft.status().leading.map(|leadership| leadership.term.0);
         let term = term.filter(|term| sent_in.is_none_or(|sent_in| sent_in == *term));
         let term = term.ok_or_else(ServiceError::not_leading)?;
-        let executing = Handle::only_in_term(term, operation.execute(leader, &requester));
+        let executing = std::pin::pin!(Handle::only_in_term(term, operation.execute(leader, &requester)));
         leader.until_isolated(operation.effect(), executing).await
     }
     .await;

@@ -28,6 +28,7 @@ pub(super) fn routes() -> Vec<Route> {
     let take = Route::put(CANDIDATE, "campaignAs", "Campaign with a client-chosen candidate id")
         .needs("acquire elections")
         .about("Safe to retry if the response is lost.")
+        .queries::<crate::claims::ClaimQuery>(&[])
         .errors(&[ErrorCode::ClaimConflict]);
     let events = Route::get(
         "/v1/namespaces/{namespace}/elections/{election}/events",

@@ -98,7 +98,7 @@ fn claim_routes() -> Vec<Route> {
         .errors(&[ErrorCode::ClaimConflict, ErrorCode::LockModeConflict]);
     vec![
         located(claims(create).errors(&[ErrorCode::LockModeConflict])),
-        claims(take),
+        claims(take.queries::<crate::claims::ClaimQuery>(&[])),
         claim(Route::get(CLAIM, "getClaim", "Get a claim").needs("read locks")),
         Route::delete(CLAIM, "releaseClaim", "Release a lock, or leave its queue")
             .needs("owner")

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use holdfast_api::ErrorCode;
 use holdfast_api::query::{EventsQuery, ListQuery};
-use holdfast_api::sessions::{KeepaliveView, SessionList, SessionRequest, SessionView};
+use holdfast_api::sessions::{
+    KeepaliveView, KeepalivesRequest, KeepalivesView, SessionList, SessionRequest, SessionView,
+};
 use holdfast_api::watch::{SessionChange, SessionStateEvent};
 
 use super::{golden, sent, stream};
@@ -12,6 +14,7 @@ use crate::openapi::route::Route;
 
 const ALL: &str = "/v1/sessions";
 const ONE: &str = "/v1/sessions/{session}";
+const RENEWED: &str = r#"{"renewed":{"worker-1":{"ttl_ms":15000,"remaining_ms":14999,"claims":[]}}}"#;
 
 fn request() -> SessionRequest {
     SessionRequest {
@@ -74,6 +77,15 @@ pub(super) fn routes() -> Vec<Route> {
                 "The session was renewed for another `ttl_ms`.",
                 &[golden!("keepalive")],
             ),
+        Route::post(holdfast_api::path::KEEPALIVES, "renewSessions", "Send one keepalive for several sessions")
+            .needs("authenticated").about(
+"The response omits a session that has ended, is about to, belongs to another caller, or owns more \
+                 than 16 claims and keys. Unlike the keepalive of one session, this can be rejected under overload.",
+            )
+            .takes::<KeepalivesRequest>(serde_json::json!({ "sessions": ["worker-1", "worker-2"] }))
+            .asks_the_leader()
+            .errors(&[ErrorCode::InvalidName])
+            .response::<KeepalivesView>(200, "The sessions that were renewed.", &[("keepalives", RENEWED)]),
         Route::get(ONE, "getSession", "Get a session and its claims")
             .needs("owner")
             .reads()

@@ -52,10 +52,24 @@ async fn follower_forwards_the_caller() -> Result<()> {
         for (caller, status) in [(&owner, 200), (&other, 403)] {
             caller.at(&cluster, node).call("POST", &keepalive, Value::Null, status).await?;
             caller.at(&cluster, node).get(&session, status).await?;
+            let all = caller
+                .at(&cluster, node)
+                .call("POST", "/keepalives", json!({ "sessions": [held["session"]] }), 200)
+                .await?;
+            assert_eq!(all["renewed"] == json!({}), status == 403, "{all}");
         }
         let (owner, other) = (owner.at(&cluster, (node + 1) % 3), other.at(&cluster, (node + 1) % 3));
         assert_eq!(other.call("PUT", &claim, body.clone(), 409).await?["code"], "claim-conflict");
         other.call("DELETE", &claim, Value::Null, 403).await?;
+        other
+            .call(
+                "PUT",
+                &format!("{claim}2?release=a"),
+                json!({ "ttl_ms": 600_000, "keep_waiting": true }),
+                403,
+            )
+            .await?;
+        assert!(texts(&admin.get(&format!("locks/at-{node}"), 200).await?["queue"], "claim").is_empty());
         assert_eq!(
             owner.call("PUT", &claim, body.clone(), 200).await?["fencing_token"],
             held["fencing_token"]
@@ -90,6 +104,11 @@ async fn a_held_lock_outlasts_its_right_but_is_not_renewed() -> Result<()> {
     let problem = user.call("POST", "/sessions/held/keepalive", Value::Null, 403).await?;
     assert!(problem["detail"].as_str().is_some_and(|detail| detail.contains("withdrawn")), "{problem}");
     assert_eq!(texts(&admin.get("locks/withdrawn", 200).await?["holders"], "claim"), ["a"]);
+
+    assert_eq!(
+        user.call("POST", "/keepalives", json!({ "sessions": ["held"] }), 200).await?["renewed"],
+        json!({})
+    );
 
     user.call("DELETE", "locks/withdrawn/claims/a", Value::Null, 204).await?;
     user.call("POST", "/sessions/held/keepalive", Value::Null, 200).await?;
