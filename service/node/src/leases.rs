@@ -39,7 +39,7 @@ const FOLLOW_TIMEOUT: Duration = Duration::from_secs(5);
 const APPLY_TIMEOUT: Duration = Duration::from_millis(50);
 /// The renewals in flight for requests with several sessions. More would delay the keepalives that leases depend on.
 const SHARED_RENEWALS_MAX: usize = 1_024;
-/// How long such a request waits for its turn.
+/// The queue timeout of such a request.
 const SHARED_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The deadlines of one node, filled while it leads. Cheap to clone.

@@ -17,7 +17,7 @@ use crate::{
 
 /// The client asks for the leader's address with one of this many writes.
 const WRITES_PER_QUESTION: u32 = 100;
-/// How long an address is used, and how long the client does not ask after it has got one.
+/// The TTL of the leader's address. No other address is requested before it expires.
 const LIFETIME: Duration = Duration::from_secs(30);
 /// The timeout on this route, besides a wait for a lock. A follower notices a silent leader about as soon.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(1);

@@ -1,7 +1,9 @@
 //! Sessions with automatic keepalives.
 //!
-//! One task sends a keepalive every third of the TTL, and tries every endpoint while the lease lasts. It also
-//! releases the claims of dropped guards, so that no other task has to be spawned for them.
+//! One task sends a keepalive every third of the TTL, unless the shared one has renewed the session, and tries
+//! every endpoint while the lease lasts.
+//!
+//! It also releases the claims of dropped guards, so that no other task has to be spawned for them.
 
 use std::{
     collections::BTreeMap,

@@ -1,5 +1,5 @@
-//! What the machine remembers so that an entry of an aged store needs no scan. It is derived from the tables, and never
-//! affects a result: debug builds also scan, and compare.
+//! Caches that let the machine apply an entry to an aged store without a scan. They are derived from the tables, and never
+//! affect a result: debug builds also scan, and compare.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -33,7 +33,7 @@ pub(super) fn remove_leftovers(dir: &Path) -> Result<(), StorageError> {
     durable::names_in(dir).and_then(remove).map_err(|error| StorageError::failed(ACTION, dir, &error))
 }
 
-/// How steadily the last buffers belonged to a bulk load. Each change between files and the memtable costs a compaction.
+/// Detects a bulk load, with hysteresis: each switch between ingestion and the memtable costs a compaction.
 #[derive(Default)]
 pub(super) struct BulkLoad(u8);
 

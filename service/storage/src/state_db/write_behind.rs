@@ -23,7 +23,7 @@ const BUFFER_BYTES: usize = 8 << 20;
 const DUE: (Duration, usize) =
     if cfg!(debug_assertions) { (Duration::ZERO, 200) } else { (Duration::from_secs(1), 1_000) };
 
-/// What the writer has to do about [`StateDb::write_back`].
+/// The action that the writer must take for [`StateDb::write_back`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum WriteBack {
