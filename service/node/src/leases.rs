@@ -501,7 +501,17 @@ mod tests {
     use holdfast_core::domain::{Change, Event};
     use holdfast_core::{LeaderId, NodeId, Revision, SessionId, Term};
 
-    use super::Leases;
+    use super::{Leases, SHARED_RENEWALS_MAX};
+
+    #[tokio::test]
+    async fn shared_renewals_beyond_the_limit_wait_for_capacity_or_time_out() {
+        let leases = Leases::default();
+        let most = leases.admit_shared(SHARED_RENEWALS_MAX - 1).await.unwrap();
+        assert!(leases.admit_shared(2).await.is_none());
+        assert!(leases.admit_shared(1).await.is_some(), "a request that timed out keeps nothing");
+        let (waited, ()) = tokio::join!(biased; leases.admit_shared(2), async { drop(most) });
+        assert!(waited.is_some());
+    }
 
     #[test]
     fn an_expiry_with_an_unknown_outcome_is_proposed_again_until_a_later_entry_settles_it() {

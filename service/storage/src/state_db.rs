@@ -23,7 +23,7 @@ use rocksdb::{
     WriteBatch, properties,
 };
 
-use self::buffer::{Buffer, Span};
+use self::buffer::{Buffer, Span, Visitor};
 pub use self::write_behind::WriteBack;
 use self::write_behind::{Buffers, Layers};
 use crate::durable;
@@ -183,13 +183,7 @@ impl StateDb {
         end: &[u8],
         mut visit: impl FnMut(&[u8], &[u8]) -> ControlFlow<()>,
     ) -> Result<(), StorageError> {
-        self.sticky_error.check()?;
-        let layers = self.buffers.read().fixed();
-        layers.scan(
-            Span { start, end, is_back: false },
-            |visit| self.visit(self.db.raw_iterator_opt(bounded(start, end)), start, visit),
-            &mut visit,
-        )
+        self.scan_live(Span { start, end, is_back: false }, &mut visit)
     }
 
     /// [`Self::scan`] from the last key before `end` down to `start`.
@@ -199,48 +193,17 @@ impl StateDb {
         end: &[u8],
         mut visit: impl FnMut(&[u8], &[u8]) -> ControlFlow<()>,
     ) -> Result<(), StorageError> {
+        self.scan_live(Span { start, end, is_back: true }, &mut visit)
+    }
+
+    fn scan_live(&self, span: Span<'_>, visit: &mut Visitor<'_>) -> Result<(), StorageError> {
         self.sticky_error.check()?;
         let layers = self.buffers.read().fixed();
-        layers.scan(
-            Span { start, end, is_back: true },
-            |visit| self.visit_back(self.db.raw_iterator_opt(bounded(start, end)), visit),
-            &mut visit,
-        )
-    }
-
-    fn visit(
-        &self,
-        mut iterator: DBRawIterator<'_>,
-        start: &[u8],
-        mut visit: impl FnMut(&[u8], &[u8]) -> ControlFlow<()>,
-    ) -> Result<(), StorageError> {
-        iterator.seek(start);
-        while let Some((key, value)) = iterator.item() {
-            if visit(key, value).is_break() {
-                return Ok(());
-            }
-            iterator.next();
-        }
-        self.ended(&iterator)
-    }
-
-    fn visit_back(
-        &self,
-        mut iterator: DBRawIterator<'_>,
-        mut visit: impl FnMut(&[u8], &[u8]) -> ControlFlow<()>,
-    ) -> Result<(), StorageError> {
-        iterator.seek_to_last();
-        while let Some((key, value)) = iterator.item() {
-            if visit(key, value).is_break() {
-                return Ok(());
-            }
-            iterator.prev();
-        }
-        self.ended(&iterator)
-    }
-
-    fn ended(&self, iterator: &DBRawIterator<'_>) -> Result<(), StorageError> {
-        iterator.status().map_err(|error| self.fail("read the state", &error))
+        let database = |visit: &mut Visitor<'_>| {
+            iterate(self.db.raw_iterator_opt(bounded(span)), span, visit)
+                .map_err(|error| self.fail("read the state", &error))
+        };
+        layers.scan(span, database, visit)
     }
 
     /// Returns the size in bytes of the table files, the memtables and the buffers. It does no I/O.
@@ -303,8 +266,25 @@ fn sync_tree(dir: &Path) -> std::io::Result<()> {
     durable::sync_dir(dir)
 }
 
-/// Returns the options for an iterator from `start` to before `end`.
-fn bounded(start: &[u8], end: &[u8]) -> ReadOptions {
+/// Visits the pairs of an iterator that is [`bounded`] by the span.
+fn iterate(
+    mut iterator: DBRawIterator<'_>,
+    span: Span<'_>,
+    mut visit: impl FnMut(&[u8], &[u8]) -> ControlFlow<()>,
+) -> Result<(), rocksdb::Error> {
+    if span.is_back {
+        iterator.seek_to_last()
+    } else {
+        iterator.seek(span.start)
+    }
+    while iterator.item().is_some_and(|(key, value)| visit(key, value).is_continue()) {
+        if span.is_back { iterator.prev() } else { iterator.next() }
+    }
+    iterator.status()
+}
+
+/// Returns the options for an iterator over a span.
+fn bounded(Span { start, end, .. }: Span<'_>) -> ReadOptions {
     let mut options = ReadOptions::default();
     options.set_iterate_lower_bound(start);
     // An upper bound below the lower one is undefined behavior in RocksDB.
@@ -371,7 +351,16 @@ impl StateView<'_> {
         end: &[u8],
         visit: impl FnMut(&[u8], &[u8]) -> ControlFlow<()>,
     ) -> Result<(), StorageError> {
-        self.state.visit(self.snapshot.raw_iterator_opt(bounded(start, end)), start, visit)
+        self.scan_snapshot(Span { start, end, is_back: false }, visit)
+    }
+
+    fn scan_snapshot(
+        &self,
+        span: Span<'_>,
+        visit: impl FnMut(&[u8], &[u8]) -> ControlFlow<()>,
+    ) -> Result<(), StorageError> {
+        iterate(self.snapshot.raw_iterator_opt(bounded(span)), span, visit)
+            .map_err(|error| self.state.fail("read the state", &error))
     }
 
     /// [`Self::scan`] from the last key before `end` down to `start`.
@@ -382,11 +371,8 @@ impl StateView<'_> {
         mut visit: impl FnMut(&[u8], &[u8]) -> ControlFlow<()>,
     ) -> Result<(), StorageError> {
         self.state.sticky_error.check()?;
-        self.layers.scan(
-            Span { start, end, is_back: true },
-            |visit| self.state.visit_back(self.snapshot.raw_iterator_opt(bounded(start, end)), visit),
-            &mut visit,
-        )
+        let span = Span { start, end, is_back: true };
+        self.layers.scan(span, |visit| self.scan_snapshot(span, visit), &mut visit)
     }
 
     /// Calls `visit` with each pair before `end` in key order, until it breaks. Does not fill the block cache, which
@@ -399,27 +385,14 @@ impl StateView<'_> {
         end: &[u8],
         mut visit: impl FnMut(&[u8], &[u8]) -> ControlFlow<()>,
     ) -> Result<(), StorageError> {
-        self.layers.scan(
-            Span { start: &[], end, is_back: false },
-            |visit| self.sweep_database(end, visit),
-            &mut visit,
-        )
-    }
-
-    fn sweep_database(&self, end: &[u8], visit: &mut buffer::Visitor<'_>) -> Result<(), StorageError> {
-        let mut options = bounded(&[], end);
+        let span = Span { start: &[], end, is_back: false };
+        let mut options = bounded(span);
         options.fill_cache(false);
-        let mut iterator = self.snapshot.raw_iterator_opt(options);
-        iterator.seek_to_first();
-        while let Some((key, value)) = iterator.item() {
-            if visit(key, value).is_break() {
-                return Ok(());
-            }
-            iterator.next();
-        }
-        let failed =
-            |error: rocksdb::Error| StorageError::failed("scan the state", self.state.path(), &error);
-        iterator.status().map_err(failed)
+        let database = |visit: &mut Visitor<'_>| {
+            iterate(self.snapshot.raw_iterator_opt(options), span, visit)
+                .map_err(|error| StorageError::failed("scan the state", self.state.path(), &error))
+        };
+        self.layers.scan(span, database, &mut visit)
     }
 }
 

@@ -6,7 +6,7 @@ use std::path::Path;
 use holdfast_core::domain::Table;
 use rocksdb::{IngestExternalFileOptions, SstFileWriter};
 
-use super::buffer::ChangedRow;
+use super::buffer::{ChangedRow, Span};
 use super::{OPEN_FILES_MAX, StateDb, bounded, options};
 use crate::durable;
 use crate::maintenance::Compactions;
@@ -77,7 +77,8 @@ impl StateDb {
             if TABLE_ROWS_MIN <= table.len() {
                 // Concurrent writers overlap with the end of the previous buffer.
                 let last = table.last()?.0;
-                let mut existing = self.db.raw_iterator_opt(bounded(table[0].0, last));
+                let mut existing =
+                    self.db.raw_iterator_opt(bounded(Span { start: table[0].0, end: last, is_back: false }));
                 existing.seek_to_last();
                 let (among_old, new) =
                     table.split_at(table.partition_point(|row| Some(row.0) <= existing.key()));

@@ -141,8 +141,6 @@ pub(in crate::service) struct Requeue {
 impl Operation for Requeue {
     type Output = Revised<Acquired>;
 
-    const PREDATES_TERMS: bool = false;
-
     fn effect(&self) -> Effect {
         Effect::Idempotent
     }

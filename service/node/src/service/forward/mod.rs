@@ -51,6 +51,8 @@ pub(super) const NO_RESPONSE: &str = "the request was forwarded to the leader, b
 const REQUESTER_TAG: u8 = 0;
 /// The tag of a term, which a requester or an operation follows.
 const TERM_TAG: u8 = 0xff;
+/// The highest tag of a write in the release that accepts no term. If a leader rejects a later write, it lacks that operation.
+const LAST_TAG_WITHOUT_TERM: u8 = 17;
 
 /// A type that has a tag on the wire. Only this module can assign one.
 pub trait Tagged: Serialize + DeserializeOwned + Send + Sync {
@@ -63,9 +65,6 @@ pub(super) trait Operation: Tagged {
     type Output: Serialize + DeserializeOwned + Send;
     /// Whether other nodes reject it.
     const NEEDS_LEADER: bool = true;
-
-    /// Whether a release knows it that accepts no term with an operation.
-    const PREDATES_TERMS: bool = true;
 
     fn effect(&self) -> Effect;
 
@@ -340,7 +339,7 @@ impl Service {
             }
             let response = self.link(leader, term).call(lane, request, request_id.clone()).await;
             match decode_result(operation, response) {
-                (Err(ServiceError::Unsupported), _) if is_bound && O::PREDATES_TERMS => {
+                (Err(ServiceError::Unsupported), _) if is_bound && O::TAG <= LAST_TAG_WITHOUT_TERM => {
                     self.forwarder.unchecked_term.fetch_max(term, Ordering::SeqCst);
                 }
                 result => return result,
