@@ -10,10 +10,8 @@ IN_ENV := .ci/in-build-env
 # All commands select the whole workspace: a smaller selection can change the features of shared dependencies, and
 # so compile them again.
 SELECTION := --workspace --locked
-# Whatever is shipped, or measured for the documentation, links RocksDB statically.
-IN_RELEASE_ENV := env HOLDFAST_ROCKSDB=source $(IN_ENV)
 
-.PHONY: bench dist e2e e2e-kind help image manual release-build run schemathesis sim soak soak-status test test-ecosystem verify
+.PHONY: bench dist e2e e2e-kind help image manual pgo release-build run schemathesis sim soak soak-status test test-ecosystem verify
 
 help:
 	@echo 'make run           Build, and run a three-node cluster on this machine until Ctrl-C.'
@@ -36,7 +34,8 @@ help:
 	@echo '                   For production: make image TAG=1.0 PROFILE=release'
 	@echo 'make manual        Build the manual, with a search, into dist/manual, and check its links.'
 	@echo 'make dist          Build the release archive, the image and the chart into dist/, with checksums.'
-	@echo 'make bench         Benchmark a release build beside etcd. Takes an hour; BENCH="put get --seconds 5" selects'
+	@echo 'make pgo           Record the profile that optimizes a release build. make dist and make bench do so unless PGO=0.'
+	@echo 'make bench         Benchmark a release build beside etcd. Takes an hour after the build; BENCH="put get --seconds 5" selects'
 	@echo '                   scenarios, and BENCH=--help lists the options. BENCH=--headline and BENCH=--scaling'
 	@echo '                   measure the tables of the documentation. QUICK=1 builds incrementally, to measure a change.'
 	@echo 'make schemathesis  Fuzz the REST API against its OpenAPI document for ten minutes, or for SECONDS=60.'
@@ -71,7 +70,8 @@ bench:
 ifeq ($(QUICK),1)
 	@$(IN_ENV) env BENCH_PROFILE=quick .ci/run-bench $(BENCH)
 else
-	@$(IN_RELEASE_ENV) .ci/run-bench $(BENCH)
+	@.ci/build-release holdfast
+	@$(IN_ENV) .ci/run-bench $(BENCH)
 endif
 
 image:
@@ -82,13 +82,14 @@ else
 endif
 	@$(IN_ENV) env PROFILE=$(PROFILE) .ci/make-image $(TAG)
 
-# One package at a time, so that each gets the same features as from `cargo install`.
+pgo:
+	@$(IN_ENV) .ci/make-pgo-profile
+
 release-build:
-	@$(IN_RELEASE_ENV) .ci/build --release --locked --package holdfast
-	@$(IN_RELEASE_ENV) .ci/build --release --locked --package holdfast-operator
+	@.ci/build-release holdfast holdfast-operator
 
 dist: release-build
-	@$(IN_RELEASE_ENV) .ci/make-dist
+	@env HOLDFAST_ROCKSDB=source $(IN_ENV) .ci/make-dist
 
 manual:
 	@.ci/make-manual

@@ -8,10 +8,11 @@ permissions:
 jobs:
   dist:
     runs-on: ubuntu-24.04
-    timeout-minutes: 120
+    timeout-minutes: 180
     container: rust:bookworm
     steps:
       - uses: actions/checkout@v4
+      - run: rustup component add llvm-tools
       - run: make dist
       - uses: actions/upload-artifact@v4
         with: {name: dist, path: dist}
