@@ -69,3 +69,29 @@ def test_celery(start, tmp_path):
     (tmp_path / "queue").mkdir()
     assert start("-c", f"import celery, app\nfor time in {TIMES}: app.task.delay(float(time))").wait(TIMEOUT) == 0
     start("-m", "celery", "-A", "app", "worker", "--pool=prefork", "-c2", "--without-mingle", "--without-gossip")
+
+
+FORK_DURING_A_REQUEST = """
+import logging, os, signal, sys, threading, time, holdfast
+client, held, entered = holdfast.Client(sys.argv[1]), threading.Lock(), threading.Event()
+
+def like_an_import(record):
+    if "send_request_headers.started" in record.msg:
+        with held:
+            entered.set()
+            time.sleep(0.2)
+
+logging.getLogger("httpcore.http11").setLevel(logging.DEBUG)
+logging.getLogger("httpcore.http11").addFilter(like_an_import)
+threading.Thread(target=client.put, args=("fork/parent", "1")).start()
+assert entered.wait(20)
+if not (child := os.fork()):
+    signal.alarm(10)
+    os._exit(not client.put("fork/child", "1"))
+sys.exit(os.waitpid(child, 0)[1])
+"""
+
+
+def test_a_child_inherits_no_lock_from_the_thread_of_the_client(node):
+    environment = os.environ | {"PYTHONPATH": os.pathsep.join(sys.path)}
+    subprocess.run([sys.executable, "-c", FORK_DURING_A_REQUEST, node], env=environment, timeout=TIMEOUT, check=True)

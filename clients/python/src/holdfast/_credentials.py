@@ -59,15 +59,16 @@ class Tls:
         self._files = [path for path in (ca, cert, key) if path]
         try:
             self._contents = self._read()
-            self._context = self._load()
+            self._context, self._class = self._load(), ssl.SSLContext
         except OSError as error:
             raise SetupError(f"cannot load {', '.join(map(str, self._files))}: {error}") from error
 
     def context(self) -> ssl.SSLContext:
         """Returns the same object for as long as the files do not change."""
         with suppress(OSError):
-            if (contents := self._read()) != self._contents:
-                self._context, self._contents = self._load(), contents
+            # gevent replaces the class. anyio hands a context of any other to its thread pool, which hangs under gevent.
+            if (contents := self._read()) != self._contents or self._class is not ssl.SSLContext:
+                self._context, self._contents, self._class = self._load(), contents, ssl.SSLContext
         return self._context
 
     def _read(self) -> list[bytes]:

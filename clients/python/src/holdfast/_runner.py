@@ -7,6 +7,7 @@ import threading
 import weakref
 from collections.abc import Awaitable, Callable
 from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import suppress
 from functools import partial
 from typing import Any, TypeVar
 
@@ -16,6 +17,9 @@ from ._errors import ClosedError
 from ._pool import cancel
 
 T = TypeVar("T")
+
+_FORK_TIMEOUT = 2.0
+"""How long a fork waits for a loop, which may itself wait for the forking thread."""
 
 
 class _Executor(ThreadPoolExecutor):
@@ -51,6 +55,7 @@ class _Loop:
         _threads.wait(started)
         if self._error:
             raise self._error
+        _LOOPS.add(weakref.ref(self, _LOOPS.discard))
 
     def post(self, callback: Callable[[], object]) -> bool:
         with self._mutex:
@@ -81,6 +86,34 @@ class _Loop:
         await asyncio.create_task(self._client.close())  # It starts after all that has been posted.
         while others := asyncio.all_tasks() - {asyncio.current_task()}:
             await cancel(*others)
+
+
+_LOOPS: set[weakref.ref[_Loop]] = set()
+_PAUSED: "list[threading.Lock]" = []
+
+
+def _pause_loops() -> None:
+    """Stops the loops between two callbacks. A child would wait for ever for a lock of an import or of OpenSSL."""
+
+    def pause(paused: "threading.Lock", resumed: "threading.Lock") -> None:
+        paused.release()
+        resumed.acquire(timeout=_FORK_TIMEOUT)
+
+    for loop in filter(None, [loop() for loop in _LOOPS.copy()]):
+        paused, resumed = _threads.mutex(), _threads.mutex()
+        if paused.acquire() and resumed.acquire() and loop.post(partial(pause, paused, resumed)):
+            _PAUSED.append(resumed)
+            paused.acquire(timeout=_FORK_TIMEOUT)
+
+
+def _resume_loops() -> None:
+    with suppress(IndexError):
+        while True:
+            _PAUSED.pop().release()
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(before=_pause_loops, after_in_parent=_resume_loops, after_in_child=_LOOPS.clear)
 
 
 def _stop(loops: dict[int, _Loop]) -> None:

@@ -6,7 +6,6 @@ An event loop in a greenlet would be visible to the whole program, and any busy 
 import sys
 import threading
 from collections.abc import Callable
-from contextlib import AbstractContextManager
 from typing import Any
 
 NAME = "holdfast"
@@ -17,7 +16,7 @@ def _monkey() -> Any:
     return monkey if monkey and monkey.is_anything_patched() else None
 
 
-def mutex() -> AbstractContextManager[bool]:
+def mutex() -> "threading.Lock":
     """Returns a lock for sections that never block."""
     return monkey.get_original("_thread", "allocate_lock")() if (monkey := _monkey()) else threading.Lock()
 
