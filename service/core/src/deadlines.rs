@@ -141,7 +141,7 @@ impl Deadlines {
                     self.count_owned(session, |owned| owned + 1);
                 }
             }
-            Change::PolicyChanged => {}
+            Change::Tree { .. } | Change::PolicyChanged => {}
             Change::SessionOwns { id, owned } => self.count_owned(id, |_| *owned),
             Change::NamespaceCreated { .. }
             | Change::NamespaceDeleted { .. }

@@ -26,5 +26,5 @@ pub use holdfast_gossip as gossip;
 pub use holdfast_types::{
     ClaimId, ConfigKey, FencingToken, InvalidName, InvalidNodeId, LeaderId, LockName, LogTime, Member,
     NamespaceName, NodeId, RESERVED_ID_PREFIX, Random, Revision, SessionId, Suffrage, Term, VotingRole,
-    limits,
+    limits, znode,
 };

@@ -149,6 +149,7 @@ impl From<Rejection> for Status {
                 Code::FailedPrecondition,
                 "the namespace of --etcd-namespace does not exist; create it with `holdfast namespace create`",
             ),
+            Rejection::Tree(why) => Self::new(Code::FailedPrecondition, why),
             Rejection::KeyNotFound => Self::KEY_NOT_FOUND,
             Rejection::SessionNotFound | Rejection::SessionExpired { .. } => Self::LEASE_NOT_FOUND,
             Rejection::SessionExists => Self::LEASE_EXISTS,

@@ -4,15 +4,13 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::StreamExt as _;
-use holdfast_node::front_end::{Accepted, Acceptor, Activity, PendingConnection};
+use holdfast_node::front_end::{Acceptor, Activity, PendingConnection};
 use holdfast_runtime::tls::Stream;
 use http_body_util::BodyExt as _;
 use hyper::server::conn::http1;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use crate::connection::Connection;
@@ -25,8 +23,6 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 /// The time for which an overflow connection accepts calls, and for which a connection that was asked to close may stay
 /// without a call.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
-/// The time that calls in flight get to finish at shutdown.
-const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 /// The start of the preface of HTTP/2. No method of HTTP/1.1 that this port has starts like that.
 const HTTP2_START: &[u8] = b"PR";
 
@@ -34,21 +30,15 @@ impl EtcdApi {
     /// Serves calls until `stop` is cancelled, and then for a limited time those in flight.
     pub async fn serve(self: Arc<Self>, listener: TcpListener, stop: CancellationToken) {
         let acceptor = Acceptor::new(self.service.tls().cloned()).with_http2();
-        let mut incoming = acceptor.incoming(listener, &self.connections, &stop);
-        let mut connections = JoinSet::new();
-        loop {
-            let accepted = tokio::select! {
-                accepted = incoming.next() => accepted,
-                Some(_) = connections.join_next() => continue,
-            };
-            let Some(Accepted { socket, pending, slot, .. }) = accepted else { break };
-            let close = slot.activity().close().clone();
-            let serving = Arc::clone(&self).serve_connection(pending, socket, slot.is_overflow, close);
-            connections.spawn(slot.hold(Box::pin(serving)));
-        }
-        if tokio::time::timeout(SHUTDOWN_TIMEOUT, connections.join_all()).await.is_err() {
-            tracing::warn!("shutdown timeout reached; closing etcd connections with calls in flight");
-        }
+        let serving = acceptor.serve(listener, &self.connections, &stop, |socket, pending, slot| {
+            Arc::clone(&self).serve_connection(
+                pending,
+                socket,
+                slot.is_overflow,
+                slot.activity().close().clone(),
+            )
+        });
+        serving.await;
     }
 
     async fn serve_connection(

@@ -1,4 +1,4 @@
-//! Starts a node together with its front ends: the REST API, the web console, the etcd API and the ops port.
+//! Starts a node together with its front ends: the REST API, the web console, the APIs of etcd and ZooKeeper, and the ops port.
 
 use std::sync::Arc;
 
@@ -8,6 +8,7 @@ use holdfast_node::config::NodeConfig;
 use holdfast_node::{ListenError, Node, PeerListeners, listen};
 use holdfast_rest::{App, Console, OpsPort};
 use holdfast_runtime::exit::{ExitReason, Fatal};
+use holdfast_zookeeper::ZookeeperApi;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
@@ -16,6 +17,7 @@ pub struct Listeners {
     api: TcpListener,
     ops: TcpListener,
     etcd: Option<TcpListener>,
+    zookeeper: Option<TcpListener>,
     peers: PeerListeners,
 }
 
@@ -26,6 +28,7 @@ impl Listeners {
             api: listen("api-addr", config.api_addr)?,
             ops: listen("ops-addr", config.ops_addr)?,
             etcd: config.etcd.as_ref().map(|etcd| listen("etcd-listen", etcd.addr)).transpose()?,
+            zookeeper: config.zookeeper.as_ref().map(|it| listen("zookeeper-listen", it.addr)).transpose()?,
             peers: PeerListeners::bind(config)?,
         })
     }
@@ -40,7 +43,7 @@ pub fn start(listeners: Listeners, config: NodeConfig) -> LocalBoxFuture<'static
 }
 
 async fn start_node(listeners: Listeners, config: NodeConfig) -> Result<Node, Fatal> {
-    let Listeners { api, ops, etcd, peers } = listeners;
+    let Listeners { api, ops, etcd, zookeeper, peers } = listeners;
     let stop = CancellationToken::new();
     // A start that fails closes the ops port.
     let starting = stop.clone().drop_guard();
@@ -56,6 +59,10 @@ async fn start_node(listeners: Listeners, config: NodeConfig) -> Result<Node, Fa
     let app = App::new(Arc::clone(&service), console);
     // First, so that a client that has a response from the API also finds the metrics.
     node.spawn_front_end(ops.attach(&app));
+    if let Some((listener, config)) = zookeeper.zip(service.config().zookeeper.clone()) {
+        let zookeeper = ZookeeperApi::new(Arc::clone(&service), config, app.connections());
+        node.spawn_front_end(zookeeper.serve(listener, stop.clone()));
+    }
     if let Some((listener, config)) = etcd.zip(service.config().etcd.clone()) {
         let etcd = EtcdApi::new(service, config, app.connections());
         node.spawn_front_end(etcd.serve(listener, stop.clone()));

@@ -23,7 +23,7 @@ use tokio::time::Instant;
 use crate::metrics::ActivityMetrics;
 use crate::service::{Service, ServiceError};
 use crate::waits::Waits;
-use crate::watch::Feed;
+use crate::watch::{Feed, TreeFeed};
 
 /// The loop wakes at least this often, so that it soon notices a stall.
 const CHECK_PERIOD: Duration = Duration::from_millis(100);
@@ -157,6 +157,7 @@ impl Leases {
         handle: Handle,
         waits: Waits,
         feed: Feed,
+        tree_feed: Arc<TreeFeed>,
         activity: Arc<ActivityMetrics>,
         mut notices: mpsc::Receiver<Notice>,
     ) {
@@ -164,29 +165,31 @@ impl Leases {
         activity.reload();
         loop {
             tokio::select! {
-                // Events first: a new leadership's deadlines are rebuilt from a state that is at least as new.
-                biased;
-                notice = notices.recv() => match notice {
-                    Some(Notice::Applied { events, entries, revision }) => {
-                        log_grants(&events);
-                        self.on_events(&events, revision);
-                        if waits.on_events(&events) {
-                            handle.announce_commit();
+                            // Events first: a new leadership's deadlines are rebuilt from a state that is at least as new.
+                            biased;
+                            notice = notices.recv() => match notice {
+                                Some(Notice::Applied { mut events, entries, revision }) => {
+                                    log_grants(&events);
+                                    self.on_events(&events, revision);
+                                    if waits.on_events(&events) {
+                                        handle.announce_commit();
+                                    }
+                                    activity.on_applied(&entries, &events);
+                                    tree_feed.push(&mut events, revision);
+            feed.push(events, revision);
+                                }
+                                Some(Notice::Replaced) => {
+                                    waits.close_all();
+                                    self.lead(&handle, None);
+                                    waits.on_replaced();
+                                    tree_feed.replace(handle.applied().revision);
+            feed.replace(handle.applied().revision);
+                                    activity.reload();
+                                }
+                                None => return,
+                            },
+                            changed = status.changed() => if changed.is_err() { return },
                         }
-                        activity.on_applied(&entries, &events);
-                        feed.push(events, revision);
-                    }
-                    Some(Notice::Replaced) => {
-                        waits.close_all();
-                        self.lead(&handle, None);
-                        waits.on_replaced();
-                        feed.replace(handle.applied().revision);
-                        activity.reload();
-                    }
-                    None => return,
-                },
-                changed = status.changed() => if changed.is_err() { return },
-            }
             let leading = status.borrow_and_update().leading;
             if leading != self.current().leadership {
                 waits.close_all();

@@ -36,7 +36,7 @@ use crate::metrics::{ActivityMetrics, Metrics};
 use crate::ready::silence_max;
 use crate::service::{DenialLog, Forwarder, OwnWrites, Service};
 use crate::waits::Waits;
-use crate::watch::Feed;
+use crate::watch::{Feed, TreeFeed};
 
 /// How long a stopping node is unready before it rejects new requests, so that load balancers can notice.
 const UNREADY_PERIOD: Duration = Duration::from_secs(2);
@@ -114,6 +114,7 @@ impl Node {
         let (leases, waits) = (Leases::default(), Waits::default());
         // The feed begins after the applied revision. Watches read earlier changes from the state.
         let feed = Feed::new(handle.applied().revision);
+        let tree_feed = TreeFeed::new(config.zookeeper.as_ref().map(|zookeeper| zookeeper.namespace.clone()));
         let stop_peers = CancellationToken::new();
         let kept = Arc::clone(&snapshots);
         let gossip_counters = Arc::<gossip::GossipCounters>::default();
@@ -148,6 +149,7 @@ impl Node {
             leases: leases.clone(),
             waits: waits.clone(),
             feed: feed.clone(),
+            tree_feed: Arc::clone(&tree_feed),
             drain,
             tls: tls.clone(),
             peer_keys: peer_keys.clone(),
@@ -168,7 +170,7 @@ impl Node {
         let calls = RaftPeers::new(handle.clone(), pool, Arc::clone(&data), snapshots);
         let calls = Arc::new(calls.with_forwarding(service.forward_handler()));
         let peer_server = peer::serve(peers, calls, peer_metrics, peer_keys, tls, stop_peers.clone());
-        loops.spawn(leases.follow(handle.clone(), waits, feed, activity, notices));
+        loops.spawn(leases.follow(handle.clone(), waits, feed, tree_feed, activity, notices));
         loops.spawn(space.run(handle.clone()));
         loops.spawn(disk::reclaim_space(handle, data, kept));
         loops.spawn(async { drop(watcher.await) });
@@ -429,6 +431,8 @@ fn start_background_tasks(service: &Arc<Service>, loops: &mut JoinSet<()>) {
     loops.spawn(Arc::clone(service).raise_level_for_policy());
     loops.spawn(Arc::clone(service).fetch_keys());
     loops.spawn(Arc::clone(service).advertise_etcd());
+    loops.spawn(Arc::clone(service).create_tree());
+    loops.spawn(Arc::clone(service).delete_containers());
     loops.spawn(crate::warnings::run(Arc::clone(service)));
 
     let silence_max = silence_max(settings.election_ms_max);

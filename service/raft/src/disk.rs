@@ -157,6 +157,7 @@ impl Handle {
             Command::WriteBatch(batch) => batch.puts().next().is_some(),
             Command::Etcd(EtcdCommand::Txn { txn, .. }) => txn.puts().next().is_some(),
             Command::Etcd(command) => matches!(command, EtcdCommand::GrantLease { .. }),
+            Command::Tree(tree) => tree.adds_data(),
             Command::SetSchema(set) => set.document.is_some(),
             Command::Txn(txn) => {
                 txn.success.iter().chain(&txn.failure).any(|op| matches!(op, TxnOp::Put { .. }))

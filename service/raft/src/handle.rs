@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 
 use holdfast_core::access::Policy;
 use holdfast_core::domain::{
-    Applied, Command, EtcdCommand, Fault, HistoryCommand, Level, Proposal, ReplayKey, View,
+    Applied, Command, EtcdCommand, Fault, HistoryCommand, Level, Proposal, ReplayKey, TreeAction,
+    TreeCommand, View,
 };
 use holdfast_core::{LeaderId, LogTime, limits};
 use holdfast_peer::PeerPool;
@@ -126,6 +127,7 @@ fn priority_of(command: &Command) -> ProposalPriority {
         // An overload must neither delay the revocation of its cause nor let issuer keys go stale.
         Command::Access(_) => ProposalPriority::High,
         Command::EndSession { .. }
+        | Command::Tree(TreeCommand { action: TreeAction::Resume { .. }, .. })
         | Command::Etcd(EtcdCommand::RevokeLease { .. })
         | Command::Release { .. }
         | Command::ForceRelease { .. }
@@ -147,6 +149,7 @@ fn priority_of(command: &Command) -> ProposalPriority {
         | Command::WriteBatch(_)
         | Command::RollbackPrefix(_)
         | Command::SetSchema(_)
+        | Command::Tree(_)
         | Command::HoldLock { .. }
         | Command::History(_)
         | Command::Etcd(_)
@@ -417,7 +420,7 @@ impl Handle {
         let bytes = proposal.encode();
         let is_batch = matches!(
             proposal.command.inner(),
-            Command::WriteBatch(_) | Command::Etcd(EtcdCommand::Txn { .. })
+            Command::WriteBatch(_) | Command::Tree(_) | Command::Etcd(EtcdCommand::Txn { .. })
         );
         let bytes_max = if is_batch { limits::BATCH_ENTRY_BYTES_MAX } else { limits::ENTRY_BYTES_MAX };
         if bytes_max < bytes.len() {

@@ -232,7 +232,7 @@ impl StateMachine {
         let Some(last) = entries.last() else { return Ok(()) };
         let is_long = last.has_long_apply();
         self.wait_flushed(last.entry.0.log_id.index()).await?;
-        if entries[0].is_own_release() {
+        if entries[0].is_awaited_elsewhere() {
             // Lets the commit index leave first, in case the next holder waits on a follower. Releases lead their group.
             tokio::task::yield_now().await;
         }

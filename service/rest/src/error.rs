@@ -9,7 +9,7 @@ use holdfast_api::locks::HolderView;
 use holdfast_api::{ErrorCode, Problem, header};
 use holdfast_core::access::{self, QuotaExceeded};
 use holdfast_core::domain::ReleaseRejection;
-use holdfast_core::domain::{EndReason, Holder, LockKind, Rejection, StuckWait};
+use holdfast_core::domain::{EndReason, Holder, LockKind, Rejection, StuckWait, TreeRejection};
 use holdfast_core::{InvalidName, Revision};
 use holdfast_node::auth::Denial;
 use holdfast_node::service::{ClusterRefusal, ServiceError};
@@ -401,9 +401,14 @@ pub(crate) fn from_rejection(rejection: Rejection) -> ApiError {
                 holdfast_core::limits::SECRET_PREFIXES_MAX
             ),
         ),
-        Rejection::LeaseCannotClaim => {
-            unchanged(Code::InvalidField, "the session is an etcd lease, which cannot acquire locks")
-        }
+        Rejection::Tree(
+            why @ (TreeRejection::InvalidZnode { .. } | TreeRejection::ZxidTooHigh | TreeRejection::OtherKey),
+        ) => unchanged(Code::InvalidField, &why.to_string()),
+        Rejection::Tree(why) => unchanged(Code::NamespaceNotEmpty, &why.to_string()),
+        Rejection::LeaseCannotClaim => unchanged(
+            Code::InvalidField,
+            "the session is an etcd lease or a ZooKeeper session, which cannot acquire locks",
+        ),
         Rejection::NotValidated => {
             overloaded("the schemas changed while the write was validated; nothing was changed")
         }

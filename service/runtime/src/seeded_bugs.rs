@@ -93,6 +93,12 @@ pub enum SeededBug {
     SlowDiskIsDead,
     /// A scan keeps its thread during a pause, even on an idle node.
     ScansPause,
+    /// A write from a former connection of a ZooKeeper session is applied.
+    ZookeeperNoConnectionNumber,
+    /// A ZooKeeper client gets a response before the events that precede it.
+    ZookeeperReplyBeforeEvent,
+    /// A ZooKeeper client gets responses although its session is not renewed.
+    ZookeeperReplyWithoutRenewal,
 }
 
 static CHOSEN: OnceLock<SeededBug> = OnceLock::new();

@@ -3,6 +3,7 @@
 //! They are a crate of their own so that a change of the state machine does not rebuild the transport, the CLI or the tests.
 
 pub mod limits;
+pub mod znode;
 
 mod clock;
 mod config_key;

@@ -215,3 +215,12 @@ pub const ROLLOUT_STEPS_MAX: usize = 16;
 pub const ROLLOUT_PAUSE_MS_MAX: u64 = 2_592_000_000;
 /// Secret prefixes of one namespace.
 pub const SECRET_PREFIXES_MAX: usize = 256;
+
+/// A request of a ZooKeeper client.
+pub const ZOOKEEPER_FRAME_BYTES_MAX: usize = 4_000_000;
+/// The operations of one multi, and the znodes of one step of an import.
+pub const ZNODE_OPS_MAX: usize = 10_000;
+/// The entries of a znode's ACL.
+pub const ZNODE_ACL_MAX: usize = 32;
+/// The id in such an entry.
+pub const ZNODE_ID_BYTES_MAX: usize = 512;

@@ -237,10 +237,28 @@ impl SessionId {
         u64::from_str_radix(digits, 16).ok().map(u64::cast_signed)
     }
 
+    /// Returns the session of a ZooKeeper client: `c-zk-` and its id in hex.
+    #[must_use]
+    pub fn zookeeper(id: i64) -> Self {
+        Self(format!("{RESERVED_ID_PREFIX}zk-{id:x}"))
+    }
+
+    /// Returns the id of the ZooKeeper session that this session is, if any.
+    #[must_use]
+    pub fn as_zookeeper(&self) -> Option<i64> {
+        i64::from_str_radix(self.0.strip_prefix(RESERVED_ID_PREFIX)?.strip_prefix("zk-")?, 16).ok()
+    }
+
+    /// Returns whether it is an etcd lease or a ZooKeeper session, which has neither claims nor a tombstone.
+    #[doc(hidden)]
+    pub fn owns_only_keys(&self) -> bool {
+        self.as_lease().is_some() || self.as_zookeeper().is_some()
+    }
+
     /// Returns the maximum number of claims and keys that it may own.
     #[doc(hidden)]
     pub fn owned_max(&self) -> u64 {
-        if self.as_lease().is_some() { limits::LEASE_KEYS_MAX } else { limits::SESSION_OWNED_MAX }
+        if self.owns_only_keys() { limits::LEASE_KEYS_MAX } else { limits::SESSION_OWNED_MAX }
     }
 
     /// Whether clients may not create a session with this id.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use holdfast_core::domain::{Command, EtcdCommand, HistoryCommand};
+use holdfast_core::domain::{Command, EtcdCommand, HistoryCommand, TreeAction};
 use serde::{Deserialize, Serialize};
 use strum::VariantArray;
 
@@ -44,6 +44,12 @@ pub enum Goal {
     ConfigRelease,
     MarkSecret,
     HoldLock,
+    CreateTree,
+    ConnectToTree,
+    ResumeTreeSession,
+    WriteZnodes,
+    DeleteContainers,
+    ImportZnodes,
 
     // The rare states begin here.
     SnapshotInstalled,
@@ -65,6 +71,7 @@ pub enum Goal {
     QuotaExceeded,
     SchemaChangedDuringWrite,
     WatchResumed,
+    ZnodeWatchFired,
     WatchCompacted,
     ReleaseReceived,
     BackupTaken,
@@ -133,6 +140,14 @@ pub fn count_command(command: &Command) {
         Command::History(HistoryCommand::Release(_)) => Goal::ConfigRelease,
         Command::History(HistoryCommand::MarkSecret { .. }) => Goal::MarkSecret,
         Command::HoldLock { .. } => Goal::HoldLock,
+        Command::Tree(tree) => match tree.action {
+            TreeAction::Create => Goal::CreateTree,
+            TreeAction::Connect { .. } => Goal::ConnectToTree,
+            TreeAction::Resume { .. } => Goal::ResumeTreeSession,
+            TreeAction::Write { .. } => Goal::WriteZnodes,
+            TreeAction::DeleteContainers => Goal::DeleteContainers,
+            TreeAction::Import(_) => Goal::ImportZnodes,
+        },
     };
     goal.reach();
 }

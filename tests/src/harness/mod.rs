@@ -43,6 +43,7 @@ mod server;
 mod shell;
 pub mod soak;
 mod workload;
+mod zookeeper;
 
 pub use binary::{Binary, write_program};
 pub use checkout::in_checkout;
@@ -69,3 +70,4 @@ pub use security::{Security, TestCa, TestCertificate};
 pub use server::{Access, Server, Transport};
 pub use shell::{Shell, TerminalOutput};
 pub use workload::{OperationCounts, Workload, WorkloadOptions};
+pub use zookeeper::{Zookeeper, four_letter_word};

@@ -25,8 +25,8 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 /// A small disk reserve, because all nodes share one disk. Tests of full disks override it.
 const DISK_RESERVE: [&str; 2] = ["--disk-reserve-bytes", "1048576"];
 
-/// An argument that each node replaces by the address of its etcd API.
-const ETCD_ADDRESS: &str = "{etcd}";
+/// The arguments that each node replaces by the addresses of its optional APIs.
+const OPTIONAL_ADDRESSES: [&str; 2] = ["{etcd}", "{zookeeper}"];
 
 /// Start options of a node, in addition to its name, directory and addresses.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -38,10 +38,17 @@ pub struct NodeOptions {
 }
 
 impl NodeOptions {
+    /// Turns the ZooKeeper API on, at [`Node::zookeeper_address`].
+    #[must_use]
+    pub fn with_zookeeper(mut self) -> Self {
+        self.args.extend(["--zookeeper-listen", OPTIONAL_ADDRESSES[1]].map(str::to_owned));
+        self
+    }
+
     /// Turns the etcd API on, at [`Node::etcd_address`].
     #[must_use]
     pub fn with_etcd(mut self) -> Self {
-        self.args.extend(["--etcd-listen", ETCD_ADDRESS].map(str::to_owned));
+        self.args.extend(["--etcd-listen", OPTIONAL_ADDRESSES[0]].map(str::to_owned));
         self
     }
 
@@ -75,8 +82,8 @@ pub struct Node {
     data_dir: PathBuf,
     log: PathBuf,
     addresses: Addresses,
-    /// Picked at the first start with the etcd API.
-    etcd_port: Option<u16>,
+    /// Picked at the first start with each optional API.
+    optional_ports: [Option<u16>; 2],
     child: Option<Child>,
     // Unmounted after the process has exited.
     disk: Option<LoopDisk>,
@@ -100,7 +107,7 @@ impl Node {
             data_dir,
             log,
             addresses,
-            etcd_port: None,
+            optional_ports: [None; 2],
             child: None,
             disk: None,
             host: None,
@@ -129,9 +136,13 @@ impl Node {
         if self.is_running()? {
             bail!("node {} is running already", self.name);
         }
-        if self.etcd_port.is_none() && self.options.args.iter().any(|arg| arg == ETCD_ADDRESS) {
-            self.etcd_port =
-                PortReservation::take(1).and_then(PortReservation::release)?.first().map(SocketAddr::port);
+        for (port, name) in self.optional_ports.iter_mut().zip(OPTIONAL_ADDRESSES) {
+            if port.is_none() && self.options.args.iter().any(|arg| arg == name) {
+                *port = PortReservation::take(1)
+                    .and_then(PortReservation::release)?
+                    .first()
+                    .map(SocketAddr::port);
+            }
         }
         let log = OpenOptions::new().create(true).append(true).open(&self.log);
         let log = log.with_context(|| format!("open {}", self.log.display()))?;
@@ -153,8 +164,10 @@ impl Node {
                 command.arg(flag).arg(value);
             }
         }
-        let etcd = self.etcd_address().to_string();
-        command.args(self.options.args.iter().map(|arg| if arg == ETCD_ADDRESS { &etcd } else { arg }));
+        let optional = [self.etcd_address(), self.zookeeper_address()].map(|address| address.to_string());
+        command.args(self.options.args.iter().map(|arg| {
+            OPTIONAL_ADDRESSES.iter().position(|name| name == arg).map_or(arg, |at| &optional[at])
+        }));
         if !has_flag("--advertise-host") {
             command.args(["--advertise-host", &self.addresses.api.ip().to_string()]);
         }
@@ -200,7 +213,7 @@ impl Node {
     /// private host, where no port can be in use.
     pub fn pick_other_addresses(&mut self) -> Result<()> {
         if self.host.is_none() {
-            (self.addresses, self.etcd_port) = (pick_addresses()?, None);
+            (self.addresses, self.optional_ports) = (pick_addresses()?, [None; 2]);
         }
         Ok(())
     }
@@ -328,7 +341,12 @@ impl Node {
 
     /// The address of its etcd API, once it was started with [`NodeOptions::with_etcd`].
     pub fn etcd_address(&self) -> SocketAddr {
-        SocketAddr::new(self.addresses.api.ip(), self.etcd_port.unwrap_or(0))
+        SocketAddr::new(self.addresses.api.ip(), self.optional_ports[0].unwrap_or(0))
+    }
+
+    /// The address of its ZooKeeper API, once it was started with [`NodeOptions::with_zookeeper`].
+    pub fn zookeeper_address(&self) -> SocketAddr {
+        SocketAddr::new(self.addresses.api.ip(), self.optional_ports[1].unwrap_or(0))
     }
 
     /// Its process id, if it was started and has not been reaped.

@@ -40,7 +40,7 @@ impl Access {
 
     /// Like [`Self::tls`] with any configuration, such as one with a client certificate.
     pub fn with_config(mut config: ClientConfig, protocol: &str) -> Self {
-        config.alpn_protocols = vec![protocol.into()];
+        config.alpn_protocols = if protocol.is_empty() { Vec::new() } else { vec![protocol.into()] };
         Self { tls: Some(Arc::new(config)), token: None }
     }
 

@@ -13,7 +13,6 @@ mod gateway;
 mod generator;
 mod one_store;
 mod operating;
-mod patroni;
 mod snapshots;
 mod streams;
 mod write_cost;
@@ -82,7 +81,7 @@ fn client(cluster: &Cluster, node: usize) -> Result<GrpcClient> {
 }
 
 /// Runs a script of `.ci` that installs a program, and returns the path that it prints.
-async fn installed(script: &str, args: &[&str]) -> Result<PathBuf> {
+pub(crate) async fn installed(script: &str, args: &[&str]) -> Result<PathBuf> {
     let output = tokio::process::Command::new(in_checkout(script)).args(args).output().await?;
     ensure!(output.status.success(), "{script}: {}", String::from_utf8_lossy(&output.stderr));
     Ok(String::from_utf8(output.stdout)?.trim().into())

@@ -9,8 +9,9 @@ use crate::tokens::{Token, tokens};
 pub(crate) const DECLARED_IN: [&str; 2] = ["service/node/src/config", "service/raft/src/config"];
 
 /// The crates that run a node. A field of the same name in another crate does not count as a use.
-pub(crate) const READ_IN: [&str; 8] = [
+pub(crate) const READ_IN: [&str; 9] = [
     "service/etcd/src",
+    "service/zookeeper/src",
     "service/holdfast/src",
     "service/node",
     "service/peer",

@@ -40,6 +40,7 @@ const DIRECTION: &[(&str, &[&str])] = &[
     ("holdfast-core", &["holdfast-gossip", "holdfast-types"]),
     ("holdfast-api", &[]),
     ("holdfast-etcd-wire", &[]),
+    ("holdfast-zookeeper-wire", &["holdfast-types"]),
     ("holdfast-runtime", &["holdfast-api"]),
     ("holdfast-backup", &["holdfast-api", "holdfast-runtime"]),
     ("holdfast-storage", &["holdfast-core", "holdfast-runtime"]),
@@ -61,13 +62,21 @@ const DIRECTION: &[(&str, &[&str])] = &[
     ("holdfast-rest", &["holdfast-node", "holdfast-api", "holdfast-core", "holdfast-runtime"]),
     ("holdfast-console", &["holdfast-node", "holdfast-api", "holdfast-core", "holdfast-runtime"]),
     ("holdfast-etcd", &["holdfast-node", "holdfast-etcd-wire", "holdfast-core", "holdfast-runtime"]),
-    ("holdfast-cli", &["holdfast-api", "holdfast-gossip", "holdfast-types", "holdfast-runtime"]),
+    (
+        "holdfast-zookeeper",
+        &["holdfast-node", "holdfast-zookeeper-wire", "holdfast-core", "holdfast-runtime"],
+    ),
+    (
+        "holdfast-cli",
+        &["holdfast-zookeeper-wire", "holdfast-api", "holdfast-gossip", "holdfast-types", "holdfast-runtime"],
+    ),
     (
         "holdfast",
         &[
             "holdfast-rest",
             "holdfast-console",
             "holdfast-etcd",
+            "holdfast-zookeeper",
             "holdfast-cli",
             "holdfast-backup",
             "holdfast-node",
@@ -82,7 +91,14 @@ const DIRECTION: &[(&str, &[&str])] = &[
     ("holdfast-operator", &["holdfast-backup", "holdfast-crds", "holdfast-api", "holdfast-runtime"]),
     (
         "holdfast-tests",
-        &["holdfast-api", "holdfast-etcd-wire", "holdfast-crds", "holdfast-types", "holdfast-runtime"],
+        &[
+            "holdfast-api",
+            "holdfast-etcd-wire",
+            "holdfast-zookeeper-wire",
+            "holdfast-crds",
+            "holdfast-types",
+            "holdfast-runtime",
+        ],
     ),
     ("holdfast-test-features", &["holdfast-core"]),
     (
@@ -95,10 +111,11 @@ const DIRECTION: &[(&str, &[&str])] = &[
             "holdfast-api",
             "holdfast-core",
             "holdfast-etcd-wire",
+            "holdfast-zookeeper-wire",
             "holdfast-runtime",
         ],
     ),
-    ("holdfast-bench", &["holdfast-tests", "holdfast-api", "holdfast-etcd-wire"]),
+    ("holdfast-bench", &["holdfast-tests", "holdfast-api", "holdfast-etcd-wire", "holdfast-zookeeper-wire"]),
 ];
 
 /// Libraries that only the listed packages of the workspace may depend on directly.

@@ -324,6 +324,7 @@ impl CheckedLeader {
                 | Change::ConfigPut { .. }
                 | Change::ConfigDeleted { .. }
                 | Change::SessionOwns { .. }
+                | Change::Tree { .. }
                 | Change::PolicyChanged => {}
             }
         }

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 use crate::access::{AccessChange, Requester};
-use crate::domain::{EtcdCommand, Level, RollbackPrefix, SetSchema, Settings, WriteBatch};
+use crate::domain::{EtcdCommand, Level, RollbackPrefix, SetSchema, Settings, TreeCommand, WriteBatch};
 use crate::{
     ClaimId, ConfigKey, FencingToken, LeaderId, LockName, LogTime, NamespaceName, Revision, SessionId,
 };
@@ -117,6 +117,8 @@ pub enum Command {
     History(HistoryCommand),
     /// Starts a lock delay that ends this long after the grant of a held claim, however early the claim ends.
     HoldLock { claim: ClaimRef, min_hold_ms: u64 },
+    /// A command of the ZooKeeper API.
+    Tree(TreeCommand),
 }
 
 /// The parts of a config write that need cluster level 2.

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::access::Policy;
+use crate::access::{Policy, Requester};
 use crate::domain::key_write::WritePlan;
 use crate::domain::keys::prefix::split_fault;
 use crate::domain::machine::{OldestTimes, SeededBugs};
@@ -84,7 +84,7 @@ impl<'a, T: Tables> Entry<'_, 'a, T> {
         if let Some(plan) = plan {
             return split_fault(self.execute_plan(plan));
         }
-        match command {
+        match command.inner() {
             Command::Found { cluster_id, history_id, settings } => {
                 Ok(Ok(self.found(cluster_id, *history_id, settings)))
             }
@@ -101,8 +101,9 @@ impl<'a, T: Tables> Entry<'_, 'a, T> {
             Command::Compact(compact) => self.compact(compact),
             Command::AcquireSet(acquire) => self.acquire_set(acquire),
             Command::Proclaim(proclaim) => self.proclaim(proclaim),
-            Command::As { requester: _, command } | Command::Annotated { annotation: _, command } => {
-                self.execute(leader, command, None)
+            Command::As { .. } | Command::Annotated { .. } => unreachable!("they are unwrapped"),
+            Command::Tree(tree) => {
+                split_fault(self.change_tree(tree, command.requester().unwrap_or(&Requester::ANONYMOUS)))
             }
             Command::SetSchema(set) => self.set_schema(set),
             Command::Etcd(command) => self.etcd(command),

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::domain::{ClaimRef, ConfigItem, EndReason, LockMode};
+use crate::domain::{ClaimRef, ConfigItem, EndReason, LockMode, TreeChange};
 use crate::{ConfigKey, FencingToken, NamespaceName, Revision, SessionId};
 
 /// One change of the store, at its revision.
@@ -99,6 +99,8 @@ pub enum Change {
     },
     /// The access policy changed.
     PolicyChanged,
+    /// A ZooKeeper tree changed.
+    Tree { namespace: NamespaceName, change: TreeChange },
 }
 
 impl Change {
@@ -120,6 +122,7 @@ impl Change {
             | Self::ConfigPut { .. }
             | Self::ConfigDeleted { .. }
             | Self::SessionOwns { .. }
+            | Self::Tree { .. }
             | Self::PolicyChanged => false,
         }
     }

@@ -8,6 +8,7 @@ mod releases;
 mod sessions;
 mod state;
 mod totals;
+mod trees;
 
 use std::fmt;
 
@@ -122,11 +123,13 @@ pub enum Invariant {
     SchemaIndexed = 46,
     /// The rows of releases agree with each other, and a release that is in use exists.
     ReleaseIndexed = 47,
+    /// Every znode has its parent and its key, and the counters and indexes of its tree match.
+    TreeWhole = 48,
 }
 
 impl Invariant {
     /// All of them, in the order of their numbers.
-    pub const ALL: [Self; 47] = [
+    pub const ALL: [Self; 48] = [
         Self::RowsReadable,
         Self::WithinUnits,
         Self::OwnerLive,
@@ -174,6 +177,7 @@ impl Invariant {
         Self::NoteCounted,
         Self::SchemaIndexed,
         Self::ReleaseIndexed,
+        Self::TreeWhole,
     ];
 
     /// Its number.
@@ -207,6 +211,7 @@ pub fn check(tables: &impl Tables) -> Vec<Violation> {
     releases::check(&state, &mut violations);
     config::check(&state, &mut violations);
     access::check(&state, &mut violations);
+    trees::check(&state, &mut violations);
     totals::check(&state, &mut violations);
     violations.0
 }

@@ -66,6 +66,7 @@ impl Command {
             | Self::Compact(_)
             | Self::SetSchema(_)
             | Self::History(_)
+            | Self::Tree(_)
             | Self::HoldLock { .. }
             | Self::Access(_) => None,
         }

@@ -24,7 +24,8 @@ impl Level {
     pub const ACCESS: Self = Self(2);
     /// The level of the etcd API, and of keys that are not paths.
     pub const ETCD: Self = Self(3);
-    /// The level of retention for each namespace, erasing, releases, minimum hold times, and lock names that are not plain.
+    /// The level of retention for each namespace, erasing, releases, minimum hold times, lock names that are not plain,
+    /// and the ZooKeeper API.
     pub const HISTORY: Self = Self(4);
 
     /// Checks that a build that supports levels up to `supported` can use data of this level.
@@ -84,7 +85,7 @@ impl Command {
             | Self::RollbackPrefix(_)
             | Self::SetSchema(_) => (Level::ACCESS, true),
             Self::Etcd(_) => (Level::ETCD, true),
-            Self::History(_) | Self::HoldLock { .. } => (Level::HISTORY, true),
+            Self::History(_) | Self::Tree(_) | Self::HoldLock { .. } => (Level::HISTORY, true),
         };
         if !self.has_plain_lock_names() {
             Level::HISTORY

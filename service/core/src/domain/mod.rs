@@ -39,6 +39,7 @@ mod namespace;
 mod replay;
 mod restore;
 mod sessions;
+mod znode;
 
 pub use apply_batch::Batch;
 pub use command::{
@@ -75,6 +76,10 @@ pub use view::{
     ClaimState, ClaimView, ConfigAt, ConfigEntry, ConfigHistory, ConfigItem, ConfigQuery, ConfigVersionView,
     ElectionValueView, EventPage, KeyDiff, LiveSession, LockSetState, LockSummary, LockView, NamespaceView,
     Page, PrefixRevision, QueuedWait, SessionState, SessionView, View, Waiter,
+};
+pub use znode::{
+    ImportStep, ImportedZnode, TreeAction, TreeChange, TreeCommand, TreeRejection, ZnodeAccess, ZnodeEvent,
+    ZnodeOp, ZnodeOutcome, ZnodeRead, ZnodeView, zxid,
 };
 
 #[cfg(test)]

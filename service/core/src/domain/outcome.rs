@@ -189,6 +189,12 @@ pub enum Success {
     Release(Box<crate::domain::Release>),
     /// The command has no further result.
     Done,
+    /// A ZooKeeper session has a new connection, with this number.
+    Connected { session: i64, connection: Revision },
+    /// The outcome of each request of a ZooKeeper client.
+    Znodes(Vec<crate::domain::ZnodeOutcome>),
+    /// A step of this import is done. `more` means that its beginning must be repeated.
+    Import { import: Revision, more: bool },
 }
 
 /// The result of one operation of a transaction.
@@ -421,10 +427,12 @@ pub enum Rejection {
     NotValidated,
     /// The etcd request exceeds a limit.
     EtcdTooLarge(EtcdLimit),
-    /// The session is an etcd lease, which owns only keys.
+    /// The session is an etcd lease or a ZooKeeper session, which owns only keys.
     LeaseCannotClaim,
     /// The releases of the prefix do not allow it.
     Release(crate::domain::ReleaseRejection),
     /// The namespace has the maximum number of secret prefixes.
     TooManySecretPrefixes,
+    /// The ZooKeeper tree does not allow it.
+    Tree(crate::domain::TreeRejection),
 }

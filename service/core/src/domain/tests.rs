@@ -27,6 +27,7 @@ mod schemas;
 mod seeded_bugs;
 mod sessions;
 mod tombstones;
+mod trees;
 mod txn;
 mod views;
 
@@ -311,6 +312,7 @@ fn grants(applied: &Applied) -> Vec<(String, u64)> {
         | Change::ConfigPut { .. }
         | Change::ConfigDeleted { .. }
         | Change::SessionOwns { .. }
+        | Change::Tree { .. }
         | Change::PolicyChanged => None,
     });
     granted.collect()

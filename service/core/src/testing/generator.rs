@@ -7,6 +7,7 @@
 mod etcd;
 mod every_command;
 mod prefix;
+mod tree;
 
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,7 +23,7 @@ use crate::{
 };
 
 pub use self::etcd::history_with_etcd;
-pub use self::every_command::{COMMAND_KINDS, command_kind, history_with_every_command};
+pub use self::every_command::{COMMAND_KINDS, command_kind, history_with_every_command, history_with_tree};
 pub use self::prefix::history_with_batches;
 use super::{Model, Random};
 
@@ -112,6 +113,7 @@ struct Generator {
     keyed: Vec<Proposal>,
     fingerprints: u8,
     has_batches: bool,
+    tree: tree::KnownTree,
 }
 
 impl Generator {
@@ -125,6 +127,7 @@ impl Generator {
             keyed: Vec::new(),
             fingerprints: 0,
             has_batches: false,
+            tree: tree::KnownTree::default(),
         }
     }
 

@@ -12,7 +12,7 @@ mod model;
 pub use crate::Random;
 pub use generator::{
     CLAIMS, COMMAND_KINDS, KEYS, LOCKS, NAMESPACES, Profile, SESSIONS, command_kind, history, history_of,
-    history_with_batches, history_with_etcd, history_with_every_command, members,
+    history_with_batches, history_with_etcd, history_with_every_command, history_with_tree, members,
 };
 pub use model::{
     ConfigSnapshot, LockSight, Model, ModelClaim, ModelClaimState, ModelClaimTombstone, ModelItem, ModelLock,

@@ -80,6 +80,7 @@ impl EventChecker {
             Change::NamespaceCreated { .. }
             | Change::NamespaceDeleted { .. }
             | Change::SessionOwns { .. }
+            | Change::Tree { .. }
             | Change::PolicyChanged => {}
         }
         Ok(())

@@ -65,6 +65,9 @@ fn name_of_success(success: &Success) -> &'static str {
         | Success::Trimmed { .. }
         | Success::Erased(_)
         | Success::Release(_)
+        | Success::Connected { .. }
+        | Success::Znodes(_)
+        | Success::Import { .. }
         | Success::Done => "level 3",
     }
 }
@@ -114,6 +117,7 @@ fn name_of_rejection(rejection: &Rejection) -> &'static str {
         | Rejection::TooManySchemas { .. }
         | Rejection::NotValidated => "level 2",
         Rejection::EtcdTooLarge(_)
+        | Rejection::Tree(_)
         | Rejection::LeaseCannotClaim
         | Rejection::Release(_)
         | Rejection::TooManySecretPrefixes => "level 3",
@@ -237,6 +241,7 @@ fn the_histories_grant_from_queues_for_every_reason() {
                     | Change::ConfigPut { .. }
                     | Change::ConfigDeleted { .. }
                     | Change::SessionOwns { .. }
+                    | Change::Tree { .. }
                     | Change::PolicyChanged => {}
                 }
             }

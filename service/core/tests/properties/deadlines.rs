@@ -112,6 +112,7 @@ impl RandomLeader {
             | Change::ConfigDeleted { .. }
             | Change::Proclaimed { .. }
             | Change::SessionOwns { .. }
+            | Change::Tree { .. }
             | Change::PolicyChanged => {}
         }
     }

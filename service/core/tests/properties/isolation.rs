@@ -94,9 +94,10 @@ impl Tenancy {
             bound.is_some_and(|(own, of)| role <= *own && of.as_ref().is_none_or(|of| of == namespace))
         };
         match change {
-            Change::NamespaceCreated { .. } | Change::NamespaceDeleted { .. } | Change::PolicyChanged => {
-                false
-            }
+            Change::NamespaceCreated { .. }
+            | Change::NamespaceDeleted { .. }
+            | Change::Tree { .. }
+            | Change::PolicyChanged => false,
             Change::SessionCreated { .. } | Change::SessionEnded { reason: EndReason::DeletedUnseen, .. } => {
                 self.roles.get(sender.as_str()).is_some_and(|(role, _)| USER <= *role)
             }

@@ -9,7 +9,7 @@ use crate::replica::Replica;
 use crate::views;
 
 /// Restores in as many batches as needed.
-fn restore(replica: &mut Replica, lineage: &Lineage) -> Result<(), String> {
+pub(crate) fn restore(replica: &mut Replica, lineage: &Lineage) -> Result<(), String> {
     loop {
         let mut batch = replica.machine.batch(&replica.tables);
         let more = batch.restore(lineage).map_err(|fault| fault.to_string())?;

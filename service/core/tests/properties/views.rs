@@ -195,6 +195,7 @@ fn key_of(change: &Change) -> Option<ConfigKey> {
         | Change::Proclaimed { .. }
         | Change::ClaimEnded { .. }
         | Change::SessionOwns { .. }
+        | Change::Tree { .. }
         | Change::PolicyChanged => None,
     }
 }

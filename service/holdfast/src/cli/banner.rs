@@ -30,6 +30,8 @@ pub(super) struct BannerNode {
     pub(super) ops: String,
     /// The URL of its etcd API, if it has one.
     pub(super) etcd: Option<String>,
+    /// The address of its ZooKeeper API, if it has one.
+    pub(super) zookeeper: Option<String>,
     pub(super) is_leader: bool,
 }
 
@@ -81,10 +83,12 @@ fn overview(cluster_id: &str, nodes: &[BannerNode], data: DataLocation<'_>) -> S
             format!("{} (temporary: removed on exit; use --data-dir to keep data)", path.display())
         }
     };
+    let zookeeper: Option<Vec<_>> = nodes.iter().map(|node| node.zookeeper.as_deref()).collect();
+    let zookeeper = zookeeper.map(|hosts| format!("  zk       {}\n", hosts.join(","))).unwrap_or_default();
     let etcd: Option<Vec<_>> = nodes.iter().map(|node| node.etcd.as_deref()).collect();
     let etcd = etcd.map(|urls| format!("  etcd     {}\n", urls.join(","))).unwrap_or_default();
     text + &format!(
-        "\n  console  {}/console/\n{etcd}  cluster  {cluster_id}\n  data     {kept}\n",
+        "\n  console  {}/console/\n{etcd}{zookeeper}  cluster  {cluster_id}\n  data     {kept}\n",
         nodes[0].api
     )
 }
@@ -171,6 +175,7 @@ mod tests {
             name: format!("n{}", index + 1),
             api: format!("http://127.0.0.1:{}", 7700 + 10 * index),
             ops: format!("http://127.0.0.1:{}", 7703 + 10 * index),
+            zookeeper: None,
             etcd: (1 < count).then(|| format!("http://127.0.0.1:{}", 2379 + 10 * index)),
             is_leader: index == 0,
         };

@@ -16,7 +16,7 @@ use holdfast_cli::membership::{ClusterClient, JoinGoal};
 use holdfast_cli::output;
 use holdfast_cli::signal::StopSignal;
 use holdfast_node::config::{
-    AccessArgs, BootstrapArgs, EtcdArgs, Hosts, LogFormat, NodeConfig, RaftArgs, ServeArgs,
+    AccessArgs, BootstrapArgs, EtcdArgs, Hosts, LogFormat, NodeConfig, RaftArgs, ServeArgs, ZookeeperArgs,
 };
 use holdfast_node::{ListenError, Node};
 use holdfast_runtime::exit::{ExitReason, Fatal};
@@ -57,6 +57,11 @@ pub(super) struct DevArgs {
     #[arg(long, value_name = "PORT", num_args = 0..=1, default_missing_value = "2379",
         value_parser = clap::value_parser!(u16).range(1..=65_495))]
     etcd: Option<u16>,
+    /// Also serve the ZooKeeper API: the first node on this port, and each further one 10 higher
+    /// [default port: 2181]
+    #[arg(long, value_name = "PORT", num_args = 0..=1, default_missing_value = "2181",
+        value_parser = clap::value_parser!(u16).range(1..=65_495))]
+    zookeeper: Option<u16>,
     /// Require TLS and credentials, as `serve --access enforced` does. Creates a CA, a
     /// certificate, a peer key and an admin token in the data directory, or reuses those from the
     /// last start
@@ -188,6 +193,9 @@ fn node_config(
         disk_reserve_bytes: Some(DISK_RESERVE_BYTES),
         tls: files.map(SecureFiles::flags).unwrap_or_default(),
         access: AccessArgs { audit_file, ..AccessArgs::default() },
+        zookeeper: ZookeeperArgs::listening_on(
+            args.zookeeper.map(|port| format!("127.0.0.1:{}", port + PORTS_PER_NODE * index)),
+        ),
         etcd: EtcdArgs::listening_on(
             args.etcd.map(|port| format!("127.0.0.1:{}", port + PORTS_PER_NODE * index)),
         ),
@@ -238,7 +246,10 @@ async fn start_all(configs: &[NodeConfig], files: Option<&SecureFiles>) -> Resul
 
 fn port_taken(config: &NodeConfig, error: &ListenError) -> Fatal {
     let ListenError { field, address, source } = error;
-    let (port, flag) = (address.port(), if *field == "etcd-listen" { "--etcd=PORT" } else { "--base-port" });
+    let (port, flag) = (
+        address.port(),
+        field.strip_suffix("-listen").map_or_else(|| "--base-port".to_owned(), |api| format!("--{api}=PORT")),
+    );
     let advice = if source.kind() == std::io::ErrorKind::AddrInUse {
         format!("stop the process that uses it (see `ss -ltunp 'sport = :{port}'`) or set {flag}")
     } else {
@@ -273,6 +284,7 @@ async fn serve(
             name: config.name.clone(),
             api: format!("{scheme}://{}", config.api_advertised),
             ops: format!("http://{}", config.ops_advertised),
+            zookeeper: config.zookeeper.as_ref().map(|zookeeper| zookeeper.addr.to_string()),
             etcd: config.etcd.as_ref().map(|etcd| etcd.url.clone()),
             is_leader: view.members.iter().any(|m| m.name == config.name && Some(m.id) == view.leader),
         })
@@ -388,7 +400,11 @@ async fn wait_serving(
         let is_serving = views.iter().all(|view| view.phase == Phase::Serving && view.leader == leader);
         let has_etcd =
             nodes.iter().map(Node::service).all(|node| node.config().etcd.is_none() || node.is_etcd_ready());
-        if is_serving && has_etcd && (files.is_none() || is_policy_ready(configs, files).await?) {
+        let has_tree = nodes
+            .iter()
+            .map(Node::service)
+            .all(|node| node.config().zookeeper.iter().all(|it| node.is_tree_open(&it.namespace).is_some()));
+        if is_serving && has_etcd && has_tree && (files.is_none() || is_policy_ready(configs, files).await?) {
             return Ok(views.swap_remove(0));
         }
         if deadline <= Instant::now() {

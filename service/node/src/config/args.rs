@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
 
-use crate::config::{AccessArgs, BootstrapArgs, EtcdArgs, RaftArgs, TlsArgs};
+use crate::config::{AccessArgs, BootstrapArgs, EtcdArgs, RaftArgs, TlsArgs, ZookeeperArgs};
 
 /// The format of log lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -115,6 +115,9 @@ pub struct ServeArgs {
     /// The etcd API.
     #[command(flatten)]
     pub etcd: EtcdArgs,
+    /// The ZooKeeper API.
+    #[command(flatten)]
+    pub zookeeper: ZookeeperArgs,
     /// Raft timing, for slow disks and networks.
     #[command(flatten)]
     pub raft: RaftArgs,

@@ -110,7 +110,11 @@ impl EtcdArgs {
     }
 }
 
-fn within(field: &'static str, value: usize, range: RangeInclusive<usize>) -> Result<usize, ConfigError> {
+pub(super) fn within(
+    field: &'static str,
+    value: usize,
+    range: RangeInclusive<usize>,
+) -> Result<usize, ConfigError> {
     if range.contains(&value) {
         return Ok(value);
     }

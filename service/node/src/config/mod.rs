@@ -14,6 +14,7 @@ mod node;
 mod raft;
 mod security_args;
 mod tls;
+mod zookeeper;
 
 pub use access::{AccessConfig, AuditLevel, JwtConfig, KubernetesConfig};
 pub use args::{LogFormat, ServeArgs};
@@ -23,3 +24,4 @@ pub use holdfast_runtime::tls::AccessMode;
 pub use node::{ConfigError, Hosts, NodeConfig, check_name};
 pub use raft::RaftArgs;
 pub use security_args::{AccessArgs, TlsArgs};
+pub use zookeeper::{ZookeeperArgs, ZookeeperConfig};

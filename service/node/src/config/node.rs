@@ -10,7 +10,7 @@ use holdfast_core::{Member, Suffrage};
 use holdfast_raft::RaftConfig;
 use holdfast_runtime::tls::{AccessMode, TlsFiles};
 
-use crate::config::{AccessConfig, EtcdConfig, LogFormat, ServeArgs, bootstrap, file};
+use crate::config::{AccessConfig, EtcdConfig, LogFormat, ServeArgs, ZookeeperConfig, bootstrap, file};
 
 /// An invalid configuration. The process exits with code 2.
 #[derive(Debug, thiserror::Error)]
@@ -85,6 +85,8 @@ pub struct NodeConfig {
     pub access: AccessConfig,
     /// The settings of the etcd API, if it is on.
     pub etcd: Option<EtcdConfig>,
+    /// The settings of the ZooKeeper API, if it is on.
+    pub zookeeper: Option<ZookeeperConfig>,
     /// Raft timing and snapshot settings.
     pub raft: RaftConfig,
     /// The replicated settings that this node proposes if it bootstraps a cluster.
@@ -143,6 +145,7 @@ impl NodeConfig {
         let admin_token_file = args.admin_token_file.or(file.admin_token_file);
         let (access_mode, tls) =
             args.tls.resolve(file.tls, peer_key_file.as_deref(), admin_token_file.as_deref())?;
+        let etcd = args.etcd.resolve(file.etcd, host.as_deref(), access_mode)?;
         Ok(Self {
             api_advertised: advertised("api-addr", api_addr)?,
             peer_advertised: advertised("peer-addr", peer_addr)?,
@@ -164,7 +167,8 @@ impl NodeConfig {
             access_mode,
             tls,
             access: args.access.resolve(file.access, access_mode)?,
-            etcd: args.etcd.resolve(file.etcd, host.as_deref(), access_mode)?,
+            zookeeper: args.zookeeper.resolve(file.zookeeper, etcd.as_ref())?,
+            etcd,
             raft: args.raft.resolve(file.raft)?,
             bootstrap: bootstrap::resolve(args.bootstrap, file.bootstrap)?,
             compaction_period: compaction_period(args.compaction_period_ms.or(file.compaction_period_ms))?,

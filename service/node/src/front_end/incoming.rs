@@ -4,14 +4,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::stream::{self, Stream};
+use futures_util::stream::{self, Stream, StreamExt as _};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use crate::front_end::{Acceptor, ConnectionLimit, ConnectionSlot, PendingConnection};
 
 /// The pause after a failed accept, for example for lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// The time that requests in flight get to finish at shutdown.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A new connection. Serve it in [`ConnectionSlot::hold`].
 #[non_exhaustive]
@@ -23,6 +26,29 @@ pub struct Accepted {
 }
 
 impl Acceptor {
+    /// Serves each connection in a task until `stop` is cancelled, and then for a limited time those that remain.
+    pub async fn serve<F: Future<Output = ()> + Send + 'static>(
+        &self,
+        listener: TcpListener,
+        limit: &Arc<ConnectionLimit>,
+        stop: &CancellationToken,
+        serve: impl Fn(TcpStream, PendingConnection, &ConnectionSlot) -> F,
+    ) {
+        let (mut incoming, mut connections) = (self.incoming(listener, limit, stop), JoinSet::new());
+        loop {
+            let accepted = tokio::select! {
+                accepted = incoming.next() => accepted,
+                Some(_) = connections.join_next() => continue,
+            };
+            let Some(Accepted { socket, pending, slot }) = accepted else { break };
+            let serving = Box::pin(serve(socket, pending, &slot));
+            connections.spawn(slot.hold(serving));
+        }
+        if tokio::time::timeout(SHUTDOWN_TIMEOUT, connections.join_all()).await.is_err() {
+            tracing::warn!("shutdown timeout reached; closing connections with requests in flight");
+        }
+    }
+
     /// Accepts connections within a limit until `stop` is cancelled, which also asks each of them to close.
     pub fn incoming<'a>(
         &'a self,

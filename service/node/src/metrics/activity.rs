@@ -221,6 +221,7 @@ impl ActivityMetrics {
             | Change::SessionOwns { .. }
             | Change::NamespaceCreated { .. }
             | Change::NamespaceDeleted { .. }
+            | Change::Tree { .. }
             | Change::PolicyChanged => {}
         }
     }

@@ -19,6 +19,7 @@ mod forward;
 mod history;
 mod kv;
 mod leadership;
+mod local_apply;
 mod locks;
 mod meter;
 mod namespaces;
@@ -38,6 +39,7 @@ mod status;
 mod watch;
 mod write;
 mod write_cost;
+mod zookeeper;
 
 use std::sync::{Arc, Weak};
 
@@ -88,6 +90,7 @@ use self::schema::ValidatorPool;
 pub use self::schema::{GetSchema, ListSchemas, SchemaBound, Violation, run_schema_worker};
 pub use self::sessions::{GetSession, ListSessions, SessionInfo};
 pub use self::watch::{InitialState, OpenWatch, WatchFrom};
+pub use self::zookeeper::{GetZnode, TreeSession, TreeStatus};
 use crate::audit::Audit;
 use crate::auth::Authenticator;
 use crate::config::NodeConfig;
@@ -97,7 +100,7 @@ pub use crate::leases::Renewed;
 use crate::metrics::Metrics;
 use crate::ready::Readiness;
 use crate::waits::Waits;
-use crate::watch::Feed;
+use crate::watch::{Feed, TreeFeed};
 
 type Result<T> = std::result::Result<T, ServiceError>;
 
@@ -121,6 +124,7 @@ pub struct Service {
     pub(crate) leases: Leases,
     pub(crate) waits: Waits,
     pub(crate) feed: Feed,
+    pub(crate) tree_feed: Arc<TreeFeed>,
     pub(crate) consumers: releases::Consumers,
     pub(crate) release_waiters: releases::ReleaseWaiters,
     pub(crate) etcd_writes: OwnWrites,

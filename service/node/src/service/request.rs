@@ -8,8 +8,8 @@ use holdfast_core::domain::{
     ClaimRef, Command, EtcdCommand, EtcdOp, EtcdTxn, Fault, HistoryCommand, KeySpan, LockRef, Tables, TxnOp,
     View,
 };
-use holdfast_core::domain::{ReleaseAction, ReleaseCommand, RolloutAction};
-use holdfast_core::limits::KEY_BYTES_MAX;
+use holdfast_core::domain::{ReleaseAction, ReleaseCommand, RolloutAction, TreeAction, ZnodeOp};
+use holdfast_core::limits::{ANY_KEY_BYTES_MAX, KEY_BYTES_MAX};
 use holdfast_core::{ConfigKey, NamespaceName, SessionId};
 
 use crate::config::AuditLevel;
@@ -158,6 +158,13 @@ fn command_action(command: &Command) -> (&'static str, AuditLevel) {
             }
             ReleaseAction::Rollout(_) => ("roll-out-release", admin),
         },
+        Command::Tree(tree) => match tree.action {
+            TreeAction::Connect { .. } => ("create-session", write),
+            TreeAction::Resume { .. } => ("resume-session", write),
+            TreeAction::Write { .. } => ("write-znodes", write),
+            TreeAction::Import(_) => ("import-znodes", admin),
+            TreeAction::Create | TreeAction::DeleteContainers => ("maintain", admin),
+        },
         Command::HoldLock { .. } => ("hold", write),
         Command::Found { .. }
         | Command::Tick
@@ -219,6 +226,15 @@ fn write_command(f: &mut fmt::Formatter<'_>, command: &Command) -> fmt::Result {
             | HistoryCommand::MarkSecret { namespace, prefix, .. },
         ) => AccessRequest::Prefix(namespace, Resource::Keys, prefix),
         Command::HoldLock { claim, .. } | Command::Release { claim } => AccessRequest::Claim(claim.clone()),
+        Command::Tree(tree) if tree.ops().next().is_none() => AccessRequest::Namespace(&tree.namespace),
+        Command::Tree(tree) => {
+            // A path is not validated yet.
+            let paths = tree
+                .ops()
+                .map(ZnodeOp::path)
+                .map(|path| if path.len() <= ANY_KEY_BYTES_MAX { path } else { "(too long)" });
+            return write_keys(f, &tree.namespace, paths);
+        }
         Command::CancelWait(wait) => AccessRequest::Claim(wait.claim.clone()),
         Command::ForceRelease { lock, .. } => AccessRequest::Lock(lock),
         Command::Proclaim(proclaim) => AccessRequest::Lock(&proclaim.election),

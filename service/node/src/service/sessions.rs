@@ -60,7 +60,7 @@ impl Service {
         read: fn(&Self, &Requester, &SessionId) -> Result<T>,
     ) -> Result<T> {
         // A lease has no claims, and only an access check looks at its keys.
-        if (id.as_lease().is_some() && !requester.is_enforced) || !self.is_large_session(id) {
+        if (id.owns_only_keys() && !requester.is_enforced) || !self.is_large_session(id) {
             return read(self, requester, id);
         }
         let permit = Box::new(self.admission.forwarded(self.account(requester).as_ref()));

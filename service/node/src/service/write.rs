@@ -1,7 +1,8 @@
 //! Writes that are one log entry and nothing else.
 
-use futures_util::future::BoxFuture;
+use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use holdfast_core::Revision;
 use holdfast_core::access::{Actor, Requester};
 use holdfast_core::domain::{
@@ -16,6 +17,9 @@ use crate::service::request::AccessRequest;
 use crate::service::route::ATTEMPT_TIMEOUT;
 use crate::service::route::{Effect, Executor};
 use crate::service::{Caller, ClusterRefusal, Result, Revised, Service, ServiceError};
+
+/// How long a claim of a lock that has waiters may wait to share its commit with another proposal.
+pub(super) const QUEUED_CLAIM_DELAY_MAX: Duration = Duration::from_millis(2);
 
 /// Proposes a command.
 #[derive(Serialize, Deserialize)]
@@ -35,6 +39,9 @@ impl Propose {
     async fn prepare(&self, leader: &Service) -> Result<Command> {
         let mut command = self.command.clone();
         leader.date_record(&mut command);
+        if let Command::Tree(tree) = &mut command {
+            Box::pin(leader.prepare_tree_command(tree)).await;
+        }
         if !self.one_of.is_empty() {
             Box::pin(leader.select_precondition(command.inner_mut(), &self.one_of)).await?;
         }
@@ -148,7 +155,10 @@ impl Service {
         replay: Option<ReplayKey>,
         effect: Effect,
     ) -> Result<Revised<Success>> {
-        if matches!(&command, Command::Release { claim } if self.waits.has_rival(claim)) {
+        // ZooKeeper clients read and watch on every node.
+        if matches!(command, Command::Tree(_))
+            || matches!(&command, Command::Release { claim } if self.waits.has_rival(claim))
+        {
             self.raft.announce_next_commit();
         }
         // In mode `permissive`, writes must work beside members that do not support the policy yet.

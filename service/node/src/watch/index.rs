@@ -59,6 +59,7 @@ impl Topic {
             Change::NamespaceCreated { .. }
             | Change::SetQueued { .. }
             | Change::SetGranted { .. }
+            | Change::Tree { .. }
             | Change::SessionOwns { .. } => [None, None],
         })
     }

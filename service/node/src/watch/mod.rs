@@ -23,6 +23,7 @@ mod index;
 mod queue;
 mod stream;
 mod subject;
+mod tree;
 
 #[cfg(test)]
 mod stream_test;
@@ -38,3 +39,5 @@ pub use queue::Delivery;
 pub(crate) use stream::FrameCheck;
 pub use stream::{InitialFrame, StreamStart, WatchEndReason, WatchFrame, WatchStream};
 pub use subject::{Prefixes, Subject};
+pub use tree::WatchKind;
+pub(crate) use tree::{TreeFeed, TreeWatches};

@@ -128,6 +128,7 @@ impl Subject {
                 | Change::SetGranted { .. }
                 | Change::Proclaimed { .. }
                 | Change::SessionOwns { .. }
+                | Change::Tree { .. }
                 | Change::PolicyChanged => false,
             },
             Self::Lock(lock) => claim_of(change).is_some_and(|(claim, _)| claim.lock == *lock),
@@ -144,6 +145,7 @@ impl Subject {
                 | Change::SetGranted { .. }
                 | Change::Proclaimed { .. }
                 | Change::SessionOwns { .. }
+                | Change::Tree { .. }
                 | Change::PolicyChanged => false,
             },
         }
@@ -181,6 +183,7 @@ pub(super) fn claim_of(change: &Change) -> Option<(&ClaimRef, Option<&SessionId>
         | Change::SetQueued { .. }
         | Change::SetGranted { .. }
         | Change::SessionOwns { .. }
+        | Change::Tree { .. }
         | Change::PolicyChanged => None,
     };
     of.filter(|(claim, _)| !claim.lock.lock.is_lock_sets())

@@ -31,13 +31,12 @@ impl DecodedEntry {
         if let Payload::Normal(bytes) = &self.entry.0.payload { bytes.0.len() } else { 0 }
     }
 
-    /// Returns whether this node has proposed it, to release a claim.
-    pub(super) fn is_own_release(&self) -> bool {
+    /// Returns whether this node has proposed it, and a client of a follower may wait for it.
+    pub(super) fn is_awaited_elsewhere(&self) -> bool {
         self.entry.1.is_some()
-            && self
-                .proposal
-                .as_ref()
-                .is_some_and(|proposal| matches!(proposal.command.inner(), Command::Release { .. }))
+            && self.proposal.as_ref().is_some_and(|proposal| {
+                matches!(proposal.command.inner(), Command::Release { .. } | Command::Tree(_))
+            })
     }
 
     pub(super) fn has_long_apply(&self) -> bool {

@@ -42,7 +42,7 @@ async fn every_command_notifies_of_its_revision_without_a_later_entry() {
     let dir = TempDir::new().unwrap();
     let StartedRaft { handle, mut notices, .. } = single_node(&dir).await;
     let (mut notified, mut kinds, mut without_events) = (Revision::ZERO, Vec::new(), 0);
-    for (_, proposal) in history_with_every_command(1, 1_600) {
+    for (_, proposal) in history_with_every_command(1, 2_400) {
         let kind = command_kind(&proposal.command);
         let applied = handle.propose(proposal.command, None).await.unwrap();
         without_events += usize::from(notified < applied.revision && applied.events.is_empty());

@@ -147,6 +147,7 @@ fn config_change(change: &Change, revision: Revision) -> Option<ConfigChange> {
         | Change::SetGranted { .. }
         | Change::Proclaimed { .. }
         | Change::SessionOwns { .. }
+        | Change::Tree { .. }
         | Change::PolicyChanged => None,
     }
 }
@@ -188,6 +189,7 @@ fn lock_change(change: &Change, revision: Revision) -> Option<LockChange> {
         | Change::SetQueued { .. }
         | Change::SetGranted { .. }
         | Change::SessionOwns { .. }
+        | Change::Tree { .. }
         | Change::PolicyChanged => None,
     }
 }
@@ -228,6 +230,7 @@ fn session_change(change: &Change) -> Option<SessionChange> {
         | Change::SetGranted { .. }
         | Change::Proclaimed { .. }
         | Change::SessionOwns { .. }
+        | Change::Tree { .. }
         | Change::PolicyChanged => None,
     }
 }

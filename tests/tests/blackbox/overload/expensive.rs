@@ -7,6 +7,7 @@
 
 mod etcd;
 mod rest;
+mod zookeeper;
 
 use std::any::Any;
 use std::io::{BufRead as _, BufReader, Write as _};
@@ -16,7 +17,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use holdfast_tests::harness::{
-    AccessMode, Binary, Cluster, NodeOptions, PeakMemory, Polled, Security, cpu, poll, raise_open_files, soak,
+    AccessMode, Binary, Cluster, PeakMemory, Polled, Security, cpu, poll, raise_open_files, soak,
 };
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom as _;
@@ -53,6 +54,7 @@ struct Expensive {
 enum Request {
     Http(HttpRequest),
     Grpc(etcd::GrpcRequest),
+    Zookeeper(std::sync::Arc<holdfast_zookeeper_wire::Request>),
 }
 
 #[derive(Clone, Copy)]
@@ -87,16 +89,18 @@ struct Client {
     gateway: String,
     ops: String,
     grpc: holdfast_tests::harness::GrpcClient,
+    zookeeper: holdfast_tests::harness::Server,
 }
 
 impl Client {
-    fn new(cluster: &Cluster, node: usize, token: Option<&str>) -> Result<Self> {
+    fn new(cluster: &Cluster, node: usize, role: Role, token: Option<&str>) -> Result<Self> {
         let gateway = format!("https://{}", cluster.nodes()[node].etcd_address());
         Ok(Self {
             api: Api::new(cluster, node, token)?,
             gateway,
             ops: cluster.nodes()[node].ops_url(),
             grpc: etcd::client(cluster, node, token)?,
+            zookeeper: zookeeper::server(cluster, node, role)?,
         })
     }
 
@@ -104,6 +108,7 @@ impl Client {
         let HttpRequest { port, method, target, headers, bodies } = match request {
             Request::Http(request) => request,
             Request::Grpc(request) => return request.send(&self.grpc).await,
+            Request::Zookeeper(request) => return zookeeper::send(&self.zookeeper, &request, copy).await,
         };
         let base = match port {
             Port::Api => &self.api.url,
@@ -196,7 +201,8 @@ async fn no_request_within_the_limits_costs_a_node_a_leader_or_a_lock() -> Resul
     let _cpu = cpu::all().await;
     raise_open_files();
     let seed = soak::seed(37)?;
-    let (mut random, options) = (StdRng::seed_from_u64(seed), NodeOptions::default().with_etcd());
+    let (mut random, options) =
+        (StdRng::seed_from_u64(seed), crate::zookeeper::largest_requests().with_etcd());
     let (binary, security) = (Binary::locate()?, Security::generate()?);
     let mut cluster = Cluster::start_secured(&binary, 3, AccessMode::Enforced, &security, &options).await?;
     cluster.wait_etcd().await?;
@@ -205,11 +211,12 @@ async fn no_request_within_the_limits_costs_a_node_a_leader_or_a_lock() -> Resul
     // The default rates would spare the nodes most of the writes.
     let quota =
         json!({ "account": "token:writer", "writes_per_second": 5_000, "write_bytes_per_second": 16 << 20 });
-    let admin = Client::new(&cluster, 0, Some(security.admin_token()))?;
+    let admin = Client::new(&cluster, 0, Role::Writer, Some(security.admin_token()))?;
     admin.api.put("/v1/access/quotas/writer", &quota).await?.expect(200)?;
-    let owner = Client::new(&cluster, 0, Some(&writer))?;
+    let owner = Client::new(&cluster, 0, Role::Writer, Some(&writer))?;
     let mut all = rest::requests(&admin.api, &owner.api).await?;
     all.extend(etcd::requests(&admin.grpc, &owner.grpc, &writer, &mut random).await?);
+    all.extend(zookeeper::requests(&cluster, &admin.api).await?);
     all.shuffle(&mut random);
     // Other requests need the history that it removes.
     all.sort_by_key(|request| request.name == "erase");
@@ -217,8 +224,9 @@ async fn no_request_within_the_limits_costs_a_node_a_leader_or_a_lock() -> Resul
     let (mut holder, memory) = (Holder::start(&cluster, "shop").await?, PeakMemory::watch(&cluster));
     let (mut known_terms, mut failures) = (terms(&cluster).await?, Vec::new());
     let roles = [(Role::Anonymous, None), (Role::Reader, Some(&*reader)), (Role::Writer, Some(&*writer))];
-    let connect =
-        |node| roles.iter().map(|(role, token)| Ok((*role, Client::new(&cluster, node, *token)?))).collect();
+    let connect = |node| {
+        roles.iter().map(|(role, token)| Ok((*role, Client::new(&cluster, node, *role, *token)?))).collect()
+    };
     let mut clients: Vec<Vec<_>> = (0..3).map(connect).collect::<Result<_>>()?;
     for (round, expensive) in all.iter().enumerate() {
         let (name, node, began) = (&expensive.name, random.random_range(0..3), Instant::now());

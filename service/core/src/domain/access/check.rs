@@ -12,7 +12,7 @@ use crate::domain::{
     Fault, Guard, Proclaim, PutConfig, RollbackConfig, RollbackPrefix, SetSchema, Table, Tables, Txn, TxnOp,
     View, WaitRef, WriteBatch, tables::key, tables::record,
 };
-use crate::domain::{Erase, HistoryCommand};
+use crate::domain::{Erase, HistoryCommand, TreeAction, TreeCommand};
 use crate::domain::{ReleaseAction, ReleaseCommand};
 use crate::{ConfigKey, NamespaceName, SessionId};
 
@@ -188,6 +188,21 @@ impl<T: Tables> Check<'_, T> {
                 self.guard(namespace, guard.as_ref())?;
                 self.write(namespace, key, None)
             }
+            Command::Tree(TreeCommand { namespace, unix_ms: _, action }) => {
+                let all = |verb| self.need(&Need::prefix(namespace, verb, Resource::Keys, ""));
+                match action {
+                    TreeAction::Connect { .. } => all(Verb::Read),
+                    TreeAction::Resume { session, .. } => {
+                        all(Verb::Read).and_then(|()| self.tree_session(*session))
+                    }
+                    TreeAction::Write { session, .. } => {
+                        all(Verb::Write).and_then(|()| self.tree_session(*session))
+                    }
+                    TreeAction::Create | TreeAction::DeleteContainers | TreeAction::Import(_) => {
+                        self.need(&Need::Admin)
+                    }
+                }
+            }
             Command::Txn(txn) => self.txn(txn),
             Command::WriteBatch(WriteBatch { namespace, changes, prefix, prune, unchanged_since, guard }) => {
                 self.guard(namespace, guard.as_ref())?;
@@ -309,6 +324,16 @@ impl<T: Tables> Check<'_, T> {
             return self.not_owner(Some(id));
         }
         Ok(())
+    }
+
+    /// A reader, too, must learn that its ZooKeeper session has expired.
+    fn tree_session(&self, session: i64) -> Step {
+        let id = SessionId::zookeeper(session);
+        if self.controls(&id)? || self.live_session(&id)?.is_none() {
+            Ok(())
+        } else {
+            self.not_owner(Some(&id))
+        }
     }
 
     /// An ended session without an owner is hidden too, because a watch from an earlier revision would show its claims.

@@ -11,13 +11,13 @@ use crate::access::{
     AccountLimits, NamespaceUsage, Policy, QuotaExceeded, QuotaKind, Requester, SubjectPattern,
 };
 use crate::domain::entry::Entry;
-use crate::domain::key_write::{KeyWrite, WritePlan};
+use crate::domain::key_write::{KeyChange, KeyWrite, WritePlan};
 use crate::domain::keys::config::ConfigHead;
 use crate::domain::replay::Replay;
 use crate::domain::tables::key::{KeyRange, KeyReader};
 use crate::domain::{
-    ClaimOwner, ClaimRef, Command, EtcdCommand, Fault, Table, Tables, View, locks::claim, tables::key,
-    tables::record,
+    ClaimOwner, ClaimRef, Command, EtcdCommand, Fault, Table, Tables, TreeAction, TreeCommand, View,
+    locks::claim, tables::key, tables::record,
 };
 use crate::limits::{
     ACCOUNT_REPLAY_BYTES_MAX, ACCOUNT_REPLAY_RECORDS_MAX, COUNTED_KEYS_PER_ENTRY_MAX, DROPPED_PER_ENTRY_MAX,
@@ -139,11 +139,16 @@ impl<T: Tables> View<'_, T> {
             | Command::Txn(_)
             | Command::WriteBatch(_)
             | Command::RollbackPrefix(_)
-            | Command::Etcd(EtcdCommand::Txn { .. }) => {
-                plan.map_or(Ok(None), |plan| self.exceeded_by_plan(policy, plan))
+            | Command::Etcd(EtcdCommand::Txn { .. }) => plan.map_or(Ok(None), |plan| {
+                self.exceeded_by_changes(policy, plan.write.namespace(), &plan.changes)
+            }),
+            Command::Etcd(EtcdCommand::GrantLease { .. })
+            | Command::Tree(TreeCommand { action: TreeAction::Connect { .. }, .. }) => {
+                self.exceeded_by_session(limits)
             }
-            Command::Etcd(EtcdCommand::GrantLease { .. }) => self.exceeded_by_session(limits),
-            Command::Etcd(_)
+            // Each request of a ZooKeeper client is checked when it runs.
+            Command::Tree(_)
+            | Command::Etcd(_)
             | Command::Found { .. }
             | Command::Tick
             | Command::CreateNamespace { .. }
@@ -182,15 +187,15 @@ impl<T: Tables> View<'_, T> {
     }
 
     /// Only the planned changes count: not the other branch of a transaction, nor a write that its plan rejects.
-    fn exceeded_by_plan(
+    pub(crate) fn exceeded_by_changes(
         &self,
         policy: &Policy,
-        plan: &WritePlan<'_>,
+        name: &NamespaceName,
+        changes: &[KeyChange],
     ) -> Result<Option<QuotaExceeded>, Fault> {
-        let name = plan.write.namespace();
         let Some(limits) = policy.namespace_limits(name) else { return Ok(None) };
         let (mut added, mut removed) = (NamespaceUsage::default(), NamespaceUsage::default());
-        for change in &plan.changes {
+        for change in changes {
             removed.keys += u64::from(change.head.is_some());
             removed.bytes += key_bytes(&change.key, change.head.as_ref().map(|head| head.value_bytes));
             added.keys += u64::from(change.new.is_some());

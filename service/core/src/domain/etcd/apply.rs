@@ -33,7 +33,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         }
     }
 
-    fn grant_lease(&mut self, id: &SessionId, ttl_ms: u64) -> Result<Outcome, Fault> {
+    pub(crate) fn grant_lease(&mut self, id: &SessionId, ttl_ms: u64) -> Result<Outcome, Fault> {
         if self.session(id)?.is_some() {
             return Ok(Err(Rejection::SessionExists));
         }

@@ -347,7 +347,7 @@ impl<T: Tables> Entry<'_, '_, T> {
     }
 
     /// Writes a row, or deletes it if it exists.
-    pub(super) fn set_row(
+    pub(crate) fn set_row(
         &mut self,
         table: Table,
         row: Vec<u8>,

@@ -84,7 +84,7 @@ fn check_reserved_ids(state: &DecodedState, violations: &mut Violations) {
     for (id, session) in &state.sessions {
         let right = match session.made_by {
             Some(_) => *id == SessionId::claim_made(session.create_revision),
-            None if id.as_lease().is_some() => session.claims.count() == 0,
+            None if id.owns_only_keys() => session.claims.count() == 0,
             None => !id.is_reserved(),
         };
         violations.expect(right, Invariant::ReservedId, || {
@@ -94,7 +94,7 @@ fn check_reserved_ids(state: &DecodedState, violations: &mut Violations) {
     for (id, tombstone) in &state.session_tombstones {
         let unseen = tombstone.reason == EndReason::DeletedUnseen;
         violations.expect(
-            !(id.is_reserved() && unseen) && id.as_lease().is_none(),
+            !(id.owns_only_keys() || (id.is_reserved() && unseen)),
             Invariant::ReservedId,
             || format!("{id} is a lease or was never given out, and has a tombstone"),
         );

@@ -22,6 +22,7 @@ use crate::domain::replay::{Replay, ReplayAge};
 use crate::domain::sessions::session::Session;
 use crate::domain::sessions::tombstone::{Age, ClaimTombstone, SessionTombstone};
 use crate::domain::tables::key::{KeyRange, KeyReader};
+use crate::domain::znode::rows::{Tree, TreeSession, Znode};
 use crate::domain::{ClaimRef, Fault, LockRef, Meta, Schema, SchemaRevisions, Table, Tables, tables::record};
 use crate::limits::PAGE_ROWS_MAX;
 use crate::{ClaimId, ConfigKey, FencingToken, LogTime, NamespaceName, NodeId, Revision, SessionId};
@@ -83,6 +84,11 @@ pub(super) struct DecodedState {
     pub(super) release_keys: BTreeMap<Revision, u64>,
     pub(super) released_prefixes: BTreeMap<NamespaceName, BTreeMap<String, u64>>,
     pub(super) rollouts: Vec<(NamespaceName, String)>,
+    pub(super) trees: BTreeMap<NamespaceName, Tree>,
+    pub(super) znodes: BTreeMap<Vec<u8>, Znode>,
+    pub(super) child_lists: BTreeMap<Vec<u8>, String>,
+    pub(super) due_containers: BTreeSet<Vec<u8>>,
+    pub(super) tree_sessions: BTreeSet<i64>,
 }
 
 /// A row of claims that a session owns.
@@ -237,6 +243,13 @@ impl DecodedState {
             Table::ReleasedPrefixes => drop(self.released_prefixes.insert(k.last_namespace()?, row.open()?)),
             Table::Rollout => self.rollouts.push(row.open()?),
             Table::SecretPrefixes => drop(row.open::<Vec<String>>()?),
+            Table::Tree => drop(self.trees.insert(k.last_namespace()?, row.open()?)),
+            Table::Znode => drop(self.znodes.insert(key.to_vec(), row.open()?)),
+            Table::ZnodeChildren => drop(self.child_lists.insert(key.to_vec(), row.open()?)),
+            Table::DueContainer => self.due_containers.extend([row.open().map(|()| key.to_vec())?]),
+            Table::TreeSession => {
+                self.tree_sessions.extend([row.open::<TreeSession>().and(k.number())?.cast_signed()])
+            }
             Table::EtcdFloor => drop(self.etcd_floors.insert(k.last_namespace()?, row.open()?)),
             Table::EtcdMember => drop(self.etcd_urls.insert(k.node()?, row.open()?)),
             Table::ReplayAccount => {

@@ -50,6 +50,7 @@ impl Command {
             }
             (None, Self::SetSchema(set)) => set.document.as_ref().map_or(0, |document| document.len()),
             (None, Self::Proclaim(proclaim)) => proclaim.value.len(),
+            (None, Self::Tree(tree)) => tree.sent_bytes(),
             (None, _) => 0,
         };
         carried + self.annotation().map_or(0, |annotation| annotation.message.len())
@@ -75,7 +76,6 @@ impl Command {
     /// Returns whether it may read or write many keys, so that applying it can take longer than a heartbeat interval.
     #[must_use]
     pub fn has_long_apply(&self) -> bool {
-        let is_lease = |id: &SessionId| id.as_lease().is_some();
         match (self.key_write(), self.inner()) {
             (Some(KeyWrite::Put(_) | KeyWrite::Delete(_) | KeyWrite::Rollback(_)), _) => false,
             (Some(KeyWrite::Batch(_) | KeyWrite::RollbackPrefix(_)), _)
@@ -86,8 +86,9 @@ impl Command {
                     || VALUE_READS_MAX < value_reads(txn)
                     || crate::limits::TXN_OPS_MAX < txn.success.len().max(txn.failure.len())
             }
-            (None, Self::EndSession { id }) => is_lease(id),
-            (None, Self::Expire(expire)) => expire.sessions.iter().any(|session| is_lease(&session.id)),
+            (None, Self::EndSession { id }) => id.owns_only_keys(),
+            (None, Self::Expire(expire)) => expire.sessions.iter().any(|session| session.id.owns_only_keys()),
+            (None, Self::Tree(tree)) => tree.has_long_apply(),
             (None, _) => false,
         }
     }

@@ -8,6 +8,7 @@ use crate::domain::keys::config::WriteResult;
 use crate::domain::keys::prefix::PlanError;
 use crate::domain::{
     BatchOutcome, DeleteConfig, EtcdOutcome, Fault, PutConfig, Rejection, RollbackConfig, Success, Tables,
+    TreeRejection,
 };
 use crate::{NamespaceName, Revision, SessionId};
 
@@ -23,10 +24,11 @@ impl<T: Tables> Entry<'_, '_, T> {
         if !matches!(write, KeyWrite::Etcd(..)) {
             self.check_owners(&changes)?;
         }
+        let (before, mut written) = (self.meta.revision, None);
+        let mut revision = self.write_as_znode(write, &changes)?;
         if let KeyWrite::Txn(txn) = write {
             return self.run_txn(txn, branches[0], changes);
         }
-        let (before, mut revision, mut written) = (self.meta.revision, None, None);
         for change in changes {
             written = self.make_change(write.namespace(), change, &mut revision)?;
         }
@@ -87,6 +89,9 @@ impl<T: Tables> Entry<'_, '_, T> {
         }
         for (id, more) in added {
             let Some(session) = self.session(id)? else { return Err(self.check_dead_session(id)?.into()) };
+            if id.as_zookeeper().is_some() {
+                return Err(TreeRejection::OtherKey.into());
+            }
             if 0 < more && id.owned_max() < session.owned + more {
                 return Err(Rejection::SessionOwnsTooMuch { max: id.owned_max() }.into());
             }

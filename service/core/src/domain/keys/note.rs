@@ -33,9 +33,9 @@ impl<T: Tables> View<'_, T> {
 }
 
 impl<T: Tables> Entry<'_, '_, T> {
-    /// Stores the note of a config write that has just been executed, if it changed a key.
+    /// Stores the note of a config write that has just been executed, for each revision that changed a key.
     pub(crate) fn record_note(&mut self, command: &Command) {
-        if command.written_namespace().is_none() {
+        if command.written_namespace().is_none() && !matches!(command.inner(), Command::Tree(_)) {
             return;
         }
         let caller = command.requester().filter(|requester| requester.actor != Actor::Anonymous);
@@ -45,10 +45,15 @@ impl<T: Tables> Entry<'_, '_, T> {
         }
         let is_version =
             |event: &&Event| matches!(event.change, Change::ConfigPut { .. } | Change::ConfigDeleted { .. });
-        let Some(revision) = self.events.iter().rfind(is_version).map(|event| event.revision) else { return };
-        let versions = self.events.iter().filter(is_version).count() as u64;
-        let note = ChangeNote { caller: caller.map(ToString::to_string), message: message.to_owned() };
-        self.rows.put(Table::Note, key::revision_prefix(revision), &NoteRow { note, versions });
+        let revisions: Vec<_> = self.events.iter().filter(is_version).map(|event| event.revision).collect();
+        for same in revisions.chunk_by(PartialEq::eq) {
+            let note = ChangeNote { caller: caller.map(ToString::to_string), message: message.to_owned() };
+            self.rows.put(
+                Table::Note,
+                key::revision_prefix(same[0]),
+                &NoteRow { note, versions: same.len() as u64 },
+            );
+        }
     }
 
     /// Counts one compacted version of a revision, and deletes the revision's note with the last one.

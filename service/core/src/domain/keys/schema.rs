@@ -87,6 +87,9 @@ impl<T: Tables> Entry<'_, '_, T> {
             return Ok(Err(Rejection::NamespaceNotFound));
         }
         let view = self.view();
+        if view.tree(namespace)?.is_some() {
+            return Ok(Err(Rejection::Tree(crate::domain::TreeRejection::OtherWriter)));
+        }
         let (mut bound, old) = (view.schema_revisions(namespace)?, view.schema(namespace, prefix)?);
         let existed = old.is_some();
         if old.as_ref().map(|old| &old.document) == document.as_ref() {

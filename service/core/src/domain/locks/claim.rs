@@ -191,7 +191,7 @@ impl<T: Tables> Entry<'_, '_, T> {
     /// Returns a rejection if the session is not live or may not own `more` further items.
     pub(crate) fn check_owned(&self, id: &SessionId, more: u64) -> Result<Option<Rejection>, Fault> {
         if let Some(session) = self.session(id)? {
-            if id.as_lease().is_some() {
+            if id.owns_only_keys() {
                 return Ok(Some(Rejection::LeaseCannotClaim));
             }
             let max = SESSION_OWNED_MAX;

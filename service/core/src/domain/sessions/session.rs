@@ -200,6 +200,9 @@ impl<T: Tables> Entry<'_, '_, T> {
         }
         // The remaining owned items are keys.
         let keys = if session.owned == 0 { Vec::new() } else { keys_of(self.rows, id)? };
+        if let Some(number) = id.as_zookeeper() {
+            self.end_tree_session(number, &keys, revision)?;
+        }
         for (namespace, key) in keys {
             let Some(head) = self.config_head(&namespace, &key)? else {
                 let row = key::config(&namespace, &key);
@@ -216,8 +219,8 @@ impl<T: Tables> Entry<'_, '_, T> {
         self.meta.counters.sessions -= 1;
         self.discharge_session(id)?;
         self.age_claims_of(id, &session, revision);
-        if id.as_lease().is_some() {
-            // Its id may be granted again.
+        if id.owns_only_keys() {
+            // The id of a lease may be granted again, and that of a ZooKeeper session never repeats.
             self.forget_owner(id)?;
         } else {
             self.tombstone_session(id, reason, revision, session.tombstones_from);

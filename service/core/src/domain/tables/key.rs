@@ -276,6 +276,14 @@ pub(crate) fn account_replay(account: &SubjectPattern, sequence: u64) -> Vec<u8>
     bytes
 }
 
+pub(crate) fn znode(namespace: &NamespaceName, parent: &str, name: &str) -> Vec<u8> {
+    joined(&[namespace.as_str(), parent, name])
+}
+
+pub(crate) fn due_container(namespace: &NamespaceName, due: LogTime, path: &str) -> Vec<u8> {
+    [&text_prefix(namespace, "")[..], &due.as_ms().to_be_bytes(), path.as_bytes()].concat()
+}
+
 fn joined(parts: &[&str]) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(parts.iter().map(|part| part.len() + 1).sum::<usize>() + 8);
     for (at, part) in parts.iter().enumerate() {
@@ -305,7 +313,7 @@ impl<'k> KeyReader<'k> {
     }
 
     /// Reads the rest as the last text part.
-    fn last(&mut self) -> Result<&'k str, Fault> {
+    pub(crate) fn last(&mut self) -> Result<&'k str, Fault> {
         let text = std::str::from_utf8(self.rest).map_err(|_| self.damaged())?;
         self.rest = &[];
         Ok(text)

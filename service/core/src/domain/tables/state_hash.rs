@@ -64,6 +64,11 @@ const fn lifecycle(table: Table) -> RowLifecycle {
         | Table::ReleasedPrefixes
         | Table::Rollout
         | Table::SecretPrefixes
+        | Table::Tree
+        | Table::Znode
+        | Table::ZnodeChildren
+        | Table::DueContainer
+        | Table::TreeSession
         | Table::Compacted => RowLifecycle::Changes,
         Table::Holder
         | Table::Queue

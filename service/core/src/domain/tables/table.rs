@@ -95,11 +95,21 @@ pub enum Table {
     Rollout = 0x2a,
     /// Namespace name → its secret prefixes.
     SecretPrefixes = 0x2b,
+    /// Namespace name → its ZooKeeper tree.
+    Tree = 0x2c,
+    /// (namespace, parent, name) → a znode without its data.
+    Znode = 0x2d,
+    /// (namespace, path) → the names of a znode's children, if they are few.
+    ZnodeChildren = 0x2e,
+    /// (namespace, due time, path) → (): containers that have become empty.
+    DueContainer = 0x2f,
+    /// The id of a ZooKeeper session → its password and its connection.
+    TreeSession = 0x30,
 }
 
 impl Table {
     /// All tables, in the order of their numbers.
-    pub const ALL: [Self; 43] = [
+    pub const ALL: [Self; 48] = [
         Self::Meta,
         Self::Namespace,
         Self::Session,
@@ -143,6 +153,11 @@ impl Table {
         Self::ReleasedPrefixes,
         Self::Rollout,
         Self::SecretPrefixes,
+        Self::Tree,
+        Self::Znode,
+        Self::ZnodeChildren,
+        Self::DueContainer,
+        Self::TreeSession,
     ];
 
     /// The table's number on disk.

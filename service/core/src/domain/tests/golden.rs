@@ -192,6 +192,7 @@ const fn command_name(command: &Command) -> &'static str {
         | Command::RollbackPrefix(_)
         | Command::SetSchema(_)
         | Command::Etcd(_)
+        | Command::Tree(_)
         | Command::HoldLock { .. }
         | Command::History(_)
         | Command::Annotated { .. } => LATER_LEVEL,
@@ -344,6 +345,9 @@ const fn outcome_name(outcome: &Outcome) -> &'static str {
             | Success::Trimmed { .. }
             | Success::Erased(_)
             | Success::Release(_)
+            | Success::Connected { .. }
+            | Success::Znodes(_)
+            | Success::Import { .. }
             | Success::Done
             | Success::EtcdTxn(_) => LATER_LEVEL,
         },
@@ -385,6 +389,7 @@ const fn outcome_name(outcome: &Outcome) -> &'static str {
             | Rejection::PrefixChanged { .. }
             | Rejection::TooManySchemas { .. }
             | Rejection::EtcdTooLarge(_)
+            | Rejection::Tree(_)
             | Rejection::LeaseCannotClaim
             | Rejection::Release(_)
             | Rejection::TooManySecretPrefixes

@@ -323,6 +323,7 @@ fn break_one(invariant: Invariant, rows: &mut RawTables) {
         Invariant::ReleaseIndexed => {
             rows.put(Table::Rollout, key::text_prefix(&default_ns(), "a"), &(default_ns(), "a"))
         }
+        Invariant::TreeWhole => rows.put(Table::ZnodeChildren, key::text_prefix(&default_ns(), "/"), &"a/"),
         Invariant::SchemaIndexed => {
             rows.put(Table::Schemas, key::namespace(&default_ns()), &BTreeMap::from([("a", rev(1))]))
         }
@@ -353,7 +354,7 @@ fn each_broken_invariant_is_reported_and_no_other() {
 #[test]
 fn invariants_are_numbered_without_gaps() {
     let numbers: Vec<u8> = Invariant::ALL.iter().map(|invariant| invariant.number()).collect();
-    assert_eq!(numbers, (1..=47).collect::<Vec<u8>>());
+    assert_eq!(numbers, (1..=48).collect::<Vec<u8>>());
 }
 
 #[test]

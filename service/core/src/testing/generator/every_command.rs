@@ -75,17 +75,32 @@ generators! {
     Command::History(HistoryCommand::Release(_)) => 16, Generator::config_release;
     Command::History(HistoryCommand::MarkSecret { .. }) => 1, |g| Command::History(HistoryCommand::MarkSecret { namespace: g.namespace(), prefix: "a".to_owned(), is_secret: g.random.percent(60) });
     Command::HoldLock { .. } => 3, |g| Command::HoldLock { claim: g.some_claim(), min_hold_ms: g.random.below(50_000) };
+    Command::Tree(_) => 12, Generator::tree_command;
 }
 
 /// Like [`history`](super::history), with every command. The cluster passes through each level.
 #[must_use]
 pub fn history_with_every_command(seed: u64, len: usize) -> Vec<(LeaderId, Proposal)> {
+    history(seed, len, 0)
+}
+
+/// The same, but most commands are for a ZooKeeper tree.
+#[must_use]
+pub fn history_with_tree(seed: u64, len: usize) -> Vec<(LeaderId, Proposal)> {
+    history(seed, len, 3)
+}
+
+fn history(seed: u64, len: usize, tree_quarters: usize) -> Vec<(LeaderId, Proposal)> {
     let mut generator = Generator::new(Profile::of_seed(seed), seed);
     let mut tables = MemoryTables::default();
     let mut machine = Machine::load(&tables).expect("empty tables load");
     let bindings = len / 10..len / 10 + CALLERS.len();
     let entry = |at| {
-        let command = generator.command_at(at, &bindings, len / 3);
+        let command = if bindings.end <= at && at % 4 < tree_quarters {
+            generator.tree_command()
+        } else {
+            generator.command_at(at, &bindings, len / 3)
+        };
         let mut proposal = Proposal { level: command.level(), time: generator.time(), replay: None, command };
         if 0 < at && generator.random.percent(generator.profile.keyed_percent) {
             proposal = generator.keyed(proposal, false);
@@ -98,7 +113,11 @@ pub fn history_with_every_command(seed: u64, len: usize) -> Vec<(LeaderId, Propo
         let command = proposal.command.inner();
         let is_followed = applied.outcome.is_ok()
             && (before < applied.revision || matches!(command, Command::Compact(_)))
-            && !matches!(command, Command::Access(_) | Command::SetSchema(_) | Command::History(_));
+            && !matches!(
+                command,
+                Command::Access(_) | Command::SetSchema(_) | Command::History(_) | Command::Tree(_)
+            );
+        applied.outcome.iter().for_each(|success| generator.tree.follow(success));
         let command = if is_followed { command.clone() } else { Command::Tick };
         let _ = generator.model.apply(leader, &Proposal { command, replay: None, ..proposal });
         generator.model.revision = generator.model.revision.max(applied.revision);

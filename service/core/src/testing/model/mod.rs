@@ -333,6 +333,7 @@ impl Model {
             Command::Etcd(command) => self.etcd(command, events),
             Command::As { .. }
             | Command::Access(_)
+            | Command::Tree(_)
             | Command::HoldLock { .. }
             | Command::History(_)
             | Command::SetSchema(_) => {

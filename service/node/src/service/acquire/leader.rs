@@ -1,7 +1,5 @@
 //! The leader's part of an acquisition: it proposes the claim, and tracks the requests that wait for it on any node.
 
-use std::time::Duration;
-
 use holdfast_core::SessionId;
 use holdfast_core::access::Requester;
 use holdfast_core::domain::{ClaimRef, Command, Rejection, Success, WaitRef};
@@ -11,10 +9,8 @@ use crate::service::acquire::ended;
 use crate::service::forward::{Lane, Operation};
 use crate::service::request::AccessRequest;
 use crate::service::route::Effect;
+use crate::service::write::QUEUED_CLAIM_DELAY_MAX;
 use crate::service::{Acquired, Acquisition, Positions, Result, Revised, Service, ServiceError, Tokens};
-
-/// How long a claim of a lock that has waiters may wait to share its commit with another proposal.
-const QUEUED_CLAIM_DELAY_MAX: Duration = Duration::from_millis(2);
 
 /// A request that waits for a claim.
 #[derive(Clone, Serialize, Deserialize)]

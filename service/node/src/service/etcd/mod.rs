@@ -11,26 +11,21 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use holdfast_core::access::{Requester, authorize};
 use holdfast_core::domain::{
-    Command, EtcdCommand, EtcdOp, EtcdOutcome, EtcdResult, EtcdTxn, ReadBudget, Rejection, Success,
+    Command, EtcdCommand, EtcdOutcome, EtcdResult, EtcdTxn, ReadBudget, Rejection, Success,
 };
-use holdfast_core::{NamespaceName, NodeId, Revision};
-use serde::{Deserialize, Serialize};
+use holdfast_core::{NamespaceName, Revision};
 
 pub use self::cluster::{EtcdMember, EtcdStatus};
 pub use self::leases::{GetLease, LeaseInfo, ListLeases};
 pub use self::locks::ListEtcdLocks;
 pub(crate) use self::own_writes::OwnWrites;
 use self::own_writes::{has_only_plain_puts, result_of_puts};
-use crate::service::forward::{Lane, Operation};
 use crate::service::read::StateAt;
 use crate::service::request::AccessRequest;
-use crate::service::route::{Effect, Executor};
-use crate::service::write::{Propose, is_release};
+use crate::service::write::Propose;
 use crate::service::{Caller, Meter, ReadMode, Result, Revised, Service, ServiceError, Share};
 use crate::watch::{EtcdWatch, EtcdWatcher, EtcdWatchers, StreamPermit};
 
-/// The timeout for applying an entry that the leader has applied.
-const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
 /// The work that a read may do on an async worker. A larger one starts again as a scan.
 const INLINE_BUDGET: ReadBudget = ReadBudget { keys: 512, bytes: 2 << 20 };
 /// The rows that the result of several operations may examine, besides two for each key of the namespace and each operation at
@@ -43,40 +38,6 @@ const CREDENTIAL_CHECK_PERIOD: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub struct WatchSlot {
     _counted: (StreamPermit, Option<Share>),
-}
-
-/// Proposes a command for another node, and returns a log index that includes it.
-#[derive(Serialize, Deserialize)]
-pub(super) struct ProposeForFollower {
-    propose: Propose,
-    follower: NodeId,
-}
-
-impl Operation for ProposeForFollower {
-    type Output = (Revised<Success>, u64);
-
-    fn effect(&self) -> Effect {
-        self.propose.effect()
-    }
-
-    fn lane(&self) -> Lane {
-        self.propose.lane()
-    }
-
-    fn needs_preparation(&self, node: &Service) -> bool {
-        self.propose.needs_preparation(node)
-    }
-
-    async fn execute(&self, leader: &Service, requester: &Requester) -> Result<Self::Output> {
-        let applied_index = || leader.raft.applied().index.unwrap_or(0);
-        // If the entry is the next one, the follower applies it at the same time as the leader.
-        leader.raft.announce_commit_to(self.follower, applied_index() + 1);
-        let applied = self.propose.execute(leader, requester).await?;
-        let index = applied_index();
-        leader.raft.announce_commit_to(self.follower, index);
-        leader.announce_release(&self.propose.command);
-        Ok((applied, index))
-    }
 }
 
 /// A transaction whose result is to be read.
@@ -257,56 +218,8 @@ impl Service {
         Ok(applied.revision)
     }
 
-    /// Executes a write, and waits until this node has applied it.
-    fn etcd_write<'a>(
-        &'a self,
-        caller: &'a Caller,
-        command: EtcdCommand,
-    ) -> BoxFuture<'a, Result<Revised<Success>>> {
-        Box::pin(async move {
-            let propose = Propose::new(Command::Etcd(command), None);
-            let write = &ProposeForFollower { propose, follower: self.node_id() };
-            let audited = self.authorize(caller, AccessRequest::Write(&write.propose.command)).await?;
-            let written = self.route(caller, Effect::Once, |executor| async move {
-                match executor {
-                    Executor::Local(_) => {
-                        let applied = self.call(caller, executor, &write.propose).await?;
-                        self.announce_release(&write.propose.command);
-                        Ok((applied, 0))
-                    }
-                    Executor::Remote { .. } => self.call(caller, executor, write).await,
-                }
-            });
-            let (applied, index) =
-                audited.finish_with(written.await, |(applied, _)| Some(applied.revision))?;
-            self.wait_applied(index).await?;
-            Ok(applied)
-        })
-    }
-
-    /// Sends the commit of a command to all followers at once, if it may have released a lock that has waiters there.
-    fn announce_release(&self, command: &Command) {
-        let deletes = |txn: &EtcdTxn| txn.ops().iter().any(|op| matches!(op, EtcdOp::Delete { .. }));
-        if is_release(command)
-            || matches!(command, Command::Etcd(EtcdCommand::Txn { txn, .. }) if deletes(txn))
-        {
-            self.raft.announce_commit();
-        }
-    }
-
-    /// Waits until this node has applied every write that was acknowledged before this call.
-    async fn apply_committed(&self, caller: &Caller) -> Result<()> {
-        let confirmed = self.route(caller, Effect::ReadOnly, |executor| self.read_index(caller, executor));
-        self.wait_applied(confirmed.await?).await?;
-        self.etcd_writes.record_caught_up();
-        Ok(())
-    }
-
-    async fn wait_applied(&self, index: u64) -> Result<()> {
-        if self.raft.wait_applied_for(index, APPLY_TIMEOUT).await && !self.raft.is_withdrawn() {
-            return Ok(());
-        }
-        Err(ServiceError::unknown("this node lags behind the leader", false))
+    async fn etcd_write(&self, caller: &Caller, command: EtcdCommand) -> Result<Revised<Success>> {
+        self.write_and_apply(caller, Command::Etcd(command)).await
     }
 
     /// Returns an empty set of watchers.

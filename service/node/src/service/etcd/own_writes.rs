@@ -33,7 +33,7 @@ impl OwnWrites {
     }
 
     /// Records that this node has applied all that was committed before the start of this process.
-    pub(super) fn record_caught_up(&self) {
+    pub(in crate::service) fn record_caught_up(&self) {
         self.covers_restart.store(true, Ordering::SeqCst);
     }
 

@@ -6,10 +6,13 @@ use std::process::{Child, Command};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use holdfast_tests::harness::{Cluster, Polled, PortReservation, Scratch, poll, soak};
+use holdfast_tests::harness::{
+    Cluster, Node, NodeOptions, Polled, PortReservation, Scratch, Shell, poll, soak,
+};
+use holdfast_zookeeper_wire::{Client, ConnectRequest, Request};
 use serde_json::json;
 
-use super::{client, get, installed, put, start};
+use crate::etcd::installed;
 
 /// The TTL of Patroni's leader key: the shortest that it accepts.
 const TTL: Duration = Duration::from_secs(20);
@@ -24,14 +27,13 @@ struct Member {
 }
 
 impl Member {
-    fn start(name: &str, cluster: &Cluster, programs: &str, dir: &Path) -> Result<Self> {
+    fn start(name: &str, store: &Store, programs: &str, dir: &Path) -> Result<Self> {
         let ports = PortReservation::take(2)?.release()?;
         let (api, postgres) = (ports[0], ports[1]);
-        let hosts: Vec<_> = cluster.nodes().iter().map(holdfast_tests::harness::Node::etcd_address).collect();
         let config = json!({
             "scope": "db",
             "name": name,
-            "etcd3": {"hosts": hosts},
+            store.name: {"hosts": store.hosts},
             "restapi": {"listen": api, "connect_address": api},
             "bootstrap": {"dcs": {"ttl": TTL.as_secs(), "loop_wait": 2, "retry_timeout": 9}},
             "postgresql": {
@@ -91,13 +93,42 @@ impl Drop for Member {
     }
 }
 
+/// The API that Patroni uses.
+struct Store {
+    /// Patroni's name for it.
+    name: &'static str,
+    hosts: Vec<SocketAddr>,
+    /// Reaches the same keys.
+    shell: Shell,
+}
+
 #[tokio::test]
-async fn patroni_uses_the_gateway() -> Result<()> {
+async fn etcd_is_replaced() -> Result<()> {
+    let cluster = Cluster::start_with(3, &NodeOptions::default().with_etcd()).await?;
+    cluster.wait_etcd().await?;
+    let (hosts, shell) =
+        (cluster.nodes().iter().map(Node::etcd_address).collect(), Shell::at(&cluster.endpoints())?);
+    check(cluster, &Store { name: "etcd3", hosts, shell }).await
+}
+
+#[tokio::test]
+async fn zookeeper_is_replaced() -> Result<()> {
+    let cluster = Cluster::start_with(3, &NodeOptions::default().with_zookeeper()).await?;
+    let (hosts, shell) = (
+        cluster.wait_zookeeper().await?,
+        Shell::at(&cluster.endpoints())?.with_env("HOLDFAST_NAMESPACE", "zookeeper"),
+    );
+    let parents =
+        ["/service", "/service/other", "/service/other/config"].map(|path| Request::create(path, "", 0));
+    Client::connect(hosts[0], ConnectRequest::new(10_000)).await?.run(Request::multi(parents)).await?;
+    check(cluster, &Store { name: "zookeeper", hosts, shell }).await
+}
+
+async fn check(mut cluster: Cluster, store: &Store) -> Result<()> {
     let programs = installed(".ci/tools/get-patroni", &[]).await?.display().to_string();
-    let (mut cluster, scratch) = (start(3).await?, Scratch::new()?);
-    put(&client(&cluster, 0)?, "/service/other/config", r#"{"ttl": 77}"#, 0).await?;
-    let mut patronictl = tokio::process::Command::new("patronictl");
-    let url = format!("etcd3://{}", cluster.nodes()[1].etcd_address());
+    store.shell.text(&["config", "put", "--any-key", "/service/other/config", r#"{"ttl": 77}"#])?;
+    let (mut patronictl, url) =
+        (tokio::process::Command::new("patronictl"), format!("{}://{}", store.name, store.hosts[1]));
     let shown = patronictl
         .env_clear()
         .env("PATH", &programs)
@@ -105,23 +136,27 @@ async fn patroni_uses_the_gateway() -> Result<()> {
         .output()
         .await?;
     ensure!(shown.stdout.trim_ascii() == b"ttl: 77", "{shown:?}");
-    if soak::amount(false, true) { fail_over(&mut cluster, &programs, &scratch).await } else { Ok(()) }
+    if soak::amount(false, true) {
+        fail_over(&mut cluster, store, &programs, &Scratch::new()?).await
+    } else {
+        Ok(())
+    }
 }
 
 /// Patroni demotes nothing when Holdfast's leader dies, and promotes the replica when the primary does.
-async fn fail_over(cluster: &mut Cluster, programs: &str, scratch: &Scratch) -> Result<()> {
-    let primary = Member::start("one", cluster, programs, scratch.path())?;
+async fn fail_over(cluster: &mut Cluster, store: &Store, programs: &str, scratch: &Scratch) -> Result<()> {
+    let primary = Member::start("one", store, programs, scratch.path())?;
     primary.expect("create table t as select 1 as n", "").await?;
-    let replica = Member::start("two", cluster, programs, scratch.path())?;
+    let replica = Member::start("two", store, programs, scratch.path())?;
     replica.expect("select pg_is_in_recovery(), sum(n) from t", "t|1").await?;
 
     let leader = cluster.wait_leader().await?;
-    let etcd = client(cluster, (leader + 1) % 3)?;
-    let held = get(&etcd, "/service/db/leader").await?.context("no leader key")?;
+    let leader_key = || store.shell.json(&["config", "get", "/service/db/leader"]);
+    let held = leader_key()?;
     cluster.node_mut(leader).kill()?;
     // A lease that is no longer renewed ends in this time.
     tokio::time::sleep(TTL * 2).await;
-    ensure!(held.value == "one" && get(&etcd, "/service/db/leader").await? == Some(held));
+    ensure!(held["value"] == "one" && leader_key()? == held, "{held}");
     let log = std::fs::read_to_string(&primary.log)?;
     ensure!(!log.to_lowercase().contains("demot"), "{log}");
     primary.expect("insert into t values (2)", "").await?;
@@ -129,6 +164,6 @@ async fn fail_over(cluster: &mut Cluster, programs: &str, scratch: &Scratch) -> 
 
     drop(primary);
     replica.expect("insert into t values (4); select sum(n) from t", "7").await?;
-    ensure!(get(&etcd, "/service/db/leader").await?.is_some_and(|key| key.value == "two"));
+    ensure!(leader_key()?["value"] == "two");
     Ok(())
 }

@@ -1,0 +1,173 @@
+//! The rules of ZooKeeper trees that a comparison with ZooKeeper cannot show, and their bytes, pinned in `trees.txt`.
+
+use super::golden::hex;
+use super::{CheckedStore, default_ns, put, rev};
+use crate::domain::{
+    Command, ImportStep, ImportedZnode, Rejection, SetSchema, Success, Table, TreeAction, TreeCommand,
+    TreeRejection, ZnodeAccess, ZnodeOp, ZnodeRead, ZnodeView,
+};
+use crate::znode::{Acl, Code, Identity, Stat, flags};
+use crate::{LogTime, SessionId};
+
+const CONNECT: TreeAction = TreeAction::Connect { timeout_ms: 4_000, password_hash: [1; 32] };
+
+fn command(action: TreeAction) -> Command {
+    Command::Tree(TreeCommand { namespace: default_ns(), unix_ms: 1_000_000, action })
+}
+
+fn connected() -> CheckedStore {
+    let mut store = CheckedStore::founded();
+    store.apply_all([TreeAction::Create, CONNECT].map(command));
+    store
+}
+
+fn write(ops: impl IntoIterator<Item = ZnodeOp>) -> Command {
+    let (identities, requests) = (vec![Identity::new("digest", "a:b")], vec![ops.into_iter().collect()]);
+    command(TreeAction::Write { session: 3, connection: rev(3), identities, requests })
+}
+
+fn create(path: &str, flags: i32) -> ZnodeOp {
+    ZnodeOp::Create { path: path.to_owned(), data: None, acl: Acl::world(Acl::ALL), flags }
+}
+
+fn delete(path: &str) -> ZnodeOp {
+    ZnodeOp::Delete { path: path.to_owned(), version: -1 }
+}
+
+fn resume(password: u8, last_zxid: i64) -> Command {
+    command(TreeAction::Resume { session: 3, password_hash: [password; 32], last_zxid })
+}
+
+fn begin(zxid: u64) -> Command {
+    command(TreeAction::Import(ImportStep::Begin { zxid }))
+}
+
+fn add(import: u64, paths: impl IntoIterator<Item = String>, is_last: bool) -> Command {
+    let stat = Stat { cversion: i32::MIN + 1, num_children: 3, ..Stat::default() };
+    let znodes = paths
+        .into_iter()
+        .map(|path| ImportedZnode { path, data: None, acl: Acl::world(Acl::ALL), stat })
+        .collect();
+    command(TreeAction::Import(ImportStep::Add { import: rev(import), znodes, is_last }))
+}
+
+fn children(store: &CheckedStore, path: &str) -> Result<ZnodeView, Code> {
+    store
+        .view()
+        .read_znode(&default_ns(), &ZnodeAccess::SERVER, ZnodeRead::Children, path, &mut (1 << 20))
+        .unwrap()
+}
+
+#[test]
+fn a_container_is_deleted_thirty_seconds_after_it_last_became_empty() {
+    let mut store = connected();
+    store.apply_all([write(["/new", "/a", "/a/b"].map(|path| create(path, flags::CONTAINER)))]);
+    for now in [10_000, 20_000] {
+        store.at(now).apply_all([write([create("/a/b/c", 0), delete("/a/b/c")])]);
+    }
+    for (now, is_due, left) in
+        [(39_999, false, 3), (49_999, true, 3), (50_000, true, 2), (80_000, true, 1), (999_000, false, 1)]
+    {
+        assert_eq!(store.view().tree_with_due_containers(LogTime::from_ms(now)).unwrap().is_some(), is_due);
+        store.at(now).apply_all([command(TreeAction::DeleteContainers)]);
+        assert_eq!(
+            ["/new", "/a", "/a/b"].iter().filter(|path| children(&store, path).is_ok()).count(),
+            left,
+            "at {now}"
+        );
+    }
+}
+
+#[test]
+fn a_list_of_children_leaves_its_row_and_returns() {
+    let mut store = connected();
+    let state = |store: &CheckedStore| {
+        (
+            children(store, "/").unwrap().names.len(),
+            store.tables.rows().filter(|row| row.0 == Table::ZnodeChildren).count(),
+        )
+    };
+    store.apply_all([write(vec![create("/", flags::SEQUENTIAL); 100])]);
+    assert_eq!(state(&store), (101, 2));
+    store.apply_all([write(vec![create("/", flags::SEQUENTIAL | flags::EPHEMERAL); 900])]);
+    assert_eq!(state(&store), (1_001, 1));
+    store.apply_all([Command::EndSession { id: SessionId::zookeeper(3) }]);
+    assert_eq!(state(&store), (101, 2));
+}
+
+#[test]
+fn only_the_newest_connection_of_a_session_writes() {
+    let mut store = connected();
+    assert_eq!(
+        [resume(2, 3), resume(1, 4)].map(|it| store.refusal(it)),
+        [const { Rejection::SessionNotFound }; 2]
+    );
+    store.apply_all([write([create("/a", 0)]), resume(1, 4)]);
+    assert_eq!(store.refusal(write([delete("/a")])), Rejection::Tree(TreeRejection::SessionMoved));
+}
+
+#[test]
+fn a_tree_shares_its_namespace_with_nothing() {
+    let schema = Command::SetSchema(SetSchema {
+        namespace: default_ns(),
+        prefix: "a".to_owned(),
+        document: Some("{}".into()),
+    });
+    for other in [put("a", "1"), schema] {
+        assert_eq!(connected().refusal(other.clone()), Rejection::Tree(TreeRejection::OtherWriter));
+        let mut store = CheckedStore::founded();
+        store.apply_all([other]);
+        assert_eq!(
+            store.refusal(command(TreeAction::Create)),
+            Rejection::Tree(TreeRejection::NamespaceInUse)
+        );
+    }
+}
+
+#[test]
+fn an_unfinished_import_blocks_sessions_and_can_be_replaced() {
+    let mut store = connected();
+    store.apply_all([
+        begin(100),
+        add(101, (0..600).flat_map(|at| [format!("/{at}"), format!("/{at}/a")]), false),
+    ]);
+    for blocked in [command(CONNECT), resume(1, 0), write([])] {
+        assert_eq!(store.refusal(blocked), Rejection::Tree(TreeRejection::Importing));
+    }
+    assert_eq!(store.outcome(begin(0)), Ok(Success::Import { import: rev(103), more: true }));
+    assert_eq!(store.outcome(begin(0)), Ok(Success::Import { import: rev(104), more: false }));
+    assert_eq!(store.refusal(add(101, [], true)), Rejection::Tree(TreeRejection::ImportEnded));
+    store.apply_all([add(104, ["/".to_owned()], true), write([create("/", flags::SEQUENTIAL)])]);
+    assert_eq!(children(&store, "/").unwrap().names, ["1073741826", "zookeeper"]);
+    assert_eq!(store.refusal(begin(0)), Rejection::Tree(TreeRejection::NotEmpty));
+}
+
+#[test]
+fn every_format_of_a_tree_is_as_it_is_pinned() {
+    let (mut store, mut written, path) = (CheckedStore::founded(), String::new(), || "/a".to_owned());
+    let ops = [
+        create("/c", flags::CONTAINER),
+        create("/c/d", 0),
+        delete("/c/d"),
+        create("/a/", 3),
+        ZnodeOp::SetData { path: path(), data: Some("v".into()), version: 0 },
+        ZnodeOp::SetAcl { path: path(), acl: Acl::world(3), version: 0 },
+        ZnodeOp::Check { path: path(), version: 1 },
+    ];
+    let later =
+        [begin(8), add(9, [path()], true), write(ops), write([delete("/b")]), resume(1, 2), put("a", "")];
+    for command in
+        [TreeAction::Create, CONNECT, TreeAction::DeleteContainers].map(command).into_iter().chain(later)
+    {
+        let proposal = store.proposal(command, None);
+        let outcome = postcard::to_stdvec(&store.apply_proposal(&proposal).outcome).unwrap();
+        written += &format!("proposal = {}\noutcome = {}\n", hex(&proposal.encode()), hex(&outcome));
+    }
+    written.extend(
+        store
+            .tables
+            .rows()
+            .map(|(table, key, value)| format!("row {:02x}{} = {}\n", table.number(), hex(key), hex(value))),
+    );
+    assert!(written == include_str!("trees.txt"), "the formats are not as pinned, they are\n{written}");
+}

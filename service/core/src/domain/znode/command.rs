@@ -1,0 +1,177 @@
+//! The commands for a tree, with their outcomes and events.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::znode::{Acl, Code, EventKind, Identity, Stat};
+use crate::{NamespaceName, Revision};
+
+/// A command for one tree.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TreeCommand {
+    pub namespace: NamespaceName,
+    /// The wall clock, which the leader fills in.
+    pub unix_ms: i64,
+    pub action: TreeAction,
+}
+
+/// The effect of a [`TreeCommand`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum TreeAction {
+    /// Makes the namespace a tree unless it is one, and creates it if necessary.
+    Create,
+    /// Opens a session. The revision that this takes is its id, and the number of its first connection.
+    Connect {
+        timeout_ms: u64,
+        password_hash: [u8; 32],
+    },
+    /// Moves a session to a new connection, whose number is the revision that this takes.
+    Resume {
+        session: i64,
+        password_hash: [u8; 32],
+        last_zxid: i64,
+    },
+    /// Runs requests in order, unless the session has a newer connection. Each is atomic, and takes its own revision.
+    Write {
+        session: i64,
+        connection: Revision,
+        identities: Vec<Identity>,
+        requests: Vec<Vec<ZnodeOp>>,
+    },
+    /// Deletes some of the containers that have been empty for long enough.
+    DeleteContainers,
+    Import(ImportStep),
+}
+
+/// An operation that writes, or that guards a write. A version of -1 matches any.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ZnodeOp {
+    Create { path: String, data: Option<Bytes>, acl: Vec<Acl>, flags: i32 },
+    Delete { path: String, version: i32 },
+    SetData { path: String, data: Option<Bytes>, version: i32 },
+    SetAcl { path: String, acl: Vec<Acl>, version: i32 },
+    Check { path: String, version: i32 },
+}
+
+/// A step of the import of another server's znodes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ImportStep {
+    /// Blocks the sessions of an unused tree, and raises the revision above `zxid`. It must be repeated until it has deleted
+    /// all that an unfinished import left.
+    Begin { zxid: u64 },
+    /// Adds znodes, each after its parent. `import` is the revision of the last beginning.
+    Add { import: Revision, znodes: Vec<ImportedZnode>, is_last: bool },
+}
+
+/// A persistent znode as another server reports it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ImportedZnode {
+    pub path: String,
+    pub data: Option<Bytes>,
+    pub acl: Vec<Acl>,
+    pub stat: Stat,
+}
+
+/// The outcome of one request.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ZnodeOutcome {
+    /// The revision that it took, or on which it failed.
+    pub revision: Revision,
+    /// For each operation, the path that it created, if any, and the Stat after it. Or else the index of the one that failed.
+    pub result: Result<Vec<(String, Stat)>, (usize, Code)>,
+}
+
+/// A change that the connections to a tree must learn of.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum TreeChange {
+    Znode(ZnodeEvent),
+    /// This session has a new connection.
+    Resumed(i64),
+    ImportBegan,
+}
+
+/// A watch event, for the connections that `acl` lets read.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ZnodeEvent {
+    pub kind: EventKind,
+    pub path: String,
+    pub acl: Vec<Acl>,
+}
+
+/// The reason why a command cannot change a tree.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+pub enum TreeRejection {
+    #[error("the namespace has keys or schemas, so it cannot hold a ZooKeeper tree")]
+    NamespaceInUse,
+    #[error(
+        "the namespace holds no ZooKeeper tree; start the nodes with --zookeeper-listen and --zookeeper-namespace"
+    )]
+    NoTree,
+    #[error(
+        "the namespace holds a ZooKeeper tree, in which other clients can only put or roll back one existing persistent znode"
+    )]
+    OtherWriter,
+    #[error("a ZooKeeper session can own only its znodes")]
+    OtherKey,
+    #[error("the session has moved to another connection")]
+    SessionMoved,
+    #[error("an import into the ZooKeeper tree is unfinished")]
+    Importing,
+    #[error("the ZooKeeper tree already has znodes")]
+    NotEmpty,
+    #[error("this import has ended, or another one has replaced it")]
+    ImportEnded,
+    #[error("the zxid is too high for a revision")]
+    ZxidTooHigh,
+    #[error("cannot import the znode {path:?}: ZooKeeper error {}", code.0)]
+    InvalidZnode { path: String, code: Code },
+}
+
+impl ZnodeOp {
+    #[must_use]
+    pub fn path(&self) -> &str {
+        let (Self::Create { path, .. }
+        | Self::Delete { path, .. }
+        | Self::SetData { path, .. }
+        | Self::SetAcl { path, .. }
+        | Self::Check { path, .. }) = self;
+        path
+    }
+
+    fn bytes(&self) -> usize {
+        let size = |data: &Option<Bytes>| data.as_ref().map_or(0, Bytes::len);
+        self.path().len()
+            + match self {
+                Self::Create { data, acl, .. } => size(data) + Acl::bytes(acl),
+                Self::SetData { data, .. } => size(data),
+                Self::SetAcl { acl, .. } => Acl::bytes(acl),
+                Self::Delete { .. } | Self::Check { .. } => 0,
+            }
+    }
+}
+
+impl TreeCommand {
+    /// Returns the operations of all its requests.
+    pub fn ops(&self) -> impl Iterator<Item = &ZnodeOp> {
+        let requests =
+            if let TreeAction::Write { requests, .. } = &self.action { &requests[..] } else { &[] };
+        requests.iter().flatten()
+    }
+
+    /// Returns whether it needs disk space for new data. A client needs a session to delete anything.
+    #[must_use]
+    pub fn adds_data(&self) -> bool {
+        matches!(self.action, TreeAction::Import(_))
+            || self.ops().any(|op| !matches!(op, ZnodeOp::Delete { .. } | ZnodeOp::Check { .. }))
+    }
+
+    /// Returns the bytes that count against a write rate. Each operation rewrites a row, however small it is.
+    pub(crate) fn sent_bytes(&self) -> usize {
+        self.ops().map(|op| 64 + op.bytes()).sum()
+    }
+
+    pub(crate) fn has_long_apply(&self) -> bool {
+        matches!(self.action, TreeAction::Import(_) | TreeAction::DeleteContainers)
+            || crate::limits::TXN_OPS_MAX < self.ops().count()
+    }
+}

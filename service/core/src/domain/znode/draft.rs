@@ -1,0 +1,274 @@
+//! The changes of one revision to a tree, before any of them is written. Later operations see earlier ones.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+use super::rows::{CONFIG, Container, SYSTEM, Tree, Znode, is_valid_path, parent_and_name};
+use super::{OpError, ZnodeAccess, ZnodeEvent, ZnodeOp, require, zxid};
+use crate::domain::etcd::CONTENT_TYPE;
+use crate::domain::key_write::KeyChange;
+use crate::domain::keys::config::NewValue;
+use crate::domain::sessions::session::Session;
+use crate::domain::tables::{key, record};
+use crate::domain::{Fault, Table, Tables, View};
+use crate::limits::{LEASE_KEYS_MAX, SESSION_OWNED_MAX};
+use crate::znode::{Acl, Code, EventKind, Stat, flags};
+use crate::{ConfigKey, LogTime, NamespaceName, Revision, SessionId};
+
+/// The time for which a container stays after it has lost its last child.
+const CONTAINER_MS: u64 = 30_000;
+/// The names of children that one row lists. A scan would pass the deletion markers of all former waiters for a lock.
+pub(super) const CHILD_LIST_BYTES_MAX: usize = 8 << 10;
+/// The paths, ACLs and lists that one request may touch, and those of one session's ephemeral znodes.
+const TOUCHED_BYTES_MAX: usize = 32 << 20;
+
+/// A znode that a draft has read.
+#[derive(Debug)]
+pub(super) struct DraftNode {
+    pub(super) stored: Option<Znode>,
+    pub(super) now: Option<Znode>,
+    /// The data, if it was written.
+    data: Option<Bytes>,
+}
+
+pub(super) struct Draft<'a, T: Tables> {
+    view: View<'a, T>,
+    namespace: &'a NamespaceName,
+    pub(super) revision: Revision,
+    time: LogTime,
+    unix_ms: i64,
+    nodes: BTreeMap<String, DraftNode>,
+    events: Vec<ZnodeEvent>,
+    ephemerals: u64,
+    touched_bytes: usize,
+}
+
+/// The net effect of a draft.
+pub(super) struct TreeWrite {
+    pub(super) revision: Revision,
+    pub(super) nodes: BTreeMap<String, DraftNode>,
+    pub(super) keys: Vec<KeyChange>,
+    pub(super) events: Vec<ZnodeEvent>,
+}
+
+const fn check_version(expected: i32, version: i32) -> Result<(), Code> {
+    require(expected == -1 || expected == version, Code::BAD_VERSION)
+}
+
+/// Versions wrap, and skip the one that matches any.
+const fn next_version(version: i32) -> i32 {
+    if version == -2 { 0 } else { version.wrapping_add(1) }
+}
+
+impl Znode {
+    pub(super) const fn count_children(&mut self, created: i32, added: i32) {
+        self.creations = self.creations.wrapping_add(created);
+        self.stat.num_children += added;
+        self.stat.cversion = self.creations.wrapping_mul(2).wrapping_sub(self.stat.num_children);
+    }
+}
+
+impl<'a, T: Tables> Draft<'a, T> {
+    pub(super) fn new(
+        view: View<'a, T>,
+        namespace: &'a NamespaceName,
+        tree: &Tree,
+        revision: Revision,
+        time: LogTime,
+    ) -> Self {
+        let (unix_ms, (nodes, events)) =
+            (tree.clock_offset_ms.saturating_add_unsigned(time.as_ms()), Default::default());
+        Self { view, namespace, revision, time, unix_ms, nodes, events, ephemerals: 0, touched_bytes: 0 }
+    }
+
+    fn load(&mut self, path: &str) -> Result<&mut DraftNode, Fault> {
+        if !self.nodes.contains_key(path) {
+            let stored = self.view.znode(self.namespace, path)?;
+            let size = |node: &Znode| Acl::bytes(&node.acl) + node.name_bytes.min(CHILD_LIST_BYTES_MAX);
+            self.touched_bytes += path.len() + stored.as_ref().map_or(0, size);
+            self.nodes.insert(path.to_owned(), DraftNode { now: stored.clone(), stored, data: None });
+        }
+        Ok(self.nodes.get_mut(path).expect("it was inserted"))
+    }
+
+    pub(super) fn get(&mut self, path: &str) -> Result<Option<&mut Znode>, Fault> {
+        Ok(self.load(path)?.now.as_mut())
+    }
+
+    /// Returns a znode that must exist.
+    pub(super) fn known(&mut self, path: &str) -> Result<&mut Znode, Fault> {
+        self.get(path)?.ok_or_else(|| Fault::damaged(Table::Znode, path.as_bytes(), "the znode is missing"))
+    }
+
+    fn permitted(
+        &mut self,
+        path: &str,
+        access: &ZnodeAccess,
+        permission: i32,
+    ) -> Result<&mut Znode, OpError> {
+        let node = self.get(path)?.ok_or(Code::NO_NODE)?;
+        require(path != CONFIG || permission == Acl::READ, Code::NO_AUTH)?;
+        access.check(&node.acl, permission)?;
+        Ok(node)
+    }
+
+    fn emit(&mut self, kind: EventKind, path: &str) -> Result<(), Fault> {
+        let acl = self.known(path)?.acl.clone();
+        self.touched_bytes += path.len() + Acl::bytes(&acl);
+        self.events.push(ZnodeEvent { kind, path: path.to_owned(), acl });
+        Ok(())
+    }
+
+    /// Runs an operation. The order of its checks decides the error, and is that of ZooKeeper.
+    pub(super) fn run(&mut self, op: &ZnodeOp, access: &ZnodeAccess) -> Result<(String, Stat), OpError> {
+        require(self.touched_bytes <= TOUCHED_BYTES_MAX, Code::BAD_ARGUMENTS)?;
+        let is_valid = || require(is_valid_path(op.path()), Code::BAD_ARGUMENTS);
+        let stat = match op {
+            ZnodeOp::Create { path, data, acl, flags } => {
+                return self.create(path, data.as_ref(), acl, *flags, access);
+            }
+            ZnodeOp::Delete { path, version } => {
+                require(!SYSTEM.contains(&&**path) && !path.contains('\0'), Code::BAD_ARGUMENTS)?;
+                self.permitted(parent_and_name(path).ok_or(Code::BAD_ARGUMENTS)?.0, access, Acl::DELETE)?;
+                let stat = self.get(path)?.ok_or(Code::NO_NODE)?.stat;
+                check_version(*version, stat.version)?;
+                require(stat.num_children == 0, Code::NOT_EMPTY)?;
+                self.remove(path).map(|()| Stat::default())?
+            }
+            ZnodeOp::SetData { path, data, version } => {
+                is_valid()?;
+                let (mzxid, mtime) = (zxid(self.revision), self.unix_ms);
+                let stat = &mut self.permitted(path, access, Acl::WRITE)?.stat;
+                check_version(*version, stat.version)?;
+                *stat = Stat { mzxid, mtime, version: next_version(stat.version), ..*stat };
+                self.emit(EventKind::DataChanged, path)?;
+                self.write_data(path, data.as_ref())?
+            }
+            ZnodeOp::SetAcl { path, acl, version } => {
+                let acl = is_valid().and_then(|()| access.resolve(acl))?;
+                let node = self.permitted(path, access, Acl::ADMIN)?;
+                check_version(*version, node.stat.aversion)?;
+                (node.acl, node.stat.aversion) = (acl, next_version(node.stat.aversion));
+                node.stat
+            }
+            ZnodeOp::Check { path, version } => {
+                is_valid()?;
+                check_version(*version, self.permitted(path, access, Acl::READ)?.stat.version)
+                    .map(|()| Stat::default())?
+            }
+        };
+        Ok((String::new(), stat))
+    }
+
+    fn create(
+        &mut self,
+        path: &str,
+        data: Option<&Bytes>,
+        acl: &[Acl],
+        mode: i32,
+        access: &ZnodeAccess,
+    ) -> Result<(String, Stat), OpError> {
+        // These two have a TTL.
+        require(!matches!(mode, 5 | 6), Code::UNIMPLEMENTED)?;
+        require(
+            (0..=flags::CONTAINER).contains(&mode) && path.contains('/') && !path.contains('\0'),
+            Code::BAD_ARGUMENTS,
+        )?;
+        let (acl, parent_path) =
+            (access.resolve(acl)?, parent_and_name(path).map_or("/", |(parent, _)| parent));
+        let parent = self.permitted(parent_path, access, Acl::CREATE)?;
+        let path = if mode & flags::SEQUENTIAL == 0 {
+            path.to_owned()
+        } else {
+            format!("{path}{:010}", parent.creations)
+        };
+        let (is_persistent, bytes) =
+            (parent.stat.ephemeral_owner == 0, 2 * path.len() + Acl::bytes(&acl) + Acl::bytes(&parent.acl));
+        require(is_valid_path(&path), Code::BAD_ARGUMENTS)?;
+        require(self.get(&path)?.is_none(), Code::NODE_EXISTS)?;
+        require(is_persistent, Code::EPHEMERAL_PARENT)?;
+        let (zxid, now) = (zxid(self.revision), self.unix_ms);
+        let mut stat =
+            Stat { czxid: zxid, mzxid: zxid, pzxid: zxid, ctime: now, mtime: now, ..Stat::default() };
+        if mode & flags::EPHEMERAL != 0 {
+            self.count_ephemeral(access.session, bytes)?;
+            stat.ephemeral_owner = access.session;
+        }
+        let container = (mode == flags::CONTAINER).then(Container::default);
+        let stat = self.insert(&path, Znode { stat, acl, container, ..Znode::default() }, data)?;
+        let parent = self.known(parent_path)?;
+        parent.count_children(1, 0);
+        parent.stat.pzxid = zxid;
+        self.emit(EventKind::Created, &path)?;
+        self.emit(EventKind::ChildrenChanged, parent_path)?;
+        Ok((path, stat))
+    }
+
+    /// One entry deletes all of a session's znodes, so it may have fewer large ones.
+    fn count_ephemeral(&mut self, session: i64, bytes: usize) -> Result<(), OpError> {
+        let row = key::session(&SessionId::zookeeper(session));
+        let owned = record::read::<Session>(self.view.tables(), Table::Session, &row)?
+            .map_or(0, |session| session.owned);
+        self.ephemerals += 1;
+        let max = ((TOUCHED_BYTES_MAX / bytes) as u64).clamp(SESSION_OWNED_MAX, LEASE_KEYS_MAX);
+        Ok(require(owned + self.ephemerals <= max, Code::BAD_ARGUMENTS)?)
+    }
+
+    fn write_data(&mut self, path: &str, data: Option<&Bytes>) -> Result<Stat, Fault> {
+        let length = self.load(path)?.data.insert(data.cloned().unwrap_or_default()).len();
+        let node = self.known(path)?;
+        (node.is_null, node.stat.data_length) = (data.is_none(), i32::try_from(length).unwrap_or(i32::MAX));
+        Ok(node.stat)
+    }
+
+    /// Adds a znode below an existing parent, without counting that as a creation.
+    pub(super) fn insert(&mut self, path: &str, node: Znode, data: Option<&Bytes>) -> Result<Stat, Fault> {
+        if let Some((parent, name)) = parent_and_name(path) {
+            let parent = self.known(parent)?;
+            parent.count_children(0, 1);
+            parent.name_bytes += name.len() + 1;
+            parent.container.iter_mut().for_each(|container| container.expires = None);
+        }
+        self.load(path)?.now = Some(node);
+        self.write_data(path, data)
+    }
+
+    /// Deletes a znode that has no children.
+    pub(super) fn remove(&mut self, path: &str) -> Result<(), Fault> {
+        let (parent_path, name) = parent_and_name(path).unwrap_or_default();
+        self.emit(EventKind::Deleted, path)?;
+        self.load(path)?.now = None;
+        let (pzxid, expires) = (zxid(self.revision), Some(self.time.after_ms(CONTAINER_MS)));
+        let parent = self.known(parent_path)?;
+        parent.count_children(0, -1);
+        parent.name_bytes -= name.len() + 1;
+        parent.stat.pzxid = pzxid;
+        if let Some(container) = parent.container.as_mut().filter(|_| parent.stat.num_children == 0) {
+            *container = Container { expires, indexed: container.indexed.or(expires) };
+        }
+        self.emit(EventKind::ChildrenChanged, parent_path)
+    }
+
+    /// Returns the net effect, with at most one new version of each key.
+    pub(super) fn finish(self) -> Result<TreeWrite, Fault> {
+        let mut keys = Vec::new();
+        for (path, node) in &self.nodes {
+            let new = node.now.as_ref().zip(node.data.as_ref()).map(|(Znode { stat, .. }, data)| {
+                let owner = (stat.ephemeral_owner != 0).then(|| SessionId::zookeeper(stat.ephemeral_owner));
+                NewValue::new(data, CONTENT_TYPE, owner.as_ref(), "")
+            });
+            if new.is_some() || (node.stored.is_some() && node.now.is_none()) {
+                let key = ConfigKey::from_bytes(path.as_bytes()).expect("a valid path is a valid key");
+                let head = if node.stored.is_some() { self.view.head(self.namespace, &key)? } else { None };
+                keys.push(KeyChange { key, head, new, keeps_value: false });
+            }
+        }
+        Ok(TreeWrite { keys, ..self.without_keys() })
+    }
+
+    /// Returns the net effect, for a caller that writes the keys itself.
+    pub(super) fn without_keys(self) -> TreeWrite {
+        TreeWrite { revision: self.revision, nodes: self.nodes, keys: Vec::new(), events: self.events }
+    }
+}

@@ -1,0 +1,106 @@
+//! Waits until this node has applied a write, for the protocols whose clients then read its state.
+
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use holdfast_core::NodeId;
+use holdfast_core::access::Requester;
+use holdfast_core::domain::{Command, EtcdCommand, EtcdOp, EtcdTxn, Success};
+use serde::{Deserialize, Serialize};
+
+use crate::service::forward::{Lane, Operation};
+use crate::service::request::AccessRequest;
+use crate::service::route::{Effect, Executor};
+use crate::service::write::{Propose, is_release};
+use crate::service::{Caller, Result, Revised, Service, ServiceError};
+
+/// The timeout for applying an entry that the leader has applied.
+const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Proposes a command for another node, and returns a log index that includes it.
+#[derive(Serialize, Deserialize)]
+pub(super) struct ProposeForFollower {
+    propose: Propose,
+    follower: NodeId,
+}
+
+impl Operation for ProposeForFollower {
+    type Output = (Revised<Success>, u64);
+
+    fn effect(&self) -> Effect {
+        self.propose.effect()
+    }
+
+    fn lane(&self) -> Lane {
+        self.propose.lane()
+    }
+
+    fn needs_preparation(&self, node: &Service) -> bool {
+        self.propose.needs_preparation(node)
+    }
+
+    async fn execute(&self, leader: &Service, requester: &Requester) -> Result<Self::Output> {
+        let applied_index = || leader.raft.applied().index.unwrap_or(0);
+        // If the entry is the next one, the follower applies it at the same time as the leader.
+        leader.raft.announce_commit_to(self.follower, applied_index() + 1);
+        let applied = self.propose.execute(leader, requester).await?;
+        let index = applied_index();
+        leader.raft.announce_commit_to(self.follower, index);
+        leader.announce_release(&self.propose.command);
+        Ok((applied, index))
+    }
+}
+
+impl Service {
+    /// Executes a write, and waits until this node has applied it.
+    pub(super) fn write_and_apply<'a>(
+        &'a self,
+        caller: &'a Caller,
+        command: Command,
+    ) -> BoxFuture<'a, Result<Revised<Success>>> {
+        Box::pin(async move {
+            let propose = Propose::new(command, None);
+            let write = &ProposeForFollower { propose, follower: self.node_id() };
+            let audited = self.authorize(caller, AccessRequest::Write(&write.propose.command)).await?;
+            let written = self.route(caller, write.effect(), |executor| async move {
+                match executor {
+                    Executor::Local(_) => {
+                        let applied = self.call(caller, executor, &write.propose).await?;
+                        self.announce_release(&write.propose.command);
+                        Ok((applied, 0))
+                    }
+                    Executor::Remote { .. } => self.call(caller, executor, write).await,
+                }
+            });
+            let (applied, index) =
+                audited.finish_with(written.await, |(applied, _)| Some(applied.revision))?;
+            self.wait_applied(index).await?;
+            Ok(applied)
+        })
+    }
+
+    /// Sends the commit of a command to all followers at once, if it may have released a lock that has waiters there.
+    fn announce_release(&self, command: &Command) {
+        let deletes = |txn: &EtcdTxn| txn.ops().iter().any(|op| matches!(op, EtcdOp::Delete { .. }));
+        if is_release(command)
+            || matches!(command, Command::Etcd(EtcdCommand::Txn { txn, .. }) if deletes(txn))
+        {
+            self.raft.announce_commit();
+        }
+    }
+
+    /// Waits until this node has applied every write that was acknowledged before this call.
+    pub(super) async fn apply_committed(&self, caller: &Caller) -> Result<()> {
+        let confirmed = self.route(caller, Effect::ReadOnly, |executor| self.read_index(caller, executor));
+        self.wait_applied(confirmed.await?).await?;
+        self.etcd_writes.record_caught_up();
+        Ok(())
+    }
+
+    async fn wait_applied(&self, index: u64) -> Result<()> {
+        if self.raft.wait_applied_for(index, APPLY_TIMEOUT).await && !self.raft.is_withdrawn() {
+            return Ok(());
+        }
+        Err(ServiceError::unknown("this node lags behind the leader", false))
+    }
+}

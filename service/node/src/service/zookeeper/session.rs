@@ -1,0 +1,206 @@
+//! The operations of one ZooKeeper connection. Reads and watches are local, and a write returns once this node has applied it.
+
+use std::sync::Arc;
+
+use holdfast_core::access::{Requester, Resource};
+use holdfast_core::domain::{
+    Command, Rejection, SessionState, Success, TreeAction, ZnodeAccess, ZnodeEvent, ZnodeOp, ZnodeOutcome,
+    ZnodeRead, ZnodeView,
+};
+use holdfast_core::znode::{Acl, Code, Identity};
+use holdfast_core::{NamespaceName, Revision, SessionId};
+use holdfast_runtime::seeded_bugs::{self, SeededBug};
+use tokio_util::sync::CancellationToken;
+
+use super::command;
+use crate::auth::Authenticated;
+use crate::service::request::AccessRequest;
+use crate::service::{AllowanceKind, Caller, Meter, Result, Revised, Service, ServiceError};
+use crate::watch::{TreeWatches, WatchKind};
+
+/// The memory of the results of one request.
+const RESULT_BYTES_MAX: usize = 32 << 20;
+
+type ReadResults = Revised<Vec<std::result::Result<ZnodeView, Code>>>;
+
+/// A session on its present connection.
+pub struct TreeSession {
+    pub id: i64,
+    pub timeout_ms: u64,
+    /// The identities that the client has added.
+    pub digests: Vec<Identity>,
+    service: Arc<Service>,
+    client: Authenticated,
+    namespace: NamespaceName,
+    connection: Revision,
+    watches: TreeWatches,
+}
+
+struct Reads {
+    namespace: NamespaceName,
+    access: ZnodeAccess,
+    reads: Vec<(ZnodeRead, String)>,
+}
+
+impl Reads {
+    /// Returns the results, with the memory for them and their encoding.
+    fn run(
+        &self,
+        service: &Service,
+        requester: &Requester,
+        meter: &Meter,
+    ) -> Result<Option<(ReadResults, usize)>> {
+        let mut budget = RESULT_BYTES_MAX;
+        let results = service.read_metered(meter, None, |state| {
+            state.read_as(requester, &whole_tree(&self.namespace), |state| {
+                let read = |(read, path): &(_, String)| {
+                    Ok(state.view.read_znode(&self.namespace, &self.access, *read, path, &mut budget)?)
+                };
+                self.reads.iter().map(read).collect()
+            })
+        });
+        Ok(Some((results?, 2 * (RESULT_BYTES_MAX - budget))))
+    }
+}
+
+const fn whole_tree(namespace: &NamespaceName) -> AccessRequest<'_> {
+    AccessRequest::Prefix(namespace, Resource::Keys, "")
+}
+
+impl TreeSession {
+    /// Opens or resumes a session, by one of those two actions.
+    pub async fn connect(
+        service: &Arc<Service>,
+        caller: &Caller,
+        namespace: &NamespaceName,
+        action: TreeAction,
+    ) -> Result<Self> {
+        let outcome = service.write_and_apply(caller, command(namespace, action)).await?.value;
+        let Success::Connected { session: id, connection } = outcome else {
+            return Err(ServiceError::unexpected(&outcome));
+        };
+        let memory =
+            service.admission.allowance(service.account(caller.requester()).as_ref(), AllowanceKind::Call);
+        let watches = TreeWatches::new(&service.tree_feed, (id, connection), memory);
+        // From here on, the feed reports its end.
+        service.raft.read(|view| view.check_connection(namespace, id, connection))??;
+        let Some(SessionState::Live(live)) =
+            service.raft.read(|view| view.session(&SessionId::zookeeper(id)))?
+        else {
+            return Err(Rejection::SessionNotFound.into());
+        };
+        let (service, client, namespace) =
+            (Arc::clone(service), caller.authenticated.clone(), namespace.clone());
+        Ok(Self {
+            id,
+            timeout_ms: live.spec.ttl_ms,
+            digests: Vec::new(),
+            service,
+            client,
+            namespace,
+            connection,
+            watches,
+        })
+    }
+
+    /// Returns the signal that the session has ended or moved, or that the connection has missed events.
+    pub fn closed(&self) -> CancellationToken {
+        self.watches.closed.clone()
+    }
+
+    /// Returns the client as ACLs see it.
+    pub fn access(&self) -> ZnodeAccess {
+        ZnodeAccess::new(self.id, &self.digests, &self.client.requester, &self.service.policy())
+    }
+
+    /// Runs requests as one log entry. Entries can overtake each other, so a session must have only one in flight.
+    pub async fn write(&self, caller: &Caller, requests: Vec<Vec<ZnodeOp>>) -> Result<Vec<ZnodeOutcome>> {
+        self.service.recheck(&self.client)?;
+        let connection = if seeded_bugs::active(SeededBug::ZookeeperNoConnectionNumber) {
+            Revision::MAX
+        } else {
+            self.connection
+        };
+        let action =
+            TreeAction::Write { session: self.id, connection, identities: self.digests.clone(), requests };
+        let outcome = self.service.write_and_apply(caller, command(&self.namespace, action)).await?.value;
+        if let Success::Znodes(outcomes) = outcome {
+            Ok(outcomes)
+        } else {
+            Err(ServiceError::unexpected(&outcome))
+        }
+    }
+
+    /// Ends the session, and returns a revision that includes that.
+    pub async fn end(&self, caller: &Caller) -> Result<Revision> {
+        Ok(self
+            .service
+            .write_and_apply(caller, Command::EndSession { id: SessionId::zookeeper(self.id) })
+            .await?
+            .revision)
+    }
+
+    /// Waits until this node has applied every write that was acknowledged before this call.
+    pub async fn sync(&self, caller: &Caller) -> Result<()> {
+        Box::pin(self.service.apply_committed(caller)).await
+    }
+
+    /// Reads znodes at one revision. [`Permit::take_result`](crate::service::Permit::take_result) has the charge for large results.
+    pub async fn read(&self, caller: &Caller, reads: Vec<(ZnodeRead, String)>) -> Result<ReadResults> {
+        let service = &self.service;
+        service.recheck(&self.client)?;
+        let audited = service.begin(caller, whole_tree(&self.namespace));
+        let reads = &Arc::new(Reads { namespace: self.namespace.clone(), access: self.access(), reads });
+        let reading = caller.permit.read_result(|_| async move {
+            {
+                let meter = Meter::inline();
+                let inline = reads.run(service, caller.requester(), &meter);
+                if !meter.is_exceeded() {
+                    return inline;
+                }
+            }
+            let (reads, service, requester) =
+                (Arc::clone(reads), Arc::clone(service), caller.requester().clone());
+            let scan =
+                move |cancelled: &_| reads.run(&service, &requester, &Meter::unlimited().until(cancelled));
+            let found = Box::pin(caller.permit.scan_until_cancelled(scan)).await;
+            caller.permit.end_scan();
+            found?
+        });
+        audited.finish(reading.await)
+    }
+
+    /// Prepares a watch before its read. Returns `false` if the account has no memory for it.
+    pub fn prepare_watch(&mut self, path: &str, kind: WatchKind) -> bool {
+        self.watches.prepare(path, kind)
+    }
+
+    /// Sets or drops a prepared watch. The events up to the revision of its read must have been taken, and no later ones.
+    pub fn finish_watch(&mut self, path: &str, kind: WatchKind, is_set: bool) {
+        self.watches.finish(path, kind, is_set);
+    }
+
+    /// Returns whether a watch exists, and removes it on request.
+    pub fn find_watch(&mut self, path: &str, kind: WatchKind, removes: bool) -> bool {
+        self.watches.find(path, kind, removes)
+    }
+
+    /// Waits until there may be events, and returns a revision that includes them. Cancel safe.
+    pub async fn wait_for_events(&mut self) -> Revision {
+        self.watches.wait().await
+    }
+
+    /// Returns the next event up to a revision that this node has applied. After an error, the connection must close.
+    pub async fn next_event(&mut self, up_to: Revision) -> Result<Option<(Revision, ZnodeEvent)>> {
+        while let Some((revision, event)) = self.watches.next(up_to).await? {
+            if self.client.requester.is_enforced {
+                self.service.recheck(&self.client)?;
+                self.service.decide(&self.client.requester, &whole_tree(&self.namespace))??;
+            }
+            if self.access().check(&event.acl, Acl::READ).is_ok() {
+                return Ok(Some((revision, event)));
+            }
+        }
+        Ok(None)
+    }
+}

@@ -1,0 +1,131 @@
+//! Sends the consecutive writes of a connection as one log entry.
+
+use holdfast_core::domain::{ZnodeOp, ZnodeOutcome};
+use holdfast_node::service::{Demand, Priority, SMALL_BYTES_MAX};
+use holdfast_zookeeper_wire::{Code, Op, Request, Response, Stat, flags};
+
+use crate::Result;
+use crate::input::Frame;
+use crate::worker::{Worker, code_of};
+
+/// An entry takes no further request once it has this many operations.
+const BATCH_OPS_MAX: usize = 256;
+
+/// Returns the operations of a request, if it is a write.
+pub(crate) fn operations(frame: &Frame) -> Option<Vec<ZnodeOp>> {
+    let request = frame.request.as_ref().ok()?;
+    if request.op == Op::Multi {
+        return request.parts.iter().map(|part| operation(part, true)).collect();
+    }
+    Some(vec![operation(request, false)?])
+}
+
+#[expect(clippy::wildcard_enum_match_arm, reason = "the other operations do not write")]
+fn operation(request: &Request, is_part: bool) -> Option<ZnodeOp> {
+    let Request { version, mode, .. } = *request;
+    let (path, data, acl) = (|| request.path.clone(), || request.data.clone(), || request.acl.clone());
+    let create = |flags| ZnodeOp::Create { path: path(), data: data(), acl: acl(), flags };
+    Some(match request.op {
+        // Outside a multi, the flag alone makes no container.
+        Op::Create | Op::Create2 if mode == flags::CONTAINER && !is_part => create(0),
+        Op::Create | Op::Create2 | Op::CreateContainer => create(mode),
+        Op::CreateTtl => create(if flags::CONTAINER < mode { mode } else { -1 }),
+        Op::Delete => ZnodeOp::Delete { path: path(), version },
+        Op::SetData => ZnodeOp::SetData { path: path(), data: data(), version },
+        Op::SetAcl if !is_part => ZnodeOp::SetAcl { path: path(), acl: acl(), version },
+        Op::Check if is_part => ZnodeOp::Check { path: path(), version },
+        _ => return None,
+    })
+}
+
+/// Returns whether a batch looks like a step of a lock recipe, which may use the capacity that is reserved for locks.
+fn is_for_locks(batch: &[Vec<ZnodeOp>]) -> bool {
+    let [ops] = batch else { return false };
+    match &ops[..] {
+        [ZnodeOp::Create { flags, data, .. }] => {
+            flags & flags::EPHEMERAL != 0 && data.iter().all(|data| data.len() <= SMALL_BYTES_MAX)
+        }
+        ops => matches!(ops, [ZnodeOp::Delete { .. }]),
+    }
+}
+
+fn response(request: &Request, result: Result<Vec<(String, Stat)>, (usize, Code)>) -> Response {
+    let succeeded =
+        |(request, (path, stat)): (&Request, _)| Response { path, stat, ..Response::of(request.op) };
+    let parts = match result {
+        Ok(mut results) if request.op != Op::Multi => {
+            return succeeded((request, results.pop().unwrap_or_default()));
+        }
+        Err((_, code)) if request.op != Op::Multi => return code.into(),
+        Ok(results) => {
+            let op = |part: &Request| {
+                if part.op == Op::CreateContainer || part.mode == flags::CONTAINER {
+                    Op::Create2
+                } else {
+                    part.op
+                }
+            };
+            request
+                .parts
+                .iter()
+                .zip(results)
+                .map(|part| Response { op: op(part.0), ..succeeded(part) })
+                .collect()
+        }
+        Err((at, code)) => {
+            let codes =
+                std::iter::repeat_n(Code::OK, at).chain([code]).chain(std::iter::repeat(Code::NOT_RUN));
+            codes.take(request.parts.len()).map(Response::from).collect()
+        }
+    };
+    Response { parts, ..Response::of(Op::Multi) }
+}
+
+impl Worker<'_> {
+    /// Executes a write together with those that wait directly behind it.
+    pub(crate) async fn write_batch(&mut self, first: Box<Frame>, ops: Vec<ZnodeOp>) -> Result<()> {
+        self.flush().await?;
+        let (mut count, mut frames, mut batch) = (ops.len(), vec![first], vec![ops]);
+        while count < BATCH_OPS_MAX
+            && let Ok(frame) = self.queue.try_recv()
+        {
+            let Some(ops) = operations(&frame) else {
+                self.next = Some(frame);
+                break;
+            };
+            count += ops.len().max(1);
+            frames.push(frame);
+            batch.push(ops);
+        }
+        if self.write(&frames, &batch).await?.is_err() {
+            // Some may pass by themselves, such as deletes on a full disk.
+            for (frame, ops) in frames.chunks(1).zip(batch.chunks(1)) {
+                self.write(frame, ops).await??;
+            }
+        }
+        Ok(())
+    }
+
+    /// Executes writes and responds to them, unless several are rejected as a whole.
+    async fn write(&mut self, frames: &[Box<Frame>], batch: &[Vec<ZnodeOp>]) -> Result<Result<(), Code>> {
+        let (session, demand) =
+            (&self.session, Demand::new(Priority::Normal, 0).for_locks(is_for_locks(batch)));
+        let outcomes = match self
+            .client
+            .run(demand, |caller| async move { session.write(&caller, batch.to_vec()).await })
+            .await
+        {
+            Ok(outcomes) => outcomes,
+            Err(error) if 1 < frames.len() => return code_of(error).map(Err),
+            Err(error) => vec![ZnodeOutcome {
+                revision: self.client.service.revision(),
+                result: Err((0, code_of(error)?)),
+            }],
+        };
+        for (frame, ZnodeOutcome { revision, result }) in frames.iter().zip(outcomes) {
+            self.advance(revision).await?;
+            self.respond(frame, &response(frame.request.as_ref().map_err(|code| *code)?, result)).await?;
+        }
+        Ok(Ok(()))
+    }
+}
