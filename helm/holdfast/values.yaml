@@ -97,7 +97,7 @@ podDisruptionBudget:
 # API server and any OIDC issuers: the leader fetches their signing keys.
 networkPolicy:
   enabled: false
-  # Sources allowed to reach the APIs (ports 7700 and 2379), in the format of a NetworkPolicy's `from`; all if empty.
+  # Sources allowed to reach the APIs (ports 7700, 2379 and 2181), in the format of a NetworkPolicy's `from`; all if empty.
   # For a cluster without `spec.security`, this is the only protection of its locks and keys.
   clients: []
   # Clusters with a policy of their own, in any existing namespace: `{namespace: data, name: prod}`. An entry can have its own

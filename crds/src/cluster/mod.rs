@@ -13,7 +13,7 @@ pub use spec::{
     BootstrapSpec, Deletion, EtcdSpec, HoldfastCluster, HoldfastClusterSpec, ImageSpec, IpFamily,
     IpFamilyPolicy, LogFormat, LogLevel, LogSpec, MonitoringSpec, PodTemplateSpec, PullPolicy, PullSecret,
     RaftSpec, RepairMode, RepairSpec, ResourcesSpec, ScaleIn, SchedulingSpec, ServiceSpec, ServiceType,
-    Spread, StorageSpec,
+    Spread, StorageSpec, ZookeeperSpec,
 };
 pub use status::{
     BlockedBy, Grant, HoldfastClusterStatus, Intent, LeaderStatus, MemberState, MemberStatus,

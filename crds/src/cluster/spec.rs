@@ -102,6 +102,9 @@ pub struct HoldfastClusterSpec {
     /// The etcd v3 API, on port 2379 of the Service. Changing it restarts the members one at a time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub etcd: Option<EtcdSpec>,
+    /// The ZooKeeper API, on port 2181 of the Service. Changing it restarts the members one at a time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub zookeeper: Option<ZookeeperSpec>,
 }
 
 impl Default for HoldfastClusterSpec {
@@ -126,6 +129,7 @@ impl Default for HoldfastClusterSpec {
             bootstrap: None,
             security: None,
             etcd: None,
+            zookeeper: None,
         }
     }
 }
@@ -540,6 +544,24 @@ pub struct EtcdSpec {
 impl Default for EtcdSpec {
     fn default() -> Self {
         Self { enabled: false, namespace: "default".to_owned() }
+    }
+}
+
+/// The ZooKeeper API.
+#[derive(JsonSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+#[non_exhaustive]
+pub struct ZookeeperSpec {
+    /// Serves the API. This raises the cluster level, after which the cluster cannot run older versions.
+    pub enabled: bool,
+    /// Holdfast namespace that holds the znodes and no other keys. It is created if necessary.
+    #[schemars(regex(pattern = "^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$"))]
+    pub namespace: String,
+}
+
+impl Default for ZookeeperSpec {
+    fn default() -> Self {
+        Self { enabled: false, namespace: "zookeeper".to_owned() }
     }
 }
 

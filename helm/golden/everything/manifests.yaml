@@ -76,6 +76,7 @@ spec:
     - ports:
         - port: 7700
         - port: 2379
+        - port: 2181
       from:
         - podSelector:
             matchLabels:
@@ -133,6 +134,7 @@ spec:
     - ports:
         - port: 7700
         - port: 2379
+        - port: 2181
       from:
         - podSelector:
             matchLabels:
@@ -190,6 +192,7 @@ spec:
     - ports:
         - port: 7700
         - port: 2379
+        - port: 2181
       from:
         - podSelector:
             matchLabels:

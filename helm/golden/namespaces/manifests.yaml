@@ -69,6 +69,7 @@ spec:
     - ports:
         - port: 7700
         - port: 2379
+        - port: 2181
     # Probes and metrics.
     - ports:
         - port: 7703
@@ -119,6 +120,7 @@ spec:
     - ports:
         - port: 7700
         - port: 2379
+        - port: 2181
     # Probes and metrics.
     - ports:
         - port: 7703

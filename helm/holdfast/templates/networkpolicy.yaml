@@ -72,6 +72,7 @@ spec:
     - ports:
         - port: 7700
         - port: 2379
+        - port: 2181
       {{- with .clients | default $.Values.networkPolicy.clients }}
       from:
         {{- toYaml . | nindent 8 }}

@@ -81,6 +81,8 @@ pub struct PodShape {
     pub security: Option<MemberSecurity>,
     /// The namespace of the etcd API, if the members serve it.
     pub etcd_namespace: Option<String>,
+    /// The same for the ZooKeeper API.
+    pub zookeeper_namespace: Option<String>,
 }
 
 /// The security settings in the pod template.

@@ -6,6 +6,7 @@ pub(crate) mod prefix;
 mod secret;
 mod tree;
 mod value;
+mod znode;
 
 use askama::Template;
 use axum::Extension;
@@ -157,6 +158,7 @@ struct KeyPanel {
     /// The URL that shows a masked value.
     reveal_href: Option<String>,
     session_href: String,
+    znode: Vec<(&'static str, String)>,
     may_write: bool,
     is_editable: bool,
     edit_href: String,
@@ -171,6 +173,7 @@ async fn key_panel(context: &Context, key: &ConfigKey) -> Result<KeyPanel> {
     let bytes = item.as_ref().map_or(&[][..], |item| &item.value[..]);
     let session = item.as_ref().and_then(|item| item.session.as_ref());
     Ok(KeyPanel {
+        znode: if key.has_prefix("/") { znode::fields(context, key).await? } else { Vec::new() },
         name: visible(last_segment(key.as_str())),
         size: size(bytes.len() as u64),
         preview: value::preview(bytes),

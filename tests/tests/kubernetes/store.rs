@@ -1,6 +1,7 @@
 //! Kubernetes itself moves from etcd to three nodes of Holdfast, runs on them, and moves back.
 
 use anyhow::{Context, Result, ensure};
+use holdfast_zookeeper_wire::{Client, ConnectRequest, Request, flags};
 use serde_json::{Value, json};
 
 use crate::cluster::KubeCluster;
@@ -71,7 +72,7 @@ pub(crate) async fn run_steps(suite: &Suite, nodes: Option<&NodeControl>) -> Res
     suite.step("there too it rolls out, and its events expire", rolled).await?;
     suite
         .step(
-            "a HoldfastCluster serves etcdctl on its Service after spec.etcd is set",
+            "a HoldfastCluster serves the clients of etcd and ZooKeeper on its Service",
             Box::pin(spec_etcd(kube)),
         )
         .await?;
@@ -94,7 +95,11 @@ async fn spec_etcd(kube: &Kube) -> Result<()> {
     let cluster = KubeCluster::named(kube, "inner");
     kube.make("HoldfastCluster", &cluster.name, &images::spec(3)).await?;
     cluster.settled().await?;
-    kube.patch("holdfastcluster/inner", &json!({"spec": {"etcd": {"enabled": true}}})).await?;
+    kube.patch(
+        "holdfastcluster/inner",
+        &json!({"spec": {"etcd": {"enabled": true}, "zookeeper": {"enabled": true}}}),
+    )
+    .await?;
     cluster.settled().await?;
     let address = kube.kubectl(&["get", "service/inner", "-o", "jsonpath={.spec.clusterIP}"]).await?;
     let etcd = run(&repository(".ci/tools/get-etcd").to_string_lossy(), &[], "").await?.text()?;
@@ -104,6 +109,8 @@ async fn spec_etcd(kube: &Kube) -> Result<()> {
     ensure!(etcdctl(&["get", "/a"]).await?.trim() == "/a\n1");
     let members = etcdctl(&["member", "list"]).await?;
     ensure!(members.matches(":2379,").count() == 3 && members.contains("http://inner-0."), "{members}");
+    let mut zookeeper = Client::connect(format!("{address}:2181"), ConnectRequest::new(10_000)).await?;
+    ensure!(zookeeper.run(Request::create("/a-", "", flags::SEQUENTIAL)).await?.path == "/a-0000000000");
     cluster.delete().await
 }
 

@@ -846,6 +846,20 @@ spec:
                 x-kubernetes-validations:
                 - message: className is immutable
                   rule: has(self.className) == has(oldSelf.className) && (!has(self.className) || self.className == oldSelf.className)
+              zookeeper:
+                description: The ZooKeeper API, on port 2181 of the Service. Changing it restarts the members one at a time.
+                nullable: true
+                properties:
+                  enabled:
+                    default: false
+                    description: Serves the API. This raises the cluster level, after which the cluster cannot run older versions.
+                    type: boolean
+                  namespace:
+                    default: zookeeper
+                    description: Holdfast namespace that holds the znodes and no other keys. It is created if necessary.
+                    pattern: ^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$
+                    type: string
+                type: object
             type: object
             x-kubernetes-validations:
             - message: bootstrap is immutable

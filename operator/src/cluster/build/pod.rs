@@ -84,7 +84,7 @@ fn member_pod(identity: &Identity, shape: &PodShape) -> PodSpec {
     let container = Container {
         command: Some(vec!["holdfast".to_owned(), "serve".to_owned()]),
         env: Some(environment(identity, shape)),
-        ports: Some(port::with_etcd(&port::ALL, shape).map(Port::container_port).collect()),
+        ports: Some(port::with_optional(&port::ALL, shape).map(Port::container_port).collect()),
         // Outlasts an election, which must not remove all members from the client Service.
         readiness_probe: Some(Probe {
             period_seconds: Some(2),
@@ -265,6 +265,12 @@ fn environment(identity: &Identity, shape: &PodShape) -> Vec<EnvVar> {
         ("HOLDFAST_LOG_LEVEL", log_level.to_owned()),
         ("HOLDFAST_LOG_FORMAT", log_format.to_owned()),
     ];
+    let zookeeper = shape.zookeeper_namespace.iter().flat_map(|namespace| {
+        [
+            ("HOLDFAST_ZOOKEEPER_LISTEN", everywhere(port::ZOOKEEPER)),
+            ("HOLDFAST_ZOOKEEPER_NAMESPACE", namespace.clone()),
+        ]
+    });
     let etcd = shape.etcd_namespace.iter().flat_map(|namespace| {
         [("HOLDFAST_ETCD_LISTEN", everywhere(port::ETCD)), ("HOLDFAST_ETCD_NAMESPACE", namespace.clone())]
     });
@@ -273,7 +279,7 @@ fn environment(identity: &Identity, shape: &PodShape) -> Vec<EnvVar> {
         value: Some(value),
         ..EnvVar::default()
     };
-    let values = values.into_iter().chain(etcd).map(variable);
+    let values = values.into_iter().chain(etcd).chain(zookeeper).map(variable);
     std::iter::once(name).chain(values).collect()
 }
 

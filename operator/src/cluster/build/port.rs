@@ -26,13 +26,19 @@ pub(super) const OPS: Port = Port { name: "ops", number: 7703, protocol: "TCP" }
 
 /// The etcd API.
 pub(super) const ETCD: Port = Port { name: "etcd", number: 2379, protocol: "TCP" };
+/// The ZooKeeper API.
+pub(super) const ZOOKEEPER: Port = Port { name: "zookeeper", number: 2181, protocol: "TCP" };
 
 /// The ports that every member has.
 pub(super) const ALL: [Port; 5] = [API, PEER, GOSSIP, GOSSIP_TCP, OPS];
 
-/// Returns `ports`, and that of the etcd API if the members serve it.
-pub(super) fn with_etcd(ports: &[Port], shape: &PodShape) -> impl Iterator<Item = Port> {
-    ports.iter().copied().chain(shape.etcd_namespace.is_some().then_some(ETCD))
+/// Returns `ports`, and those of the optional APIs that the members serve.
+pub(super) fn with_optional(ports: &[Port], shape: &PodShape) -> impl Iterator<Item = Port> {
+    ports
+        .iter()
+        .copied()
+        .chain(shape.etcd_namespace.is_some().then_some(ETCD))
+        .chain(shape.zookeeper_namespace.is_some().then_some(ZOOKEEPER))
 }
 
 impl Port {

@@ -71,7 +71,7 @@ pub fn service_monitor(desired: &Desired) -> serde_json::Value {
 fn service_spec(desired: &Desired, ports: &[Port]) -> ServiceSpec {
     ServiceSpec {
         selector: Some(selector_labels(&desired.identity)),
-        ports: Some(port::with_etcd(ports, &desired.pods).map(Port::service_port).collect()),
+        ports: Some(port::with_optional(ports, &desired.pods).map(Port::service_port).collect()),
         ..ServiceSpec::default()
     }
 }

@@ -76,6 +76,7 @@ pub fn validate(cluster: &HoldfastCluster, defaults: &ImageSpec) -> Result<Desir
         bootstrap,
         security,
         etcd,
+        zookeeper,
     } = &cluster.spec;
     let mut faults = SpecErrors::default();
     let identity = identity(cluster, &mut faults);
@@ -94,6 +95,14 @@ pub fn validate(cluster: &HoldfastCluster, defaults: &ImageSpec) -> Result<Desir
     if let Some(security) = security {
         check_security(security, &identity.name, &mut faults);
     }
+    let etcd_namespace = etcd.as_ref().filter(|etcd| etcd.enabled).map(|etcd| etcd.namespace.clone());
+    let zookeeper_namespace = zookeeper.as_ref().filter(|it| it.enabled).map(|it| it.namespace.clone());
+    if zookeeper_namespace
+        .as_ref()
+        .is_some_and(|name| name == "default" || Some(name) == etcd_namespace.as_ref())
+    {
+        faults.add("spec.zookeeper.namespace", "must be neither `default` nor the namespace of the etcd API");
+    }
     let is_deleting = cluster.metadata.deletion_timestamp.is_some();
     if !is_deleting && !faults.0.is_empty() {
         return Err(faults.0);
@@ -111,7 +120,8 @@ pub fn validate(cluster: &HoldfastCluster, defaults: &ImageSpec) -> Result<Desir
         overrides: Overrides::of_spec(&cluster.spec, cluster),
         listens_on_ipv6: platform.ipv6 || is_dual_stack || service.ip_families.contains(&IpFamily::IPv6),
         security: security.as_ref().map(MemberSecurity::of),
-        etcd_namespace: etcd.as_ref().filter(|etcd| etcd.enabled).map(|etcd| etcd.namespace.clone()),
+        etcd_namespace,
+        zookeeper_namespace,
     };
     Ok(Desired {
         is_deleting,
