@@ -204,6 +204,12 @@ fn holders(problem: &Problem) -> String {
 /// Returns advice, if there is any beyond the error message.
 pub fn advice(error: &ClientError) -> Option<&'static str> {
     match error {
+        // The usual advice for its code does not apply.
+        ClientError::Problem(problem)
+            if problem.code() == ErrorCode::NamespaceNotEmpty && problem.detail.contains("ZooKeeper") =>
+        {
+            None
+        }
         ClientError::Problem(problem) if problem.quota.is_some() => Some(
             "`holdfast whoami` shows the usage; an admin can raise the limit with `holdfast access quota put`",
         ),

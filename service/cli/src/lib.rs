@@ -21,5 +21,6 @@ pub mod session;
 pub mod signal;
 pub mod target;
 mod warnings;
+pub mod zookeeper;
 
 pub use names::shell_word;

@@ -52,7 +52,8 @@ pub(super) fn is_exempt(method: &str, route: &str) -> bool {
 
 /// Returns the bytes that a request will buffer, or `None` for a chunked body, which is charged as it arrives.
 fn body_bytes(request: &Request, priority: Priority) -> Option<usize> {
-    let is_batch = request.method() == Method::POST && request.uri().path().ends_with("/batch");
+    let is_batch = request.method() == Method::POST
+        && ["/batch", "/znodes"].iter().any(|end| request.uri().path().ends_with(end));
     let bytes_max = if is_batch { BATCH_BODY_BYTES_MAX } else { TXN_BODY_BYTES_MAX };
     match request.body().size_hint().exact().map(usize::try_from) {
         // These routes read no body.

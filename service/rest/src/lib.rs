@@ -44,6 +44,7 @@ mod text_diff;
 mod txn;
 mod unread_body;
 mod watch;
+mod znodes;
 
 use std::sync::Arc;
 

@@ -97,6 +97,7 @@ pub(crate) fn routes() -> Vec<(String, MethodRouter<Arc<App>>)> {
         at(&format!("{namespace}/rollout"), get(releases::status).post(releases::roll_out)),
         at(&format!("{namespace}/consumers"), post(releases::report)),
         at(&format!("{namespace}/secrets"), get(secrets::list).post(secrets::mark)),
+        at(&format!("{namespace}/znodes"), post(crate::znodes::import)),
         at(&format!("{namespace}/erase"), post(retention::erase)),
         at(
             &format!("{namespace}/retention"),

@@ -171,7 +171,7 @@ pub(super) fn median_of<'a>(runs: impl Iterator<Item = &'a Measurement>, figure:
 }
 
 /// Returns the median, or NaN without values.
-fn median(values: &[f64]) -> f64 {
+pub(super) fn median(values: &[f64]) -> f64 {
     let mut sorted = values.to_vec();
     sorted.sort_by(f64::total_cmp);
     let middle = sorted.len() / 2;

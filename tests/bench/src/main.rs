@@ -34,6 +34,7 @@ mod schedule;
 mod slow_disk;
 mod summary;
 mod system;
+mod zookeeper;
 
 use std::process::ExitCode;
 

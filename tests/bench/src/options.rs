@@ -48,6 +48,12 @@ pub(super) struct BenchOptions {
     /// Measure Holdfast at ten times the size, with five voters and with added delays, and print Markdown tables
     #[arg(long, group = "selection", conflicts_with_all = FIXED_OPTIONS)]
     pub(super) scaling: bool,
+    /// Measure the ZooKeeper API beside ZooKeeper, and print a Markdown table. Java needs a warm-up of 15 s
+    #[arg(long, group = "selection", conflicts_with_all = FIXED_OPTIONS)]
+    pub(super) zookeeper: bool,
+    /// The handoffs after which `--zookeeper` measures a lock again
+    #[arg(long, default_value_t = 100_000, requires = "zookeeper")]
+    pub(super) handoffs: usize,
     /// Numbers of clients, for the scenarios that take several
     #[arg(long, value_delimiter = ',', default_values_t = [1, 16, 64, 256])]
     pub(super) clients: Vec<usize>,

@@ -59,6 +59,9 @@ async fn run(options: &BenchOptions) -> Result<bool> {
     let binaries = binaries(options)?;
     let machine = HostInfo::detect(Scratch::durable()?.path(), &binaries);
     report::progress(&machine.line());
+    if options.zookeeper {
+        return Box::pin(crate::zookeeper::run(options, &binaries.holdfast)).await.map(|()| true);
+    }
     report::save(options.save.as_deref(), &[&machine])?;
     if let Some(path) = &options.save {
         report::progress(&format!("saving each measurement in {}", path.display()));

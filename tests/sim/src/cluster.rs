@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
@@ -14,7 +15,7 @@ use holdfast_api::client::{Client, ClientBuilder, TlsOptions};
 use holdfast_core::NodeId;
 use holdfast_node::config::{NodeConfig, ServeArgs};
 use holdfast_runtime::exit::{ExitReason, Fatal};
-use holdfast_tests::harness::{Access, AccessMode, GrpcClient, Security, http_builder};
+use holdfast_tests::harness::{Access, AccessMode, GrpcClient, Security, Server, http_builder};
 use rand::seq::SliceRandom;
 use tokio_util::sync::CancellationToken;
 
@@ -158,6 +159,9 @@ impl Cluster {
         if self.settings.has(Feature::Etcd) {
             text += &format!(" --etcd-listen {ip}:2379");
         }
+        if self.settings.has(Feature::Zookeeper) {
+            text += &format!(" --zookeeper-listen {ip}:2181");
+        }
         let secure = self.security.iter().flat_map(|(security, _)| security.flags(AccessMode::Enforced));
         let flags = text
             .split(' ')
@@ -199,6 +203,23 @@ impl Cluster {
 
     pub fn http(&self) -> reqwest::Client {
         self.http_builder().build().expect("valid settings")
+    }
+
+    pub fn zookeeper(&self, host: HostId) -> Server {
+        static ACCESS: OnceLock<Access> = OnceLock::new();
+        let secure = |(security, tls): &(Security, TlsOptions)| {
+            let own = security.client_ca().issue("tree", &[]).expect("a valid name");
+            let tls = tls
+                .clone()
+                .identity_pem(own.cert_pem.as_bytes(), own.key_pem.as_bytes())
+                .expect("a valid certificate");
+            Access::with_config(tls.rustls_config(), "")
+        };
+        ACCESS.get_or_init(|| self.security.as_ref().map(secure).unwrap_or_default()).to((
+            os::with(|kernel| kernel.address(host)),
+            2181,
+        )
+            .into())
     }
 
     pub fn grpc(&self, host: HostId) -> GrpcClient {

@@ -30,6 +30,7 @@ pub enum Feature {
     Watches,
     Releases,
     Etcd,
+    Zookeeper,
     /// TLS, roles and quotas.
     Tenants,
     Administration,
@@ -68,7 +69,7 @@ impl Settings {
             Feature::History => drift == 0.0 && random_bool(0.3),
             _ if is_complete => true,
             // They raise the cluster level at once, and the lower levels need seeds too.
-            Feature::Releases => random_bool(0.25),
+            Feature::Releases | Feature::Zookeeper => random_bool(0.25),
             Feature::Tenants => random_bool(0.08),
             _ => random_bool(0.55),
         };

@@ -26,7 +26,7 @@ const BUGS: &str = "vote-not-fsynced answer-before-fsync session-check-dropped e
     watch-resume-inclusive change-stops-writes log-dropped-under-join row-lost row-unwritten result-depends-on-batch
     expiry-outcome-forgotten unknown-reported-as-refused removal-ignores-lag heartbeat-waits-for-disk probe-displaces-appends
     hung-leader-stays starved-leader-stays stalled-follower-ready revision-without-notice forward-not-bound-to-term
-    locks-share-write-lane slow-disk-is-dead scans-pause";
+    locks-share-write-lane slow-disk-is-dead scans-pause zookeeper-reply-before-event";
 
 #[derive(clap::Args)]
 pub struct SweepOptions {

@@ -5,6 +5,7 @@ mod clients;
 mod differential;
 mod faults;
 mod frames;
+mod import;
 mod one_store;
 mod sessions;
 

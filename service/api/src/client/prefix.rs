@@ -7,7 +7,7 @@ use crate::{
     client::{Answer, Call, Client, ClientError, IdempotencyKey, TxnOptions, WriteOptions},
     config::{
         BatchRequest, BatchResult, ConfigSchema, PrefixDiff, PrefixHistory, RollbackRequest, SchemaList,
-        SchemaReport, WriteGuard,
+        SchemaReport, WriteGuard, ZnodeImport, ZnodeImportId,
     },
     path,
     query::{PrefixDiffQuery, PrefixHistoryQuery, with_parameter},
@@ -27,6 +27,22 @@ pub struct PrefixOptions {
 }
 
 impl Client {
+    /// Sends one step of the import of a ZooKeeper tree.
+    ///
+    /// # Errors
+    /// `namespace-not-empty` if the namespace is no unused tree, or any other [`ClientError`].
+    pub async fn import_znodes(
+        &self,
+        namespace: &str,
+        step: &ZnodeImport,
+    ) -> Result<Answer<ZnodeImportId>, ClientError> {
+        self.json(
+            Call::new(Method::POST, format!("{}/znodes", path::namespace(namespace)), super::Replay::Never)
+                .with_json(step),
+        )
+        .await
+    }
+
     /// Writes and deletes many keys atomically, in one revision.
     ///
     /// # Errors

@@ -19,6 +19,7 @@ mod schema;
 mod secret;
 mod txn;
 pub(crate) mod value;
+mod znodes;
 
 pub use batch::{BatchPut, BatchRequest, BatchResult};
 pub use guard::{InvalidWriteGuard, WriteGuard};
@@ -35,5 +36,6 @@ pub use txn::{
     CompareOp, RevisionTarget, TxnAnswer, TxnCompare, TxnDeleted, TxnKey, TxnOp, TxnPut, TxnRead, TxnRequest,
     TxnResult,
 };
+pub use znodes::{Znode, ZnodeImport, ZnodeImportId};
 
 pub(crate) use item::decimal;

@@ -40,6 +40,7 @@ use holdfast_cli::namespace::NamespaceArgs;
 use holdfast_cli::run::{finish, no_runtime, run_client_command};
 use holdfast_cli::session::SessionArgs;
 use holdfast_cli::target::GlobalArgs;
+use holdfast_cli::zookeeper::{self, ZookeeperArgs};
 use holdfast_cli::{cluster, config, elect, failure, gossip_sim, lock, lock_run, namespace, output, session};
 use holdfast_node::config::ServeArgs;
 use holdfast_runtime::exit::Fatal;
@@ -92,6 +93,8 @@ enum Command {
     Session(SessionArgs),
     /// Manage namespaces, which separate the locks and keys of teams
     Namespace(NamespaceArgs),
+    /// Move from ZooKeeper
+    Zookeeper(ZookeeperArgs),
     /// Manage the tokens, roles, bindings and quotas of a secure cluster
     ///
     /// A request is allowed if a binding gives its subject a role that covers it. These commands
@@ -255,6 +258,9 @@ pub fn run() -> ExitCode {
         Command::Elect(args) => run_client_command(globals, async |target| elect::run(args, &target).await),
         Command::Session(args) => {
             run_client_command(globals, async |target| session::run(args, &target).await)
+        }
+        Command::Zookeeper(args) => {
+            run_client_command(globals, async |target| zookeeper::run(args, &target).await)
         }
         Command::Namespace(args) => {
             run_client_command(globals, async |target| namespace::run(args, &target).await)

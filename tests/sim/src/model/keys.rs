@@ -34,7 +34,9 @@ impl Keys {
     pub(super) fn apply_rules(&mut self, command: &Command) {
         match command {
             Command::SetSchema(set) => self.has_schema = set.document.is_some(),
-            Command::Access(AccessChange::Put(record)) if record.kind() == Kind::Binding => {
+            Command::Access(AccessChange::Put(record))
+                if record.kind() == Kind::Binding && record.name == TENANT =>
+            {
                 self.is_tenant_bound = true
             }
             Command::Access(AccessChange::Delete { kind: Kind::Binding, .. }) => self.is_tenant_bound = false,

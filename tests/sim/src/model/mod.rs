@@ -128,6 +128,10 @@ impl Model {
         );
     }
 
+    pub fn has_effect(&self, id: &str) -> bool {
+        self.effects.contains_key(id)
+    }
+
     pub fn refuse(&mut self, id: &str, error: impl ToString) {
         self.refusals.insert(id.to_owned(), error.to_string());
         self.check_not_both(id);

@@ -10,6 +10,7 @@ mod locks;
 mod releases;
 mod single_attempts;
 mod watches;
+mod zookeeper;
 
 use std::cell::Cell;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -87,6 +88,10 @@ pub async fn start(cluster: &'static Cluster) -> JoinSet<()> {
             ),
             Feature::Releases => repeat!(1 * releases::publish, 3 * releases::consume, 1 * locks::run_job),
             Feature::Etcd => repeat!(1 * etcd::use_keys, 2 * etcd::use_lease, 1 * etcd::watch),
+            Feature::Zookeeper => {
+                zookeeper::prepare(&Actor::new(cluster)).await;
+                repeat!(2 * zookeeper::use_session);
+            }
             Feature::Tenants => {
                 administration::create_tenant(&Actor::new(cluster))
                     .await

@@ -1,6 +1,7 @@
 //! The namespace routes.
 
 use holdfast_api::ErrorCode;
+use holdfast_api::config::{ZnodeImport, ZnodeImportId};
 use holdfast_api::namespaces::{NamespaceList, NamespaceView};
 use holdfast_api::query::ListQuery;
 use serde_json::json;
@@ -45,5 +46,17 @@ pub(super) fn routes() -> Vec<Route> {
             .replays()
             .errors(&[ErrorCode::NamespaceNotFound, ErrorCode::NamespaceNotEmpty])
             .empty_response(204, "The namespace was deleted."),
+        Route::post("/v1/namespaces/{namespace}/znodes", "importZnodes", "Import a ZooKeeper tree")
+            .needs("admin")
+            .about(
+                "One step of `holdfast zookeeper import`. The namespace must be an unused ZooKeeper tree, \
+                 which accepts no sessions from the first step to the last. Another first step starts over.",
+            )
+            .takes::<ZnodeImport>(json!({ "zxid": 4_294_967_338_u64 }))
+            .asks_the_leader()
+            .adds_data()
+            .raises_the_level()
+            .errors(&[ErrorCode::NamespaceNotEmpty])
+            .response::<ZnodeImportId>(200, "The step is done.", &[("import", r#"{"import": 4294967339}"#)]),
     ]
 }
