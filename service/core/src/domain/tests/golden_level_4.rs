@@ -56,10 +56,15 @@ fn every_format_of_level_4_is_as_it_is_pinned() {
         roll(RolloutAction::Rollback { release: text() }),
         command(ReleaseAction::Delete(text())),
     ];
+    let commands =
+        commands.map(Command::History).into_iter().chain([Command::HoldLock { claim, min_hold_ms: 8 }]);
+    assert_pinned(store, commands, include_str!("level_4.txt"));
+}
+
+/// Applies commands, and compares the bytes of their proposals, their outcomes and all rows.
+pub(super) fn assert_pinned(mut store: CheckedStore, commands: impl Iterator<Item = Command>, pinned: &str) {
     let mut written = String::new();
-    for command in
-        commands.map(Command::History).into_iter().chain([Command::HoldLock { claim, min_hold_ms: 8 }])
-    {
+    for command in commands {
         let proposal = store.proposal(command, None);
         assert_eq!(Proposal::decode(&proposal.encode()).as_ref(), Ok(&proposal));
         let outcome = postcard::to_stdvec(&store.apply_proposal(&proposal).outcome).unwrap();
@@ -71,5 +76,5 @@ fn every_format_of_level_4_is_as_it_is_pinned() {
             .rows()
             .map(|(table, key, value)| format!("row {:02x}{} = {}\n", table.number(), hex(key), hex(value))),
     );
-    assert!(written == include_str!("level_4.txt"), "the formats are not as pinned, they are\n{written}");
+    assert!(written == pinned, "the formats are not as pinned, they are\n{written}");
 }

@@ -1,6 +1,6 @@
 //! The rules of ZooKeeper trees that a comparison with ZooKeeper cannot show, and their bytes, pinned in `trees.txt`.
 
-use super::golden::hex;
+use super::golden_level_4::assert_pinned;
 use super::{CheckedStore, default_ns, put, rev};
 use crate::domain::{
     Command, ImportStep, ImportedZnode, Rejection, SetSchema, Success, Table, TreeAction, TreeCommand,
@@ -144,7 +144,7 @@ fn an_unfinished_import_blocks_sessions_and_can_be_replaced() {
 
 #[test]
 fn every_format_of_a_tree_is_as_it_is_pinned() {
-    let (mut store, mut written, path) = (CheckedStore::founded(), String::new(), || "/a".to_owned());
+    let path = || "/a".to_owned();
     let ops = [
         create("/c", flags::CONTAINER),
         create("/c/d", 0),
@@ -156,18 +156,6 @@ fn every_format_of_a_tree_is_as_it_is_pinned() {
     ];
     let later =
         [begin(8), add(9, [path()], true), write(ops), write([delete("/b")]), resume(1, 2), put("a", "")];
-    for command in
-        [TreeAction::Create, CONNECT, TreeAction::DeleteContainers].map(command).into_iter().chain(later)
-    {
-        let proposal = store.proposal(command, None);
-        let outcome = postcard::to_stdvec(&store.apply_proposal(&proposal).outcome).unwrap();
-        written += &format!("proposal = {}\noutcome = {}\n", hex(&proposal.encode()), hex(&outcome));
-    }
-    written.extend(
-        store
-            .tables
-            .rows()
-            .map(|(table, key, value)| format!("row {:02x}{} = {}\n", table.number(), hex(key), hex(value))),
-    );
-    assert!(written == include_str!("trees.txt"), "the formats are not as pinned, they are\n{written}");
+    let first = [TreeAction::Create, CONNECT, TreeAction::DeleteContainers].map(command);
+    assert_pinned(CheckedStore::founded(), first.into_iter().chain(later), include_str!("trees.txt"));
 }
