@@ -19,8 +19,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use parking_lot::{Mutex, RwLock};
 use rocksdb::checkpoint::Checkpoint;
 use rocksdb::{
-    BlockBasedOptions, Cache, DB, DBCompressionType, DBRawIterator, LogLevel, Options, ReadOptions, Snapshot,
-    WriteBatch, properties,
+    BlockBasedOptions, Cache, DB, DBCompressionType, DBRawIterator, LogLevel, LruCacheOptions, Options,
+    ReadOptions, Snapshot, WriteBatch, properties,
 };
 
 use self::buffer::{Buffer, Span, Visitor};
@@ -459,7 +459,11 @@ impl Drop for RetiredDir {
 fn options() -> Options {
     let mut table = BlockBasedOptions::default();
     table.set_format_version(super::TABLE_FORMAT_VERSION);
-    table.set_block_cache(&Cache::new_lru_cache(BLOCK_CACHE_BYTES));
+    let mut cache = LruCacheOptions::default();
+    cache.set_capacity(BLOCK_CACHE_BYTES);
+    // A shard must hold the block of the largest value. Otherwise each seek that ends beside one decompresses it again.
+    cache.set_num_shard_bits(3);
+    table.set_block_cache(&Cache::new_lru_cache_opts(&cache));
     table.set_bloom_filter(BLOOM_BITS_PER_KEY, false);
     // Filters stay in memory, at 1.25 bytes per row. A large one would not fit its shard of the block cache, and
     // would be read again for every lookup.
