@@ -12,7 +12,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::front_end::Activity;
+use crate::front_end::{Activity, paced};
 
 /// The limit of the REST API and the etcd API together, if the process may open enough files.
 const CONNECTIONS_MAX: usize = 20_000;
@@ -186,6 +186,8 @@ impl ConnectionSlot {
 
     /// Keeps the slot while a future serves its connection. The future is dropped if a new connection needs the slot.
     pub async fn hold(self, serving: impl Future<Output = ()>) {
+        let serving = std::pin::pin!(serving);
+        let serving = paced(serving);
         if self.is_overflow {
             self.activity.abort().run_until_cancelled(serving).await;
         } else {
