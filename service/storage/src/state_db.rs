@@ -19,8 +19,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use parking_lot::{Mutex, RwLock};
 use rocksdb::checkpoint::Checkpoint;
 use rocksdb::{
-    BlockBasedOptions, Cache, DB, DBCompressionType, DBRawIterator, LogLevel, LruCacheOptions, Options,
-    ReadOptions, Snapshot, WriteBatch, properties,
+    BlockBasedOptions, Cache, DB, DBCompressionType, DBRawIterator, LogLevel, Options, ReadOptions, Snapshot,
+    WriteBatch, properties,
 };
 
 use self::buffer::{Buffer, Span, Visitor};
@@ -459,11 +459,7 @@ impl Drop for RetiredDir {
 fn options() -> Options {
     let mut table = BlockBasedOptions::default();
     table.set_format_version(super::TABLE_FORMAT_VERSION);
-    let mut cache = LruCacheOptions::default();
-    cache.set_capacity(BLOCK_CACHE_BYTES);
-    // A shard must hold the block of the largest value. Otherwise each seek that ends beside one decompresses it again.
-    cache.set_num_shard_bits(3);
-    table.set_block_cache(&Cache::new_lru_cache_opts(&cache));
+    table.set_block_cache(&Cache::new_lru_cache(BLOCK_CACHE_BYTES));
     table.set_bloom_filter(BLOOM_BITS_PER_KEY, false);
     // Filters stay in memory, at 1.25 bytes per row. A large one would not fit its shard of the block cache, and
     // would be read again for every lookup.
@@ -472,15 +468,19 @@ fn options() -> Options {
         // A compaction writes no file that spans two tables, so that the files of a bulk load fit in between.
         "sst_partitioner_factory={id=SstPartitionerFixedPrefixFactory;length=1};",
         // Otherwise a new file of the last level is rewritten as soon as any view ends.
-        "bottommost_file_compaction_delay=600",
+        "bottommost_file_compaction_delay=600;",
+        // A large value gets a block of its own, and the index has each block's first and last key. Otherwise a seek reads the
+        // block of the nearest row in every file, which can be megabytes that do not fit the cache.
+        "block_based_table_factory={block_size_deviation=99;index_type=kBinarySearchWithFirstKey;",
+        // The index stays in memory, so its keys share their prefixes.
+        "index_shortening=kNoShortening;index_block_restart_interval=16}",
     );
-    let mut options = super::options_for_sorted_writes()
-        .get_options_from_string(by_name)
-        .expect("RocksDB has these options");
+    let mut options = super::options_for_sorted_writes();
+    options.set_block_based_table_factory(&table);
+    let mut options = options.get_options_from_string(by_name).expect("RocksDB has these options");
     // Most lookups that get this far are of rows that no memtable has.
     options.set_memtable_whole_key_filtering(true);
     options.set_memtable_prefix_bloom_ratio(0.02);
-    options.set_block_based_table_factory(&table);
     options.set_paranoid_checks(true);
     options.set_compression_type(DBCompressionType::Lz4);
     options.set_write_buffer_size(MEMTABLE_BYTES);
@@ -516,6 +516,27 @@ mod tests {
 
     fn put(state: &StateDb, key: &str, value: &str) {
         state.write([(key, Some(value))]).unwrap();
+    }
+
+    #[test]
+    fn a_read_beside_a_large_value_does_not_load_it() {
+        use rocksdb::perf::{PerfContext, PerfMetric, PerfStatsLevel, set_perf_stats};
+        let dir = TempDir::new().unwrap();
+        let state = new_state(&dir.path().join("state"));
+        let large: String = (0..400_000).map(|number| number.to_string()).collect();
+        for (key, value) in [("ka", &large[..50]), ("km", &large), ("kz", &large[..50])] {
+            put(&state, key, value);
+        }
+        state.flush().unwrap();
+        set_perf_stats(PerfStatsLevel::EnableCount);
+        for (start, end, rows) in [(b"ka", b"kb", 1), (b"kb", b"kc", 0), (b"kn", b"l0", 1), (b"km", b"kn", 1)]
+        {
+            let mut counters = PerfContext::default();
+            counters.reset();
+            assert_eq!(state.range(start, end, 9).unwrap().len(), rows);
+            let bytes = counters.metric(PerfMetric::BlockReadByte);
+            assert_eq!(100_000 < bytes, start == b"km", "{bytes} bytes from {}", start.escape_ascii());
+        }
     }
 
     #[test]
