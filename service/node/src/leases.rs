@@ -165,31 +165,31 @@ impl Leases {
         activity.reload();
         loop {
             tokio::select! {
-                            // Events first: a new leadership's deadlines are rebuilt from a state that is at least as new.
-                            biased;
-                            notice = notices.recv() => match notice {
-                                Some(Notice::Applied { mut events, entries, revision }) => {
-                                    log_grants(&events);
-                                    self.on_events(&events, revision);
-                                    if waits.on_events(&events) {
-                                        handle.announce_commit();
-                                    }
-                                    activity.on_applied(&entries, &events);
-                                    tree_feed.push(&mut events, revision);
-            feed.push(events, revision);
-                                }
-                                Some(Notice::Replaced) => {
-                                    waits.close_all();
-                                    self.lead(&handle, None);
-                                    waits.on_replaced();
-                                    tree_feed.replace(handle.applied().revision);
-            feed.replace(handle.applied().revision);
-                                    activity.reload();
-                                }
-                                None => return,
-                            },
-                            changed = status.changed() => if changed.is_err() { return },
+                // Events first: a new leadership's deadlines are rebuilt from a state that is at least as new.
+                biased;
+                notice = notices.recv() => match notice {
+                    Some(Notice::Applied { mut events, entries, revision }) => {
+                        log_grants(&events);
+                        self.on_events(&events, revision);
+                        if waits.on_events(&events) {
+                            handle.announce_commit();
                         }
+                        activity.on_applied(&entries, &events);
+                        tree_feed.push(&mut events, revision);
+                        feed.push(events, revision);
+                    }
+                    Some(Notice::Replaced) => {
+                        waits.close_all();
+                        self.lead(&handle, None);
+                        waits.on_replaced();
+                        tree_feed.replace(handle.applied().revision);
+                        feed.replace(handle.applied().revision);
+                        activity.reload();
+                    }
+                    None => return,
+                },
+                changed = status.changed() => if changed.is_err() { return },
+            }
             let leading = status.borrow_and_update().leading;
             if leading != self.current().leadership {
                 waits.close_all();

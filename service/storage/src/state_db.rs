@@ -56,6 +56,8 @@ pub struct StateDb {
     cache: RowCache,
     ranges: RangeCache,
     buffers: RwLock<Buffers>,
+    /// Held while a batch is added to the active buffer, so that it is not frozen meanwhile.
+    adding: Mutex<()>,
     /// Held while a buffer is frozen.
     writing_back: Mutex<ingest::BulkLoad>,
     /// Held during a write to the database, which needs to know its sequence number beforehand.
@@ -101,6 +103,7 @@ impl StateDb {
             cache: RowCache::default(),
             ranges: RangeCache::default(),
             buffers: RwLock::new(Buffers::new(None)),
+            adding: Mutex::default(),
             writing_back: Mutex::default(),
             writing: Mutex::default(),
         }

@@ -7,7 +7,7 @@ use std::ops::{ControlFlow, Range};
 
 use ahash::RandomState;
 use hashbrown::HashTable;
-use parking_lot::{Mutex, RwLock};
+use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
 
 use crate::sticky_error::StorageError;
 
@@ -15,6 +15,8 @@ use crate::sticky_error::StorageError;
 const CHANGE_BYTES: usize = 64;
 /// A scan copies twice as many rows each time that it locks the buffer, up to this number.
 const PAGE_ROWS_MAX: usize = 128;
+/// A write lets readers in after this many rows. Some run on async workers, which must not wait for a large batch.
+const WRITTEN_ROWS_PER_LOCK: usize = 256;
 
 /// A key, and its value or `None` for a delete.
 pub(super) type ChangedRow<'a> = (&'a [u8], Option<&'a [u8]>);
@@ -40,6 +42,8 @@ struct Rows {
     /// Each key's place in `bytes`, and its newest change.
     keys: Vec<(Range<usize>, usize)>,
     changes: Vec<Change>,
+    /// The number of changes that belong to complete batches. Only those are visible.
+    complete: usize,
     /// Positions in `keys`.
     index: HashTable<usize>,
     /// Seeded, because clients choose names.
@@ -66,7 +70,7 @@ impl Rows {
     /// Returns the last of the first `at` changes that is of this key.
     fn row(&self, position: usize, at: usize) -> Option<ChangedRow<'_>> {
         let mut change = self.keys[position].1;
-        while at <= change {
+        while at.min(self.complete) <= change {
             change = self.changes[change].previous?;
         }
         Some((self.key(position), self.changes[change].value.clone().map(|value| &self.bytes[value])))
@@ -138,20 +142,27 @@ impl Buffer {
             bytes: Vec::with_capacity(more(rows.bytes.len())),
             keys: Vec::with_capacity(more(rows.keys.len())),
             changes: Vec::with_capacity(more(rows.changes.len())),
+            complete: 0,
             index: HashTable::with_capacity(more(rows.keys.len())),
             hasher: rows.hasher.clone(),
         };
         Self { rows: RwLock::new(rows), order: Mutex::default() }
     }
 
-    /// Adds the rows that `write` passes on. Readers see all of them or none.
+    /// Adds the rows that `write` passes on. Readers see all of them or none. Writes must not overlap.
     pub(super) fn write(&self, write: impl FnOnce(&mut dyn FnMut(&[u8], Option<&[u8]>))) {
         let mut rows = self.rows.write();
-        write(&mut |key, value| rows.push((key, value)));
+        write(&mut |key, value| {
+            rows.push((key, value));
+            if (rows.changes.len() - rows.complete).is_multiple_of(WRITTEN_ROWS_PER_LOCK) {
+                RwLockWriteGuard::bump(&mut rows);
+            }
+        });
+        rows.complete = rows.changes.len();
     }
 
     pub(super) fn changes(&self) -> usize {
-        self.rows.read().changes.len()
+        self.rows.read().complete
     }
 
     pub(super) fn bytes(&self) -> usize {

@@ -103,8 +103,9 @@ impl StateDb {
         rows: impl FnOnce(&mut dyn FnMut(&[u8], Option<&[u8]>)),
     ) -> Result<(), StorageError> {
         self.sticky_error.check()?;
-        // The lock keeps the buffer from being frozen meanwhile.
-        self.buffers.read().layers.active.write(rows);
+        let _adding = self.adding.lock();
+        let active = Arc::clone(&self.buffers.read().layers.active);
+        active.write(rows);
         Ok(())
     }
 
@@ -135,7 +136,9 @@ impl StateDb {
             return Ok(());
         }
         let next = Buffers::new(Some(Arc::clone(&frozen)));
+        let adding = self.adding.lock();
         *self.buffers.write() = next;
+        drop(adding);
         let bytes = frozen.bytes();
         frozen.read_sorted(|rows| {
             let files = self.files_of_bulk_load(rows);
@@ -170,6 +173,29 @@ mod tests {
         StateDb::create(&dir.path().join("state")).unwrap();
         let state = StateDb::open(&dir.path().join("state")).unwrap();
         (dir, state)
+    }
+
+    #[test]
+    fn a_large_batch_blocks_no_reader_and_is_invisible_until_it_ends() {
+        let (_dir, state) = new_state();
+        state.write_behind(|add| add(b"a", Some(b"old"))).unwrap();
+        let rows = || (state.get(b"a").unwrap().unwrap(), state.range(b"a", b"c", 9).unwrap().len());
+        std::thread::scope(|threads| {
+            let batch = state.write_behind(|add| {
+                add(b"a", Some(b"new"));
+                threads.spawn(|| state.write_back().unwrap());
+                let reader = threads.spawn(|| (0..20).for_each(|_| assert_eq!(rows(), (b"old".to_vec(), 1))));
+                let began = std::time::Instant::now();
+                while !reader.is_finished() {
+                    assert!(began.elapsed().as_secs() < 20, "the reader is blocked");
+                    (0..50).for_each(|_| add(b"b", Some(b"")));
+                    std::thread::sleep(std::time::Duration::from_micros(100));
+                }
+                add(b"b", Some(b""));
+            });
+            batch.unwrap();
+        });
+        assert_eq!(rows(), (b"new".to_vec(), 2));
     }
 
     /// The tables differ in their caching, and some keys are prefixes of others.
