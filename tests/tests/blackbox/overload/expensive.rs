@@ -264,7 +264,9 @@ async fn no_request_within_the_limits_costs_a_node_a_leader_or_a_lock() -> Resul
         }
         let terms = terms(&cluster).await?;
         if terms.iter().max() != std::mem::replace(&mut known_terms, terms.clone()).iter().max() {
-            cluster.nodes().iter().for_each(|node| println!("after {name}: {}", node.describe()));
+            for node in cluster.nodes() {
+                writeln!(std::io::stdout(), "after {name}: {}", node.describe())?;
+            }
             failures.push(format!("an election during or after {recent}"));
         }
     }
