@@ -51,6 +51,8 @@ pub struct WorkloadOptions {
     pub rounds: u32,
     /// TTL of the lock clients' sessions.
     pub ttl_ms: u64,
+    /// Attempts to end a session that may hold a lock. If all fail, the lock is held until the session expires.
+    pub end_session_attempts: u32,
     /// Timeout of one call; longer than `wait_ms_max`.
     pub call_limit: Duration,
     /// Maximum wait for a lock.
@@ -71,6 +73,7 @@ impl Default for WorkloadOptions {
             locks: 2,
             rounds: 500,
             ttl_ms: 5_000,
+            end_session_attempts: 1,
             call_limit: Duration::from_secs(5),
             wait_ms_max: 2_000,
             pace: Duration::ZERO,
@@ -354,7 +357,11 @@ impl WorkloadClient {
             AcquireOutcome::Unknown => self.release(&lock, &claim).await?,
         };
         if !is_clean {
-            self.send(Call::EndSession { session: session.clone() }).await?;
+            for _ in 0..self.options.end_session_attempts {
+                if let Outcome::Ok { .. } = self.send(Call::EndSession { session: session.clone() }).await? {
+                    break;
+                }
+            }
         }
         Ok(is_clean)
     }

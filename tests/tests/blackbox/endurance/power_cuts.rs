@@ -100,6 +100,8 @@ async fn run_power_cuts(
         seed,
         keys: 8,
         rounds: u32::MAX,
+        // Each election restarts the TTLs, so a lock that a client abandons would stay held until the last cut.
+        end_session_attempts: 100,
         pace: Duration::from_millis(10),
         ..WorkloadOptions::default()
     };
