@@ -517,9 +517,11 @@ impl Handle {
         }
     }
 
-    /// Stops Raft: the node proposes, votes and applies no more.
+    /// Stops Raft: the node proposes, votes and applies no more. Cancel-safe.
     pub async fn shutdown(&self) {
-        if let Err(error) = self.raft.shutdown().await {
+        // If openraft's future is dropped while it waits, every later call to openraft panics.
+        let raft = self.raft.clone();
+        if let Ok(Err(error)) | Err(error) = tokio::spawn(async move { raft.shutdown().await }).await {
             tracing::warn!(%error, "Raft shutdown failed");
         }
     }

@@ -175,11 +175,13 @@ impl RaftPeers {
         let meta = meta_of(incoming.meta())?;
         self.handle.check_leader_log(vote, meta.last_log_id).await?;
         let last = meta.last_log_id.map_or(0, |id| id.index());
-        let is_for_rebuild = self.handle.is_for_rebuild(last);
+        let is_for_rebuild = self.handle.consistency().rebuilds.take_expectation();
         if is_for_rebuild && self.handle.status().leading.is_some() {
             return Ok(encode_error(&"cannot rebuild a member that has become the leader"));
         }
-        let response = if is_for_rebuild {
+        let bypasses_raft = is_for_rebuild && self.handle.commits_soon(last).await?;
+        let installed_before = self.handle.inner.counters.snapshots_installed();
+        let response = if bypasses_raft {
             let (data, store) = (Arc::clone(&self.data), Arc::clone(&self.snapshots));
             Box::pin(self.handle.replace_state(data, store, last, incoming)).await?;
             SnapshotResponse::new(vote)
@@ -194,10 +196,14 @@ impl RaftPeers {
         // The snapshot has moved into the store, or was not needed.
         self.snapshot_receiver.clear().await;
         drop(permit);
-        if is_for_rebuild {
+        if bypasses_raft {
             // The old snapshots were removed with the old state, so openraft needs a new one. Fails only during
             // shutdown.
             let _ = self.raft().trigger().snapshot().await;
+        } else if is_for_rebuild && self.handle.inner.counters.snapshots_installed() == installed_before {
+            return Err(
+                "the member did not install the snapshot, because it caught up or the leader changed".into(),
+            );
         }
         Ok(encode_response(&response))
     }

@@ -1,18 +1,24 @@
-//! Tests of one node's handling of heartbeats, conflicting appends, and messages of an earlier leadership.
+//! Tests of one node's handling of heartbeats, conflicting appends, rebuilds, and messages of an earlier leadership.
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use holdfast_core::domain::Command;
 use holdfast_core::{Member, NodeId};
-use holdfast_peer::{CallChannel, PeerIdentity, PeerMetrics, PeerPool, PeerService as _};
+use holdfast_peer::{CallChannel, FileSpec, PeerIdentity, PeerMetrics, PeerPool, PeerService as _};
 use holdfast_storage::data_dir::{DataDir, ExpectedIdentity};
+use openraft::storage::RaftSnapshotBuilder as _;
 use tempfile::TempDir;
+use tokio_util::sync::CancellationToken;
 
 use crate::RaftConfig;
-use crate::network::{KIND_APPEND, KIND_PRE_VOTE, decode_response};
+use crate::network::{KIND_APPEND, KIND_PRE_VOTE, SnapshotHeader, decode_response};
 use crate::peers::RaftPeers;
+use crate::rebuild::KIND_REBUILD;
+use crate::snapshot::SnapshotFiles;
 use crate::types::{
-    AppendEntriesRequest, AppendEntriesResponse, Entry, Payload, Vote, VoteRequest, VoteResponse, log_id,
+    AppendEntriesRequest, AppendEntriesResponse, Entry, Payload, SnapshotResponse, Vote, VoteRequest,
+    VoteResponse, log_id,
 };
 use crate::{Handle, ProposeError, RaftCounters, codec, start};
 
@@ -190,5 +196,69 @@ async fn a_proposal_of_another_term_is_not_appended() {
     let (stale, current) = tokio::join!(propose_in(term - 1), propose_in(term));
     assert_eq!((stale.map(drop), current.map(drop)), (Err(ProposeError::NotLeading), Ok(())));
     assert_eq!(handle.applied().index, Some(before + 1));
+    handle.shutdown().await;
+}
+
+#[tokio::test]
+async fn calls_fail_without_a_panic_after_a_shutdown_that_timed_out() {
+    let dir = TempDir::new().unwrap();
+    let (peers, handle) = follower(&dir).await;
+    tokio::select! {
+        biased;
+        () = handle.shutdown() => panic!("Raft cannot stop before its task has run"),
+        () = std::future::ready(()) => {}
+    }
+    handle.shutdown().await;
+    let error = send_append(&peers, CallChannel::Append, heartbeat(3, None)).await.unwrap_err();
+    assert!(error.contains("stopped"), "{error}");
+}
+
+/// Asks `member` for a rebuild, and sends it a snapshot of a new one-node cluster. Returns the snapshot's last index.
+async fn send_rebuild(member: &RaftPeers, before_install: impl Future<Output = ()>) -> Result<u64, String> {
+    let dir = TempDir::new().unwrap();
+    let (_peers, leader) = follower(&dir).await;
+    leader.initialize(Member::default()).await.unwrap();
+    let term = leader.watch_status().wait_for(|now| now.leading.is_some()).await.unwrap().term;
+    let from = leader.status().node;
+    let mut builder = leader.consistency().rebuilds.source.clone().builder().await;
+    let snapshot = builder.build_snapshot().await.unwrap();
+    let SnapshotFiles::Local(sent) = &snapshot.snapshot else { panic!("it was built here") };
+    let header = SnapshotHeader { vote: Vote::new_committed(term, from), manifest: sent.manifest().clone() };
+    let header = codec::encode(&[], &header);
+    let files: Vec<_> =
+        sent.files().iter().map(|file| FileSpec { name: file.name.clone(), bytes: file.size }).collect();
+
+    member.handle(from, CallChannel::Control, KIND_REBUILD, Bytes::new()).await;
+    let target = member.snapshot_begin(from, &header, &files, &CancellationToken::new()).await.unwrap();
+    std::fs::create_dir(&target).unwrap();
+    for file in sent.files() {
+        std::fs::copy(sent.file_path(file), target.join(&file.name)).unwrap();
+    }
+    leader.shutdown().await;
+    before_install.await;
+    let response = member.snapshot_finish(from, &header, &target).await;
+    decode_response::<SnapshotResponse>(&response).map_err(|error| error.to_string())?;
+    Ok(snapshot.meta.last_log_id.unwrap().index)
+}
+
+#[tokio::test]
+async fn a_rebuild_of_a_member_that_receives_no_entries_installs_the_snapshot() {
+    let dir = TempDir::new().unwrap();
+    let (peers, handle) = follower(&dir).await;
+    let last = send_rebuild(&peers, async {}).await.unwrap();
+    assert_eq!(handle.applied().index, Some(last));
+    handle.shutdown().await;
+}
+
+#[tokio::test]
+async fn a_rebuild_fails_if_raft_ignores_its_snapshot() {
+    let dir = TempDir::new().unwrap();
+    let (peers, handle) = follower(&dir).await;
+    let depose = async {
+        send_append(&peers, CallChannel::Append, heartbeat(9, None)).await.unwrap();
+    };
+    let error = send_rebuild(&peers, depose).await.unwrap_err();
+    assert!(error.contains("did not install the snapshot"), "{error}");
+    assert_eq!(handle.applied().index, None);
     handle.shutdown().await;
 }

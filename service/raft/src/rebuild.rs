@@ -18,7 +18,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_core::membership::CAUGHT_UP_LAG_MAX;
 use holdfast_core::{Member, NodeId};
 use holdfast_peer::{CallChannel, Peer, PeerPool, TransferError};
 use holdfast_storage::data_dir::DataDir;
@@ -47,7 +46,9 @@ const PREPARE_TIMEOUT: Duration = Duration::from_secs(2);
 const REBUILD_WAIT_TIMEOUT: Duration = Duration::from_secs(3);
 /// The time that the outcome of a rebuild is kept for the next request.
 const OUTCOME_TTL: Duration = Duration::from_secs(60);
-/// The time that a member has to apply the entries that the snapshot covers.
+/// The time that a member has to commit the entries that the snapshot covers. It accepts no other snapshot meanwhile.
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(1);
+/// The time that it then has to apply them.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(10);
 /// The number of times that the shadow state catches up in the background. The final catch-up pauses the live state
 /// machine.
@@ -106,7 +107,7 @@ impl Rebuilds {
     }
 
     /// Returns and clears the mark that [`Self::expect_snapshot`] sets.
-    fn take_expectation(&self) -> bool {
+    pub(super) fn take_expectation(&self) -> bool {
         self.is_expecting.swap(false, Ordering::Relaxed)
     }
 }
@@ -201,6 +202,10 @@ impl Handle {
         let snapshot = builder.build_snapshot().await.map_err(failed)?;
         let OutgoingSnapshot { manifest, files } = snapshot.snapshot.to_send().map_err(failed)?;
         let vote = self.raft.metrics().borrow_watched().vote;
+        // The member's openraft may see this vote, and takes it for the leader's.
+        if !vote.committed || vote.leader_id.node_id != self.status().node {
+            return Err(RebuildError::NotLeading);
+        }
         let header = codec::encode(&[], &SnapshotHeader { vote, manifest });
         // A member that restarted meanwhile has lost the first request, and would ignore the snapshot.
         prepare_member(id, &peer).await?;
@@ -217,11 +222,14 @@ impl Handle {
         Ok(())
     }
 
-    /// Whether a received snapshot that ends at index `last` is for a rebuild. One that is far ahead of the log goes to
-    /// openraft, which needs it and replaces the state as well.
-    pub(super) fn is_for_rebuild(&self, last: u64) -> bool {
-        let known = self.status().last_log_index.unwrap_or(0);
-        self.consistency().rebuilds.take_expectation() && last <= known + CAUGHT_UP_LAG_MAX
+    /// Whether replication commits entry `last` on this node in time for a rebuild. If not, the leader may have purged
+    /// the missing entries. The snapshot must then go to openraft, which replaces the state as well.
+    pub(super) async fn commits_soon(&self, last: u64) -> io::Result<bool> {
+        if tokio::time::timeout(COMMIT_TIMEOUT, self.wait_applied(last)).await.is_ok() {
+            return Ok(true);
+        }
+        let committed = self.raft.with_raft_state(|state| state.local_committed().map(|id| id.index));
+        Ok(Some(last) <= committed.await.map_err(stopped)?)
     }
 
     /// Replaces this node's state with a rebuild snapshot that ends at index `last`.
