@@ -29,6 +29,7 @@ use futures_util::stream::FuturesUnordered;
 use holdfast_core::NodeId;
 use holdfast_runtime::scheduling::next_tick;
 use holdfast_storage::space::Fullness;
+use openraft::async_runtime::watch::WatchReceiver as _;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
@@ -37,6 +38,7 @@ use self::members::{MemberReports, ProcessClock, condition};
 use self::progress::{LogPositions, Progress, Wait};
 use self::verdict::{Condition, FAST_SYNC_MAX, Impairment, Verdict, judge};
 use crate::runtime::VOTE_TIMEOUT;
+use crate::types::Vote;
 use crate::{Handle, Role, Status};
 
 /// The interval between two checks.
@@ -131,7 +133,8 @@ struct Checks {
     fit: Wait<()>,
     /// The time without a response from the leader, while its heartbeats arrive.
     leader_unreachable: Wait<(u64, u64)>,
-    term: Wait<u64>,
+    /// The time since this node began or finished saving a vote. It can vote several times in one term.
+    vote: Wait<[Option<Vote>; 2]>,
     /// The leadership at the last check.
     leadership: (u64, Option<NodeId>),
     logged: BTreeSet<(NodeId, String)>,
@@ -279,11 +282,12 @@ impl Handle {
         self.note_quorum_space(leads, verdict.quorum_lacks_space);
         *health.verdict.lock() = verdict;
 
+        // openraft publishes a vote only once it is durable, and its election timer has expired by then.
+        let votes =
+            [self.inner.log.vote().unwrap_or_default(), Some(self.raft.metrics().borrow_watched().vote)];
         // An election may still be under way, and a leader whose process runs may be waiting for its disk.
-        let waited = leader
-            .and(self.leader_silence())
-            .unwrap_or(Duration::MAX)
-            .min(checks.term.count(true, status.term));
+        let waited =
+            leader.and(self.leader_silence()).unwrap_or(Duration::MAX).min(checks.vote.count(true, votes));
         let defers = !replaces && waited < health.election_delay() && 1 < status.membership.voters().len();
         if health.defers_campaign.swap(defers, Ordering::Relaxed) != defers {
             self.update_election_timer();

@@ -22,6 +22,7 @@ use tokio_util::sync::CancellationToken;
 use crate::catch_up_tracker::CatchUpTracker;
 use crate::codec::{self, Encoded, Malformed, PayloadReader};
 use crate::commit_notice::{Holding, UrgentCommits, coalesce};
+use crate::disk::disk_report_of;
 use crate::runtime::VOTE_TIMEOUT;
 use crate::snapshot::{OutgoingSnapshot, SnapshotFiles};
 use crate::types::{
@@ -43,6 +44,8 @@ pub(crate) const KIND_DISK: u8 = 16;
 /// The time that a follower has to make entries durable and respond. It exceeds any healthy fsync: heartbeats maintain
 /// the leadership meanwhile, and an earlier timeout would only resend the same entries.
 const APPEND_TIMEOUT: Duration = Duration::from_secs(5);
+/// The interval of pings while a voter syncs its vote. A control connection is closed after a second without any response.
+const VOTE_PING_PERIOD: Duration = Duration::from_millis(250);
 
 /// Creates openraft's connections to members.
 pub(crate) struct ConnectionFactory {
@@ -217,14 +220,17 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
         option: RPCOption,
     ) -> Result<VoteResponse, RPCError<TypeConfig>> {
         let payload = codec::encode(&[], &request);
-        self.call(
-            CallChannel::Control,
-            KIND_VOTE,
-            payload,
-            VOTE_TIMEOUT.max(option.hard_ttl()),
-            RPCTypes::Vote,
-        )
-        .await
+        let timeout = VOTE_TIMEOUT.max(option.hard_ttl());
+        let keep_alive = async {
+            loop {
+                tokio::time::sleep(VOTE_PING_PERIOD).await;
+                disk_report_of(&self.peer()).await;
+            }
+        };
+        tokio::select! {
+            response = self.call(CallChannel::Control, KIND_VOTE, payload, timeout, RPCTypes::Vote) => response,
+            never = keep_alive => never,
+        }
     }
 
     async fn pre_vote(
