@@ -10,6 +10,7 @@ IN_ENV := .ci/in-build-env
 # All commands select the whole workspace: a smaller selection can change the features of shared dependencies, and
 # so compile them again.
 SELECTION := --workspace --locked
+SIM := $(IN_ENV) .ci/run-sim $(if $(FOCUS),--focus='$(FOCUS)')
 
 .PHONY: bench dist e2e e2e-kind help image manual pgo release-build run schemathesis sim soak soak-status test test-ecosystem verify
 
@@ -59,11 +60,11 @@ test-ecosystem:
 
 sim:
 ifneq ($(SEED),)
-	@$(IN_ENV) .ci/run-sim replay '$(SEED)' $(if $(BUGS),--bug='$(BUGS)') $(if $(LOG),--log='$(LOG)')
+	@$(SIM) replay '$(SEED)' $(if $(BUGS),--bug='$(BUGS)') $(if $(LOG),--log='$(LOG)')
 else ifneq ($(BUGS),)
-	@$(IN_ENV) .ci/run-sim bugs $(filter-out all,$(BUGS))
+	@$(SIM) bugs $(filter-out all,$(BUGS))
 else
-	@$(IN_ENV) .ci/run-sim sweep --minutes='$(or $(MINUTES),10)'
+	@$(SIM) sweep --minutes='$(or $(MINUTES),10)'
 endif
 
 bench:

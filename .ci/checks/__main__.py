@@ -47,6 +47,7 @@ def test_all() -> bool:
     for command in (
         # The development build, because an optimized one would compile everything a second time.
         "SIM_PROFILE=dev .ci/run-sim sweep --first 8 --seeds 12 --repeat-every 8 --all-commands",
+        "SIM_PROFILE=dev .ci/run-sim sweep --first 6 --seeds 6 --focus slow-election",
         "SIM_PROFILE=dev .ci/run-sim bugs --first 3 --seeds 10 answer-before-fsync guard-before-propose",
         "cargo test --workspace --locked --doc",
         "python3 -B -m unittest discover --buffer -s .ci",

@@ -29,6 +29,15 @@ use tracing_subscriber::filter::Targets;
 
 /// Runs Holdfast clusters in a deterministic simulation.
 #[derive(Parser)]
+struct Arguments {
+    /// Repeats one rare incident, instead of choosing each round at random.
+    #[arg(long, global = true)]
+    focus: Option<settings::Focus>,
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(clap::Subcommand)]
 enum Command {
     /// Runs many seeds on all cores.
     Sweep(sweep::SweepOptions),
@@ -47,7 +56,8 @@ enum Command {
     },
     /// Enables one seeded bug after another, and counts the seeds that it takes to find each.
     Bugs {
-        /// All by default.
+        /// Bugs, or groups of them.
+        #[arg(default_values = ["safety", "liveness"])]
         names: Vec<String>,
         /// The first seed.
         #[arg(long, default_value_t = 1)]
@@ -72,15 +82,16 @@ fn main() -> anyhow::Result<ExitCode> {
         cfg!(debug_assertions),
         "the simulation needs a development build, whose nodes report their steps"
     );
-    let has_passed = match Command::parse() {
-        Command::Sweep(options) => sweep::sweep(&options)?,
-        Command::Replay { seed, bug, log } => sweep::replay(seed, bug.as_deref(), &log)?,
-        Command::Bugs { names, first, seeds } => sweep::find_bugs(&names, first, seeds)?,
+    let Arguments { focus, command } = Arguments::parse();
+    let has_passed = match command {
+        Command::Sweep(options) => sweep::sweep(&options, focus)?,
+        Command::Replay { seed, bug, log } => sweep::replay(seed, focus, bug.as_deref(), &log)?,
+        Command::Bugs { names, first, seeds } => sweep::find_bugs(&names, focus, first, seeds)?,
         Command::Run { seed, bug, log } => {
             bug.as_deref().map(holdfast::choose_seeded_bug);
             os::boot(seed);
             report::start(log);
-            scenario::run(seed)
+            scenario::run(seed, focus)
         }
     };
     Ok(if has_passed { ExitCode::SUCCESS } else { ExitCode::FAILURE })

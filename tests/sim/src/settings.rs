@@ -38,8 +38,31 @@ pub enum Feature {
     History,
 }
 
+/// A rare incident that makes up every round of a run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum, strum::Display)]
+#[strum(serialize_all = "kebab-case")]
+pub enum Focus {
+    /// The leader dies while all disks are very slow.
+    SlowElection,
+    /// All disks hang.
+    HungDisks,
+    /// Schema validation is slow.
+    SlowValidation,
+}
+
+impl Focus {
+    const fn features(self) -> &'static [Feature] {
+        match self {
+            Self::SlowElection => &[Feature::Keys],
+            Self::HungDisks => &[Feature::Locks, Feature::LateKeepalives],
+            Self::SlowValidation => &[Feature::Locks, Feature::Schemas],
+        }
+    }
+}
+
 #[derive(Debug)]
 pub struct Settings {
+    pub focus: Option<Focus>,
     /// Every eighth seed has all features and the scripted faults, so that even a short sweep covers them.
     pub is_complete: bool,
     pub voters: usize,
@@ -74,6 +97,7 @@ impl Settings {
             _ => random_bool(0.55),
         };
         Self {
+            focus: None,
             is_complete,
             voters,
             hosts: voters + 1,
@@ -91,6 +115,12 @@ impl Settings {
             sync_time: micros(100)..micros(pick(&[500, 3_000, 10_000])),
             drift,
         }
+    }
+
+    pub fn focused(seed: u64, focus: Focus) -> Self {
+        let (voters, mut all) = (pick(&[3, 5]), std::iter::repeat_with(|| Self::random(seed)));
+        let settings = all.find(|settings| settings.voters == voters).expect("the sequence has no end");
+        Self { focus: Some(focus), is_complete: false, features: focus.features().to_vec(), ..settings }
     }
 
     pub fn has(&self, feature: Feature) -> bool {

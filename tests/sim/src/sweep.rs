@@ -15,18 +15,20 @@ use tracing_subscriber::filter::Targets;
 use crate::coverage::Goal;
 use crate::os::{ms, secs};
 use crate::report::{RESULT_FILE, RunResult};
+use crate::settings::Focus;
 
 /// The real time after which a run counts as hung.
 const RUN_TIMEOUT_SECONDS: u64 = 300;
 /// A sweep must send every command from this many simulated seconds on, and reach every rare state from the second number on.
 const COVERAGE_SECONDS: (f64, f64) = (5_000.0, 20_000.0);
 
-const BUGS: &str = "vote-not-fsynced answer-before-fsync session-check-dropped expiry-without-leader-check fifo-by-arrival
+const SAFETY_BUGS: &str = "result-depends-on-batch expiry-without-leader-check unknown-reported-as-refused
+    forward-not-bound-to-term expiry-outcome-forgotten vote-not-fsynced answer-before-fsync session-check-dropped fifo-by-arrival
     release-by-lock-name replay-reevaluated guard-before-propose keepalive-from-memory leadership-unconfirmed watch-past-skipped
-    watch-resume-inclusive change-stops-writes log-dropped-under-join row-lost row-unwritten result-depends-on-batch
-    expiry-outcome-forgotten unknown-reported-as-refused removal-ignores-lag heartbeat-waits-for-disk probe-displaces-appends
-    hung-leader-stays starved-leader-stays stalled-follower-ready revision-without-notice forward-not-bound-to-term
-    locks-share-write-lane slow-disk-is-dead scans-pause zookeeper-reply-before-event";
+    watch-resume-inclusive row-lost row-unwritten zookeeper-reply-before-event";
+const LIVENESS_BUGS: &str = "probe-displaces-appends removal-ignores-lag locks-share-write-lane change-stops-writes
+    log-dropped-under-join heartbeat-waits-for-disk hung-leader-stays starved-leader-stays stalled-follower-ready
+    revision-without-notice slow-disk-is-dead scans-pause";
 
 #[derive(clap::Args)]
 pub struct SweepOptions {
@@ -47,7 +49,7 @@ pub struct SweepOptions {
     all_commands: bool,
 }
 
-fn run_seed(seed: u64, bug: Option<&str>, log: Option<&Targets>) -> Result<RunResult> {
+fn run_seed(seed: u64, focus: Option<Focus>, bug: Option<&str>, log: Option<&Targets>) -> Result<RunResult> {
     if let Some(bug) = bug {
         SeededBug::from_str(bug, false).ok().with_context(|| format!("there is no seeded bug {bug:?}"))?;
     }
@@ -55,6 +57,7 @@ fn run_seed(seed: u64, bug: Option<&str>, log: Option<&Targets>) -> Result<RunRe
     let mut command = Command::new("/proc/self/exe");
     command
         .args(["run", &seed.to_string()])
+        .args(focus.map(|focus| format!("--focus={focus}")))
         .args(bug.map(|bug| format!("--bug={bug}")))
         .args(log.map(|log| format!("--log={log}")));
     // Nodes read their flags from the environment too.
@@ -105,28 +108,37 @@ fn on_all_cpus<T: Send>(work: impl Fn(u64) -> Option<Result<T>> + Sync) -> Resul
     })
 }
 
-pub fn replay(seed: u64, bug: Option<&str>, log: &Targets) -> Result<bool> {
+/// Returns the variables of `make sim` that replay a run.
+fn variables(seed: u64, focus: Option<Focus>) -> String {
+    format!("SEED={seed}{}", focus.map(|focus| format!(" FOCUS={focus}")).unwrap_or_default())
+}
+
+pub fn replay(seed: u64, focus: Option<Focus>, bug: Option<&str>, log: &Targets) -> Result<bool> {
     let RunResult { seconds, trace_hash, failure, .. } =
-        on_all_cpus(|number| (number == 0).then(|| run_seed(seed, bug, Some(log))))?.remove(0);
+        on_all_cpus(|number| (number == 0).then(|| run_seed(seed, focus, bug, Some(log))))?.remove(0);
     let verdict = failure.as_ref().map_or("passed".to_owned(), |failure| format!("FAILED {failure}"));
     println!("{seconds:9.3} == seed {seed}, trace hash {trace_hash:016x}: {verdict}");
     Ok(failure.is_none())
 }
 
-pub fn sweep(options: &SweepOptions) -> Result<bool> {
+pub fn sweep(options: &SweepOptions, focus: Option<Focus>) -> Result<bool> {
     let (first, began) = (options.first.unwrap_or_else(|| rand::random::<u32>().into()), Instant::now());
     println!("Simulating seeds from {first} on.");
     let run = |number: u64| {
         let (seed, began) = (first.wrapping_add(number), Instant::now());
-        let mut result = run_seed(seed, None, None)?;
+        let mut result = run_seed(seed, focus, None, None)?;
         let (cost, is_repeated) =
             (began.elapsed().as_secs_f64(), (number + 1).is_multiple_of(options.repeat_every));
-        if is_repeated && run_seed(seed, None, None)?.trace_hash != result.trace_hash {
+        if is_repeated && run_seed(seed, focus, None, None)?.trace_hash != result.trace_hash {
             result.failure =
                 Some(format!("determinism: a second run has another trace hash; {:?}", result.failure));
         }
         if let Some(failure) = &result.failure {
-            println!("FAILED at {:.3} s, replay with `make sim SEED={seed}`: {failure}", result.seconds);
+            println!(
+                "FAILED at {:.3} s, replay with `make sim {}`: {failure}",
+                result.seconds,
+                variables(seed, focus)
+            );
         }
         Ok((result, cost, is_repeated))
     };
@@ -141,7 +153,9 @@ pub fn sweep(options: &SweepOptions) -> Result<bool> {
     let count = |goal| runs.iter().filter_map(|(result, ..)| result.reached.get(goal)).sum::<u64>();
     let reached: BTreeMap<_, _> = Goal::VARIANTS.iter().map(|goal| (*goal, count(goal))).collect();
     let is_due = |goal: Goal| {
-        if goal.is_command() {
+        if focus.is_some() {
+            false
+        } else if goal.is_command() {
             options.all_commands || COVERAGE_SECONDS.0 <= seconds
         } else {
             COVERAGE_SECONDS.1 <= seconds
@@ -163,20 +177,26 @@ pub fn sweep(options: &SweepOptions) -> Result<bool> {
     Ok(failed == 0 && missed.is_empty())
 }
 
-pub fn find_bugs(names: &[String], first: u64, seeds: u64) -> Result<bool> {
-    let bugs: Vec<_> = if names.is_empty() {
-        BUGS.split_whitespace().collect()
-    } else {
-        names.iter().map(String::as_str).collect()
-    };
+pub fn find_bugs(names: &[String], focus: Option<Focus>, first: u64, seeds: u64) -> Result<bool> {
+    let groups = names.iter().map(|name| match name.as_str() {
+        "safety" => SAFETY_BUGS,
+        "liveness" => LIVENESS_BUGS,
+        bug => bug,
+    });
+    let bugs: Vec<_> = groups.flat_map(str::split_whitespace).collect();
     let find = |bug: &&str| {
+        let focus = focus.or(match *bug {
+            "expiry-outcome-forgotten" => Some(Focus::HungDisks),
+            "locks-share-write-lane" => Some(Focus::SlowValidation),
+            _ => None,
+        });
         for seed in first..first + seeds {
-            let Some(failure) = run_seed(seed, Some(bug), None)?.failure else { continue };
-            if let Some(failure) = run_seed(seed, None, None)?.failure {
-                println!("FAILED {bug}: seed {seed} also fails without the bug: {failure}");
+            let Some(failure) = run_seed(seed, focus, Some(bug), None)?.failure else { continue };
+            if let Some(failure) = run_seed(seed, focus, None, None)?.failure {
+                println!("FAILED {bug}: {} also fails without the bug: {failure}", variables(seed, focus));
                 return Ok(false);
             }
-            println!("{bug}: found by seed {seed}: {failure:.200}");
+            println!("{bug}: found by {}: {failure:.200}", variables(seed, focus));
             return Ok(true);
         }
         println!("FAILED {bug}: not found in {seeds} seeds");

@@ -122,6 +122,9 @@ impl FaultKind {
             Self::ClientLink => {
                 either(&[CLIENTS], Traffic::All, pick(&[LOSS, LinkEffect::Hold, LinkEffect::Reset]))
             }
+            Self::SlowDisk if cluster.settings.focus.is_some() => {
+                Effect::Disk(DiskFault::Slow(ms(2_500)..ms(3_000)))
+            }
             Self::SlowDisk => Effect::Disk(DiskFault::Slow(pick(&[
                 ms(20)..ms(200),
                 ms(300)..ms(700),

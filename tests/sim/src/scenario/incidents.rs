@@ -14,7 +14,7 @@ use crate::cluster::Cluster;
 use crate::expectation::Expectation;
 use crate::model::model;
 use crate::os::{self, HostId, ms, secs};
-use crate::settings::{Feature, pick, random_ms};
+use crate::settings::{Feature, Focus, pick, random_ms};
 use crate::workloads;
 
 pub async fn on_one_node(cluster: &'static Cluster) {
@@ -67,8 +67,13 @@ pub async fn on_all_nodes(cluster: &'static Cluster) {
         (pick(&[GossipLoss, WallClockJump]), Expectation::Prompt),
     ]);
     let has_slow_schema = cluster.settings.has(Feature::Schemas) && random_bool(0.3);
-    let (kind, expectation) =
-        if has_slow_schema { (SlowValidation, Expectation::PromptLocks) } else { (kind, expectation) };
+    let focus = cluster.settings.focus.or(has_slow_schema.then_some(Focus::SlowValidation));
+    let (kind, expectation) = match focus {
+        Some(Focus::SlowElection) => (SlowDisk, Expectation::Leases),
+        Some(Focus::HungDisks) => (HungDisk, Expectation::Leases),
+        Some(Focus::SlowValidation) => (SlowValidation, Expectation::PromptLocks),
+        None => (kind, expectation),
+    };
     // The fault is most dangerous while an expiry is on its way through the log.
     let until = os::now() + secs(4);
     while os::now() < until && !model().locks.is_expiry_near() {
@@ -84,13 +89,18 @@ pub async fn on_all_nodes(cluster: &'static Cluster) {
         check!("readiness", ready.contains(&true), "no node is ready, although all have the same fault");
     }
     let leader = model().log.leader();
-    if kind != HungDisk && model().log.has_quorum_without(&[leader]) && random_bool(0.4) {
+    if kind != HungDisk
+        && model().log.has_quorum_without(&[leader])
+        && (focus == Some(Focus::SlowElection) || random_bool(0.4))
+    {
         Expectation::Nothing.begin();
         let _crash = Fault::begin(cluster, pick(&[Kill, PowerCut]), vec![leader]);
         let is_replaced = async || {
             (model().log.leader() != leader).then_some(()).context("no other leader has committed an entry")
         };
-        liveness::eventually("an election", secs(5) + 20 * fault.sync_time().end, is_replaced).await;
+        // Syncs of about equal length are predictable, so two terms must be enough.
+        let syncs = if focus == Some(Focus::SlowElection) { 12 } else { 20 };
+        liveness::eventually("an election", secs(5) + syncs * fault.sync_time().end, is_replaced).await;
     }
 }
 

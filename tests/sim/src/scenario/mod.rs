@@ -24,19 +24,20 @@ use crate::cluster::Cluster;
 use crate::expectation::Expectation;
 use crate::model::{self, model};
 use crate::os::{self, HostId, secs};
-use crate::settings::{Feature, Settings, pick, random_ms};
+use crate::settings::{Feature, Focus, Settings, pick, random_ms};
 use crate::workloads::{self, LOAD, Load};
 
 /// No round begins after this time.
 const RUN_TIME: Duration = secs(50);
 
-pub fn run(seed: u64) -> ! {
+pub fn run(seed: u64, focus: Option<Focus>) -> ! {
     crate::globals::prepare();
     holdfast_raft::probe::observe(model::observe);
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().build().expect("start a runtime");
     let tasks = LocalSet::new();
-    tasks.block_on(&runtime, run_rounds(Settings::random(seed)));
+    let settings = focus.map_or_else(|| Settings::random(seed), |focus| Settings::focused(seed, focus));
+    tasks.block_on(&runtime, run_rounds(settings));
     crate::report::finish(None)
 }
 
@@ -69,6 +70,7 @@ async fn run_rounds(settings: Settings) {
         sleep(if is_long { secs(130) } else { random_ms(2_100..4_000) }).await;
         model().locks.check_no_idle_waiter(os::now() - secs(2));
         match random_range(0..15) {
+            _ if cluster.settings.focus.is_some() => incidents::on_all_nodes(cluster).await,
             0..5 => storm(cluster).await,
             5..9 => incidents::on_one_node(cluster).await,
             9..12 => incidents::on_all_nodes(cluster).await,
