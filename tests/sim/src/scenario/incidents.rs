@@ -83,6 +83,9 @@ pub async fn on_all_nodes(cluster: &'static Cluster) {
     let fault = Fault::begin(cluster, kind, cluster.hosts().collect());
     for _ in 0..random_range(2..8) {
         sleep(secs(3)).await;
+        if kind == SlowValidation {
+            workloads::start_session_behind_writes(cluster).await;
+        }
         let ready =
             futures_util::future::join_all(cluster.hosts().map(|host| liveness::is_ready(cluster, host)))
                 .await;

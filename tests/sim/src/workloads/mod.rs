@@ -113,6 +113,20 @@ pub async fn claim_at_once(cluster: &'static Cluster) {
     futures_util::future::join_all((0..12).map(|_| single_attempts::claim(&actor))).await;
 }
 
+/// Starts a session while several writes of the same client are in flight.
+pub async fn start_session_behind_writes(cluster: &'static Cluster) {
+    let actor = &Actor::new(cluster);
+    let write = async |number: u64| {
+        sleep(os::ms(10 * number)).await;
+        keys::write(actor).await
+    };
+    tokio::join!(futures_util::future::join_all((0..6).map(write)), async {
+        sleep(os::ms(60)).await;
+        let start = actor.client.session(secs(3)).start();
+        actor.timed(Expectation::PromptLocks, "a new session", start).await.ok()?.end().await.ok()
+    });
+}
+
 pub fn unique_id(kind: &str) -> String {
     static NEXT: AtomicU64 = AtomicU64::new(1);
     format!("{kind}-{}", NEXT.fetch_add(1, Ordering::Relaxed))
