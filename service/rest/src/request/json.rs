@@ -110,12 +110,13 @@ fn with_plain_integers(text: Bytes) -> Option<Bytes> {
     Some(rewritten.into())
 }
 
-/// Returns the value of a JSON number that is written as a float and is a non-negative integer.
+/// Returns the value of a JSON number that is written as a float and is an integer.
 fn whole_float(token: &[u8]) -> Option<f64> {
     serde_json::from_slice::<serde_json::Number>(token).ok().filter(serde_json::Number::is_f64)?;
     // serde_json checks the syntax, but does not always round to the nearest float.
     let number: f64 = std::str::from_utf8(token).ok()?.parse().ok()?;
-    (number.is_sign_positive() && number < EXACT_FLOAT_LIMIT && number.fract() == 0.0).then_some(number)
+    // The addition turns -0, which serde_json reads as a float, into 0.
+    (number.abs() < EXACT_FLOAT_LIMIT && number.fract() == 0.0).then_some(number + 0.0)
 }
 
 fn shortened(mut text: String) -> String {
@@ -222,24 +223,16 @@ mod tests {
             rewritten(r#"{"a":30000.0,"b":[3e4,1.5E1,0.0]}"#),
             r#"{"a":30000  ,"b":[30000,15   ,0  ]}"#
         );
+        assert_eq!(rewritten("[-1.0,-0.0]"), "[-1  ,0   ]");
         assert_eq!(rewritten("9007199254740991.0"), "9007199254740991  ");
         assert_eq!(rewritten(r#"["\\",1.0]"#), r#"["\\",1  ]"#);
     }
 
     #[test]
     fn strings_fractions_and_malformed_numbers_are_unchanged() {
-        for text in [
-            r#""1.0""#,
-            r#""\" 1.0""#,
-            "1.5",
-            "-1.0",
-            "-0.0",
-            "1.",
-            "01.0",
-            "9007199254740993.0",
-            "7",
-            "\"\\",
-        ] {
+        for text in
+            [r#""1.0""#, r#""\" 1.0""#, "1.5", "-1.5", "1.", "01.0", "9007199254740993.0", "7", "\"\\"]
+        {
             assert_eq!(rewritten(text), text);
         }
     }
