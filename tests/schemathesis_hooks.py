@@ -2,6 +2,25 @@
 
 import schemathesis
 
+# Rules that depend on the state of the store, on several fields or on the syntax within a field. Any other 400 is a failure.
+RULES_BEYOND_THE_SCHEMA = (
+    "the requested revision does not exist yet",
+    "cannot be lowered",
+    "prefix is only the scope of prune and unchanged_since",
+    "appears more than once in this batch",
+    "add all=true if that is intended",
+    "it must be the next of an earlier response",
+    "prune and unchanged_since require a prefix",
+    "confirm it with all",
+    "an ACL entry must be like",
+    "give either a key or a prefix",
+    "only start takes steps and pause_ms",
+    "a step has either a percent from 1 to 100, or labels",
+    "needs the id that the first step returned",
+    "release names the new claim",
+    "the schema is invalid",
+)
+
 
 def name_of(item):
     """What must be there once in a list: the lock of a set, the key of an operation."""
@@ -35,3 +54,20 @@ def before_call(context, case, kwargs):
     # Cursors and ids of events come from earlier answers.
     headers.pop("Last-Event-ID", None)
     (case.query or {}).pop("cursor", None)
+
+
+@schemathesis.hook
+def filter_failure(context, failure, case, response):
+    """Keeps a failure, unless it is documented behavior that a schema cannot express."""
+    kind = type(failure).__name__
+    if response.status_code == 431:
+        return len(response.request.url) < 63 << 10
+    if kind == "RejectedPositiveData":
+        return not any(rule in response.text for rule in RULES_BEYOND_THE_SCHEMA)
+    if kind == "AcceptedNegativeData":
+        # OpenAPI has no unsigned format, so these fields are int64.
+        is_unsigned = "greater than maximum" in failure.message and str(1 << 63) in str(case.body)
+        is_any_key = "any_key=true" in response.request.url and "key: " in failure.message
+        return not (is_unsigned or is_any_key)
+    # A value is bytes, but it is parsed if it was stored as JSON.
+    return not (kind == "JsonSchemaError" and failure.schema == {"type": "string", "format": "binary"})

@@ -18,6 +18,13 @@ fn field_limits() -> Vec<(&'static str, &'static str, Value)> {
     let list = |length_max: usize| json!({ "maxItems": length_max });
     let folder = json!({ "type": "string", "maxLength": limits::KEY_BYTES_MAX, "pattern": "(^|/)$" });
     let layers = || json!({ "minItems": 1, "maxItems": limits::LAYERS_MAX, "items": folder });
+    let labels = || {
+        json!({
+            "maxProperties": limits::SESSION_LABELS_MAX,
+            "propertyNames": narrowed(text(limits::LABEL_BYTES_MAX), &json!({ "minLength": 1 })),
+            "additionalProperties": narrowed(text(limits::LABEL_BYTES_MAX), &json!({ "type": "string" })),
+        })
+    };
     let put = |schema| {
         [
             (schema, "key", config_key()),
@@ -43,15 +50,8 @@ fn field_limits() -> Vec<(&'static str, &'static str, Value)> {
             narrowed(number(0, limits::LOCK_DELAY_MS_MAX), &json!({ "default": 0 })),
         ),
         ("SessionRequest", "name", text(limits::LABEL_BYTES_MAX)),
-        (
-            "SessionRequest",
-            "labels",
-            json!({
-                "maxProperties": limits::SESSION_LABELS_MAX,
-                "propertyNames": narrowed(text(limits::LABEL_BYTES_MAX), &json!({ "minLength": 1 })),
-                "additionalProperties": narrowed(text(limits::LABEL_BYTES_MAX), &json!({ "type": "string" })),
-            }),
-        ),
+        ("SessionRequest", "labels", labels()),
+        ("KeepalivesRequest", "sessions", json!({ "items": narrowed(id(), &json!({ "type": "string" })) })),
         ("ClaimRequest", "session", id()),
         ("ClaimRequest", "ttl_ms", ttl()),
         ("ClaimRequest", "wait_ms", wait()),
@@ -79,6 +79,8 @@ fn field_limits() -> Vec<(&'static str, &'static str, Value)> {
         ("RolloutRequest", "steps", list(limits::ROLLOUT_STEPS_MAX)),
         ("RolloutRequest", "pause_ms", number(0, limits::ROLLOUT_PAUSE_MS_MAX)),
         ("RolloutStep", "percent", number(1, 100)),
+        ("RolloutStep", "labels", labels()),
+        ("ConsumerReport", "labels", labels()),
         ("ConsumerReport", "prefixes", layers()),
         ("ConsumerReport", "id", text(limits::ID_BYTES_MAX)),
         ("ConsumerReport", "name", text(limits::LABEL_BYTES_MAX)),

@@ -16,7 +16,7 @@ pub(super) fn routes() -> Vec<Route> {
     let changes = |route: Route| {
         shows(route)
             .about("It also applies to the existing history, from the next periodic compaction on.")
-            .takes::<RetentionChange>(json!({ "versions": 200 }))
+            .may_take::<RetentionChange>(json!({ "versions": 200 }))
             .errors(&[ErrorCode::OutOfRange])
             .asks_the_leader()
             .raises_the_level()
