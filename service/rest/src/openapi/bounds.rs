@@ -102,6 +102,7 @@ fn field_limits() -> Vec<(&'static str, &'static str, Value)> {
         ),
         ("BatchRequest", "prefix", json!({ "maxLength": limits::KEY_BYTES_MAX })),
         ("BatchRequest", "unchanged_since", revision()),
+        ("Znode", "data_base64", json!({ "pattern": BASE64 })),
         ("TxnKey", "key", config_key()),
         ("BootstrapRequest", "cluster_id", json!({ "pattern": "^[A-Za-z0-9_.-]{1,64}$" })),
         ("AddMemberRequest", "name", text(253)),
