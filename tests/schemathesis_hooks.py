@@ -1,8 +1,8 @@
-"""What no client does, though the description allows it. Loaded by schemathesis, see `schemathesis.toml`."""
+"""Adjusts generated requests, and drops expected failures. Loaded by schemathesis, see `schemathesis.toml`."""
 
 import schemathesis
 
-# Rules that depend on the state of the store, on several fields or on the syntax within a field. Any other 400 is a failure.
+# Rules that depend on the state of the store, on several fields or on the syntax within a field.
 RULES_BEYOND_THE_SCHEMA = (
     "the requested revision does not exist yet",
     "cannot be lowered",
