@@ -19,6 +19,10 @@ RULES_BEYOND_THE_SCHEMA = (
     "needs the id that the first step returned",
     "release names the new claim",
     "the schema is invalid",
+    "from_revision and initial cannot be used together",
+    "key and prefix cannot be used together",
+    "node_id does not match this node's id",
+    "must name the election in the request path",
 )
 
 
@@ -37,6 +41,9 @@ def before_call(context, case, kwargs):
     # A request that is wrong on purpose stays as it is.
     if case.meta is None or case.meta.generation.mode != schemathesis.GenerationMode.POSITIVE:
         return
+    if "{namespace}/" in case.path:
+        # A generated namespace does not exist, so the request would get no further than a 404.
+        case.path_parameters["namespace"] = "default"
     if isinstance(case.body, dict):
         if isinstance(case.body.get("wait_ms"), (int, float)):
             # Nobody here lets go of a lock that is waited for.
@@ -48,6 +55,9 @@ def before_call(context, case, kwargs):
     # An empty header says nothing that a pattern could allow.
     for name in [name for name, value in headers.items() if value == ""]:
         headers.pop(name)
+    if "Idempotency-Key" in headers:
+        # Generated keys repeat, and a request with the key of another one is not executed.
+        headers["Idempotency-Key"] = case.id
     if "If-Match" in headers:
         # One of the two conditions, not both.
         headers.pop("If-None-Match", None)
@@ -63,11 +73,18 @@ def filter_failure(context, failure, case, response):
     if response.status_code == 431:
         return len(response.request.url) < 63 << 10
     if kind == "RejectedPositiveData":
-        return not any(rule in response.text for rule in RULES_BEYOND_THE_SCHEMA)
+        # The name in a guard is percent-encoded, so its pattern lacks the rules of names.
+        is_guard = "Holdfast-Guard" in response.request.headers and "name is malformed" in response.text
+        return not (is_guard or any(rule in response.text for rule in RULES_BEYOND_THE_SCHEMA))
+    if kind == "UseAfterFree":
+        # A watch from an earlier revision replays the deletion.
+        return not (case.path.endswith("/events") and "from_revision" in (case.query or {}))
     if kind == "AcceptedNegativeData":
         # OpenAPI has no unsigned format, so these fields are int64.
         is_unsigned = "greater than maximum" in failure.message and str(1 << 63) in str(case.body)
         is_any_key = "any_key=true" in response.request.url and "key: " in failure.message
-        return not (is_unsigned or is_any_key)
+        # After `before_call` sets the namespace, a valid path is validated again in its percent-encoded form.
+        is_valid = "Invalid component: positive test case" in failure.message
+        return not (is_unsigned or is_any_key or is_valid)
     # A value is bytes, but it is parsed if it was stored as JSON.
     return not (kind == "JsonSchemaError" and failure.schema == {"type": "string", "format": "binary"})
