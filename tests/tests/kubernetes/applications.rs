@@ -49,6 +49,8 @@ async fn start(
     has_credentials: bool,
 ) -> Result<()> {
     let mut container = json!({ "name": "cli", "image": format!("{REPOSITORY}:{TAG}"), "args": args });
+    // Without a request, a pod on a busy node gets almost no CPU, and its own timeouts expire.
+    container["resources"] = json!({ "requests": { "cpu": "50m" } });
     // Kubernetes' default. The local cluster evicts after 20 s, and a node can be NotReady for that long after an outage.
     let tolerations = ["not-ready", "unreachable"].map(|taint| {
         json!({ "key": format!("node.kubernetes.io/{taint}"), "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": 300 })

@@ -124,8 +124,7 @@ impl Suite {
 
     async fn dump(&self) -> Result<String> {
         let script = repository("tests/kube/dump");
-        run(script.to_str().context("the script has a path in UTF-8")?, &[self.kube.namespace()], "")
-            .await?
-            .text()
+        let namespaces = [self.kube.namespace(), crate::tour::SYSTEM];
+        run(script.to_str().context("the script has a path in UTF-8")?, &namespaces, "").await?.text()
     }
 }
