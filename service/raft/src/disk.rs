@@ -129,6 +129,12 @@ impl Handle {
         self.is_full() && self.adds_data(command)
     }
 
+    /// Waits until this node's own disk has no space for more data.
+    pub(super) async fn wait_until_full(&self) {
+        // The sender lives as long as the handle.
+        let _ = self.inner.data.watch_space().wait_for(|space| space.fullness != Fullness::Ample).await;
+    }
+
     fn adds_data(&self, command: &Command) -> bool {
         match command {
             Command::As { command, .. } | Command::Annotated { command, .. } => self.adds_data(command),

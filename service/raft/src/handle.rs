@@ -43,6 +43,9 @@ pub(super) const IN_FLIGHT_MAX: usize = 4_096;
 /// Additional capacity for high-priority proposals, so that releases succeed under overload. It exceeds the number of
 /// API connections, each of which has one request at a time, so no release is rejected.
 const IN_FLIGHT_RESERVE: usize = 32_768;
+/// A queued proposal of this size is rejected if the disk fills up meanwhile, because the queue could use up the disk reserve.
+/// [`IN_FLIGHT_MAX`] smaller ones cannot.
+const RECHECKED_BYTES_MIN: usize = 1 << 10;
 /// The time after which the outcome of a proposal is reported as unknown.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a read waits for the round that confirms the leader.
@@ -430,12 +433,26 @@ impl Handle {
             return Err(ProposeError::Overloaded);
         }
         let term = PROPOSAL_TERM.try_with(|term| *term).unwrap_or(leader.term.0);
+        let is_large = RECHECKED_BYTES_MIN <= bytes.len();
         let mut proposed = self.inner.proposer.propose(&self.raft, bytes, priority, term);
         // Checked after queueing, so that a concurrent quorum loss either rejects this proposal or is seen here.
         if self.has_lost_quorum() && proposed.cancel() {
             return Err(ProposeError::NoQuorum);
         }
-        let outcome = tokio::time::timeout(PROPOSE_TIMEOUT, proposed.outcome()).await;
+        let outcome = tokio::time::timeout(PROPOSE_TIMEOUT, async {
+            if is_large {
+                tokio::select! {
+                    biased;
+                    outcome = proposed.outcome() => return outcome,
+                    () = Box::pin(self.wait_until_full()) => {}
+                }
+                if self.lacks_space_for(&proposal.command) && proposed.cancel() {
+                    return Err(ProposeError::DiskReserve);
+                }
+            }
+            proposed.outcome().await
+        })
+        .await;
         drop(permit);
         match outcome {
             Ok(outcome) => outcome,

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use holdfast_core::domain::Command;
-use holdfast_core::{Member, NodeId};
+use holdfast_core::domain::{Command, Precondition, PutConfig};
+use holdfast_core::{ConfigKey, Member, NamespaceName, NodeId};
 use holdfast_peer::{CallChannel, FileSpec, PeerIdentity, PeerMetrics, PeerPool, PeerService as _};
 use holdfast_storage::data_dir::{DataDir, ExpectedIdentity};
+use holdfast_storage::space::{Fullness, Space};
 use openraft::storage::RaftSnapshotBuilder as _;
 use tempfile::TempDir;
 use tokio_util::sync::CancellationToken;
@@ -195,6 +196,32 @@ async fn a_proposal_of_another_term_is_not_appended() {
     let propose_in = |term| Handle::only_in_term(term, handle.propose(Command::Tick, None));
     let (stale, current) = tokio::join!(propose_in(term - 1), propose_in(term));
     assert_eq!((stale.map(drop), current.map(drop)), (Err(ProposeError::NotLeading), Ok(())));
+    assert_eq!(handle.applied().index, Some(before + 1));
+    handle.shutdown().await;
+}
+
+#[tokio::test]
+async fn a_queued_value_is_not_appended_once_the_disk_is_full() {
+    let dir = TempDir::new().unwrap();
+    let (_peers, handle) = follower(&dir).await;
+    handle.initialize(Member::default()).await.unwrap();
+    drop(handle.watch_status().wait_for(|now| now.leading.is_some()).await.unwrap());
+    let before = handle.applied().index.unwrap();
+    let put = Command::PutConfig(PutConfig {
+        namespace: NamespaceName::default_namespace(),
+        key: ConfigKey::new("key").unwrap(),
+        value: vec![0; 64 << 10].into(),
+        content_type: "text/plain".to_owned(),
+        session: None,
+        guard: None,
+        managed_by: String::new(),
+        precondition: Precondition::None,
+    });
+    let fill =
+        async { handle.inner.data.report_space(Space { fullness: Fullness::Reserve, ..Space::default() }) };
+    let (put, tick, ()) =
+        tokio::join!(biased; handle.propose(put, None), handle.propose(Command::Tick, None), fill);
+    assert_eq!((put.map(drop), tick.map(drop)), (Err(ProposeError::DiskReserve), Ok(())));
     assert_eq!(handle.applied().index, Some(before + 1));
     handle.shutdown().await;
 }

@@ -22,6 +22,7 @@ use holdfast_storage::maintenance::{Compactions, FILE_BYTES, RECLAIM_BYTES_MIN, 
 use holdfast_storage::reserve::ReserveFile;
 use holdfast_storage::space::{DiskSize, Fullness, Space};
 use holdfast_storage::state_db::StateDb;
+use tokio::task::JoinHandle;
 
 /// The default reserve is the disk size divided by this.
 const RESERVE_SHARE: u64 = 20;
@@ -46,8 +47,8 @@ const HYSTERESIS_BYTES: u64 = 16 << 20;
 const FILL_BYTES_PER_MS: u64 = 1 << 20;
 /// The longest interval between two checks.
 const CHECK_PERIOD_MAX: Duration = Duration::from_secs(1);
-/// The shortest interval between two checks.
-const CHECK_PERIOD_MIN: Duration = Duration::from_millis(50);
+/// The shortest interval between two checks: the time in which the slack can fill up.
+const CHECK_PERIOD_MIN: Duration = Duration::from_millis(SLACK_BYTES / FILL_BYTES_PER_MS);
 
 /// Practical upper bound of one RocksDB compaction of the state: one file and the overlapping files
 /// of the next level.
@@ -119,8 +120,10 @@ fn compactions(
     let output = |bytes: u64, last_file: u64| (bytes.min(COMPACTION_BYTES_MAX) + last_file) / 8 * 9;
     // A flush starts a compaction before the next check sees its file.
     let input = files + unflushed;
-    let (usual, eager) =
-        (output(input, if FILE_BYTES < input + SLACK_BYTES { FILE_BYTES } else { 0 }), output(live, 0));
+    let (usual, eager) = (
+        output(input, if FILE_BYTES < input + SLACK_BYTES { FILE_BYTES } else { 0 }),
+        output(live + unflushed, 0),
+    );
     let hysteresis = match before {
         Compactions::Undecided | Compactions::Usual | Compactions::Reclaiming => 0,
         Compactions::Eager | Compactions::Paused => files.min(COMPACTION_BYTES_MAX) / 4,
@@ -149,6 +152,8 @@ pub(crate) struct SpaceMonitor {
     wanted: u64,
     /// The space that the log and the state were last given for a compaction.
     granted: [u64; 2],
+    /// The latest flush. Checks go on beside it, because writes do, and may need more of the reserve.
+    flush: Option<JoinHandle<()>>,
 }
 
 impl SpaceMonitor {
@@ -206,7 +211,7 @@ impl SpaceMonitor {
         {
             tracing::warn!(%error, place, "failed to release space from the disk reserve");
         }
-        let monitor = Self { data, reserve, wanted, granted: [0; 2] };
+        let monitor = Self { data, reserve, wanted, granted: [0; 2], flush: None };
         monitor.publish(budget);
         Ok(monitor)
     }
@@ -228,15 +233,8 @@ impl SpaceMonitor {
 
     /// Checks the disk once, acts on the result, and returns the interval until the next check.
     /// Blocks for microseconds, or longer when something changes.
-    fn check(&mut self, log: &LogDb, state: &StateDb) -> Duration {
+    fn check(&mut self, log: &Arc<LogDb>, state: &Arc<StateDb>) -> Duration {
         log.check_files();
-        let disk = match DiskSize::of(self.data.root()) {
-            Ok(disk) => disk,
-            Err(error) => {
-                tracing::warn!(%error, "failed to read free disk space");
-                return CHECK_PERIOD_MAX;
-            }
-        };
         let databases = [log.maintenance(), state.maintenance()];
         let needs = databases.each_ref().map(|database| database.space_demand());
         let mut claimed = [0, 1].map(|index| {
@@ -244,6 +242,14 @@ impl SpaceMonitor {
                 .compaction_output()
                 .map_or(0, |written| self.granted[index].saturating_sub(written))
         });
+        // Measured last, so that what is written during this check counts twice rather than not at all.
+        let disk = match DiskSize::of(self.data.root()) {
+            Ok(disk) => disk,
+            Err(error) => {
+                tracing::warn!(%error, "failed to read free disk space");
+                return CHECK_PERIOD_MAX;
+            }
+        };
         let held = self.reserve.as_ref().map_or(0, ReserveFile::bytes);
         let (unflushed, compacting) = (needs[0].unflushed + needs[1].unflushed, claimed.iter().sum());
         let budget = DiskBudget { total: disk.free_bytes + held, unflushed, compacting, wanted: self.wanted };
@@ -251,10 +257,17 @@ impl SpaceMonitor {
         let Space { fullness, free_bytes, .. } = self.publish(budget);
         log.limit_memtable(free_bytes / MEMORY_SHARE);
         // Flush while there is space: flushed data is safe even if another program takes the rest.
-        if fullness != Fullness::Ample && SPENT_BYTES <= unflushed && unflushed + EXIT_BYTES <= free_bytes {
-            log.flush_memtable();
-            // A failure is recorded as a sticky error, and the node exits.
-            let _ = state.flush();
+        if fullness != Fullness::Ample
+            && SPENT_BYTES <= unflushed
+            && unflushed + EXIT_BYTES <= free_bytes
+            && self.flush.as_ref().is_none_or(JoinHandle::is_finished)
+        {
+            let (log, state) = (Arc::clone(log), Arc::clone(state));
+            self.flush = Some(tokio::task::spawn_blocking(move || {
+                log.flush_memtable();
+                // A failure is recorded as a sticky error, and the node exits.
+                let _ = state.flush();
+            }));
         }
         // Both can compact at once, so each gets only what the other leaves. The log goes first, because it frees more.
         for (index, maintenance) in databases.iter().enumerate() {
@@ -369,7 +382,7 @@ mod tests {
     #[test]
     fn checks_become_more_frequent_as_free_space_shrinks() {
         let pauses = [10_000, 48 + 300, 48 + 10].map(|total| budget(total, 0).pause());
-        assert_eq!(pauses, [1_000, 300, 50].map(Duration::from_millis));
+        assert_eq!(pauses, [1_000, 300, 16].map(Duration::from_millis));
         assert!(budget(79, 0).is_low() && !budget(80, 0).is_low());
     }
 
@@ -386,6 +399,8 @@ mod tests {
         let flushing = SpaceDemand { unflushed: 20 * MIB, ..needs(60, 60) };
         assert_eq!(compactions(flushing, Compactions::Usual, 177 * MIB), (Compactions::Paused, 0));
         assert_eq!(chosen(80, 8, 16), Compactions::Paused);
+        let purged = SpaceDemand { unflushed: 8 * MIB, ..needs(80, 8) };
+        assert_eq!(compactions(purged, Compactions::Paused, 26 * MIB), (Compactions::Eager, 18 * MIB));
         assert_eq!(chosen(100_000, 100_000, 1_000), Compactions::Usual, "not all are merged at once");
         assert_eq!(compactions(needs(80, 80), Compactions::Paused, 178 * MIB).0, Compactions::Paused);
         assert_eq!(compactions(needs(80, 80), Compactions::Paused, 198 * MIB).0, Compactions::Usual);

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 
 use rocksdb::Range;
 
-use super::{ENTRY_PREFIX, LogDb, MEMTABLE_BYTES_SWITCH, entry_key};
+use super::{LogDb, MEMTABLE_BYTES_SWITCH, entry_key};
 use crate::maintenance::Maintenance;
 use crate::sticky_error::StorageError;
 
@@ -25,7 +25,8 @@ impl LogDb {
     /// Returns the flush and compaction controls. Only entries that were not purged count as live data.
     pub fn maintenance(&self) -> Maintenance<'_> {
         let live: u64 = self.bounds().first.map_or(0, |first| {
-            let (start, end) = (entry_key(first), [ENTRY_PREFIX + 1]);
+            // Up to the end of each file. RocksDB leaves out the block in which a range ends, which can be a large entry.
+            let (start, end) = (entry_key(first), [u8::MAX]);
             self.log.db.get_approximate_sizes(&[Range::new(&start, &end)]).iter().sum()
         });
         Maintenance {

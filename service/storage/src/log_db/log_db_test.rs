@@ -184,6 +184,18 @@ fn a_memtable_flush_leaves_nothing_unflushed_and_keeps_the_entries() {
     assert_eq!(db.sticky_error().error(), None);
 }
 
+#[test]
+fn the_live_bytes_include_the_last_entry_of_each_file() {
+    let Fixture { db, dir: _dir } = fixture();
+    for first in [0, 2, 4] {
+        append(&db, first, vec![vec![b'x'; 1 << 20]; 2]);
+        db.put_meta(MetaRow::Committed, b"index").unwrap();
+        db.flush_memtable();
+    }
+    let demand = db.maintenance().space_demand();
+    assert!(6 << 20 <= demand.live, "{demand:?}");
+}
+
 /// RocksDB preallocates the target size for each file, and only 8 MiB need to be free beside the live entries.
 #[test]
 fn a_compaction_on_a_nearly_full_disk_writes_small_files() {
