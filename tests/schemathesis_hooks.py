@@ -1,6 +1,10 @@
 """Adjusts generated requests, and drops expected failures. Loaded by schemathesis, see `schemathesis.toml`."""
 
+import re
+
 import schemathesis
+
+NAMESPACE = re.compile("[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?")
 
 # Rules that depend on the state of the store, on several fields or on the syntax within a field.
 RULES_BEYOND_THE_SCHEMA = (
@@ -37,13 +41,19 @@ def once(items):
 
 
 @schemathesis.hook
+def map_path_parameters(context, parameters):
+    # A generated namespace does not exist, so the request would get no further than a 404. A malformed one stays.
+    name = (parameters or {}).get("namespace")
+    if "{namespace}/" in context.operation.path and isinstance(name, str) and NAMESPACE.fullmatch(name):
+        return {**parameters, "namespace": "default"}
+    return parameters
+
+
+@schemathesis.hook
 def before_call(context, case, kwargs):
     # A request that is wrong on purpose stays as it is.
     if case.meta is None or case.meta.generation.mode != schemathesis.GenerationMode.POSITIVE:
         return
-    if "{namespace}/" in case.path:
-        # A generated namespace does not exist, so the request would get no further than a 404.
-        case.path_parameters["namespace"] = "default"
     if isinstance(case.body, dict):
         if isinstance(case.body.get("wait_ms"), (int, float)):
             # Nobody here lets go of a lock that is waited for.
@@ -83,8 +93,6 @@ def filter_failure(context, failure, case, response):
         # OpenAPI has no unsigned format, so these fields are int64.
         is_unsigned = "greater than maximum" in failure.message and str(1 << 63) in str(case.body)
         is_any_key = "any_key=true" in response.request.url and "key: " in failure.message
-        # After `before_call` sets the namespace, a valid path is validated again in its percent-encoded form.
-        is_valid = "Invalid component: positive test case" in failure.message
-        return not (is_unsigned or is_any_key or is_valid)
+        return not (is_unsigned or is_any_key)
     # A value is bytes, but it is parsed if it was stored as JSON.
     return not (kind == "JsonSchemaError" and failure.schema == {"type": "string", "format": "binary"})
