@@ -53,17 +53,14 @@ type outcome struct {
 	retryAfter time.Duration
 }
 
-// attempt sends a request to one endpoint, or to the leader in its place.
-func (t *transport) attempt(ctx context.Context, r *request, endpoint int, w way) outcome {
+// attempt sends a request to one endpoint.
+func (t *transport) attempt(ctx context.Context, r *request, endpoint int) outcome {
 	body, wait := r.body, time.Duration(0)
 	if r.waitingBody != nil {
 		body, wait = r.waitingBody()
 	}
-	base, timeout := t.endpoints[endpoint], r.attemptTimeout
-	if w.base != "" {
-		base, timeout = w.base, min(timeout, directTimeout)
-	}
-	ctx, stop := context.WithTimeout(ctx, timeout+wait)
+	base := t.endpoints[endpoint]
+	ctx, stop := context.WithTimeout(ctx, r.attemptTimeout+wait)
 	defer stop()
 	// An event stream outlives its attempt, so the connection has a context of its own.
 	connection, hangUp := context.WithCancel(context.WithoutCancel(ctx))
@@ -84,10 +81,7 @@ func (t *transport) attempt(ctx context.Context, r *request, endpoint int, w way
 	if strings.Contains(r.path, "%2F") {
 		wire.Header.Set("Holdfast-Path", r.path) // in case a proxy decodes the path
 	}
-	if w.asks {
-		wire.Header.Set("Prefer", "leader-address")
-	}
-	if token := t.token(t.endpoints[endpoint]); token != "" {
+	if token := t.token(base); token != "" {
 		wire.Header.Set("Authorization", "Bearer "+token)
 	}
 

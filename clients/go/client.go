@@ -45,8 +45,9 @@ type Config struct {
 	AttemptTimeout time.Duration
 	// Timeout limits a call with all its retries, excluding any wait for a lock. The default is 30 s.
 	Timeout time.Duration
-	// EndpointsOnly keeps all requests on the endpoints. By default, a client with many writes sends them to
-	// the leader's own address while it can reach that.
+	// EndpointsOnly has no effect.
+	//
+	// Deprecated: All requests go to the endpoints.
 	EndpointsOnly bool
 	// Logger, if set, receives failed attempts and skipped watch events.
 	Logger *slog.Logger
@@ -75,9 +76,6 @@ func New(config Config) (*Client, error) {
 		now:            leaseClock,
 	}
 	t.keepalives.includedAt = map[*Session]time.Duration{}
-	if !config.EndpointsOnly {
-		t.direct = &directRoute{}
-	}
 	for _, text := range config.Endpoints {
 		endpoint, err := parseEndpoint(text, config.CAFile+config.CertFile+config.ServerName != "")
 		if err != nil {
@@ -140,7 +138,6 @@ type transport struct {
 	closers sync.Map
 	wants   wants
 
-	direct     *directRoute // nil if it is disabled
 	keepalives sharedKeepalives
 }
 

@@ -56,10 +56,8 @@ func (t *transport) call(caller context.Context, r request) (*response, error) {
 	endpoint, uncertain, tlsFaults := int(t.current.Load()), false, 0
 	// One endpoint may be a load balancer, where each new connection can lead to another node.
 	perPause := max(len(t.endpoints), 3)
-	first := t.direct.wayOf(&r)
 	for failures := 1; ctx.Err() == nil && t.open.Err() == nil; failures++ {
-		o := t.round(ctx, &r, endpoint, first)
-		first = way{}
+		o := t.round(ctx, &r, endpoint)
 		uncertain = uncertain || o.uncertain
 		if !o.retry {
 			t.current.Store(int64(o.endpoint))
@@ -89,19 +87,18 @@ func (t *transport) call(caller context.Context, r request) (*response, error) {
 
 // round sends an attempt and its hedges, and returns the first definite result or else the last failure. A
 // frozen node accepts connections and never responds, and a lease has no time for several timeouts.
-func (t *transport) round(ctx context.Context, r *request, endpoint int, first way) outcome {
+func (t *transport) round(ctx context.Context, r *request, endpoint int) outcome {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	outcomes, due, finished := make(chan outcome), make(chan int, 1), make(chan struct{})
 	defer close(finished)
 	attempts, inFlight, uncertain := 0, 0, false
-	start := func(endpoint int, w way) {
+	start := func(endpoint int) {
 		attempts++
 		inFlight++
 		go func() {
-			o := t.attempt(ctx, r, endpoint, w)
+			o := t.attempt(ctx, r, endpoint)
 			o.endpoint = endpoint
-			t.learn(w, o)
 			select {
 			case outcomes <- o:
 			case <-finished:
@@ -114,12 +111,12 @@ func (t *transport) round(ctx context.Context, r *request, endpoint int, first w
 			go func() { due <- r.hedge(ctx, endpoint) }()
 		}
 	}
-	start(endpoint, first)
+	start(endpoint)
 	for {
 		select {
 		case endpoint := <-due:
 			if ctx.Err() == nil {
-				start(endpoint, way{})
+				start(endpoint)
 			}
 		case o := <-outcomes:
 			inFlight--

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -141,4 +142,20 @@ func TestAnEncodedSlashIsRepeatedForProxies(t *testing.T) {
 	})
 	client := connect(t, Config{Endpoints: []string{endpoint + "/holdfast/"}})
 	wantText(t, must(client.Leader(testContext(t), "a/b")), "<nil>")
+}
+
+func TestAnAddressFromAResponseIsNeverUsed(t *testing.T) {
+	other := serve(t, func(_ http.ResponseWriter, r *http.Request) { t.Errorf("sent %s %s", r.Method, r.URL) })
+	client := mockClient(t, func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Leader-Address", strings.TrimPrefix(other, "http://"))
+		written(w, r)
+		if r.Method == http.MethodGet {
+			http.Redirect(w, r, other, http.StatusTemporaryRedirect)
+		}
+	})
+	ctx := testContext(t)
+	for range 300 {
+		must(client.Put(ctx, "k", nil))
+	}
+	wantError(t, errorOf(client.Get(ctx, "k")), ErrProtocol)
 }
