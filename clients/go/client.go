@@ -75,7 +75,7 @@ func New(config Config) (*Client, error) {
 		logger:         config.Logger,
 		now:            leaseClock,
 	}
-	t.keepalives.includedAt = map[*Session]time.Duration{}
+	t.renewer = &renewer{transport: t, sessions: map[*Session]*renewal{}}
 	for _, text := range config.Endpoints {
 		endpoint, err := parseEndpoint(text, config.CAFile+config.CertFile+config.ServerName != "")
 		if err != nil {
@@ -137,8 +137,7 @@ type transport struct {
 	close   context.CancelFunc
 	closers sync.Map
 	wants   wants
-
-	keepalives sharedKeepalives
+	renewer *renewer
 }
 
 // atClose makes Close call a function, unless ctx is done before.

@@ -89,3 +89,13 @@ func writeFile(dir, name, text string) string {
 	check(os.WriteFile(path, []byte(text), 0o600))
 	return path
 }
+
+// eventually polls until a condition holds.
+func eventually(t *testing.T, holds func() bool) {
+	t.Helper()
+	for ctx := testContext(t); !holds(); {
+		if !sleep(ctx, time.Millisecond) {
+			t.Fatal("the condition never held")
+		}
+	}
+}

@@ -17,9 +17,9 @@ import (
 )
 
 const (
-	hedgeDelay       = 250 * time.Millisecond // for a request that adds no log entry
-	overdueAfter     = time.Second            // for a write to a session or claim
-	roundAttemptsMax = 12
+	hedgeDelay   = 250 * time.Millisecond // for a request that adds no log entry
+	overdueAfter = time.Second            // for a write to a session or claim
+	inFlightMax  = 12                     // attempts of one call
 )
 
 // request is one call. It must be safe to repeat: a read, a write with an idempotency key, or a write that
@@ -40,6 +40,8 @@ type request struct {
 	// persistent keeps retrying after a 401 or a TLS fault, in case a file is replaced meanwhile.
 	persistent bool
 	pauseMax   time.Duration
+	// optional gives up when a node sheds load, because the caller has a request that is never shed.
+	optional bool
 }
 
 // call makes attempts until one has a definite result or the time is up.
@@ -92,9 +94,9 @@ func (t *transport) round(ctx context.Context, r *request, endpoint int) outcome
 	defer cancel()
 	outcomes, due, finished := make(chan outcome), make(chan int, 1), make(chan struct{})
 	defer close(finished)
-	attempts, inFlight, uncertain := 0, 0, false
+	inFlight := 0
+	uncertain := false
 	start := func(endpoint int) {
-		attempts++
 		inFlight++
 		go func() {
 			o := t.attempt(ctx, r, endpoint)
@@ -107,21 +109,25 @@ func (t *transport) round(ctx context.Context, r *request, endpoint int) outcome
 				}
 			}
 		}()
-		if r.hedge != nil && attempts < roundAttemptsMax {
+		if r.hedge != nil {
 			go func() { due <- r.hedge(ctx, endpoint) }()
 		}
 	}
 	start(endpoint)
 	for {
+		hedges := due
+		if inFlight == inFlightMax {
+			hedges = nil
+		}
 		select {
-		case endpoint := <-due:
+		case endpoint := <-hedges:
 			if ctx.Err() == nil {
 				start(endpoint)
 			}
 		case o := <-outcomes:
 			inFlight--
 			uncertain = uncertain || o.uncertain
-			o.retry = o.retry || r.persistent && o.err != nil && o.err.Code == ErrUnauthenticated
+			o.retry = r.retries(o)
 			if o.retry && ctx.Err() == nil {
 				t.warn("attempt failed", "method", r.method, "path", r.path, "error", o.err)
 				if o.err.Status != http.StatusTooManyRequests {
@@ -134,6 +140,14 @@ func (t *transport) round(ctx context.Context, r *request, endpoint int) outcome
 			}
 		}
 	}
+}
+
+// retries reports whether the call goes on after an attempt.
+func (r *request) retries(o outcome) bool {
+	if o.err == nil || r.optional && (o.err.Code == "overloaded" || o.err.Status == http.StatusTooManyRequests) {
+		return false
+	}
+	return o.retry || r.persistent && o.err.Code == ErrUnauthenticated
 }
 
 // hedgeAfter hedges a request after a delay, on a new connection to the next endpoint.

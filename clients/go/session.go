@@ -45,7 +45,7 @@ func (c *Client) NewSession(ctx context.Context, options SessionOptions) (*Sessi
 	}
 	s.clusterID = reply.header.Get("Cluster-Id")
 	if c.now()-renewedAt > s.ttl/3 {
-		if renewedAt, _, err = s.keepalive(ctx, false); err != nil {
+		if renewedAt, _, err = s.send(ctx, s.keepaliveRequest(false)); err != nil {
 			return nil, err
 		}
 	}
@@ -54,7 +54,7 @@ func (c *Client) NewSession(ctx context.Context, options SessionOptions) (*Sessi
 		s.lease.end(ErrClosed)
 		_ = s.close(min(cleanUpTimeout, c.timeout)) // otherwise it expires
 	})
-	go s.keepAlive(renewedAt)
+	c.renewer.add(s)
 	return s, nil
 }
 
@@ -93,29 +93,22 @@ func (t *transport) delete(ctx context.Context, path string, timeout time.Durati
 
 func (s *Session) path() string { return "/v1/sessions/" + s.id }
 
-func (s *Session) keepAlive(sentAt time.Duration) {
-	defer s.transport.keepalives.join(s)()
-	for s.lease.remaining() > 0 {
-		sentAt = max(sentAt, s.lease.renewedAt())
-		if due := sentAt + s.sharedPeriod() - s.transport.now(); due > 0 {
-			sleep(s.lease.ctx, min(due, clockCheckInterval))
-			continue
-		}
-		s.transport.keepalives.renewAll(s)
-		if due := sentAt + s.ttl/3 - s.transport.now(); due > 0 {
-			sleep(s.lease.ctx, min(due, clockCheckInterval))
-			continue
-		}
-		sentAt = s.transport.now()
-		if err := s.renew(s.lease.ctx, true); err != nil && s.lease.remaining() > 0 {
-			s.transport.warn("keepalive failed", "session", s.id, "error", err)
-		}
-	}
+// keepaliveRequest returns the session's own keepalive. Unless it is persistent, it fails like any other call.
+func (s *Session) keepaliveRequest(persistent bool) request {
+	r := s.transport.keepalive(s.path()+"/keepalive", s.ttl, s.ttl)
+	r.timeout = s.transport.timeout
+	r.persistent = persistent
+	return r
 }
 
-// renew sends a keepalive, and updates the lease with the result.
-func (s *Session) renew(ctx context.Context, background bool) error {
-	sentAt, claims, err := s.keepalive(ctx, background)
+// renew renews the session now, whatever its schedule.
+func (s *Session) renew(ctx context.Context, persistent bool) error {
+	return s.renewBy(ctx, s.keepaliveRequest(persistent))
+}
+
+// renewBy sends a keepalive, and updates the lease with the result.
+func (s *Session) renewBy(ctx context.Context, r request) error {
+	sentAt, claims, err := s.send(ctx, r)
 	var e *Error
 	if err == nil {
 		s.lease.renew(sentAt, claims)
@@ -128,17 +121,7 @@ func (s *Session) renew(ctx context.Context, background bool) error {
 	return err
 }
 
-func (s *Session) keepalive(ctx context.Context, background bool) (sentAt time.Duration, claims []listedClaim, err error) {
-	delay := max(hedgeDelay, s.ttl/40)
-	r := request{
-		method: http.MethodPost, path: s.path() + "/keepalive",
-		attemptTimeout: min(s.transport.attemptTimeout, s.ttl/3),
-		hedge:          s.transport.hedgeAfter(delay),
-		pauseMax:       delay,
-	}
-	if background {
-		r.persistent, r.timeout = true, s.ttl
-	}
+func (s *Session) send(ctx context.Context, r request) (sentAt time.Duration, claims []listedClaim, err error) {
 	reply, err := s.transport.call(ctx, r)
 	if err != nil {
 		return 0, nil, err
