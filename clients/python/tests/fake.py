@@ -69,7 +69,7 @@ class Handler(BaseHTTPRequestHandler):
             self.end_headers()
             self.wfile.write(data)
 
-    do_GET = do_HEAD = do_PUT = do_POST = do_DELETE = serve  # noqa: N815
+    do_GET = do_PUT = do_POST = do_DELETE = serve  # noqa: N815
 
     def log_message(self, *_):
         pass

@@ -1,8 +1,8 @@
-"""The keepalive for all sessions, and the direct route to the leader."""
+"""The keepalive for all sessions."""
 
 import httpx
 import pytest
-from fake import DROP, problem, script
+from fake import problem
 from nodes import eventually
 
 
@@ -30,24 +30,3 @@ def test_a_session_sends_its_own_keepalive_only_if_the_shared_one_missed_it(
             assert paths == ["/v1/keepalives"] * 2
         else:
             assert set(paths) == {"/v1/keepalives", *(f"/v1/sessions/{it.id}/keepalive" for it in (first, second))}
-
-
-@pytest.mark.parametrize(
-    ("cluster", "is_bound", "methods"),
-    [("same", False, ["HEAD", "PUT", "PUT"]), ("other", False, ["HEAD"]), ("same", True, [])],
-)
-def test_writes_go_to_the_leader_of_the_same_cluster_until_it_fails(fake, connect, cluster, is_bound, methods):
-    def written(cluster, **headers):
-        return 200, b"", {"ETag": '"7"', "Cluster-Id": cluster, "Served-By": "1", **headers}
-
-    leader = fake(script(written(cluster), written(cluster), DROP))
-    follower = fake(script(written("same", **{"Leader-Address": leader.url.removeprefix("http://")})))
-    client = connect(follower.url, token="t", endpoints_only=is_bound)
-    for _ in range(100):
-        client.put("k", "v")
-    eventually(lambda: client.put("k", "v") and len(leader.requests) == len(methods))
-    for _ in range(20):
-        client.put("k", "v")
-    assert [(it.method, "Authorization" in it.headers) for it in leader.requests] == [(m, m == "PUT") for m in methods]
-    keys = {it.headers["Idempotency-Key"] for it in follower.requests}
-    assert all(it.headers["Idempotency-Key"] in keys for it in leader.requests[2:])

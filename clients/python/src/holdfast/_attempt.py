@@ -35,7 +35,8 @@ async def attempt(settings: Settings, pool: Pool, call: Call, endpoint: int, wai
         request = _request(settings, call, settings.endpoints[endpoint], wait)
     except (httpx.InvalidURL, TypeError, ValueError) as error:
         return Failure(InvalidRequestError(str(error)), is_final=True)
-    base, context = call.base or settings.endpoints[endpoint], settings.tls.context()
+    base = settings.endpoints[endpoint]
+    context = settings.tls.context()
     connection = pool.take(base, context)
     is_usable = False
     try:
@@ -71,7 +72,7 @@ def _request(settings: Settings, call: Call, endpoint: str, wait: float) -> http
         headers["Authorization"] = f"Bearer {token}".encode()
     extensions: dict[str, Any] = {"timeout": {"connect": _CONNECT_TIMEOUT}, "sni_hostname": settings.server_name}
     pairs = [(name.encode(), value) for name, value in headers.items()]
-    url = (call.base or endpoint) + call.target
+    url = endpoint + call.target
     return httpx.Request(call.method, url, headers=pairs, content=body, extensions=extensions)
 
 

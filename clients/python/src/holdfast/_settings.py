@@ -38,6 +38,7 @@ class ClientOptions(TypedDict, total=False):
     attempt_timeout: float
     deadline: float
     endpoints_only: bool
+    """Deprecated, and without effect: all requests go to the endpoints."""
 
 
 class Settings:
@@ -65,7 +66,6 @@ class Settings:
         self.server_name: str | None = given.get("server_name")
         self.attempt_timeout: float = given.get("attempt_timeout", 5.0)
         self.deadline: float = given.get("deadline", 30.0)
-        self.endpoints_only: bool = given.get("endpoints_only", False)
         if not (self.attempt_timeout > 0 and self.deadline > 0):
             raise SetupError("attempt_timeout and deadline must be positive")
         scheme = "https" if ca or cert or self.server_name else "http"

@@ -6,7 +6,6 @@ import random
 
 from . import _clock
 from ._attempt import Failure, attempt
-from ._direct import DirectRoute
 from ._errors import ClosedError, HoldfastError, OutcomeUnknownError, ProblemError, UnreachableError, has_code
 from ._pool import Pool
 from ._settings import Settings
@@ -34,7 +33,6 @@ class Transport:
         self.settings = settings
         self.is_closing = False
         self._pools: dict[asyncio.AbstractEventLoop, Pool] = {}
-        self.direct = DirectRoute()
         self.current = 0
         """The endpoint at which calls start."""
 
@@ -115,8 +113,7 @@ class _Attempts:
             self.pool.clear()
         self._cancel_hedge()
         wait = max(self.call.wait - int(_clock.now() - self.started_at), 0)
-        send = attempt if self.in_flight or self.failures else self.transport.direct.attempt
-        task = self.pool.spawn(send(self.transport.settings, self.pool, self.call, self.next, wait))
+        task = self.pool.spawn(attempt(self.transport.settings, self.pool, self.call, self.next, wait))
         self.in_flight[task] = self.next
         self.next = (self.next + 1) % self.endpoints
 

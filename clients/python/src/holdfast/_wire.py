@@ -35,8 +35,6 @@ class Call:
     is_persistent: bool = False
     """Whether a 401 or a TLS fault is retried, in case a file is replaced meanwhile."""
     is_stream: bool = False
-    base: str | None = None
-    """The leader's URL, in place of the endpoint's."""
     expires_at: float = 0
     """Set by the transport. A check that sees a wait make progress moves it forward."""
 
