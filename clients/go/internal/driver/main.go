@@ -7,7 +7,9 @@ import (
 	"errors"
 	"iter"
 	"log"
+	"log/slog"
 	"os"
+	"slices"
 	"time"
 
 	holdfast "holdfast.dev/client"
@@ -15,31 +17,69 @@ import (
 
 type object = map[string]any
 
+type milliseconds int64
+
+func (m milliseconds) duration() time.Duration { return time.Duration(m) * time.Millisecond }
+
 type command struct {
 	Op, Lock, Key, Value string
+	Session, Worker      string
 	Token                uint64
-	IfRevision           *uint64       `json:"if_revision"`
-	TTL                  time.Duration `json:"ttl_ms"`
-	Wait                 time.Duration `json:"wait_ms"`
+	Rounds               int
+	Shared               bool
+	KeepSessions         bool         `json:"keep_sessions"`
+	IfRevision           *uint64      `json:"if_revision"`
+	TTL                  milliseconds `json:"ttl_ms"`
+	Wait                 milliseconds `json:"wait_ms"`
+	LockDelay            milliseconds `json:"lock_delay_ms"`
+	MinHold              milliseconds `json:"min_hold_ms"`
+	MaxHold              milliseconds `json:"max_hold_ms"`
+	Cancel               milliseconds `json:"cancel_ms"`
+	Work                 milliseconds `json:"work_ms"`
+	Cleanup              milliseconds `json:"cleanup_ms"`
 }
 
 type driver struct {
-	client *holdfast.Client
-	locks  map[string]*holdfast.Lock
-	next   func() (holdfast.Event, error, bool)
-	stop   func()
+	client   *holdfast.Client
+	sessions map[string]*holdfast.Session
+	locks    map[string]*holdfast.Lock
+	next     func() (holdfast.Event, error, bool)
+	stop     func()
 }
 
-var reasons = map[error]string{
-	holdfast.ErrLeaseExpired: "deadline", holdfast.ErrSessionEnded: "revoked", holdfast.ErrRevoked: "revoked",
+// The driver also builds with the client of version 0.2, which lacks these methods.
+type (
+	downgrader    interface{ Downgrade(context.Context) error }
+	sessionKeeper interface{ CloseKeepingSessions() }
+)
+
+func reason(lost context.Context) string {
+	switch context.Cause(lost) {
+	case holdfast.ErrLeaseExpired, holdfast.ErrMaxHold:
+		return "deadline"
+	case holdfast.ErrSessionEnded, holdfast.ErrRevoked, holdfast.ErrClusterChanged:
+		return "revoked"
+	}
+	return "closed"
+}
+
+func describe(err error) object {
+	failure := &holdfast.Error{}
+	errors.As(err, &failure)
+	return object{"code": failure.Code, "message": err.Error()}
 }
 
 func main() {
-	client, err := holdfast.FromEnvironment()
+	config, err := holdfast.ConfigFromEnvironment()
 	if err != nil {
 		log.Fatal(err)
 	}
-	d := driver{client: client, locks: map[string]*holdfast.Lock{}, stop: func() {}}
+	config.Logger = slog.Default()
+	client, err := holdfast.New(config)
+	if err != nil {
+		log.Fatal(err)
+	}
+	d := driver{client: client, sessions: map[string]*holdfast.Session{}, locks: map[string]*holdfast.Lock{}, stop: func() {}}
 	for input := json.NewDecoder(os.Stdin); input.More(); {
 		var c command
 		if err := input.Decode(&c); err != nil {
@@ -47,9 +87,7 @@ func main() {
 		}
 		result, err := d.execute(context.Background(), c)
 		if err != nil {
-			failure := &holdfast.Error{}
-			errors.As(err, &failure)
-			result = object{"error": object{"code": failure.Code, "message": err.Error()}}
+			result = object{"error": describe(err)}
 		}
 		if err := json.NewEncoder(os.Stdout).Encode(result); err != nil {
 			log.Fatal(err)
@@ -57,22 +95,93 @@ func main() {
 	}
 }
 
+func (d *driver) lockOptions(c command) []holdfast.LockOption {
+	options := []holdfast.LockOption{
+		holdfast.TTL(c.TTL.duration()),
+		holdfast.InSession(d.sessions[c.Session]),
+		holdfast.Wait(c.Wait.duration()),
+		holdfast.MinHold(c.MinHold.duration()),
+		holdfast.MaxHold(c.MaxHold.duration()),
+	}
+	if c.Shared {
+		options = append(options, holdfast.Shared())
+	}
+	return options
+}
+
+func (d *driver) lock(ctx context.Context, c command) (object, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	if c.Cancel > 0 {
+		defer time.AfterFunc(c.Cancel.duration(), cancel).Stop()
+	}
+	lock, err := d.client.Lock(ctx, c.Lock, d.lockOptions(c)...)
+	if ctx.Err() != nil && errors.Is(err, context.Canceled) {
+		return object{"cancelled": true}, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	d.locks[c.Lock] = lock
+	return object{"token": lock.Token()}, nil
+}
+
 func (d *driver) execute(ctx context.Context, c command) (object, error) {
+	if c.Op != "session" && c.Session != "" && d.sessions[c.Session] == nil {
+		return nil, errors.New("unknown session " + c.Session)
+	}
 	lock := d.locks[c.Lock]
-	options := []holdfast.WriteOption{holdfast.Fenced(holdfast.Guard{Name: c.Lock, Token: c.Token})}
+	var options []holdfast.WriteOption
+	if c.Lock != "" {
+		options = append(options, holdfast.Fenced(holdfast.Guard{Name: c.Lock, Token: c.Token}))
+	}
 	switch c.Op {
-	case "lock":
-		lock, err := d.client.Lock(ctx, c.Lock, holdfast.TTL(c.TTL*time.Millisecond), holdfast.Wait(c.Wait*time.Millisecond))
+	case "session":
+		session, err := d.client.NewSession(ctx, holdfast.SessionOptions{TTL: c.TTL.duration(), LockDelay: c.LockDelay.duration()})
 		if err != nil {
 			return nil, err
 		}
-		d.locks[c.Lock] = lock
-		return object{"token": lock.Token()}, nil
+		d.sessions[c.Session] = session
+		return object{"id": session.ID()}, nil
+	case "end_session":
+		return object{}, d.sessions[c.Session].Close()
+	case "lock":
+		return d.lock(ctx, c)
+	case "holding":
+		names := []string{}
+		for name, lock := range d.locks {
+			if lock.Context().Err() == nil {
+				names = append(names, name)
+			}
+		}
+		slices.Sort(names)
+		return object{"locks": names}, nil
+	case "downgrade":
+		if lock, ok := any(lock).(downgrader); ok {
+			return object{}, lock.Downgrade(ctx)
+		}
+		return nil, errors.ErrUnsupported
+	case "work":
+		go worker(c).run(ctx, d.client, d.lockOptions(c))
+		return object{}, nil
+	case "nest":
+		return object{}, d.client.WithLock(ctx, c.Lock, func(ctx context.Context, _ *holdfast.Lock) error {
+			return d.client.WithLock(ctx, c.Lock, func(context.Context, *holdfast.Lock) error { return nil }, d.lockOptions(c)...)
+		}, d.lockOptions(c)...)
+	case "close":
+		if !c.KeepSessions {
+			d.client.Close()
+		} else if client, ok := any(d.client).(sessionKeeper); ok {
+			client.CloseKeepingSessions()
+		} else {
+			return nil, errors.ErrUnsupported
+		}
+		return object{}, nil
 	case "held":
 		return object{"held": lock.Context().Err() == nil}, nil
 	case "lost":
 		<-lock.Context().Done()
-		return object{"reason": reasons[context.Cause(lock.Context())]}, nil
+		return object{"reason": reason(lock.Context())}, nil
 	case "release":
 		return object{}, lock.Release()
 	case "get":
