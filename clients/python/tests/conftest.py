@@ -73,21 +73,32 @@ def fake():
 
 
 @pytest.fixture
-def lossy(node, http, fake):
-    """A proxy to the node that loses the first response to each distinct write."""
-    seen = set()
+def forward(node, http):
+    """Lets the node respond to the request that a fake server has received."""
 
-    def forward(request):
+    def send(request):
         response = http.send(
             httpx.Request(request.method, node + request.path, headers=request.headers.items(), content=request.body)
         )
+        return response.status_code, response.content, {"ETag": response.headers.get("ETag", "")}
+
+    return send
+
+
+@pytest.fixture
+def lossy(forward, fake):
+    """A proxy to the node that loses the first response to each distinct write."""
+    seen = set()
+
+    def respond(request):
+        response = forward(request)
         identity = (request.method, request.path, request.headers["Idempotency-Key"])
         if request.method != "GET" and identity not in seen:
             seen.add(identity)
             return DROP
-        return response.status_code, response.content, {"ETag": response.headers.get("ETag", "")}
+        return response
 
-    return fake(forward)
+    return fake(respond)
 
 
 @pytest.fixture

@@ -40,6 +40,8 @@ def events(*frames):
 class Fake(ThreadingHTTPServer):
     """`respond` maps a request to DROP, FREEZE or (status, body) with optional headers."""
 
+    request_queue_size = 128
+
     def __init__(self, respond):
         super().__init__(("127.0.0.1", 0), Handler)
         self.respond, self.requests, self.stopped = respond, [], threading.Event()

@@ -11,7 +11,7 @@ from . import _clock
 from ._compat import timeout
 from ._errors import HoldfastError, InvalidRequestError, LockHeldError, ProblemError, decoding, from_problem, has_code
 from ._holder import TTL_DEFAULT, Holder, SessionHolder
-from ._keepalive import Keepalive, is_first, send_keepalive
+from ._keepalive import is_fresh, keepalive, renew, start_lease
 from ._settings import client_name
 from ._transport import HEDGE_DELAY, OVERDUE, Transport, backoff
 from ._values import Guard
@@ -98,12 +98,14 @@ class ClaimHolder(Holder):
         self.hold.grants = frozenset((namespace, self._kind, name, self.id, n) for name, n in self.tokens.items())
         self.hold.known_at = _clock.now()
         if self._session:
-            self.hold.attach(self._session.keepalive.lease)
+            lease = self._session.lease
+            self.hold.attach(lease)
             # After a wait or a retry the grant may be old, and only a keepalive shows that it still stands.
-            if self._wait or not is_first(reply):
-                await self._session.keepalive.renew()
+            if not is_fresh(reply, lease.ttl):
+                await renew(self.transport, lease, lease.ttl)
         else:
-            await Keepalive.start(self.transport, self.session_id, self._ttl, reply, self.hold)
+            lease = await start_lease(self.transport, self.session_id, self._ttl, reply, self.hold)
+            self.hold.on_end(lambda: lease.end("released"))
         if self.initial_value is not None:
             await self.publish(self.initial_value)
         if self._min_hold_ms:
@@ -189,7 +191,7 @@ class ClaimHolder(Holder):
             if session and not self._session:
                 # The node that holds the request may no longer be able to renew the claim's own session.
                 with suppress(HoldfastError):
-                    await send_keepalive(self.transport, session, self._ttl)
+                    await keepalive(self.transport, session, self._ttl)
 
     async def _delete(self, deadline: float | None) -> None:
         if self._own_session:

@@ -8,8 +8,8 @@ from collections.abc import Awaitable
 
 from ._deadlock import Want
 from ._errors import ClosedError, HoldfastError, InvalidRequestError, LockLostError, decoding
-from ._keepalive import Keepalive
-from ._lease import Hold, Reason
+from ._keepalive import start_lease
+from ._lease import Hold, Lease, Reason
 from ._settings import client_name
 from ._transport import OVERDUE, Transport, log
 from ._wire import Call, integer, millis, path
@@ -92,7 +92,7 @@ class Holder(ABC):
 
 
 class SessionHolder(Holder):
-    keepalive: Keepalive
+    lease: Lease
 
     def __init__(self, transport: Transport, ttl: float, name: str | None = None, lock_delay: float = 0) -> None:
         super().__init__(transport, "the session")
@@ -112,7 +112,8 @@ class SessionHolder(Holder):
             raise
         with decoding():
             ttl = integer(reply.json()["ttl_ms"]) / 1000
-        self.keepalive = await Keepalive.start(self.transport, self.id, ttl, reply, self.hold)
+        self.lease = await start_lease(self.transport, self.id, ttl, reply, self.hold)
+        self.hold.on_end(lambda: self.lease.end("closed" if self.transport.is_closing else "session-ended"))
 
     async def _delete(self, deadline: float | None) -> None:
         if self._may_exist:

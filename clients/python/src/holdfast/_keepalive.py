@@ -1,109 +1,169 @@
-"""The task that renews a session.
+"""The renewal of sessions: one task for a client, and as few requests as the cluster allows."""
 
-One keepalive for all sessions of a client is sent a little before a session's own, which follows only if that session
-has not been renewed by then. So no lease depends on the shared one.
-"""
-
+import asyncio
+import math
 from contextlib import suppress
 from typing import Any
 
 from . import _clock
-from ._compat import Self
+from ._compat import timeout
 from ._errors import HoldfastError, ProblemError, ProtocolError, decoding, has_code
 from ._lease import Grant, Hold, Lease
-from ._transport import HEDGE_DELAY, Transport
+from ._transport import HEDGE_DELAY, IN_FLIGHT_MAX, Transport
 from ._wire import Call, Reply, integer, path
 
 _SHARED_MAX = 256
-_REJECTED_PAUSE = 60.0
-"""The pause after a server that lacks the shared keepalive, or rejects it for good."""
+_SINGLE_CALLS_MAX = 8
+_CALL_MAX = 30.0
+"""A renewal starts anew after this time, without the sessions that have ended meanwhile."""
 
 
-class Keepalive:
-    """Sends a keepalive every third of the TTL, until the lease or the hold that owns the session ends."""
+class Renewer:
+    """Renews each lease until it ends. A session is part of at most one call at a time."""
 
-    def __init__(self, transport: Transport, session: str, ttl: float, sent_at: float, owner: Hold) -> None:
-        self._transport, self._session, self._ttl = transport, session, ttl
-        self.lease = Lease(ttl, sent_at)
-        task = transport.pool.spawn(self._run(sent_at))
-        task.add_done_callback(lambda _: self.lease.end("closed"))
-        leases = transport.pool.leases
-        leases[session] = self.lease
-        task.add_done_callback(lambda _: leases.pop(session, None))
-        owner.attach(self.lease)
-        owner.on_end(task.cancel)
-        owner.on_end(lambda: self.lease.end("closed" if transport.is_closing else "session-ended"))
+    def __init__(self, transport: Transport) -> None:
+        self._transport = transport
+        self._pool = transport.pool
+        self._due_at: dict[Lease, float] = {}
+        """The next turn of every lease, which is infinite while it is being renewed."""
+        self._singles: set[Lease] = set()
+        """The leases that wait for a keepalive of their own."""
+        self._single_calls = asyncio.Semaphore(_SINGLE_CALLS_MAX)
+        self._shortest_ttl = math.inf
+        """Sets the pace of all calls, because its session may have to wait for any of them."""
+        self._wakes_at = math.inf
+        self._wake = asyncio.Event()
+        self._pool.spawn(self._run()).add_done_callback(self._stopped)
 
-    @classmethod
-    async def start(cls, transport: Transport, session: str, ttl: float, created: Reply, owner: Hold) -> Self:
-        """Starts renewing a session. After a retry or a long wait, only a keepalive shows when it was last renewed."""
-        if is_first(created) and _clock.now() < created.sent_at + ttl / 3:
-            return cls(transport, session, ttl, created.sent_at, owner)
-        sent_at, listed = await send_keepalive(transport, session, ttl)
-        keepalive = cls(transport, session, ttl, sent_at, owner)
-        keepalive.lease.renew(sent_at, listed)
-        return keepalive
+    def schedule(self, lease: Lease, due_at: float) -> None:
+        self._due_at[lease] = due_at
+        if due_at < self._wakes_at:
+            self._wake.set()
 
-    async def renew(self, persist_for: float | None = None) -> None:
-        try:
-            self.lease.renew(*await send_keepalive(self._transport, self._session, self._ttl, persist_for))
-        except HoldfastError as error:
-            if has_code(error, "session-not-found", "session-expired"):
-                self.lease.end("session-ended")
-            raise
+    def _stopped(self, _: object) -> None:
+        self._pool.renewer = None
+        for lease in self._due_at:
+            lease.end("closed")
 
-    async def _run(self, sent_at: float) -> None:
-        while not self._transport.pool.is_closed:
-            await _clock.sleep_until(min(sent_at + self.lease.shared_period, self.lease.expires_at))
-            self._renew_all()
-            await _clock.sleep_until(min(sent_at + self._ttl / 3, self.lease.expires_at))
-            if not (left := self.lease.state()[0]):
-                return
-            if sent_at < self.lease.renewed_at:
-                sent_at = self.lease.renewed_at
-                continue
-            sent_at = _clock.now()
-            with suppress(HoldfastError):
-                await self.renew(persist_for=left)
+    async def _run(self) -> None:
+        while True:
+            for lease in [it for it in self._due_at if it.state()[1]]:
+                del self._due_at[lease]
+                lease.end("deadline")
+            now = _clock.now()
+            self._start_due(now)
+            times = (min(due_at, it.expires_at, now + _clock.SLICE) for it, due_at in self._due_at.items())
+            self._wakes_at = min(times, default=math.inf)
+            self._wake.clear()
+            with suppress(TimeoutError):
+                async with timeout(self._wakes_at - now if self._due_at else None):
+                    await self._wake.wait()
 
-    def _renew_all(self) -> None:
-        """If this session is due, starts to renew it with all that will be due before its next turn."""
-        pool, now, period = self._transport.pool, _clock.now(), self.lease.shared_period
-        if now < max(self.lease.shared_due_at, pool.shared_keepalives_from):
+    def _start_due(self, now: float) -> None:
+        """If a session is due, starts to renew it with all that will be due before its next turn."""
+        periods = [it.period for it, due_at in self._due_at.items() if due_at <= now]
+        if not periods:
             return
-        due = [(name, it) for name, it in pool.leases.items() if it.shared_due_at <= now + period and it.state()[0]]
-        for _, lease in due:
-            lease.shared_due_at = now + lease.shared_period
-        for first in range(0, len(due) - 1, _SHARED_MAX):
-            pool.spawn(self._renew_together(dict(due[first : first + _SHARED_MAX])))
+        self._shortest_ttl = min(it.ttl for it in self._due_at)
+        next_turn = now + min(periods)
+        leases = [it for it, due_at in self._due_at.items() if due_at <= next_turn]
+        self._due_at.update(dict.fromkeys(leases, math.inf))
+        for first in range(0, len(leases), _SHARED_MAX):
+            self._pool.spawn(self._renew_together(leases[first : first + _SHARED_MAX]))
 
-    async def _renew_together(self, leases: dict[str, Lease]) -> None:
-        call = Call("POST", path("keepalives"), "id", body={"sessions": [*leases]}, deadline=self.lease.shared_period)
+    async def _renew_together(self, leases: list[Lease]) -> None:
+        missing = {it.session: it for it in leases}
         try:
-            reply = await self._transport.send(call)
-            with decoding():
-                for session, view in reply.json()["renewed"].items():
-                    leases[session].renew(reply.sent_at, _grants(view))
+            if len(leases) > 1:
+                call = _call(self._transport, path("keepalives"), self._shortest_ttl, is_persistent=True)
+                call.body = {"sessions": list(missing)}
+                call.has_fallback = True
+                reply = await self._transport.send(call)
+                with decoding():
+                    for session, view in reply.json()["renewed"].items():
+                        lease = missing[session]
+                        lease.renew(reply.sent_at, _grants(view))
+                        self.schedule(lease, reply.sent_at + lease.period)
+                        del missing[session]
         except HoldfastError as error:
-            if isinstance(error, ProtocolError) or (isinstance(error, ProblemError) and error.status < 429):
-                self._transport.pool.shared_keepalives_from = _clock.now() + _REJECTED_PAUSE
+            if not _is_rejection(error):
+                for lease in leases:
+                    self.schedule(lease, _clock.now() + HEDGE_DELAY)
+                return
+        for lease in missing.values():
+            self._singles.add(lease)
+            self._pool.spawn(self._renew_most_urgent())
+
+    async def _renew_most_urgent(self) -> None:
+        async with self._single_calls:
+            lease = min(self._singles, key=lambda it: it.expires_at)
+            self._singles.remove(lease)
+            if lease.state()[1]:
+                return
+            due_at = _clock.now() + lease.period
+            try:
+                await renew(self._transport, lease, self._shortest_ttl, is_persistent=True)
+            except HoldfastError as error:
+                if error.retryable or not _is_rejection(error):
+                    due_at = _clock.now() + HEDGE_DELAY
+            self.schedule(lease, due_at)
 
 
-def is_first(reply: Reply) -> bool:
-    """Returns whether this very attempt created the session or claim."""
-    return reply.response.status_code == 201 and not reply.is_repeated
+async def start_lease(transport: Transport, session: str, ttl: float, created: Reply, owner: Hold) -> Lease:
+    """Starts renewing a session. After a retry or a long wait, only a keepalive shows when it was last renewed."""
+    sent_at = created.sent_at
+    listed = set(owner.grants)
+    if not is_fresh(created, ttl):
+        sent_at, listed = await keepalive(transport, session, ttl)
+    lease = Lease(ttl, sent_at, session)
+    owner.attach(lease)
+    lease.renew(sent_at, listed)
+    pool = transport.pool
+    pool.renewer = pool.renewer or Renewer(transport)
+    pool.renewer.schedule(lease, sent_at + lease.period)
+    return lease
 
 
-async def send_keepalive(
-    transport: Transport, session: str, ttl: float, persist_for: float | None = None
+def is_fresh(reply: Reply, ttl: float) -> bool:
+    """Returns whether this very attempt created the session or claim, a short time ago."""
+    return reply.response.status_code == 201 and not reply.is_repeated and _clock.now() < reply.sent_at + ttl / 3
+
+
+async def renew(transport: Transport, lease: Lease, ttl: float, *, is_persistent: bool = False) -> None:
+    """Renews one lease, with the haste that `ttl` calls for."""
+    try:
+        lease.renew(*await keepalive(transport, lease.session, ttl, is_persistent=is_persistent))
+    except HoldfastError as error:
+        if has_code(error, "session-not-found", "session-expired"):
+            lease.end("session-ended")
+        raise
+
+
+async def keepalive(
+    transport: Transport, session: str, ttl: float, *, is_persistent: bool = False
 ) -> tuple[float, set[Grant]]:
     """Returns when the successful attempt was sent, and the claims that the session holds."""
-    call = Call("POST", path("sessions", session, "keepalive"), "id", hedge=max(HEDGE_DELAY, ttl / 40))
-    call.attempt_timeout = min(transport.settings.attempt_timeout, max(ttl / 6, 0.1))
-    call.deadline, call.is_persistent = persist_for, persist_for is not None
+    call = _call(transport, path("sessions", session, "keepalive"), ttl, is_persistent=is_persistent)
     reply = await transport.send(call)
     with decoding():
         return reply.sent_at, _grants(reply.json())
+
+
+def _call(transport: Transport, target: str, ttl: float, *, is_persistent: bool) -> Call:
+    hedge = max(HEDGE_DELAY, ttl / 40)
+    call = Call("POST", target, "id", hedge=hedge, is_persistent=is_persistent)
+    # The oldest attempt ends in time to make room for the next hedge.
+    call.attempt_timeout = min(transport.settings.attempt_timeout, hedge * IN_FLIGHT_MAX)
+    if is_persistent:
+        call.deadline = min(ttl, _CALL_MAX)
+    return call
+
+
+def _is_rejection(error: HoldfastError) -> bool:
+    """Returns whether something has responded that does not serve this request."""
+    if isinstance(error, ProblemError):
+        return error.code == "overloaded" or (error.status < 500 and error.status != 401)
+    return isinstance(error, ProtocolError)
 
 
 def _grants(view: dict[str, Any]) -> set[Grant]:

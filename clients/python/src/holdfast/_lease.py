@@ -21,12 +21,12 @@ Grant = tuple[str, str, str, str, int]
 class Lease:
     """The lease of one session. Once it has ended, nothing revives it."""
 
-    def __init__(self, ttl: float, sent_at: float) -> None:
+    def __init__(self, ttl: float, sent_at: float, session: str = "") -> None:
+        self.session = session
+        self.ttl = ttl
+        self.period = ttl * 0.3  # A little less than a third, because timers are late.
         self._usable = ttl * 0.99 - 0.01  # Allows for clock drift, and for the delay between a check and an action.
         self.expires_at = sent_at + self._usable
-        self.renewed_at, self.shared_period = sent_at, ttl * 0.3
-        self.shared_due_at = sent_at + self.shared_period
-        """When the keepalive for all sessions should include it."""
         self.holds: set[Hold] = set()
         self._reason: Reason | None = None
         # The clock is read under the mutex, so that no renewal can undo an expiry that a reader has seen.
@@ -42,8 +42,6 @@ class Lease:
         """Records an acknowledged keepalive. One that was sent before a grant says nothing about that grant."""
         for hold in [hold for hold in self.holds if hold.known_at <= sent_at and not hold.grants <= listed]:
             hold.end("revoked")
-        self.renewed_at = max(self.renewed_at, sent_at)
-        self.shared_due_at = max(self.shared_due_at, sent_at + self.shared_period)
         with self._mutex:
             if _clock.now() < self.expires_at:
                 self.expires_at = max(self.expires_at, sent_at + self._usable)

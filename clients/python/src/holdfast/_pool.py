@@ -8,12 +8,14 @@ import asyncio
 import ssl
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Coroutine
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 import httpx
 
 from ._deadlock import Want
-from ._lease import Lease
+
+if TYPE_CHECKING:
+    from ._keepalive import Renewer
 
 T = TypeVar("T")
 
@@ -28,9 +30,7 @@ class Pool:
         self.is_closed = is_closed
         self.hedge_turn = asyncio.Lock()
         self.wants: list[Want] = []
-        self.leases: dict[str, Lease] = {}
-        """The sessions that are being renewed."""
-        self.shared_keepalives_from = 0.0
+        self.renewer: Renewer | None = None
         self.on_close: dict[object, Callable[[], Awaitable[None]]] = {}
         """Ends what the client has on the server, the newest first."""
         self._idle: defaultdict[str, list[httpx.AsyncHTTPTransport]] = defaultdict(list)

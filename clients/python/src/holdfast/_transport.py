@@ -17,7 +17,7 @@ OVERDUE = 1.0
 """The delay before a write to a session or claim is hedged."""
 _HEDGE_SPACING = 0.02
 """The time between any two hedges of a client. Responses may be late because its own event loop is overloaded."""
-_IN_FLIGHT_MAX = 12
+IN_FLIGHT_MAX = 12
 # The server returns these only after it has looked up the idempotency key, so they cover earlier attempts too.
 _RECORDED_CODES = ("revision-mismatch", "stale-token", "session-not-found", "session-expired")
 
@@ -82,7 +82,7 @@ class _Attempts:
             while (left := call.expires_at - _clock.now()) > 0 and not self.pool.is_closed:
                 if not self.in_flight or (self.hedge_due and self.hedge_due.done()):
                     self._start()
-                if call.hedge and not self.hedge_due and len(self.in_flight) < _IN_FLIGHT_MAX:
+                if call.hedge and not self.hedge_due and len(self.in_flight) < IN_FLIGHT_MAX:
                     self.hedge_due = self.pool.spawn(self._hedge_trigger())
                 awaited: list[asyncio.Task[object]] = [*self.in_flight, *filter(None, [self.hedge_due])]
                 await asyncio.wait(awaited, timeout=min(left, _clock.SLICE), return_when=asyncio.FIRST_COMPLETED)
@@ -120,8 +120,9 @@ class _Attempts:
     async def _hedge_trigger(self) -> None:
         hedge = self.call.hedge
         await (hedge(self.call) if callable(hedge) else asyncio.sleep(hedge or 0))
-        async with self.pool.hedge_turn:
-            await asyncio.sleep(_HEDGE_SPACING)
+        if not self.call.is_persistent:  # Renewals are few, and cannot wait behind hundreds of other calls.
+            async with self.pool.hedge_turn:
+                await asyncio.sleep(_HEDGE_SPACING)
 
     def _cancel_hedge(self) -> None:
         if self.hedge_due:
@@ -140,6 +141,8 @@ class _Attempts:
             return result
         self.last = result
         self.is_uncertain |= result.is_uncertain
+        if self.call.has_fallback and (result.is_throttled or has_code(result.error, "overloaded")):
+            result.is_final = True
         if result.is_final and not (self.call.is_persistent and has_code(result.error, "unauthenticated")):
             self.transport.current = endpoint
             self.is_uncertain |= bool(self.in_flight)

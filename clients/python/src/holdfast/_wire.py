@@ -34,6 +34,8 @@ class Call:
     deadline: float | None = None
     is_persistent: bool = False
     """Whether a 401 or a TLS fault is retried, in case a file is replaced meanwhile."""
+    has_fallback: bool = False
+    """Whether overload ends the call, because the caller has another request that the node must accept."""
     is_stream: bool = False
     expires_at: float = 0
     """Set by the transport. A check that sees a wait make progress moves it forward."""
