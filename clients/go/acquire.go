@@ -22,7 +22,7 @@ type acquisition struct {
 	// entries returns what a keepalive lists for a grant, or nil if the grant is not what was requested.
 	entries func(claimView) []listedClaim
 	waitEnd time.Time
-	locks   map[lockName]Mode
+	locks   lockModes
 }
 
 // claimView is the state of a claim or lock set.
@@ -51,81 +51,79 @@ func (a acquisition) run(ctx context.Context) (*claim, error) {
 	}
 	a.waitEnd = time.Now().Add(a.wait)
 	for {
-		c := &claim{id: randomID(), session: a.session, ownsSession: a.session == nil}
-		c.path = a.path(a.parent...) + "/" + c.id
-		var err error
-		if c.ownsSession {
-			if c.session, err = a.NewSession(ctx, SessionOptions{TTL: a.ttl}); err != nil {
-				return nil, err
-			}
+		c, err := a.newClaim(ctx)
+		if err != nil {
+			return nil, err
 		}
-		c.want, c.unwant = a.wants.add(a.locks, a.scoped)
 		if err = a.hold(ctx, c); err == nil {
-			context.AfterFunc(c.ctx, c.unwant)
+			close(c.settled)
 			return c, nil
 		}
-		c.unwant()
-		// Only a definite rejection leaves no claim behind that could still be granted.
-		var e *Error
-		if c.ownsSession || a.waits() || c.untrack != nil || !errors.As(err, &e) || e.Applied != AppliedNo {
-			if err := c.end(min(cleanUpTimeout, a.timeout)); err != nil {
-				a.warn("cannot withdraw the claim", "path", c.path, "error", err)
-			} else if stopped := a.stopped(ctx); stopped != nil {
-				return nil, &Error{Applied: AppliedNo, cause: stopped}
-			}
+		withdrawal := c.end(min(cleanUpTimeout, a.timeout))
+		close(c.settled)
+		if withdrawal != nil {
+			a.warn("cannot withdraw the claim", "path", c.path, "error", withdrawal)
+		} else if stopped := a.stopped(ctx); stopped != nil {
+			return nil, &Error{Applied: AppliedNo, cause: stopped}
 		}
 		// A waiter holds nothing, so it can queue again if its session did not survive an outage.
-		if !c.ownsSession || context.Cause(c.session.Context()) != ErrLeaseExpired || a.limited && time.Until(a.waitEnd) <= 0 {
+		if !c.ownsSession || context.Cause(c.session.Context()) != ErrLeaseExpired || !a.hasTime() {
 			return nil, err
 		}
 	}
 }
 
-func (a acquisition) waits() bool { return !a.limited || a.wait > 0 }
+func (a acquisition) hasTime() bool { return !a.limited || time.Until(a.waitEnd) > 0 }
 
-// hold requests the claim until it is granted, and ties it to the lease of its session.
+// newClaim puts a claim at the end of its session's queue, without sending it.
+func (a acquisition) newClaim(ctx context.Context) (c *claim, err error) {
+	c = &claim{client: a.Client, id: randomID(), ownsSession: a.session == nil, untrack: func(error) {}, ended: make(chan struct{})}
+	c.path = a.path(a.parent...) + "/" + c.id
+	if c.ownsSession {
+		if a.session, err = a.NewSession(ctx, SessionOptions{TTL: a.ttl}); err != nil {
+			return nil, err
+		}
+	}
+	c.want = &want{
+		lockOptions: a.lockOptions,
+		locks:       a.locks,
+		goroutine:   goroutineID(),
+		cancelledBy: cancellers(ctx),
+		settled:     make(chan struct{}),
+		wake:        make(chan struct{}, 1),
+	}
+	c.session.claims.Store(c, nil)
+	a.wants.update(func() { a.wants.all = append(a.wants.all, c.want) })
+	return c, nil
+}
+
+// hold gets the claim granted, and ties it to the lease of its session.
 func (a acquisition) hold(caller context.Context, c *claim) error {
-	lease := c.session.lease
+	session := c.session.ctx
+	if session.Err() != nil {
+		return &Error{Applied: AppliedNo, cause: context.Cause(session)}
+	}
 	ctx, cancel := context.WithCancelCause(caller)
 	defer cancel(nil)
-	defer context.AfterFunc(lease.ctx, func() { cancel(context.Cause(lease.ctx)) })()
-	if lease.remaining() == 0 {
-		return &Error{Applied: AppliedNo, cause: context.Cause(lease.ctx)}
-	}
+	defer context.AfterFunc(session, func() { cancel(context.Cause(session)) })()
+	defer time.AfterFunc(time.Second, func() { a.warnIfNested(caller, c.want) }).Stop()
 
 	startedAt := a.now()
-	view := claimView{State: "queued"}
-	nested := a.waits() && a.wants.isNested(caller, c.want)
-	if nested {
-		a.wait, a.limited = 0, true
+	err := a.awaitGrant(ctx, c)
+	// Below cluster level 5, a minimum hold is a request of its own.
+	separateHold := a.minHold > 0 && (errors.Is(err, Code("invalid-field")) || errors.Is(err, Code("not-caught-up")))
+	if separateHold {
+		a.minHold = 0
+		err = a.awaitGrant(ctx, c)
 	}
-	for view.State == "queued" {
-		reply, err := a.callInTurn(ctx, c)
-		if nested && errors.Is(err, ErrLockHeld) {
-			return &Error{Applied: AppliedNo, Code: ErrWouldDeadlock, Status: http.StatusConflict, Detail: "the caller already holds this lock, and would wait for itself"}
-		}
-		if err == nil {
-			view = claimView{}
-			err = reply.decode(&view)
-		}
-		if err != nil {
-			return err
-		}
-		if c.entries = a.entries(view); view.State == "held" && c.entries != nil {
-			break
-		}
-		if view.State != "queued" || a.limited {
-			return reply.malformed("the claim is not held as requested")
-		}
+	if err != nil {
+		return err
 	}
-	for i := range c.entries {
-		c.entries[i].Namespace, c.entries[i].Claim, c.entries[i].State = a.namespace, c.id, "held"
-	}
-	a.wants.grant(c.want)
-	c.ctx, c.untrack = lease.track(context.WithValue(caller, c.want, true), c.entries)
-	if a.minHold > 0 {
-		body := encode(map[string]any{"min_hold_ms": milliseconds(a.minHold)})
-		if _, err := a.call(ctx, request{method: http.MethodPost, path: c.path + "/hold", header: jsonHeader(), body: body}); err != nil {
+	c.track(caller)
+	if separateHold {
+		body := encode(map[string]any{"min_hold_ms": milliseconds(c.minHold)})
+		r := request{method: http.MethodPost, path: c.path + "/hold", header: jsonHeader(), body: body, hedge: a.hedgeAfter(overdueAfter)}
+		if _, err := a.call(ctx, r); err != nil {
 			return err
 		}
 	}
@@ -135,33 +133,109 @@ func (a acquisition) hold(caller context.Context, c *claim) error {
 			return err
 		}
 	}
+	// Close cancels first and then looks for claims in use, so in this order one of the two sees the other.
+	c.inUse.Store(true)
 	if c.ctx.Err() != nil {
 		return &Error{Applied: AppliedYes, cause: context.Cause(c.ctx)}
 	}
-	if c.ownsSession {
-		context.AfterFunc(c.ctx, func() { lease.end(context.Cause(c.ctx)) })
-	}
-	if a.maxHold > 0 {
-		// After a failed release, the claim expires or the session keeps trying.
-		timer := time.AfterFunc(a.maxHold, func() { c.untrack(ErrMaxHold); _ = c.Release() })
-		context.AfterFunc(c.ctx, func() { timer.Stop() })
-	}
+	c.grantedAt = a.now()
+	c.ctx.check = c.checkTime
+	go c.supervise()
 	return nil
 }
 
-// callInTurn sends the request, and repeats it while only other users of the session are in its way.
+// track gives a granted claim its context.
+func (c *claim) track(caller context.Context) {
+	for i := range c.entries {
+		c.entries[i].Namespace = c.client.namespace
+		c.entries[i].Claim = c.id
+		c.entries[i].State = "held"
+	}
+	c.ctx, c.untrack = c.session.lease.track(context.WithValue(caller, c.want, true), c.entries)
+	c.client.wants.update(func() { c.held = c.ctx.Context.Done() })
+}
+
+// awaitGrant requests the claim until it is held.
+func (a acquisition) awaitGrant(ctx context.Context, c *claim) error {
+	var refusal error
+	if a.waits() && a.wants.isNested(c.want) {
+		// The server is still asked, because the outer lock may be lost already.
+		refusal = a.nestingError(ctx)
+		a.wait = 0
+		a.limited = true
+	}
+	for {
+		reply, err := a.callInTurn(ctx, c)
+		if refusal != nil && errors.Is(err, ErrLockHeld) {
+			return refusal
+		}
+		var view claimView
+		if err == nil {
+			err = reply.decode(&view)
+		}
+		if err != nil {
+			return err
+		}
+		if c.entries = a.entries(view); view.State == "held" && c.entries != nil {
+			return nil
+		}
+		if view.State != "queued" || a.limited {
+			return reply.malformed("the claim is not held as requested")
+		}
+	}
+}
+
+// nestingError also matches the errors in which the wait could have ended, for programs that handle only those.
+func (a acquisition) nestingError(ctx context.Context) error {
+	err := refused(ErrWouldDeadlock, http.StatusConflict, "the caller already holds this lock, and would wait for itself")
+	deadline, hasDeadline := ctx.Deadline()
+	if a.limited || hasDeadline {
+		err.cause = ErrWaitTimeout
+	}
+	if hasDeadline && (!a.limited || deadline.Before(a.waitEnd)) {
+		err.cause = errors.Join(err.cause, context.DeadlineExceeded)
+	}
+	return err
+}
+
+func refused(code Code, status int, detail string) *Error {
+	return &Error{Applied: AppliedNo, Code: code, Status: status, Detail: detail}
+}
+
+// callInTurn sends the request after the earlier waiters of its session, and repeats it while only other users of
+// the session are in its way. The server does not queue a session behind itself.
 func (a acquisition) callInTurn(ctx context.Context, c *claim) (*response, error) {
-	for rounds := 0; ; rounds++ {
-		var e *Error
-		reply, err := a.call(ctx, a.request(c))
-		if !errors.As(err, &e) || e.Code != ErrWouldDeadlock || a.wants.isInCycle(ctx, c.want, e.problem) {
-			return reply, err
+	for {
+		changed := c.wake
+		patient := a.waits() && a.hasTime()
+		if ahead := a.wants.ahead(c.want, patient); ahead != nil {
+			changed = ahead.settled
+		} else {
+			var e *Error
+			reply, err := a.call(ctx, a.request(c))
+			failed := errors.As(err, &e)
+			// Only a definite rejection leaves no claim behind that could still be granted.
+			c.mayExist = c.mayExist || a.waits() || !failed || e.Applied != AppliedNo
+			if !failed || e.Code != ErrWouldDeadlock || a.wants.isInCycle(c.want, e.problem) {
+				return reply, err
+			}
 		}
-		if !a.limited {
-			a.waitEnd = time.Now().Add(waitMax)
+		if !a.waits() {
+			return nil, refused(ErrLockHeld, http.StatusConflict, "another user of the session waits for the lock")
 		}
-		if a.wants.awaitTurn(ctx, c.want, a.waitEnd, rounds); a.limited && time.Until(a.waitEnd) <= 0 {
-			return nil, &Error{Applied: AppliedNo, Code: ErrWaitTimeout, Status: http.StatusRequestTimeout, Detail: "the lock was not acquired in time"}
+		if !patient {
+			return nil, refused(ErrWaitTimeout, http.StatusRequestTimeout, "the lock was not acquired in time")
+		}
+		// A cycle can also form or dissolve in other processes.
+		pause := time.Second
+		if a.limited {
+			pause = min(pause, time.Until(a.waitEnd))
+		}
+		select {
+		case <-changed:
+		case <-time.After(pause):
+		case <-ctx.Done():
+			return nil, &Error{Applied: AppliedNo, cause: a.stopped(ctx)}
 		}
 	}
 }
@@ -176,6 +250,9 @@ func (a acquisition) request(c *claim) request {
 		fields := map[string]any{"session": c.session.id, "wait_ms": milliseconds(wait), "keep_waiting": !a.limited}
 		if a.label != "" {
 			fields["label"] = a.label
+		}
+		if a.minHold > 0 {
+			fields["min_hold_ms"] = milliseconds(a.minHold)
 		}
 		maps.Copy(fields, a.fields)
 		return encode(fields), wait

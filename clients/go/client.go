@@ -49,7 +49,8 @@ type Config struct {
 	//
 	// Deprecated: All requests go to the endpoints.
 	EndpointsOnly bool
-	// Logger, if set, receives failed attempts and skipped watch events.
+	// Logger, if set, receives failed attempts and skipped watch events. The warning about a wait that
+	// looks nested goes to [slog.Default] otherwise.
 	Logger *slog.Logger
 
 	pod podVolume
@@ -108,19 +109,6 @@ func New(config Config) (*Client, error) {
 // closes both.
 func (c *Client) InNamespace(namespace string) *Client { return &Client{c.transport, namespace} }
 
-// Close stops all calls, watches and keepalives, and cancels the contexts of all sessions and locks. It then
-// releases them, which can take 5 s while the cluster is unreachable.
-func (c *Client) Close() {
-	var group sync.WaitGroup
-	for end := range c.closers.Range {
-		group.Add(1)
-		go func() { defer group.Done(); (*end.(*func()))() }()
-	}
-	group.Wait()
-	c.close()
-	c.pool.CloseIdleConnections()
-}
-
 // transport is the state that the clients of all namespaces share.
 type transport struct {
 	endpoints []string
@@ -133,11 +121,12 @@ type transport struct {
 	logger                  *slog.Logger
 	now                     func() time.Duration
 
-	open    context.Context
-	close   context.CancelFunc
-	closers sync.Map
-	wants   wants
-	renewer *renewer
+	open      context.Context
+	close     context.CancelFunc
+	closeOnce sync.Once
+	closers   sync.Map
+	wants     wants
+	renewer   *renewer
 }
 
 // atClose makes Close call a function, unless ctx is done before.

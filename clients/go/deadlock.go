@@ -2,86 +2,138 @@ package holdfast
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
+	"log/slog"
 	"maps"
+	"reflect"
 	"runtime"
 	"slices"
 	"sync"
-	"time"
 )
 
-// wants finds deadlocks among goroutines. The server knows only sessions, which they may share or not.
+// wants orders the goroutines that share a session, and finds deadlocks among them. The server knows only
+// sessions.
 type wants struct {
-	mutex sync.Mutex
-	all   []*want // the oldest first
+	mutex sync.Mutex // also guards the fields of a want that change
+	all   []*want    // the oldest first
 }
 
 // want is the locks that a goroutine holds or waits for. It is also a key in the context of the grant.
 type want struct {
-	locks     map[lockName]Mode
-	goroutine string
-	scoped    bool // whether WithLock holds it; otherwise the goroutine may have passed it on
-	held      bool
-	ended     chan struct{}
+	lockOptions
+	locks       lockModes
+	goroutine   string
+	cancelledBy []<-chan struct{} // the Done channels of the contexts that cancel the wait
+	settled     chan struct{}     // closed when it no longer waits
+	wake        chan struct{}     // receives when another claim of the session has ended
+
+	cycle lockModes       // the locks in the last would-deadlock that the server gave it
+	held  <-chan struct{} // the Done channel of the grant, or nil
 }
 
 type lockName struct{ namespace, lock, election string }
 
-// add records a want, and returns a function that ends it.
-func (ws *wants) add(locks map[lockName]Mode, scoped bool) (*want, func()) {
-	stack := make([]byte, 40)
-	goroutine, _, _ := bytes.Cut(stack[:runtime.Stack(stack, false)], []byte("["))
-	w := &want{locks: locks, goroutine: string(goroutine), scoped: scoped, ended: make(chan struct{})}
-	ws.mutex.Lock()
-	defer ws.mutex.Unlock()
-	ws.all = append(ws.all, w)
-	return w, sync.OnceFunc(func() {
-		ws.mutex.Lock()
-		defer ws.mutex.Unlock()
-		ws.all = slices.DeleteFunc(ws.all, func(other *want) bool { return other == w })
-		close(w.ended)
-	})
+type lockModes map[lockName]Mode
+
+func (m lockModes) overlaps(other lockModes) bool {
+	return m.anyCommon(other, func(Mode, Mode) bool { return true })
 }
 
-func (ws *wants) grant(w *want) {
-	ws.mutex.Lock()
-	defer ws.mutex.Unlock()
-	w.held = true
-}
-
-func (w *want) overlaps(locks map[lockName]Mode) bool {
-	for name := range w.locks {
-		if _, ok := locks[name]; ok {
+func (m lockModes) anyCommon(other lockModes, matches func(a, b Mode) bool) bool {
+	for name, a := range m {
+		if b, ok := other[name]; ok && matches(a, b) {
 			return true
 		}
 	}
 	return false
 }
 
-// isNested reports whether a wait would be for a lock that is released only after the wait.
-func (ws *wants) isNested(ctx context.Context, w *want) bool {
+func conflict(a, b Mode) bool { return a.name != b.name || a.name == "" || a.permits+b.permits > a.of }
+
+func notBothShared(a, b Mode) bool { return a != Shared() || b != Shared() }
+
+func (ws *wants) update(change func()) {
+	ws.mutex.Lock()
+	defer ws.mutex.Unlock()
+	change()
+}
+
+func (ws *wants) remove(w *want) {
+	ws.update(func() { ws.all = slices.DeleteFunc(ws.all, func(other *want) bool { return other == w }) })
+}
+
+// owns reports whether the caller of w has acquired other, or works under it.
+func (w *want) owns(other *want) bool {
+	return other.held != nil && (other.goroutine == w.goroutine || slices.Contains(w.cancelledBy, other.held))
+}
+
+// isNested reports whether w is certain to conflict with locks that are released only after its wait.
+func (ws *wants) isNested(w *want) bool {
 	ws.mutex.Lock()
 	defer ws.mutex.Unlock()
 	for name, mode := range w.locks {
 		for _, outer := range ws.all {
 			held, ok := outer.locks[name]
-			if !ok || !outer.held || !(outer.scoped && outer.goroutine == w.goroutine || ctx.Done() != nil && ctx.Value(outer) != nil) {
+			if !ok || !w.owns(outer) {
 				continue
 			}
-			mode.permits += held.permits
-			// A reader waits only for a writer, and that waits for the first reader. A set has other reasons.
-			if mode.name != held.name || mode.name == "" || mode.permits > mode.of || mode == Shared() && len(w.locks) == 1 {
-				return true
+			// Another goroutine may release a handle, and a maximum hold ends without the work.
+			if outer.scoped && outer.maxHold == 0 || slices.Contains(w.cancelledBy, outer.held) {
+				if conflict(mode, held) {
+					return true
+				}
+				mode.permits += held.permits
 			}
 		}
 	}
 	return false
 }
 
-// isInCycle reports whether the cycle of sessions in a problem document depends on the goroutine of w, rather than on
-// another user of its session.
-func (ws *wants) isInCycle(ctx context.Context, w *want, problem string) bool {
+// warnIfNested logs a wait that may be for a lock of its own caller.
+func (t *transport) warnIfNested(ctx context.Context, w *want) {
+	var suspects []*want
+	t.wants.update(func() {
+		for _, outer := range t.wants.all {
+			if w.held == nil && outer.held != nil && (outer.locks.overlaps(w.locks) || outer.locks.overlaps(w.cycle)) {
+				suspects = append(suspects, outer)
+			}
+		}
+	})
+	for _, outer := range suspects {
+		if outer.goroutine == w.goroutine || ctx.Value(outer) != nil {
+			// Without this, a program that has no logger would hang in silence.
+			logger := cmp.Or(t.logger, slog.Default())
+			logger.Warn("holdfast: this wait may be nested in the lock that it waits for", "waits_at", w.place, "acquired_at", outer.place)
+			return
+		}
+	}
+}
+
+// ahead returns the last earlier waiter of the session that w has to let go first, or nil.
+func (ws *wants) ahead(w *want, patient bool) *want {
+	ws.mutex.Lock()
+	defer ws.mutex.Unlock()
+	for _, other := range slices.Backward(ws.all[:slices.Index(ws.all, w)]) {
+		if other.session != w.session || other.held != nil || !other.waits() {
+			continue
+		}
+		competes := notBothShared
+		if !patient && other.cycle == nil {
+			competes = conflict // a semaphore may have room for both, which only the server knows
+		}
+		// Queueing behind a wait for the caller itself would be a deadlock that the server never sees.
+		if w.locks.anyCommon(other.locks, competes) && !ws.leadsTo(w, other, true) {
+			return other
+		}
+	}
+	return nil
+}
+
+// isInCycle records the cycle of sessions in a problem document. It reports whether that depends on the caller
+// of w, rather than on another user of its session.
+func (ws *wants) isInCycle(w *want, problem string) bool {
 	var cycle struct {
 		Stuck []struct {
 			Namespace string
@@ -91,42 +143,59 @@ func (ws *wants) isInCycle(ctx context.Context, w *want, problem string) bool {
 	if json.Unmarshal([]byte(problem), &cycle) != nil {
 		return true
 	}
-	awaited, blocking := maps.Clone(w.locks), map[string]bool{}
-	for _, wait := range cycle.Stuck {
-		awaited[lockName{wait.Namespace, wait.WaitsFor.Lock, wait.WaitsFor.Election}] = Mode{}
-	}
 	ws.mutex.Lock()
 	defer ws.mutex.Unlock()
-	for known := 0; known < len(awaited)+len(blocking); {
-		known = len(awaited) + len(blocking)
+	w.cycle = lockModes{}
+	for _, wait := range cycle.Stuck {
+		w.cycle[lockName{wait.Namespace, wait.WaitsFor.Lock, wait.WaitsFor.Election}] = Mode{}
+	}
+	return ws.leadsTo(w, w, false)
+}
+
+// leadsTo reports whether waiter depends on a lock that the caller of w owns, directly or through holders that
+// wait. With viaQueues, it also depends on all that wait for the same locks.
+func (ws *wants) leadsTo(w, waiter *want, viaQueues bool) bool {
+	if !slices.ContainsFunc(ws.all, w.owns) {
+		return false
+	}
+	awaited := maps.Clone(waiter.locks)
+	maps.Copy(awaited, waiter.cycle)
+	var holders []*want
+	for known := 0; known < len(awaited)+len(holders); {
+		known = len(awaited) + len(holders)
 		for _, other := range ws.all {
-			if other.held && other.overlaps(awaited) {
-				if other.goroutine == w.goroutine || ctx.Value(other) != nil {
-					return true
+			if other.held == nil {
+				if slices.ContainsFunc(holders, other.owns) || viaQueues && other.locks.overlaps(awaited) {
+					maps.Copy(awaited, other.locks)
+					maps.Copy(awaited, other.cycle)
 				}
-				blocking[other.goroutine] = true
-			} else if !other.held && blocking[other.goroutine] {
-				maps.Copy(awaited, other.locks)
+			} else if other.locks.overlaps(awaited) && !slices.Contains(holders, other) {
+				holders = append(holders, other)
 			}
 		}
 	}
-	return false
+	return slices.ContainsFunc(holders, w.owns)
 }
 
-// awaitTurn waits for the other users of a session, because the server does not queue a session behind itself.
-func (ws *wants) awaitTurn(ctx context.Context, w *want, until time.Time, rounds int) {
-	var last chan struct{}
-	pause := jitter(backoff(rounds))
-	ws.mutex.Lock()
-	for _, other := range ws.all[:slices.Index(ws.all, w)] {
-		if other.overlaps(w.locks) {
-			last, pause = other.ended, pause+overdueAfter
+func goroutineID() string {
+	stack := make([]byte, 40)
+	id, _, _ := bytes.Cut(stack[:runtime.Stack(stack, false)], []byte("["))
+	return string(id)
+}
+
+// cancellers returns the Done channels of ctx, and of the ancestors that are certain to cancel it. Values prove
+// nothing, because they pass through WithoutCancel. Package context has no accessor for a parent, so this reads
+// the embedded field of the types that it knows, and stops at any other.
+func cancellers(ctx context.Context) []<-chan struct{} {
+	var found []<-chan struct{}
+	if work, ok := ctx.(workContext); ok {
+		found = append(cancellers(work.caller), cancellers(work.Context)...)
+	}
+	switch reflect.TypeOf(ctx).String() {
+	case "*context.cancelCtx", "*context.timerCtx", "*context.valueCtx":
+		if parent := reflect.ValueOf(ctx).Elem().FieldByName("Context"); parent.IsValid() {
+			found = cancellers(parent.Interface().(context.Context))
 		}
 	}
-	ws.mutex.Unlock()
-	select {
-	case <-last:
-	case <-ctx.Done():
-	case <-time.After(min(pause, time.Until(until))):
-	}
+	return append(found, ctx.Done())
 }

@@ -9,20 +9,15 @@ import (
 )
 
 // Leadership is a won election. Release resigns.
-type Leadership struct {
-	*claim
-	client *Client
-}
+type Leadership struct{ *claim }
 
 // Campaign waits until this candidate is elected. Otherwise it works like [Client.Lock].
 func (c *Client) Campaign(ctx context.Context, election string, options ...LockOption) (*Leadership, error) {
-	a := c.acquisition(options, "elections", election, "candidates")
-	a.entries = single(listedClaim{Election: election})
-	held, err := a.run(ctx)
+	held, err := c.acquisition(options, "elections", election, "candidates").run(ctx)
 	if err != nil {
 		return nil, err
 	}
-	return &Leadership{held, c}, nil
+	return &Leadership{held}, nil
 }
 
 // Token returns the fencing token, which is larger than that of every earlier leader.

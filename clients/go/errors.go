@@ -92,6 +92,10 @@ func (e *Error) Error() string {
 // Unwrap returns the underlying failure, such as a network error or the error of the call's context.
 func (e *Error) Unwrap() error { return e.cause }
 
+// Problem returns the server's whole problem document as JSON, or "". It has the members that depend on the
+// code, such as the hold that keeps a lock closed.
+func (e *Error) Problem() string { return e.problem }
+
 // Is matches the error's [Code], and [ErrOutcomeUnknown].
 func (e *Error) Is(target error) bool {
 	return e.Code != "" && target == e.Code || target == ErrOutcomeUnknown && e.Applied == AppliedUnknown

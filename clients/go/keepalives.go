@@ -3,6 +3,7 @@ package holdfast
 import (
 	"cmp"
 	"context"
+	"maps"
 	"net/http"
 	"slices"
 	"sync"
@@ -20,6 +21,7 @@ type renewer struct {
 	*transport
 	mutex    sync.Mutex
 	sessions map[*Session]*renewal
+	sealed   bool
 	ownCalls int
 	timer    *time.Timer
 }
@@ -35,14 +37,24 @@ type renewal struct {
 // period is less than a third of the TTL, which leaves time to learn that a session needs its own keepalive.
 func (s *Session) period() time.Duration { return s.ttl * 3 / 10 }
 
-// add renews a session until its lease ends.
-func (r *renewer) add(s *Session) {
-	r.update(func() { r.sessions[s] = &renewal{Session: s, dueAt: s.lease.renewedAt() + s.period()} })
-	context.AfterFunc(s.lease.ctx, func() {
-		r.mutex.Lock()
-		defer r.mutex.Unlock()
-		delete(r.sessions, s)
+// add renews a session until its lease ends. It reports false if the client is closing.
+func (r *renewer) add(s *Session) (added bool) {
+	r.update(func() {
+		added = !r.sealed
+		r.sessions[s] = &renewal{Session: s, dueAt: s.lease.renewedAt() + s.period()}
 	})
+	context.AfterFunc(s.lease.ctx, func() {
+		r.update(func() { delete(r.sessions, s) })
+	})
+	return added
+}
+
+// seal refuses further sessions, and returns those that exist.
+func (r *renewer) seal() []*Session {
+	r.mutex.Lock()
+	defer r.mutex.Unlock()
+	r.sealed = true
+	return slices.Collect(maps.Keys(r.sessions))
 }
 
 // update changes the schedule, starts the calls that are due, and sets the timer for the next.

@@ -1,6 +1,7 @@
 package holdfast
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"sync"
@@ -25,6 +26,7 @@ type lease struct {
 	mutex     sync.Mutex
 	expiresAt time.Duration
 	grants    map[*grant]struct{}
+	dismissed error // why it takes no more grants
 }
 
 // grant is a held claim, which every later keepalive must list.
@@ -48,11 +50,18 @@ type listedClaim struct {
 // the loss at once, before any timer has fired.
 type leaseContext struct {
 	context.Context
-	lease *lease
+	check func()
 }
 
-func (c leaseContext) Done() <-chan struct{} { c.lease.remaining(); return c.Context.Done() }
-func (c leaseContext) Err() error            { c.lease.remaining(); return c.Context.Err() }
+func (c leaseContext) Done() <-chan struct{} {
+	c.check()
+	return c.Context.Done()
+}
+
+func (c leaseContext) Err() error {
+	c.check()
+	return c.Context.Err()
+}
 
 func newLease(ctx context.Context, t *transport, ttl, sentAt time.Duration) *lease {
 	l := &lease{transport: t, usable: ttl - ttl/100 - leaseMargin, grants: map[*grant]struct{}{}}
@@ -68,7 +77,7 @@ func newLease(ctx context.Context, t *transport, ttl, sentAt time.Duration) *lea
 
 func (l *lease) newContext(values context.Context) (leaseContext, context.CancelCauseFunc) {
 	ctx, cancel := context.WithCancelCause(context.WithoutCancel(values))
-	return leaseContext{ctx, l}, cancel
+	return leaseContext{ctx, func() { l.remaining() }}, cancel
 }
 
 // remaining returns the time left, and ends the lease if there is none. Zero is final.
@@ -107,7 +116,20 @@ func (l *lease) end(cause error) {
 }
 
 func (l *lease) endLocked(cause error) {
+	l.dismissLocked(cause)
 	l.cancel(cause)
+}
+
+// dismiss ends all present and future grants. The lease goes on, and covers the time that their work needs to stop.
+func (l *lease) dismiss(cause error) {
+	l.mutex.Lock()
+	defer l.mutex.Unlock()
+	l.remainingLocked()
+	l.dismissLocked(cause)
+}
+
+func (l *lease) dismissLocked(cause error) {
+	l.dismissed = cmp.Or(l.dismissed, cause)
 	for g := range l.grants {
 		g.cancel(cause)
 	}
@@ -136,13 +158,13 @@ func (l *lease) renew(sentAt time.Duration, claims []listedClaim) {
 }
 
 // track returns a context that ends with the lease or the claim, and a function that ends it.
-func (l *lease) track(values context.Context, entries []listedClaim) (context.Context, func(cause error)) {
+func (l *lease) track(values context.Context, entries []listedClaim) (leaseContext, func(cause error)) {
 	ctx, cancel := l.newContext(values)
 	g := &grant{entries, l.now(), cancel}
 	l.mutex.Lock()
 	defer l.mutex.Unlock()
-	if l.remainingLocked() == 0 {
-		cancel(context.Cause(l.ctx.Context))
+	if l.remainingLocked() == 0 || l.dismissed != nil {
+		cancel(l.dismissed)
 	} else {
 		l.grants[g] = struct{}{}
 	}

@@ -3,8 +3,12 @@ package holdfast
 import (
 	"context"
 	"errors"
+	"fmt"
 	"maps"
+	"net/http"
+	"runtime"
 	"slices"
+	"sync/atomic"
 	"time"
 )
 
@@ -18,24 +22,34 @@ type lockOptions struct {
 	label            string
 	mode             Mode
 	minHold, maxHold time.Duration
-	scoped           bool // whether the caller is WithLock
+	scoped           bool   // whether the caller is WithLock
+	place            string // the caller's file and line
 }
+
+func (o *lockOptions) waits() bool { return !o.limited || o.wait > 0 }
 
 type lockOption func(*lockOptions)
 
 func (f lockOption) apply(o *lockOptions) { f(o) }
 
+// acquisition must be called directly by the method that the program calls, to find the program's place.
 func (c *Client) acquisition(options []LockOption, parent ...string) acquisition {
 	a := acquisition{Client: c, parent: parent}
 	for _, option := range options {
 		option.apply(&a.lockOptions)
 	}
-	a.fields, a.limited, a.locks = a.mode.fields(), a.limited || a.minHold > 0, map[lockName]Mode{}
+	_, file, line, _ := runtime.Caller(2)
+	a.place = fmt.Sprintf("%s:%d", file, line)
+	a.fields = a.mode.fields()
+	a.limited = a.limited || a.minHold > 0
+	a.locks = lockModes{}
 	switch parent[0] {
 	case "locks":
 		a.locks[lockName{namespace: c.namespace, lock: parent[1]}] = a.mode
+		a.entries = single(listedClaim{Lock: parent[1]})
 	case "elections":
 		a.locks[lockName{namespace: c.namespace, election: parent[1]}] = a.mode
+		a.entries = single(listedClaim{Election: parent[1]})
 	}
 	return a
 }
@@ -44,7 +58,7 @@ func (c *Client) acquisition(options []LockOption, parent ...string) acquisition
 func TTL(ttl time.Duration) LockOption { return lockOption(func(o *lockOptions) { o.ttl = ttl }) }
 
 // InSession holds the lock in an existing session. The server detects deadlocks between sessions, so use
-// one session for locks that are held together.
+// one session for locks that are held together. Goroutines that share it get a lock in the order of their calls.
 func InSession(s *Session) LockOption { return lockOption(func(o *lockOptions) { o.session = s }) }
 
 // Wait limits the time in the queue, to at most 1 h. The call then fails with [ErrWaitTimeout], or with
@@ -60,7 +74,8 @@ func Label(label string) LockOption { return lockOption(func(o *lockOptions) { o
 // short job then runs once, however its replicas are staggered. [Wait] defaults to zero with it.
 func MinHold(d time.Duration) LockOption { return lockOption(func(o *lockOptions) { o.minHold = d }) }
 
-// MaxHold releases the lock this long after the grant, and cancels its context with [ErrMaxHold].
+// MaxHold cancels the lock's context with [ErrMaxHold] this long after the grant. Unless its holder releases it
+// sooner, the lock is freed after the session's lock delay. The work of [Client.WithLock] gets at least 5 s.
 func MaxHold(d time.Duration) LockOption { return lockOption(func(o *lockOptions) { o.maxHold = d }) }
 
 // Mode is the way in which a lock is held, and a [LockOption]. The zero value is exclusive.
@@ -93,14 +108,17 @@ func (m Mode) fields() map[string]any {
 
 // claim is what a held lock, lock set and leadership have in common.
 type claim struct {
+	*want
+	client      *Client
 	id, path    string
-	session     *Session
 	ownsSession bool
+	mayExist    bool // whether a request may have created it on the server
 	entries     []listedClaim
-	ctx         context.Context
+	ctx         leaseContext
 	untrack     func(cause error)
-	want        *want
-	unwant      func()
+	grantedAt   time.Duration
+	inUse       atomic.Bool // whether the program has got it, and has not released it
+	ended       chan struct{}
 }
 
 // Context returns a context that is cancelled on loss or release; [context.Cause] tells why. It has the
@@ -119,14 +137,64 @@ func (c *claim) Session() *Session { return c.session }
 func (c *claim) Release() error { return c.end(c.session.transport.timeout) }
 
 func (c *claim) end(timeout time.Duration) error {
-	defer c.unwant()
-	if c.untrack != nil {
-		c.untrack(ErrReleased)
-	}
+	c.untrack(ErrReleased)
+	c.inUse.Store(false)
+	c.client.wants.remove(c.want)
 	if c.ownsSession {
-		return c.session.close(timeout)
+		c.forget() // or closing the session would wait for it
+		return c.session.close(ErrReleased, timeout)
+	}
+	defer c.forget()
+	if !c.mayExist {
+		return nil
 	}
 	return c.session.release(c.path, timeout)
+}
+
+// forget removes the claim from its session.
+func (c *claim) forget() {
+	if _, present := c.session.claims.LoadAndDelete(c); present {
+		close(c.ended)
+		c.session.wakeWaiters()
+	}
+}
+
+func (c *claim) holdLeft() time.Duration { return c.maxHold - (c.client.now() - c.grantedAt) }
+
+// checkTime cancels the context if the lease or the maximum hold has ended.
+func (c *claim) checkTime() {
+	if c.session.lease.remaining() > 0 && c.maxHold > 0 && c.holdLeft() <= 0 {
+		c.untrack(ErrMaxHold)
+	}
+}
+
+// supervise waits for the end of a grant, and does what its holder cannot be relied on to do.
+func (c *claim) supervise() {
+	for c.maxHold > 0 && c.ctx.Err() == nil {
+		sleep(c.ctx, min(c.holdLeft(), clockCheckInterval))
+	}
+	<-c.ctx.Done()
+	c.client.wants.remove(c.want)
+	switch cause := context.Cause(c.ctx); cause {
+	case ErrRevoked:
+		c.forget()
+		if c.ownsSession {
+			c.session.lease.end(cause)
+		}
+	case ErrMaxHold:
+		if c.ownsSession {
+			c.session.lease.dismiss(cause)
+		}
+		grace := c.session.lockDelay
+		if c.scoped {
+			grace = max(grace, workGrace)
+		}
+		select {
+		case <-c.ended:
+		case <-time.After(grace):
+			_ = c.Release() // after a failure, the claim expires or the session keeps trying
+		}
+	}
 }
 
 // Guard is the condition that a lock or a leadership is held with a fencing token. See [Fenced].
@@ -142,9 +210,7 @@ type Lock struct{ *claim }
 // Lock acquires a lock, and renews it until it is released or lost. ctx limits only the acquisition. If the
 // call fails, it withdraws its claim before it returns, which can take 5 s while the cluster is unreachable.
 func (c *Client) Lock(ctx context.Context, name string, options ...LockOption) (*Lock, error) {
-	a := c.acquisition(options, "locks", name, "claims")
-	a.entries = single(listedClaim{Lock: name})
-	held, err := a.run(ctx)
+	held, err := c.acquisition(options, "locks", name, "claims").run(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -167,14 +233,40 @@ func (l *Lock) Token() uint64 { return l.entries[0].Token }
 // Guard returns the condition that this grant is still held.
 func (l *Lock) Guard() Guard { return Guard{Name: l.entries[0].Lock, Token: l.Token()} }
 
+// Downgrade turns an exclusive lock into a shared one without a gap, and keeps its token and context. Finish all
+// writes first: other readers may be admitted even if the call fails. It is safe to repeat, and needs cluster
+// level 5.
+func (l *Lock) Downgrade(ctx context.Context) error {
+	if l.ctx.Err() != nil {
+		return &Error{Applied: AppliedNo, cause: context.Cause(l.ctx)}
+	}
+	client := l.client
+	_, err := client.call(ctx, request{method: http.MethodPost, path: l.path + "/downgrade", hedge: client.hedgeAfter(overdueAfter)})
+	if err == nil || errors.Is(err, ErrOutcomeUnknown) {
+		name := lockName{namespace: client.namespace, lock: l.entries[0].Lock}
+		client.wants.update(func() { l.locks[name] = Shared() })
+		l.session.wakeWaiters()
+	}
+	return err
+}
+
+// workContext is the context of the work in WithLock. It is a child of the lock's, and caller cancels it too.
+type workContext struct {
+	leaseContext
+	caller context.Context
+}
+
 // WithLock runs work while it holds a lock, and releases the lock when work returns or panics. The context
 // of work is cancelled when ctx is, or when the lock is lost. The result joins the error of work with the
 // cause of any loss. A failed release is only logged, because the work is done and the lock becomes free anyway.
 func (c *Client) WithLock(ctx context.Context, name string, work func(context.Context, *Lock) error, options ...LockOption) error {
-	lock, err := c.Lock(ctx, name, append(slices.Clip(options), lockOption(func(o *lockOptions) { o.scoped = true }))...)
+	a := c.acquisition(options, "locks", name, "claims")
+	a.scoped = true
+	held, err := a.run(ctx)
 	if err != nil {
 		return err
 	}
+	lock := &Lock{held}
 	defer func() {
 		if err := lock.Release(); err != nil {
 			c.warn("cannot release the lock", "lock", name, "error", err)
@@ -184,8 +276,9 @@ func (c *Client) WithLock(ctx context.Context, name string, work func(context.Co
 	working, cancel := context.WithCancelCause(lock.ctx)
 	defer cancel(nil)
 	defer context.AfterFunc(ctx, func() { cancel(context.Cause(ctx)) })()
-	err = work(leaseContext{working, lock.session.lease}, lock)
-	if lock.ctx.Err() != nil && context.Cause(lock.ctx) != ErrReleased {
+	err = work(workContext{leaseContext{working, lock.ctx.check}, ctx}, lock)
+	// Closing the session also gives ErrReleased, but it takes the lock from work that has not released it.
+	if lock.ctx.Err() != nil && (context.Cause(lock.ctx) != ErrReleased || lock.inUse.Load()) {
 		return errors.Join(err, context.Cause(lock.ctx))
 	}
 	return err
@@ -203,7 +296,8 @@ func (c *Client) LockSet(ctx context.Context, locks map[string]Mode, options ...
 	names, list := slices.Sorted(maps.Keys(locks)), []any{}
 	for _, name := range names {
 		fields := locks[name].fields()
-		fields["name"], a.locks[lockName{namespace: c.namespace, lock: name}] = name, locks[name]
+		fields["name"] = name
+		a.locks[lockName{namespace: c.namespace, lock: name}] = locks[name]
 		list = append(list, fields)
 	}
 	a.fields["locks"] = list

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"net/http"
+	"sync"
 	"time"
 )
 
@@ -25,7 +26,10 @@ type Session struct {
 	transport     *transport
 	id, clusterID string
 	ttl           time.Duration
+	lockDelay     time.Duration
 	lease         *lease
+	ctx           context.Context // ends before the lease while the session is closing
+	claims        sync.Map        // the set of each *claim that has not ended
 }
 
 // NewSession creates a session. ctx limits only this call.
@@ -50,11 +54,12 @@ func (c *Client) NewSession(ctx context.Context, options SessionOptions) (*Sessi
 		}
 	}
 	s.lease = newLease(ctx, c.transport, s.ttl, renewedAt)
-	c.atClose(s.lease.ctx.Context, func() {
-		s.lease.end(ErrClosed)
-		_ = s.close(min(cleanUpTimeout, c.timeout)) // otherwise it expires
-	})
-	c.renewer.add(s)
+	s.lockDelay = options.LockDelay
+	s.ctx, _ = s.lease.track(ctx, nil)
+	if !c.renewer.add(s) {
+		_ = s.close(ErrClosed, cleanUpTimeout) // it owns nothing, so it may as well expire
+		return nil, &Error{Applied: AppliedNo, cause: ErrClosed}
+	}
 	return s, nil
 }
 
@@ -62,15 +67,16 @@ func (c *Client) NewSession(ctx context.Context, options SessionOptions) (*Sessi
 func (s *Session) ID() string { return s.id }
 
 // Context returns a context that is cancelled when the session is closed or lost. [context.Cause] tells why.
-func (s *Session) Context() context.Context { return s.lease.ctx }
+func (s *Session) Context() context.Context { return s.ctx }
 
-// Close ends the session, which releases its locks and deletes its ephemeral keys. Their contexts are
-// cancelled first. If Close fails, the session expires after its TTL.
-func (s *Session) Close() error { return s.close(s.transport.timeout) }
-
-func (s *Session) close(timeout time.Duration) error {
-	s.lease.end(ErrReleased)
-	return s.transport.delete(context.Background(), s.path(), timeout)
+// wakeWaiters lets the claims that wait for other users of the session try again.
+func (s *Session) wakeWaiters() {
+	for c := range s.claims.Range {
+		select {
+		case c.(*claim).wake <- struct{}{}:
+		default:
+		}
+	}
 }
 
 // release ends a claim of the session. After a failure it keeps trying in the background, because the
@@ -87,8 +93,12 @@ func (s *Session) release(path string, timeout time.Duration) error {
 
 // delete ends a session or claim. The server remembers the id, so a delayed request cannot create it later.
 func (t *transport) delete(ctx context.Context, path string, timeout time.Duration) error {
-	_, err := t.call(ctx, request{method: http.MethodDelete, path: path, timeout: timeout, hedge: t.hedgeAfter(overdueAfter)})
+	_, err := t.call(ctx, t.deletion(path, timeout))
 	return err
+}
+
+func (t *transport) deletion(path string, timeout time.Duration) request {
+	return request{method: http.MethodDelete, path: path, timeout: timeout, hedge: t.hedgeAfter(overdueAfter)}
 }
 
 func (s *Session) path() string { return "/v1/sessions/" + s.id }
