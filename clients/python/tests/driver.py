@@ -1,49 +1,129 @@
-"""The test driver of clients/DRIVER.md."""
+"""The test driver of clients/DRIVER.md, for the blocking client."""
 
 import json
+import signal
 import sys
+import threading
+import time
+
+from driving import Command, Driver, describe, in_child
 
 import holdfast
 
-client, locks, watch = holdfast.Client(), {}, None
+driver = Driver(holdfast.Client())
 
 
-def execute(op, lock=None, key=None, value=None, token=None, if_revision=None, ttl_ms=0, wait_ms=0):
-    global watch
-    match op:
+def acquire(command):
+    """Only an interrupt cancels a blocking call."""
+    lock = driver.claim(command)
+    try:
+        signal.setitimer(signal.ITIMER_REAL, command.cancel_ms / 1000)
+        try:
+            lock.acquire()
+        finally:
+            signal.setitimer(signal.ITIMER_REAL, 0)
+    except KeyboardInterrupt:
+        if not lock.held:
+            return {"cancelled": True}
+    driver.locks[command.lock] = lock
+    return {"token": lock.token}
+
+
+def block(command, lock):
+    try:
+        for pause in command.steps(lock):
+            time.sleep(pause)
+    except holdfast.LockLostError:
+        command.record("lost", lock.token, reason=driver.reason(lock))
+        time.sleep(command.cleanup_ms / 1000)
+        raise
+    finally:
+        command.record("end", lock.token)
+
+
+def work(command):
+    try:
+        for _ in range(command.rounds):
+            has_entered = False
+            with driver.claim(command) as lock:
+                has_entered = True
+                block(command, lock)
+    except holdfast.HoldfastError as error:
+        if not has_entered:
+            command.record("error", **describe(error))
+    finally:
+        command.record("done")
+
+
+def after_fork(command):
+    inherited = driver.locks[command.lock]
+    result = {"held": inherited.held, "in_session": ""}
+    inherited.release()
+    name = f"{command.lock}/child"
+    try:
+        driver.client.lock(name, session=driver.sessions[command.session], wait=0).acquire().release()
+    except holdfast.HoldfastError as error:
+        result["in_session"] = str(error)
+    with driver.client.lock(name, wait=0) as lock:
+        return result | {"token": lock.token}
+
+
+def execute(command):
+    match command.op:
+        case "session":
+            driver.sessions[command.session] = driver.session(command).acquire()
+            return {"id": driver.sessions[command.session].id}
+        case "end_session":
+            driver.sessions[command.session].release()
         case "lock":
-            locks[lock] = client.lock(lock, ttl=ttl_ms / 1000, wait=wait_ms / 1000).acquire()
-            return {"token": locks[lock].token}
+            return acquire(command)
         case "held":
-            return {"held": locks[lock].held}
+            return {"held": driver.locks[command.lock].held}
+        case "holding":
+            return driver.holding()
         case "lost":
-            locks[lock].lost.wait()
-            return {"reason": locks[lock].reason.replace("session-ended", "revoked")}
+            driver.locks[command.lock].lost.wait()
+            return {"reason": driver.reason(driver.locks[command.lock])}
+        case "downgrade":
+            driver.locks[command.lock].downgrade()
         case "release":
-            locks.pop(lock).release()
+            driver.locks[command.lock].release()
+        case "work":
+            threading.Thread(target=work, args=(command,), daemon=True).start()
+        case "nest":
+            with driver.claim(command), driver.claim(command):
+                pass
+        case "close":
+            driver.close(command)
+        case "fork":
+            return in_child(lambda: after_fork(command))
         case "get":
-            item = client.get(key)
+            item = driver.client.get(command.key)
             return {"value": item.text, "revision": item.mod_revision}
         case "put":
-            return {"revision": client.put(key, value, if_revision=if_revision, guard=holdfast.Guard(lock, token))}
+            return {"revision": driver.put(command)}
         case "txn":
-            compare = [holdfast.Compare(key, "mod_revision", "=", if_revision)]
-            result = client.txn(compare=compare, success=[holdfast.Put(key, value)], guard=holdfast.Guard(lock, token))
+            result = driver.txn(command)
             return {"revision": result.revision if result else 0}
         case "watch":
-            if watch:
-                watch.close()
-            watch = client.watch(key)
+            if driver.watch:
+                driver.watch.close()
+            driver.watch = driver.client.watch(command.key)
         case "next":
-            return {"values": [change.item.text for change in next(watch).changes]}
+            return {"values": [change.item.text for change in next(driver.watch).changes]}
         case _:
-            raise ValueError(f"unknown op {op!r}")
+            raise ValueError(f"unknown op {command.op!r}")
     return {}
 
 
-for line in sys.stdin:
-    try:
-        result = execute(**json.loads(line))
-    except holdfast.HoldfastError as error:
-        result = {"error": {"code": getattr(error, "code", ""), "message": str(error)}}
-    print(json.dumps(result), flush=True)
+def main():
+    signal.signal(signal.SIGALRM, signal.default_int_handler)
+    for line in sys.stdin:
+        try:
+            result = execute(Command(**json.loads(line)))
+        except holdfast.HoldfastError as error:
+            result = {"error": describe(error)}
+        print(json.dumps(result), flush=True)
+
+
+main()

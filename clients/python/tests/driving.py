@@ -1,0 +1,122 @@
+"""The parts of clients/DRIVER.md that are the same for the blocking and the async driver."""
+
+import json
+import os
+import time
+import traceback
+from dataclasses import dataclass
+
+import holdfast
+
+STEP = 0.02
+
+
+@dataclass
+class Command:
+    op: str
+    lock: str | None = None
+    session: str | None = None
+    shared: bool = False
+    ttl_ms: int = 0
+    wait_ms: int = 0
+    min_hold_ms: int = 0
+    max_hold_ms: int = 0
+    lock_delay_ms: int = 0
+    cancel_ms: int = 0
+    worker: str = ""
+    rounds: int = 0
+    work_ms: int = 0
+    cleanup_ms: int = 0
+    keep_sessions: bool = False
+    key: str = ""
+    value: str = ""
+    token: int = 0
+    if_revision: int | None = None
+
+    @property
+    def guard(self):
+        return holdfast.Guard(self.lock, self.token) if self.lock else None
+
+    def record(self, event, token=0, at=None, **fields):
+        """Appends an event of this command's worker to the journal."""
+        at_us = int((at or time.time()) * 1e6)
+        entry = {"worker": self.worker, "lock": self.lock, "event": event, "token": token, "at_us": at_us, **fields}
+        journal = os.open(os.environ["DRIVER_JOURNAL"], os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o644)
+        os.write(journal, json.dumps(entry).encode() + b"\n")
+        os.close(journal)
+
+    def steps(self, lock):
+        """Yields the pauses between the steps of a block. Raises LockLostError if a check fails."""
+        ends_at = time.monotonic() + self.work_ms / 1000
+        while True:
+            at = time.time()
+            lock.check()
+            self.record("step", lock.token, at)
+            if (left := ends_at - time.monotonic()) <= 0:
+                return
+            yield min(STEP, left)
+
+
+class Driver:
+    """With an AsyncClient, `put`, `txn` and `close` return awaitables."""
+
+    def __init__(self, client):
+        self.client = client
+        self.sessions = {}
+        self.locks = {}
+        self.watch = None
+
+    def session(self, command):
+        return self.client.session(command.ttl_ms / 1000, lock_delay=command.lock_delay_ms / 1000)
+
+    def claim(self, command):
+        options = {"shared": command.shared, "wait": command.wait_ms / 1000, "min_hold": command.min_hold_ms / 1000}
+        if command.session:
+            options["session"] = self.sessions[command.session]
+        elif command.ttl_ms:
+            options["ttl"] = command.ttl_ms / 1000
+        if command.max_hold_ms:
+            options["max_hold"] = command.max_hold_ms / 1000
+        return self.client.lock(command.lock, **options)
+
+    def holding(self):
+        return {"locks": sorted(name for name, lock in self.locks.items() if lock.held)}
+
+    def reason(self, lock):
+        if lock.reason == "session-ended":
+            was_closed = any(it.id == lock.session_id and it.reason == "released" for it in self.sessions.values())
+            return "closed" if was_closed else "revoked"
+        return lock.reason if lock.reason in ("deadline", "revoked") else "closed"
+
+    def put(self, command):
+        return self.client.put(command.key, command.value, if_revision=command.if_revision, guard=command.guard)
+
+    def txn(self, command):
+        compare = [holdfast.Compare(command.key, "mod_revision", "=", command.if_revision or 0)]
+        return self.client.txn(compare=compare, success=[holdfast.Put(command.key, command.value)], guard=command.guard)
+
+    def close(self, command):
+        # Version 0.2 lacks the option.
+        return self.client.close(keep_sessions=True) if command.keep_sessions else self.client.close()
+
+
+def describe(error):
+    return {"code": getattr(error, "code", ""), "message": str(error)}
+
+
+def in_child(function):
+    """Returns the result that a function has in a forked process."""
+    reader, writer = os.pipe()
+    if not (child := os.fork()):
+        try:
+            os.write(writer, json.dumps(function()).encode())
+        except Exception as error:
+            traceback.print_exc()
+            os.write(writer, json.dumps({"error": describe(error)}).encode())
+        finally:
+            os._exit(0)
+    os.close(writer)
+    with os.fdopen(reader) as pipe:
+        result = pipe.read()
+    os.waitpid(child, 0)
+    return json.loads(result)
