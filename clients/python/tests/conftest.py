@@ -1,5 +1,7 @@
 import os
+import secrets
 import ssl
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from types import SimpleNamespace
 
@@ -108,3 +110,15 @@ def clock(monkeypatch):
     monkeypatch.setattr(_clock, "now", lambda: real() + clock.skipped)
     monkeypatch.setattr(_clock, "SLICE", 0.01)
     return clock
+
+
+@pytest.fixture
+def name():
+    """A lock name that no other test uses."""
+    return secrets.token_hex(8)
+
+
+@pytest.fixture
+def threads():
+    with ThreadPoolExecutor(8) as threads:
+        yield threads

@@ -1,11 +1,13 @@
 """Nested locks, shared sessions, and the options for jobs."""
 
 import asyncio
+import json
 import socket
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
+from fake import problem, script
 from nodes import TIMEOUT, eventually
 from test_locks import view
 
@@ -75,3 +77,50 @@ def test_a_lock_ends_with_its_maximum_hold_time(client, clock):
         assert lock.lost.wait(TIMEOUT)
         with client.lock("größe; 100%", wait=TIMEOUT):
             assert (lock.reason, session.held) == ("deadline", True)
+
+
+GRANTED = 201, {"state": "held", "fencing_token": 7, "session": "s"}
+DONE = 204, b""
+
+
+@pytest.mark.parametrize(
+    ("rejections", "expected"),
+    [
+        ([], [("PUT", 60_000)]),
+        ([problem(400, "invalid-field")], [("PUT", 60_000), ("PUT", None), ("POST", 60_000)]),
+        ([problem(409, "not-caught-up", retryable=True)], [("PUT", 60_000), ("PUT", None), ("POST", 60_000)]),
+    ],
+)
+def test_a_minimum_hold_is_part_of_the_claim_where_possible(fake, connect, rejections, expected):
+    server = fake(script(*rejections, GRANTED, DONE))
+    connect(server.url).lock("a", min_hold=60).acquire()
+    assert [(it.method, json.loads(it.body).get("min_hold_ms")) for it in server.requests] == expected
+
+
+def test_a_lock_whose_minimum_hold_fails_is_released(fake, connect):
+    server = fake(script(problem(400, "invalid-field"), GRANTED, problem(404, "route-not-found"), DONE))
+    with pytest.raises(holdfast.ProblemError, match="route-not-found"):
+        connect(server.url).lock("a", min_hold=60).acquire()
+    assert server.requests[-1].method == "DELETE"
+
+
+def test_a_refused_caller_learns_of_the_hold(client):
+    client.lock("s3://bucket/../held/", min_hold=60).acquire().release()
+    with pytest.raises(holdfast.LockHeldError) as caught:
+        client.lock("s3://bucket/../held/", wait=0).acquire()
+    assert caught.value.problem["hold"]["kind"] == "minimum"
+
+
+def test_a_downgraded_lock_admits_readers_but_no_writer(client):
+    with client.lock("/downgrade/../a") as lock:
+        client.put("downgrade", "v", guard=lock.guard)
+        lock.downgrade()
+        lock.downgrade()
+        with pytest.raises(holdfast.LockHeldError):
+            client.lock("/downgrade/../a", wait=0).acquire()
+        with client.lock("/downgrade/../a", shared=True, wait=TIMEOUT):
+            assert lock.held
+    with pytest.raises(holdfast.LockLostError):
+        lock.downgrade()
+    with pytest.raises(holdfast.InvalidRequestError):
+        client.lock_set(["a"]).downgrade()

@@ -1,6 +1,7 @@
 """Which failures are retried, and what a failed call reports."""
 
 import socket
+from urllib.parse import unquote
 
 import pytest
 from fake import DROP, FREEZE, problem, script
@@ -94,6 +95,18 @@ def test_an_address_from_a_response_is_never_used(fake, connect, options):
         client.put("k", "v")
     assert not leader.requests
     assert not any("Prefer" in request.headers for request in endpoint.requests)
+
+
+@pytest.mark.parametrize("name", ["/a/../b", "s3://x/", "./a", "a/..", "//", "https://h/?q=%2F#; x"])
+def test_a_lock_name_is_sent_unchanged(fake, connect, name):
+    server = fake(script((201, {"state": "held", "fencing_token": 7, "session": "s"}), WRITTEN))
+    client = connect(server.url)
+    with client.lock(name) as lock:
+        client.put("k", "v", guard=lock.guard)
+    claim, write, release = server.requests
+    assert unquote(claim.path.split("/")[5]) == name
+    assert claim.path == claim.headers["Holdfast-Path"] == release.path
+    assert unquote(write.headers["Holdfast-Guard"].split(";")[0]) == f"lock={name}"
 
 
 def test_names_are_escaped_below_the_path_of_the_endpoint(fake, connect):

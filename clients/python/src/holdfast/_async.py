@@ -4,15 +4,16 @@ import asyncio
 import functools
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Sequence
 from types import TracebackType
-from typing import Any, ParamSpec, TypeVar
+from typing import Any, Literal, ParamSpec, TypeVar
 
 from . import _compat
+from ._caller import Caller
 from ._claim import set_fields
 from ._compat import Self, Unpack
 from ._errors import InvalidRequestError, ProblemError, decoding
 from ._follower import ConfigOptions
 from ._handles import Handle, LockHandle, LockOptions, SessionHandle, claim
-from ._holder import TTL_DEFAULT, Holder, SessionHolder
+from ._holder import TTL_DEFAULT, Holder, SessionHolder, close
 from ._lease import Hold
 from ._live import AsyncLiveConfig
 from ._settings import ClientOptions, Settings
@@ -38,6 +39,9 @@ class _Lost(asyncio.Event):
     def is_set(self) -> bool:
         return super().is_set() or self._hold.state()[1] is not None
 
+    async def wait(self) -> Literal[True]:
+        return self.is_set() or await super().wait()
+
 
 class _AsyncHandle(Handle):
     def __init__(self, holder: Holder) -> None:
@@ -49,8 +53,11 @@ class _AsyncHandle(Handle):
 
     async def acquire(self) -> Self:
         """Acquires this and starts renewing it. Cancelling the call leaves the queue."""
-        self._holder.want.owner = asyncio.current_task()
-        await self._holder.acquire()
+        return await self._acquire(is_block=False)
+
+    async def _acquire(self, *, is_block: bool) -> Self:
+        with Caller(asyncio.current_task(), is_block=is_block) as caller:
+            await self._holder.acquire(caller)
         return self
 
     async def release(self) -> None:
@@ -64,8 +71,7 @@ class _AsyncHandle(Handle):
 
     async def __aenter__(self) -> Self:
         """Acquires this. A loss cancels the block, which then raises LockLostError."""
-        self._holder.want.is_scoped = True
-        await self.acquire()
+        await self._acquire(is_block=True)
         self._scope = await _compat.timeout(None).__aenter__()
         return self
 
@@ -78,7 +84,9 @@ class _AsyncHandle(Handle):
                 await scope.__aexit__(kind, error, trace)
         except TimeoutError:
             error = None
-        await self._holder.leave(has_failed=error is not None)
+        await self._holder.abandon()
+        if error is None:
+            self._holder.report_loss()
 
 
 class AsyncSession(SessionHandle, _AsyncHandle):
@@ -87,6 +95,10 @@ class AsyncSession(SessionHandle, _AsyncHandle):
 
 class AsyncLock(LockHandle, _AsyncHandle):
     """One acquisition of a lock, of permits of a semaphore, or of a lock set."""
+
+    async def downgrade(self) -> None:
+        """Turns an exclusive lock into a shared one, with the same token. Finish all writes before the call."""
+        await self._holder.downgrade()
 
 
 class AsyncLeadership(AsyncLock):
@@ -106,10 +118,17 @@ class AsyncClient:
     def __init__(self, endpoints: str | Sequence[str] | None = None, **options: Unpack[ClientOptions]) -> None:
         self._transport = Transport(Settings(endpoints, options))
 
-    async def close(self) -> None:
-        """Releases all locks and sessions, which can take 5 s without a cluster, and closes the connections."""
-        pool, self._transport.is_closing = self._transport.pool, True
-        await pool.close()
+    async def close(self, *, keep_sessions: bool = False) -> None:
+        """Ends all locks, gives their blocks 5 s to end, deletes the sessions and closes the connections.
+
+        A session whose block still runs is left to expire. With `keep_sessions` all are, and nothing is waited for.
+        """
+        pool = self._transport.pool
+        self._transport.is_closing = True
+        if not pool.closer:
+            pool.keeps_sessions = keep_sessions
+            pool.closer = asyncio.create_task(close(self._transport))
+        await asyncio.shield(pool.closer)  # It cancels the blocks, and the caller may be in one.
 
     async def __aenter__(self) -> Self:
         return self
@@ -213,6 +232,8 @@ class AsyncClient:
         deleted when the session ends. `message` is shown in the key's history. Pass your own `idempotency_key` to
         repeat the call after an unknown outcome.
         """
+        if session:
+            session._holder.check_process()
         target = self._key(key) + query(session=session.id if session else None, message=message)
         conditions: dict[str, Any] = {"if_revision": if_revision, "guard": guard, "idempotency_key": idempotency_key}
         call = write("PUT", target, to_bytes(value), content_type or media_type(value), **conditions)

@@ -4,12 +4,14 @@ import functools
 import inspect
 import threading
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from typing import Concatenate, Generic, ParamSpec, TypeVar
 
 from . import _compat, _threads
 from ._async import AsyncClient
+from ._caller import Caller
 from ._compat import Self, Unpack
-from ._errors import HoldfastError, InvalidRequestError
+from ._errors import ClosedError, HoldfastError, InvalidRequestError
 from ._follower import ConfigOptions
 from ._handles import Handle, LockHandle, LockOptions, SessionHandle
 from ._holder import Holder
@@ -53,9 +55,12 @@ class _BlockingHandle(Handle):
 
     def acquire(self) -> Self:
         """Acquires this and starts renewing it. An interrupt leaves the queue."""
-        self._holder.want.owner, self._holder.want.is_alone = threading.current_thread(), _threads.is_alone()
+        return self._acquire(is_block=False)
+
+    def _acquire(self, *, is_block: bool) -> Self:
         try:
-            self._runner.run(self._holder.acquire)
+            with Caller(None, is_block=is_block) as caller:
+                self._runner.run(lambda: self._holder.acquire(caller))
         except HoldfastError:
             raise
         except BaseException:
@@ -69,12 +74,13 @@ class _BlockingHandle(Handle):
 
     def __enter__(self) -> Self:
         """Acquires this. If it is lost meanwhile, the block raises LockLostError when it ends."""
-        self._holder.want.is_scoped = True
-        return self.acquire()
+        return self._acquire(is_block=True)
 
     def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
-        if self._runner.is_running or (kind is None and self.reason != "released"):
-            self._runner.run(lambda: self._holder.leave(has_failed=kind is not None))
+        with suppress(ClosedError):
+            self._runner.run(self._holder.abandon)
+        if kind is None:
+            self._holder.report_loss()
 
 
 class Session(SessionHandle, _BlockingHandle):
@@ -83,6 +89,10 @@ class Session(SessionHandle, _BlockingHandle):
 
 class Lock(LockHandle, _BlockingHandle):
     """One acquisition of a lock, of permits of a semaphore, or of a lock set."""
+
+    def downgrade(self) -> None:
+        """Turns an exclusive lock into a shared one, with the same token. Finish all writes before the call."""
+        self._runner.run(self._holder.downgrade)
 
 
 class Leadership(Lock):
@@ -172,9 +182,12 @@ class Client:
         self._client = AsyncClient(endpoints, **options)
         self._runner = Runner(self._client)
 
-    def close(self) -> None:
-        """Releases all locks and sessions, which can take 5 s without a cluster, and closes the connections."""
-        self._runner.close()
+    def close(self, *, keep_sessions: bool = False) -> None:
+        """Ends all locks, gives their blocks 5 s to end, deletes the sessions and closes the connections.
+
+        A session whose block still runs is left to expire. With `keep_sessions` all are, and nothing is waited for.
+        """
+        self._runner.close(keep_sessions=keep_sessions)
 
     def __enter__(self) -> Self:
         return self

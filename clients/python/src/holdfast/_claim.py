@@ -4,16 +4,24 @@ import asyncio
 import math
 from collections.abc import Iterable
 from contextlib import suppress
-from itertools import takewhile
 from typing import Any, Literal
 
 from . import _clock
-from ._compat import timeout
-from ._errors import HoldfastError, InvalidRequestError, LockHeldError, ProblemError, decoding, from_problem, has_code
-from ._holder import TTL_DEFAULT, Holder, SessionHolder
+from ._caller import Caller
+from ._deadlock import Name, Want
+from ._errors import (
+    HoldfastError,
+    InvalidRequestError,
+    ProblemError,
+    WaitTimeoutError,
+    decoding,
+    from_problem,
+    has_code,
+)
+from ._holder import BLOCK_GRACE, TTL_DEFAULT, UNSUPPORTED, Holder, SessionHolder
 from ._keepalive import is_fresh, keepalive, renew, start_lease
 from ._settings import client_name
-from ._transport import HEDGE_DELAY, OVERDUE, Transport, backoff
+from ._transport import HEDGE_DELAY, OVERDUE, Transport, log
 from ._values import Guard
 from ._wire import Call, Reply, integer, media_type, millis, to_bytes
 from ._write import write
@@ -21,6 +29,8 @@ from ._write import write
 _WAIT_MAX = 3600.0
 """The longest wait of one request. A longer wait repeats the request, and the claim keeps its position."""
 _TIMED_OUT = {"code": "wait-timeout", "status": 408, "applied": "no", "detail": "the lock was not acquired in time"}
+_HELD = {"code": "lock-held", "status": 409, "applied": "no", "retryable": True}
+_DEADLOCK = {"code": "would-deadlock", "status": 409, "applied": "no", "stuck": []}
 
 
 class ClaimHolder(Holder):
@@ -45,16 +55,22 @@ class ClaimHolder(Holder):
             raise InvalidRequestError("a session has its own ttl, and must belong to the same client")
         if min_hold and (name is None or kind != "lock"):
             raise InvalidRequestError("min_hold is only for a single lock")
-        self._min_hold_ms, self._max_hold = millis(min_hold), None if max_hold is None else millis(max_hold) / 1000
+        self._min_hold_ms = millis(min_hold)
+        self._max_hold = None if max_hold is None else millis(max_hold) / 1000
         wait = 0 if wait is None and min_hold else wait
         label = client_name() if label is None and name is not None and not session else label
-        self.want.locks = {(kind, it["name"]): it for it in fields.get("locks", [fields | {"name": name}])}
-        self._kind, self._name, self._fields = kind, name, fields | {"label": label}
+        requests = fields.get("locks", [fields | {"name": name}])
+        self._locks: dict[Name, Any] = {(kind, it["name"]): it for it in requests}
+        self._kind = kind
+        self._name = name
+        self._fields = fields | {"label": label}
+        if self._min_hold_ms:
+            self._fields["min_hold_ms"] = self._min_hold_ms
         self._ttl = millis(TTL_DEFAULT if ttl is None else ttl) / 1000
         self._wait = math.inf if wait is None or wait == math.inf else millis(wait) / 1000
         # The server creates a session for a single claim, but not for a set.
         self._own_session = SessionHolder(transport, self._ttl) if name is None and not session else None
-        self._session = session or self._own_session
+        self.session = session or self._own_session
         collection = ("locks", "claims") if kind == "lock" else ("elections", "candidates")
         segments = ["lock-sets"] if name is None else [collection[0], name, collection[1]]
         self._path = transport.path(*segments, self.id)
@@ -71,22 +87,62 @@ class ClaimHolder(Holder):
         return Guard(name, self.tokens[name], self._kind)
 
     async def publish(self, value: str | bytes) -> None:
+        self.check_process()
         guard = self.guard()
         target = self.transport.path("elections", guard.name, "value")
         await self.transport.send(write("PUT", target, to_bytes(value), media_type(value), guard=guard))
 
-    async def _create(self) -> None:
-        if own := self._own_session:
-            await own.acquire()
-            self.hold.on_end(lambda: own.hold.end("released"))
-        if self._session:
-            self._session.check()
-        wants = self.transport.pool.wants
-        wants.append(self.want)
-        self.hold.on_end(lambda: wants.remove(self.want))
-        self.hold.on_end(self.want.ended.set)
-        reply = await (self._try_nested() if self._wait and self.want.is_nested(wants) else self._wait_for_grant())
-        self.want.is_held = True
+    async def downgrade(self) -> None:
+        if self._name is None or self._fields.get("mode") not in ("exclusive", "shared"):
+            raise InvalidRequestError("only a single lock can be downgraded")
+        self.check()
+        self._locks[self._kind, self._name]["mode"] = "shared"
+        await self.transport.send(Call("POST", f"{self._path}/downgrade", "id", hedge=OVERDUE))
+        self.check()
+
+    async def _create(self, caller: Caller) -> None:
+        pool = self.transport.pool
+        self.is_block = caller.is_block
+        want = Want(self._locks, caller, ends_by_itself=self._max_hold is not None)
+        if not self._wait:
+            want.settled.set()
+        outer = [it for it in pool.held if it.overlaps(want)] if self._wait else []
+        self._refuse_if_nested(want, outer)
+        if self._own_session:
+            await self._own_session.acquire(caller)
+        if self.session:
+            self.session.check_process()
+            self.session.check()
+            self.session.claims[self] = want
+        # A task of its own, so that a close can cancel it without cancelling the caller.
+        obtaining = pool.spawn(self._obtain(want))
+        self.hold.on_end(obtaining.cancel)
+        self.hold.on_end(want.end)
+        self.hold.on_end(lambda: pool.held.discard(want))
+        suspects = [it for it in outer if caller.looks_nested_in(it.caller)]
+        while not (await asyncio.wait([obtaining], timeout=OVERDUE))[0]:
+            self._refuse_if_nested(want, outer)  # A holder may have begun to await this task.
+            if place := next((it.caller.place for it in suspects if it.is_held), None):
+                message = "the wait for %s at %s may be inside its own hold, which began at %s; locks are not reentrant"
+                log.warning(message, self.description, caller.place, place)
+                suspects = []
+        if obtaining.cancelled():
+            self.hold.end("closed")
+        else:
+            obtaining.result()
+
+    def _refuse_if_nested(self, want: Want, outer: list[Want]) -> None:
+        if holder := want.enclosing(outer):
+            detail = f"{want.caller.place} waits for {self.description} inside its own block at {holder.caller.place}"
+            # A limited wait could only time out, which its caller may expect. A block in a block is always a mistake.
+            is_mistake = self._wait == math.inf or (self.is_block and want.caller.runs_in(holder.caller))
+            raise (ProblemError if is_mistake else WaitTimeoutError)(_DEADLOCK | {"detail": detail})
+
+    async def _obtain(self, want: Want) -> None:
+        reply = await self._wait_for_grant(want)
+        want.is_held = True
+        want.settled.set()
+        self.transport.pool.held.add(want)
         with decoding():
             view = reply.json()
             if view["state"] != "held":
@@ -97,72 +153,85 @@ class ClaimHolder(Holder):
         namespace = self.transport.settings.namespace
         self.hold.grants = frozenset((namespace, self._kind, name, self.id, n) for name, n in self.tokens.items())
         self.hold.known_at = _clock.now()
-        if self._session:
-            lease = self._session.lease
+        if self._max_hold is not None:
+            self.hold.ends_at = self.hold.known_at + self._max_hold
+        if self.session and (lease := self.session.lease):
             self.hold.attach(lease)
             # After a wait or a retry the grant may be old, and only a keepalive shows that it still stands.
             if not is_fresh(reply, lease.ttl):
                 await renew(self.transport, lease, lease.ttl)
         else:
-            lease = await start_lease(self.transport, self.session_id, self._ttl, reply, self.hold)
-            self.hold.on_end(lambda: lease.end("released"))
+            self.lease = await start_lease(self.transport, self.session_id, self._ttl, reply, self.hold)
         if self.initial_value is not None:
             await self.publish(self.initial_value)
-        if self._min_hold_ms:
-            await self.transport.send(Call("POST", f"{self._path}/hold", "id", body={"min_hold_ms": self._min_hold_ms}))
+        if self._min_hold_ms and "min_hold_ms" not in self._fields:
+            body = {"min_hold_ms": self._min_hold_ms}
+            await self.transport.send(Call("POST", f"{self._path}/hold", "id", body=body, hedge=OVERDUE))
         if self._max_hold is not None:
-            timer = self.transport.pool.spawn(self._give_up_at(self.hold.known_at + self._max_hold))
-            self.hold.on_end(timer.cancel)
+            self.transport.pool.spawn(self._end_at_max_hold())
 
-    async def _give_up_at(self, deadline: float) -> None:
-        await _clock.sleep_until(deadline)
-        await self.give_up("deadline")
+    async def _end_at_max_hold(self) -> None:
+        if await _clock.wait_until(self.finished, self.hold.ends_at):
+            return
+        self.hold.end("deadline")
+        grace = max(self.session.lock_delay if self.session else 0, BLOCK_GRACE if self.is_block else 0)
+        if not await _clock.wait_until(self.finished, _clock.now() + grace):
+            await self.abandon()
 
-    async def _try_nested(self) -> Reply:
-        self._wait = 0
-        try:
-            return await self._wait_for_grant()
-        except LockHeldError as error:
-            detail = f"this thread or task already holds {self.description}, and would wait for itself"
-            problem = {"code": "would-deadlock", "status": 409, "applied": "no", "detail": detail, "stuck": []}
-            raise from_problem(problem) from error
+    async def _wait_for_turn(self, want: Want, until: float) -> None:
+        """Waits for earlier users of the session, because the server does not queue a session behind itself."""
+        while self.session and (ahead := want.ahead(list(self.session.claims.values()))):
+            if not self._wait:
+                if any(it.is_held_back for it in ahead):
+                    raise from_problem(_HELD | {"detail": f"another user of the session waits for {self.description}"})
+                return  # The server knows whether they really have to wait.
+            want.is_held_back = any(it.is_held_back for it in ahead)
+            await self._pause(ahead[0].settled, until)
 
-    async def _wait_for_turn(self, until: float, rounds: int) -> None:
-        """Waits for the other users of the session, because the server does not queue a session behind itself."""
-        wants = self.transport.pool.wants
-        earlier = takewhile(lambda it: it is not self.want, wants)
-        ahead = [it for it in earlier if it.locks.keys() & self.want.locks.keys()]
-        with suppress(TimeoutError):
-            async with timeout(min(until - _clock.now(), OVERDUE * len(ahead) or backoff(rounds))):
-                await (ahead[-1] if ahead else self.want).ended.wait()
-        if self.hold.state()[1]:
-            self.check()
+    async def _pause(self, event: asyncio.Event, until: float) -> None:
+        await _clock.wait_until(event, min(until, _clock.now() + OVERDUE))
+        if _clock.now() >= until:
+            raise from_problem(_TIMED_OUT)
 
-    async def _wait_for_grant(self) -> Reply:
-        owner = {"session": self._session.id} if self._session else {"ttl_ms": millis(self._ttl)}
-        body = self._fields | owner | {"keep_waiting": self._wait > _WAIT_MAX}
-        left, until, rounds = self._wait, _clock.now() + self._wait, 0
+    async def _wait_for_grant(self, want: Want) -> Reply:
+        until = _clock.now() + self._wait
         while True:
+            await self._wait_for_turn(want, until)
+            # Taken before the request, so that an end during it is not missed.
+            claim_finished = self.session.claim_finished if self.session else None
+            try:
+                return await self._put(until)
+            except ProblemError as error:
+                if error.problem.get("reason") == "timed-out":
+                    raise from_problem(_TIMED_OUT) from error
+                if error.code in UNSUPPORTED and self._fields.pop("min_hold_ms", None):
+                    continue
+                if not (error.code == "would-deadlock" and self.session and claim_finished):
+                    raise
+                want.stuck = {name for wait in error.problem.get("stuck", []) for name in wait["waits_for"].items()}
+                if want.is_in_cycle(list(self.session.claims.values()), {*want.locks, *want.stuck}):
+                    raise
+            want.is_held_back = True
+            await self._pause(claim_finished, until)
+
+    async def _put(self, until: float) -> Reply:
+        owner = {"session": self.session.id} if self.session else {"ttl_ms": millis(self._ttl)}
+        body = self._fields | owner | {"keep_waiting": self._wait > _WAIT_MAX}
+        while True:
+            left = max(until - _clock.now(), 0.001) if self._wait else 0
             call = Call("PUT", self._path, "id", body=body, wait=min(left, _WAIT_MAX), hedge=self._until_overdue)
-            existed, self._may_exist = self._may_exist, True
+            existed = self._may_exist
+            self._may_exist = True
             self._wait_ends_at = _clock.now() + call.wait
             try:
                 reply = await self.transport.send(call)
             except HoldfastError as error:
                 self._may_exist = existed or error.applied != "no"
-                if isinstance(error, ProblemError) and error.problem.get("reason") == "timed-out":
-                    raise from_problem(_TIMED_OUT) from error
-                if not (isinstance(error, ProblemError) and error.code == "would-deadlock"):
-                    raise
-                if self.want.is_in_cycle(self.transport.pool.wants, error.problem.get("stuck", [])):
-                    raise
-                await self._wait_for_turn(until, rounds)
-                rounds += 1
-            else:
-                if reply.response.status_code != 202:
-                    reply.is_repeated |= existed
-                    return reply
-            if (left := until - _clock.now()) <= 0:
+                raise
+            if reply.response.status_code != 202:
+                reply.is_repeated |= existed
+                return reply
+            if _clock.now() >= until:
                 raise from_problem(_TIMED_OUT)
 
     async def _until_overdue(self, call: Call) -> None:
@@ -188,20 +257,26 @@ class ClaimHolder(Holder):
                     continue
                 session = None
             call.expires_at = _clock.now() + interval + self.transport.settings.deadline
-            if session and not self._session:
+            if session and not self.session:
                 # The node that holds the request may no longer be able to renew the claim's own session.
                 with suppress(HoldfastError):
                     await keepalive(self.transport, session, self._ttl)
 
+    def _finish(self) -> None:
+        super()._finish()
+        if self._own_session:
+            self._own_session.stop_renewing()
+
     async def _delete(self, deadline: float | None) -> None:
         if self._own_session:
-            await self._own_session.release(deadline)
+            self._own_session.hold.end("released")
+            await self._own_session.delete(deadline)
         elif self._may_exist:
             try:
                 await self._delete_claim(deadline)
             except BaseException:
-                if self._session:
-                    self.transport.pool.spawn(self._delete_later(self._session))
+                if self.session:
+                    self.transport.pool.spawn(self._delete_later(self.session))
                 raise
 
     async def _delete_claim(self, deadline: float | None) -> None:

@@ -17,6 +17,17 @@ def now() -> float:
         return time.monotonic()
 
 
+async def wait_until(event: asyncio.Event, deadline: float) -> bool:
+    """Returns whether the event was set in time."""
+    waiting = asyncio.create_task(event.wait())
+    try:
+        while not event.is_set() and (left := deadline - now()) > 0:
+            await asyncio.wait([waiting], timeout=min(left, SLICE))
+    finally:
+        waiting.cancel()
+    return event.is_set()
+
+
 async def sleep_until(deadline: float) -> None:
     while (left := deadline - now()) > 0:
         await asyncio.sleep(min(left, SLICE))

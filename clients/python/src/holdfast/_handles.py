@@ -82,7 +82,7 @@ class LockOptions(TypedDict, total=False):
     min_hold: float
     """Keeps others out until this long after the grant, even after a release. `wait` then defaults to 0."""
     max_hold: float | None
-    """Releases the lock this long after the grant, which counts as a loss."""
+    """The lock is lost this long after the grant. Others get it after its release, or else after the lock delay."""
 
 
 def claim(

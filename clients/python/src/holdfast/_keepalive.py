@@ -2,11 +2,9 @@
 
 import asyncio
 import math
-from contextlib import suppress
 from typing import Any
 
 from . import _clock
-from ._compat import timeout
 from ._errors import HoldfastError, ProblemError, ProtocolError, decoding, has_code
 from ._lease import Grant, Hold, Lease
 from ._transport import HEDGE_DELAY, IN_FLIGHT_MAX, Transport
@@ -46,18 +44,16 @@ class Renewer:
             lease.end("closed")
 
     async def _run(self) -> None:
-        while True:
+        while not self._pool.is_closed:
             for lease in [it for it in self._due_at if it.state()[1]]:
                 del self._due_at[lease]
                 lease.end("deadline")
-            now = _clock.now()
-            self._start_due(now)
-            times = (min(due_at, it.expires_at, now + _clock.SLICE) for it, due_at in self._due_at.items())
-            self._wakes_at = min(times, default=math.inf)
+            self._start_due(_clock.now())
+            # Ended leases are swept at least this often.
+            sweep_at = _clock.now() + _clock.SLICE
+            self._wakes_at = min([sweep_at, *self._due_at.values(), *(it.expires_at for it in self._due_at)])
             self._wake.clear()
-            with suppress(TimeoutError):
-                async with timeout(self._wakes_at - now if self._due_at else None):
-                    await self._wake.wait()
+            await _clock.wait_until(self._wake, self._wakes_at)
 
     def _start_due(self, now: float) -> None:
         """If a session is due, starts to renew it with all that will be due before its next turn."""

@@ -6,14 +6,14 @@ counts from when that keepalive was sent therefore ends first, whatever the netw
 Any thread may read a lease. Only the client's event loop changes it.
 """
 
+import math
 import os
 from collections.abc import Callable
-from contextlib import nullcontext
 from typing import Literal
 
 from . import _clock, _threads
 
-Reason = Literal["deadline", "session-ended", "revoked", "released", "closed"]
+Reason = Literal["deadline", "session-ended", "revoked", "released", "closed", "forked"]
 Grant = tuple[str, str, str, str, int]
 """A held claim: its namespace, kind, name, claim id and fencing token."""
 
@@ -30,11 +30,11 @@ class Lease:
         self.holds: set[Hold] = set()
         self._reason: Reason | None = None
         # The clock is read under the mutex, so that no renewal can undo an expiry that a reader has seen.
-        self._mutex, self._pid = _threads.mutex(), os.getpid()
+        self._mutex = _threads.mutex()
 
     def state(self) -> tuple[float, Reason | None]:
         """Returns the remaining time, or else the reason for the end."""
-        with self._mutex if self._pid == os.getpid() else nullcontext():  # A fork may have copied it locked.
+        with self._mutex:
             left = self.expires_at - _clock.now()
             return (left, None) if left > 0 and not self._reason else (0, self._reason or "deadline")
 
@@ -58,9 +58,15 @@ class Hold:
     def __init__(self) -> None:
         self.grants: frozenset[Grant] = frozenset()
         self.known_at = 0.0
+        self.ends_at = math.inf
+        self._pid = os.getpid()
         self._lease: Lease | None = None
         self._reason: Reason | None = None
         self._callbacks: list[Callable[[], object]] = []
+
+    @property
+    def is_inherited(self) -> bool:
+        return self._pid != os.getpid()
 
     def attach(self, lease: Lease) -> None:
         self._lease = lease
@@ -70,8 +76,13 @@ class Hold:
             lease.holds.add(self)
 
     def state(self) -> tuple[float, Reason | None]:
-        state = self._lease.state() if self._lease else (0, None)
-        return (0, self._reason) if self._reason else state
+        if self.is_inherited:  # First, because the fork may have copied the lease's mutex while it was locked.
+            return 0, self._reason or "forked"
+        left, reason = self._lease.state() if self._lease else (0, None)
+        if reason := self._reason or reason:
+            return 0, reason
+        allowed = self.ends_at - _clock.now()
+        return (min(left, allowed), None) if allowed > 0 else (0, "deadline")
 
     def on_end(self, callback: Callable[[], object]) -> None:
         if self._reason:

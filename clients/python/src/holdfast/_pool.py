@@ -15,6 +15,7 @@ import httpx
 from ._deadlock import Want
 
 if TYPE_CHECKING:
+    from ._holder import Holder
     from ._keepalive import Renewer
 
 T = TypeVar("T")
@@ -29,10 +30,15 @@ class Pool:
     def __init__(self, *, is_closed: bool) -> None:
         self.is_closed = is_closed
         self.hedge_turn = asyncio.Lock()
-        self.wants: list[Want] = []
+        self.held: set[Want] = set()
+        self.holders: set[Holder] = set()
+        """The sessions, and the claims with a session of their own."""
+        self.keeps_sessions = False
+        """Whether a close has left the sessions to expire."""
+        self.closer: asyncio.Task[None] | None = None
         self.renewer: Renewer | None = None
         self.on_close: dict[object, Callable[[], Awaitable[None]]] = {}
-        """Ends what the client has on the server, the newest first."""
+        """Ends the live configs."""
         self._idle: defaultdict[str, list[httpx.AsyncHTTPTransport]] = defaultdict(list)
         self._open: set[httpx.AsyncHTTPTransport] = set()
         self._context: ssl.SSLContext | None = None
@@ -76,7 +82,7 @@ class Pool:
 
     async def close(self) -> None:
         try:
-            await asyncio.gather(*[end() for end in reversed(list(self.on_close.values()))])
+            await asyncio.gather(*[end() for end in list(self.on_close.values())])
         finally:
             self.is_closed = True
         while self._tasks:

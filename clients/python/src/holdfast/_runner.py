@@ -168,10 +168,10 @@ class Runner:
             raise ClosedError("the client is closed")
         return tasks.pop().result()
 
-    def close(self) -> None:
+    def close(self, *, keep_sessions: bool) -> None:
         try:
             if os.getpid() in self._loops:
-                self.run(self._client.close)
+                self.run(partial(self._client.close, keep_sessions=keep_sessions))
         except ClosedError:
             pass
         finally:

@@ -40,8 +40,3 @@ def setter(event: threading.Event) -> Callable[[], object]:
 def wait(event: threading.Event) -> None:
     while not event.wait(60):  # Without a timer, gevent would report that it has nothing to wait for.
         pass
-
-
-def is_alone() -> bool:
-    """Returns whether the program has no other thread."""
-    return not _monkey() and [it for it in threading.enumerate() if it.name != NAME] == [threading.current_thread()]

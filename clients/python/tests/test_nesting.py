@@ -1,0 +1,137 @@
+"""A wait is refused only if it certainly cannot succeed."""
+
+import asyncio
+import contextvars
+import sys
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import asynccontextmanager, contextmanager
+
+import pytest
+from nodes import TIMEOUT, eventually
+from test_locks import view
+
+import holdfast
+from holdfast import _claim
+
+
+@pytest.fixture(autouse=True)
+def _early_warning(monkeypatch):
+    monkeypatch.setattr(_claim, "OVERDUE", 0.1)
+
+
+@contextmanager
+def wrapped(lock):
+    with lock:
+        yield
+
+
+@asynccontextmanager
+async def async_wrapped(lock):
+    async with lock:
+        yield
+
+
+def warnings(caplog):
+    return [message for message in caplog.messages if "not reentrant" in message]
+
+
+def test_a_refused_wait_with_a_limit_is_a_timeout_unless_it_is_a_block(client, name):
+    with wrapped(wrapped(client.lock(name))):
+        with pytest.raises(holdfast.WaitTimeoutError, match="would-deadlock"):
+            client.lock(name, wait=TIMEOUT).acquire()
+        with pytest.raises(holdfast.ProblemError, match="would-deadlock") as caught, client.lock(name, wait=TIMEOUT):
+            pass
+    assert not isinstance(caught.value, holdfast.WaitTimeoutError)
+
+
+@pytest.mark.parametrize("in_session", [False, True])
+@pytest.mark.parametrize("pool", ["work items", "contexts"])
+def test_the_jobs_of_a_pooled_thread_contend(client, caplog, name, in_session, pool):
+    session = client.session().acquire() if in_session else None
+    first, second = jobs = [wrapped(client.lock(name, session=session, wait=TIMEOUT)) for _ in range(2)]
+
+    def like_anyio():
+        for job in jobs:
+            contextvars.copy_context().run(job.__enter__)
+
+    with ThreadPoolExecutor(1) as thread:
+        if pool == "contexts":
+            waiting = thread.submit(like_anyio)
+        else:
+            thread.submit(first.__enter__)
+            waiting = thread.submit(second.__enter__)
+        eventually(lambda: warnings(caplog) or waiting.done())
+        first.__exit__(None, None, None)
+        waiting.result()
+    second.__exit__(None, None, None)
+    (warning,) = warnings(caplog)
+    assert warning.count(__file__) == 2
+
+
+def test_a_nested_reader_waits_for_a_writer_to_give_up(client, http, threads, name):
+    writer = client.lock(name)
+
+    def give_up():
+        eventually(lambda: len(view(http, name)["queue"]) != 1)
+        writer.release()
+
+    with client.lock(name, shared=True):
+        threads.submit(writer.acquire)
+        eventually(lambda: view(http, name)["queue"])
+        threads.submit(give_up)
+        with client.lock(name, shared=True, wait=TIMEOUT) as inner:
+            assert inner.held
+
+
+def test_a_block_with_a_maximum_hold_is_waited_for(client, name):
+    with client.lock(name, max_hold=60), pytest.raises(holdfast.WaitTimeoutError, match="wait-timeout"):
+        client.lock(name, wait=0.01).acquire()
+
+
+async def by_gather(child):
+    await asyncio.gather(child)
+
+
+async def by_wait_for(child):
+    await asyncio.wait_for(by_gather(child), TIMEOUT)
+
+
+async def later(child):
+    task = asyncio.create_task(child)
+    await asyncio.wait([task], timeout=0.01)
+    await task
+
+
+async def by_group(child):
+    try:
+        async with asyncio.TaskGroup() as group:
+            group.create_task(child)
+    except Exception as errors:
+        raise errors.exceptions[0] from None
+
+
+@pytest.mark.parametrize("join", [by_gather, by_wait_for, later, *([by_group] if sys.version_info >= (3, 11) else [])])
+def test_a_task_that_the_block_awaits_is_refused(node, name, join):
+    async def run():
+        async with holdfast.AsyncClient(node) as client, async_wrapped(client.lock(name)):
+            await join(client.locked(name, wait=3)(asyncio.sleep)(0))
+
+    with pytest.raises(holdfast.WaitTimeoutError, match="would-deadlock"):
+        asyncio.run(run())
+
+
+@pytest.mark.parametrize("in_session", [False, True])
+def test_a_task_that_outlives_the_block_gets_the_lock(node, caplog, name, in_session):
+    async def run():
+        asyncio.get_running_loop().set_task_factory(getattr(asyncio, "eager_task_factory", None))
+        async with holdfast.AsyncClient(node) as client:
+            session = await client.session().acquire() if in_session else None
+            async with client.lock(name, session=session):
+                child = asyncio.create_task(client.lock(name, session=session).acquire())
+                with pytest.raises(asyncio.TimeoutError):
+                    await asyncio.wait_for(asyncio.shield(child), 0.01)
+                await asyncio.to_thread(eventually, lambda: warnings(caplog))
+            assert (await child).held
+
+    asyncio.run(run())
+    assert len(warnings(caplog)) == 1
