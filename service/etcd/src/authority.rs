@@ -4,12 +4,6 @@
 //! this side then keeps every entry that the client can refer to, under the same index. A connection whose first call
 //! needs no repair is not examined further.
 
-use std::io;
-use std::pin::Pin;
-use std::task::{Context, Poll, ready};
-
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-
 const PREFACE_BYTES: usize = 24;
 const HEADERS: u8 = 1;
 const CONTINUATION: u8 = 9;
@@ -18,14 +12,9 @@ const END_HEADERS: u8 = 4;
 const OTHER_LAYOUT: u8 = 0x28;
 const NAME: &[u8] = b":authority";
 
-/// The connection of an HTTP/2 client, from its first byte.
-pub(crate) struct Repaired<S> {
-    stream: S,
-    frames: Option<Frames>,
-}
-
+/// Follows the frames of a connection.
 #[derive(Default)]
-struct Frames {
+pub(crate) struct Frames {
     /// The part of the next frame header that has arrived.
     head: Vec<u8>,
     /// The rest of the current payload.
@@ -98,8 +87,12 @@ impl Fields {
 }
 
 impl Frames {
+    pub(crate) fn before_preface() -> Self {
+        Self { left: PREFACE_BYTES, ..Self::default() }
+    }
+
     /// Returns whether the later bytes need to be examined too.
-    fn read(&mut self, mut bytes: &mut [u8]) -> bool {
+    pub(crate) fn read(&mut self, mut bytes: &mut [u8]) -> bool {
         loop {
             let (payload, rest) = bytes.split_at_mut(self.left.min(bytes.len()));
             self.left -= payload.len();
@@ -122,55 +115,6 @@ impl Frames {
             }
             bytes = rest;
         }
-    }
-}
-
-impl<S> Repaired<S> {
-    pub(crate) fn new(stream: S) -> Self {
-        Self { stream, frames: Some(Frames { left: PREFACE_BYTES, ..Frames::default() }) }
-    }
-}
-
-impl<S: AsyncRead + Unpin> AsyncRead for Repaired<S> {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        let start = buffer.filled().len();
-        ready!(Pin::new(&mut self.stream).poll_read(context, buffer))?;
-        self.frames.take_if(|frames| !frames.read(&mut buffer.filled_mut()[start..]));
-        Poll::Ready(Ok(()))
-    }
-}
-
-impl<S: AsyncWrite + Unpin> AsyncWrite for Repaired<S> {
-    fn poll_write(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write(context, bytes)
-    }
-
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        parts: &[io::IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write_vectored(context, parts)
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        self.stream.is_write_vectored()
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(context)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(context)
     }
 }
 

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, SystemTime};
 
 use futures_util::FutureExt as _;
-use holdfast_node::front_end::{ClientConnection, paced};
+use holdfast_node::front_end::ClientConnection;
 use holdfast_node::service::{Account, AllowanceKind, Service};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
@@ -111,16 +111,8 @@ impl Connection {
         }
     }
 
-    /// Starts a call of HTTP/2. One read of the socket can bring thousands, so those of an anonymous client are authenticated
-    /// here, before they become tasks.
-    pub(crate) fn start_call(&self, call: impl Future<Output = ()> + Send + 'static) {
-        let mut call = Box::pin(call);
-        if !self.is_anonymous() {
-            tokio::spawn(paced(call));
-        } else if ANONYMOUS_CALLS_MAX <= self.anonymous_calls.fetch_add(1, Ordering::Relaxed) {
-            self.closing.cancel();
-        } else if call.as_mut().now_or_never().is_none() {
-            tokio::spawn(paced(call));
-        }
+    /// Counts a call of HTTP/2. Returns `false` if the client has made too many without a credential.
+    pub(crate) fn admits_call(&self) -> bool {
+        !self.is_anonymous() || self.anonymous_calls.fetch_add(1, Ordering::Relaxed) < ANONYMOUS_CALLS_MAX
     }
 }

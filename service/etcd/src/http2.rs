@@ -10,17 +10,20 @@ use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::FutureExt as _;
 use h2::server::{Builder, SendResponse};
 use h2::{Reason, SendStream};
+use holdfast_node::front_end::paced;
 use http_body_util::BodyExt as _;
 use hyper::body::Body as _;
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::task::coop::{consume_budget, unconstrained};
 
-use crate::authority::Repaired;
 use crate::connection::Connection;
 use crate::format::Response;
 use crate::limits::{CALLS_PER_CONNECTION_MAX, HEAD_BYTES_MAX, WINDOW_BYTES};
 use crate::request::RequestBody;
+use crate::socket::{Http2Socket, Turn};
 use crate::{EtcdApi, call};
 
 /// The window of a connection. The calls that wait for admission cannot fill it, so they never block the others.
@@ -41,6 +44,7 @@ pub(crate) async fn serve(
     connection: &Arc<Connection>,
     stop: impl Future<Output = ()>,
 ) -> Result<(), h2::Error> {
+    let turn = Turn::default();
     let mut calls = Builder::new()
         .max_concurrent_streams(CALLS_PER_CONNECTION_MAX)
         .max_pending_accept_reset_streams(PENDING_RESETS_MAX)
@@ -50,10 +54,18 @@ pub(crate) async fn serve(
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .data_frame_budget(FRAME_BYTES_MAX)
         .max_header_list_size(HEAD_BYTES_MAX.into())
-        .handshake::<_, Bytes>(Repaired::new(stream))
+        .handshake::<_, Bytes>(Http2Socket::new(stream, &turn))
         .await?;
     let (mut stop, mut is_stopping) = (pin!(stop), false);
     loop {
+        let accept = poll_fn(|context| {
+            let polled = calls.poll_accept(context);
+            // Every call of the input so far has been charged or refused.
+            if polled.is_pending() {
+                turn.restart(context);
+            }
+            polled
+        });
         let accepted = tokio::select! {
             biased;
             () = &mut stop, if !is_stopping => {
@@ -61,13 +73,16 @@ pub(crate) async fn serve(
                 calls.graceful_shutdown();
                 continue;
             }
-            accepted = calls.accept() => accepted,
+            accepted = accept => accepted,
         };
         let Some((request, mut responder)) = accepted.transpose()? else { return Ok(()) };
+        if !connection.admits_call() {
+            return Ok(());
+        }
         let exchange = connection.client.activity().begin_exchange();
         let handling =
             Box::pin(call::handle(Arc::clone(&api), Arc::clone(connection), request.map(RequestBody::Http2)));
-        connection.start_call(async move {
+        start(async move {
             let response = tokio::select! {
                 biased;
                 response = handling => response,
@@ -78,6 +93,15 @@ pub(crate) async fn serve(
             }
             drop(exchange);
         });
+        consume_budget().await;
+    }
+}
+
+/// Runs a call up to its first wait, by which it is charged or refused, and only then makes it a task.
+fn start(call: impl Future<Output = ()> + Send + 'static) {
+    let mut call = Box::pin(call);
+    if unconstrained(&mut call).now_or_never().is_none() {
+        tokio::spawn(paced(call));
     }
 }
 

@@ -21,6 +21,7 @@ mod probes;
 mod request;
 mod send;
 mod server;
+mod socket;
 mod watch;
 
 use std::sync::{Arc, OnceLock};

@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use futures_util::future::try_join_all;
 use holdfast_etcd_wire::{Empty, LeaseGrantRequest, LeaseId};
 use holdfast_runtime::pki::CertificateSpec;
-use holdfast_tests::harness::{Access, GrpcClient, PeakMemory, Polled, cpu, poll};
+use holdfast_tests::harness::{Access, Cluster, GrpcClient, PeakMemory, Polled, cpu, poll};
 use jiff::Timestamp;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -63,6 +64,53 @@ async fn small_frames_of_paused_streams_take_little_memory() -> Result<()> {
         send(&mut connection, &frame(DATA, 0, stream, request).repeat(9_000)).await?;
     }
     ensure!(memory.mib() < before + 40, "{before} to {} MiB", memory.mib());
+    Ok(())
+}
+
+/// Sends unfinished calls as fast as the node takes them, until it closes the connection.
+async fn send_unfinished(cluster: &Cluster, path: &str, token: &str) -> Result<()> {
+    let server = Access::tls(cluster.security(), "h2")?.to(cluster.nodes()[0].etcd_address());
+    let (mut input, mut output) = tokio::io::split(server.connect().await?.into_inner());
+    let credential = [b"\0\x05token", &[u8::try_from(token.len())?][..], token.as_bytes()].concat();
+    let head = [&call(1, path)?[9..], &credential].concat();
+    // Four parts are less than the 65,535 bytes that the first announces.
+    let part = [&[0, 0, 0, 0xff, 0xff], &[0; 16_000][..]].concat();
+    output.write_all(HTTP2_PREFACE).await?;
+    output.flush().await?;
+    // The node opens its window with its first frames.
+    input.read_u8().await?;
+    let sending = async {
+        for stream in (1..3_000).step_by(2) {
+            let frames = [frame(HEADERS, 4, stream, &head), frame(DATA, 0, stream, &part).repeat(4)];
+            output.write_all(&frames.concat()).await?;
+        }
+        output.flush().await
+    };
+    let mut sink = tokio::io::sink();
+    tokio::select! {
+        _ = sending => {}
+        _ = tokio::io::copy(&mut input, &mut sink) => {}
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn unfinished_calls_are_charged_before_more_input_is_read() -> Result<()> {
+    let _cpu = cpu::all().await;
+    let cluster = start_enforced(&[]).await?;
+    let token = cluster.token_with_role("app", "user", Some("default")).await?;
+    let memory = PeakMemory::watch(&cluster);
+    let before = memory.mib();
+    for (path, token, mib_max) in [
+        ("/etcdserverpb.Auth/Authenticate", "", 100),
+        ("/grpc.health.v1.Health/Check", "", 100),
+        (super::PUT, "wrong", 100),
+        // The node's whole budget.
+        (super::PUT, &token, 384),
+    ] {
+        try_join_all((0..12).map(|_| send_unfinished(&cluster, path, token))).await?;
+        ensure!(memory.mib() < before + mib_max, "{path}: {before} to {} MiB", memory.mib());
+    }
     Ok(())
 }
 
