@@ -192,7 +192,7 @@ impl Cluster {
     }
 
     pub fn client_of(&self, host: HostId) -> Client {
-        self.client_builder([host]).endpoints_only().deadline(secs(5)).build().expect("valid endpoints")
+        self.client_builder([host]).deadline(secs(5)).build().expect("valid endpoints")
     }
 
     pub fn http_builder(&self) -> reqwest::ClientBuilder {

@@ -25,7 +25,6 @@ pub struct ClientBuilder {
     #[cfg(feature = "tls")]
     tls: TlsOptions,
     prefers_tls: bool,
-    follows_leader: bool,
     pub(super) namespace: String,
     clock: Arc<dyn LeaseClock>,
     pub(super) timeouts: ClientTimeouts,
@@ -61,10 +60,9 @@ impl ClientBuilder {
         self
     }
 
-    /// Keeps all requests on the endpoints. By default, a client with many writes sends them to the leader's own address
-    /// while it can reach that.
-    pub const fn endpoints_only(mut self) -> Self {
-        self.follows_leader = false;
+    /// Has no effect.
+    #[deprecated(note = "a client always keeps its requests on the endpoints")]
+    pub const fn endpoints_only(self) -> Self {
         self
     }
 
@@ -136,14 +134,7 @@ impl ClientBuilder {
             #[cfg(feature = "tls")]
             tls: self.tls,
         })?;
-        let transport = Arc::new(Transport::new(
-            pool,
-            endpoints,
-            token,
-            self.on_retry,
-            self.decoder,
-            self.follows_leader,
-        ));
+        let transport = Arc::new(Transport::new(pool, endpoints, token, self.on_retry, self.decoder));
         Ok(Client {
             transport,
             clock: self.clock,
@@ -179,7 +170,6 @@ impl Client {
             #[cfg(feature = "tls")]
             tls: TlsOptions::default(),
             prefers_tls: false,
-            follows_leader: true,
             namespace: "default".to_owned(),
             clock: Arc::new(BootClock),
             timeouts: ClientTimeouts {

@@ -48,7 +48,6 @@ mod cluster;
 mod compat;
 mod config;
 mod credentials;
-mod direct;
 mod error;
 mod guard;
 mod hedge;

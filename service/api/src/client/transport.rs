@@ -14,16 +14,13 @@ use std::{
     fmt,
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicUsize, Ordering},
+        atomic::{AtomicUsize, Ordering},
     },
     time::Duration,
 };
 
 use rand::Rng;
-use reqwest::{
-    Url,
-    header::{AUTHORIZATION, HeaderValue},
-};
+use reqwest::{Url, header::AUTHORIZATION};
 use tokio::time::Instant;
 
 use crate::{
@@ -33,7 +30,6 @@ use crate::{
         clock::{CallDeadline, LeaseClock, LeaseTime},
         compat::ResponseDecoder,
         credentials::BearerToken,
-        direct::{self, DirectRoute, Way},
         error::{AttemptError, ClientError, InvalidRequest},
         hedge::{Hedge, Round},
         keepalives::SharedKeepalives,
@@ -111,7 +107,6 @@ pub(crate) struct Transport {
     pub(super) decoder: ResponseDecoder,
     pub(super) endpoints: Vec<Url>,
     pub(super) keepalives: SharedKeepalives,
-    direct: Option<Arc<DirectRoute>>,
     token: Option<BearerToken>,
     on_retry: Option<OnRetry>,
     /// The index of the endpoint that responded last. Calls start there.
@@ -125,11 +120,10 @@ impl Transport {
         token: Option<BearerToken>,
         on_retry: Option<OnRetry>,
         decoder: ResponseDecoder,
-        follows_leader: bool,
     ) -> Self {
         assert!(!endpoints.is_empty(), "a transport has at least one endpoint");
-        let (keepalives, direct) = (SharedKeepalives::default(), follows_leader.then(Arc::default));
-        Self { pool, keepalives, direct, decoder, endpoints, token, on_retry, current: AtomicUsize::new(0) }
+        let keepalives = SharedKeepalives::default();
+        Self { pool, keepalives, decoder, endpoints, token, on_retry, current: AtomicUsize::new(0) }
     }
 
     /// Makes attempts until the outcome is definite or the deadline has passed.
@@ -142,36 +136,14 @@ impl Transport {
     ) -> Result<CallResponse, ClientError> {
         let started_at = Instant::now();
         let deadline = CallDeadline::after(timeouts.overall.saturating_add(call.wait));
-        let is_first = &AtomicBool::new(true);
         let send = |http: reqwest::Client, endpoint: usize| async move {
             let (mut request, wait) = call.attempt_at(started_at.elapsed());
-            let route = self.direct.as_ref().filter(|_| is_first.swap(false, Ordering::Relaxed));
-            let mut way = route.map_or(Way::Endpoint, |route| route.way(call));
-            let (mut base, mut timeout) = (&self.endpoints[endpoint], timeouts.attempt);
-            match &way {
-                Way::Endpoint => {}
-                Way::Ask(_) => {
-                    drop(request.headers.insert("prefer", HeaderValue::from_static("leader-address")))
-                }
-                Way::Direct(direct) => (base, timeout) = (&direct.leader.url, timeout.min(direct::TIMEOUT)),
-            }
-            let url = Self::url(base, &request.path_and_query).map_err(FailedAttempt::Final)?;
+            let url = Self::url(&self.endpoints[endpoint], &request.path_and_query)
+                .map_err(FailedAttempt::Final)?;
             self.authorize(endpoint, &mut request);
-            let timeout = deadline.remaining().min(timeout.saturating_add(wait));
+            let timeout = deadline.remaining().min(timeouts.attempt.saturating_add(wait));
             let sent_at = clock.now();
             let result = attempt(&http, url, &request, timeout).await.map(|wire| (wire, sent_at));
-            match (&mut way, &result) {
-                (Way::Ask(route), Ok((wire, _))) => {
-                    _ = route.offer(&http, &self.endpoints[endpoint], &wire.headers)
-                }
-                (Way::Direct(direct), Ok((wire, _))) => {
-                    direct.went_well = direct.leader.has_served(&wire.headers)
-                }
-                (Way::Direct(direct), Err(FailedAttempt::Final(ClientError::Problem(_)))) => {
-                    direct.went_well = true
-                }
-                _ => {}
-            }
             if timeouts.is_persistent {
                 result.map_err(FailedAttempt::retrying_unauthenticated)
             } else {

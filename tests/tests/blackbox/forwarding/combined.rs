@@ -1,4 +1,4 @@
-//! Requests that stand for several others, and the client's direct route to the leader.
+//! Requests that stand for several others, and the leader's address, which no client uses.
 
 use anyhow::{Context, Result, ensure};
 use futures_util::future::try_join_all;
@@ -10,8 +10,8 @@ use serde_json::json;
 use super::{CONFIG, Duration, LONG_MS, NodeApi, TIMEOUT, json_of, succeed, wait_for_waiting_requests};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn requests_are_combined_and_writes_find_the_leader() -> Result<()> {
-    let mut cluster = Cluster::start(3).await?;
+async fn requests_are_combined_and_stay_on_their_endpoints() -> Result<()> {
+    let cluster = Cluster::start(3).await?;
     let leader = cluster.wait_leader().await?;
     let follower = (leader + 1) % 3;
     for node in [leader, follower] {
@@ -20,7 +20,7 @@ async fn requests_are_combined_and_writes_find_the_leader() -> Result<()> {
         check_keepalives(&api, &format!("of-{node}")).await?;
     }
     check_client(&cluster, follower).await?;
-    check_direct_route(&mut cluster, leader, follower).await
+    check_leader_address(&cluster, leader, follower).await
 }
 
 async fn check_requeue(cluster: &Cluster, leader: usize, api: &NodeApi, lock: &str) -> Result<()> {
@@ -101,7 +101,7 @@ async fn check_client(cluster: &Cluster, node: usize) -> Result<()> {
     Ok(())
 }
 
-async fn check_direct_route(cluster: &mut Cluster, leader: usize, follower: usize) -> Result<()> {
+async fn check_leader_address(cluster: &Cluster, leader: usize, follower: usize) -> Result<()> {
     const ROUTE: &str = "/v1/namespaces/{namespace}/config/{*key}";
     let api = NodeApi::of(cluster, follower);
     let ask = || api.http.put(format!("{}{CONFIG}/asked", api.url)).header("Prefer", "leader-address");
@@ -117,20 +117,10 @@ async fn check_direct_route(cluster: &mut Cluster, leader: usize, follower: usiz
         let options = WriteOptions::default();
         try_join_all((0..times).map(|_| client.put_config("default", "k", "v", "text/plain", &options))).await
     };
-    let (bound, free) = (Client::builder([&api.url]).endpoints_only().build()?, Client::new([&api.url])?);
-    for _ in 0..15 {
-        write(&bound, 10).await?;
+    let client = Client::new([&api.url])?;
+    for _ in 0..30 {
+        write(&client, 10).await?;
     }
     ensure!(requests(cluster, leader, ROUTE).await? < 1.0);
-    for round in 0.. {
-        ensure!(round < 100, "no write went to the leader");
-        write(&free, 20).await?;
-        if 20.0 <= requests(cluster, leader, ROUTE).await? {
-            break;
-        }
-    }
-    // Only the route's own timeout can end this attempt in time.
-    cluster.node_mut(leader).pause()?;
-    write(&free.with_attempt_timeout(2 * TIMEOUT), 5).await?;
     Ok(())
 }
