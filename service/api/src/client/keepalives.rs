@@ -1,5 +1,7 @@
-//! One keepalive for all sessions of a client. It is sent a little before a session's own, which follows only if that
-//! session has not been renewed by then. So no lease depends on it.
+//! One keepalive for all sessions of a client, which fails over like any other.
+//!
+//! A session sends its own only after a node has responded without renewing it, so a silent node does not multiply the
+//! requests by the number of sessions.
 
 use std::{
     collections::BTreeMap,
@@ -8,29 +10,49 @@ use std::{
 };
 
 use reqwest::Method;
+use tokio::sync::Semaphore;
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::{
-    client::{Call, Client, LeaseTime, Replay, lease::Lease, read_json},
+    client::{Call, Client, LeaseTime, hedge::Hedge, lease::Lease, read_json, session::keepalive_client},
     path,
     sessions::{KEEPALIVES_MAX, KeepalivesRequest, KeepalivesView},
 };
 
-/// The pause after a server that lacks the route, or rejects the request for good.
-const REJECTED_PAUSE: Duration = Duration::from_secs(60);
+/// The keepalives for single sessions that a client sends at once.
+const SINGLE_KEEPALIVES_MAX: usize = 8;
 
 /// Returns the time from a renewal to the next shared keepalive.
 pub(super) fn period(lease: &Lease) -> Duration {
     lease.ttl() * 3 / 10
 }
 
-#[derive(Debug, Default)]
-pub(super) struct SharedKeepalives(Mutex<State>);
+#[derive(Debug)]
+pub(super) struct SharedKeepalives {
+    sessions: Mutex<BTreeMap<String, SharedLease>>,
+    pub(super) single: Semaphore,
+}
 
-#[derive(Debug, Default)]
-struct State {
-    /// Each lease, and when a shared keepalive last included it.
-    sessions: BTreeMap<String, (Arc<Lease>, LeaseTime)>,
-    paused_until: Option<LeaseTime>,
+impl Default for SharedKeepalives {
+    fn default() -> Self {
+        Self { sessions: Mutex::default(), single: Semaphore::new(SINGLE_KEEPALIVES_MAX) }
+    }
+}
+
+#[derive(Debug)]
+struct SharedLease {
+    lease: Arc<Lease>,
+    /// The start of the last shared keepalive that included it.
+    included_at: LeaseTime,
+    /// Cancelled when that keepalive has ended.
+    ended: Option<CancellationToken>,
+}
+
+impl SharedLease {
+    fn is_due_by(&self, time: LeaseTime) -> bool {
+        self.ended.as_ref().is_none_or(CancellationToken::is_cancelled)
+            && self.lease.renewed_at().max(self.included_at) + period(&self.lease) <= time
+    }
 }
 
 /// A session that takes part until this is dropped.
@@ -39,61 +61,60 @@ pub(super) struct Participant<'a> {
     id: &'a str,
 }
 
-fn state(client: &Client) -> MutexGuard<'_, State> {
-    client.transport.keepalives.0.lock().unwrap_or_else(PoisonError::into_inner)
+fn sessions(client: &Client) -> MutexGuard<'_, BTreeMap<String, SharedLease>> {
+    client.transport.keepalives.sessions.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl<'a> Participant<'a> {
     pub(super) fn new(client: &'a Client, id: &'a str, lease: &Arc<Lease>) -> Self {
-        state(client).sessions.insert(id.to_owned(), (Arc::clone(lease), lease.renewed_at()));
+        let shared = SharedLease { lease: Arc::clone(lease), included_at: lease.renewed_at(), ended: None };
+        sessions(client).insert(id.to_owned(), shared);
         Self { client, id }
     }
 
-    /// If this session is due, starts to renew it with all that will be due before its next turn.
-    pub(super) fn renew_all(&self) {
-        let (mut state, now) = (state(self.client), self.client.clock().now());
-        let due_at = |(lease, included_at): &(Arc<Lease>, LeaseTime)| {
-            lease.renewed_at().max(*included_at) + period(lease)
-        };
-        let own =
-            state.sessions.get(self.id).filter(|own| due_at(own) <= now && state.paused_until < Some(now));
-        let Some(period) = own.map(|(lease, _)| period(lease)) else { return };
-        let mut due = Vec::new();
-        for (id, session) in &mut state.sessions {
-            if due_at(session) <= now + period && !session.0.remaining().is_zero() {
-                session.1 = now;
-                due.push((id.clone(), Arc::clone(&session.0)));
+    /// If this session is due, starts to renew it with all that will be due before its next turn. Returns the end of the
+    /// last shared keepalive that included it.
+    pub(super) fn renew_all(&self) -> Option<CancellationToken> {
+        let mut sessions = sessions(self.client);
+        let now = self.client.clock().now();
+        let own = sessions.get(self.id)?;
+        if own.is_due_by(now) {
+            let next_turn = now + period(&own.lease);
+            let mut due: Vec<_> =
+                sessions.iter_mut().filter(|(_, other)| other.is_due_by(next_turn)).collect();
+            for chunk in due.chunks_mut(KEEPALIVES_MAX).filter(|chunk| chunk.len() > 1) {
+                let ended = CancellationToken::new();
+                let mut leases = BTreeMap::new();
+                for (id, session) in chunk {
+                    session.included_at = now;
+                    session.ended = Some(ended.clone());
+                    leases.insert((*id).clone(), Arc::clone(&session.lease));
+                }
+                tokio::spawn(renew(self.client.clone(), leases, ended.drop_guard()));
             }
         }
-        for some in due.chunks(KEEPALIVES_MAX).filter(|some| 1 < some.len()) {
-            tokio::spawn(renew(self.client.with_deadline(period), some.to_vec()));
-        }
+        sessions[self.id].ended.clone()
     }
 }
 
 impl Drop for Participant<'_> {
     fn drop(&mut self) {
-        state(self.client).sessions.remove(self.id);
+        sessions(self.client).remove(self.id);
     }
 }
 
-async fn renew(client: Client, sessions: Vec<(String, Arc<Lease>)>) {
-    let request = KeepalivesRequest { sessions: sessions.iter().map(|(id, _)| id.clone()).collect() };
-    // After a lost response, the sessions' own keepalives take over.
-    let reply = client
-        .send(Call::new(Method::POST, path::KEEPALIVES.to_owned(), Replay::Never).with_json(&request))
-        .await;
-    match reply.and_then(|reply| Ok((read_json::<KeepalivesView>(&reply)?.value.renewed, reply.sent_at))) {
-        Ok((mut renewed, sent_at)) => {
-            for (id, lease) in sessions {
-                if let Some(view) = renewed.remove(&id) {
-                    lease.renew(sent_at, view.claims);
-                }
-            }
-        }
-        Err(error) if super::session::is_definite(&error) => {
-            state(&client).paused_until = Some(client.clock().now() + REJECTED_PAUSE)
-        }
-        Err(_) => {}
+async fn renew(client: Client, leases: BTreeMap<String, Arc<Lease>>, _ended: DropGuard) -> Option<()> {
+    // The shortest lease sets the pace of the attempts, and the longest their end.
+    let mut client = keepalive_client(&client, leases.values().map(|lease| lease.ttl()).min()?);
+    client.timeouts.overall = leases.values().map(|lease| lease.remaining()).max()?;
+    client.timeouts.is_persistent = true;
+    let request = KeepalivesRequest { sessions: leases.keys().cloned().collect() };
+    let mut call = Call::by_id(Method::POST, path::KEEPALIVES.to_owned()).with_json(&request);
+    // An overloaded node still admits the keepalive of a single session.
+    call.outlasts_overload = false;
+    let reply = client.send_hedged(call, Hedge::After(client.timeouts.hedge)).await.ok()?;
+    for (id, view) in read_json::<KeepalivesView>(&reply).ok()?.value.renewed {
+        leases.get(&id)?.renew(reply.sent_at, view.claims);
     }
+    Some(())
 }

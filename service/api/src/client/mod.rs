@@ -242,12 +242,14 @@ struct Call {
     wait: Duration,
     /// Whether the request is small and urgent enough to be hedged.
     is_hedged: bool,
+    /// Whether the request is repeated after a 429.
+    outlasts_overload: bool,
 }
 
 impl Call {
     fn new(method: Method, path_and_query: String, replay: Replay) -> Self {
         let wire = WireRequest { method, path_and_query, headers: HeaderMap::new(), body: None };
-        Self { wire, replay, wait: Duration::ZERO, is_hedged: false }
+        Self { wire, replay, wait: Duration::ZERO, is_hedged: false, outlasts_overload: true }
     }
 
     fn get(path_and_query: String) -> Self {

@@ -227,7 +227,7 @@ impl KeepaliveHandle {
         let abandoned = Arc::new(AbandonedClaims::default());
         let stop = CancellationToken::new();
         let task = KeepaliveTask {
-            client: keepalive_client(client, ttl),
+            client: client.clone(),
             id: id.to_owned(),
             lease: Arc::clone(&lease),
             abandoned: Arc::clone(&abandoned),
@@ -272,7 +272,7 @@ fn keepalive_attempt_timeout(client: &Client, ttl: Duration) -> Duration {
 }
 
 /// Returns a client whose timeouts suit the TTL. About ten hedges fit into a quarter of it.
-fn keepalive_client(client: &Client, ttl: Duration) -> Client {
+pub(super) fn keepalive_client(client: &Client, ttl: Duration) -> Client {
     let mut client = client.with_attempt_timeout(keepalive_attempt_timeout(client, ttl));
     client.timeouts.hedge = client.timeouts.hedge.max(ttl / 40);
     client
@@ -303,7 +303,9 @@ impl KeepaliveTask {
         loop {
             let due = async {
                 clock.sleep_until(last_sent_at + keepalives::period(&self.lease)).await;
-                participant.renew_all();
+                if let Some(shared) = participant.renew_all() {
+                    shared.cancelled().await;
+                }
                 clock.sleep_until(last_sent_at + self.lease.ttl() / 3).await;
             };
             tokio::select! {
@@ -312,9 +314,11 @@ impl KeepaliveTask {
                 () = due => if last_sent_at < self.lease.renewed_at() {
                     last_sent_at = self.lease.renewed_at();
                 } else {
+                    let _turn = self.client.transport.keepalives.single.acquire().await;
                     last_sent_at = clock.now();
+                    let mut client = keepalive_client(&self.client, self.lease.ttl());
                     // Retrying beyond the lease is pointless, because the session is lost by then.
-                    let mut client = self.client.with_deadline(self.lease.remaining());
+                    client.timeouts.overall = self.lease.remaining();
                     client.timeouts.is_persistent = true;
                     // An error that does not end the session may be transient, and the next keepalive is due
                     // soon enough.
@@ -348,7 +352,7 @@ impl KeepaliveTask {
 }
 
 /// Returns whether retrying a request that failed with this error is pointless.
-pub(super) fn is_definite(error: &ClientError) -> bool {
+fn is_definite(error: &ClientError) -> bool {
     match error {
         ClientError::Problem(problem) => !problem.retryable && problem.code() != ErrorCode::Unauthenticated,
         ClientError::Protocol { .. } | ClientError::InvalidRequest(_) => true,

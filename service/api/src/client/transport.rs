@@ -187,9 +187,16 @@ impl Transport {
             if !timeouts.is_persistent && self.is_misconfigured(&mut tls_faults, &last) {
                 break;
             }
+            if retry_target == RetryTarget::SameEndpoint && !call.outlasts_overload {
+                break;
+            }
             next = if retry_target == RetryTarget::SameEndpoint { endpoint } else { self.after(endpoint) };
             failures += 1;
-            let pause = self.pause(failures, retry_after, retry_target);
+            let mut pause = self.pause(failures, retry_after, retry_target);
+            if timeouts.is_persistent {
+                // A lease has no time for a long pause.
+                pause = pause.min(timeouts.hedge);
+            }
             if deadline.remaining() <= pause {
                 break;
             }

@@ -65,6 +65,28 @@ async fn only_a_session_that_the_shared_keepalive_missed_sends_its_own() {
 }
 
 #[tokio::test]
+async fn the_shared_keepalive_fails_over_and_only_an_overload_splits_it() {
+    let clock = Arc::new(ManualClock::default());
+    let view = keepalive_view(Vec::new());
+    let shared = MockAction::Respond(json(200, &serde_json::json!({ "renewed": { "a": view, "b": view } })));
+    let overloaded = MockAction::Respond(problem(Problem::new(ErrorCode::Overloaded, "busy")));
+    let first = MockServer::start([created(), created(), MockAction::Close]).await;
+    let second = MockServer::start([shared, overloaded, renewed(), renewed()]).await;
+    let client = client_on(&clock, &[&first, &second]);
+    let start = async |id| client.session(TTL).id(id).start().await.unwrap();
+    let sessions = [start("a").await, start("b").await];
+    tokio::task::yield_now().await;
+    for _ in 0..2 {
+        let renewed = sessions.each_ref().map(|session| session.lease().renewed());
+        clock.advance(TTL / 3);
+        with_timeout(futures_util::future::join_all(renewed)).await;
+    }
+    assert_eq!(first.lines()[2..], ["POST /v1/keepalives"]);
+    assert_eq!(second.lines()[..2], ["POST /v1/keepalives"; 2]);
+    assert_eq!(sessions.each_ref().map(Session::remaining), [USABLE; 2]);
+}
+
+#[tokio::test]
 async fn a_lease_counts_from_when_the_put_was_sent() {
     let clock = Arc::new(ManualClock::default());
     let (respond, signal) = oneshot::channel();
