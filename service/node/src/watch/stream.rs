@@ -11,6 +11,7 @@
 //! queue. If they overflow it, the stream catches up again. Live streams share their changes; what a
 //! stream reads from the state is its own, and counts against its account's memory until it is sent.
 
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -164,6 +165,8 @@ pub struct WatchStream<P> {
     memory: Option<Permit>,
     /// The memory of the last page, until the reader asks for the frame after it.
     page_charge: Option<Charge>,
+    /// The wait for the memory of the next page. It keeps its place in the queue while frames are sent.
+    memory_wait: Option<Pin<Box<dyn Future<Output = Option<Charge>> + Send + Sync>>>,
     check: Option<FrameCheck>,
     _permit: StreamPermit,
 }
@@ -220,6 +223,7 @@ impl<P: HistorySource> WatchStream<P> {
             last_frame: now,
             memory: None,
             page_charge: None,
+            memory_wait: None,
             check: None,
             _permit: permit,
         }
@@ -264,6 +268,9 @@ impl<P: HistorySource> WatchStream<P> {
                 self.count_end(EndKind::ShuttingDown);
                 return Some(self.end(WatchEndReason::ShuttingDown));
             }
+            if let Some(frame) = self.wait_for_memory().await {
+                return Some(frame);
+            }
             if let Some(listing) = self.listing.clone() {
                 if let Some(frame) = self.list(listing).await {
                     return Some(frame);
@@ -306,6 +313,26 @@ impl<P: HistorySource> WatchStream<P> {
         }
     }
 
+    /// Waits for the memory of the next page, if there was none. Meanwhile it returns empty frames, because a client leaves
+    /// a silent stream.
+    async fn wait_for_memory(&mut self) -> Option<WatchFrame> {
+        let due = self.last_frame + self.limits.progress_period;
+        let Ok(charge) = tokio::time::timeout_at(due, self.memory_wait.as_mut()?).await else {
+            return Some(match &self.listing {
+                Some(listing) => {
+                    WatchFrame::State { revision: listing.revision(), items: Vec::new(), more: true }
+                }
+                None => WatchFrame::Progress(self.cursor),
+            });
+        };
+        self.memory_wait = None;
+        self.page_charge = charge;
+        self.page_charge.is_none().then(|| {
+            self.count_end(EndKind::SlowReader);
+            self.end(WatchEndReason::SlowReader)
+        })
+    }
+
     /// Fills the queue: up to the head while the stream is live, and otherwise with one batch if
     /// the queue is empty. Returns whether the head was reached.
     async fn fill(&mut self) -> bool {
@@ -345,7 +372,8 @@ impl<P: HistorySource> WatchStream<P> {
             return FetchResult::Full;
         }
         match self.page().await {
-            Ok(HistoryPage { commits, scanned_to, is_gone }) => {
+            Ok(None) => {}
+            Ok(Some(HistoryPage { commits, scanned_to, is_gone })) => {
                 if self.offer(commits.iter(), scanned_to) == Err(QueueFull) {
                     return FetchResult::Full;
                 }
@@ -386,7 +414,7 @@ impl<P: HistorySource> WatchStream<P> {
         Ok(())
     }
 
-    async fn page(&mut self) -> Result<HistoryPage, WatchEndReason> {
+    async fn page(&mut self) -> Result<Option<HistoryPage>, WatchEndReason> {
         self.feed.counters().count_page();
         let after = self.cursor;
         let bytes = |page: &HistoryPage| page.commits.iter().map(|commit| commit.bytes).sum();
@@ -407,7 +435,7 @@ impl<P: HistorySource> WatchStream<P> {
         }
     }
 
-    /// Reads the next page of the listing. Returns `None` for an empty page that is not the last.
+    /// Reads the next page of the listing. Returns `None` without memory, or for an empty page that is not the last.
     async fn list(&mut self, listing: Listing) -> Option<WatchFrame> {
         let revision = listing.revision();
         let of_item = |item: &ConfigEntry| {
@@ -418,7 +446,8 @@ impl<P: HistorySource> WatchStream<P> {
         let bytes = |page: &ListPage| page.items.iter().map(of_item).sum();
         let read = self.read_counted(move |source, target| source.list(target, &listing), bytes).await;
         match read {
-            Ok(ListPage { items, next }) => {
+            Ok(None) => None,
+            Ok(Some(ListPage { items, next })) => {
                 let more = next.is_some();
                 self.listing = next;
                 (!more || !items.is_empty()).then_some(WatchFrame::State { revision, items, more })
@@ -430,23 +459,25 @@ impl<P: HistorySource> WatchStream<P> {
         }
     }
 
-    /// Reads a page and counts its memory. If there is none, it drops the page, waits, and reads it again.
+    /// Reads a page and counts its memory. If there is none, it drops the page and begins to wait.
     async fn read_counted<T: Send + 'static>(
         &mut self,
-        read: impl FnOnce(&P, &WatchTarget) -> Result<T, HistoryError> + Clone + Send + 'static,
+        read: impl FnOnce(&P, &WatchTarget) -> Result<T, HistoryError> + Send + 'static,
         bytes: impl Fn(&T) -> usize,
-    ) -> Result<T, WatchEndReason> {
-        let page = self.read(read.clone()).await?;
+    ) -> Result<Option<T>, WatchEndReason> {
+        let page = self.read(read).await?;
         let bytes = bytes(&page);
-        let Some(memory) = self.memory.as_ref().filter(|_| SMALL_BYTES_MAX < bytes) else { return Ok(page) };
-        self.page_charge = memory.try_take_memory(Lane::Watch, PAGE_COPIES * bytes);
-        if self.page_charge.is_some() {
-            return Ok(page);
+        if let Some(memory) = &self.memory
+            && bytes > SMALL_BYTES_MAX
+            && self.page_charge.is_none()
+        {
+            self.page_charge = memory.try_take_memory(Lane::Watch, PAGE_COPIES * bytes);
+            if self.page_charge.is_none() {
+                self.memory_wait = Some(Box::pin(memory.take_watch_memory(PAGE_COPIES * bytes)));
+                return Ok(None);
+            }
         }
-        drop(page);
-        let waited = memory.take_memory(Lane::Watch, PAGE_COPIES * bytes).await;
-        self.page_charge = waited.map_err(|_| WatchEndReason::SlowReader)?;
-        Ok(self.read(read).await?)
+        Ok(Some(page))
     }
 
     /// Reads the state on a blocking thread. Only a few streams do so at a time.

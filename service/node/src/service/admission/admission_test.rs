@@ -326,3 +326,18 @@ fn an_account_has_a_share_of_the_watches_and_only_idle_accounts_are_forgotten() 
     drop(share);
     assert!(admission.share_stream(&shop, 4).is_ok());
 }
+
+#[tokio::test]
+async fn a_watch_waits_while_its_queue_moves_and_no_longer() {
+    const STALL: Duration = Duration::from_millis(300);
+    let permit = Arc::new(Admission::default()).forwarded(None);
+    let take = || permit.flow(Pool::Memory, Lane::Watch).take_in_turn(MEMORY_BYTES_MAX, STALL);
+    let readers = (0..60).map(|_| async {
+        let charge = take().await;
+        tokio::time::sleep(STALL / 30).await;
+        charge.is_some()
+    });
+    assert_eq!(futures_util::future::join_all(readers).await, [true; 60]);
+    let _stalled = take().await.unwrap();
+    assert!(take().await.is_none());
+}

@@ -1,6 +1,7 @@
 //! Charges bodies, open calls and results to the memory budget.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use holdfast_core::domain::{EtcdLimit, Rejection};
 use holdfast_core::limits::ETCD_RESPONSE_BYTES_MAX;
@@ -14,6 +15,8 @@ use crate::service::Result;
 const LOCK_BODY_BYTES_MAX: usize = 64 << 10;
 /// The largest result that is read before it is charged.
 const ORDINARY_BYTES_MAX: usize = 16 << 20;
+/// The time without any progress of the watches that wait for memory, after which slow readers must be holding it.
+const WATCH_STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[expect(clippy::missing_errors_doc, reason = "see the type")]
 impl Permit {
@@ -26,8 +29,13 @@ impl Permit {
         self.flow(Pool::Memory, lane).try_take(bytes)
     }
 
+    /// Waits for the memory of a watch's page, for as long as other watches get theirs.
+    pub(crate) fn take_watch_memory(&self, bytes: usize) -> impl Future<Output = Option<Charge>> + use<> {
+        self.flow(Pool::Memory, Lane::Watch).take_in_turn(bytes, WATCH_STALL_TIMEOUT)
+    }
+
     /// Waits for memory, unless it is too little to count.
-    pub(crate) async fn take_memory(&self, lane: Lane, bytes: usize) -> Result<Option<Charge>> {
+    async fn take_memory(&self, lane: Lane, bytes: usize) -> Result<Option<Charge>> {
         Ok(if SMALL_BYTES_MAX < bytes {
             Some(Box::pin(self.take(Pool::Memory, lane, bytes)).await?)
         } else {

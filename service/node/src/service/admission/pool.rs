@@ -65,6 +65,8 @@ type Queue = VecDeque<(usize, oneshot::Sender<Charge>)>;
 pub(super) struct PoolState {
     used: usize,
     pub(super) units: ByLane<usize>,
+    /// The number of grants from the queues, which shows whether they move.
+    grants: ByLane<u64>,
     queues: BTreeMap<(Arc<str>, Lane), (Flow, Queue)>,
 }
 
@@ -136,6 +138,20 @@ impl Flow {
         granted.await.ok()
     }
 
+    /// Like [`Self::take`], however long the queue is. Gives up only if its lane stands still for `stall_max`.
+    pub(super) async fn take_in_turn(self, units: usize, stall_max: Duration) -> Option<Charge> {
+        let grants = || self.state().grants[self.lane as usize];
+        let mut taking = std::pin::pin!(self.clone().take(units));
+        loop {
+            let before = grants();
+            match tokio::time::timeout(stall_max, &mut taking).await {
+                Ok(charge) => return charge,
+                Err(_) if grants() == before => return None,
+                Err(_) => {}
+            }
+        }
+    }
+
     fn record(&self, state: &mut PoolState, from: usize, to: usize) {
         state.units[self.lane as usize] = state.units[self.lane as usize] + to - from;
         state.used = state.used + self.weight(to) - self.weight(from);
@@ -163,6 +179,7 @@ fn dispatch(mut state: MutexGuard<'_, PoolState>) {
             .and_then(|(_, queue)| queue.pop_front());
         let Some((units, sender)) = first else { break };
         flow.record(&mut state, 0, units);
+        state.grants[flow.lane as usize] += 1;
         granted.push((sender, Charge { flow, units, since: Instant::now() }));
     }
     // Dropping the charge of a cancelled request locks the pool again.
