@@ -19,34 +19,38 @@ const (
 // outage does not add calls.
 type renewer struct {
 	*transport
-	mutex    sync.Mutex
-	sessions map[*Session]*renewal
-	sealed   bool
-	ownCalls int
-	timer    *time.Timer
+	mutex       sync.Mutex
+	sessions    map[*Session]*renewal
+	sealed      bool
+	running     bool
+	shortestTTL time.Duration
+	queue       []*renewal // those that need their own keepalive, the most urgent first
+	workers     int        // the goroutines that empty the queue
 }
 
 // renewal is a session's place in the schedule.
 type renewal struct {
 	*Session
-	dueAt    time.Duration
-	inFlight bool
-	omitted  bool // whether a node has responded to the shared keepalive without renewing it
+	sentAt  time.Duration // of the last keepalive that renewed it, or that was its own
+	busy    bool          // whether it is in a call or in the queue
+	omitted bool          // whether a node has responded to the shared keepalive without renewing it
 }
 
 // period is less than a third of the TTL, which leaves time to learn that a session needs its own keepalive.
 func (s *Session) period() time.Duration { return s.ttl * 3 / 10 }
 
+func (s *renewal) dueAt() time.Duration { return s.sentAt + s.period() }
+
 // add renews a session until its lease ends. It reports false if the client is closing.
-func (r *renewer) add(s *Session) (added bool) {
-	r.update(func() {
-		added = !r.sealed
-		r.sessions[s] = &renewal{Session: s, dueAt: s.lease.renewedAt() + s.period()}
-	})
-	context.AfterFunc(s.lease.ctx, func() {
-		r.update(func() { delete(r.sessions, s) })
-	})
-	return added
+func (r *renewer) add(s *Session) bool {
+	r.mutex.Lock()
+	defer r.mutex.Unlock()
+	r.sessions[s] = &renewal{Session: s, sentAt: s.lease.renewedAt()}
+	if !r.running {
+		r.running = true
+		go r.tick()
+	}
+	return !r.sealed
 }
 
 // seal refuses further sessions, and returns those that exist.
@@ -54,55 +58,58 @@ func (r *renewer) seal() []*Session {
 	r.mutex.Lock()
 	defer r.mutex.Unlock()
 	r.sealed = true
+	r.prune()
 	return slices.Collect(maps.Keys(r.sessions))
 }
 
-// update changes the schedule, starts the calls that are due, and sets the timer for the next.
-func (r *renewer) update(change func()) {
+func (r *renewer) prune() {
+	maps.DeleteFunc(r.sessions, func(s *Session, _ *renewal) bool { return s.lease.ctx.Context.Err() != nil })
+}
+
+// tick starts the calls that are due. It repeats while there are sessions.
+func (r *renewer) tick() {
 	r.mutex.Lock()
 	defer r.mutex.Unlock()
-	change()
-	if len(r.sessions) == 0 || r.open.Err() != nil {
+	r.prune()
+	if len(r.sessions) == 0 {
+		r.running = false
 		return
 	}
+	r.shortestTTL = time.Hour
+	for s := range r.sessions {
+		r.shortestTTL = min(r.shortestTTL, s.ttl)
+	}
+	// Two ticks fit between a period and a third of the TTL: one for each kind of keepalive.
+	interval := min(r.shortestTTL/60, clockCheckInterval)
+	time.AfterFunc(interval, r.tick)
+
 	now := r.now()
-	pause := clockCheckInterval
-	shortestTTL := time.Hour
 	var nextTurn time.Duration
-	var own []*renewal
 	for _, s := range r.sessions {
-		shortestTTL = min(shortestTTL, s.ttl)
 		switch {
-		case s.inFlight:
-		case s.dueAt > now:
-			pause = min(pause, s.dueAt-now)
-		case s.omitted || len(r.sessions) == 1:
-			own = append(own, s)
-		default:
+		case s.busy || s.dueAt() > now:
+		case !s.omitted && len(r.sessions) > 1:
 			nextTurn = max(nextTurn, now+s.period())
+		case s.sentAt+s.ttl/3 <= now+interval:
+			s.busy = true
+			r.queue = append(r.queue, s)
 		}
 	}
 	if nextTurn != 0 {
 		r.startShared(nextTurn)
 	}
-	// The lease that ends first goes first.
-	slices.SortFunc(own, func(a, b *renewal) int { return cmp.Compare(a.dueAt+a.ttl*2/3, b.dueAt+b.ttl*2/3) })
-	for _, s := range own[:min(len(own), sessionCallsMax-r.ownCalls)] {
-		s.inFlight = true
-		r.ownCalls++
-		go r.renewOwn(s, shortestTTL)
+	slices.SortFunc(r.queue, func(a, b *renewal) int { return cmp.Compare(a.sentAt+a.ttl, b.sentAt+b.ttl) })
+	for range min(len(r.queue), sessionCallsMax-r.workers) {
+		r.workers++
+		go r.renewQueued()
 	}
-	if r.timer == nil {
-		r.timer = time.AfterFunc(pause, func() { r.update(func() {}) })
-	}
-	r.timer.Reset(pause)
 }
 
 func (r *renewer) startShared(dueBy time.Duration) {
 	var due []*renewal
 	for _, s := range r.sessions {
-		if !s.inFlight && !s.omitted && s.dueAt <= dueBy && s.lease.remaining() > 0 {
-			s.inFlight = true
+		if !s.busy && !s.omitted && s.dueAt() <= dueBy && s.lease.remaining() > 0 {
+			s.busy = true
 			due = append(due, s)
 		}
 	}
@@ -132,34 +139,38 @@ func (r *renewer) renewShared(batch []*renewal) {
 	if err == nil {
 		err = reply.decode(&views)
 	}
-	r.update(func() {
-		for _, s := range batch {
-			s.inFlight = false
-			if view := views.Renewed[s.id]; err == nil && view.TTL >= s.ttl.Milliseconds() {
-				s.lease.renew(reply.sentAt, view.Claims)
-				s.dueAt = reply.sentAt + s.period()
-			} else if responded {
-				s.omitted = true
-				s.dueAt += s.ttl/3 - s.period()
-			}
+	r.mutex.Lock()
+	defer r.mutex.Unlock()
+	for _, s := range batch {
+		s.busy = false
+		if view := views.Renewed[s.id]; err == nil && view.TTL >= s.ttl.Milliseconds() {
+			s.lease.renew(reply.sentAt, view.Claims)
+			s.sentAt = reply.sentAt
+		} else {
+			s.omitted = responded
 		}
-	})
+	}
 }
 
-// renewOwn renews one session. It fails over at the pace of the client's shortest TTL, because that session
-// may be waiting for this call to end.
-func (r *renewer) renewOwn(s *renewal, shortestTTL time.Duration) {
-	startedAt := r.now()
-	err := s.renewBy(s.lease.ctx, r.keepalive(s.path()+"/keepalive", s.ttl, shortestTTL))
-	if err != nil && s.lease.remaining() > 0 {
-		r.warn("keepalive failed", "session", s.id, "error", err)
-	}
-	r.update(func() {
-		r.ownCalls--
-		s.inFlight = false
+// renewQueued renews one session after the other until the queue is empty.
+func (r *renewer) renewQueued() {
+	r.mutex.Lock()
+	defer r.mutex.Unlock()
+	for len(r.queue) > 0 {
+		s := r.queue[0]
+		r.queue = r.queue[1:]
+		s.sentAt = r.now()
+		// The session with the shortest TTL may be waiting for this call, so it sets the pace of the failover.
+		call := r.keepalive(s.path()+"/keepalive", s.ttl, r.shortestTTL)
+		r.mutex.Unlock()
+		if err := s.renewBy(s.lease.ctx, call); err != nil && s.lease.remaining() > 0 {
+			r.warn("keepalive failed", "session", s.id, "error", err)
+		}
+		r.mutex.Lock()
+		s.busy = false
 		s.omitted = false
-		s.dueAt = startedAt + s.period()
-	})
+	}
+	r.workers--
 }
 
 // keepalive returns a request that is tried for as long as ttl, and fails over in time for shortestTTL.
