@@ -34,6 +34,7 @@ def test_a_close_renews_a_block_until_it_has_ended(client, http, clock, threads,
     assert lock.lost.wait(TIMEOUT)
     client.put(name, "cleaning up", guard=lock.guard)
     clock.skipped = 18
+    # The lock itself has ended, so only its lease shows the renewal.
     eventually(lambda: lock._holder.hold._lease.state()[0] > 50)
     assert view(http, name)["holders"]
     with pytest.raises(holdfast.LockLostError):
@@ -63,6 +64,15 @@ def test_an_async_block_can_close_its_own_client(node, http, name):
     with pytest.raises(holdfast.LockLostError, match="closed"):
         asyncio.run(run())
     assert not view(http, name)["holders"]
+
+
+def test_a_handle_can_be_released_after_a_close_has_deleted_it(node, name):
+    async def run():
+        async with holdfast.AsyncClient(node) as client:
+            lock = await client.lock(name, session=await client.session().acquire()).acquire()
+        await lock.release()
+
+    asyncio.run(run())
 
 
 def test_the_lock_delay_follows_a_handle_that_was_not_released(client, http, name):

@@ -2,6 +2,7 @@
 
 import asyncio
 from contextlib import ExitStack
+from unittest.mock import patch
 
 import pytest
 from driving import in_child
@@ -9,6 +10,7 @@ from nodes import TIMEOUT, eventually
 from test_locks import view
 
 import holdfast
+from holdfast._deadlock import Want
 
 
 def claims(proxy, name):
@@ -32,6 +34,24 @@ def test_users_are_served_in_the_order_of_their_calls(node, name):
 
     asyncio.run(run())
     assert order == [0, 1, 2, 3, 4] * 4
+
+
+def test_only_the_head_of_a_queue_searches_for_cycles(node, name):
+    """A search by each user would take quadratic time, and keep the event loop from its keepalives."""
+
+    async def run():
+        async with holdfast.AsyncClient(node) as client, client.session() as session:
+            lock = client.lock(name, session=session)
+            async with lock:
+                waits = [asyncio.create_task(client.lock(name, session=session).acquire()) for _ in range(100)]
+                await asyncio.to_thread(eventually, lambda: search.called)
+                for wait in waits:
+                    wait.cancel()
+                await asyncio.wait(waits)
+
+    with patch.object(Want, "is_in_cycle", autospec=True, side_effect=Want.is_in_cycle) as search:
+        asyncio.run(run())
+    assert len({call.args[0] for call in search.call_args_list}) == 1
 
 
 def test_only_the_user_that_a_writer_waits_for_may_pass_it(threads, fake, forward, connect, name):

@@ -63,18 +63,19 @@ class Caller:
     def looks_nested_in(self, holder: "Caller") -> bool:
         return holder._runner is self._runner or holder in self._earlier
 
-    def has_acquired(self, holder: "Caller", *, contends: bool) -> bool:
-        """Returns whether the holder's lock counts as this caller's, in a cycle that the server has found."""
-        is_same_runner = holder._runner is self._runner
-        # The jobs of a pooled thread differ in their work item or in their context.
-        is_same_job = is_same_runner and holder._work_item is self._work_item and holder in self._earlier
-        if is_same_job or self.is_nested_in(holder):
-            return True
-        # To want the same lock is ordinary. A cycle through another one is not, so less evidence is enough there.
-        if contends or holder.is_block:
+    def continues(self, holder: "Caller") -> bool:
+        """Returns whether this call belongs to the work that has acquired the holder's lock."""
+        # The jobs of a pooled thread differ in their context or in their work item.
+        if holder not in self._earlier:
+            return False
+        return (holder._runner is self._runner and holder._work_item is self._work_item) or self.is_nested_in(holder)
+
+    def may_have_handle(self, holder: "Caller") -> bool:
+        if holder.is_block:
             return False
         was_passed_on = isinstance(holder._runner, asyncio.Task) and holder._runner.done()
-        return is_same_runner or was_passed_on or _awaits(holder._runner, self._runner)
+        is_awaited = holder in self._earlier and _awaits(holder._runner, self._runner)
+        return holder._runner is self._runner or was_passed_on or is_awaited
 
 
 def _module(frame: FrameType) -> str:

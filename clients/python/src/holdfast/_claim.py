@@ -106,8 +106,9 @@ class ClaimHolder(Holder):
         want = Want(self._locks, caller, ends_by_itself=self._max_hold is not None)
         if not self._wait:
             want.settled.set()
-        outer = [it for it in pool.held if it.overlaps(want)] if self._wait else []
+        outer = [it for it in pool.held if it.overlaps(want) and caller.looks_nested_in(it.caller)]
         self._refuse_if_nested(want, outer)
+        want.is_waited_for = any(caller.runs_in(it.caller) for it in outer)
         if self._own_session:
             await self._own_session.acquire(caller)
         if self.session:
@@ -119,7 +120,7 @@ class ClaimHolder(Holder):
         self.hold.on_end(obtaining.cancel)
         self.hold.on_end(want.end)
         self.hold.on_end(lambda: pool.held.discard(want))
-        suspects = [it for it in outer if caller.looks_nested_in(it.caller)]
+        suspects = outer if self._wait else []
         while not (await asyncio.wait([obtaining], timeout=OVERDUE))[0]:
             self._refuse_if_nested(want, outer)  # A holder may have begun to await this task.
             if place := next((it.caller.place for it in suspects if it.is_held), None):
@@ -132,7 +133,7 @@ class ClaimHolder(Holder):
             obtaining.result()
 
     def _refuse_if_nested(self, want: Want, outer: list[Want]) -> None:
-        if holder := want.enclosing(outer):
+        if self._wait and (holder := want.enclosing(outer)):
             detail = f"{want.caller.place} waits for {self.description} inside its own block at {holder.caller.place}"
             # A limited wait could only time out, which its caller may expect. A block in a block is always a mistake.
             is_mistake = self._wait == math.inf or (self.is_block and want.caller.runs_in(holder.caller))
@@ -180,13 +181,16 @@ class ClaimHolder(Holder):
 
     async def _wait_for_turn(self, want: Want, until: float) -> None:
         """Waits for earlier users of the session, because the server does not queue a session behind itself."""
-        while self.session and (ahead := want.ahead(list(self.session.claims.values()))):
+        while self.session:
+            ahead = want.ahead(list(self.session.claims.values()))
             if not self._wait:
                 if any(it.is_held_back for it in ahead):
                     raise from_problem(_HELD | {"detail": f"another user of the session waits for {self.description}"})
                 return  # The server knows whether they really have to wait.
-            want.is_held_back = any(it.is_held_back for it in ahead)
-            await self._pause(ahead[0].settled, until)
+            if not (nearest := next(ahead, None)):
+                return
+            want.is_held_back = nearest.is_held_back
+            await self._pause(nearest.settled, until)
 
     async def _pause(self, event: asyncio.Event, until: float) -> None:
         await _clock.wait_until(event, min(until, _clock.now() + OVERDUE))
@@ -197,8 +201,7 @@ class ClaimHolder(Holder):
         until = _clock.now() + self._wait
         while True:
             await self._wait_for_turn(want, until)
-            # Taken before the request, so that an end during it is not missed.
-            claim_finished = self.session.claim_finished if self.session else None
+            want.may_retry.clear()  # Before the request, so that a release during it is not missed.
             try:
                 return await self._put(until)
             except ProblemError as error:
@@ -206,13 +209,13 @@ class ClaimHolder(Holder):
                     raise from_problem(_TIMED_OUT) from error
                 if error.code in UNSUPPORTED and self._fields.pop("min_hold_ms", None):
                     continue
-                if not (error.code == "would-deadlock" and self.session and claim_finished):
+                if not (error.code == "would-deadlock" and self.session):
                     raise
                 want.stuck = {name for wait in error.problem.get("stuck", []) for name in wait["waits_for"].items()}
                 if want.is_in_cycle(list(self.session.claims.values()), {*want.locks, *want.stuck}):
                     raise
             want.is_held_back = True
-            await self._pause(claim_finished, until)
+            await self._pause(want.may_retry, until)
 
     async def _put(self, until: float) -> Reply:
         owner = {"session": self.session.id} if self.session else {"ttl_ms": millis(self._ttl)}

@@ -1,6 +1,7 @@
 """Waits among the threads or tasks of a client. The server knows only sessions, which they may share or not."""
 
 import asyncio
+from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -20,10 +21,13 @@ class Want:
     is_held: bool = False
     is_held_back: bool = False
     """Whether the server has refused it, or one ahead of it, and so does not know its place."""
+    is_waited_for: bool = False
+    """Whether others may wait for a lock of its caller. Only then can its place in the queue close a cycle."""
     stuck: set[Name] = field(default_factory=set)
     """The locks of the cycle for which the server has last refused it."""
     settled: asyncio.Event = field(default_factory=asyncio.Event)
     """Set once it does not wait."""
+    may_retry: asyncio.Event = field(default_factory=asyncio.Event)
 
     def end(self) -> None:
         self.is_held = False
@@ -34,9 +38,13 @@ class Want:
 
     def enclosing(self, wants: list["Want"]) -> "Want | None":
         """Returns a conflicting lock whose block cannot end before this wait does."""
-        outer = [it for it in wants if it.is_held and not it.ends_by_itself and self.caller.is_nested_in(it.caller)]
+        outer = [it for it in wants if it.is_held and not it.ends_by_itself]
+        # The proof is costly, so it comes second.
+        return self._conflict(outer) and self._conflict([it for it in outer if self.caller.is_nested_in(it.caller)])
+
+    def _conflict(self, held: list["Want"]) -> "Want | None":
         for name, request in self.locks.items():
-            holders = [it for it in outer if name in it.locks]
+            holders = [it for it in held if name in it.locks]
             requests = [request, *(it.locks[name] for it in holders)]
             modes = {it.get("mode") for it in requests}
             has_permits = modes == {"permits"} and sum(it["permits"] for it in requests) <= request["of"]
@@ -44,29 +52,35 @@ class Want:
                 return holders[0]
         return None
 
-    def ahead(self, session: list["Want"]) -> list["Want"]:
-        """Returns the earlier users of the session that go first. If they wait for this caller, there are none."""
-        ahead = []
-        awaited = set(self.locks)
-        for it in reversed(session[: session.index(self)]):
-            if not it.settled.is_set() and not awaited.isdisjoint(it.locks):
-                awaited.update(it.locks, it.stuck)
-                ahead.append(it)
-        if ahead and self.is_in_cycle(session, awaited):
-            return []
-        return list(filter(self.overlaps, ahead))
+    def ahead(self, session: list["Want"]) -> Iterator["Want"]:
+        """Yields the earlier users that go first, the nearest first. If they wait for this caller, there are none."""
+        earlier = session[: session.index(self)][::-1]
+        if self.is_waited_for:
+            awaited = set(self.locks)
+            for it in earlier:
+                if not it.settled.is_set() and not awaited.isdisjoint(it.locks):
+                    awaited.update(it.locks, it.stuck)
+            if self.is_in_cycle(session, awaited):
+                return
+        yield from (it for it in earlier if not it.settled.is_set() and self.overlaps(it))
 
     def is_in_cycle(self, session: list["Want"], awaited: set[Name]) -> bool:
-        """Returns whether these locks depend on this caller, directly or through other users of the session."""
+        """Returns whether these locks depend on this caller, and marks the other users on which they depend."""
         while True:
             holders = [it for it in session if it.is_held and not awaited.isdisjoint(it.locks)]
-            if any(map(self._owns, holders)):
+            if any(map(self.owns, holders)):
                 return True
-            waiters = [it for it in session if not it.settled.is_set() and not awaited >= {*it.locks, *it.stuck}]
-            more = {name for it in waiters if any(map(it._owns, holders)) for name in (*it.locks, *it.stuck)}
-            if not more:
+            more: set[Name] = set()
+            for it in session:
+                if not it.settled.is_set() and any(map(it.owns, holders)):
+                    it.is_waited_for = True
+                    more.update(it.locks, it.stuck)
+            if more <= awaited:
                 return False
             awaited = awaited | more
 
-    def _owns(self, holder: "Want") -> bool:
-        return self.caller.has_acquired(holder.caller, contends=self.overlaps(holder))
+    def owns(self, holder: "Want") -> bool:
+        if self.caller.continues(holder.caller):
+            return True
+        # To want the same lock is ordinary. A cycle through another one is not, so less evidence is enough there.
+        return not self.overlaps(holder) and self.caller.may_have_handle(holder.caller)

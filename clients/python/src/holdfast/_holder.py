@@ -144,8 +144,6 @@ class SessionHolder(Holder):
         self.lock_delay = lock_delay
         self.claims: dict[Holder, Want] = {}
         """The claims that have not finished, in the order of their calls."""
-        self.claim_finished = asyncio.Event()
-        """Replaced whenever it is set."""
         self._path = path("sessions", self.id)
         self._body = {
             "ttl_ms": millis(ttl),
@@ -164,9 +162,10 @@ class SessionHolder(Holder):
         await self.delete(deadline)
 
     def remove(self, claim: Holder) -> None:
-        if self.claims.pop(claim, None):
-            self.claim_finished.set()
-            self.claim_finished = asyncio.Event()
+        if ended := self.claims.pop(claim, None):
+            for want in self.claims.values():
+                if want.overlaps(ended) or not want.stuck.isdisjoint(ended.locks):
+                    want.may_retry.set()
 
     def _ended(self) -> None:
         for claim in list(self.claims):
@@ -196,6 +195,9 @@ class SessionHolder(Holder):
             if not (lost and has_code(error, *UNSUPPORTED)):
                 raise
             log.warning("the session is left to expire, because this cluster would skip its lock delay")
+        else:
+            for claim in self.claims:
+                claim._may_exist = False
         self._may_exist = False
 
 
