@@ -2,7 +2,8 @@
 
 use holdfast_api::client::ClientError;
 use holdfast_api::duration;
-use holdfast_api::locks::{HolderView, LockList, LockView, QUEUE_SHOWN_IN_LIST_MAX, QueuedView};
+use holdfast_api::holds::{LockStatus, LockStatusList};
+use holdfast_api::locks::{HolderView, LockView, QUEUE_SHOWN_IN_LIST_MAX, QueuedView};
 use holdfast_api::query::{ListQuery, ReadQuery};
 use holdfast_api::terminal::table;
 
@@ -23,17 +24,17 @@ pub(super) async fn run(
     let failed =
         |error: ClientError| members.failed(&format!("list the locks of namespace {namespace}"), &error);
     let mut query = ListQuery { prefix, ..ListQuery::default() };
-    let mut list = members.client.list_locks(namespace, &query).await.map_err(failed)?.value;
+    let mut list = members.client.list_lock_statuses(namespace, &query).await.map_err(failed)?.value;
     while let Some(cursor) = list.next_cursor.take() {
         query.cursor = Some(cursor);
-        let page = members.client.list_locks(namespace, &query).await.map_err(failed)?.value;
+        let page = members.client.list_lock_statuses(namespace, &query).await.map_err(failed)?.value;
         list.items.extend(page.items);
         list.next_cursor = page.next_cursor;
     }
     // A list truncates long queues, so read those locks individually.
-    for lock in list.items.iter_mut().filter(|lock| QUEUE_SHOWN_IN_LIST_MAX <= lock.queue.len()) {
-        let whole = members.client.get_lock(namespace, &lock.name, &ReadQuery::default()).await;
-        *lock = whole.map_err(failed)?.value;
+    for status in list.items.iter_mut().filter(|status| QUEUE_SHOWN_IN_LIST_MAX <= status.lock.queue.len()) {
+        let whole = members.client.get_lock_status(namespace, &status.lock.name, &ReadQuery::default()).await;
+        *status = whole.map_err(failed)?.value;
     }
     if format == OutputFormat::Table && list.items.iter().all(is_free) {
         output::note(&format!("no locks are held in namespace {namespace}"));
@@ -42,17 +43,35 @@ pub(super) async fn run(
     output::print_result(format, &list, text)
 }
 
-const fn is_free(lock: &LockView) -> bool {
-    lock.holders.is_empty() && lock.queue.is_empty()
+const fn is_free(LockStatus { lock, hold, .. }: &LockStatus) -> bool {
+    hold.is_none() && lock.holders.is_empty() && lock.queue.is_empty()
 }
 
-/// Formats one row for each holder, then one for each waiter. Every row has the lock's name, for `grep`.
-fn text(list: &LockList) -> String {
-    let rows = list.items.iter().flat_map(|lock| {
+/// Formats one row for each holder, then one for each waiter, and then a table of holds. Every row has the lock's name, for `grep`.
+fn text(list: &LockStatusList) -> String {
+    let rows = list.items.iter().flat_map(|LockStatus { lock, .. }| {
         let holders = lock.holders.iter().map(move |holder| held(lock, holder));
         holders.chain(lock.queue.iter().map(move |waiter| queued(lock, waiter)))
     });
-    table(&["LOCK", "STATE", "CLIENT", "MODE", "TOKEN", "DURATION"], &rows.collect::<Vec<_>>())
+    let holds = list.items.iter().filter_map(closed).collect();
+    let tables: [(_, Vec<_>); 2] = [
+        (["LOCK", "STATE", "CLIENT", "MODE", "TOKEN", "DURATION"], rows.collect()),
+        (["LOCK", "CLOSED", "BY", "TOKEN", "UNTIL", "REASON"], holds),
+    ];
+    let shown = tables.iter().filter(|(_, rows)| !rows.is_empty());
+    shown.map(|(head, rows)| table(head, rows)).collect::<Vec<_>>().join("\n")
+}
+
+fn closed(status: &LockStatus) -> Option<Vec<String>> {
+    let hold = status.hold.clone()?;
+    Some(vec![
+        status.lock.name.clone(),
+        hold.kind.to_string(),
+        hold.by,
+        hold.token.to_string(),
+        hold.until,
+        hold.reason.unwrap_or_else(|| "-".to_owned()),
+    ])
 }
 
 fn held(lock: &LockView, holder: &HolderView) -> Vec<String> {
@@ -87,14 +106,14 @@ fn queued(lock: &LockView, waiter: &QueuedView) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use holdfast_api::locks::LockList;
+    use holdfast_api::holds::LockStatusList;
     use serde_json::json;
 
     use super::{is_free, text};
 
     #[test]
-    fn each_holder_and_each_waiter_has_a_row() {
-        let list: LockList = serde_json::from_value(json!({
+    fn each_holder_waiter_and_hold_has_a_row() {
+        let list: LockStatusList = serde_json::from_value(json!({
             "revision": 90,
             "items": [
                 {
@@ -114,10 +133,17 @@ mod tests {
                     "queue": [],
                 },
                 {"namespace": "default", "name": "old", "holders": [], "queue": [], "last_token": 3},
+                {
+                    "namespace": "default", "name": "db", "holders": [], "queue": [], "last_token": 0,
+                    "hold": {
+                        "kind": "maintenance", "token": 42, "by": "token:ops", "reason": "upgrade",
+                        "remaining_ms": 5_000, "until": "2027-01-02T09:00:00Z",
+                    },
+                },
             ],
         }))
         .unwrap();
-        assert!(is_free(&list.items[2]));
+        assert!(is_free(&list.items[2]) && !is_free(&list.items[3]));
         assert_eq!(
             text(&list),
             "\
@@ -126,6 +152,9 @@ jobs/nightly  held        worker-7  exclusive       41     3m12s
 jobs/nightly  waiting #1  worker-9  exclusive       -      1m2s
 jobs/nightly  waiting #2  s3        exclusive       -      850ms
 downloads     held        fetcher   2 of 4 permits  40     5s
+
+LOCK  CLOSED            BY         TOKEN  UNTIL                 REASON
+db    maintenance hold  token:ops  42     2027-01-02T09:00:00Z  upgrade
 "
         );
     }

@@ -464,9 +464,12 @@ pub struct Problem {
     /// For `lock-held`: the current holders of the lock.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub holders: Option<Vec<HolderView>>,
-    /// For `lock-held` without holders: the remaining lock delay, in milliseconds.
+    /// For `lock-held` during a lock delay or a hold: the time until both have ended, in milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub delay_remaining_ms: Option<u64>,
+    /// For `lock-held` and `wait-timeout`: the hold that closes the lock.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hold: Option<Box<crate::holds::HoldView>>,
     /// For `would-deadlock`: the waits that would form the cycle, starting with the rejected claim's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stuck: Option<Vec<StuckView>>,
@@ -546,6 +549,7 @@ impl Problem {
             replayable: None,
             holders: None,
             delay_remaining_ms: None,
+            hold: None,
             stuck: None,
             reason: None,
             fencing_token: None,

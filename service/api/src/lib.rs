@@ -30,6 +30,7 @@ pub mod sessions;
 
 pub mod claims;
 pub mod elections;
+pub mod holds;
 pub mod lock_sets;
 pub mod locks;
 

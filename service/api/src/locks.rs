@@ -30,8 +30,7 @@ pub struct LockView {
     pub queue: Vec<QueuedView>,
     /// Fencing token of the most recent grant, or 0 if there has been none.
     pub last_token: u64,
-    /// Remaining lock delay in milliseconds: the time until the lock can be granted again after a holder was
-    /// lost.
+    /// Time until the lock can be granted again, in milliseconds, during a lock delay or a hold.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub delay_remaining_ms: Option<u64>,
 }
@@ -153,13 +152,13 @@ pub struct EtcdLockList {
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 pub struct ForceReleaseRequest {
-    /// Fencing token of the holder to remove. It ensures that a later holder is never released by mistake.
+    /// Fencing token of the holder to remove, or token of the hold to lift. It ensures that a later holder is never released by mistake.
     pub fencing_token: u64,
     /// Reason for the forced release, recorded in the server log.
     pub reason: String,
 }
 
-/// The claim that a forced release ended.
+/// The claim that a forced release ended, or whose hold it lifted. For a maintenance hold, both ids are `c-maintenance`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 pub struct ForceReleaseView {

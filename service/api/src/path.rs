@@ -98,6 +98,12 @@ pub fn force_release(namespace: &str, lock: &str) -> String {
     format!("{}/force-release", self::lock(namespace, lock))
 }
 
+/// `/v1/namespaces/{ns}/holds/{name}`
+#[must_use]
+pub fn hold(namespace: &str, lock: &str) -> String {
+    format!("{}/holds/{}", self::namespace(namespace), segment(lock))
+}
+
 /// `/v1/namespaces/{ns}/locks/{name}/claims`
 #[must_use]
 pub fn claims(namespace: &str, lock: &str) -> String {

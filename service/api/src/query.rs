@@ -113,6 +113,18 @@ fn non_empty<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String
     Ok(Option::<String>::deserialize(deserializer)?.filter(|text| !text.is_empty()))
 }
 
+/// Query of the request that ends a session.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[cfg_attr(feature = "schema", derive(utoipa::IntoParams))]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct EndSessionQuery {
+    /// End the session as if it had expired, so that its lock delay applies. Set it if work under its locks may still be
+    /// running.
+    #[serde(default, deserialize_with = "flag")]
+    pub lost: bool,
+}
+
 /// Deserializes a boolean in the spellings of common languages: `true`, `True` or `1`, and their opposites.
 fn flag<'de, D: Deserializer<'de>>(deserializer: D) -> Result<bool, D::Error> {
     #[derive(Deserialize)]

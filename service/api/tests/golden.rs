@@ -3,6 +3,7 @@
 
 use std::{collections::BTreeMap, fmt::Debug, fs, path::PathBuf};
 
+use holdfast_api::holds::{HoldKind, HoldView};
 use holdfast_api::{
     ErrorCode, Problem,
     claims::{
@@ -310,6 +311,10 @@ fn locks_match_the_golden_files() {
         revision: 813,
     };
     check("force_release", &released);
+    let reason = Some(text("database upgrade"));
+    let mut hold = HoldView::new(HoldKind::Maintenance, 815, text("token:ops"), reason, 86_400_000);
+    hold.until = text("2027-01-02T09:00:00Z");
+    check("hold", &hold);
 }
 
 fn item(value: Option<&[u8]>) -> ConfigItem {

@@ -9,6 +9,7 @@ pub mod failure;
 pub mod gossip_sim;
 mod health;
 pub mod lock;
+mod lock_admin;
 pub mod lock_run;
 pub mod membership;
 mod names;

@@ -1,17 +1,16 @@
-//! `holdfast lock`: holds a lock for a command or across commands, shows holders and waiters, and force-releases a lock.
+//! `holdfast lock`: holds a lock for a command or across commands, and shows holders and waiters.
 
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 use holdfast_api::claims::{ClaimMode, ContestKind};
 use holdfast_api::duration;
-use holdfast_api::locks::{
-    EtcdLockList, EtcdLockView, ForceReleaseRequest, HolderView, LockList, LockView, QUEUE_SHOWN_IN_LIST_MAX,
-    QueuedView,
-};
+use holdfast_api::holds::{LockStatus, LockStatusList};
+use holdfast_api::locks::{EtcdLockList, EtcdLockView, HolderView, QUEUE_SHOWN_IN_LIST_MAX, QueuedView};
 use holdfast_api::query::ReadQuery;
 use holdfast_runtime::exit::Fatal;
 
+use crate::lock_admin::{self, HoldArgs, force_release};
 use crate::lock_run::steps::{self, AcquireArgs, HandleArgs};
 use crate::lock_run::{self, RunArgs, ShareArgs};
 use crate::target::ClientTarget;
@@ -148,7 +147,21 @@ enum Command {
         after_long_help = steps::notes("  . ./lock.env && holdfast lock release \"$HOLDFAST_LOCK_HANDLE\"")
     )]
     Release(HandleArgs),
-    /// Release a lock without its holder's consent
+    /// Close a lock for maintenance
+    ///
+    /// No claim is granted until the time has passed, or `lock force-release` lifts the hold. No
+    /// process has to keep running. Current holders keep the lock until they finish. The hold
+    /// replaces an earlier one, unless that is another caller's and lasts longer.
+    ///
+    /// Needs the same right as force-release, and cluster level 5.
+    #[command(
+        verbatim_doc_comment,
+        after_help = "Examples:
+  holdfast lock hold jobs/nightly --for 24h -m 'database upgrade'
+  holdfast lock hold deploy --for 3d -m 'release freeze' --wait 10m"
+    )]
+    Hold(HoldArgs),
+    /// Release a lock without its holder's consent, or lift its hold
     ///
     /// The holder may believe that it still holds the lock until its next request. Only
     /// resources that check the fencing token are protected from it.
@@ -159,18 +172,19 @@ enum Command {
         verbatim_doc_comment,
         after_help = "Examples:
   holdfast lock get jobs/nightly
-  holdfast lock force-release jobs/nightly --token 42 --reason 'worker 7 was decommissioned'"
+  holdfast lock force-release jobs/nightly --token 42 --reason 'worker 7 was decommissioned'
+  holdfast lock force-release jobs/nightly --reason 'the upgrade is done'"
     )]
     ForceRelease {
         /// Lock name
         #[arg(value_name = "NAME", value_parser = names::lock)]
         name: String,
-        /// Fencing token of the holder, as shown by `holdfast lock get`. It ensures that a later
-        /// holder is never released by mistake
+        /// Token of the holder or the hold, as shown by `holdfast lock get`. It ensures that a later
+        /// holder is never released by mistake. Without it, only a hold is lifted
         #[arg(long, value_name = "N")]
-        token: u64,
+        token: Option<u64>,
         /// Reason to record with the release
-        #[arg(long, value_name = "TEXT")]
+        #[arg(short = 'm', long, value_name = "TEXT")]
         reason: String,
     },
 }
@@ -184,7 +198,8 @@ pub async fn run(args: LockArgs, target: &ClientTarget) -> Result<ExitCode, Fata
         Command::Release(args) => return Ok(steps::end(args, target).await),
         Command::List { prefix, etcd: false } => list(target, prefix).await?,
         Command::List { prefix, etcd: true } => list_etcd(target, prefix).await?,
-        Command::Get { name } => get(target, &name).await?,
+        Command::Get { name } => output::result(target.output, &status(target, &name).await?, show)?,
+        Command::Hold(args) => lock_admin::hold(args, target).await?,
         Command::ForceRelease { name, token, reason } => force_release(target, &name, token, reason).await?,
     }
     Ok(ExitCode::SUCCESS)
@@ -193,21 +208,21 @@ pub async fn run(args: LockArgs, target: &ClientTarget) -> Result<ExitCode, Fata
 async fn list(target: &ClientTarget, prefix: Option<String>) -> Result<(), Fatal> {
     let namespace = &target.namespace;
     let list = pages::all(prefix, async |query| {
-        let page = target.client().list_locks(namespace, &query).await;
+        let page = target.client().list_lock_statuses(namespace, &query).await;
         let what = format!("list locks in namespace {namespace}");
         Ok(page.map_err(|error| target.failed(&what, &error))?.value)
     });
-    output::result(target.output, &list.await?, |list: &LockList| {
+    output::result(target.output, &list.await?, |list: &LockStatusList| {
         let rows: Vec<Vec<String>> = list.items.iter().map(row).collect();
         output::table(&["NAME", "MODE", "HOLDER", "TOKEN", "HELD", "QUEUE"], &rows)
     })
 }
 
-fn row(lock: &LockView) -> Vec<String> {
+fn row(LockStatus { lock, hold, .. }: &LockStatus) -> Vec<String> {
     let none = || "-".to_owned();
     let first = lock.holders.first();
     let holder = match lock.holders.as_slice() {
-        [] => none(),
+        [] => hold.as_ref().map_or_else(none, |hold| format!("({} by {})", hold.kind, hold.by)),
         [only] => only.known_as().to_owned(),
         [first, more @ ..] => format!("{} and {} more", first.known_as(), more.len()),
     };
@@ -246,12 +261,11 @@ fn queue_length(shown: usize) -> String {
     format!("{shown}{more}")
 }
 
-async fn get(target: &ClientTarget, name: &str) -> Result<(), Fatal> {
+pub(crate) async fn status(target: &ClientTarget, name: &str) -> Result<LockStatus, Fatal> {
     let namespace = &target.namespace;
-    let view = target.client().get_lock(namespace, name, &ReadQuery::default()).await;
+    let view = target.client().get_lock_status(namespace, name, &ReadQuery::default()).await;
     let what = format!("get lock {name} in namespace {namespace}");
-    let view = view.map_err(|error| target.failed(&what, &error))?.value;
-    output::result(target.output, &view, show)
+    Ok(view.map_err(|error| target.failed(&what, &error))?.value)
 }
 
 /// Formats the mode of a claim, with its permits.
@@ -262,7 +276,7 @@ fn mode(mode: ClaimMode, permits: Option<u32>) -> String {
     }
 }
 
-fn show(lock: &LockView) -> Result<(), Fatal> {
+fn show(LockStatus { lock, hold, .. }: &LockStatus) -> Result<(), Fatal> {
     let state = match (lock.holders.is_empty(), lock.mode, lock.delay_remaining_ms) {
         (false, Some(ClaimMode::Permits), _) => {
             let count = |permits: Option<u32>| permits.map_or_else(|| "?".to_owned(), |n| n.to_string());
@@ -270,11 +284,15 @@ fn show(lock: &LockView) -> Result<(), Fatal> {
         }
         (false, Some(mode), _) => format!("held, {mode}"),
         (false, None, _) => "held".to_owned(),
+        (true, ..) if hold.is_some() => "closed".to_owned(),
         (true, _, Some(delay)) => format!("free, lock delay ends in {}", duration::brief(delay)),
         (true, _, None) => "free".to_owned(),
     };
     output::line(&format!("lock        {}\nnamespace   {}", lock.name, lock.namespace))?;
     output::line(&format!("state       {state}\nlast token  {}", lock.last_token))?;
+    if let Some(hold) = hold {
+        output::line(&format!("hold        {hold}"))?;
+    }
     if !lock.holders.is_empty() {
         output::line("")?;
         let row = |holder: &HolderView| {
@@ -306,17 +324,4 @@ fn show(lock: &LockView) -> Result<(), Fatal> {
         output::table(&["QUEUE", "WAITER", "MODE", "WAITING", "SESSION", "CLAIM"], &rows)?;
     }
     Ok(())
-}
-
-async fn force_release(target: &ClientTarget, name: &str, token: u64, reason: String) -> Result<(), Fatal> {
-    let request = ForceReleaseRequest { fencing_token: token, reason };
-    let released = target.client().force_release(&target.namespace, name, &request).await;
-    let what = format!("force-release lock {name} (token {token}) in namespace {}", target.namespace);
-    let released = released.map_err(|error| target.failed(&what, &error))?.value;
-    output::result(target.output, &released, |released| {
-        output::line(&format!(
-            "session {} no longer holds {name}: token {} released at revision {}",
-            released.session, released.fencing_token, released.revision
-        ))
-    })
 }

@@ -1,7 +1,8 @@
 //! Collects all pages of a list.
 
 use holdfast_api::config::{ConfigItem, ConfigList};
-use holdfast_api::locks::{EtcdLockList, EtcdLockView, LockList, LockView};
+use holdfast_api::holds::{LockStatus, LockStatusList};
+use holdfast_api::locks::{EtcdLockList, EtcdLockView};
 use holdfast_api::namespaces::{NamespaceList, NamespaceView};
 use holdfast_api::query::ListQuery;
 use holdfast_api::sessions::{SessionList, SessionView};
@@ -27,10 +28,11 @@ impl ListPage for NamespaceList {
     }
 }
 
-impl ListPage for LockList {
-    type Item = LockView;
+impl ListPage for LockStatusList {
+    type Item = LockStatus;
+    const HAS_ANY_NAMES: bool = true;
 
-    fn parts(&mut self) -> (&mut Vec<LockView>, &mut Option<String>) {
+    fn parts(&mut self) -> (&mut Vec<LockStatus>, &mut Option<String>) {
         (&mut self.items, &mut self.next_cursor)
     }
 }

@@ -2,6 +2,7 @@
 
 use askama::Template;
 use axum::Extension;
+use holdfast_api::holds::HoldView;
 use holdfast_core::access::{NamePattern, Need, Verb};
 use holdfast_core::domain::{LockMode, LockRef};
 use holdfast_core::{LockName, SessionId};
@@ -65,10 +66,16 @@ pub(crate) struct ClaimRow {
     pub(crate) release_href: String,
 }
 
+pub(crate) struct HoldRow {
+    pub(crate) view: HoldView,
+    pub(crate) left: String,
+    pub(crate) release_href: String,
+}
+
 pub(crate) struct LockRow {
     pub(crate) link: Link,
     pub(crate) namespace: String,
-    /// `held`, `delayed` or `free`.
+    /// `held`, `closed`, `delayed` or `free`.
     pub(crate) state: &'static str,
     pub(crate) mode: String,
     pub(crate) holders: Vec<ClaimRow>,
@@ -78,11 +85,12 @@ pub(crate) struct LockRow {
     pub(crate) more_waiters: u64,
     pub(crate) last_token: String,
     pub(crate) delay: String,
+    pub(crate) hold: Option<HoldRow>,
 }
 
 impl LockRow {
     pub(crate) fn new(details: &LockDetails) -> Self {
-        let LockInfo { lock, state, .. } = &details.info;
+        let LockInfo { lock, state, hold, .. } = &details.info;
         let claim = |id: &str, session: &SessionId, label: &str, mode: LockMode, ms: u64, token: String| {
             Some(ClaimRow {
                 id: id.to_owned(),
@@ -118,7 +126,11 @@ impl LockRow {
                 String::new(),
             )
         });
-        let idle = if state.delay_remaining_ms == 0 { "free" } else { "delayed" };
+        let idle = match (hold, state.delay_remaining_ms) {
+            (Some(_), _) => "closed",
+            (None, 0) => "free",
+            (None, _) => "delayed",
+        };
         Self {
             link: lock_link(lock),
             namespace: lock.namespace.to_string(),
@@ -131,6 +143,11 @@ impl LockRow {
             more_waiters: state.queued.saturating_sub(state.queue.len() as u64),
             last_token: state.last_token.to_string(),
             delay: duration(state.delay_remaining_ms),
+            hold: hold.clone().map(|view| HoldRow {
+                left: duration(view.remaining_ms),
+                release_href: lock_url("force-release", lock, &view.token.to_string()),
+                view,
+            }),
         }
     }
 }

@@ -16,14 +16,15 @@ use crate::context::{Context, PAGE_ROWS, WithContext};
 use crate::error::{ConsoleError, Result};
 use crate::format::Link;
 use crate::frame::Screen;
-use crate::locks::{ClaimRow, LockRow, lock_link, selected_lock};
+use crate::locks::{ClaimRow, HoldRow, LockRow, lock_link, selected_lock};
 use crate::sign_in;
 
 #[derive(Template)]
 #[template(path = "release.html")]
 struct ReleaseForm {
     lock: Link,
-    claim: ClaimRow,
+    claim: Option<ClaimRow>,
+    hold: Option<HoldRow>,
     needs_admin_token: bool,
 }
 
@@ -33,11 +34,14 @@ fn needs_admin_token(context: &Context) -> bool {
 }
 
 pub(crate) async fn confirm(Extension(context): WithContext) -> Result<Screen> {
-    let LockRow { link, holders, .. } =
+    let LockRow { link, holders, hold, .. } =
         LockRow::new(&context.read(InspectLock(selected_lock(&context)?, PAGE_ROWS)).await?);
     let claim = holders.into_iter().find(|holder| holder.token == context.get("token"));
-    let claim = claim.ok_or(Rejection::TokenMismatch { held: Vec::new() })?;
-    let form = ReleaseForm { lock: link, claim, needs_admin_token: needs_admin_token(&context) };
+    let hold = hold.filter(|hold| hold.view.token.to_string() == context.get("token"));
+    if claim.is_none() && hold.is_none() {
+        return Err(Rejection::TokenMismatch { held: Vec::new() }.into());
+    }
+    let form = ReleaseForm { lock: link, claim, hold, needs_admin_token: needs_admin_token(&context) };
     Ok(Screen::new("Force release", &form))
 }
 

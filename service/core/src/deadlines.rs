@@ -145,6 +145,7 @@ impl Deadlines {
             Change::SessionOwns { id, owned } => self.count_owned(id, |_| *owned),
             Change::NamespaceCreated { .. }
             | Change::NamespaceDeleted { .. }
+            | Change::ClaimDowngraded { .. }
             | Change::Proclaimed { .. }
             | Change::ConfigPut { .. }
             | Change::ConfigDeleted { .. } => {}

@@ -11,7 +11,7 @@ use holdfast_core::deadlines::{Deadlines, Renewal};
 use holdfast_core::domain::{
     Change, ClaimRef, ClaimView, Command, Event, Expire, Rejection, SessionState, WaitRef,
 };
-use holdfast_core::{LeaderId, Revision, SessionId};
+use holdfast_core::{LeaderId, Revision, SessionId, limits};
 use holdfast_raft::{Handle, Notice, ProposeError, ReadError};
 use holdfast_runtime::scheduling::next_tick;
 use holdfast_runtime::seeded_bugs::{self, SeededBug};
@@ -31,6 +31,9 @@ const CHECK_PERIOD: Duration = Duration::from_millis(100);
 const STALL_MIN: Duration = Duration::from_millis(200);
 /// An idle leader moves the replicated clock this often, for the records that age by it.
 const TICK_PERIOD: Duration = Duration::from_secs(60);
+/// The same during the last hour of a hold or lock delay. A node that restarts and then leads knows only the time of the last
+/// entry, so the hold ends that much later.
+const HOLD_TICK_MS: u64 = 1_000;
 /// How long the loop pauses after a proposal that was rejected.
 const REJECTED_PAUSE: Duration = Duration::from_millis(50);
 /// How long a keepalive waits for this node to have followed its own state.
@@ -346,7 +349,7 @@ impl Leases {
             if let Some(expire) = due {
                 self.propose(&handle, expire).await;
                 last_tick = Instant::now();
-            } else if TICK_PERIOD <= last_tick.elapsed() || self.lock_delay_is_over(&handle) {
+            } else if TICK_PERIOD <= last_tick.elapsed() || self.closed_lock_needs_tick(&handle) {
                 last_tick = Instant::now();
                 if let Err(error) = handle.propose(Command::Tick, None).await {
                     tracing::debug!(%error, "failed to propose a clock tick");
@@ -447,9 +450,13 @@ impl Leases {
         self.inner.followed.send_modify(|followed| followed.settled += 1);
     }
 
-    fn lock_delay_is_over(&self, handle: &Handle) -> bool {
+    fn closed_lock_needs_tick(&self, handle: &Handle) -> bool {
         match handle.read(|view| view.next_lock_delay()) {
-            Ok(Some(due)) => due <= handle.log_time(),
+            Ok(Some(due)) => {
+                let now = handle.log_time();
+                let is_near = due.ms_since(now) <= limits::LOCK_DELAY_MS_MAX;
+                due <= now || (is_near && now.ms_since(handle.applied().time) >= HOLD_TICK_MS)
+            }
             Ok(None) => false,
             Err(error) => {
                 tracing::error!(%error, "failed to read lock delays");

@@ -6,7 +6,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_core::domain::{Command, EtcdCommand, Fault, HistoryCommand, ReleaseAction, TxnOp, View};
+use holdfast_core::domain::{
+    Command, EtcdCommand, Fault, HistoryCommand, LockCommand, ReleaseAction, TxnOp, View,
+};
 use holdfast_core::{Member, NodeId};
 use holdfast_peer::{CallChannel, Peer, PeerPool};
 use holdfast_storage::log_db::LogDb;
@@ -154,6 +156,9 @@ impl Handle {
             | Command::Expire(_)
             | Command::Compact(_)
             | Command::HoldLock { .. }
+            | Command::Lock(
+                LockCommand::Forfeit { .. } | LockCommand::Downgrade { .. } | LockCommand::Close(_),
+            )
             | Command::History(_) => false,
             Command::CreateNamespace { .. }
             | Command::PutConfig(_)
@@ -170,7 +175,9 @@ impl Handle {
             }
             // A retry for an existing session or claim only renews it or keeps waiting.
             Command::CreateSession { id, .. } => !self.exists(|view| Ok(view.session(id)?.is_some())),
-            Command::Acquire(acquire) => !self.exists(|view| Ok(view.claim(&acquire.claim)?.is_some())),
+            Command::Acquire(acquire) | Command::Lock(LockCommand::Acquire { acquire, .. }) => {
+                !self.exists(|view| Ok(view.claim(&acquire.claim)?.is_some()))
+            }
             Command::AcquireSet(acquire) => {
                 !self.exists(|view| Ok(view.lock_set(&acquire.namespace, &acquire.claim)?.is_some()))
             }

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use holdfast_core::access::Policy;
 use holdfast_core::domain::{
-    Applied, Command, EtcdCommand, Fault, HistoryCommand, Level, Proposal, ReplayKey, TreeAction,
-    TreeCommand, View,
+    Applied, Command, EtcdCommand, Fault, HistoryCommand, Level, LockCommand, Proposal, ReplayKey,
+    TreeAction, TreeCommand, View,
 };
 use holdfast_core::{LeaderId, LogTime, limits};
 use holdfast_peer::PeerPool;
@@ -130,6 +130,9 @@ fn priority_of(command: &Command) -> ProposalPriority {
         // An overload must neither delay the revocation of its cause nor let issuer keys go stale.
         Command::Access(_) => ProposalPriority::High,
         Command::EndSession { .. }
+        | Command::Lock(
+            LockCommand::Forfeit { .. } | LockCommand::Downgrade { .. } | LockCommand::Close(_),
+        )
         | Command::Tree(TreeCommand { action: TreeAction::Resume { .. }, .. })
         | Command::Etcd(EtcdCommand::RevokeLease { .. })
         | Command::Release { .. }
@@ -154,6 +157,7 @@ fn priority_of(command: &Command) -> ProposalPriority {
         | Command::SetSchema(_)
         | Command::Tree(_)
         | Command::HoldLock { .. }
+        | Command::Lock(LockCommand::Acquire { .. })
         | Command::History(_)
         | Command::Etcd(_)
         | Command::Proclaim(_) => ProposalPriority::Normal,
@@ -373,7 +377,8 @@ impl Handle {
         let current = match *base {
             Some(current) if current.leader == leader => current,
             Some(_) | None => {
-                *base.insert(ClockBase { leader, time: self.applied().time, at: Instant::now() })
+                let time = self.applied().time.max(self.inner.log.clock.lock().reading());
+                *base.insert(ClockBase { leader, time, at: Instant::now() })
             }
         };
         let elapsed_ms = u64::try_from(current.at.elapsed().as_millis()).unwrap_or(u64::MAX);

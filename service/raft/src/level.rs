@@ -212,6 +212,15 @@ impl Handle {
         polled.await.ok().and_then(Result::ok).map(|poll| poll.reports.clone()).unwrap_or_default()
     }
 
+    /// Requests the level of one other member. Returns `None` if it does not respond.
+    pub async fn level_report_of(&self, node: NodeId) -> Option<LevelReport> {
+        let status = self.status();
+        let member = status.membership.members.get(&node)?;
+        let pool = &self.inner.pool;
+        let report = request_report(pool, &pool.peer(node, &member.peer), node, member).await;
+        report.supported.is_some().then_some(report)
+    }
+
     /// Raises the cluster's level to at least `level`, permanently.
     ///
     /// # Errors

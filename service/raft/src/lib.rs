@@ -32,6 +32,7 @@ mod leader_contact;
 mod leader_regression;
 mod level;
 mod locations;
+mod log_clock;
 mod log_regression;
 mod log_store;
 mod membership;

@@ -13,6 +13,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::{Stream, stream};
+use holdfast_core::domain::Proposal;
 use holdfast_storage::log_db::{LogDb, LogOpenError, MetaRow, entry_key};
 use holdfast_storage::log_sync::{FlushCallback, SyncStats};
 use holdfast_storage::record::RecordError;
@@ -21,12 +22,13 @@ use openraft::errors::LeaderChanged;
 use openraft::storage::{
     IOFlushed, LeaderBoundedStreamError, LeaderBoundedStreamResult, LogState, RaftLogStorage,
 };
-use openraft::{OptionalSend, RaftLogReader};
+use openraft::{EntryPayload, OptionalSend, RaftLogReader};
 use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 
 use crate::codec::{self, Encoded};
 use crate::level::supported_level;
+use crate::log_clock::LogClock;
 use crate::probe::{self, RaftStep};
 use crate::types::{Entry, LeaderId, LogId, TypeConfig, Vote};
 
@@ -39,6 +41,7 @@ pub(crate) struct LogStore {
     db: Arc<LogDb>,
     /// A copy of its row, which every round of replication and of reads needs.
     vote: Arc<Mutex<Option<Vote>>>,
+    pub(crate) clock: Arc<Mutex<LogClock>>,
 }
 
 impl LogStore {
@@ -47,8 +50,11 @@ impl LogStore {
     /// # Errors
     /// [`LogOpenError`], which names what is damaged.
     pub(crate) fn open(path: &Path) -> Result<Self, LogOpenError> {
-        let store =
-            Self { db: Arc::new(LogDb::open(path, codec::newest_entry_kind())?), vote: Arc::default() };
+        let store = Self {
+            db: Arc::new(LogDb::open(path, codec::newest_entry_kind())?),
+            vote: Arc::default(),
+            clock: Arc::default(),
+        };
         let damaged = |source: RecordError| StorageError::Record { path: path.to_owned(), source };
         let vote = store.meta::<Vote>(MetaRow::Vote)?.map_err(damaged)?;
         *store.vote.lock() = vote;
@@ -332,6 +338,11 @@ impl RaftLogStorage<TypeConfig> for LogStore {
                 return Err(error.into());
             }
             probe::report(|| RaftStep::Appended(probe::summary(&entry)));
+            let time = match &entry.payload {
+                EntryPayload::Normal(proposal) => Proposal::time_of(&proposal.0),
+                EntryPayload::Blank | EntryPayload::Membership(_) => None,
+            };
+            self.clock.lock().on_append(index, time);
             rows.push(codec::encode_entry(&entry_key(index), &entry));
         }
         match first {

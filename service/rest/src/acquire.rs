@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 
 use axum::response::Response;
+use holdfast_api::ErrorCode;
 use holdfast_api::claims::{ClaimView, HeldClaim, QueuedClaim};
 use holdfast_api::lock_sets::{HeldLock, HeldSet, LockSetView, QueuedLock, QueuedSet};
-use holdfast_core::domain::{Acquire, AcquireSet, ClaimRef, Holder};
+use holdfast_core::domain::{Acquire, AcquireSet, ClaimRef, Holder, LockRef};
 use holdfast_core::{ClaimId, FencingToken, LockName, SessionId};
 use holdfast_node::service::{Acquired, Acquisition, Positions, Revised, Tokens};
 use http::StatusCode;
@@ -24,13 +25,16 @@ pub(super) async fn acquire(
     sent: &(impl Serialize + Sync),
 ) -> Result<Response, ApiError> {
     context.relay.shrink_body(sent);
-    let (Acquisition::Claim(Acquire { label, .. }) | Acquisition::Set(AcquireSet { label, .. })) =
-        &acquisition;
+    let (Acquisition::Claim(Acquire { label, .. })
+    | Acquisition::WithHold(Acquire { label, .. }, _)
+    | Acquisition::Set(AcquireSet { label, .. })) = &acquisition;
     let (claim, label) = (acquisition.claim().claim, label.clone());
-    let Revised { value, revision } = match released {
-        Some(released) => Box::pin(app.service.requeue(&context.caller, released, acquisition)).await?,
-        None => app.service.acquire(&context.caller, acquisition).await?,
+    let locks = acquisition.locks();
+    let acquired = match released {
+        Some(released) => Box::pin(app.service.requeue(&context.caller, released, acquisition)).await,
+        None => app.service.acquire(&context.caller, acquisition).await,
     };
+    let Revised { value, revision } = acquired.map_err(|error| naming_hold(app, &locks, error.into()))?;
     Ok(match value {
         Acquired::Held { session, remaining_ms, tokens, is_new } => {
             let status = if is_new { StatusCode::CREATED } else { StatusCode::OK };
@@ -50,6 +54,17 @@ pub(super) async fn acquire(
             }
         }
     })
+}
+
+/// Adds to the error of a wait that timed out the hold of one of its locks, if any has one.
+fn naming_hold(app: &App, locks: &[LockRef], mut error: ApiError) -> ApiError {
+    if error.code() == ErrorCode::WaitTimeout
+        && let Some((lock, hold)) = locks.iter().find_map(|lock| Some((lock, app.service.known_hold(lock)?)))
+    {
+        error.0.detail = format!("{}; lock {} has a {hold}", error.0.detail, lock.lock);
+        error.0.hold = Some(Box::new(hold));
+    }
+    error
 }
 
 /// The fields that all views of a held or queued claim have. In the API, the head of a queue is at position 1.

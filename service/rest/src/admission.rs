@@ -26,7 +26,12 @@ fn priority(method: &Method, route: &str) -> Priority {
             Priority::Exempt
         }
         Method::POST if route.ends_with("/keepalive") => Priority::Exempt,
-        _ if route.ends_with("/force-release") || route.starts_with("/v1/cluster") => Priority::Admin,
+        _ if route.ends_with("/force-release")
+            || route.ends_with("/holds/{lock}")
+            || route.starts_with("/v1/cluster") =>
+        {
+            Priority::Admin
+        }
         // Access can be withdrawn under any load.
         _ if route.starts_with("/v1/access/")
             && ![path::ACCESS_SELF, path::ACCESS_CHECK].contains(&route) =>

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::extract::{Path, Request, State};
 use axum::response::Response;
 use axum::routing::{MethodRouter, post, put};
-use holdfast_api::claims::{ClaimMode, ClaimRequest, ClaimView, ContestKind, EndedClaim};
+use holdfast_api::claims::{ClaimMode, ClaimView, ContestKind, EndedClaim};
 use holdfast_api::{ErrorCode, path};
 use holdfast_core::domain::{Acquire, ClaimOwner, ClaimRef, ClaimState, IfHeld, LockMode};
 use holdfast_core::{ClaimId, FencingToken, RESERVED_ID_PREFIX, SessionId, limits};
@@ -29,6 +29,25 @@ pub(crate) struct ClaimQuery {
     /// that claim, so delete it after one.
     #[param(pattern = "^[A-Za-z0-9][A-Za-z0-9._:-]{0,127}$")]
     release: Option<String>,
+}
+
+/// A [`ClaimRequest`](holdfast_api::claims::ClaimRequest) and its minimum hold, for which that public type has no room.
+#[derive(Clone, serde::Serialize, serde::Deserialize)]
+#[serde(deny_unknown_fields, expecting = "struct ClaimRequest")]
+struct ClaimBody {
+    session: Option<String>,
+    ttl_ms: Option<u64>,
+    mode: Option<ClaimMode>,
+    permits: Option<u32>,
+    of: Option<u32>,
+    #[serde(default)]
+    wait_ms: u64,
+    #[serde(default)]
+    keep_waiting: bool,
+    label: Option<String>,
+    /// A request that is relayed to the first release must not have this field.
+    #[serde(skip_serializing)]
+    min_hold_ms: Option<u64>,
 }
 
 /// The route of all claims of a lock, or of all candidates of an election.
@@ -64,7 +83,7 @@ async fn put_claim(
             "query: release names the new claim, but an id can be used only once",
         ));
     }
-    let (sent, _) = request::json::<ClaimRequest>(&context, body).await?;
+    let (sent, _) = request::json::<ClaimBody>(&context, body).await?;
     acquire::acquire(&app, &context, acquisition(claim, &sent)?, released, &sent).await
 }
 
@@ -80,7 +99,7 @@ async fn create(
     let claim = ClaimRef { lock: lock_ref(kind, namespace, name)?, claim };
     let location = claim_path(&claim);
     let keyed = context.idempotency_key()?.is_some();
-    let (sent, _) = request::json::<ClaimRequest>(&context, body).await?;
+    let (sent, _) = request::json::<ClaimBody>(&context, body).await?;
     context.relay.put_at(&location);
     let acquiring = acquire::acquire(&app, &context, acquisition(claim.clone(), &sent)?, None, &sent);
     // Such a client asks to stay queued without a request, and can find the claim through its session.
@@ -109,8 +128,9 @@ pub(super) fn reserved(what: &str) -> ApiError {
 }
 
 /// Validates the body of an acquire request.
-fn acquisition(claim: ClaimRef, sent: &ClaimRequest) -> Result<Acquisition, ApiError> {
-    let ClaimRequest { session, ttl_ms, mode, permits, of, wait_ms, keep_waiting, label } = sent.clone();
+fn acquisition(claim: ClaimRef, sent: &ClaimBody) -> Result<Acquisition, ApiError> {
+    let ClaimBody { session, ttl_ms, mode, permits, of, wait_ms, keep_waiting, label, min_hold_ms } =
+        sent.clone();
     let owner = match (session, ttl_ms) {
         (Some(session), None) => ClaimOwner::Session(SessionId::new(session)?),
         (None, Some(ttl_ms)) => ClaimOwner::OwnSession {
@@ -135,7 +155,14 @@ fn acquisition(claim: ClaimRef, sent: &ClaimRequest) -> Result<Acquisition, ApiE
     }
     let if_held = if_held(wait_ms, keep_waiting)?;
     let label = short_text("/label", label.unwrap_or_default(), limits::LABEL_BYTES_MAX)?;
-    Ok(Acquisition::Claim(Acquire { claim, owner, mode, if_held, label }))
+    let acquire = Acquire { claim, owner, mode, if_held, label };
+    match in_range("/min_hold_ms", min_hold_ms.unwrap_or(0), 0, limits::LOCK_DELAY_MS_MAX)? {
+        0 => Ok(Acquisition::Claim(acquire)),
+        _ if acquire.claim.lock.lock.as_election().is_some() => {
+            Err(invalid_field("/min_hold_ms", "a minimum hold is only for locks, not for elections"))
+        }
+        min_hold_ms => Ok(Acquisition::WithHold(acquire, min_hold_ms)),
+    }
 }
 
 /// Validates the mode of a claim, or of the entry of a lock set at the JSON pointer `at`.
@@ -227,4 +254,18 @@ pub(crate) async fn hold(
     let min_hold_ms =
         request::in_range("/min_hold_ms", min_hold_ms, 0, holdfast_core::limits::LOCK_DELAY_MS_MAX)?;
     Ok(respond::no_content(app.service.hold_lock(&context.caller, claim, min_hold_ms).await?))
+}
+
+/// `POST …/claims/{claim}/downgrade`.
+pub(crate) async fn downgrade(
+    State(app): State<Arc<App>>,
+    Path(path): ClaimPath,
+    request: Request,
+) -> Result<Response, ApiError> {
+    let (context, body) = Context::without_query(request)?;
+    let claim = claim_ref(ContestKind::Lock, path)?;
+    if request::has_parameters(&context, body).await? {
+        return Err(ApiError::new(ErrorCode::InvalidField, "a downgrade has no fields"));
+    }
+    Ok(respond::no_content(app.service.downgrade(&context.caller, claim).await?))
 }

@@ -12,7 +12,7 @@ use holdfast_core::domain::ReleaseRejection;
 use holdfast_core::domain::{EndReason, Holder, LockKind, Rejection, StuckWait, TreeRejection};
 use holdfast_core::{InvalidName, Revision};
 use holdfast_node::auth::Denial;
-use holdfast_node::service::{ClusterRefusal, ServiceError};
+use holdfast_node::service::{ClusterRefusal, ServiceError, hold_view};
 use http::{HeaderValue, StatusCode};
 
 use crate::access::rights;
@@ -275,7 +275,7 @@ pub(crate) fn from_rejection(rejection: Rejection) -> ApiError {
         ),
         Rejection::NamespaceNotEmpty => ApiError::new(
             Code::NamespaceNotEmpty,
-            "the namespace still has keys, claims or active lock delays, or is the default namespace",
+            "the namespace still has keys, claims, holds or active lock delays, or is the default namespace",
         ),
         Rejection::TooManyNamespaces { max } => bound("namespaces", max),
         Rejection::SessionNotFound => {
@@ -299,6 +299,20 @@ pub(crate) fn from_rejection(rejection: Rejection) -> ApiError {
         Rejection::SetHeld { lock, holders, queued, delay_remaining_ms } => {
             lock_held(&format!("lock {lock}"), &holders, queued, delay_remaining_ms)
         }
+        Rejection::LockClosed { lock, holders, delay_remaining_ms, hold, now } => {
+            let hold = hold_view(*hold, now);
+            let held = holders.first().map(|holder| format!("is held by session {}, and ", holder.session));
+            let mut problem =
+                Problem::new(Code::LockHeld, format!("lock {lock} {}has a {hold}", held.unwrap_or_default()))
+                    .with_holders(holders.iter().map(holder_view).collect())
+                    .with_delay_remaining_ms(delay_remaining_ms);
+            problem.hold = Some(Box::new(hold));
+            problem.into()
+        }
+        Rejection::CannotDowngrade => unchanged(
+            Code::LockModeConflict,
+            "only a held exclusive lock can be downgraded, and not a queued claim, permits or a part of a lock set",
+        ),
         Rejection::ImpossiblePermits { permits, of } => ApiError::new(
             Code::OutOfRange,
             format!("permits must be between 1 and the semaphore size {of}, got {permits}"),

@@ -1,15 +1,16 @@
-//! Lock routes: reading holders and waiters, listing, and forced releases.
+//! Lock routes: reading holders and waiters, listing, maintenance holds and forced releases.
 
 use std::sync::Arc;
 
 use axum::extract::{Path, Request, State};
 use axum::response::Response;
 use holdfast_api::claims::ContestKind;
+use holdfast_api::holds::{LockStatus, LockStatusList, MaintenanceRequest};
 use holdfast_api::locks::{
-    EtcdContenderView, EtcdLockList, EtcdLockView, ForceReleaseRequest, ForceReleaseView, LockList, LockView,
+    EtcdContenderView, EtcdLockList, EtcdLockView, ForceReleaseRequest, ForceReleaseView, LockView,
     QUEUE_SHOWN_IN_LIST_MAX, QueuedView,
 };
-use holdfast_core::domain::{Contender, EtcdLock, LockKind, LockRef};
+use holdfast_core::domain::{Contender, EtcdLock, LockKind, LockRef, Maintenance};
 use holdfast_core::{ConfigKey, FencingToken, LockName, Revision, limits};
 use holdfast_node::service::{ForceReleased, GetLock, ListEtcdLocks, ListLocks, LockInfo, Revised};
 use http::StatusCode;
@@ -18,7 +19,7 @@ use serde::Serialize;
 use crate::error::{self, ApiError};
 use crate::lock_names::{api_mode, kind_and_name, lock_ref};
 use crate::read::{self, PageParams};
-use crate::request::{self, Context, short_text};
+use crate::request::{self, Context, in_range, invalid_field, short_text};
 use crate::{App, respond};
 
 /// Returns the view of a lock, or of an election as a lock.
@@ -49,6 +50,11 @@ pub(crate) fn view(info: LockInfo) -> LockView {
     }
 }
 
+fn status(mut info: LockInfo) -> LockStatus {
+    let hold = info.hold.take();
+    LockStatus::new(view(info), hold)
+}
+
 /// `GET …/locks/{name}`.
 pub(crate) async fn get(
     State(app): State<Arc<App>>,
@@ -56,7 +62,7 @@ pub(crate) async fn get(
     request: Request,
 ) -> Result<Response, ApiError> {
     let lock = lock_ref(ContestKind::Lock, namespace, name)?;
-    show(&app, request, lock, view).await
+    show(&app, request, lock, status).await
 }
 
 /// Handles a read of a lock, or of an election as a lock.
@@ -87,9 +93,11 @@ pub(crate) async fn list(
     let query =
         ListLocks { namespace, page: page.request(LockName::new)?, queue_max: QUEUE_SHOWN_IN_LIST_MAX };
     let Revised { value, revision } = app.service.read(&context.caller, page.mode, query).await?;
-    let (items, next_cursor) =
-        (value.items.into_iter().map(view).collect(), read::next_cursor(value.next, revision));
-    respond::page(&context, LockList { items, revision: revision.as_u64(), next_cursor }, revision).await
+    let mut list = LockStatusList::default();
+    list.items = value.items.into_iter().map(status).collect();
+    list.revision = revision.as_u64();
+    list.next_cursor = read::next_cursor(value.next, revision);
+    respond::page(&context, list, revision).await
 }
 
 fn etcd_view(EtcdLock { prefix, holder, queue }: EtcdLock) -> EtcdLockView {
@@ -144,4 +152,28 @@ pub(crate) async fn force_release(
         revision: revision.as_u64(),
     };
     Ok(respond::json(StatusCode::OK, &view, released.revision))
+}
+
+/// `POST …/holds/{name}`: closes the lock for maintenance.
+pub(crate) async fn close(
+    State(app): State<Arc<App>>,
+    Path((namespace, lock)): Path<(String, String)>,
+    request: Request,
+) -> Result<Response, ApiError> {
+    let (context, body) = Context::without_query(request)?;
+    let lock = lock_ref(ContestKind::Lock, namespace, lock)?;
+    app.service.check_may_close(&context.caller, &lock).await?;
+    let (MaintenanceRequest { for_ms, reason, by, .. }, sent) = request::json(&context, body).await?;
+    if reason.is_empty() {
+        return Err(invalid_field("/reason", "give a reason, which refused callers are shown"));
+    }
+    let replay = context.replay_key(lock.namespace.as_str(), &sent)?;
+    let maintenance = Maintenance {
+        lock,
+        for_ms: in_range("/for_ms", for_ms, 1, limits::MAINTENANCE_MS_MAX)?,
+        by: short_text("/by", by.unwrap_or_default(), limits::LABEL_BYTES_MAX)?,
+        reason: short_text("/reason", reason, limits::REASON_BYTES_MAX)?,
+    };
+    let closed = app.service.close_lock(&context.caller, maintenance, replay).await?;
+    Ok(respond::json(StatusCode::OK, &closed.value, closed.revision))
 }

@@ -69,6 +69,8 @@ pub(crate) fn routes() -> Vec<(String, MethodRouter<Arc<App>>)> {
         at(&format!("{lock}/claims"), claims::all(ContestKind::Lock)),
         at(&format!("{lock}/claims/{{claim}}"), claims::one(ContestKind::Lock)),
         at(&format!("{lock}/claims/{{claim}}/hold"), post(claims::hold)),
+        at(&format!("{lock}/claims/{{claim}}/downgrade"), post(claims::downgrade)),
+        at(&format!("{namespace}/holds/{{lock}}"), post(locks::close)),
         at(
             &format!("{namespace}/lock-sets/{{claim}}"),
             put(lock_sets::put).get(lock_sets::get).delete(lock_sets::delete),

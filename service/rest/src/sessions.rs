@@ -6,6 +6,7 @@ use std::sync::Arc;
 use axum::body::Body;
 use axum::extract::{Path, Request, State};
 use axum::response::Response;
+use holdfast_api::query::EndSessionQuery;
 use holdfast_api::sessions::{
     ClaimRef as ClaimRefView, KEEPALIVES_MAX, KeepaliveView, KeepalivesRequest, KeepalivesView, LiveState,
     SessionList, SessionRequest, SessionView,
@@ -209,7 +210,12 @@ pub(crate) async fn delete(
     Path(id): Path<String>,
     request: Request,
 ) -> Result<Response, ApiError> {
-    let (context, _) = Context::without_query(request)?;
+    let (context, _) = Context::split(request);
+    let EndSessionQuery { lost, .. } = read::query(&context)?;
     let id = SessionId::new(id)?;
-    Ok(respond::no_content(app.service.end_session(&context.caller, id).await?))
+    Ok(respond::no_content(if lost {
+        Box::pin(app.service.forfeit_session(&context.caller, id)).await?
+    } else {
+        app.service.end_session(&context.caller, id).await?
+    }))
 }

@@ -40,9 +40,10 @@ const SEGMENT_RULE: &str =
 /// The rule of a namespace name.
 const LABEL_RULE: &str = "a namespace must be a DNS label: up to 63 characters from a-z, 0-9 and '-', \
                           starting and ending with a letter or digit";
-/// The rules of a lock or election name.
+/// The rule of a lock or election name below cluster level 5. Apply can store this text.
 const LOCK_RULE: &str =
     "a name's '/'-separated segments must not be empty, '.' or '..', or contain control characters";
+const LOCK_TEXT_RULE: &str = "a name must not be '.' or '..', or contain control characters";
 const LOCK_START_RULE: &str = "a name must not be '#', or start with a space, '!' or '\"'";
 /// The rule of a config key.
 const KEY_RULE: &str =
@@ -122,7 +123,7 @@ name_type!(
     "claim id",
     validate_segment
 );
-/// The name of a lock or of an election: segments joined by `/`.
+/// The name of a lock or of an election.
 ///
 /// An election is an exclusive lock in a separate name space. Inside the state machine its name
 /// starts with a marker that no lock name can start with, so elections behave exactly like locks
@@ -145,6 +146,17 @@ impl LockName {
     /// A lock name whose segments are like ids. Any other needs cluster level 4.
     pub fn plain(text: String) -> Result<Self, InvalidName> {
         validate_path_of_segments("lock name", &text).map(|()| Self(text))
+    }
+
+    /// A lock name that is a relative path. Any other, such as a URL, needs cluster level 5.
+    pub fn path(text: String) -> Result<Self, InvalidName> {
+        validate_lock_path("lock name", &text).map(|()| Self(text))
+    }
+
+    /// Returns whether cluster level 4 accepts it.
+    #[must_use]
+    pub fn is_path(&self) -> bool {
+        validate_key("lock name", self.as_election().unwrap_or(&self.0)).is_ok()
     }
 
     /// Returns whether every cluster level accepts it.
@@ -319,13 +331,23 @@ fn check_segment(kind: &'static str, segment: &str, offset: usize) -> Result<(),
 
 fn validate_lock(kind: &'static str, text: &str) -> Result<(), InvalidName> {
     check_length(kind, text, limits::LOCK_NAME_BYTES_MAX)?;
-    match validate_key(kind, text) {
-        Err(InvalidName::Malformed { at, .. }) => Err(InvalidName::Malformed { kind, at, rule: LOCK_RULE }),
-        _ if text == LOCK_SETS || !LockName::can_start_with(text) => {
-            Err(InvalidName::Malformed { kind, at: 0, rule: LOCK_START_RULE })
-        }
-        checked => checked,
+    // A name is one segment of a URL, and HTTP clients resolve these two, even if they are percent-encoded.
+    let dots = matches!(text, "." | "..").then_some(0);
+    if let Some(at) = text.find(char::is_control).or(dots) {
+        return Err(InvalidName::Malformed { kind, at, rule: LOCK_TEXT_RULE });
     }
+    if text == LOCK_SETS || !LockName::can_start_with(text) {
+        return Err(InvalidName::Malformed { kind, at: 0, rule: LOCK_START_RULE });
+    }
+    Ok(())
+}
+
+fn validate_lock_path(kind: &'static str, text: &str) -> Result<(), InvalidName> {
+    check_length(kind, text, limits::LOCK_NAME_BYTES_MAX)?;
+    if let Err(InvalidName::Malformed { at, .. }) = validate_key(kind, text) {
+        return Err(InvalidName::Malformed { kind, at, rule: LOCK_RULE });
+    }
+    validate_lock(kind, text)
 }
 
 fn validate_path_of_segments(kind: &'static str, text: &str) -> Result<(), InvalidName> {
@@ -401,8 +423,10 @@ mod tests {
         };
         assert_eq!(at(NamespaceName::new("a-").unwrap_err()), 1);
         assert_eq!(at(NamespaceName::new("A").unwrap_err()), 0);
-        assert_eq!(at(LockName::new("a//b").unwrap_err()), 2);
-        assert_eq!(at(LockName::new("a/..").unwrap_err()), 2);
+        assert_eq!(at(LockName::path("a//b".to_owned()).unwrap_err()), 2);
+        assert_eq!(at(LockName::path("a/..".to_owned()).unwrap_err()), 2);
+        assert_eq!(at(LockName::new("a/\n").unwrap_err()), 2);
+        assert_eq!(at(LockName::new("..").unwrap_err()), 0);
         assert_eq!(at(ConfigKey::new("a/../b").unwrap_err()), 2);
         assert_eq!(at(ConfigKey::new("a\u{0}").unwrap_err()), 1);
         assert_eq!(at(ConfigKey::new("/a").unwrap_err()), 0);

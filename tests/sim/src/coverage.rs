@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use holdfast_core::domain::{Command, EtcdCommand, HistoryCommand, TreeAction};
+use holdfast_core::domain::{Command, EtcdCommand, HistoryCommand, LockCommand, TreeAction};
 use serde::{Deserialize, Serialize};
 use strum::VariantArray;
 
@@ -44,6 +44,10 @@ pub enum Goal {
     ConfigRelease,
     MarkSecret,
     HoldLock,
+    AcquireWithHold,
+    CloseLock,
+    Downgrade,
+    Forfeit,
     CreateTree,
     ConnectToTree,
     ResumeTreeSession,
@@ -65,6 +69,7 @@ pub enum Goal {
     LeaderChangedWhileJoint,
     NodeExited,
     LeaseLost,
+    HoldSpannedLeaders,
     StaleToken,
     DeadlockPrevented,
     DeniedInApply,
@@ -140,6 +145,10 @@ pub fn count_command(command: &Command) {
         Command::History(HistoryCommand::Release(_)) => Goal::ConfigRelease,
         Command::History(HistoryCommand::MarkSecret { .. }) => Goal::MarkSecret,
         Command::HoldLock { .. } => Goal::HoldLock,
+        Command::Lock(LockCommand::Acquire { .. }) => Goal::AcquireWithHold,
+        Command::Lock(LockCommand::Close { .. }) => Goal::CloseLock,
+        Command::Lock(LockCommand::Downgrade { .. }) => Goal::Downgrade,
+        Command::Lock(LockCommand::Forfeit { .. }) => Goal::Forfeit,
         Command::Tree(tree) => match tree.action {
             TreeAction::Create => Goal::CreateTree,
             TreeAction::Connect { .. } => Goal::ConnectToTree,

@@ -1,7 +1,7 @@
 //! The cluster level: when it rises, and how builds that lack it are kept out.
 //!
-//! The new build is `holdfast-seeded` with `next-level`: it supports level 5, which a put below `next-level/` needs. The old
-//! build is the release in `HOLDFAST_RELEASE_DIR`, which supports level 1, or else the plain binary, which supports level 4.
+//! The new build is `holdfast-seeded` with `next-level`: it supports level 6, which a put below `next-level/` needs. The old
+//! build is the release in `HOLDFAST_RELEASE_DIR`, which supports level 1, or else the plain binary, which supports level 5.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -36,7 +36,7 @@ impl LevelCluster {
     async fn start(voters: usize, env: &[(&str, &str)]) -> Result<Self> {
         let (old, old_level) = match std::env::var_os("HOLDFAST_RELEASE_DIR") {
             Some(dir) => (Binary::at(PathBuf::from(dir).join("debug/holdfast"))?, 1),
-            None => (Binary::locate()?, 4),
+            None => (Binary::locate()?, 5),
         };
         // Settings are variables, because a build ignores those that it does not know.
         let env = env.iter().chain(&[("HOLDFAST_SEEDED_BUG", "next-level")]);
@@ -73,7 +73,7 @@ impl LevelCluster {
         let message = line["message"].as_str().context("a message")?;
         // The first release knows the level only as the format of the record that states it.
         let is_release = self.old != Binary::locate()?;
-        let cause = if is_release { "format 5 is newer than 1" } else { "cluster level 5 is newer than 4" };
+        let cause = if is_release { "format 6 is newer than 1" } else { "cluster level 6 is newer than 5" };
         ensure!(message.contains(cause), "{message}");
         Ok(message.to_owned())
     }
@@ -127,7 +127,7 @@ impl LevelCluster {
         .await
     }
 
-    /// Sends the command of level 5 to the leader `n0`, which must reject it. Returns the detail.
+    /// Sends the command of level 6 to the leader `n0`, which must reject it. Returns the detail.
     async fn rejected_command(&self) -> String {
         // The OpenAPI document does not describe a command that only the test program has.
         let (leader, put) = (self.cluster.nodes()[0].addresses().api, raw_request("PUT", NEXT_LEVEL_KEY));
@@ -154,20 +154,20 @@ async fn a_command_raises_the_level_only_when_every_member_supports_it() -> Resu
     let shell = nodes.shell(0)?;
     shell.text(&["cluster", "add", "--observer", &nodes.url(observer)])?;
     ensure!(shell.text(&["cluster", "status"])?.contains(" observer "));
-    shell.refusal(EXIT_CONFLICT, &["cluster", "raise-level", "5"])?;
+    shell.refusal(EXIT_CONFLICT, &["cluster", "raise-level", "6"])?;
     let old = nodes.old_level;
 
     nodes.upgrade(0).await?;
     nodes.upgrade(1).await?;
     nodes.transfer_to_first().await?;
-    nodes.wait_levels(0, 1, json!([5, 5, old, old])).await?;
+    nodes.wait_levels(0, 1, json!([6, 6, old, old])).await?;
     let detail = nodes.rejected_command().await;
     let named = ["n0 (", "n1 (", "n2 (", "n3 ("].map(|name| detail.contains(name));
     ensure!(
         named == [false, false, true, true] && detail.contains(&format!("supports only level {old}")),
         "{detail}"
     );
-    let problem = nodes.raise(1, 5).await.rejected(409, "not-caught-up");
+    let problem = nodes.raise(1, 6).await.rejected(409, "not-caught-up");
     ensure!(problem["detail"].to_string().contains("n2 ("), "{problem}");
     let table = shell.text(&["cluster", "status"])?;
     let version = shell.json(&["cluster", "status"])?["version"].as_str().context("a version")?.to_owned();
@@ -175,13 +175,13 @@ async fn a_command_raises_the_level_only_when_every_member_supports_it() -> Resu
         let row = table.lines().find(|line| line.split_whitespace().next() == Some(name));
         row.unwrap_or_default().split_whitespace().skip(1).collect::<Vec<_>>()
     };
-    ensure!(table.contains("\nlevel     1\n") && last_columns("n1") == [&version, "5"], "{table}");
+    ensure!(table.contains("\nlevel     1\n") && last_columns("n1") == [&version, "6"], "{table}");
     ensure!(last_columns("n2").get(1) == Some(&old.to_string().as_str()), "{table}");
 
     // A member that is down may be an old one.
     nodes.upgrade(2).await?;
     nodes.cluster.node_mut(observer).kill()?;
-    nodes.wait_levels(0, 1, json!([5, 5, 5, null])).await?;
+    nodes.wait_levels(0, 1, json!([6, 6, 6, null])).await?;
     let detail = nodes.rejected_command().await;
     ensure!(
         detail.contains("n3 (") && detail.contains("did not respond") && !detail.contains("n2 ("),
@@ -190,19 +190,19 @@ async fn a_command_raises_the_level_only_when_every_member_supports_it() -> Resu
 
     // The upgrade alone raises nothing, so a member can still go back.
     nodes.upgrade(observer).await?;
-    nodes.wait_levels(0, 1, json!([5, 5, 5, 5])).await?;
+    nodes.wait_levels(0, 1, json!([6, 6, 6, 6])).await?;
     nodes.restart(1, false)?;
     nodes.cluster.wait_node_serving(1).await?;
     nodes.upgrade(1).await?;
     nodes.transfer_to_first().await?;
-    nodes.wait_levels(0, 1, json!([5, 5, 5, 5])).await?;
+    nodes.wait_levels(0, 1, json!([6, 6, 6, 6])).await?;
 
     nodes.send(0, raw_request("PUT", NEXT_LEVEL_KEY).body("x")).await.expect(201);
     for index in 0..=observer {
-        nodes.wait_levels(index, 5, json!([5, 5, 5, 5])).await?;
+        nodes.wait_levels(index, 6, json!([6, 6, 6, 6])).await?;
     }
     let metrics = Metrics::scrape(nodes.cluster.http(), &nodes.cluster.nodes()[0].ops_url()).await?;
-    ensure!(metrics.value("holdfast_cluster_level", &[]) == Some(5.0));
+    ensure!(metrics.value("holdfast_cluster_level", &[]) == Some(6.0));
     ensure!(metrics.sum("holdfast_cluster_member_supported_level", &[]) == Some(20.0));
 
     // The kill loses the applied state, which was never flushed: only the log has the level.
@@ -226,7 +226,7 @@ async fn a_raised_level_keeps_old_builds_from_joining_snapshots_and_backups() ->
     nodes.raise(0, 6).await.rejected(409, "not-caught-up");
     ensure!(shell.text(&["cluster", "raise-level", "2"])?.trim() == "the cluster level is 2");
     ensure!(nodes.raise(0, 2).await.expect(200).value()["level"] == 2);
-    ensure!(nodes.raise(0, 5).await.expect(200).value()["level"] == 5);
+    ensure!(nodes.raise(0, 6).await.expect(200).value()["level"] == 6);
     nodes.raise(0, 1).await.rejected(400, "invalid-field");
 
     // Purges the raise from the log, and makes a snapshot that takes two seconds to send.
@@ -246,10 +246,10 @@ async fn a_raised_level_keeps_old_builds_from_joining_snapshots_and_backups() ->
     let rejected = shell.run(&add)?;
     let message = String::from_utf8_lossy(&rejected.stderr);
     ensure!(
-        !rejected.status.success() && message.contains("must support cluster level 5, but n1 ("),
+        !rejected.status.success() && message.contains("must support cluster level 6, but n1 ("),
         "{message}"
     );
-    nodes.wait_levels(0, 5, json!([5])).await?;
+    nodes.wait_levels(0, 6, json!([6])).await?;
 
     // The node is downgraded after the check, while the snapshot is still on its way.
     nodes.restart_waiting(joining, true).await?;
@@ -262,7 +262,7 @@ async fn a_raised_level_keeps_old_builds_from_joining_snapshots_and_backups() ->
     }
     nodes.failed_downgrade(joining).await?;
     nodes.upgrade(joining).await?;
-    nodes.wait_levels(joining, 5, json!([5, 5])).await?;
+    nodes.wait_levels(joining, 6, json!([6, 6])).await?;
     // Only its state has the level: no entry of its log needs it.
     let message = nodes.failed_downgrade(joining).await?;
     ensure!(message.starts_with("cannot start") && message.contains("load the state"), "{message}");
@@ -280,7 +280,7 @@ async fn a_raised_level_keeps_old_builds_from_joining_snapshots_and_backups() ->
     new_build(&["backup", backup])?;
     let restore = ["restore", backup, "--data-dir", restored];
     let message = shell.refusal(EXIT_DATA_NEWER, &restore)?;
-    ensure!(message.contains("at cluster level 5") && !scratch.path().join("restored").exists(), "{message}");
+    ensure!(message.contains("at cluster level 6") && !scratch.path().join("restored").exists(), "{message}");
     new_build(&restore)
 }
 
@@ -298,6 +298,11 @@ async fn batches_messages_and_schemas_wait_for_every_member_and_the_largest_batc
             route("DELETE", "release?prefix=a/&name=v1"),
             route("POST", "secrets").json(&json!({"prefix": "a/", "secret": true})),
             route("POST", "locks/a/claims/a/hold").json(&json!({"min_hold_ms": 1})),
+            route("PUT", "locks/a/claims/a").json(&json!({"ttl_ms": 1_000, "min_hold_ms": 1})),
+            route("PUT", "locks/%2Fa/claims/a").json(&json!({"ttl_ms": 1_000})),
+            route("POST", "locks/a/claims/a/downgrade"),
+            route("POST", "holds/a").json(&json!({"for_ms": 1, "reason": "r"})),
+            raw_request("DELETE", "/v1/sessions/a?lost=true"),
             route("POST", "erase").json(&json!({"key": "k"})),
             raw_request("POST", "/v1/cluster/retention").json(&json!({"versions": 5})),
         ] {
@@ -320,8 +325,8 @@ async fn batches_messages_and_schemas_wait_for_every_member_and_the_largest_batc
     ensure!(nodes.send(0, raw_request("GET", LEVEL_PATH)).await.expect(200).value()["level"] == 1);
 
     nodes.upgrade(2).await?;
-    let others = if nodes.old_level == 1 { 5 } else { 4 };
-    nodes.wait_levels(0, 1, json!([others, others, 5])).await?;
+    let others = if nodes.old_level == 1 { 6 } else { 5 };
+    nodes.wait_levels(0, 1, json!([others, others, 6])).await?;
     let value = "x".repeat(BATCH_BYTES_MAX / BATCH_KEYS_MAX - "app/0000".len());
     let puts: Vec<_> =
         (0..BATCH_KEYS_MAX).map(|at| json!({"key": format!("app/{at:04}"), "value": value})).collect();

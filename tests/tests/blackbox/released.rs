@@ -16,9 +16,11 @@ use reqwest::Method;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
-const RELEASES: [&str; 4] = ["7091c85", "eb45051", "eb45051-level-3", "21fffc84"];
+const RELEASES: [&str; 5] = ["7091c85", "eb45051", "eb45051-level-3", "21fffc84", "fbbdfd7f"];
 /// Response fields that depend on the request or its time, or that are prose.
-const UNSTABLE: [&str; 8] = [
+const UNSTABLE: [&str; 9] = [
+    // Whether the leader has led for long enough to know all consumers of a release.
+    "complete",
     "held_ms",
     "waiting_ms",
     "remaining_ms",
@@ -28,6 +30,9 @@ const UNSTABLE: [&str; 8] = [
     "detail",
     "request_id",
 ];
+/// Parts of the paths whose responses a restore keeps.
+const RESTORED: [&str; 7] =
+    ["/history/", "/config?", "/releases", "/release?", "/rollout?", "/retention", "/secrets"];
 /// Timeout for a comparison of the state hashes, which members make every two seconds.
 const CONSISTENCY_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -194,7 +199,7 @@ async fn restore(release: &str) -> Result<()> {
     // A restore ends all sessions, and with them their keys. It also moves the revision of the store ahead.
     let mut compared = 0;
     for mut exchange in exchanges(release)? {
-        if exchange.path.contains("/history/") || exchange.path.contains("/config?") {
+        if RESTORED.iter().any(|part| exchange.path.contains(part)) {
             if let Some(items) = exchange.response.get_mut("items").and_then(Value::as_array_mut) {
                 items.retain(|item| item["session"].is_null());
             }
@@ -202,8 +207,12 @@ async fn restore(release: &str) -> Result<()> {
             compared += 1;
         }
     }
-    let has_etcd_keys = RELEASES[2..].contains(&release);
-    ensure!(compared == 7 + usize::from(has_etcd_keys), "{compared} responses were compared");
+    let recorded = match release {
+        "7091c85" | "eb45051" => 7,
+        "eb45051-level-3" | "21fffc84" => 8,
+        _ => 21,
+    };
+    ensure!(compared == recorded, "{compared} responses were compared");
     Ok(())
 }
 

@@ -16,6 +16,7 @@ pub(crate) mod fixture;
 mod fuzz;
 mod headers;
 mod history;
+mod holds;
 mod lists;
 mod locks;
 mod media_types;

@@ -12,6 +12,7 @@ use tokio::time::Instant;
 
 use crate::{
     ErrorCode,
+    claims::ClaimRequest,
     client::{Call, Client, ClientError, Sleep, hedge::Hedge, read_json, transport::CallResponse},
 };
 
@@ -36,6 +37,17 @@ pub(super) struct AcquireCall {
     pub(super) wait: Duration,
     /// Whether the claim creates its own session, which the server renews only while a request waits.
     pub(super) has_own_session: bool,
+}
+
+impl AcquireCall {
+    pub(super) fn of_claim(path: String, request: &ClaimRequest, release: Option<&str>) -> Self {
+        Self {
+            path,
+            release: release.map(str::to_owned),
+            wait: Duration::from_millis(request.wait_ms),
+            has_own_session: request.session.is_none(),
+        }
+    }
 }
 
 impl Client {

@@ -49,22 +49,7 @@ impl Client {
         claim: &str,
         request: &ClaimRequest,
     ) -> Result<CallResponse, ClientError> {
-        self.send_claim_after(None, target, claim, request).await
-    }
-
-    pub(super) async fn send_claim_after(
-        &self,
-        release: Option<String>,
-        target: &LockTarget,
-        claim: &str,
-        request: &ClaimRequest,
-    ) -> Result<CallResponse, ClientError> {
-        let acquire = AcquireCall {
-            release,
-            path: target.claim_path(claim),
-            wait: Duration::from_millis(request.wait_ms),
-            has_own_session: request.session.is_none(),
-        };
+        let acquire = AcquireCall::of_claim(target.claim_path(claim), request, None);
         self.send_acquire(acquire, request).await
     }
 

@@ -2,16 +2,20 @@
 
 use std::{future::Future, sync::Arc, time::Duration};
 
+use reqwest::Method;
+use tokio::task::JoinHandle;
+
 use crate::{
     ErrorCode,
     claims::{ClaimMode, ClaimRequest, ClaimView, HeldClaim},
     client::{
-        Client, ClientError, ProtocolError, Session,
+        Call, Client, ClientError, LeaseTime, ProtocolError, Session,
         claims::LockTarget,
         lease::{Lease, Lost, WatchedClaim},
         millis, random_id, read_json,
         session::{ClaimAddress, KeepaliveHandle, lease_ran_out},
         transport::CallResponse,
+        turns::SessionTurn,
     },
     error::{Applied, Problem},
 };
@@ -55,8 +59,9 @@ pub struct LockGuard {
     owner: LeaseOwner,
     /// Whether dropping the guard still has to give up the lock.
     armed: bool,
-    /// The task that ends the maximum hold time.
-    timer: Option<tokio::task::JoinHandle<()>>,
+    /// The end of the maximum hold, and the task that gives the lock up then.
+    max_hold: Option<(LeaseTime, JoinHandle<()>)>,
+    _turn: Option<SessionTurn>,
 }
 
 /// The session whose lease a guard depends on.
@@ -105,7 +110,7 @@ impl LockRequest {
         self
     }
 
-    /// Acquires the lock with an existing session, whose TTL then applies.
+    /// Acquires the lock with an existing session, whose TTL then applies. Tasks that share a session take turns.
     pub fn session(mut self, session: &Session) -> Self {
         self.session = Some(session.clone());
         self
@@ -143,7 +148,7 @@ impl LockRequest {
     }
 
     /// Gives up the lock this long after the grant, so that a job that hangs does not keep it. The guard then reports a loss.
-    /// With [`session`](Self::session), the whole session is given up.
+    /// With [`session`](Self::session), the whole session is given up, and its lock delay applies.
     pub const fn max_hold(mut self, time: Duration) -> Self {
         self.max_hold = Some(time);
         self
@@ -177,11 +182,12 @@ impl LockRequest {
     pub async fn acquire_after(self, mut held: LockGuard) -> Result<LockGuard, ClientError> {
         if held.claim.path.target != self.path.target
             || !Arc::ptr_eq(&held.client.transport, &self.client.transport)
+            || self.session.as_ref().is_some_and(|session| session.users().has_waiter(&self.path.target))
         {
             held.release().await?;
             return self.acquire().await;
         }
-        held.timer.iter().for_each(tokio::task::JoinHandle::abort);
+        held.stop_timer();
         if let LeaseOwner::Own { handle, .. } = &held.owner {
             handle.stop().await;
         }
@@ -207,37 +213,13 @@ impl LockRequest {
     }
 
     async fn acquire_releasing(self, release: Option<String>) -> Result<LockGuard, ClientError> {
-        let (min_hold, max_hold) = (self.min_hold, self.max_hold);
-        let mut guard = self.acquire_claim(release).await?;
-        if !min_hold.is_zero()
-            && let Err(error) = Box::pin(guard.hold_at_least(min_hold)).await
-        {
-            let _ = Box::pin(guard.release()).await;
-            return Err(error);
-        }
-        if let Some(max_hold) = max_hold {
-            let (client, lease, claim) =
-                (guard.client.clone(), Arc::clone(guard.lease()), Arc::clone(&guard.claim));
-            guard.timer = Some(tokio::spawn(async move {
-                tokio::time::sleep(max_hold).await;
-                lease.end(Lost::GivenUp);
-                // If this fails, the session expires.
-                let _ = client.end_claim(&claim.path.target, &claim.path.claim).await;
-            }));
-        }
-        Ok(guard)
-    }
-
-    async fn acquire_claim(self, release: Option<String>) -> Result<LockGuard, ClientError> {
-        let Self {
-            client, path, is_resumable, session, ttl, wait, label, share: (mode, permits, of), ..
-        } = self;
+        let Self { client, path, is_resumable, session, ttl, wait, label, min_hold, max_hold, share } = self;
+        let (mode, permits, of) = share;
         let label =
             label.or_else(|| (session.is_none() && !is_resumable).then(|| super::client_name().to_owned()));
         let request = ClaimRequest {
             session: session.as_ref().map(|session| session.id().to_owned()),
             ttl_ms: session.is_none().then(|| millis(ttl)),
-            wait_ms: millis(wait),
             label,
             mode,
             permits,
@@ -245,7 +227,15 @@ impl LockRequest {
             ..ClaimRequest::default()
         };
         let mut pending = PendingClaim::new(&client, path.clone(), session.clone(), is_resumable);
-        let granted = Box::pin(grant(&client, &path, &request, release)).await;
+        let send = |wait| {
+            let request = ClaimRequest { wait_ms: millis(wait), ..request.clone() };
+            Box::pin(grant(&client, &path, request, release.as_deref(), min_hold))
+        };
+        let turn = session.as_ref().map(|session| session.users().join(path.target.clone()));
+        let granted = match &turn {
+            Some(turn) => turn.take(wait, send).await.inspect(|_| turn.mark_held()),
+            None => send(wait).await,
+        };
         let (held, reply) = match granted {
             Ok(granted) => granted,
             Err(error) => return pending.settle(Err(error)).await,
@@ -259,7 +249,16 @@ impl LockRequest {
         {
             Ok(owner) => {
                 pending.path = None;
-                Ok(LockGuard { client, claim: Arc::new(claim), owner, armed: true, timer: None })
+                let mut guard = LockGuard {
+                    client,
+                    claim: Arc::new(claim),
+                    owner,
+                    armed: true,
+                    max_hold: None,
+                    _turn: turn,
+                };
+                guard.max_hold = max_hold.map(|time| guard.give_up_after(time));
+                Ok(guard)
             }
             Err(error) => {
                 pending.delete().await;
@@ -272,10 +271,11 @@ impl LockRequest {
 async fn grant(
     client: &Client,
     path: &ClaimAddress,
-    request: &ClaimRequest,
-    release: Option<String>,
+    request: ClaimRequest,
+    release: Option<&str>,
+    min_hold: Duration,
 ) -> Result<(HeldClaim, CallResponse), ClientError> {
-    let reply = client.send_claim_after(release, &path.target, &path.claim, request).await?;
+    let reply = client.send_claim_with_hold(release, path, &request, min_hold).await?;
     match read_json(&reply)?.value {
         ClaimView::Held(held) => Ok((held, reply)),
         ClaimView::Queued(_) | ClaimView::Released(_) | ClaimView::Lost(_) => {
@@ -408,6 +408,9 @@ impl LockGuard {
     /// Returns the time left on the lease if no further keepalive succeeds, or zero if the lock is lost.
     #[must_use]
     pub fn remaining(&self) -> Duration {
+        if self.max_hold.as_ref().is_some_and(|(end, _)| *end <= self.client.clock().now()) {
+            return Duration::ZERO;
+        }
         self.lease().remaining_of(&self.claim)
     }
 
@@ -439,13 +442,42 @@ impl LockGuard {
         Ok(())
     }
 
-    async fn hold_at_least(&self, time: Duration) -> Result<(), ClientError> {
-        let ClaimAddress { target, claim } = &self.claim.path;
-        let call = super::Call::by_id(reqwest::Method::POST, target.claim_path(claim) + "/hold");
-        self.client
-            .empty(call.with_json(&crate::locks::HoldRequest { min_hold_ms: millis(time) }))
-            .await
-            .map(drop)
+    /// Turns an exclusive lock into a shared one, with no writer in between. The fencing token stays. Finish all writes
+    /// before this call, whatever its result.
+    ///
+    /// # Errors
+    /// `lock-mode-conflict` for permits, `claim-ended` after a loss, or any other [`ClientError`].
+    pub async fn downgrade(&self) -> Result<(), ClientError> {
+        self.client.empty(Call::by_id(Method::POST, self.claim.path.path() + "/downgrade")).await.map(drop)
+    }
+
+    fn give_up_after(&self, max_hold: Duration) -> (LeaseTime, JoinHandle<()>) {
+        let end = self.claim.known_at + max_hold;
+        let lock_delay = match &self.owner {
+            LeaseOwner::Own { .. } => Duration::ZERO,
+            LeaseOwner::Given(session) => session.lock_delay(),
+        };
+        let client = self.client.clone();
+        let lease = Arc::clone(self.lease());
+        let path = self.claim.path.clone();
+        let timer = tokio::spawn(async move {
+            client.clock().sleep_until(end).await;
+            lease.end(Lost::GivenUp);
+            // The work may still be running, and a release would skip the lock delay.
+            client.clock().sleep_until(client.clock().now() + lock_delay).await;
+            // If this fails, the session expires.
+            let _ = client.end_claim(&path.target, &path.claim).await;
+        });
+        (end, timer)
+    }
+
+    fn stop_timer(&self) {
+        // Once the session is given up, only the timer is left to release a guard that is dropped.
+        if let Some((end, timer)) = &self.max_hold
+            && self.client.clock().now() < *end
+        {
+            timer.abort();
+        }
     }
 
     fn lease(&self) -> &Arc<Lease> {
@@ -458,7 +490,7 @@ impl LockGuard {
 
 impl Drop for LockGuard {
     fn drop(&mut self) {
-        self.timer.iter().for_each(tokio::task::JoinHandle::abort);
+        self.stop_timer();
         if !self.armed {
             return;
         }

@@ -51,6 +51,7 @@ mod credentials;
 mod error;
 mod guard;
 mod hedge;
+mod holds;
 mod keepalives;
 mod lease;
 mod level;
@@ -67,6 +68,7 @@ mod sse;
 #[cfg(feature = "tls")]
 mod tls;
 mod transport;
+mod turns;
 mod watch;
 
 #[cfg(test)]

@@ -12,19 +12,23 @@ use std::{
     time::Duration,
 };
 
+use reqwest::Method;
 use tokio::{sync::Notify, task::JoinHandle};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::{
     ErrorCode,
     client::{
-        Client, ClientError, LeaseTime,
+        Call, Client, ClientError, LeaseTime,
         claims::LockTarget,
+        holds::lacks_level,
         keepalives::{self, Participant},
         lease::{Lease, Lost, WatchedClaim},
         millis, random_id, read_json,
+        turns::SessionUsers,
     },
     error::Problem,
+    path,
     sessions::{KeepaliveView, SessionRequest, SessionView},
 };
 
@@ -57,6 +61,8 @@ struct SessionInner {
     client: Client,
     id: String,
     handle: KeepaliveHandle,
+    lock_delay: Duration,
+    users: SessionUsers,
 }
 
 impl Client {
@@ -92,8 +98,8 @@ impl SessionBuilder {
         self
     }
 
-    /// Sets the lock delay: how long a lock cannot be granted again after this session loses it through
-    /// expiry or a forced release.
+    /// Sets the lock delay: how long a lock cannot be granted again after this session loses it in any
+    /// other way than by its holder's release.
     pub const fn lock_delay(mut self, lock_delay: Duration) -> Self {
         self.lock_delay = lock_delay;
         self
@@ -119,7 +125,9 @@ impl SessionBuilder {
         } else {
             KeepaliveHandle::start_by_keepalive(&client, &id, ttl).await?.0
         };
-        Ok(Session { inner: Arc::new(SessionInner { client, id, handle }) })
+        Ok(Session {
+            inner: Arc::new(SessionInner { client, id, handle, lock_delay, users: SessionUsers::default() }),
+        })
     }
 }
 
@@ -153,20 +161,36 @@ impl Session {
     /// # Errors
     /// See [`Client::keepalive`].
     pub async fn renew(&self) -> Result<KeepaliveView, ClientError> {
-        let SessionInner { client, id, handle } = self.inner.as_ref();
+        let SessionInner { client, id, handle, .. } = self.inner.as_ref();
         keep_alive_once(client, id, &handle.lease).await
     }
 
     /// Ends the session for all clones, releasing its claims and deleting its ephemeral keys. The session
     /// counts as lost from the start of this call, whatever the result.
     ///
+    /// If it still has a guard, that work may be running, so the lock delay applies. Release or drop the guards first to skip it.
+    ///
     /// # Errors
     /// See [`Client::delete_session`]. After an error, the session expires one TTL after its last keepalive.
     pub async fn end(self) -> Result<(), ClientError> {
-        let SessionInner { client, id, handle } = self.inner.as_ref();
+        let SessionInner { client, id, handle, lock_delay, users } = self.inner.as_ref();
         handle.stop().await;
-        client.delete_session(id).await?;
-        Ok(())
+        if lock_delay.is_zero() || !users.has_holder() {
+            return client.delete_session(id).await.map(drop);
+        }
+        match client.empty(Call::by_id(Method::DELETE, path::session(id) + "?lost=true")).await {
+            // The session expires, which has the same effect later.
+            Err(error) if lacks_level(&error) => Ok(()),
+            ended => ended.map(drop),
+        }
+    }
+
+    pub(super) fn lock_delay(&self) -> Duration {
+        self.inner.lock_delay
+    }
+
+    pub(super) fn users(&self) -> &SessionUsers {
+        &self.inner.users
     }
 
     pub(crate) fn lease(&self) -> &Arc<Lease> {
@@ -184,6 +208,12 @@ impl Session {
 pub(crate) struct ClaimAddress {
     pub(crate) target: LockTarget,
     pub(crate) claim: String,
+}
+
+impl ClaimAddress {
+    pub(super) fn path(&self) -> String {
+        self.target.claim_path(&self.claim)
+    }
 }
 
 /// The claims that await release. Their number is bounded by the limit on claims per session.

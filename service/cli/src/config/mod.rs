@@ -21,7 +21,7 @@ mod import;
 mod item;
 mod prefix;
 mod release;
-mod retention;
+pub(crate) mod retention;
 mod schema;
 mod secret;
 mod source;

@@ -45,8 +45,8 @@ pub(super) struct EraseArgs {
     all: bool,
 }
 
-/// Returns milliseconds.
-fn parse_age(text: &str) -> Result<u64, String> {
+/// Parses a duration that may begin with days. Returns milliseconds.
+pub(crate) fn parse_age(text: &str) -> Result<u64, String> {
     let (days, rest) = text
         .split_once('d')
         .and_then(|(days, rest)| Some((days.parse::<u32>().ok()?, if rest.is_empty() { "0" } else { rest })))

@@ -8,12 +8,13 @@ use std::time::Duration;
 
 use holdfast_api::claims::{ClaimMode, ClaimRequest, ClaimView, ContestKind};
 use holdfast_api::client::{Client, ClientError, LockGuard, LockRequest, Lost, Session};
+use holdfast_api::holds::HoldView;
 use holdfast_api::query::{Consistency, ReadQuery};
 use holdfast_api::{ErrorCode, Problem};
 use tokio::time::Instant;
 
 use crate::lock_run::signals::{ForwardedSignal, Signals};
-use crate::lock_run::waiting::{WaitProgress, held_by};
+use crate::lock_run::waiting::{WaitProgress, obstacles};
 use crate::lock_run::{LockRun, RunError, RunExit, WaitLimit, brief, notify, terminal};
 
 /// The default timeout of a call, after which the cluster counts as unreachable. It allows for two elections.
@@ -168,17 +169,18 @@ impl Contender<'_> {
     async fn acquire(&self) -> Result<LockGuard, RunError> {
         // The immediate attempt has its own claim id, because the client deletes the claim if a response is
         // lost.
-        match Box::pin(self.request().acquire()).await {
+        let hold = match Box::pin(self.request().acquire()).await {
             Ok(guard) => return Ok(guard),
             Err(ClientError::Problem(problem)) if problem.code() == ErrorCode::LockHeld => {
                 if self.run.wait == WaitLimit::For(Duration::ZERO) {
                     return Err(self.held(&problem));
                 }
+                problem.hold.map(|hold| *hold)
             }
             Err(error) => return Err(request_failed(self.run, &error)),
-        }
+        };
         let since = Instant::now();
-        self.queue(since).await?;
+        self.queue(since, hold).await?;
         // The claim is granted. Repeating the request returns its token and establishes the local lease.
         let request = self.request().claim(&self.claim);
         let guard = Box::pin(request.acquire()).await.map_err(|error| request_failed(self.run, &error))?;
@@ -210,17 +212,21 @@ impl Contender<'_> {
         let what = self.run.what();
         RunError::new(
             RunExit::NotAcquired,
-            format!("{what} is {}{}", held_by(holders, problem.delay_remaining_ms), self.run.not_run()),
+            format!(
+                "{what} is {}{}",
+                obstacles(holders, problem.hold.as_deref(), problem.delay_remaining_ms),
+                self.run.not_run()
+            ),
         )
     }
 
     /// Waits in the queue until the claim is granted.
-    async fn queue(&self, since: Instant) -> Result<(), RunError> {
+    async fn queue(&self, since: Instant, hold: Option<HoldView>) -> Result<(), RunError> {
         let until = match self.run.wait {
             WaitLimit::For(wait) => since.checked_add(wait),
             WaitLimit::Forever => None,
         };
-        let mut progress = WaitProgress::start(&self.run.what());
+        let mut progress = WaitProgress::start(&self.run.what(), hold);
         // The first request only joins the queue.
         let mut wait = Duration::ZERO;
         let mut timeout = REQUEST_TIMEOUT;
@@ -270,7 +276,11 @@ impl Contender<'_> {
         };
         let (namespace, name) = (&self.run.target.namespace, &self.run.name);
         let response = match self.run.kind {
-            ContestKind::Lock => self.client.put_claim(namespace, name, &self.claim, &request).await,
+            ContestKind::Lock => {
+                self.client
+                    .put_claim_with_hold(namespace, name, &self.claim, &request, self.run.min_hold)
+                    .await
+            }
             ContestKind::Election => self.client.put_candidate(namespace, name, &self.claim, &request).await,
         };
         Ok(response?.value)
@@ -292,6 +302,13 @@ impl Contender<'_> {
             if let Ok(view) = read
                 && let ClaimView::Queued(queued) = view.value
             {
+                // A hold is what is left to explain a wait without holders.
+                if self.run.kind == ContestKind::Lock
+                    && (queued.holders.is_empty() || progress.hold.is_some())
+                    && let Ok(status) = self.client.get_lock_status(namespace, name, &stale).await
+                {
+                    progress.hold = status.value.hold;
+                }
                 progress.show(&queued);
             }
         }

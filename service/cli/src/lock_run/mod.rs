@@ -327,6 +327,10 @@ async fn execute(run: &LockRun<'_>) -> Result<u8, RunError> {
         exit_code_of(run, &end)
     };
     if end.nothing_runs() {
+        // The requests of a command that was killed may still be on their way, so its guard stays for the lock delay.
+        if matches!(end, RunOutcome::Command { .. } | RunOutcome::NotStarted { .. }) {
+            drop(guard);
+        }
         release(run, session, outcome.is_ok()).await;
     } else {
         notify(&format!(

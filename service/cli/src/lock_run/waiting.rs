@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use holdfast_api::claims::QueuedClaim;
 use holdfast_api::duration;
+use holdfast_api::holds::HoldView;
 use holdfast_api::locks::HolderView;
 use holdfast_api::terminal::printable;
 use indicatif::{ProgressBar, ProgressStyle};
@@ -18,23 +19,26 @@ const TICK_PERIOD: Duration = Duration::from_millis(120);
 pub(super) struct WaitProgress {
     line: ProgressBar,
     what: String,
-    /// The position and the holders' claim ids that were shown last.
-    shown: Option<(u64, Vec<String>)>,
+    /// The position, the holders' claim ids and the hold's token that were shown last.
+    shown: Option<(u64, Vec<String>, Option<u64>)>,
+    /// The hold of the lock, as it was last read.
+    pub(super) hold: Option<HoldView>,
     text: String,
 }
 
 impl WaitProgress {
     /// Creates a display that stays hidden until the first update.
-    pub(super) fn start(what: &str) -> Self {
+    pub(super) fn start(what: &str, hold: Option<HoldView>) -> Self {
         let line = ProgressBar::new_spinner();
         let style = ProgressStyle::with_template("{spinner} waiting {elapsed} for {msg}");
         line.set_style(style.expect("the template names known fields"));
-        Self { line, what: what.to_owned(), shown: None, text: "queue position unknown".to_owned() }
+        Self { line, what: what.to_owned(), shown: None, hold, text: "queue position unknown".to_owned() }
     }
 
     /// Shows the claim's position and the holders.
     pub(super) fn show(&mut self, view: &QueuedClaim) {
-        self.text = format!("position {}, {}", view.position, held_by(&view.holders, None));
+        self.text =
+            format!("position {}, {}", view.position, obstacles(&view.holders, self.hold.as_ref(), None));
         let text = format!("{}: {}", self.what, self.text);
         if !self.line.is_hidden() {
             self.line.set_message(text);
@@ -43,7 +47,7 @@ impl WaitProgress {
         }
         // The holding time changes constantly, so it does not count as a change.
         let holders = view.holders.iter().map(|holder| holder.claim.clone()).collect();
-        let now = Some((view.position, holders));
+        let now = Some((view.position, holders, self.hold.as_ref().map(|hold| hold.token)));
         if self.shown != now {
             self.shown = now;
             notify(&format!("waiting for {text}"));
@@ -62,8 +66,21 @@ impl Drop for WaitProgress {
     }
 }
 
+/// Describes why a lock is not granted.
+pub(super) fn obstacles(
+    holders: &[HolderView],
+    hold: Option<&HoldView>,
+    delay_remaining_ms: Option<u64>,
+) -> String {
+    match hold {
+        None => held_by(holders, delay_remaining_ms),
+        Some(hold) if holders.is_empty() => format!("under a {hold}"),
+        Some(hold) => format!("{}, and under a {hold}", held_by(holders, None)),
+    }
+}
+
 /// Describes the holders, with their holding times and tokens.
-pub(super) fn held_by(holders: &[HolderView], delay_remaining_ms: Option<u64>) -> String {
+fn held_by(holders: &[HolderView], delay_remaining_ms: Option<u64>) -> String {
     let each = holders.iter().map(|holder| {
         let (who, held) = (printable(holder.known_as()), duration::brief(holder.held_ms));
         format!("{who} for {held} (token {})", holder.fencing_token)

@@ -154,7 +154,8 @@ impl Rule {
         let checked = match resource {
             Resource::Keys if self.names_any_key() => Ok(()),
             Resource::Keys => self.check_name(ConfigKey::new),
-            Resource::Locks | Resource::Elections => self.check_name(LockName::new),
+            Resource::Locks | Resource::Elections if self.error_below_level_5().is_some() => Ok(()),
+            Resource::Locks | Resource::Elections => self.check_name(LockName::path),
         };
         checked.map_err(|error| InvalidAccess(format!("rule `{self}`: {error}")))
     }
@@ -172,6 +173,13 @@ impl Rule {
             || (self.resource != Resource::Keys
                 && self.check_name(LockName::plain).is_err()
                 && self.check_name(LockName::new).is_ok())
+    }
+
+    /// If it matches only locks whose names are not paths, returns the error that apply gives below cluster level 5.
+    pub(crate) fn error_below_level_5(&self) -> Option<InvalidAccess> {
+        let names_locks = self.resource != Resource::Keys && self.check_name(LockName::new).is_ok();
+        let error = self.check_name(LockName::path).err().filter(|_| names_locks)?;
+        Some(InvalidAccess(format!("rule `{self}`: {error}")))
     }
 
     fn check_name<N>(&self, new: fn(String) -> Result<N, InvalidName>) -> Result<(), InvalidName> {

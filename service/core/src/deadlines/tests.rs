@@ -318,6 +318,7 @@ impl CheckedLeader {
                 | Change::ClaimQueued { .. }
                 | Change::SetQueued { .. }
                 | Change::SetGranted { .. }
+                | Change::ClaimDowngraded { .. }
                 | Change::Proclaimed { .. }
                 | Change::ClaimGranted { .. }
                 | Change::ClaimEnded { .. }

@@ -1,6 +1,6 @@
 //! The commands of the replicated log. `apply` reads nothing but the command and the state.
 
-use crate::domain::HistoryCommand;
+use crate::domain::{HistoryCommand, LockCommand};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -66,7 +66,7 @@ pub enum Command {
     CancelWait(WaitRef),
     /// Releases a held claim, or takes a queued one out of its queue.
     Release { claim: ClaimRef },
-    /// Ends the holder's claim with this token; lock delay applies.
+    /// Ends the holder's claim with this token, and lifts the hold with it; lock delay applies.
     ForceRelease {
         lock: LockRef,
         /// The token of the claim to end.
@@ -115,10 +115,12 @@ pub enum Command {
     Etcd(EtcdCommand),
     /// Changes the history, or its retention.
     History(HistoryCommand),
-    /// Starts a lock delay that ends this long after the grant of a held claim, however early the claim ends.
+    /// Sets the minimum hold of a held claim. Below cluster level 5, that is only a lock delay.
     HoldLock { claim: ClaimRef, min_hold_ms: u64 },
     /// A command of the ZooKeeper API.
     Tree(TreeCommand),
+    /// A command for locks that needs cluster level 5.
+    Lock(LockCommand),
 }
 
 /// The parts of a config write that need cluster level 2.

@@ -10,8 +10,8 @@ use crate::domain::machine::{OldestTimes, SeededBugs};
 use crate::domain::shortcuts::Shortcuts;
 use crate::domain::tables::overlay::Overlay;
 use crate::domain::{
-    Applied, Change, Command, Event, Fault, LockRef, Meta, Outcome, Proposal, Rejection, Settings, Success,
-    Tables, View,
+    Applied, Change, Command, EndReason, Event, Fault, LockRef, Meta, Outcome, Proposal, Rejection, Settings,
+    Success, Tables, View,
 };
 use crate::{LeaderId, NamespaceName, Revision};
 
@@ -92,7 +92,8 @@ impl<'a, T: Tables> Entry<'_, 'a, T> {
             Command::CreateNamespace { name } => self.create_namespace(name),
             Command::DeleteNamespace { name } => self.delete_namespace(name),
             Command::CreateSession { id, spec } => self.create_session(id, spec),
-            Command::EndSession { id } => self.end_session(id),
+            Command::EndSession { id } => self.end_session(id, EndReason::Released),
+            Command::Lock(command) => self.lock_command(command),
             Command::Acquire(acquire) => self.acquire(acquire),
             Command::CancelWait(wait) => self.cancel_wait(wait),
             Command::Release { claim } => self.release(claim),

@@ -101,6 +101,8 @@ pub enum Change {
     PolicyChanged,
     /// A ZooKeeper tree changed.
     Tree { namespace: NamespaceName, change: TreeChange },
+    /// An exclusive holder became a shared one, with the same token.
+    ClaimDowngraded { claim: ClaimRef, session: SessionId, token: FencingToken },
 }
 
 impl Change {
@@ -113,6 +115,7 @@ impl Change {
             | Self::SessionEnded { .. }
             | Self::ClaimQueued { .. }
             | Self::ClaimGranted { .. }
+            | Self::ClaimDowngraded { .. }
             | Self::SetQueued { .. }
             | Self::SetGranted { .. }
             | Self::Proclaimed { .. }

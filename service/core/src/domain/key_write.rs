@@ -68,6 +68,7 @@ impl Command {
             | Self::History(_)
             | Self::Tree(_)
             | Self::HoldLock { .. }
+            | Self::Lock(_)
             | Self::Access(_) => None,
         }
     }

@@ -6,7 +6,8 @@
 use crate::domain::{Acquire, Proclaim, WaitRef};
 use serde::{Deserialize, Serialize};
 
-use crate::access::{AccessChange, Record, Spec};
+use crate::LockName;
+use crate::access::{AccessChange, InvalidAccess, Record, Rule, Spec};
 use crate::domain::{Command, Compare, DeleteConfig, Fault, PutConfig, RollbackConfig};
 
 /// A cluster level. A node that meets data of a higher level than it supports stops before it decodes that data.
@@ -14,7 +15,7 @@ use crate::domain::{Command, Compare, DeleteConfig, Fault, PutConfig, RollbackCo
 pub struct Level(pub u32);
 
 /// The highest level that this build supports.
-pub const LEVEL: Level = Level::HISTORY;
+pub const LEVEL: Level = Level::HOLDS;
 
 impl Level {
     /// The level of the first release, and of every new cluster.
@@ -27,6 +28,8 @@ impl Level {
     /// The level of retention for each namespace, erasing, releases, minimum hold times, lock names that are not plain,
     /// and the ZooKeeper API.
     pub const HISTORY: Self = Self(4);
+    /// The level of holds, downgrades, sessions that end as lost, and lock names that are not paths.
+    pub const HOLDS: Self = Self(5);
 
     /// Checks that a build that supports levels up to `supported` can use data of this level.
     ///
@@ -86,40 +89,60 @@ impl Command {
             | Self::SetSchema(_) => (Level::ACCESS, true),
             Self::Etcd(_) => (Level::ETCD, true),
             Self::History(_) | Self::Tree(_) | Self::HoldLock { .. } => (Level::HISTORY, true),
+            Self::Lock(_) => (Level::HOLDS, true),
         };
-        if !self.has_plain_lock_names() {
-            Level::HISTORY
-        } else if has_only_paths {
-            level
-        } else {
-            Level::ETCD
-        }
+        let level = if has_only_paths { level } else { Level::ETCD };
+        level.max(self.level_of_lock_names().unwrap_or(Level::FIRST))
     }
 
-    /// Earlier releases cannot decode any other name. An expiry names only claims that exist.
-    #[expect(clippy::wildcard_enum_match_arm, reason = "a new command has at least level 4")]
-    fn has_plain_lock_names(&self) -> bool {
-        let names = match self {
+    /// Earlier releases cannot decode the names of a later level. An expiry names only claims that exist.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "a new command has at least level 5")]
+    fn level_of_lock_names(&self) -> Option<Level> {
+        let named = match self {
             Self::Acquire(Acquire { claim, .. })
             | Self::Release { claim }
-            | Self::CancelWait(WaitRef { claim, .. }) => claim.lock.lock.is_plain(),
+            | Self::HoldLock { claim, .. }
+            | Self::CancelWait(WaitRef { claim, .. }) => Some(level_of_name(&claim.lock.lock)),
             Self::ForceRelease { lock, .. } | Self::Proclaim(Proclaim { election: lock, .. }) => {
-                lock.lock.is_plain()
+                Some(level_of_name(&lock.lock))
             }
-            Self::AcquireSet(set) => set.locks.keys().all(crate::LockName::is_plain),
-            Self::Txn(txn) => !txn
-                .compare
-                .iter()
-                .any(|compare| matches!(compare, Compare::Lock { lock, .. } if !lock.is_plain())),
-            _ => true,
+            Self::AcquireSet(set) => set.locks.keys().map(level_of_name).max(),
+            Self::Txn(txn) => {
+                let level = |compare: &Compare| match compare {
+                    Compare::Lock { lock, .. } => level_of_name(lock),
+                    Compare::Key { .. } => Level::FIRST,
+                };
+                txn.compare.iter().map(level).max()
+            }
+            _ => None,
         };
-        names && self.key_write().and_then(|write| write.scope().1).is_none_or(|guard| guard.lock.is_plain())
+        let guard = self.key_write().and_then(|write| write.scope().1);
+        named.max(guard.map(|guard| level_of_name(&guard.lock)))
+    }
+}
+
+fn level_of_name(name: &LockName) -> Level {
+    if name.is_plain() {
+        Level::FIRST
+    } else if name.is_path() {
+        Level::HISTORY
+    } else {
+        Level::HOLDS
     }
 }
 
 impl Record {
+    /// Returns the error of the first rule that needs level 5.
+    pub(crate) fn error_below_level_5(&self) -> Option<InvalidAccess> {
+        let Spec::Role(role) = &self.spec else { return None };
+        role.rules.iter().find_map(Rule::error_below_level_5)
+    }
+
     /// Returns the level that the cluster must have before the policy has this record.
     pub(crate) fn level(&self) -> Level {
+        if self.error_below_level_5().is_some() {
+            return Level::HOLDS;
+        }
         if matches!(&self.spec, Spec::Role(role) if role.rules.iter().any(|rule| rule.needs_level_4())) {
             return Level::HISTORY;
         }

@@ -62,6 +62,8 @@ pub use keys::note::ChangeNote;
 pub use keys::prefix::{BatchLimit, BatchOutcome, BatchValue, RollbackPrefix, WriteBatch};
 pub use keys::schema::{Schema, SchemaRevisions, SetSchema, WrittenValue};
 pub use level::{LEVEL, Level};
+pub use locks::command::{LockCommand, Maintenance};
+pub use locks::hold::{Hold, HoldKind};
 pub use machine::Machine;
 pub use machine::SeededBugs;
 pub use meta::{Counters, Meta};

@@ -1,6 +1,6 @@
 //! The results of `apply`: a success or a rejection, both plain data. A rejection changes nothing.
 
-use crate::domain::{Erased, RetentionRules};
+use crate::domain::{Erased, Hold, RetentionRules};
 use serde::{Deserialize, Serialize};
 
 use std::collections::BTreeMap;
@@ -10,7 +10,7 @@ use crate::domain::{
     BatchLimit, BatchOutcome, ClaimRef, ConfigItem, EtcdLimit, EtcdOutcome, Event, LockKind, LockMode,
     SessionSpec,
 };
-use crate::{ConfigKey, FencingToken, LockName, NamespaceName, Revision, SessionId};
+use crate::{ConfigKey, FencingToken, LockName, LogTime, NamespaceName, Revision, SessionId};
 
 /// The result of applying one entry.
 #[must_use]
@@ -195,6 +195,8 @@ pub enum Success {
     Znodes(Vec<crate::domain::ZnodeOutcome>),
     /// A step of this import is done. `more` means that its beginning must be repeated.
     Import { import: Revision, more: bool },
+    /// The lock is closed for maintenance, since the time `now`.
+    Closed { hold: Box<Hold>, now: LogTime },
 }
 
 /// The result of one operation of a transaction.
@@ -435,4 +437,17 @@ pub enum Rejection {
     TooManySecretPrefixes,
     /// The ZooKeeper tree does not allow it.
     Tree(crate::domain::TreeRejection),
+    /// The lock has a hold.
+    LockClosed {
+        lock: LockName,
+        /// The first few holders.
+        holders: Vec<Holder>,
+        /// The time until all its holds and its lock delay have ended.
+        delay_remaining_ms: u64,
+        hold: Box<Hold>,
+        /// The time of the entry.
+        now: LogTime,
+    },
+    /// The claim is queued, or is not for a single read-write lock.
+    CannotDowngrade,
 }

@@ -3,6 +3,7 @@
 
 use bytes::Bytes;
 
+use crate::LogTime;
 use crate::domain::{Fault, Level, Proposal};
 
 /// The newest format that this build reads.
@@ -56,6 +57,13 @@ impl Proposal {
     pub fn level_of(bytes: &[u8]) -> Result<Level, ProposalError> {
         let (level, _) = postcard::take_from_bytes(body_of(bytes)?).map_err(|_| ProposalError::Malformed)?;
         Ok(level)
+    }
+
+    /// Returns the time of an encoded proposal without decoding its command.
+    #[must_use]
+    pub fn time_of(bytes: &[u8]) -> Option<LogTime> {
+        let (_, time): (Level, LogTime) = postcard::from_bytes(body_of(bytes).ok()?).ok()?;
+        Some(time)
     }
 
     /// Decodes a proposal of at most the level `supported`. The command of a higher level may be unknown to this build.

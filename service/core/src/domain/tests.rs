@@ -10,6 +10,7 @@ mod golden_level_2;
 mod golden_level_3;
 mod golden_level_4;
 mod history;
+mod holds;
 mod invariants;
 mod levels;
 mod locks;
@@ -306,6 +307,7 @@ fn grants(applied: &Applied) -> Vec<(String, u64)> {
         | Change::SessionEnded { .. }
         | Change::ClaimQueued { .. }
         | Change::SetQueued { .. }
+        | Change::ClaimDowngraded { .. }
         | Change::SetGranted { .. }
         | Change::Proclaimed { .. }
         | Change::ClaimEnded { .. }

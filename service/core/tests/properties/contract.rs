@@ -54,7 +54,7 @@ impl EventChecker {
                 // A claim that was granted immediately had no earlier event.
                 self.owners.insert(claim.clone(), session.clone());
             }
-            Change::Proclaimed { claim, token, .. } => {
+            Change::ClaimDowngraded { claim, token, .. } | Change::Proclaimed { claim, token, .. } => {
                 let holder = self.holders.get(&claim.lock).and_then(|holders| holders.get(claim));
                 if holder.map(|(token, _)| token) != Some(token) {
                     return Err(format!("{claim:?} published a value with token {token}, held: {holder:?}"));

@@ -68,6 +68,7 @@ fn name_of_success(success: &Success) -> &'static str {
         | Success::Connected { .. }
         | Success::Znodes(_)
         | Success::Import { .. }
+        | Success::Closed { .. }
         | Success::Done => "level 3",
     }
 }
@@ -120,6 +121,8 @@ fn name_of_rejection(rejection: &Rejection) -> &'static str {
         | Rejection::Tree(_)
         | Rejection::LeaseCannotClaim
         | Rejection::Release(_)
+        | Rejection::LockClosed { .. }
+        | Rejection::CannotDowngrade
         | Rejection::TooManySecretPrefixes => "level 3",
     }
 }
@@ -237,6 +240,7 @@ fn the_histories_grant_from_queues_for_every_reason() {
                     | Change::ClaimQueued { .. }
                     | Change::SetQueued { .. }
                     | Change::SetGranted { .. }
+                    | Change::ClaimDowngraded { .. }
                     | Change::Proclaimed { .. }
                     | Change::ConfigPut { .. }
                     | Change::ConfigDeleted { .. }

@@ -110,6 +110,7 @@ impl RandomLeader {
             | Change::NamespaceDeleted { .. }
             | Change::ConfigPut { .. }
             | Change::ConfigDeleted { .. }
+            | Change::ClaimDowngraded { .. }
             | Change::Proclaimed { .. }
             | Change::SessionOwns { .. }
             | Change::Tree { .. }

@@ -114,6 +114,7 @@ impl Tenancy {
             }
             Change::ClaimQueued { claim, session, .. }
             | Change::SetQueued { claim, session, .. }
+            | Change::ClaimDowngraded { claim, session, .. }
             | Change::Proclaimed { claim, session, .. } => has(USER, &claim.lock.namespace) && owns(session),
             Change::ClaimGranted { claim, session, .. } | Change::SetGranted { claim, session } => {
                 has(USER, &claim.lock.namespace) && owns(session)

@@ -192,6 +192,7 @@ fn key_of(change: &Change) -> Option<ConfigKey> {
         | Change::ClaimGranted { .. }
         | Change::SetQueued { .. }
         | Change::SetGranted { .. }
+        | Change::ClaimDowngraded { .. }
         | Change::Proclaimed { .. }
         | Change::ClaimEnded { .. }
         | Change::SessionOwns { .. }

@@ -215,6 +215,7 @@ impl ActivityMetrics {
             Change::ClaimEnded { .. }
             | Change::SetQueued { .. }
             | Change::SetGranted { .. }
+            | Change::ClaimDowngraded { .. }
             | Change::Proclaimed { .. }
             | Change::SessionCreated { .. }
             | Change::SessionEnded { .. }

@@ -15,8 +15,8 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use holdfast_core::access::Policy;
 use holdfast_core::domain::{
-    Acquire, AcquireSet, ClaimOwner, ClaimRef, ClaimState, Command, EndReason, Holder, IfHeld, LockSetState,
-    Rejection, WaitRef,
+    Acquire, AcquireSet, ClaimOwner, ClaimRef, ClaimState, Command, EndReason, Holder, IfHeld, LockCommand,
+    LockRef, LockSetState, Rejection, WaitRef,
 };
 use holdfast_core::{FencingToken, LockName, Revision, SessionId};
 use serde::{Deserialize, Serialize};
@@ -39,6 +39,8 @@ pub enum Acquisition {
     Claim(Acquire),
     /// Several locks, all or none.
     Set(AcquireSet),
+    /// One lock, with a minimum hold in milliseconds.
+    WithHold(Acquire, u64),
 }
 
 /// The state of a claim that has not ended.
@@ -90,21 +92,35 @@ impl Acquisition {
     /// Returns the claim; for a lock set, the one that stands for the whole set.
     pub fn claim(&self) -> ClaimRef {
         match self {
-            Self::Claim(acquire) => acquire.claim.clone(),
+            Self::Claim(acquire) | Self::WithHold(acquire, _) => acquire.claim.clone(),
             Self::Set(acquire) => ClaimRef::lock_set(acquire.namespace.clone(), acquire.claim.clone()),
+        }
+    }
+
+    /// Returns its locks.
+    pub fn locks(&self) -> Vec<LockRef> {
+        let claim = self.claim();
+        match self {
+            Self::Claim(_) | Self::WithHold(..) => vec![claim.lock],
+            Self::Set(set) => set.locks.keys().map(|name| claim.of_lock(name).lock).collect(),
         }
     }
 
     fn command(&self) -> Command {
         match self {
             Self::Claim(acquire) => Command::Acquire(acquire.clone()),
+            Self::WithHold(acquire, min_hold_ms) => {
+                Command::Lock(LockCommand::Acquire { acquire: acquire.clone(), min_hold_ms: *min_hold_ms })
+            }
             Self::Set(acquire) => Command::AcquireSet(acquire.clone()),
         }
     }
 
     /// Returns how long the request waits, and whether the claim stays queued after that.
     const fn wait(&self) -> (Duration, bool) {
-        let (Self::Claim(Acquire { if_held, .. }) | Self::Set(AcquireSet { if_held, .. })) = self;
+        let (Self::Claim(Acquire { if_held, .. })
+        | Self::WithHold(Acquire { if_held, .. }, _)
+        | Self::Set(AcquireSet { if_held, .. })) = self;
         match if_held {
             IfHeld::Refuse => (Duration::ZERO, false),
             IfHeld::Queue { wait_ms, keep_waiting } => (Duration::from_millis(*wait_ms), *keep_waiting),
@@ -114,8 +130,9 @@ impl Acquisition {
     /// Returns the TTL of the session that the claim creates, if it creates one.
     const fn own_ttl_ms(&self) -> Option<u64> {
         match self {
-            Self::Claim(Acquire { owner: ClaimOwner::OwnSession { ttl_ms }, .. }) => Some(*ttl_ms),
-            Self::Claim(_) | Self::Set(_) => None,
+            Self::Claim(Acquire { owner: ClaimOwner::OwnSession { ttl_ms }, .. })
+            | Self::WithHold(Acquire { owner: ClaimOwner::OwnSession { ttl_ms }, .. }, _) => Some(*ttl_ms),
+            Self::Claim(_) | Self::WithHold(..) | Self::Set(_) => None,
         }
     }
 }

@@ -64,8 +64,9 @@ impl StateAt<'_> {
         Ok(SessionSummary { id, spec, owner, remaining_ms, age_ms, owned, is_readable })
     }
 
-    fn details(&self, lock: LockRef, claims_max: usize) -> Result<LockDetails> {
-        let mut state = self.lock(&lock, claims_max)?;
+    fn details(&self, lock: &LockRef, claims_max: usize) -> Result<LockDetails> {
+        let mut info = self.lock_info(lock, claims_max)?;
+        let state = &mut info.state;
         let holders = state.holders.len();
         state.holders.truncate(claims_max);
         let mut sessions = BTreeMap::new();
@@ -75,9 +76,7 @@ impl StateAt<'_> {
                 sessions.insert(id.clone(), self.summary(session)?);
             }
         }
-        let published =
-            if lock.lock.as_election().is_some() { self.view.election_value(&lock)? } else { None };
-        Ok(LockDetails { info: LockInfo { lock, state, published }, holders, sessions })
+        Ok(LockDetails { info, holders, sessions })
     }
 
     fn may_read(&self, lock: &LockRef) -> bool {
@@ -101,14 +100,18 @@ impl Query for InspectLock {
 
     fn run(&self, state: &StateAt<'_>) -> Result<LockDetails> {
         state.check_namespace(&self.0.namespace)?;
-        state.details(self.0.clone(), self.1)
+        state.details(&self.0, self.1)
+    }
+
+    fn locks(details: &mut LockDetails) -> Vec<&mut LockInfo> {
+        vec![&mut details.info]
     }
 }
 
 /// The locks that a list includes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LockFilter {
-    /// Locks with holders or waiters.
+    /// Locks with holders, waiters or holds.
     InUse,
     /// Locks with waiters.
     Contended,
@@ -140,14 +143,15 @@ impl Query for BrowseLocks {
 
     fn run(&self, state: &StateAt<'_>) -> Result<Page<LockDetails, LockName>> {
         let Self { namespace, filter, page: PageRequest { prefix, after, limit } } = self;
-        let claims = state.view.namespace(namespace)?.ok_or(Rejection::NamespaceNotFound)?.claims;
+        let counts = state.view.namespace(namespace)?.ok_or(Rejection::NamespaceNotFound)?;
+        let is_used = counts.claims != 0 || state.view.meta()?.counters.lock_delays != 0;
         let is_name = LockName::can_start_with(prefix);
         let Page { items, next } = match filter {
             LockFilter::All if is_name => {
                 let Page { items, next } = state.view.locks(namespace, prefix, after.as_ref(), *limit)?;
                 Page { items: items.into_iter().map(|summary| summary.lock).collect(), next }
             }
-            LockFilter::InUse | LockFilter::Contended | LockFilter::Elections if is_name && claims != 0 => {
+            LockFilter::InUse | LockFilter::Contended | LockFilter::Elections if is_name && is_used => {
                 let names = (prefix.as_str(), *filter == LockFilter::Elections);
                 let only_queued = *filter == LockFilter::Contended;
                 state.view.claimed_locks(namespace, names, only_queued, after.as_ref(), *limit)?
@@ -156,8 +160,12 @@ impl Query for BrowseLocks {
                 Page { items: Vec::new(), next: None }
             }
         };
-        let details = |lock| state.details(LockRef { namespace: namespace.clone(), lock }, 1);
+        let details = |lock| state.details(&LockRef { namespace: namespace.clone(), lock }, 1);
         Ok(Page { items: items.into_iter().map(details).collect::<Result<_>>()?, next })
+    }
+
+    fn locks(page: &mut Page<LockDetails, LockName>) -> Vec<&mut LockInfo> {
+        page.items.iter_mut().map(|details| &mut details.info).collect()
     }
 }
 
@@ -184,10 +192,14 @@ impl Query for ContendedLocks {
             left -= names.len();
             let locks = names.into_iter().map(|lock| LockRef { namespace: namespace.clone(), lock });
             for lock in locks.filter(|lock| state.may_read(lock)) {
-                found.push(state.details(lock, 1)?);
+                found.push(state.details(&lock, 1)?);
             }
         }
         Ok(found)
+    }
+
+    fn locks(found: &mut Vec<LockDetails>) -> Vec<&mut LockInfo> {
+        found.iter_mut().map(|details| &mut details.info).collect()
     }
 }
 

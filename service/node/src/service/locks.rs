@@ -1,9 +1,10 @@
 //! Locks, lock sets and elections: releases, the published value, and reads. `acquire` has the rest.
 
+use holdfast_api::holds::HoldView;
 use holdfast_core::access::{Need, Requester, Resource, Verb};
 use holdfast_core::domain::{
-    ClaimRef, ClaimState, Command, ElectionValueView, LockRef, LockSetState, LockView, Page, Proclaim,
-    Rejection, ReplayKey, Success,
+    ClaimRef, ClaimState, Command, ElectionValueView, LockCommand, LockRef, LockSetState, LockView, Page,
+    Proclaim, Rejection, ReplayKey, Success,
 };
 use holdfast_core::{ClaimId, FencingToken, LockName, NamespaceName, Revision, SessionId, limits};
 use serde::{Deserialize, Serialize};
@@ -18,7 +19,7 @@ use crate::service::write::Propose;
 use crate::service::{Caller, PageRequest, Query, Result, Revised, Service, ServiceError};
 
 /// Waiters shown with one lock.
-const QUEUE_SHOWN_MAX: usize = limits::PAGE_ROWS_MAX;
+pub(super) const QUEUE_SHOWN_MAX: usize = limits::PAGE_ROWS_MAX;
 
 impl Service {
     /// Releases a claim or a whole lock set, or takes it out of its queues.
@@ -29,6 +30,24 @@ impl Service {
     /// Keeps the lock of a held claim from other claims until some time after its grant.
     pub async fn hold_lock(&self, caller: &Caller, claim: ClaimRef, min_hold_ms: u64) -> Result<Revision> {
         Ok(self.write(caller, Propose::new(Command::HoldLock { claim, min_hold_ms }, None)).await?.revision)
+    }
+
+    /// Turns a held exclusive claim into a shared one.
+    pub async fn downgrade(&self, caller: &Caller, claim: ClaimRef) -> Result<Revision> {
+        let command = Command::Lock(LockCommand::Downgrade { claim });
+        Ok(self.write(caller, Propose::new(command, None)).await?.revision)
+    }
+
+    /// Checks the right to break a lock on the leader, and returns the requester that apply checks.
+    pub(super) fn lock_breaker(
+        &self,
+        identity: &Identity,
+        requester: &Requester,
+        lock: &LockRef,
+    ) -> Result<Requester> {
+        self.check_privilege(identity, requester, Need::lock(Verb::Break, lock))?;
+        // The right is enforced in mode `permissive` too.
+        Ok(Requester { is_enforced: requester.principal().is_some(), actor: requester.actor.clone() })
     }
 
     /// Publishes the value of an election's leader.
@@ -111,10 +130,7 @@ impl Operation for ForceRelease {
 
     async fn execute(&self, leader: &Service, requester: &Requester) -> Result<Self::Output> {
         let Self { identity, lock, token, reason, replay } = self;
-        leader.check_privilege(identity, requester, Need::lock(Verb::Break, lock))?;
-        // The right is enforced in mode `permissive` too.
-        let requester =
-            Requester { is_enforced: requester.principal().is_some(), actor: requester.actor.clone() };
+        let requester = leader.lock_breaker(identity, requester, lock)?;
         let audit = audit::ForceRelease::prepare(&leader.raft, lock, *token, reason);
         let command = Command::ForceRelease { lock: lock.clone(), token: *token, reason: reason.clone() };
         let applied = leader.propose(&requester, command, *replay, self.effect()).await?;
@@ -138,13 +154,18 @@ pub struct LockInfo {
     pub state: LockView,
     /// The value that the leader of an election has published.
     pub published: Option<ElectionValueView>,
+    /// The hold that closes it. A forwarded read gets it with [`Query::locks`].
+    #[serde(skip)]
+    pub hold: Option<HoldView>,
 }
 
 impl StateAt<'_> {
-    pub(super) fn lock_info(&self, lock: &LockRef) -> Result<LockInfo> {
+    pub(super) fn lock_info(&self, lock: &LockRef, queue_max: usize) -> Result<LockInfo> {
         let published =
             if lock.lock.as_election().is_some() { self.view.election_value(lock)? } else { None };
-        Ok(LockInfo { lock: lock.clone(), state: self.lock(lock, QUEUE_SHOWN_MAX)?, published })
+        let state = self.lock(lock, queue_max)?;
+        let hold = if state.delay_remaining_ms == 0 { None } else { self.hold(lock)? };
+        Ok(LockInfo { lock: lock.clone(), state, published, hold })
     }
 }
 
@@ -161,7 +182,11 @@ impl Query for GetLock {
 
     fn run(&self, state: &StateAt<'_>) -> Result<LockInfo> {
         state.check_namespace(&self.0.namespace)?;
-        state.lock_info(&self.0)
+        state.lock_info(&self.0, QUEUE_SHOWN_MAX)
+    }
+
+    fn locks(info: &mut LockInfo) -> Vec<&mut LockInfo> {
+        vec![info]
     }
 }
 
@@ -199,11 +224,15 @@ impl Query for ListLocks {
                 return Ok(Page { next: listed.last().map(|last| last.lock.lock.clone()), items: listed });
             }
             let lock = LockRef { namespace: namespace.clone(), lock: summary.lock };
-            let state = state.lock(&lock, *queue_max)?;
-            holders += state.holders.len();
-            listed.push(LockInfo { state, lock, published: None });
+            let info = state.lock_info(&lock, *queue_max)?;
+            holders += info.state.holders.len();
+            listed.push(info);
         }
         Ok(Page { items: listed, next })
+    }
+
+    fn locks(page: &mut Page<LockInfo, LockName>) -> Vec<&mut LockInfo> {
+        page.items.iter_mut().collect()
     }
 }
 

@@ -17,6 +17,7 @@ mod error;
 mod etcd;
 mod forward;
 mod history;
+mod holds;
 mod kv;
 mod leadership;
 mod local_apply;
@@ -73,6 +74,7 @@ pub(crate) use self::etcd::OwnWrites;
 pub use self::etcd::{EtcdMember, EtcdStatus, GetLease, LeaseInfo, ListEtcdLocks, ListLeases, WatchSlot};
 pub(crate) use self::forward::Forwarder;
 pub use self::history::{GetRetention, ListSecretPrefixes};
+pub use self::holds::hold_view;
 pub use self::kv::{
     ConfigVersions, GetConfig, GetHistory, KeyHistory, KeyWrite, ListConfig, TxnOutcome, WriteOptions,
 };

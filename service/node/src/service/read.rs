@@ -23,7 +23,7 @@ use crate::service::forward::{Lane, Operation, Tagged};
 use crate::service::meter::{Meter, Metered};
 use crate::service::request::AccessRequest;
 use crate::service::route::{Effect, Executor};
-use crate::service::{Caller, Result, Revised, Service, ServiceError};
+use crate::service::{Caller, LockInfo, Result, Revised, Service, ServiceError};
 
 /// How long a node waits to apply the read index before it lets the leader execute the read.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(50);
@@ -115,6 +115,11 @@ pub trait Query: Tagged + Clone + 'static {
     /// # Errors
     /// The subject does not exist, or the state cannot be read.
     fn run(&self, state: &StateAt<'_>) -> Result<Self::Output>;
+
+    /// Returns the locks in a result, which lack their holds if the leader has sent them.
+    fn locks(_result: &mut Self::Output) -> Vec<&mut LockInfo> {
+        Vec::new()
+    }
 }
 
 impl<Q: Query> Operation for Q {
@@ -283,7 +288,9 @@ impl Service {
         if query.is_scan(self) {
             caller.permit.begin_scan().await?;
         }
-        self.call(caller, executor, query).await.inspect_err(|_| caller.permit.end_scan())
+        let mut read = self.call(caller, executor, query).await.inspect_err(|_| caller.permit.end_scan())?;
+        Box::pin(self.fetch_holds(caller, executor, Q::locks(&mut read.value))).await?;
+        Ok(read)
     }
 
     async fn read_local<Q: Query>(

@@ -5,8 +5,8 @@ use std::fmt;
 
 use holdfast_core::access::{AccessChange, Denial, Need, Policy, Requester, Resource, Verb, authorize};
 use holdfast_core::domain::{
-    ClaimRef, Command, EtcdCommand, EtcdOp, EtcdTxn, Fault, HistoryCommand, KeySpan, LockRef, Tables, TxnOp,
-    View,
+    ClaimRef, Command, EtcdCommand, EtcdOp, EtcdTxn, Fault, HistoryCommand, KeySpan, LockCommand, LockRef,
+    Tables, TxnOp, View,
 };
 use holdfast_core::domain::{ReleaseAction, ReleaseCommand, RolloutAction, TreeAction, ZnodeOp};
 use holdfast_core::limits::{ANY_KEY_BYTES_MAX, KEY_BYTES_MAX};
@@ -128,8 +128,12 @@ fn command_action(command: &Command) -> (&'static str, AuditLevel) {
         Command::Access(AccessChange::Delete { .. }) => ("delete-policy", admin),
         Command::Access(AccessChange::Put(_) | AccessChange::SetKeys { .. }) => ("put-policy", admin),
         Command::CreateSession { .. } => ("create-session", write),
-        Command::EndSession { .. } => ("end-session", write),
-        Command::Acquire(_) | Command::AcquireSet(_) => ("acquire", write),
+        Command::EndSession { .. } | Command::Lock(LockCommand::Forfeit { .. }) => ("end-session", write),
+        Command::Acquire(_) | Command::AcquireSet(_) | Command::Lock(LockCommand::Acquire { .. }) => {
+            ("acquire", write)
+        }
+        Command::Lock(LockCommand::Close(_)) => ("hold-for-maintenance", admin),
+        Command::Lock(LockCommand::Downgrade { .. }) => ("downgrade", write),
         Command::Release { .. } | Command::CancelWait(_) => ("release", write),
         Command::Proclaim(_) => ("proclaim", write),
         Command::PutConfig(_) => ("put-key", write),
@@ -215,8 +219,13 @@ fn write_command(f: &mut fmt::Formatter<'_>, command: &Command) -> fmt::Result {
         Command::CreateNamespace { name } | Command::DeleteNamespace { name } => {
             AccessRequest::Namespace(name)
         }
-        Command::CreateSession { id, .. } | Command::EndSession { id } => AccessRequest::Session(id),
-        Command::Acquire(acquire) => AccessRequest::Claim(acquire.claim.clone()),
+        Command::CreateSession { id, .. }
+        | Command::EndSession { id }
+        | Command::Lock(LockCommand::Forfeit { session: id }) => AccessRequest::Session(id),
+        Command::Lock(LockCommand::Close(close)) => AccessRequest::Lock(&close.lock),
+        Command::Acquire(acquire) | Command::Lock(LockCommand::Acquire { acquire, .. }) => {
+            AccessRequest::Claim(acquire.claim.clone())
+        }
         Command::AcquireSet(set) => {
             let locks: Vec<_> = set.locks.keys().map(|lock| lock.as_str()).collect();
             return write!(f, "{}/lock-sets/{} ({})", set.namespace, set.claim, locks.join(","));
@@ -225,7 +234,9 @@ fn write_command(f: &mut fmt::Formatter<'_>, command: &Command) -> fmt::Result {
             HistoryCommand::Release(ReleaseCommand { namespace, prefix, .. })
             | HistoryCommand::MarkSecret { namespace, prefix, .. },
         ) => AccessRequest::Prefix(namespace, Resource::Keys, prefix),
-        Command::HoldLock { claim, .. } | Command::Release { claim } => AccessRequest::Claim(claim.clone()),
+        Command::HoldLock { claim, .. }
+        | Command::Release { claim }
+        | Command::Lock(LockCommand::Downgrade { claim }) => AccessRequest::Claim(claim.clone()),
         Command::Tree(tree) if tree.ops().next().is_none() => AccessRequest::Namespace(&tree.namespace),
         Command::Tree(tree) => {
             // A path is not validated yet.

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use futures_util::future::{BoxFuture, join_all};
 use holdfast_core::access::Requester;
 use holdfast_core::domain::{
-    ClaimView, Command, Page, Rejection, SessionSpec, SessionState, SessionView, Success,
+    ClaimView, Command, LockCommand, Page, Rejection, SessionSpec, SessionState, SessionView, Success,
 };
 use holdfast_core::{Revision, SessionId};
 use serde::{Deserialize, Serialize};
@@ -139,6 +139,12 @@ impl Service {
             Some((id.clone(), audited.finish_with(result, |renewed| Some(renewed.revision)).ok()?))
         });
         Ok(renewed.collect())
+    }
+
+    /// Ends a session as if it had expired, so that its lock delay applies.
+    pub async fn forfeit_session(&self, caller: &Caller, session: SessionId) -> Result<Revision> {
+        let command = Command::Lock(LockCommand::Forfeit { session });
+        Ok(self.write(caller, Propose::new(command, None)).await?.revision)
     }
 
     /// Ends a session, and with it everything that it owns.

@@ -212,7 +212,7 @@ impl Service {
             let session = if let Subject::Session(id) = subject { state.view.session(id)? } else { None };
             let initial = match (from, subject, &session) {
                 (WatchFrom::State, Subject::Lock(lock), _) => {
-                    Some(InitialState::Lock(state.lock_info(lock)?))
+                    Some(InitialState::Lock(state.lock_info(lock, super::locks::QUEUE_SHOWN_MAX)?))
                 }
                 (WatchFrom::State, _, Some(SessionState::Live(session))) => {
                     Some(InitialState::Session(state.session_info(session.clone())?))

@@ -6,8 +6,8 @@ use futures_util::future::BoxFuture;
 use holdfast_core::Revision;
 use holdfast_core::access::{Actor, Requester};
 use holdfast_core::domain::{
-    Command, DeleteConfig, EtcdCommand, Guard, Level, LockRef, Precondition, PutConfig, Rejection, ReplayKey,
-    RollbackConfig, Success, TxnOp,
+    Command, DeleteConfig, EtcdCommand, Guard, Level, LockCommand, LockRef, Precondition, PutConfig,
+    Rejection, ReplayKey, RollbackConfig, Success, TxnOp,
 };
 use holdfast_runtime::seeded_bugs::{self, SeededBug};
 use serde::{Deserialize, Serialize};
@@ -58,7 +58,10 @@ impl Propose {
 pub(super) const fn is_release(command: &Command) -> bool {
     matches!(
         command,
-        Command::Release { .. } | Command::EndSession { .. } | Command::Etcd(EtcdCommand::RevokeLease { .. })
+        Command::Release { .. }
+            | Command::EndSession { .. }
+            | Command::Lock(LockCommand::Forfeit { .. })
+            | Command::Etcd(EtcdCommand::RevokeLease { .. })
     )
 }
 
@@ -68,7 +71,10 @@ impl Operation for Propose {
     fn effect(&self) -> Effect {
         // The id of a lease can be granted again, so a second revocation could end another lease.
         let is_repeatable = is_release(&self.command) && !matches!(self.command, Command::Etcd(_));
-        if self.replay.is_some() || is_repeatable || matches!(self.command, Command::HoldLock { .. }) {
+        if self.replay.is_some()
+            || is_repeatable
+            || matches!(self.command, Command::HoldLock { .. } | Command::Lock(LockCommand::Downgrade { .. }))
+        {
             Effect::Idempotent
         } else {
             Effect::Once
@@ -83,6 +89,10 @@ impl Operation for Propose {
             return Lane::Query;
         }
         if is_release(&self.command) { Lane::Release } else { Lane::Write }
+    }
+
+    fn level(&self) -> Level {
+        self.command.level()
     }
 
     fn needs_preparation(&self, node: &Service) -> bool {

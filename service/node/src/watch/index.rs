@@ -53,6 +53,7 @@ impl Topic {
             Change::ClaimQueued { .. }
             | Change::ClaimGranted { .. }
             | Change::ClaimEnded { .. }
+            | Change::ClaimDowngraded { .. }
             | Change::Proclaimed { .. } => claim_of(change).map_or([None, None], |(claim, session)| {
                 [Some(Self::lock(&claim.lock)), session.map(Self::session)]
             }),

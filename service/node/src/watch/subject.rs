@@ -126,6 +126,7 @@ impl Subject {
                 | Change::ClaimEnded { .. }
                 | Change::SetQueued { .. }
                 | Change::SetGranted { .. }
+                | Change::ClaimDowngraded { .. }
                 | Change::Proclaimed { .. }
                 | Change::SessionOwns { .. }
                 | Change::Tree { .. }
@@ -143,6 +144,7 @@ impl Subject {
                 | Change::ConfigDeleted { .. }
                 | Change::SetQueued { .. }
                 | Change::SetGranted { .. }
+                | Change::ClaimDowngraded { .. }
                 | Change::Proclaimed { .. }
                 | Change::SessionOwns { .. }
                 | Change::Tree { .. }
@@ -172,6 +174,7 @@ pub(super) fn claim_of(change: &Change) -> Option<(&ClaimRef, Option<&SessionId>
     let of = match change {
         Change::ClaimQueued { claim, session, .. }
         | Change::ClaimGranted { claim, session, .. }
+        | Change::ClaimDowngraded { claim, session, .. }
         | Change::Proclaimed { claim, session, .. } => Some((claim, Some(session))),
         Change::ClaimEnded { claim, session, .. } => Some((claim, session.as_ref())),
         Change::NamespaceCreated { .. }

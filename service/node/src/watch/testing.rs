@@ -109,7 +109,7 @@ fn is_about(subject: &Subject, change: &Change) -> bool {
             Some((&claim.lock, Some(session)))
         }
         Change::ClaimEnded { claim, session, .. } => Some((&claim.lock, session.as_ref())),
-        Change::Proclaimed { claim, .. } => Some((&claim.lock, None)),
+        Change::ClaimDowngraded { claim, .. } | Change::Proclaimed { claim, .. } => Some((&claim.lock, None)),
         _ => None,
     };
     let claim = claim.filter(|(lock, _)| !lock.lock.is_lock_sets());

@@ -71,6 +71,14 @@ fn field_limits() -> Vec<(&'static str, &'static str, Value)> {
         ("RetentionChange", "versions", number(1, limits::RETAINED_VERSIONS_MAX)),
         ("RetentionChange", "age_ms", number(1, limits::RETAINED_MS_MAX)),
         ("RetentionChange", "bytes", number(1, limits::RETAINED_BYTES_MAX)),
+        ("ClaimRequest", "min_hold_ms", number(0, limits::LOCK_DELAY_MS_MAX)),
+        ("MaintenanceRequest", "for_ms", number(1, limits::MAINTENANCE_MS_MAX)),
+        (
+            "MaintenanceRequest",
+            "reason",
+            narrowed(text(limits::REASON_BYTES_MAX), &json!({ "minLength": 1 })),
+        ),
+        ("MaintenanceRequest", "by", text(limits::LABEL_BYTES_MAX)),
         ("HoldRequest", "min_hold_ms", number(0, limits::LOCK_DELAY_MS_MAX)),
         ("ReleaseRequest", "prefixes", layers()),
         ("ReleaseRequest", "name", id()),
@@ -124,8 +132,7 @@ const ID: &str = "^[A-Za-z0-9][A-Za-z0-9._:-]*$";
 const BASE64: &str = "^([A-Za-z0-9+/]{4})*([A-Za-z0-9+/][AQgw]==|[A-Za-z0-9+/]{2}[AEIMQUYcgkosw048]=)?$";
 
 /// The pattern of a lock or election name.
-pub(super) const LOCK_NAME: &str =
-    r#"(?![ !"]|#$)(?!\.{1,2}(/|$))[^/\x00-\x1f\x7f-\x9f]+(/(?!\.{1,2}(/|$))[^/\x00-\x1f\x7f-\x9f]+)*"#;
+pub(super) const LOCK_NAME: &str = r#"(?![ !"]|#$|\.{1,2}$)[^\x00-\x1f\x7f-\x9f]+"#;
 
 fn lock_name() -> Value {
     json!({ "maxLength": limits::LOCK_NAME_BYTES_MAX, "pattern": format!("^{LOCK_NAME}$") })

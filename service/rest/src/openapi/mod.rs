@@ -116,6 +116,7 @@ fn document(groups: Vec<RouteGroup>) -> Value {
 /// Returns the schemas by name, with the store's limits.
 fn described(mut schemas: Schemas) -> Map<String, Value> {
     let access = reference::<AccessStatus>(&mut schemas);
+    let hold = reference::<holdfast_api::holds::HoldView>(&mut schemas);
     let problem = reference::<MemberProblem>(&mut schemas);
     let value = |schema| serde_json::to_value(schema).expect("a schema is plain data");
     let mut schemas: Map<String, Value> =
@@ -128,6 +129,12 @@ fn described(mut schemas: Schemas) -> Map<String, Value> {
         "items": problem,
     });
     // The same holds for the versions in a history, which come with a `ChangeNote`.
+    schemas["LockView"]["properties"]["hold"] = hold;
+    schemas["ClaimRequest"]["properties"]["min_hold_ms"] = json!({
+        "description": "Minimum hold in milliseconds (locks only). No other claim is granted until this long after the grant of this one.",
+        "type": ["integer", "null"],
+        "format": "int64",
+    });
     let note = schemas["ChangeNote"]["properties"].clone();
     bounds::narrow(&mut schemas["DeletedVersion"]["properties"], &note);
     bounds::narrow(&mut schemas["WrittenVersion"]["allOf"][1]["properties"], &note);

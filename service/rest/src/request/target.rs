@@ -39,7 +39,8 @@ pub(crate) fn restore<B>(request: &mut Request<B>) {
 /// subresource is not guessed at.
 fn with_name_joined(path: &str) -> Option<String> {
     let (namespace, rest) = path.strip_prefix("/v1/namespaces/")?.split_once('/')?;
-    let (kind, rest) = rest.split_once('/').filter(|(kind, _)| matches!(*kind, "locks" | "elections"))?;
+    let (kind, rest) =
+        rest.split_once('/').filter(|(kind, _)| matches!(*kind, "locks" | "holds" | "elections"))?;
     let segments: Vec<&str> = rest.split('/').collect();
     let length = 1 + segments[1..].iter().take_while(|segment| !SUBRESOURCES.contains(segment)).count();
     if length == 1 || segments.contains(&"") {

@@ -145,6 +145,7 @@ fn config_change(change: &Change, revision: Revision) -> Option<ConfigChange> {
         | Change::ClaimEnded { .. }
         | Change::SetQueued { .. }
         | Change::SetGranted { .. }
+        | Change::ClaimDowngraded { .. }
         | Change::Proclaimed { .. }
         | Change::SessionOwns { .. }
         | Change::Tree { .. }
@@ -164,6 +165,14 @@ fn lock_change(change: &Change, revision: Revision) -> Option<LockChange> {
             let (claim, session) = (id(claim), session.as_str().to_owned());
             Some(LockChange::Granted { claim, session, mode, permits, fencing_token: token.as_u64() })
         }
+        // Every client knows this event, and its view of the holders stays right.
+        Change::ClaimDowngraded { claim, session, token } => Some(LockChange::Granted {
+            claim: id(claim),
+            session: session.as_str().to_owned(),
+            mode: holdfast_api::claims::ClaimMode::Shared,
+            permits: None,
+            fencing_token: token.as_u64(),
+        }),
         Change::Proclaimed { claim, session, token, value, content_type } => Some(LockChange::Proclaimed {
             claim: id(claim),
             session: session.as_str().to_owned(),
@@ -228,6 +237,7 @@ fn session_change(change: &Change) -> Option<SessionChange> {
         | Change::ConfigDeleted { .. }
         | Change::SetQueued { .. }
         | Change::SetGranted { .. }
+        | Change::ClaimDowngraded { .. }
         | Change::Proclaimed { .. }
         | Change::SessionOwns { .. }
         | Change::Tree { .. }

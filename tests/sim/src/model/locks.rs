@@ -50,6 +50,11 @@ impl Locks {
             Change::ClaimGranted { claim, session, mode, token } => {
                 self.grant(claim, session.as_str(), *mode, token.as_u64())
             }
+            Change::ClaimDowngraded { claim, .. } => {
+                let before =
+                    self.change(claim, revision).holders.insert(claim.claim.to_string(), LockMode::Shared);
+                check!("L1", before == Some(LockMode::Exclusive), "{claim:?} was downgraded from {before:?}");
+            }
             Change::ClaimEnded { claim, reason, token, .. } => {
                 let (lock, id) = (self.change(claim, revision), claim.claim.as_str());
                 lock.holders.remove(id);

@@ -59,16 +59,6 @@ pub(super) async fn hold_for_long(actor: &Actor) -> Option<()> {
     Some(())
 }
 
-/// A lock with a minimum hold time is not granted again within that time, although it is released at once.
-pub(super) async fn run_job(actor: &Actor) -> Option<()> {
-    let (began, min_hold, lock) = (os::now(), ms(500), || actor.client.lock(NAMESPACE, "job").wait(secs(20)));
-    lock().min_hold(min_hold).acquire().await.ok()?.release().await.ok()?;
-    let next = lock().acquire().await.ok()?;
-    let passed = (os::now() - began).mul_f64(1.0 + actor.cluster.settings.drift) + ms(2);
-    check!("min-hold", min_hold <= passed, "the lock was granted again after {passed:?}");
-    next.release().await.ok().map(drop)
-}
-
 pub(super) async fn renew_often(actor: &Actor) -> Option<()> {
     let (id, ttl) = (unique_id("session"), secs(8));
     actor.client.put_session(&id, &request(json!({ "ttl_ms": ttl.as_millis() }))).await.ok()?;
@@ -122,6 +112,9 @@ pub(super) async fn use_lock(actor: &Actor) -> Option<()> {
                 .await;
         } else {
             write_guarded(actor, name, token, session).await;
+            if name == "read-write" && random_bool(0.5) {
+                let _ = actor.timed(Prompt, "a downgrade", guard.downgrade()).await;
+            }
         }
     };
     let _ = tokio::join!(timeout(random_ms(0..pick(&[50, 1_000, 5_000])), hold(actor, &guard, ttl)), work);

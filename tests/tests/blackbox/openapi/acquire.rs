@@ -81,7 +81,7 @@ impl AcquireRoute<'_> {
 #[tokio::test]
 async fn every_acquire_route_returns_each_documented_outcome() {
     let fixture = RestFixture::shared().await;
-    let routes = routes_with_error("lock-held");
+    let routes = routes_with_error("wait-timeout");
     assert_eq!(routes.len(), 5, "locks and elections in two ways, and lock sets");
     for (number, operation) in routes.into_iter().enumerate() {
         for node in fixture.both().await {

@@ -192,7 +192,8 @@ fn set_stale_guard(sample: &mut SampleRequest<'_>) {
 }
 
 fn set_out_of_range(sample: &mut SampleRequest<'_>) {
-    const BOUNDED: [(&str, &str); 4] = [
+    const BOUNDED: [(&str, &str); 5] = [
+        ("/holds/{lock}", "for_ms"),
         ("/releases", "keep"),
         ("/rollout", "pause_ms"),
         ("/consumers", "wait_ms"),

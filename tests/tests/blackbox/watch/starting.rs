@@ -1,7 +1,7 @@
 //! The positions at which a watch may start, on the leader and on followers.
 
 use anyhow::{Context, Result, ensure};
-use holdfast_tests::harness::{Metrics, Polled, poll};
+use holdfast_tests::harness::{Metrics, Polled, SentEvent, cpu, poll};
 use reqwest::Method;
 
 use crate::watch::fixture::{EVENT_TIMEOUT, WatchFixture, code, id_of, start_position};
@@ -133,5 +133,34 @@ async fn a_stream_resumes_from_local_state_without_a_leader() -> Result<()> {
     );
     let mut stale = nodes.open_after(1, &format!("{WATCH}?initial=state&consistency=stale"), None).await?;
     ensure!(stale.next_within(EVENT_TIMEOUT).await?.kind == "state", "no state without a leader");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_watch_that_waits_for_memory_keeps_its_client_and_gets_its_turn() -> Result<()> {
+    let _cpu = cpu::all().await;
+    let nodes = WatchFixture::start(1, &[]).await?;
+    for key in 0..8 {
+        nodes.put(&format!("large/{key}"), vec![b'x'; 1 << 20]).await?;
+    }
+    let target = format!("{WATCH}?initial=state");
+    let is_waiting = |event: &SentEvent| event.kind == "state" && event.data.contains(r#""items":[]"#);
+    // Each of these reads one page, and then keeps the memory of a later one.
+    let mut stalled = Vec::new();
+    let mut waiting = loop {
+        let mut stream = nodes.open(&target).await?;
+        if is_waiting(&stream.next_within(EVENT_TIMEOUT).await?) {
+            break stream;
+        }
+        stalled.push(stream);
+        ensure!(stalled.len() < 100, "no watch had to wait");
+    };
+    drop(stalled);
+    let mut items = 0;
+    while items < 8 {
+        let event = waiting.next_within(EVENT_TIMEOUT).await?;
+        ensure!(event.kind == "state", "{event:?}");
+        items += event.data.matches("large/").count();
+    }
     Ok(())
 }

@@ -12,7 +12,7 @@ use crate::domain::{
     Fault, Guard, Proclaim, PutConfig, RollbackConfig, RollbackPrefix, SetSchema, Table, Tables, Txn, TxnOp,
     View, WaitRef, WriteBatch, tables::key, tables::record,
 };
-use crate::domain::{Erase, HistoryCommand, TreeAction, TreeCommand};
+use crate::domain::{Erase, HistoryCommand, LockCommand, Maintenance, TreeAction, TreeCommand};
 use crate::domain::{ReleaseAction, ReleaseCommand};
 use crate::{ConfigKey, NamespaceName, SessionId};
 
@@ -129,8 +129,11 @@ impl<T: Tables> Check<'_, T> {
             | Command::Access(_) => self.need(&Need::Admin),
             // A repeated creation renews the session.
             Command::CreateSession { id, spec: _ } => self.session(id).and_then(|()| self.contents(id)),
-            Command::EndSession { id } => self.session(id),
-            Command::Acquire(Acquire { claim, owner, mode: _, if_held: _, label: _ }) => {
+            Command::EndSession { id } | Command::Lock(LockCommand::Forfeit { session: id }) => {
+                self.session(id)
+            }
+            Command::Acquire(acquire) | Command::Lock(LockCommand::Acquire { acquire, min_hold_ms: _ }) => {
+                let Acquire { claim, owner, mode: _, if_held: _, label: _ } = acquire;
                 self.need(&Need::lock(Verb::Acquire, &claim.lock))?;
                 match owner {
                     ClaimOwner::Session(id) => self.session(id)?,
@@ -151,9 +154,12 @@ impl<T: Tables> Check<'_, T> {
             Command::Release { claim } | Command::CancelWait(WaitRef { claim, enqueued: _ }) => {
                 self.release(claim)
             }
-            Command::ForceRelease { lock, token: _, reason: _ } => self.need(&Need::lock(Verb::Break, lock)),
+            Command::ForceRelease { lock, token: _, reason: _ }
+            | Command::Lock(LockCommand::Close(Maintenance { lock, for_ms: _, by: _, reason: _ })) => {
+                self.need(&Need::lock(Verb::Break, lock))
+            }
             Command::Proclaim(proclaim) => self.proclaim(proclaim),
-            Command::HoldLock { claim, min_hold_ms: _ } => {
+            Command::HoldLock { claim, min_hold_ms: _ } | Command::Lock(LockCommand::Downgrade { claim }) => {
                 self.need(&Need::lock(Verb::Acquire, &claim.lock)).and_then(|()| self.release(claim))
             }
             Command::History(HistoryCommand::Release(ReleaseCommand { namespace, prefix, action })) => {

@@ -68,6 +68,9 @@ impl<T: Tables> Entry<'_, '_, T> {
             AccessChange::Put(record) => {
                 self.policy.check_put(record).map_err(Rejection::InvalidAccess)?;
                 if self.meta.level < record.level() {
+                    if let Some(error) = record.error_below_level_5() {
+                        return Err(Rejection::InvalidAccess(error));
+                    }
                     let why = if record.level() == crate::domain::Level::ETCD {
                         "a rule for keys that are not paths needs cluster level 3"
                     } else {

@@ -16,8 +16,8 @@ use crate::domain::keys::config::ConfigHead;
 use crate::domain::replay::Replay;
 use crate::domain::tables::key::{KeyRange, KeyReader};
 use crate::domain::{
-    ClaimOwner, ClaimRef, Command, EtcdCommand, Fault, Table, Tables, TreeAction, TreeCommand, View,
-    locks::claim, tables::key, tables::record,
+    ClaimOwner, ClaimRef, Command, EtcdCommand, Fault, LockCommand, Table, Tables, TreeAction, TreeCommand,
+    View, locks::claim, tables::key, tables::record,
 };
 use crate::limits::{
     ACCOUNT_REPLAY_BYTES_MAX, ACCOUNT_REPLAY_RECORDS_MAX, COUNTED_KEYS_PER_ENTRY_MAX, DROPPED_PER_ENTRY_MAX,
@@ -117,8 +117,14 @@ impl<T: Tables> View<'_, T> {
             }
             Command::CreateSession { id, spec: _ } if self.session(id)?.is_some() => Ok(None),
             Command::CreateSession { .. } => self.exceeded_by_session(limits),
-            Command::Acquire(acquire) if claim::known(self.tables(), &acquire.claim)?.is_some() => Ok(None),
-            Command::Acquire(acquire) => {
+            Command::Lock(LockCommand::Close(close)) if self.hold(&close.lock)?.is_some() => Ok(None),
+            Command::Lock(LockCommand::Close(close)) => {
+                self.exceeded_by_claims(policy, &close.lock.namespace, 1)
+            }
+            Command::Acquire(acquire) | Command::Lock(LockCommand::Acquire { acquire, .. }) => {
+                if claim::known(self.tables(), &acquire.claim)?.is_some() {
+                    return Ok(None);
+                }
                 if matches!(acquire.owner, ClaimOwner::OwnSession { .. })
                     && let Some(exceeded) = self.exceeded_by_session(limits)?
                 {
@@ -163,6 +169,7 @@ impl<T: Tables> View<'_, T> {
             | Command::Proclaim(_)
             | Command::SetSchema(_)
             | Command::HoldLock { .. }
+            | Command::Lock(LockCommand::Downgrade { .. } | LockCommand::Forfeit { .. })
             | Command::History(_)
             | Command::Access(_) => Ok(None),
         }

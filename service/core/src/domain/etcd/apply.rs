@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use crate::domain::entry::Entry;
 use crate::domain::{
-    EtcdCommand, Fault, Level, Outcome, Rejection, SessionSpec, Success, Table, Tables, tables::key,
+    EndReason, EtcdCommand, Fault, Level, Outcome, Rejection, SessionSpec, Success, Table, Tables,
+    tables::key,
 };
 use crate::{NamespaceName, NodeId, Revision, SessionId};
 
@@ -23,7 +24,7 @@ impl<T: Tables> Entry<'_, '_, T> {
                 if self.session(&id)?.is_none() {
                     return Ok(Err(Rejection::SessionNotFound));
                 }
-                self.end_session(&id)
+                self.end_session(&id, EndReason::Released)
             }
             EtcdCommand::Compact { namespace, revision } => self.raise_floor(namespace, *revision),
             EtcdCommand::Advertise { node, url } => {

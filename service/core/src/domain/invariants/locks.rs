@@ -6,7 +6,7 @@ use super::state::DecodedState;
 use super::{Invariant, Violations};
 use crate::domain::locks::claim::{Claim, ClaimStatus, ClaimTarget};
 use crate::domain::locks::lock::Lock;
-use crate::domain::{ClaimRef, LockKind, LockRef};
+use crate::domain::{ClaimRef, Level, LockKind, LockRef};
 use crate::{ClaimId, FencingToken, LockName, Revision};
 
 pub(super) fn check(state: &DecodedState, violations: &mut Violations) {
@@ -14,6 +14,7 @@ pub(super) fn check(state: &DecodedState, violations: &mut Violations) {
     check_claims(state, violations);
     check_places(state, violations);
     check_locks(state, violations);
+    check_holds(state, violations);
     check_reach(state, violations);
     check_heads(state, violations);
     check_sets(state, violations);
@@ -126,6 +127,26 @@ fn check_locks(state: &DecodedState, violations: &mut Violations) {
     for (due, lock) in &state.lock_delays {
         violations.expect(state.locks.contains_key(lock), Invariant::DelayIndexed, || {
             format!("a delay until {due:?} runs for {lock:?}, which has no row")
+        });
+    }
+}
+
+fn check_holds(state: &DecodedState, violations: &mut Violations) {
+    let has_rows = !state.holds.is_empty() || !state.queued_holds.is_empty();
+    violations.expect(state.meta.level >= Level::HOLDS || !has_rows, Invariant::TablesWithinLevel, || {
+        format!("a cluster of {:?} has holds", state.meta.level)
+    });
+    for (lock_ref, holds) in &state.holds {
+        let until = state.locks.get(lock_ref).and_then(|lock| lock.delay_until);
+        violations.expect(until.is_some() && until == holds.end(), Invariant::DelayIndexed, || {
+            format!("{lock_ref:?} is closed until {until:?}, and has {holds:?}")
+        });
+    }
+    for claim_ref in state.queued_holds.keys() {
+        let is_queued =
+            matches!(state.claims.get(claim_ref), Some(Claim { status: ClaimStatus::Queued { .. }, .. }));
+        violations.expect(is_queued, Invariant::PlaceHasClaim, || {
+            format!("{claim_ref:?} has a minimum hold for its grant, but does not wait")
         });
     }
 }

@@ -15,6 +15,7 @@ use crate::domain::keys::config::{ConfigHead, ConfigVersion};
 use crate::domain::keys::note::NoteRow;
 use crate::domain::locks::claim::{Claim, KnownClaim};
 use crate::domain::locks::election::ElectionValue;
+use crate::domain::locks::hold::Holds;
 use crate::domain::locks::holders::Grant;
 use crate::domain::locks::lock::{Lock, PositionRow};
 use crate::domain::namespace::Namespace;
@@ -50,6 +51,8 @@ pub(super) struct DecodedState {
     pub(super) session_claim_tombstones: BTreeSet<(SessionId, Revision, ClaimRef)>,
     pub(super) ages: Vec<Age>,
     pub(super) lock_delays: BTreeSet<(LogTime, LockRef)>,
+    pub(super) holds: BTreeMap<LockRef, Holds>,
+    pub(super) queued_holds: BTreeMap<ClaimRef, u64>,
     pub(super) heads: BTreeMap<ConfigRef, ConfigHead>,
     pub(super) versions: BTreeMap<ConfigRef, BTreeMap<Revision, ConfigVersion>>,
     pub(super) replays: BTreeMap<[u8; 32], Replay>,
@@ -172,6 +175,8 @@ impl DecodedState {
                 row.open::<()>()?;
                 self.lock_delays.insert((k.time()?, k.last_lock()?));
             }
+            Table::Hold => drop(self.holds.insert(k.last_lock()?, row.open()?)),
+            Table::QueuedHold => drop(self.queued_holds.insert(k.last_claim()?, row.open()?)),
             Table::ConfigHead => drop(self.heads.insert(k.last_config()?, row.open()?)),
             Table::ConfigVersion => {
                 let (config, revision) = (k.config()?, k.revision()?);

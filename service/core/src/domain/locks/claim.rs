@@ -151,6 +151,9 @@ impl<T: Tables> Entry<'_, '_, T> {
         let at_once = at_once || self.bugs().queue_passed && lock.admits(*mode);
         let wait = match if_held {
             IfHeld::Refuse if !at_once => {
+                if let Some(rejection) = self.check_hold(&claim_ref.lock, &lock)? {
+                    return Ok(Err(rejection));
+                }
                 let (now, max) = (self.meta.time, HOLDERS_SHOWN_MAX);
                 let holders = holders_of(self.rows, &claim_ref.lock, &lock, now, max)?;
                 let (queued, delay_remaining_ms) = (lock.queued, lock.delay_remaining_ms(self.meta.time));
@@ -346,13 +349,20 @@ impl<T: Tables> Entry<'_, '_, T> {
         Ok(Ok(Success::Released))
     }
 
-    /// Ends the claim that holds a lock with this token.
+    /// Ends the claim that holds a lock with this token, and lifts the hold that has it.
     pub(crate) fn force_release(&mut self, lock: &LockRef, token: FencingToken) -> Result<Outcome, Fault> {
         if self.namespace(&lock.namespace)?.is_none() {
             return Ok(Err(Rejection::NamespaceNotFound));
         }
+        let lifted = self.lift_hold(lock, token)?;
         let Some(claim) = self.claim_with_token(lock, token)? else {
-            let held = self.tokens_of(lock)?;
+            if let Some((claim, session)) = lifted {
+                let claim = ClaimRef { lock: lock.clone(), claim };
+                return Ok(Ok(Success::ForceReleased { claim, session, revision: self.take_revision() }));
+            }
+            let mut held = self.tokens_of(lock)?;
+            let of_hold = self.view().hold(lock)?.map(|hold| hold.token);
+            held.extend(of_hold.filter(|token| !held.contains(token)));
             return Ok(Err(Rejection::TokenMismatch { held }));
         };
         let claim_ref = ClaimRef { lock: lock.clone(), claim };
@@ -495,7 +505,7 @@ impl<T: Tables> Entry<'_, '_, T> {
                 lock.holders.remove(self.rows, lock_ref, token)?;
                 lock.taken -= mode.units();
                 if 0 < delay_ms {
-                    self.close_lock(lock_ref, &mut lock, delay_ms)?;
+                    self.delay_lock(lock_ref, &mut lock, self.meta.time.after_ms(delay_ms))?;
                 }
                 self.forget_value(lock_ref, token)?;
                 Some(token)
@@ -503,6 +513,7 @@ impl<T: Tables> Entry<'_, '_, T> {
             ClaimStatus::Queued { enqueued, .. } => {
                 self.rows.delete(Table::Queue, key::queue(lock_ref, enqueued));
                 lock.queued -= 1;
+                self.take_queued_hold(claim_ref)?;
                 None
             }
         };

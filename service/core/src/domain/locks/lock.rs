@@ -48,7 +48,7 @@ pub(crate) struct Lock {
     /// The low-water mark of the queue, so that scans skip deleted rows. Invariant: no queue row is
     /// older.
     pub(crate) queue_from: Revision,
-    /// The end of the lock delay. Invariant: set exactly while the lock is in the index of running
+    /// The end of its lock delay and holds. Invariant: set exactly while the lock is in the index of running
     /// delays.
     pub(crate) delay_until: Option<LogTime>,
     /// The moment at which it became idle. Invariant: set exactly while it has no holders, waiters
@@ -265,30 +265,34 @@ impl<T: Tables> Entry<'_, '_, T> {
         Ok(())
     }
 
-    /// Starts or extends a lock delay, with the duration that the session which lost the lock
-    /// requested.
-    pub(crate) fn close_lock(
+    /// Closes a lock until a time, or opens it. The caller writes its row.
+    pub(super) fn close_until(
         &mut self,
         lock_ref: &LockRef,
         lock: &mut Lock,
-        delay_ms: u64,
+        until: Option<LogTime>,
     ) -> Result<(), Fault> {
-        let due = self.meta.time.after_ms(delay_ms);
-        match lock.delay_until {
-            Some(running) if due <= running => return Ok(()),
-            Some(running) => self.rows.delete(Table::LockDelay, key::lock_delay(running, lock_ref)),
-            None => {
-                self.update_namespace(&lock_ref.namespace, |namespace| namespace.lock_delays += 1)?;
-                self.meta.counters.lock_delays += 1;
-            }
+        if lock.delay_until == until {
+            return Ok(());
         }
-        lock.delay_until = Some(due);
-        self.rows.put(Table::LockDelay, key::lock_delay(due, lock_ref), &());
-        self.oldest.lock_delay = self.oldest.lock_delay.min(due);
+        if let Some(running) = std::mem::replace(&mut lock.delay_until, until) {
+            self.rows.delete(Table::LockDelay, key::lock_delay(running, lock_ref));
+        } else {
+            self.update_namespace(&lock_ref.namespace, |namespace| namespace.lock_delays += 1)?;
+            self.meta.counters.lock_delays += 1;
+        }
+        if let Some(due) = until {
+            self.rows.put(Table::LockDelay, key::lock_delay(due, lock_ref), &());
+            self.oldest.lock_delay = self.oldest.lock_delay.min(due);
+        } else {
+            self.update_namespace(&lock_ref.namespace, |namespace| namespace.lock_delays -= 1)?;
+            self.meta.counters.lock_delays -= 1;
+            self.forget_holds(lock_ref)?;
+        }
         Ok(())
     }
 
-    /// Ends the lock delays that are due, most overdue first.
+    /// Ends the lock delays and holds that are due, most overdue first.
     pub(crate) fn end_due_lock_delays(&mut self) -> Result<(), Fault> {
         if self.meta.counters.lock_delays == 0 || self.meta.time < self.oldest.lock_delay {
             return Ok(());
@@ -296,24 +300,22 @@ impl<T: Tables> Entry<'_, '_, T> {
         // One extra row shows when the next delay is due.
         let limit = DUE_DELAYS_PER_ENTRY_MAX + 1;
         let rows = self.rows.oldest(Index::LockDelays, limit)?;
+        // A grant below may start a minimum hold, which these rows lack. It lowers the bound too.
+        self.oldest.lock_delay = OldestTimes::NEVER;
         for (at, (key, value)) in rows.into_iter().enumerate() {
             record::open::<()>(Table::LockDelay, &key, &value)?;
             let mut reader = KeyReader::new(Table::LockDelay, &key);
             let (due, lock_ref) = (reader.time()?, reader.last_lock()?);
-            self.oldest.lock_delay = due;
             if self.meta.time < due || DUE_DELAYS_PER_ENTRY_MAX <= at {
+                self.oldest.lock_delay = self.oldest.lock_delay.min(due);
                 return Ok(());
             }
-            self.rows.delete(Table::LockDelay, key);
-            self.meta.counters.lock_delays -= 1;
-            self.update_namespace(&lock_ref.namespace, |namespace| namespace.lock_delays -= 1)?;
             let mut lock = self.used_lock(&lock_ref)?;
-            lock.delay_until = None;
+            self.close_until(&lock_ref, &mut lock, None)?;
             self.put_lock(&lock_ref, &lock);
             self.unsettled.insert(lock_ref);
             self.settle_locks()?;
         }
-        self.oldest.lock_delay = OldestTimes::NEVER;
         Ok(())
     }
 
@@ -332,7 +334,7 @@ impl<T: Tables> Entry<'_, '_, T> {
                     recheck = self.grant_set(&head)?;
                     break;
                 }
-                self.grant_head(&mut lock, head);
+                self.grant_head(&mut lock, head)?;
             }
             if recheck {
                 continue;
@@ -380,7 +382,7 @@ impl<T: Tables> Entry<'_, '_, T> {
     }
 
     /// Grants the head of a queue, at a revision of its own; the caller puts the lock's row.
-    pub(crate) fn grant_head(&mut self, lock: &mut Lock, head: QueueHead) -> FencingToken {
+    pub(crate) fn grant_head(&mut self, lock: &mut Lock, head: QueueHead) -> Result<FencingToken, Fault> {
         let QueueHead { claim_ref, mut claim, place } = head;
         let token = FencingToken::of_grant(self.take_next_revision());
         self.rows.delete(Table::Queue, place);
@@ -389,9 +391,12 @@ impl<T: Tables> Entry<'_, '_, T> {
         self.hold(&claim_ref, lock, mode, token);
         claim.status = ClaimStatus::Held { token, since: self.meta.time };
         self.put_claim(&claim_ref, &claim);
+        if let Some(min_hold_ms) = self.take_queued_hold(&claim_ref)? {
+            self.begin_minimum_hold(&claim_ref, &claim, lock, min_hold_ms)?;
+        }
         let granted = Change::ClaimGranted { claim: claim_ref, session: claim.session, mode, token };
         self.emit(token.revision(), granted);
-        token
+        Ok(token)
     }
 
     /// Makes a claim a holder; the caller puts the lock's and the claim's rows.

@@ -64,6 +64,9 @@ impl<T: Tables> Entry<'_, '_, T> {
             if !lock.admits_at_once(*mode) {
                 at_once = false;
                 if matches!(if_held, IfHeld::Refuse) {
+                    if let Some(rejection) = self.check_hold(&lock_ref, &lock)? {
+                        return Ok(Err(rejection));
+                    }
                     let (now, max) = (self.meta.time, HOLDERS_SHOWN_MAX);
                     let holders = holders_of(self.rows, &lock_ref, &lock, now, max)?;
                     let (queued, delay_remaining_ms) = (lock.queued, lock.delay_remaining_ms(self.meta.time));
@@ -208,7 +211,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         let mut last = FencingToken::default();
         for (mut lock, part) in heads {
             let lock_ref = part.claim_ref.lock.clone();
-            last = self.grant_head(&mut lock, part);
+            last = self.grant_head(&mut lock, part)?;
             self.put_lock(&lock_ref, &lock);
             self.unsettled.insert(lock_ref);
         }

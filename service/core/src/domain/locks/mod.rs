@@ -1,9 +1,11 @@
 //! Locks, elections and lock sets, and their claims.
 
 pub(super) mod claim;
+pub(super) mod command;
 pub(super) mod deadlock;
+mod downgrade;
 pub(super) mod election;
+pub(super) mod hold;
 pub(super) mod holders;
 pub(super) mod lock;
 pub(super) mod lock_set;
-mod min_hold;

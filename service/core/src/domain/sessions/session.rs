@@ -153,10 +153,10 @@ impl<T: Tables> Entry<'_, '_, T> {
     /// Ends a session. A reserved id that is not live gets no tombstone: the store never issues one
     /// twice, and a tombstone for a future revision would conflict with the claim that gets that
     /// id.
-    pub(crate) fn end_session(&mut self, id: &SessionId) -> Result<Outcome, Fault> {
+    pub(crate) fn end_session(&mut self, id: &SessionId, reason: EndReason) -> Result<Outcome, Fault> {
         if let Some(session) = self.session(id)? {
             let revision = self.take_revision();
-            self.close_session(id, session, EndReason::Released, revision)?;
+            self.close_session(id, session, reason, revision)?;
             return Ok(Ok(Success::SessionEnded));
         }
         if id.is_reserved() || self.session_tombstone(id)?.is_some() {

@@ -69,6 +69,8 @@ const fn lifecycle(table: Table) -> RowLifecycle {
         | Table::ZnodeChildren
         | Table::DueContainer
         | Table::TreeSession
+        | Table::Hold
+        | Table::QueuedHold
         | Table::Compacted => RowLifecycle::Changes,
         Table::Holder
         | Table::Queue

@@ -105,11 +105,15 @@ pub enum Table {
     DueContainer = 0x2f,
     /// The id of a ZooKeeper session → its password and its connection.
     TreeSession = 0x30,
+    /// (namespace, lock) → the holds of a closed lock. From here on, tables need level 5.
+    Hold = 0x31,
+    /// (namespace, lock, claim) → the minimum hold that a queued claim has asked for.
+    QueuedHold = 0x32,
 }
 
 impl Table {
     /// All tables, in the order of their numbers.
-    pub const ALL: [Self; 48] = [
+    pub const ALL: [Self; 50] = [
         Self::Meta,
         Self::Namespace,
         Self::Session,
@@ -158,6 +162,8 @@ impl Table {
         Self::ZnodeChildren,
         Self::DueContainer,
         Self::TreeSession,
+        Self::Hold,
+        Self::QueuedHold,
     ];
 
     /// The table's number on disk.

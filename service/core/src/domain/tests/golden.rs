@@ -194,6 +194,7 @@ const fn command_name(command: &Command) -> &'static str {
         | Command::Etcd(_)
         | Command::Tree(_)
         | Command::HoldLock { .. }
+        | Command::Lock(_)
         | Command::History(_)
         | Command::Annotated { .. } => LATER_LEVEL,
     }
@@ -348,6 +349,7 @@ const fn outcome_name(outcome: &Outcome) -> &'static str {
             | Success::Connected { .. }
             | Success::Znodes(_)
             | Success::Import { .. }
+            | Success::Closed { .. }
             | Success::Done
             | Success::EtcdTxn(_) => LATER_LEVEL,
         },
@@ -392,6 +394,8 @@ const fn outcome_name(outcome: &Outcome) -> &'static str {
             | Rejection::Tree(_)
             | Rejection::LeaseCannotClaim
             | Rejection::Release(_)
+            | Rejection::LockClosed { .. }
+            | Rejection::CannotDowngrade
             | Rejection::TooManySecretPrefixes
             | Rejection::NotValidated => LATER_LEVEL,
         },

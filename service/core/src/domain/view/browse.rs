@@ -25,7 +25,7 @@ fn config_row(namespace: &NamespaceName, text: &str) -> Vec<u8> {
 }
 
 impl<T: Tables> View<'_, T> {
-    /// Lists the locks or the elections that have claims, or only those that have waiters, with one seek for each.
+    /// Lists the locks or the elections that have claims or holds, or only those that have waiters, with one seek for each.
     pub fn claimed_locks(
         &self,
         namespace: &NamespaceName,
@@ -34,7 +34,7 @@ impl<T: Tables> View<'_, T> {
         after: Option<&LockName>,
         limit: usize,
     ) -> Result<Page<LockName, LockName>, Fault> {
-        let table = if only_queued { Table::Queue } else { Table::Claim };
+        let tables: &[Table] = if only_queued { &[Table::Queue] } else { &[Table::Claim, Table::Hold] };
         let row = |text: &str| key::text_prefix(namespace, text);
         let mut range = if are_elections {
             KeyRange::prefix(row(&format!("{ELECTION_MARK}{prefix}")))
@@ -48,11 +48,18 @@ impl<T: Tables> View<'_, T> {
                 // The rows of a lock continue its name with a NUL.
                 range = range.not_before(&row(&format!("{last}\u{1}")));
             }
-            let Some(found) = self.first_key(table, &range)? else { return Ok(Page { items, next: None }) };
+            let mut firsts = Vec::new();
+            for &table in tables {
+                if let Some(row) = self.first_key(table, &range)? {
+                    let mut reader = KeyReader::new(table, &row);
+                    firsts.push(if table == Table::Hold { reader.last_lock()? } else { reader.lock()? });
+                }
+            }
+            let Some(found) = firsts.into_iter().min() else { return Ok(Page { items, next: None }) };
             if limit <= items.len() {
                 return Ok(Page { next: items.last().cloned(), items });
             }
-            items.push(KeyReader::new(table, &found).lock()?.lock);
+            items.push(found.lock);
         }
     }
 

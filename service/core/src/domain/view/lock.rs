@@ -334,8 +334,11 @@ impl<T: Tables> View<'_, T> {
         let mut page = page.continued(|last| last.lock.clone());
         // An idle lock from before the namespace was created again was never granted in this one.
         page.items.retain(|lock| {
-            let LockSummary { lock: _, holders, queued, last_token, delay_remaining_ms: _ } = lock;
-            *holders != 0 || *queued != 0 || *last_token != FencingToken::default()
+            let LockSummary { lock: _, holders, queued, last_token, delay_remaining_ms } = lock;
+            *holders != 0
+                || *delay_remaining_ms != 0
+                || *queued != 0
+                || *last_token != FencingToken::default()
         });
         Ok(page)
     }

@@ -4,7 +4,7 @@
 
 use super::KEYS;
 use crate::ConfigKey;
-use crate::domain::{Erase, HistoryCommand, KeySpan, Retention, Trim};
+use crate::domain::{Erase, HistoryCommand, KeySpan, LockCommand, Maintenance, Retention, Trim};
 use crate::domain::{NewRelease, ReleaseAction, ReleaseCommand, RolloutAction, RolloutStep};
 use std::ops::Range;
 
@@ -76,6 +76,10 @@ generators! {
     Command::History(HistoryCommand::MarkSecret { .. }) => 1, |g| Command::History(HistoryCommand::MarkSecret { namespace: g.namespace(), prefix: "a".to_owned(), is_secret: g.random.percent(60) });
     Command::HoldLock { .. } => 3, |g| Command::HoldLock { claim: g.some_claim(), min_hold_ms: g.random.below(50_000) };
     Command::Tree(_) => 12, Generator::tree_command;
+    Command::Lock(LockCommand::Acquire { .. }) => 10, |g| Command::Lock(LockCommand::Acquire { acquire: g.acquire(), min_hold_ms: g.random.below(3_000) });
+    Command::Lock(LockCommand::Close(_)) => 3, Generator::close_lock;
+    Command::Lock(LockCommand::Downgrade { .. }) => 5, |g| Command::Lock(LockCommand::Downgrade { claim: g.some_claim() });
+    Command::Lock(LockCommand::Forfeit { .. }) => 2, |g| Command::Lock(LockCommand::Forfeit { session: g.some_session() });
 }
 
 /// Like [`history`](super::history), with every command. The cluster passes through each level.
@@ -115,7 +119,11 @@ fn history(seed: u64, len: usize, tree_quarters: usize) -> Vec<(LeaderId, Propos
             && (before < applied.revision || matches!(command, Command::Compact(_)))
             && !matches!(
                 command,
-                Command::Access(_) | Command::SetSchema(_) | Command::History(_) | Command::Tree(_)
+                Command::Access(_)
+                    | Command::SetSchema(_)
+                    | Command::History(_)
+                    | Command::Tree(_)
+                    | Command::Lock(_)
             );
         applied.outcome.iter().for_each(|success| generator.tree.follow(success));
         let command = if is_followed { command.clone() } else { Command::Tick };
@@ -199,6 +207,15 @@ impl Generator {
         };
         let requester = Requester { actor, is_enforced: self.random.percent(90) };
         Command::As { requester, command: Box::new(command) }
+    }
+
+    fn close_lock(&mut self) -> Command {
+        Command::Lock(LockCommand::Close(Maintenance {
+            lock: self.acquire().claim.lock,
+            for_ms: self.random.below(3_000),
+            by: CALLERS[self.random.index(2)].to_owned(),
+            reason: "why".to_owned(),
+        }))
     }
 
     fn set_schema(&mut self) -> Command {

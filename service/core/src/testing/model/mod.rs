@@ -335,6 +335,7 @@ impl Model {
             | Command::Access(_)
             | Command::Tree(_)
             | Command::HoldLock { .. }
+            | Command::Lock(_)
             | Command::History(_)
             | Command::SetSchema(_) => {
                 panic!("the model has no access control, schemas or trims")

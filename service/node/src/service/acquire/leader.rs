@@ -2,7 +2,7 @@
 
 use holdfast_core::SessionId;
 use holdfast_core::access::Requester;
-use holdfast_core::domain::{ClaimRef, Command, Rejection, Success, WaitRef};
+use holdfast_core::domain::{ClaimRef, Command, Level, Rejection, Success, WaitRef};
 use serde::{Deserialize, Serialize};
 
 use crate::service::acquire::ended;
@@ -85,6 +85,10 @@ impl Operation for Enqueue {
         Lane::Write
     }
 
+    fn level(&self) -> Level {
+        self.acquisition.command().level()
+    }
+
     async fn execute(&self, leader: &Service, requester: &Requester) -> Result<Revised<Acquired>> {
         if let (Acquisition::Claim(acquire), Some(_)) = (&self.acquisition, self.request)
             && leader.waits.has_rival(&acquire.claim)
@@ -143,6 +147,10 @@ impl Operation for Requeue {
 
     fn lane(&self) -> Lane {
         Lane::Write
+    }
+
+    fn level(&self) -> Level {
+        self.enqueue.level()
     }
 
     async fn execute(&self, leader: &Service, requester: &Requester) -> Result<Revised<Acquired>> {

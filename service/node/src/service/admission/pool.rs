@@ -124,7 +124,7 @@ impl Flow {
     /// Waits for units, behind the earlier requests of this flow.
     pub(super) async fn take(self, units: usize) -> Option<Charge> {
         // A request that is cancelled may have held up smaller ones.
-        let _on_drop = scopeguard::guard(&self, |flow| dispatch(flow.state()));
+        let _on_drop = scopeguard::guard((), |()| dispatch(self.state()));
         let (sender, granted) = oneshot::channel();
         {
             let mut state = self.state();

@@ -28,8 +28,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use holdfast_core::access::Requester;
+use holdfast_core::domain::Level;
 use holdfast_core::{NodeId, Revision};
-use holdfast_raft::ForwardError;
+use holdfast_raft::{ForwardError, LevelUnsupported, ProposeError};
 use holdfast_runtime::seeded_bugs::{self, SeededBug};
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
@@ -41,8 +42,8 @@ use self::serve::Remainders;
 use crate::service::route::{Effect, Executor};
 use crate::service::{Caller, Result, Service, ServiceError};
 use crate::service::{
-    acquire, browse, cluster, etcd, history, kv, locks, namespaces, prefix, read, report, schema, sessions,
-    write,
+    acquire, browse, cluster, etcd, history, holds, kv, locks, namespaces, prefix, read, report, schema,
+    sessions, write,
 };
 
 pub(super) const NO_RESPONSE: &str = "the request was forwarded to the leader, but no response arrived";
@@ -69,6 +70,11 @@ pub(super) trait Operation: Tagged {
     fn effect(&self) -> Effect;
 
     fn lane(&self) -> Lane;
+
+    /// Returns the cluster level that its command needs.
+    fn level(&self) -> Level {
+        Level::FIRST
+    }
 
     /// Returns whether the leader has work to do before it can propose it, as far as this node can tell.
     fn needs_preparation(&self, _node: &Service) -> bool {
@@ -125,6 +131,7 @@ operations! {
     17 => super::local_apply::ProposeForFollower,
     18 => super::releases::RecordReport,
     19 => acquire::Requeue,
+    20 => holds::CloseLock,
     31 => read::FollowerReadIndex,
     32 => namespaces::GetNamespace,
     33 => namespaces::ListNamespaces,
@@ -151,6 +158,7 @@ operations! {
     54 => super::ListReleases,
     55 => super::GetReleaseStatus,
     56 => super::GetZnode,
+    57 => holds::GetHolds,
     60 => browse::InspectLock,
     61 => browse::BrowseLocks,
     62 => browse::ContendedLocks,
@@ -293,6 +301,10 @@ impl Service {
         match executor {
             Executor::Local(_) => operation.execute(self, caller.requester()).await,
             Executor::Remote { node, term, .. } => {
+                let level = operation.level();
+                if level >= Level::HOLDS && level > self.raft.cluster_level() {
+                    Box::pin(self.check_leader_level(node, level)).await?;
+                }
                 let mut lane = operation.lane();
                 if lane == Lane::Write && operation.needs_preparation(self) {
                     lane = Lane::Bulk;
@@ -309,6 +321,14 @@ impl Service {
                 result
             }
         }
+    }
+
+    /// Checks that the leader can decode a command. Otherwise it would reject it as it rejects a term that it does not know.
+    async fn check_leader_level(&self, leader: NodeId, level: Level) -> Result<()> {
+        let silent = || ServiceError::no_leader("the leader did not respond; nothing was changed");
+        let report = self.raft.level_report_of(leader).await.ok_or_else(silent)?;
+        LevelUnsupported::check(level, [report])
+            .map_err(|why| ServiceError::of_proposal(ProposeError::LevelUnsupported(why), false))
     }
 
     /// Sends an operation to the leader once. Also returns the leader's revision, if it responded.

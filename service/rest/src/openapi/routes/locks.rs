@@ -2,10 +2,14 @@
 
 use holdfast_api::ErrorCode;
 use holdfast_api::claims::{ClaimRequest, ClaimView};
+use holdfast_api::holds::{HoldView, MaintenanceRequest};
 use holdfast_api::lock_sets::{LockSetRequest, LockSetView, SetLock};
-use holdfast_api::locks::{EtcdLockList, ForceReleaseRequest, ForceReleaseView, LockList, LockView};
+use holdfast_api::locks::{
+    EtcdLockList, ForceReleaseRequest, ForceReleaseView, HoldRequest, LockList, LockView,
+};
 use holdfast_api::query::{EventsQuery, ListQuery};
 use holdfast_api::watch::{LockChange, LockStateEvent};
+use serde_json::json;
 
 use super::{golden, sent, stream};
 use crate::openapi::route::Route;
@@ -26,6 +30,7 @@ pub(super) fn request() -> ClaimRequest {
 /// Adds the errors that all acquire routes share.
 pub(super) fn errors(route: Route) -> Route {
     route.adds_data().errors(&[
+        ErrorCode::NotCaughtUp,
         ErrorCode::SessionNotFound,
         ErrorCode::SessionExpired,
         ErrorCode::ClaimEnded,
@@ -77,6 +82,7 @@ pub(super) fn routes() -> Vec<Route> {
     let mut routes = claim_routes();
     routes.extend(set_routes());
     routes.extend(lock_routes());
+    routes.extend(hold_routes());
     routes
 }
 
@@ -155,12 +161,50 @@ fn set_routes() -> Vec<Route> {
     ]
 }
 
+fn hold_routes() -> [Route; 3] {
+    let hold = "/v1/namespaces/{namespace}/locks/{lock}/claims/{claim}/hold";
+    let downgrade = "/v1/namespaces/{namespace}/locks/{lock}/claims/{claim}/downgrade";
+    [
+        Route::post(hold, "holdLock", "Set the minimum hold of a held lock")
+            .needs("acquire locks")
+            .about(
+                "Neither a release nor a loss of the claim ends the hold. A request is safe to repeat. Prefer \
+                 `min_hold_ms` in the claim, unless the cluster must stay below level 5.",
+            )
+            .takes::<HoldRequest>(json!({ "min_hold_ms": 30_000 }))
+            .errors(&[ErrorCode::OutOfRange, ErrorCode::ClaimNotFound])
+            .raises_the_level()
+            .empty_response(204, "No other claim is granted the lock before that time."),
+        Route::post(downgrade, "downgradeClaim", "Turn a held exclusive lock into a shared one")
+            .needs("acquire locks")
+            .about("The claim keeps its token, and no writer gets in between. A request is safe to repeat.")
+            .errors(&[ErrorCode::ClaimNotFound, ErrorCode::ClaimEnded, ErrorCode::LockModeConflict])
+            .raises_the_level()
+            .empty_response(204, "The claim holds the lock in mode `shared`."),
+        Route::post("/v1/namespaces/{namespace}/holds/{lock}", "closeLock", "Close a lock for maintenance")
+            .about(
+                "No claim is granted until the hold ends or a forced release lifts it. Holders keep the lock. \
+                 The hold replaces an earlier one, unless that is another caller's and lasts longer.",
+            )
+            .administers()
+            .needs("break locks")
+            .takes::<MaintenanceRequest>(json!({ "for_ms": 86_400_000, "reason": "database upgrade" }))
+            .raises_the_level()
+            .replays()
+            .errors(&[ErrorCode::OutOfRange, ErrorCode::LockHeld])
+            .response::<HoldView>(200, "The lock is closed.", &[golden!("hold")]),
+    ]
+}
+
 fn lock_routes() -> Vec<Route> {
     let lock = "/v1/namespaces/{namespace}/locks/{lock}";
     let force = ForceReleaseRequest { fencing_token: 812, reason: "the holder hangs".to_owned() };
     let events = Route::get("/v1/namespaces/{namespace}/locks/{lock}/events", "watchLock", "Watch a lock")
         .needs("read locks")
-        .about("Streams an event whenever a claim on the lock is queued, is granted or ends.")
+        .about(
+            "Streams an event whenever a claim on the lock is queued, is granted or ends. A downgrade \
+             is a second `granted` of the claim, in mode `shared`.",
+        )
         .queries::<EventsQuery>(&[]);
     vec![
         Route::get(lock, "getLock", "Get a lock with its holders and waiters")
@@ -200,13 +244,6 @@ fn lock_routes() -> Vec<Route> {
             "A page of locks, sorted by name.",
             &[golden!("etcd_lock_list")],
         ),
-Route::post("/v1/namespaces/{namespace}/locks/{lock}/claims/{claim}/hold", "holdLock", "Set the minimum hold time of a held lock")
-.needs("acquire locks")
-.about("Starts a lock delay, which neither a release nor a loss of the claim ends. A request is safe to repeat.")
-.takes::<holdfast_api::locks::HoldRequest>(serde_json::json!({ "min_hold_ms": 30_000 }))
-.errors(&[ErrorCode::OutOfRange, ErrorCode::ClaimNotFound])
-.raises_the_level()
-.empty_response(204, "No other claim is granted the lock before that time."),
         Route::post(
             "/v1/namespaces/{namespace}/locks/{lock}/force-release",
             "forceRelease",
@@ -214,7 +251,7 @@ Route::post("/v1/namespaces/{namespace}/locks/{lock}/claims/{claim}/hold", "hold
         )
         .about(
             "For administrators, when a holder is stuck. The fencing token identifies one grant, so a later \
-             holder is never released by mistake.",
+             holder is never released by mistake. It also lifts the hold that has this token.",
         )
         .administers()
         .needs("break locks")
@@ -224,7 +261,7 @@ Route::post("/v1/namespaces/{namespace}/locks/{lock}/claims/{claim}/hold", "hold
         .errors(&[ErrorCode::TokenMismatch])
         .response::<ForceReleaseView>(
             200,
-            "The holder's claim was ended.",
+            "The holder's claim was ended, or the hold was lifted.",
             &[golden!("force_release")],
         ),
         stream::<LockStateEvent, LockChange>(events, EVENTS),

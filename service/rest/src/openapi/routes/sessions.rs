@@ -93,7 +93,7 @@ pub(super) fn routes() -> Vec<Route> {
             .response::<SessionView>(200, "The session.", &[golden!("session")]),
         Route::delete(ONE, "endSession", "End a session, releasing its locks and deleting its keys")
             .needs("owner")
-            .asks_the_leader()
+            .queries::<holdfast_api::query::EndSessionQuery>(&[]).raises_the_level()
             .empty_response(204, "The session was ended, or had already ended."),
         Route::get(ALL, "listSessions", "List live sessions")
             .needs("authenticated")

@@ -1,0 +1,122 @@
+//! Calls for holds: the minimum hold of a claim, and maintenance.
+
+use std::time::Duration;
+
+use reqwest::Method;
+
+use crate::{
+    ErrorCode,
+    claims::{ClaimRequest, ClaimView},
+    client::{
+        Answer, Call, Client, ClientError, acquire::AcquireCall, claims::LockTarget, millis, read_json,
+        session::ClaimAddress, transport::CallResponse,
+    },
+    error::Applied,
+    holds::{HoldView, LockStatus, LockStatusList, MaintenanceRequest},
+    locks::HoldRequest,
+    path,
+    query::{ListQuery, ReadQuery},
+};
+
+/// Returns whether an error may only mean that the cluster cannot have level 5.
+pub(super) fn lacks_level(error: &ClientError) -> bool {
+    matches!(error.code(), Some(ErrorCode::InvalidField | ErrorCode::NotCaughtUp))
+}
+
+/// Marks the error of a later request for a claim that an earlier one may have created.
+pub(super) fn undecided(mut error: ClientError) -> ClientError {
+    if let ClientError::Problem(problem) = &mut error {
+        problem.applied = Applied::Unknown;
+    }
+    if let ClientError::Unreachable { attempts, last } = error {
+        return ClientError::OutcomeUnknown { attempts, last };
+    }
+    error
+}
+
+impl Client {
+    /// Sends a claim with its minimum hold, if any, after it has released another.
+    pub(super) async fn send_claim_with_hold(
+        &self,
+        release: Option<&str>,
+        address: &ClaimAddress,
+        request: &ClaimRequest,
+        min_hold: Duration,
+    ) -> Result<CallResponse, ClientError> {
+        let call = || AcquireCall::of_claim(address.path(), request, release);
+        if min_hold.is_zero() {
+            return self.send_acquire(call(), request).await;
+        }
+        let mut body = serde_json::json!(request);
+        body["min_hold_ms"] = millis(min_hold).into();
+        let may_exist = match self.send_acquire(call(), &body).await {
+            Err(error) if lacks_level(&error) => error.applied() != Applied::No,
+            sent => return sent,
+        };
+        let sent = self.send_acquire(call(), request).await;
+        let mut reply = if may_exist { sent.map_err(undecided) } else { sent }?;
+        reply.repeated |= may_exist;
+        if let ClaimView::Held(_) = read_json(&reply)?.value {
+            let hold = Call::by_id(Method::POST, address.path() + "/hold");
+            self.empty(hold.with_json(&HoldRequest { min_hold_ms: millis(min_hold) }))
+                .await
+                .map_err(undecided)?;
+        }
+        Ok(reply)
+    }
+
+    /// Like [`put_claim`](Self::put_claim), with a [minimum hold](super::LockRequest::min_hold).
+    ///
+    /// # Errors
+    /// Those of [`put_claim`](Self::put_claim).
+    pub async fn put_claim_with_hold(
+        &self,
+        namespace: &str,
+        lock: &str,
+        claim: &str,
+        request: &ClaimRequest,
+        min_hold: Duration,
+    ) -> Result<Answer<ClaimView>, ClientError> {
+        let address = ClaimAddress { target: LockTarget::lock(namespace, lock), claim: claim.to_owned() };
+        read_json(&Box::pin(self.send_claim_with_hold(None, &address, request, min_hold)).await?)
+    }
+
+    /// Closes a lock for maintenance, for up to 30 days. Its holders keep it. [`force_release`](Self::force_release) with the
+    /// token of the hold opens it.
+    ///
+    /// # Errors
+    /// `lock-held` if another caller has closed it for longer, or any other [`ClientError`].
+    pub async fn close_lock(
+        &self,
+        namespace: &str,
+        lock: &str,
+        request: &MaintenanceRequest,
+    ) -> Result<Answer<HoldView>, ClientError> {
+        self.json(Call::keyed(Method::POST, path::hold(namespace, lock)).with_json(request)).await
+    }
+
+    /// Like [`get_lock`](Self::get_lock), with the lock's hold.
+    ///
+    /// # Errors
+    /// Any [`ClientError`].
+    pub async fn get_lock_status(
+        &self,
+        namespace: &str,
+        lock: &str,
+        query: &ReadQuery,
+    ) -> Result<Answer<LockStatus>, ClientError> {
+        self.json(Call::get(path::lock(namespace, lock) + &query.to_query_string())).await
+    }
+
+    /// Like [`list_locks`](Self::list_locks), with the locks' holds.
+    ///
+    /// # Errors
+    /// Any [`ClientError`].
+    pub async fn list_lock_statuses(
+        &self,
+        namespace: &str,
+        query: &ListQuery,
+    ) -> Result<Answer<LockStatusList>, ClientError> {
+        self.json(Call::get(path::locks(namespace) + &query.to_query_string())).await
+    }
+}
