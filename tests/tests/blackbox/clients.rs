@@ -1,14 +1,19 @@
 //! The Rust, Python and Go clients against real nodes.
 //!
-//! [`scenarios`] runs all three at once through each fault. [`packages`] installs the Python and Go clients as a user does,
+//! [`contract`] has a scenario for each rule of the client contract. [`scenarios`] runs all clients at once through each fault, and
+//! [`under_faults`] does so with hundreds of locks.
+//! [`packages`] installs the Python and Go clients as a user does,
 //! and runs the examples of the manual and the clients' own tests.
 
 mod contenders;
+mod contract;
 mod driver;
+mod journal;
 mod lossy_proxy;
 mod packages;
-mod rust_driver;
 mod scenarios;
+mod tap;
+mod under_faults;
 
 use std::ffi::OsStr;
 

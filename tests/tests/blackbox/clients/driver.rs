@@ -1,19 +1,17 @@
 //! One client behind the protocol of `clients/DRIVER.md`.
 
-use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use holdfast_api::client::ClientSettings;
-use holdfast_tests::harness::in_checkout;
+use holdfast_tests::harness::{Scratch, in_checkout};
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
-use tokio::process::{Child, ChildStdout};
+use tokio::process::{Child, ChildStdout, Command};
 use tokio::sync::{Mutex, OnceCell};
 
-use super::rust_driver::RustDriver;
 use super::{run, tool};
 
 /// Longer than any wait of a scenario plus a client's deadline.
@@ -26,62 +24,83 @@ pub(super) enum Connection<'a> {
     PodDir(&'a Path),
 }
 
-enum Backend {
-    InProcess(RustDriver),
-    Process(Child, BufReader<ChildStdout>),
-}
+pub(super) const CLIENTS: [&str; 4] = ["rust", "python", "python-async", "go"];
 
 pub(super) struct Driver {
     pub(super) name: &'static str,
-    backend: Mutex<Backend>,
+    pub(super) pid: Pid,
+    process: Mutex<(Child, BufReader<ChildStdout>)>,
+    scratch: Scratch,
+}
+
+/// Returns the command of a driver. `HOLDFAST_DRIVERS` names a folder with other programs for [`CLIENTS`], such as those
+/// of an earlier release.
+async fn program(name: &str) -> Result<Command> {
+    if let Some(folder) = std::env::var_os("HOLDFAST_DRIVERS") {
+        return Ok(tool(Path::new(&folder).join(name)));
+    }
+    let script = match name {
+        "rust" => return Ok(tool(env!("CARGO_BIN_EXE_holdfast-driver"))),
+        "go" => return Ok(tool(go_driver().await?)),
+        "python" => "clients/python/tests/driver.py",
+        _ => "clients/python/tests/async_driver.py",
+    };
+    let mut command = tool("python");
+    command.arg(in_checkout(script)).env("PYTHONPATH", in_checkout("clients/python/src"));
+    Ok(command)
 }
 
 impl Driver {
-    /// Starts one driver for each language.
+    /// Starts one driver for each client.
     pub(super) async fn start_all(connection: Connection<'_>) -> Result<Vec<Self>> {
-        let script = in_checkout("clients/python/tests/driver.py");
-        Ok(vec![
-            Self::rust(connection)?,
-            Self::spawn("python", &["python".as_ref(), script.as_ref()], connection)?,
-            Self::spawn("go", &[go_driver().await?.as_ref()], connection)?,
-        ])
+        futures_util::future::try_join_all(CLIENTS.map(|name| Self::start(name, connection))).await
     }
 
-    pub(super) fn rust(connection: Connection<'_>) -> Result<Self> {
-        let mut settings = ClientSettings::default();
-        match connection {
-            Connection::Endpoints(endpoints) => settings.endpoints = endpoints.to_vec(),
-            Connection::PodDir(dir) => settings.pod_dir = Some(dir.to_owned()),
-        }
-        let driver = RustDriver::new(settings.builder()?.build()?);
-        Ok(Self { name: "rust", backend: Mutex::new(Backend::InProcess(driver)) })
-    }
-
-    fn spawn(name: &'static str, words: &[&OsStr], connection: Connection<'_>) -> Result<Self> {
-        let mut command = tool(words[0]);
+    pub(super) async fn start(name: &'static str, connection: Connection<'_>) -> Result<Self> {
+        let mut command = program(name).await?;
         match connection {
             Connection::Endpoints(endpoints) => command.env("HOLDFAST_ENDPOINT", endpoints.join(",")),
             Connection::PodDir(dir) => command.env("HOLDFAST_POD_DIR", dir),
         };
-        command.args(&words[1..]).env("PYTHONPATH", in_checkout("clients/python/src"));
+        let scratch = Scratch::new()?;
+        command.env("DRIVER_JOURNAL", scratch.path().join("journal"));
+        command.stderr(std::fs::File::create(scratch.path().join("warnings"))?);
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
         let output = BufReader::new(child.stdout.take().context("the output is piped")?);
-        Ok(Self { name, backend: Mutex::new(Backend::Process(child, output)) })
+        let pid = child.id().and_then(|id| Pid::from_raw(id.cast_signed())).context("it has just started")?;
+        let driver = Self { name, pid, process: Mutex::new((child, output)), scratch };
+        driver.holding().await?;
+        Ok(driver)
+    }
+
+    /// Returns its `journal` or its `warnings`.
+    pub(super) fn file(&self, name: &str) -> String {
+        std::fs::read_to_string(self.scratch.path().join(name)).unwrap_or_default()
+    }
+
+    pub(super) fn signal(&self, signal: Signal) -> Result<()> {
+        Ok(kill_process(self.pid, signal)?)
+    }
+
+    /// Returns the number of its handles that are held.
+    pub(super) async fn holding(&self) -> Result<usize> {
+        let result = self.call(serde_json::json!({ "op": "holding" })).await?;
+        result["locks"].as_array().map(Vec::len).with_context(|| format!("{}: {result}", self.name))
     }
 
     /// Executes a command, and returns its result or its error.
     pub(super) async fn send(&self, command: &Value) -> Result<Value> {
         let exchange = async {
-            match &mut *self.backend.lock().await {
-                Backend::InProcess(driver) => Box::pin(driver.execute(command)).await,
-                Backend::Process(child, output) => {
-                    let input = child.stdin.as_mut().context("the input is piped")?;
-                    input.write_all(format!("{command}\n").as_bytes()).await?;
-                    let mut line = String::new();
-                    ensure!(output.read_line(&mut line).await? > 0, "the driver has exited");
-                    Ok(serde_json::from_str(&line)?)
-                }
-            }
+            let (child, output) = &mut *self.process.lock().await;
+            let input = child.stdin.as_mut().context("the input is piped")?;
+            input.write_all(format!("{command}\n").as_bytes()).await?;
+            let mut line = String::new();
+            ensure!(
+                output.read_line(&mut line).await? > 0,
+                "the driver has exited: {}",
+                self.file("warnings")
+            );
+            Ok(serde_json::from_str(&line)?)
         };
         let result = async { tokio::time::timeout(TIMEOUT, exchange).await? };
         result.await.with_context(|| format!("{}: {command}", self.name))

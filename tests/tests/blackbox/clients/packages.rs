@@ -32,7 +32,8 @@ func main() {
 "#;
 
 /// The current examples, and those of the releases.
-const PAGES: [&str; 2] = ["docs/guides/clients.md", "tests/fixtures/eb45051/examples.md"];
+const PAGES: [&str; 3] =
+    ["docs/guides/clients.md", "tests/fixtures/eb45051/examples.md", "tests/fixtures/fbbdfd7f/examples.md"];
 
 /// Returns the code blocks of a page in this language.
 fn examples(page: &str, language: &str) -> Result<Vec<String>> {
@@ -140,16 +141,25 @@ async fn go_and_shell_examples(page: &str) -> Result<()> {
 
 #[tokio::test]
 async fn the_rust_examples_of_the_releases_run() -> Result<()> {
+    rust_examples(env!("CARGO_BIN_EXE_released-examples"), "").await?;
+    let printed = rust_examples(env!("CARGO_BIN_EXE_released-examples-fbbdfd7f"), "live").await?;
+    ensure!(printed.ends_with("port 8080\n"), "{printed}");
+    Ok(())
+}
+
+/// Runs the examples that every release has, and then the further ones.
+async fn rust_examples(program: &str, further: &str) -> Result<String> {
     let (project, open) = (Project::new().await?, Cluster::start(1).await?);
     let (secured, open, name) = (&project.endpoint, open.nodes()[0].addresses().api, Security::TLS_NAME);
-    let program = env!("CARGO_BIN_EXE_released-examples");
     let script = format!(
         "'{program}' tls {secured} {name}
         for example in environment connect config batch lock retry; do '{program}' $example {open}; done
         mkfifo events
         '{program}' watch {open} >events &
         head -n1 events
-        kill $!"
+        kill $!
+        for key in base/port shop/port; do curl -fsS -o /dev/null -X PUT -d 8080 http://{open}/v1/namespaces/default/config/$key; done
+        for example in {further}; do '{program}' $example {open}; done"
     );
     let printed = project.sh(&script).await?;
     let starts =
@@ -158,7 +168,7 @@ async fn the_rust_examples_of_the_releases_run() -> Result<()> {
         printed.lines().zip(starts).filter(|(line, start)| line.starts_with(start)).count() == 5,
         "{printed}"
     );
-    Ok(())
+    Ok(printed)
 }
 
 /// Builds the command of a client's own tests, which start their own nodes.

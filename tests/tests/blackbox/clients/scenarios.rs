@@ -1,4 +1,4 @@
-//! One scenario for each fault. In each, all three clients run at once on the same cluster.
+//! One scenario for each fault. In each, all clients run at once on the same cluster.
 
 use std::time::Duration;
 
@@ -143,8 +143,10 @@ async fn expired_token() -> Result<()> {
     let rival_dir = project("rival", 3_600)?;
     clients
         .each(async |index, client| {
-            let rival =
-                clients.contender(Driver::rust(Connection::PodDir(&rival_dir))?, 3 + u32::try_from(index)?);
+            let rival = clients.contender(
+                Driver::start("rust", Connection::PodDir(&rival_dir)).await?,
+                u32::try_from(clients.all.len() + index)?,
+            );
             let belief = poll("the lease to end", TIMEOUT, async || match client.holds(&own[index]).await {
                 Ok(false) => Polled::Ready(()),
                 other => Polled::NotYet(format!("{other:?}")),
