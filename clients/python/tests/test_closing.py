@@ -119,3 +119,19 @@ def test_a_claim_outlasts_its_maximum_hold(client, http, clock, name, enter, loc
     assert lock.reason == "deadline"
     skip_until(clock, lambda: not view(http, name)["holders"])
     assert holdfast._clock.now() - started_at >= 100 + grace - 1
+
+
+@pytest.mark.parametrize("cause", ["close", "end of session", "max_hold"])
+def test_a_cancelled_block_has_its_lock_delay_because_its_thread_may_go_on(node, http, name, cause):
+    async def run():
+        async with holdfast.AsyncClient(node) as client:
+            session = await client.session(lock_delay=600).acquire()
+            with pytest.raises(holdfast.LockLostError):
+                async with client.lock(name, session=session, max_hold=0.2 if cause == "max_hold" else None):
+                    end = {"close": client.close, "end of session": session.release}.get(cause)
+                    ending = asyncio.create_task(end() if end else asyncio.sleep(0))
+                    await asyncio.sleep(TIMEOUT)
+            await ending
+
+    asyncio.run(run())
+    assert view(http, name)["delay_remaining_ms"] > 500_000

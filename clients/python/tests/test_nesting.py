@@ -4,7 +4,7 @@ import asyncio
 import contextvars
 import sys
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import asynccontextmanager, contextmanager
+from contextlib import ExitStack, asynccontextmanager, contextmanager
 
 import pytest
 from nodes import TIMEOUT, eventually
@@ -35,10 +35,12 @@ def warnings(caplog):
     return [message for message in caplog.messages if "not reentrant" in message]
 
 
-def test_a_refused_wait_with_a_limit_is_a_timeout_unless_it_is_a_block(client, name):
+def test_a_refused_wait_with_a_limit_is_a_timeout_unless_one_function_has_both_blocks(client, name):
     with wrapped(wrapped(client.lock(name))):
         with pytest.raises(holdfast.WaitTimeoutError, match="would-deadlock"):
             client.lock(name, wait=TIMEOUT).acquire()
+        with pytest.raises(holdfast.WaitTimeoutError, match="would-deadlock"):
+            client.locked(name, wait=TIMEOUT)(print)()
         with pytest.raises(holdfast.ProblemError, match="would-deadlock") as caught, client.lock(name, wait=TIMEOUT):
             pass
     assert not isinstance(caught.value, holdfast.WaitTimeoutError)
@@ -135,3 +137,10 @@ def test_a_task_that_outlives_the_block_gets_the_lock(node, caplog, name, in_ses
 
     asyncio.run(run())
     assert len(warnings(caplog)) == 1
+
+
+def test_the_warning_for_an_exit_stack_names_the_program(client, caplog, name):
+    with ExitStack() as stack, pytest.raises(holdfast.WaitTimeoutError):
+        stack.enter_context(client.lock(name))
+        stack.enter_context(client.lock(name, wait=2))
+    assert caplog.text.count(__file__) == 2

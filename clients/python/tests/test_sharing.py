@@ -113,3 +113,14 @@ def test_inherited_objects_stay_with_the_parent(client, name):
     with client.session() as session, client.lock(name, session=session) as lock, client.campaign(name) as leadership:
         assert in_child(child) == [lock.token, 6]
         client.put(name, "still held", guard=lock.guard)
+
+
+def test_a_holder_does_not_queue_behind_a_set_that_waits_for_it(threads, fake, forward, connect, name):
+    proxy = fake(forward)
+    client = connect(proxy.url)
+    session = client.session().acquire()
+    with client.lock(name, session=session):
+        both = threads.submit(client.lock_set([name, f"{name}2"], session=session).acquire)
+        eventually(lambda: len(claims(proxy, name)) >= 2)
+        client.lock(f"{name}2", session=session, wait=0.01).acquire().release()
+    assert both.result(TIMEOUT).held

@@ -84,7 +84,10 @@ class _AsyncHandle(Handle):
                 await scope.__aexit__(kind, error, trace)
         except TimeoutError:
             error = None
-        await self._holder.abandon()
+        if scope and scope.expired():
+            await self._holder.end_cancelled_block()
+        else:
+            await self._holder.abandon()
         if error is None:
             self._holder.report_loss()
 

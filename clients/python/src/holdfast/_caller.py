@@ -1,7 +1,7 @@
 """Who has asked for a lock, and whether one caller must wait for another.
 
 A thread's id does not show that: a pool lends the thread to other work while a generator is suspended in its block.
-Nor does a context, which also passes to tasks that nobody awaits. The stack, and what a task awaits, do.
+Nor does a context, which also passes to tasks that are not awaited. The stack, and what a task awaits, do.
 """
 
 import asyncio
@@ -33,7 +33,7 @@ class Caller:
         self._work_item = next((it for it in self._stack if _module(it) == "concurrent.futures.thread"), None)
         self._earlier = tuple(it for it in _EARLIER.get() if it._runner)
         _EARLIER.set((*self._earlier, self))
-        outside = (it for it in self._stack if not _module(it).startswith("holdfast."))
+        outside = (it for it in self._stack if not _module(it).startswith(("holdfast.", "contextlib")))
         self.place = next((f"{it.f_code.co_filename}:{it.f_lineno}" for it in outside), "the start of a task")
 
     def __enter__(self) -> "Caller":
@@ -54,6 +54,10 @@ class Caller:
     def runs_in(self, holder: "Caller") -> bool:
         """Returns whether this call is made from the holder's block."""
         return any(frame in self._stack for frame in holder._blocks)
+
+    def shares_function(self, holder: "Caller") -> bool:
+        """Returns whether one call of a function has the `with` statements of both."""
+        return any(frame in self._blocks for frame in holder._blocks)
 
     def is_nested_in(self, holder: "Caller") -> bool:
         """Returns whether the holder's block certainly waits for this call."""

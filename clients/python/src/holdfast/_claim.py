@@ -97,8 +97,15 @@ class ClaimHolder(Holder):
             raise InvalidRequestError("only a single lock can be downgraded")
         self.check()
         self._locks[self._kind, self._name]["mode"] = "shared"
-        await self.transport.send(Call("POST", f"{self._path}/downgrade", "id", hedge=OVERDUE))
+        try:
+            await self.transport.send(Call("POST", f"{self._path}/downgrade", "id", hedge=OVERDUE))
+        except ProblemError as error:
+            if error.code == "claim-ended":
+                self.hold.end("revoked")
+            raise
         self.check()
+        if self.session:
+            self.session.wake(self.session.claims[self])
 
     async def _create(self, caller: Caller) -> None:
         pool = self.transport.pool
@@ -108,12 +115,12 @@ class ClaimHolder(Holder):
             want.settled.set()
         outer = [it for it in pool.held if it.overlaps(want) and caller.looks_nested_in(it.caller)]
         self._refuse_if_nested(want, outer)
-        want.is_waited_for = any(caller.runs_in(it.caller) for it in outer)
         if self._own_session:
             await self._own_session.acquire(caller)
         if self.session:
             self.session.check_process()
             self.session.check()
+            want.is_waited_for = any(it.is_held and want.owns(it) for it in self.session.claims.values())
             self.session.claims[self] = want
         # A task of its own, so that a close can cancel it without cancelling the caller.
         obtaining = pool.spawn(self._obtain(want))
@@ -135,8 +142,8 @@ class ClaimHolder(Holder):
     def _refuse_if_nested(self, want: Want, outer: list[Want]) -> None:
         if self._wait and (holder := want.enclosing(outer)):
             detail = f"{want.caller.place} waits for {self.description} inside its own block at {holder.caller.place}"
-            # A limited wait could only time out, which its caller may expect. A block in a block is always a mistake.
-            is_mistake = self._wait == math.inf or (self.is_block and want.caller.runs_in(holder.caller))
+            # A limited wait could only time out, which its caller may expect unless it has the outer block too.
+            is_mistake = self._wait == math.inf or want.caller.shares_function(holder.caller)
             raise (ProblemError if is_mistake else WaitTimeoutError)(_DEADLOCK | {"detail": detail})
 
     async def _obtain(self, want: Want) -> None:

@@ -115,6 +115,15 @@ class Holder(ABC):
             self.hold.end("released")
             await asyncio.wait([self.transport.pool.spawn(release())])
 
+    async def end_cancelled_block(self) -> None:
+        """Keeps the lock delay as for a handle, because a thread or a request that the block has awaited may go on."""
+        if not (self.session and self.session.lock_delay) or self.hold.state()[1] == "revoked":
+            await self.abandon()
+            return
+        self.is_block = False
+        if self.session.hold.state()[1]:
+            self.finished.set()
+
     def report_loss(self) -> None:
         if self.hold.state()[1] not in ("released", "forked"):
             self.check()
@@ -163,9 +172,12 @@ class SessionHolder(Holder):
 
     def remove(self, claim: Holder) -> None:
         if ended := self.claims.pop(claim, None):
-            for want in self.claims.values():
-                if want.overlaps(ended) or not want.stuck.isdisjoint(ended.locks):
-                    want.may_retry.set()
+            self.wake(ended)
+
+    def wake(self, changed: Want) -> None:
+        for want in self.claims.values():
+            if want.overlaps(changed) or not want.stuck.isdisjoint(changed.locks):
+                want.may_retry.set()
 
     def _ended(self) -> None:
         for claim in list(self.claims):

@@ -107,8 +107,9 @@ class _Attempts:
                 task.add_done_callback(self._discard)
 
     def _start(self) -> None:
-        if self.in_flight and callable(self.call.hedge):
-            self.next = self.transport.current  # The check has just succeeded there.
+        if callable(self.call.hedge) and len(self.in_flight) % 2:
+            # The check has just succeeded there. Every second hedge moves on, because a node may only serve reads.
+            self.next = self.transport.current
         elif self.in_flight:
             self.pool.clear()
         self._cancel_hedge()

@@ -75,7 +75,7 @@ def to_bytes(value: str | bytes) -> bytes:
 def path(*segments: str) -> str:
     """Returns an API path. URL parsers resolve dot segments, which would then address another resource."""
     if any(segment in ("", ".", "..") for segment in segments):
-        raise InvalidRequestError("a name is empty, or has an empty, '.' or '..' segment")
+        raise InvalidRequestError("a name or a segment of a key is empty, '.' or '..'")
     return "/v1/" + "/".join(quote(to_bytes(segment), safe="") for segment in segments)
 
 
