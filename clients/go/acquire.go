@@ -5,6 +5,7 @@ import (
 	"errors"
 	"maps"
 	"net/http"
+	"sync/atomic"
 	"time"
 )
 
@@ -258,10 +259,15 @@ func (a acquisition) request(c *claim) request {
 		return encode(fields), wait
 	}
 	_, wait := body()
+	var hedges atomic.Int64
 	return request{
 		method: http.MethodPut, path: c.path, header: jsonHeader(), waitingBody: body, timeout: a.timeout + wait,
 		hedge: func(ctx context.Context, _ int) int {
 			a.awaitOverdue(ctx, c.path)
+			// The read has just succeeded there. Every second hedge moves on, because a node may only serve reads.
+			if hedges.Add(1)%2 == 0 {
+				return a.next(int(a.current.Load()))
+			}
 			return int(a.current.Load())
 		},
 	}

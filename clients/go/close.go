@@ -70,6 +70,10 @@ func (t *transport) closeSessions(sessions []*Session) {
 func (s *Session) Close() error { return s.close(ErrReleased, s.transport.timeout) }
 
 func (s *Session) close(cause error, timeout time.Duration) error {
+	// Closing the client would otherwise cut the request off.
+	closing, done := context.WithCancel(context.Background())
+	defer done()
+	s.transport.atClose(closing, func() { sleep(closing, cleanUpTimeout) })
 	stopSessions(cause, s)
 	return s.delete(context.Background(), timeout)
 }
@@ -114,8 +118,11 @@ func (s *Session) delete(ctx context.Context, timeout time.Duration) error {
 			r.query = map[string][]string{"lost": {"true"}}
 		}
 	}
-	_, err := s.transport.call(ctx, r)
-	return err
+	if _, err := s.transport.call(ctx, r); err != nil && !s.deleted.Load() {
+		return err
+	}
+	s.deleted.Store(true)
+	return nil
 }
 
 func spawn(group *sync.WaitGroup, work func()) {

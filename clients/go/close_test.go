@@ -182,3 +182,17 @@ func TestCloseKeepingSessionsReleasesNothing(t *testing.T) {
 	wantLoss(t, lock.Context(), ErrClosed)
 	wantText(t, len(s.deleted), "0")
 }
+
+func TestClosingTheClientWaitsForASessionThatIsClosing(t *testing.T) {
+	arrived := make(chan struct{}, inFlightMax)
+	endpoint := deleteServer(t, func(w http.ResponseWriter, r *http.Request) {
+		arrived <- struct{}{}
+		sleep(r.Context(), 200*time.Millisecond) // a slow commit
+		w.WriteHeader(http.StatusNoContent)
+	})
+	client := connect(t, Config{Endpoints: []string{endpoint}})
+	closed := background(must(client.NewSession(testContext(t), SessionOptions{})).Close)
+	<-arrived
+	client.Close()
+	wantError(t, <-closed, nil)
+}

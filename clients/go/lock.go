@@ -242,6 +242,9 @@ func (l *Lock) Downgrade(ctx context.Context) error {
 	}
 	client := l.client
 	_, err := client.call(ctx, request{method: http.MethodPost, path: l.path + "/downgrade", hedge: client.hedgeAfter(overdueAfter)})
+	if errors.Is(err, Code("claim-ended")) {
+		l.untrack(ErrRevoked)
+	}
 	if err == nil || errors.Is(err, ErrOutcomeUnknown) {
 		name := lockName{namespace: client.namespace, lock: l.entries[0].Lock}
 		client.wants.update(func() { l.locks[name] = Shared() })

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"net/http"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -30,6 +31,7 @@ type Session struct {
 	lease         *lease
 	ctx           context.Context // ends before the lease while the session is closing
 	claims        sync.Map        // the set of each *claim that has not ended
+	deleted       atomic.Bool     // by any of the calls that close it
 }
 
 // NewSession creates a session. ctx limits only this call.
