@@ -50,6 +50,10 @@ pub struct HoldView {
     pub remaining_ms: u64,
     /// The same as a date in RFC 3339, by the clock of the node that responded.
     pub until: String,
+    /// In the view of a lock: the rest of a lock delay that runs beside the hold, in milliseconds. Until it ends, a holder
+    /// that was lost may still be at work.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lock_delay_ms: Option<u64>,
 }
 
 impl HoldView {
@@ -58,14 +62,14 @@ impl HoldView {
     pub fn new(kind: HoldKind, token: u64, by: String, reason: Option<String>, remaining_ms: u64) -> Self {
         let until =
             Timestamp::now().checked_add(Duration::from_millis(remaining_ms)).unwrap_or(Timestamp::MAX);
-        Self { kind, token, by, reason, remaining_ms, until: format!("{until:.0}") }
+        Self { kind, token, by, reason, remaining_ms, until: format!("{until:.0}"), lock_delay_ms: None }
     }
 }
 
-/// One line with all its fields, which is safe to print on a terminal.
+/// One line, which is safe to print on a terminal.
 impl fmt::Display for HoldView {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { kind, token, by, reason, remaining_ms, until } = self;
+        let Self { kind, token, by, reason, remaining_ms, until, .. } = self;
         let left = duration::brief(*remaining_ms);
         write!(f, "{kind} by {} until {} ({left} left, token {token})", printable(by), printable(until))?;
         reason.iter().try_for_each(|reason| write!(f, ": {}", printable(reason)))

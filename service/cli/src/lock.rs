@@ -221,11 +221,16 @@ async fn list(target: &ClientTarget, prefix: Option<String>) -> Result<(), Fatal
 fn row(LockStatus { lock, hold, .. }: &LockStatus) -> Vec<String> {
     let none = || "-".to_owned();
     let first = lock.holders.first();
-    let holder = match lock.holders.as_slice() {
-        [] => hold.as_ref().map_or_else(none, |hold| format!("({} by {})", hold.kind, hold.by)),
+    let closed = hold.as_ref().map(|hold| format!("({} by {})", hold.kind, hold.by));
+    let mut holder = match lock.holders.as_slice() {
+        [] => closed.clone().unwrap_or_else(none),
         [only] => only.known_as().to_owned(),
         [first, more @ ..] => format!("{} and {} more", first.known_as(), more.len()),
     };
+    // The holder's own minimum hold needs no mention.
+    if first.zip(hold.as_ref()).is_some_and(|(first, hold)| first.fencing_token != hold.token) {
+        holder = format!("{holder} {}", closed.unwrap_or_default());
+    }
     vec![
         lock.name.clone(),
         lock.mode.map_or_else(none, |mode| mode.to_string()),

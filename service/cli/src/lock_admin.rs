@@ -32,8 +32,8 @@ pub(crate) struct HoldArgs {
     /// Reason, which every refused caller is shown
     #[arg(short = 'm', long, alias = "message", value_name = "TEXT")]
     reason: String,
-    /// Wait this long for the current holders to finish, and exit with 7 if they do not. The
-    /// lock stays closed either way
+    /// Wait this long for the current holders and any lock delay to end, and exit with 7 if they
+    /// do not. The lock stays closed either way
     #[arg(long, value_name = "TIME", value_parser = duration::parse)]
     wait: Option<Duration>,
 }
@@ -74,12 +74,19 @@ async fn report_holders(target: &ClientTarget, name: &str, wait: Option<Duration
         if wait.is_some() && hold.is_none() {
             return Err(Fatal::new(ExitReason::Conflict, format!("the hold of lock {name} has ended")));
         }
-        let Some(holder) = lock.holders.first() else { return Ok(()) };
-        let held = format!(
-            "{} still holds {name}, with token {}",
-            printable(holder.known_as()),
-            holder.fencing_token
-        );
+        let held = match (lock.holders.first(), hold.and_then(|hold| hold.lock_delay_ms)) {
+            (Some(holder), _) => {
+                format!(
+                    "{} still holds {name}, with token {}",
+                    printable(holder.known_as()),
+                    holder.fencing_token
+                )
+            }
+            (None, Some(ms)) => {
+                format!("a lost holder of {name} has {} of its lock delay left", duration::brief(ms))
+            }
+            (None, None) => return Ok(()),
+        };
         let Some(wait) = wait else {
             output::warning(&format!("{held}; --wait waits until it has finished"));
             return Ok(());
@@ -109,6 +116,7 @@ pub(crate) async fn force_release(
     token: Option<u64>,
     reason: String,
 ) -> Result<(), Fatal> {
+    let lifts_only = token.is_none();
     let token = match token {
         Some(token) => token,
         None => token_of_hold(&status(target, name).await?)?,
@@ -120,6 +128,7 @@ pub(crate) async fn force_release(
     output::result(target.output, &released, |released| {
         let result = match released.session.as_str() {
             "c-maintenance" => format!("the maintenance hold of {name} is lifted"),
+            _ if lifts_only => format!("the minimum hold of {name} is lifted"),
             session => format!("session {session} no longer holds {name}"),
         };
         output::line(&format!("{result}: token {token} released at revision {}", released.revision))

@@ -1,6 +1,7 @@
 //! `holdfast session`: lists sessions, shows their claims, and ends them.
 
 use clap::{Args, Subcommand};
+use holdfast_api::client::ClientError;
 use holdfast_api::query::ReadQuery;
 use holdfast_api::sessions::{ClaimRef, LiveState, SessionList, SessionView};
 use holdfast_api::terminal::printable;
@@ -46,7 +47,8 @@ enum Command {
     ///
     /// Its locks are released, its queued claims are withdrawn and its ephemeral keys are
     /// deleted. The client may believe that it still holds its locks until its next request.
-    /// Only resources that check fencing tokens are protected from it.
+    /// Only resources that check fencing tokens are protected from it. Its lock delay applies,
+    /// unless the cluster cannot have level 5.
     ///
     /// If the session is not active, prints a warning and exits with 0.
     #[command(
@@ -131,17 +133,32 @@ fn show(session: &SessionView) -> Result<(), Fatal> {
     output::table(&["NAMESPACE", "KIND", "NAME", "STATE", "TOKEN", "CLAIM"], &rows)
 }
 
+/// The holder does not know of this, so it counts as a loss.
+async fn delete(target: &ClientTarget, id: &str, has_lock_delay: bool) -> Result<(), ClientError> {
+    if has_lock_delay {
+        match target.client().delete_session_as_lost(id).await {
+            Err(error) if matches!(error.code(), Some(ErrorCode::InvalidField | ErrorCode::NotCaughtUp)) => {
+                output::warning("the session's lock delay is skipped, because it needs cluster level 5");
+            }
+            deleted => return deleted.map(drop),
+        }
+    }
+    target.client().delete_session(id).await.map(drop)
+}
+
 async fn end(target: &ClientTarget, id: &str) -> Result<(), Fatal> {
     let failed = |error| target.failed(&format!("end session {id}"), &error);
     // The delete has the same response whether or not the session was active.
-    let inactive = match target.client().get_session(id, &ReadQuery::default()).await {
+    let session = target.client().get_session(id, &ReadQuery::default()).await;
+    let has_lock_delay = session.as_ref().is_ok_and(|session| session.value.lock_delay_ms != 0);
+    let inactive = match session {
         Ok(_) => None,
         Err(error) if error.code() == Some(ErrorCode::SessionNotFound) => Some("does not exist"),
         Err(error) if error.code() == Some(ErrorCode::SessionExpired) => Some("is not active"),
         Err(error) => return Err(failed(error)),
     };
     // Sent in either case: it also keeps a delayed request from creating the session.
-    target.client().delete_session(id).await.map_err(failed)?;
+    delete(target, id, has_lock_delay).await.map_err(failed)?;
     let Some(state) = inactive else {
         return output::done(target.output, &format!("session {id} ended; everything it owned was released"));
     };

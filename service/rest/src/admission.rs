@@ -45,7 +45,9 @@ fn priority(method: &Method, route: &str) -> Priority {
 /// Returns whether a route acts on one lock, election, lock set or session, with little work and a small body.
 fn is_for_locks(route: &str) -> bool {
     match route.strip_prefix("/v1/namespaces/{namespace}/") {
-        Some(rest) => ["locks/", "elections/", "lock-sets/"].iter().any(|kind| rest.starts_with(kind)),
+        Some(rest) => {
+            ["locks/", "holds/", "elections/", "lock-sets/"].iter().any(|kind| rest.starts_with(kind))
+        }
         None => route.starts_with("/v1/sessions/") || route == path::KEEPALIVES,
     }
 }

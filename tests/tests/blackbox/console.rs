@@ -69,7 +69,7 @@ async fn only_browsers_are_led_to_the_console_and_a_flag_turns_it_off() -> Resul
     assert_eq!(post().header("Sec-Fetch-Site", "cross-site").send().await?.status(), 403);
     assert_eq!(post().body(vec![b'x'; (2 << 20) + 1]).send().await?.status(), 413);
     for (query, status) in
-        [("lock?name=a//b", 422), ("locks?ns=absent", 404), ("version?key=k&revision=x", 422), ("x", 404)]
+        [("lock?name=..", 422), ("locks?ns=absent", 404), ("version?key=k&revision=x", 422), ("x", 404)]
     {
         assert_eq!(browser(&format!("/console/{query}")).await?.status(), status, "{query}");
     }

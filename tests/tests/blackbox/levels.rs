@@ -203,7 +203,7 @@ async fn a_command_raises_the_level_only_when_every_member_supports_it() -> Resu
     }
     let metrics = Metrics::scrape(nodes.cluster.http(), &nodes.cluster.nodes()[0].ops_url()).await?;
     ensure!(metrics.value("holdfast_cluster_level", &[]) == Some(6.0));
-    ensure!(metrics.sum("holdfast_cluster_member_supported_level", &[]) == Some(20.0));
+    ensure!(metrics.sum("holdfast_cluster_member_supported_level", &[]) == Some(24.0));
 
     // The kill loses the applied state, which was never flushed: only the log has the level.
     let message = nodes.failed_downgrade(1).await?;
@@ -223,7 +223,7 @@ async fn a_raised_level_keeps_old_builds_from_joining_snapshots_and_backups() ->
     let mut nodes = LevelCluster::start(1, &env).await?;
     nodes.upgrade(0).await?;
     let shell = nodes.shell(0)?;
-    nodes.raise(0, 6).await.rejected(409, "not-caught-up");
+    nodes.raise(0, 7).await.rejected(409, "not-caught-up");
     ensure!(shell.text(&["cluster", "raise-level", "2"])?.trim() == "the cluster level is 2");
     ensure!(nodes.raise(0, 2).await.expect(200).value()["level"] == 2);
     ensure!(nodes.raise(0, 6).await.expect(200).value()["level"] == 6);

@@ -28,6 +28,7 @@ mod releases;
 mod replays;
 mod schemas;
 mod sessions;
+mod shared_session;
 pub(crate) mod sockets;
 mod txn;
 pub(crate) mod wire;

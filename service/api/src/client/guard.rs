@@ -448,7 +448,13 @@ impl LockGuard {
     /// # Errors
     /// `lock-mode-conflict` for permits, `claim-ended` after a loss, or any other [`ClientError`].
     pub async fn downgrade(&self) -> Result<(), ClientError> {
-        self.client.empty(Call::by_id(Method::POST, self.claim.path.path() + "/downgrade")).await.map(drop)
+        let result =
+            self.client.empty(Call::by_id(Method::POST, self.claim.path.path() + "/downgrade")).await;
+        if result.as_ref().is_err_and(|error| error.code() == Some(crate::ErrorCode::ClaimEnded)) {
+            // The keepalive signals the loss. If it fails, the lease runs out.
+            let _ = super::session::keep_alive_once(&self.client, self.session(), self.lease()).await;
+        }
+        result.map(drop)
     }
 
     fn give_up_after(&self, max_hold: Duration) -> (LeaseTime, JoinHandle<()>) {

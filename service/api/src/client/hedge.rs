@@ -21,7 +21,8 @@ pub(crate) enum Hedge<'a> {
     Never,
     /// After this delay, on a new connection to the next endpoint.
     After(Duration),
-    /// When this check resolves, on the connections that it has just used successfully.
+    /// When this check resolves, on the connections that it has just used successfully. Every second time, it uses
+    /// the next endpoint instead, because a node can serve reads while it delays writes.
     When(&'a (dyn Fn() -> Sleep<'a> + Sync)),
 }
 
@@ -71,7 +72,8 @@ impl Transport {
                 () = &mut due, if attempts < ROUND_ATTEMPTS_MAX => {
                     newest = self.after(newest);
                     in_flight.push(match hedge {
-                        Hedge::When(_) => start(self.current(), None),
+                        Hedge::When(_) if attempts % 2 == 1 => start(self.current(), None),
+                        Hedge::When(_) => start(self.after(self.current()), Some(self.pool.fresh())),
                         Hedge::Never | Hedge::After(_) => start(newest, Some(self.pool.fresh())),
                     });
                     attempts += 1;

@@ -72,6 +72,11 @@ impl<'a> Participant<'a> {
         Self { client, id }
     }
 
+    /// Returns the TTL that sets the pace of single keepalives, so that a long session cannot keep a short one from its turn.
+    pub(super) fn shortest_ttl(&self) -> Duration {
+        sessions(self.client).values().map(|session| session.lease.ttl()).min().unwrap_or_default()
+    }
+
     /// If this session is due, starts to renew it with all that will be due before its next turn. Returns the end of the
     /// last shared keepalive that included it.
     pub(super) fn renew_all(&self) -> Option<CancellationToken> {
@@ -104,8 +109,8 @@ impl Drop for Participant<'_> {
 }
 
 async fn renew(client: Client, leases: BTreeMap<String, Arc<Lease>>, _ended: DropGuard) -> Option<()> {
-    // The shortest lease sets the pace of the attempts, and the longest their end.
-    let mut client = keepalive_client(&client, leases.values().map(|lease| lease.ttl()).min()?);
+    let ttls = leases.values().map(|lease| lease.ttl());
+    let mut client = keepalive_client(&client, ttls.clone().min()?, ttls.max()?);
     client.timeouts.overall = leases.values().map(|lease| lease.remaining()).max()?;
     client.timeouts.is_persistent = true;
     let request = KeepalivesRequest { sessions: leases.keys().cloned().collect() };

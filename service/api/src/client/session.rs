@@ -12,14 +12,13 @@ use std::{
     time::Duration,
 };
 
-use reqwest::Method;
 use tokio::{sync::Notify, task::JoinHandle};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::{
     ErrorCode,
     client::{
-        Call, Client, ClientError, LeaseTime,
+        Client, ClientError, LeaseTime,
         claims::LockTarget,
         holds::lacks_level,
         keepalives::{self, Participant},
@@ -28,7 +27,6 @@ use crate::{
         turns::SessionUsers,
     },
     error::Problem,
-    path,
     sessions::{KeepaliveView, SessionRequest, SessionView},
 };
 
@@ -178,7 +176,7 @@ impl Session {
         if lock_delay.is_zero() || !users.has_holder() {
             return client.delete_session(id).await.map(drop);
         }
-        match client.empty(Call::by_id(Method::DELETE, path::session(id) + "?lost=true")).await {
+        match client.delete_session_as_lost(id).await {
             // The session expires, which has the same effect later.
             Err(error) if lacks_level(&error) => Ok(()),
             ended => ended.map(drop),
@@ -273,7 +271,7 @@ impl KeepaliveHandle {
         id: &str,
         ttl: Duration,
     ) -> Result<(Self, KeepaliveView), ClientError> {
-        let reply = keepalive_client(client, ttl).send_keepalive(id).await?;
+        let reply = keepalive_client(client, ttl, ttl).send_keepalive(id).await?;
         let view = read_json::<KeepaliveView>(&reply)?.value;
         let handle = Self::start(client, id, ttl, reply.sent_at);
         handle.lease.renew(reply.sent_at, view.claims.clone());
@@ -301,10 +299,11 @@ fn keepalive_attempt_timeout(client: &Client, ttl: Duration) -> Duration {
     client.timeouts.attempt.min((ttl / 6).max(KEEPALIVE_ATTEMPT_MIN))
 }
 
-/// Returns a client whose timeouts suit the TTL. About ten hedges fit into a quarter of it.
-pub(super) fn keepalive_client(client: &Client, ttl: Duration) -> Client {
-    let mut client = client.with_attempt_timeout(keepalive_attempt_timeout(client, ttl));
-    client.timeouts.hedge = client.timeouts.hedge.max(ttl / 40);
+/// Returns a client whose timeouts suit these TTLs. About ten hedges fit into a quarter of the shortest, and a slow response
+/// still counts for the longest.
+pub(super) fn keepalive_client(client: &Client, shortest: Duration, longest: Duration) -> Client {
+    let mut client = client.with_attempt_timeout(keepalive_attempt_timeout(client, longest));
+    client.timeouts.hedge = client.timeouts.hedge.max(shortest / 40);
     client
 }
 
@@ -346,7 +345,7 @@ impl KeepaliveTask {
                 } else {
                     let _turn = self.client.transport.keepalives.single.acquire().await;
                     last_sent_at = clock.now();
-                    let mut client = keepalive_client(&self.client, self.lease.ttl());
+                    let mut client = keepalive_client(&self.client, participant.shortest_ttl(), self.lease.ttl());
                     // Retrying beyond the lease is pointless, because the session is lost by then.
                     client.timeouts.overall = self.lease.remaining();
                     client.timeouts.is_persistent = true;
@@ -391,7 +390,11 @@ fn is_definite(error: &ClientError) -> bool {
 }
 
 /// Sends one keepalive and updates the lease with the result.
-async fn keep_alive_once(client: &Client, id: &str, lease: &Lease) -> Result<KeepaliveView, ClientError> {
+pub(super) async fn keep_alive_once(
+    client: &Client,
+    id: &str,
+    lease: &Lease,
+) -> Result<KeepaliveView, ClientError> {
     match client.send_keepalive(id).await {
         Ok(reply) => {
             let view = read_json::<KeepaliveView>(&reply)?.value;

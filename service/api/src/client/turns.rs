@@ -26,6 +26,8 @@ struct SessionUser {
     /// The task, or the thread of a `block_on`.
     caller: Result<tokio::task::Id, ThreadId>,
     is_held: bool,
+    /// The locks of the cycle for which the server last rejected its claim.
+    stuck_on: Vec<LockTarget>,
 }
 
 /// The place of one acquire among the users of its session, until its guard is dropped.
@@ -39,7 +41,8 @@ impl SessionUsers {
     pub(super) fn join(&self, target: LockTarget) -> SessionTurn {
         let id = rand::random();
         let caller = tokio::task::try_id().ok_or_else(|| std::thread::current().id());
-        self.0.send_modify(|users| users.push(SessionUser { id, target, caller, is_held: false }));
+        let user = SessionUser { id, target, caller, is_held: false, stuck_on: Vec::new() };
+        self.0.send_modify(|users| users.push(user));
         SessionTurn { users: self.clone(), id }
     }
 
@@ -68,7 +71,7 @@ impl SessionTurn {
         let mut left = wait;
         let mut may_exist = false;
         let error = loop {
-            if self.may_send(&changes.borrow_and_update()) {
+            if self.may_send(&changes.borrow_and_update(), wait) {
                 let error = match send(left).await {
                     Ok(granted) => return Ok(granted),
                     Err(error) => error,
@@ -101,35 +104,47 @@ impl SessionTurn {
         users.iter().position(|user| user.id == self.id).expect("a turn is listed until it is dropped")
     }
 
-    /// A caller that those ahead are waiting for does not queue behind them. The server decides its claim.
-    fn may_send(&self, users: &[SessionUser]) -> bool {
-        let (ahead, rest) = users.split_at(self.position(users));
-        ahead.iter().all(|other| other.is_held || other.target != rest[0].target)
-            || self.is_in_cycle(users, &[])
+    fn may_send(&self, users: &[SessionUser], wait: Duration) -> bool {
+        let (earlier, rest) = users.split_at(self.position(users));
+        let mut ahead = earlier.iter().filter(|other| !other.is_held && other.target == rest[0].target);
+        if wait.is_zero() {
+            // The lock may have room for both, and the server keeps the order of the claims that it has.
+            return ahead.all(|other| other.stuck_on.is_empty());
+        }
+        // A caller that those ahead are waiting for does not queue behind them. The server decides its claim.
+        ahead.next().is_none_or(|first| self.is_in_cycle(users, &first.stuck_on))
     }
 
+    /// Records the cycle of a `would-deadlock`, and returns whether it lacks the caller's own locks.
     fn waits_for_others(&self, error: &ClientError) -> bool {
         let ClientError::Problem(problem) = error else { return false };
-        problem.code() == ErrorCode::WouldDeadlock
-            && !self.is_in_cycle(&self.users.0.borrow(), problem.stuck.as_deref().unwrap_or_default())
-    }
-
-    /// Returns whether this wait and those in `stuck` lead back to a lock of the same caller.
-    fn is_in_cycle(&self, users: &[SessionUser], stuck: &[StuckView]) -> bool {
-        let own = &users[self.position(users)];
+        if problem.code() != ErrorCode::WouldDeadlock {
+            return false;
+        }
         let target = |wait: &StuckView| LockTarget {
             kind: wait.waits_for.kind(),
             namespace: wait.namespace.clone(),
             name: wait.waits_for.as_str().to_owned(),
         };
-        let mut awaited: Vec<_> = stuck.iter().map(target).chain([own.target.clone()]).collect();
+        let stuck_on: Vec<_> = problem.stuck.iter().flatten().map(target).collect();
+        self.users.0.send_if_modified(|users| {
+            let position = self.position(users);
+            std::mem::replace(&mut users[position].stuck_on, stuck_on.clone()) != stuck_on
+        });
+        !self.is_in_cycle(&self.users.0.borrow(), &stuck_on)
+    }
+
+    /// Returns whether this wait and those for `stuck_on` lead back to a lock of the same caller.
+    fn is_in_cycle(&self, users: &[SessionUser], stuck_on: &[LockTarget]) -> bool {
+        let own = &users[self.position(users)];
+        let mut awaited: Vec<_> = stuck_on.iter().chain([&own.target]).collect();
         let mut callers = Vec::new();
         while let Some(target) = awaited.pop() {
-            for holder in users.iter().filter(|user| user.is_held && user.target == target) {
+            for holder in users.iter().filter(|user| user.is_held && user.target == *target) {
                 if !callers.contains(&holder.caller) {
                     callers.push(holder.caller);
                     let waits = users.iter().filter(|user| !user.is_held && user.caller == holder.caller);
-                    awaited.extend(waits.map(|user| user.target.clone()));
+                    awaited.extend(waits.map(|user| &user.target));
                 }
             }
         }

@@ -53,6 +53,15 @@ impl RunOutcome {
         }
     }
 
+    /// Returns whether the command was killed while the server may still have its claim.
+    pub(super) const fn was_killed_while_held(&self) -> bool {
+        matches!(
+            self,
+            Self::Forced { lost: None | Some(Lost::LeaseRanOut | Lost::GivenUp), .. }
+                | Self::GuardDied { .. }
+        )
+    }
+
     /// Returns whether the command and all its descendants are known to have exited.
     pub(super) const fn nothing_runs(&self) -> bool {
         match self {

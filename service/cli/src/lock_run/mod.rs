@@ -46,6 +46,8 @@ use crate::target::ClientTarget;
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The timeout of the release after the lock was lost, when the cluster is probably unreachable.
 const LOST_RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
+/// The longest lock delay for which this process waits itself. The server applies a longer one, which needs cluster level 5.
+const LOCAL_DELAY_MAX: Duration = Duration::from_secs(5);
 
 /// The exit codes, for the help.
 const EXIT_CODES: &str = "\
@@ -327,8 +329,10 @@ async fn execute(run: &LockRun<'_>) -> Result<u8, RunError> {
         exit_code_of(run, &end)
     };
     if end.nothing_runs() {
-        // The requests of a command that was killed may still be on their way, so its guard stays for the lock delay.
-        if matches!(end, RunOutcome::Command { .. } | RunOutcome::NotStarted { .. }) {
+        // The requests of a command that was killed may still be on their way.
+        let delay = if end.was_killed_while_held() { run.lock_delay } else { Duration::ZERO };
+        if delay <= LOCAL_DELAY_MAX {
+            tokio::time::sleep(delay).await;
             drop(guard);
         }
         release(run, session, outcome.is_ok()).await;

@@ -64,8 +64,8 @@ fn an_invalid_record_is_rejected_with_its_cause() {
         ("r", role(Verb::Acquire, Resource::Keys, "*", 1), "acquire does not apply to keys"),
         ("r", role(Verb::Write, Resource::Locks, "*", 1), "write does not apply to locks"),
         ("r", role(Verb::Read, Resource::Keys, "a/*/b", 1), "only at the end"),
-        ("r", role(Verb::Read, Resource::Locks, "/a/*", 1), "malformed"),
-        ("r", role(Verb::Read, Resource::Locks, "a/", 1), "malformed"),
+        ("r", role(Verb::Read, Resource::Locks, " a/*", 1), "malformed"),
+        ("r", role(Verb::Read, Resource::Locks, "..", 1), "malformed"),
         ("r", role(Verb::Read, Resource::Locks, "!*", 1), "malformed"),
         ("b", binding("user", 0, None), "needs 1 to 64 subjects"),
         ("b", binding("admin", 1, Some(NamespaceName::default_namespace())), "whole cluster"),
@@ -84,9 +84,10 @@ fn an_invalid_record_is_rejected_with_its_cause() {
         let error = record(name, spec).validate().expect_err(cause).to_string();
         assert!(error.contains(cause), "{error:?} lacks {cause:?}");
     }
-    // The keys of etcd clients need not be paths.
+    // The keys of etcd clients and the names of locks need not be paths.
     for name in ["/a/*", "a/"] {
         record("r", role(Verb::Read, Resource::Keys, name, 1)).validate().unwrap();
+        record("r", role(Verb::Read, Resource::Locks, name, 1)).validate().unwrap();
     }
     for name in ["*", "a", "a/*", "a/b*"] {
         record("r", role(Verb::Break, Resource::Elections, name, 64)).validate().unwrap();

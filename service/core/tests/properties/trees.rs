@@ -31,7 +31,13 @@ fn a_restore_leaves_a_whole_tree_without_sessions() {
     for seed in 0..20 {
         let mut replica = Replica::new();
         history(seed).iter().for_each(|(leader, proposal)| drop(replica.apply(*leader, proposal).unwrap()));
-        filled.extend(replica.tables.rows().map(|(table, ..)| table).filter(|table| Table::Tree <= *table));
+        filled.extend(
+            replica
+                .tables
+                .rows()
+                .map(|(table, ..)| table)
+                .filter(|table| (Table::Tree..Table::Hold).contains(table)),
+        );
         let (revision, member) = (replica.machine.meta().revision.next(), NodeId::new(5).unwrap());
         crate::restore::restore(
             &mut replica,

@@ -25,9 +25,30 @@ pub fn hold_view(hold: Hold, now: LogTime) -> HoldView {
     HoldView::new(kind, hold.token.as_u64(), hold.by, reason, hold.until.ms_since(now).max(1))
 }
 
+/// A hold as it was read at the replicated time `now`.
+#[derive(Serialize, Deserialize)]
+pub(super) struct HoldAt {
+    hold: Hold,
+    delay_until: Option<LogTime>,
+    now: LogTime,
+}
+
+impl HoldAt {
+    fn view(self) -> HoldView {
+        let mut view = hold_view(self.hold, self.now);
+        view.lock_delay_ms = self.delay_until.filter(|end| *end > self.now).map(|end| end.ms_since(self.now));
+        view
+    }
+}
+
 impl StateAt<'_> {
+    fn read_hold(&self, lock: &LockRef) -> Result<Option<HoldAt>> {
+        let Some(hold) = self.view.hold(lock)? else { return Ok(None) };
+        Ok(Some(HoldAt { hold, delay_until: self.view.delay_beside_hold(lock)?, now: self.now }))
+    }
+
     pub(super) fn hold(&self, lock: &LockRef) -> Result<Option<HoldView>> {
-        Ok(self.view.hold(lock)?.map(|hold| hold_view(hold, self.now)))
+        Ok(self.read_hold(lock)?.map(HoldAt::view))
     }
 }
 
@@ -83,13 +104,13 @@ impl Service {
             return Ok(());
         }
         let query = GetHolds(locks.iter().map(|info| info.lock.clone()).collect());
-        let (holds, now) = match self.call(caller, leader, &query).await {
+        let holds = match self.call(caller, leader, &query).await {
             // Such a leader has no holds.
             Err(ServiceError::Unsupported) => return Ok(()),
             read => read?.value,
         };
         for (info, hold) in locks.into_iter().zip(holds) {
-            info.hold = hold.map(|hold| hold_view(hold, now));
+            info.hold = hold.map(HoldAt::view);
         }
         Ok(())
     }
@@ -139,20 +160,19 @@ impl Operation for CloseLock {
     }
 }
 
-/// Reads the holds of locks, and the replicated time.
+/// Reads the holds of locks.
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct GetHolds(Vec<LockRef>);
 
 impl Query for GetHolds {
-    type Output = (Vec<Option<Hold>>, LogTime);
+    type Output = Vec<Option<HoldAt>>;
 
     /// It only follows a read of the same locks, which was authorized.
     fn request(&self) -> AccessRequest<'_> {
         AccessRequest::Own("locks")
     }
 
-    fn run(&self, state: &StateAt<'_>) -> Result<(Vec<Option<Hold>>, LogTime)> {
-        let holds = self.0.iter().map(|lock| Ok(state.view.hold(lock)?));
-        Ok((holds.collect::<Result<_>>()?, state.now))
+    fn run(&self, state: &StateAt<'_>) -> Result<Vec<Option<HoldAt>>> {
+        self.0.iter().map(|lock| state.read_hold(lock)).collect()
     }
 }

@@ -12,7 +12,8 @@ use tokio::task::JoinSet;
 #[derive(Default)]
 struct TapState {
     requests: Vec<String>,
-    is_frozen: bool,
+    /// The words of the requests that it does not pass on.
+    frozen: Option<&'static str>,
     rejected: Option<(&'static str, ErrorCode)>,
 }
 
@@ -45,7 +46,12 @@ impl Tap {
 
     /// From here on, it accepts requests, and passes nothing on in either direction.
     pub(super) fn freeze(&self) {
-        self.state.send_modify(|state| state.is_frozen = true);
+        self.freeze_only("");
+    }
+
+    /// The same for the requests that contain all of some words.
+    pub(super) fn freeze_only(&self, words: &'static str) {
+        self.state.send_modify(|state| state.frozen = Some(words));
     }
 
     /// Sets the error with which it responds to the requests that contain all of some words.
@@ -72,10 +78,9 @@ async fn relay(client: TcpStream, node: SocketAddr, state: watch::Sender<TapStat
     loop {
         let request = message(&mut client).await?;
         state.send_modify(|state| state.requests.push(request.clone()));
-        let rejected = state.subscribe().wait_for(|state| !state.is_frozen).await?.rejected;
-        let response = if let Some((_, code)) =
-            rejected.filter(|(words, _)| words.split(' ').all(|word| request.contains(word)))
-        {
+        let matches = |words: &str| words.split(' ').all(|word| request.contains(word));
+        let rejected = state.subscribe().wait_for(|state| !state.frozen.is_some_and(matches)).await?.rejected;
+        let response = if let Some((_, code)) = rejected.filter(|(words, _)| matches(words)) {
             let body = serde_json::to_string(&Problem::new(code, "rejected by the test"))?;
             let head = format!("HTTP/1.1 {} No\r\nContent-Type: application/problem+json", code.status());
             format!("{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len())
@@ -83,7 +88,7 @@ async fn relay(client: TcpStream, node: SocketAddr, state: watch::Sender<TapStat
             server.write_all(request.as_bytes()).await?;
             message(&mut server).await?
         };
-        state.subscribe().wait_for(|state| !state.is_frozen).await?;
+        state.subscribe().wait_for(|state| !state.frozen.is_some_and(matches)).await?;
         client.write_all(response.as_bytes()).await?;
     }
 }

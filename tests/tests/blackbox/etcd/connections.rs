@@ -96,6 +96,7 @@ async fn send_unfinished(cluster: &Cluster, path: &str, token: &str) -> Result<(
 
 #[tokio::test]
 async fn unfinished_calls_are_charged_before_more_input_is_read() -> Result<()> {
+    // The burst uses both cores, and shows nothing unless it is faster than the node.
     let _cpu = cpu::all().await;
     let cluster = start_enforced(&[]).await?;
     let token = cluster.token_with_role("app", "user", Some("default")).await?;

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use holdfast_tests::harness::openapi::SampleRequest;
-use holdfast_tests::harness::{Binary, Cluster, Node, NodeOptions, Polled, Relay, Scratch, poll};
+use holdfast_tests::harness::{Binary, Cluster, Metrics, Node, NodeOptions, Polled, Relay, Scratch, poll};
 use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
@@ -37,6 +37,19 @@ async fn every_route_distinguishes_an_unknown_outcome_from_no_leader() {
     let mut needing_level = routes_with_error("not-caught-up");
     needing_level.retain(|route| route.path.starts_with("/v1/namespaces/"));
     all_rejected(api(&cluster, asked), needing_level, 409, "not-caught-up").await;
+    // Below their level, the newest commands first ask the leader whether it knows them, and so would fail definitely.
+    cluster.node_mut(other).start().unwrap_or_else(|error| panic!("{error:#}"));
+    let raise = raw_request("POST", "/v1/cluster/level").json(&json!({ "level": 5 })).bytes();
+    let raised = poll("level 5", Duration::from_secs(20), async || {
+        let response = exchange(api(&cluster, leader), &raise).await.map(|response| response.status);
+        let metrics = Metrics::scrape(cluster.http(), &cluster.nodes()[asked].ops_url()).await;
+        match metrics.map(|metrics| metrics.value("holdfast_cluster_level", &[])) {
+            Ok(Some(level)) if level >= 5.0 => Polled::Ready(()),
+            _ => Polled::NotYet(format!("{response:?}")),
+        }
+    });
+    raised.await.unwrap_or_else(|error| panic!("{error:#}"));
+    cluster.node_mut(other).kill().unwrap_or_else(|error| panic!("{error:#}"));
     // The paused leader accepts forwarded requests and never responds, so their outcome is unknown.
     cluster.node_mut(leader).pause().unwrap_or_else(|error| panic!("{error:#}"));
     all_rejected(api(&cluster, asked), routes_with_error("outcome-unknown"), 504, "outcome-unknown").await;

@@ -82,7 +82,7 @@ async fn a_bad_name_is_rejected_in_every_position() {
 async fn a_bad_lock_name_or_key_is_rejected() {
     let fixture = RestFixture::alone().await;
     let long_name = format!("{0}%2F{0}", "x".repeat(128));
-    let locks = ["a%2F", "%2Fa", "a%2F%2Fb", "%20a", "a%00b", "..", "a%2F..%2Fb", "%23", "!a", &long_name];
+    let locks = ["%20a", "a%00b", "%2Fa%0A", "..", "%2E", "%23", "!a", &long_name];
     let long_key = "k".repeat(1_025);
     let keys = [
         "a//b",
@@ -356,7 +356,7 @@ async fn an_invalid_header_is_rejected() {
         ] {
             rejected(&node, put().header(name, value), 400, "invalid-header").await;
         }
-        rejected(&node, put().header("Holdfast-Guard", "lock=a//b; token=1"), 400, "invalid-name").await;
+        rejected(&node, put().header("Holdfast-Guard", "lock=..; token=1"), 400, "invalid-name").await;
         let compressed =
             raw_request("PUT", &key).header("Transfer-Encoding", "gzip, chunked").body("1\r\nx\r\n0\r\n\r\n");
         rejected(&node, compressed, 400, "invalid-header").await;

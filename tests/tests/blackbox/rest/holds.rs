@@ -131,3 +131,28 @@ async fn the_cli_names_and_lifts_each_kind_of_hold() -> Result<()> {
     );
     Ok(())
 }
+
+#[tokio::test]
+async fn a_holder_that_the_cli_ends_has_its_lock_delay_and_maintenance_waits_for_it() -> Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let shell = Shell::at(&cluster.endpoints())?;
+    let client = Client::new(cluster.endpoints())?;
+    let long = Duration::from_secs(600);
+    let session = client.session(long).lock_delay(long).start().await?;
+    let _guard = client.lock("default", "a").session(&session).acquire().await?;
+    let hold = |name| {
+        let output = shell.run(&["lock", "hold", name, "--for", "1h", "-m", "why", "--wait", "1ms"])?;
+        ensure!(output.status.code() == Some(7), "{output:?}");
+        Ok(String::from_utf8(output.stderr)?)
+    };
+    ensure!(hold("a")?.contains("still holds"));
+    ensure!(shell.text(&["lock", "list"])?.contains("(maintenance hold by"));
+    shell.text(&["session", "end", session.id()])?;
+    ensure!(hold("a")?.contains("lock delay"));
+    shell.refusal(
+        121,
+        &["lock", "run", "b", "--max-hold", "200ms", "--lock-delay", "10m", "--", "sleep", "600"],
+    )?;
+    ensure!(hold("b")?.contains("lock delay"));
+    Ok(())
+}

@@ -293,7 +293,7 @@ async fn an_invalid_transaction_is_rejected_with_a_json_pointer() {
             400,
             "invalid-name",
         ),
-        (compare(json!({ "lock": "a//b", "token": 1 })), "/compare/0/lock", 400, "invalid-name"),
+        (compare(json!({ "lock": "..", "token": 1 })), "/compare/0/lock", 400, "invalid-name"),
         (compare(json!({ "lock": "!a", "token": 1 })), "/compare/0/lock", 400, "invalid-name"),
         (compare(json!({ "lock": "a", "token": 1, "claim": "-" })), "/compare/0/claim", 400, "invalid-name"),
         (compare(json!({ "lock": "a", "token": -1 })), "/compare/0/token", 400, "invalid-field"),

@@ -138,21 +138,23 @@ async fn a_stream_resumes_from_local_state_without_a_leader() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_watch_that_waits_for_memory_keeps_its_client_and_gets_its_turn() -> Result<()> {
-    let _cpu = cpu::all().await;
+    let _cpu = cpu::half_at_any_size().await;
     let nodes = WatchFixture::start(1, &[]).await?;
     for key in 0..8 {
         nodes.put(&format!("large/{key}"), vec![b'x'; 1 << 20]).await?;
     }
     let target = format!("{WATCH}?initial=state");
     let is_waiting = |event: &SentEvent| event.kind == "state" && event.data.contains(r#""items":[]"#);
-    // Each of these reads one page, and then keeps the memory of a later one.
+    // These are never read, so each keeps the memory of a page.
     let mut stalled = Vec::new();
     let mut waiting = loop {
         let mut stream = nodes.open(&target).await?;
         if is_waiting(&stream.next_within(EVENT_TIMEOUT).await?) {
             break stream;
         }
-        stalled.push(stream);
+        for _ in 0..12 {
+            stalled.push(nodes.open(&target).await?);
+        }
         ensure!(stalled.len() < 100, "no watch had to wait");
     };
     drop(stalled);

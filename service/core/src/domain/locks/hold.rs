@@ -65,6 +65,12 @@ impl<T: Tables> View<'_, T> {
         let now = self.current_meta()?.time;
         Ok(maintenance.into_iter().chain(minimum).find(|hold| hold.until > now))
     }
+
+    /// Returns the end of the lock delay of a lock that also has a hold.
+    pub fn delay_beside_hold(&self, lock: &LockRef) -> Result<Option<LogTime>, Fault> {
+        let holds: Option<Holds> = record::read(self.tables(), Table::Hold, &key::lock(lock))?;
+        Ok(holds.and_then(|holds| holds.delay_until))
+    }
 }
 
 impl<T: Tables> Entry<'_, '_, T> {

@@ -136,6 +136,20 @@ async fn c11_a_downgrade_keeps_the_lock_and_admits_only_readers() -> Result<()> 
     .await
 }
 
+#[tokio::test]
+async fn c11_a_downgrade_that_finds_its_claim_ended_is_a_loss() -> Result<()> {
+    for_each_client(1, async |case| {
+        case.call("lock", json!({})).await?;
+        let fencing_token = case.status().await?.lock.last_token;
+        let force = ForceReleaseRequest { fencing_token, reason: "test".to_owned() };
+        case.admin.force_release("default", case.driver.name, &force).await?;
+        case.driver.expect_error(case.command("downgrade", json!({})), "claim-ended").await?;
+        ensure!(case.driver.holding().await? == 0);
+        Ok(())
+    })
+    .await
+}
+
 /// Closes a client or a session under a worker, which must have ended before the next holder begins.
 async fn close_under_worker(case: &ContractCase, op: &str) -> Result<()> {
     // Rust has no blocks, so only the lock delay protects its work.

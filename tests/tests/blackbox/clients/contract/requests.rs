@@ -72,3 +72,15 @@ async fn c4_a_wait_leaves_its_queue_when_cancelled_and_outlasts_its_node() -> Re
     })
     .await
 }
+
+#[tokio::test]
+async fn c4_an_acquire_leaves_an_endpoint_that_only_serves_reads() -> Result<()> {
+    for_each_client(1, async |case| {
+        case.taps[0].freeze_only("PUT /claims/");
+        case.call("lock", json!({})).await?;
+        let attempts = case.taps[0].count("PUT /v1/namespaces");
+        ensure!(attempts <= 2, "{attempts} attempts");
+        Ok(())
+    })
+    .await
+}
