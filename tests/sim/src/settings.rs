@@ -22,6 +22,7 @@ pub enum Feature {
     Prefixes,
     Schemas,
     Locks,
+    Holds,
     LockSets,
     /// Requests without the client library, and so without its retries.
     SingleAttempts,
@@ -92,7 +93,7 @@ impl Settings {
             Feature::History => drift == 0.0 && random_bool(0.3),
             _ if is_complete => true,
             // They raise the cluster level at once, and the lower levels need seeds too.
-            Feature::Releases | Feature::Zookeeper => random_bool(0.25),
+            Feature::Holds | Feature::Releases | Feature::Zookeeper => random_bool(0.25),
             Feature::Tenants => random_bool(0.08),
             _ => random_bool(0.55),
         };

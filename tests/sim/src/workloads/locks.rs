@@ -18,7 +18,7 @@ use crate::coverage::Goal;
 use crate::expectation::Expectation::{Leases, Prompt, PromptLocks};
 use crate::model::model;
 use crate::os::{self, ms, secs};
-use crate::settings::{pick, random_ms};
+use crate::settings::{Feature, pick, random_ms};
 
 pub(super) const LOCKS: [&str; 4] = ["mutex", "read-write", "semaphore", "forced"];
 const ELECTION: &str = "election";
@@ -112,7 +112,7 @@ pub(super) async fn use_lock(actor: &Actor) -> Option<()> {
                 .await;
         } else {
             write_guarded(actor, name, token, session).await;
-            if name == "read-write" && random_bool(0.5) {
+            if name == "read-write" && actor.cluster.settings.has(Feature::Holds) && random_bool(0.5) {
                 let _ = actor.timed(Prompt, "a downgrade", guard.downgrade()).await;
             }
         }

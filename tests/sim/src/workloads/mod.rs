@@ -78,9 +78,8 @@ pub async fn start(cluster: &'static Cluster) -> JoinSet<()> {
             Feature::Keys => repeat!(2 * keys::write, 1 * keys::transact, 2 * keys::read),
             Feature::Prefixes => repeat!(1 * keys::write_prefix, 1 * keys::list),
             Feature::Schemas => repeat!(1 * keys::change_schema, 1 * keys::write),
-            Feature::Locks => {
-                repeat!(4 * locks::use_lock, 1 * locks::inspect, 2 * holds::outlast, 1 * holds::forfeit)
-            }
+            Feature::Locks => repeat!(4 * locks::use_lock, 1 * locks::inspect),
+            Feature::Holds => repeat!(4 * holds::outlast, 1 * holds::forfeit, 1 * holds::run_job),
             Feature::LockSets => repeat!(2 * locks::use_lock_sets),
             Feature::SingleAttempts => repeat!(3 * single_attempts::claim, 1 * single_attempts::write),
             Feature::LateKeepalives => repeat!(2 * single_attempts::renew_late),
@@ -89,7 +88,7 @@ pub async fn start(cluster: &'static Cluster) -> JoinSet<()> {
                 1 * watches::watch_without_library,
                 1 * watches::watch_lock
             ),
-            Feature::Releases => repeat!(1 * releases::publish, 3 * releases::consume, 1 * holds::run_job),
+            Feature::Releases => repeat!(1 * releases::publish, 3 * releases::consume),
             Feature::Etcd => repeat!(1 * etcd::use_keys, 2 * etcd::use_lease, 1 * etcd::watch),
             Feature::Zookeeper => {
                 zookeeper::prepare(&Actor::new(cluster)).await;
