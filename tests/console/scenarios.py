@@ -79,6 +79,18 @@ class Console(BrowserTest):
         audit = [line for line in ENFORCED.logs().splitlines() if "force-release" in line and "token:owner" in line]
         self.assertTrue(audit and "its host is gone" in ENFORCED.logs())
 
+    def test_03_a_hold_is_shown_and_lifted(self):
+        ENFORCED.call("POST", "holds/closed", {"for_ms": 86_400_000, "reason": "<b>new</b> disks"}, TOKENS["owner"])
+        self.sign_in("owner", "lock?name=closed")
+        for text in ("Maintenance hold", "token:owner", "<b>new</b> disks", "23h"):
+            self.shows("#hold", text)
+        self.assert_accessible()
+        self.follow("Force release")
+        self.page.get_by_label("Reason").fill("done")
+        self.press("Force release")
+        self.shows("#holders", "Not held")
+        self.assertNotIn("hold", ENFORCED.json("GET", "locks/closed"))
+
     def test_04_an_open_cluster_asks_for_the_admin_token_where_rest_does(self):
         OPEN.claim("guarded", "holder")
         self.open("lock?name=guarded", OPEN.url)

@@ -126,12 +126,11 @@ def test_a_cancelled_block_has_its_lock_delay_because_its_thread_may_go_on(node,
     async def run():
         async with holdfast.AsyncClient(node) as client:
             session = await client.session(lock_delay=600).acquire()
-            with pytest.raises(holdfast.LockLostError):
-                async with client.lock(name, session=session, max_hold=0.2 if cause == "max_hold" else None):
-                    end = {"close": client.close, "end of session": session.release}.get(cause)
-                    ending = asyncio.create_task(end() if end else asyncio.sleep(0))
-                    await asyncio.sleep(TIMEOUT)
-            await ending
+            async with client.lock(name, session=session, max_hold=0.2 if cause == "max_hold" else None):
+                if cause != "max_hold":
+                    await asyncio.shield(client.close() if cause == "close" else session.release())
+                await asyncio.sleep(TIMEOUT)
 
-    asyncio.run(run())
+    with pytest.raises(holdfast.LockLostError):
+        asyncio.run(run())
     assert view(http, name)["delay_remaining_ms"] > 500_000

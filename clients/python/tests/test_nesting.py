@@ -140,7 +140,8 @@ def test_a_task_that_outlives_the_block_gets_the_lock(node, caplog, name, in_ses
 
 
 def test_the_warning_for_an_exit_stack_names_the_program(client, caplog, name):
-    with ExitStack() as stack, pytest.raises(holdfast.WaitTimeoutError):
+    with ExitStack() as stack:
         stack.enter_context(client.lock(name))
-        stack.enter_context(client.lock(name, wait=2))
+        with pytest.raises(holdfast.WaitTimeoutError):
+            stack.enter_context(client.lock(name, wait=2))
     assert caplog.text.count(__file__) == 2

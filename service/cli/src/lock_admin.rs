@@ -26,7 +26,7 @@ pub(crate) struct HoldArgs {
     /// Lock name
     #[arg(value_name = "NAME", value_parser = names::lock)]
     name: String,
-    /// How long the lock stays closed, such as 45m, 24h or 7d; at most 30d
+    /// Duration of the hold, such as 45m, 24h or 7d; at most 30d
     #[arg(long = "for", value_name = "TIME", value_parser = hold_time)]
     for_ms: u64,
     /// Reason, which every refused caller is shown

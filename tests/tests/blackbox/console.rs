@@ -48,7 +48,7 @@ async fn the_console_works_in_chromium() -> Result<()> {
     command.arg(in_checkout("tests/console/scenarios.py")).env("CONSOLE_SETUP", setup.to_string());
     let output = command.kill_on_drop(true).output().await?;
     let report = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success() && report.contains("Ran 15 tests"), "{report}");
+    ensure!(output.status.success() && report.contains("Ran 16 tests"), "{report}");
     Ok(())
 }
 
