@@ -114,6 +114,7 @@ soak-status:
 verify:
 	@$(IN_ENV) cargo fmt --all --check
 	@.ci/check-scripts
+	@.ci/check-dependencies licenses bans sources
 	@$(IN_ENV) cargo clippy $(SELECTION) --all-targets -- -D warnings
 	@$(IN_ENV) env RUSTDOCFLAGS='-D warnings' cargo doc -p holdfast-api -p holdfast-crds --all-features --locked --no-deps --document-private-items
 	@$(IN_ENV) .ci/build $(SELECTION) --bins --examples

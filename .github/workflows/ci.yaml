@@ -23,3 +23,10 @@ jobs:
       - run: make test
       - run: make test-ecosystem
       - run: make manual
+  advisories:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    steps:
+      - uses: actions/checkout@v4
+      - uses: mamba-org/setup-micromamba@v2
+      - run: .ci/check-dependencies advisories

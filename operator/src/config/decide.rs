@@ -440,5 +440,5 @@ pub(super) fn idempotency_key(uid: &str, generation: i64, over: Option<u64>, see
 
 /// Returns the SHA-256 of `bytes`, in hex.
 pub(super) fn sha256(bytes: &[u8]) -> String {
-    format!("{:x}", Sha256::digest(bytes))
+    hex::encode(Sha256::digest(bytes))
 }

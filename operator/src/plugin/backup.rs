@@ -110,7 +110,7 @@ async fn into_file(
         cluster_id: answer.cluster_id,
         revision: answer.revision,
         bytes,
-        sha256: format!("{:x}", hash.finalize()),
+        sha256: hex::encode(hash.finalize()),
     })
 }
 

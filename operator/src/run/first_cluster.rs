@@ -138,7 +138,7 @@ fn text(config_map: &ConfigMap) -> Option<&str> {
 }
 
 fn hash(config_map: &ConfigMap) -> String {
-    format!("{:x}", Sha256::digest(text(config_map).unwrap_or_default()))
+    hex::encode(Sha256::digest(text(config_map).unwrap_or_default()))
 }
 
 /// Parses the manifest without adding defaults, so that the apply owns no field that the text omits.

@@ -25,7 +25,7 @@ impl Checksum {
 
     /// Returns the SHA-256 as `sha256sum` prints it.
     pub fn sha256(&self) -> String {
-        format!("{:x}", self.hash.clone().finalize())
+        hex::encode(self.hash.clone().finalize())
     }
 }
 

@@ -23,7 +23,7 @@ pub(crate) const SIGN_IN_TOKEN_BYTES_MAX: usize = 2_900;
 const NONCE_BYTES: usize = 24;
 
 fn cipher(key: &SecretKey) -> XChaCha20Poly1305 {
-    let mac = <Hmac<Sha256> as Mac>::new_from_slice(key.bytes()).expect("HMAC accepts a key of any length");
+    let mac = Hmac::<Sha256>::new_from_slice(key.bytes()).expect("HMAC accepts a key of any length");
     <XChaCha20Poly1305 as KeyInit>::new(&mac.chain_update(NAME).finalize().into_bytes())
 }
 
@@ -39,8 +39,7 @@ fn set_cookie(value: &str, seconds: u64) -> String {
 pub(crate) fn issue(keys: &KeyRing, token: &str, now: SystemTime) -> String {
     let plain = [&unix_seconds(now + SIGN_IN_TIMEOUT).to_be_bytes()[..], token.as_bytes()].concat();
     let nonce: [u8; NONCE_BYTES] = rand::random();
-    let sealed =
-        cipher(keys.first()).encrypt(XNonce::from_slice(&nonce), &plain[..]).expect("a token is short");
+    let sealed = cipher(keys.first()).encrypt(&XNonce::from(nonce), &plain[..]).expect("a token is short");
     set_cookie(&URL_SAFE_NO_PAD.encode([&nonce[..], &sealed].concat()), SIGN_IN_TIMEOUT.as_secs())
 }
 
@@ -60,9 +59,8 @@ fn open(keys: &KeyRing, cookies: &[u8], now: SystemTime) -> Option<Vec<u8>> {
     let value =
         cookies.find_map(|cookie| cookie.trim_ascii().strip_prefix(NAME.as_bytes())?.strip_prefix(b"="))?;
     let bytes = URL_SAFE_NO_PAD.decode(value).ok()?;
-    let (nonce, sealed) = bytes.split_at_checked(NONCE_BYTES)?;
-    let plain =
-        keys.all().iter().find_map(|key| cipher(key).decrypt(XNonce::from_slice(nonce), sealed).ok())?;
+    let (nonce, sealed) = bytes.split_first_chunk::<NONCE_BYTES>()?;
+    let plain = keys.all().iter().find_map(|key| cipher(key).decrypt(&XNonce::from(*nonce), sealed).ok())?;
     let (expiry, token) = plain.split_first_chunk()?;
     (unix_seconds(now) < u64::from_be_bytes(*expiry)).then(|| token.to_vec())
 }

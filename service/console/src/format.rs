@@ -59,7 +59,7 @@ pub(crate) fn shorten(text: &str, characters: usize) -> String {
 /// Returns a short hash of some texts, in hex.
 pub(crate) fn digest(parts: &[&str]) -> String {
     let hash = parts.iter().fold(Sha256::new(), |hash, part| hash.chain_update(Sha256::digest(part)));
-    format!("{:x}", hash.finalize())[..24].to_owned()
+    hex::encode(hash.finalize())[..24].to_owned()
 }
 
 /// A link with its text.

@@ -6,7 +6,7 @@
 //! certificate but no key cannot relay the proofs of two nodes. Without TLS it does not protect later
 //! frames: an attacker who can modify traffic can do so after the handshake.
 
-use hmac::{Hmac, Mac};
+use hmac::{Hmac, KeyInit as _, Mac};
 use holdfast_runtime::keys::{KeyRing, SecretKey};
 use holdfast_runtime::tls::ChannelBinding;
 use sha2::Sha256;

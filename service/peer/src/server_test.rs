@@ -1,7 +1,7 @@
 //! Tests of the server with unknown peers, invalid input and many connections.
 
 use bytes::Bytes;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 

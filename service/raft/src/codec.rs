@@ -450,21 +450,24 @@ impl Encoded for StreamAppendResult {
     }
 }
 
+/// The wire says only whether a leader has authorized the election, not which one. A decoded request has the candidate's own vote
+/// in that place, which authorizes nothing until the receiver replaces it.
 impl Encoded for VoteRequest {
     const KIND: RecordKind = RecordKind { what: "vote request", version: 1 };
 
     fn write(&self, out: &mut Vec<u8>) {
-        let Self { vote, last_log_id, leadership_transfer } = self;
+        let Self { vote, last_log_id, leadership_transfer_from } = self;
         vote.write(out);
         put_option(out, last_log_id.as_ref());
-        out.put_u8(u8::from(*leadership_transfer));
+        out.put_u8(u8::from(leadership_transfer_from.is_some()));
     }
 
     fn read(input: &mut PayloadReader) -> Result<Self, Malformed> {
+        let vote = Vote::read(input)?;
         Ok(Self {
-            vote: Vote::read(input)?,
+            vote,
             last_log_id: input.option(LogId::read)?,
-            leadership_transfer: input.bool()?,
+            leadership_transfer_from: input.bool()?.then_some(vote),
         })
     }
 }

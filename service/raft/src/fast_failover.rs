@@ -58,7 +58,18 @@ impl Handle {
         let lease = Duration::from_millis(self.raft.config().election_timeout_max);
         let is_valid = renewed?.elapsed() < lease && self.raft.metrics().borrow_watched().vote == vote;
         let is_unfit = self.inner.health.is_replacing(vote.leader_id.node_id);
-        (is_valid && !is_unfit && !request.leadership_transfer).then(|| VoteResponse::new(vote, None, false))
+        (is_valid && !is_unfit && request.leadership_transfer_from.is_none())
+            .then(|| VoteResponse::new(vote, None, false))
+    }
+
+    /// Starts a fast failover if the leader's host refuses connections to it.
+    pub(super) async fn replace_exited_leader(&self) {
+        let status = self.status();
+        let Some(leader) = status.leader.filter(|leader| *leader != status.node) else { return };
+        let Some(member) = status.membership.members.get(&leader) else { return };
+        if self.inner.pool.is_refused_by(leader, &member.peer).await {
+            self.start_fast_failover(leader, "leader's process has ended").await;
+        }
     }
 
     /// Campaigns because the leader `gone` seems to have failed. Does nothing if another node leads.

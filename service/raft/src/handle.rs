@@ -178,8 +178,8 @@ pub(super) async fn confirm(raft: &HoldfastRaft) -> Result<ConfirmedReadIndex, R
     let option = LinearizerOption::new(Some(Duration::ZERO), true).with_wait_timeout(READ_TIMEOUT);
     match raft.get_read_linearizer(option).await {
         Ok(linearizer) => {
-            let read = linearizer.read_log_id().log_id();
-            Ok(ConfirmedReadIndex { leader: leader_of(read), committed: read.index })
+            let read = *linearizer.read_log_id().log_id();
+            Ok(ConfirmedReadIndex { leader: leader_of(&read), committed: read.index })
         }
         Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(_))) => Err(ReadError::NotLeading),
         Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_))) => Err(ReadError::NoQuorum),

@@ -28,6 +28,7 @@ use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use holdfast_core::NodeId;
 use holdfast_runtime::scheduling::next_tick;
+use holdfast_runtime::seeded_bugs::{SeededBug, active};
 use holdfast_storage::space::Fullness;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use parking_lot::Mutex;
@@ -37,7 +38,7 @@ pub(crate) use self::members::KIND_HEALTH;
 use self::members::{MemberReports, ProcessClock, condition};
 use self::progress::{LogPositions, Progress, Wait};
 use self::verdict::{Condition, FAST_SYNC_MAX, Impairment, Verdict, judge};
-use crate::runtime::VOTE_TIMEOUT;
+use crate::network::VOTE_TIMEOUT;
 use crate::types::Vote;
 use crate::{Handle, Role, Status};
 
@@ -289,6 +290,7 @@ impl Handle {
         let waited =
             leader.and(self.leader_silence()).unwrap_or(Duration::MAX).min(checks.vote.count(true, votes));
         let defers = !replaces && waited < health.election_delay() && 1 < status.membership.voters().len();
+        let defers = defers || (leads && active(SeededBug::TransferNeverEnds));
         if health.defers_campaign.swap(defers, Ordering::Relaxed) != defers {
             self.update_election_timer();
         }

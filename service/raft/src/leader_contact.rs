@@ -75,6 +75,8 @@ impl Handle {
 
     /// Starts a fast failover each time that the leader goes silent. Runs for the life of the node.
     pub async fn replace_silent_leaders(self) {
+        // openraft renews the lease of the last leader at a restart, also if that one has exited meanwhile.
+        self.replace_exited_leader().await;
         let contact = &self.inner.leader_contact;
         let mut handled = None;
         loop {

@@ -13,12 +13,19 @@
 //! because openraft treats that as impossible. A loss goes undetected after a leader change, because a new leader does
 //! not know what was acknowledged to its predecessor. See `leader_regression` for what can follow.
 
+use std::time::Duration;
+
+use holdfast_runtime::seeded_bugs::{SeededBug, active};
 use holdfast_storage::sticky_error::StorageError;
 use tokio::sync::watch;
 
 use crate::Handle;
 use crate::log_store::LogStore;
 use crate::types::{AppendEntriesResponse, LogId};
+
+/// The time that a conflict waits for the first heartbeat. A leader sends none while it transfers its leadership, and may need this
+/// node to catch up before any member can be elected.
+const HEARTBEAT_WAIT: Duration = Duration::from_secs(2);
 
 /// Checks openraft's responses before they are sent to the leader.
 pub(super) struct LogRegressionCheck {
@@ -58,8 +65,9 @@ impl LogRegressionCheck {
     /// heartbeat.
     pub(super) async fn append(&self, response: &AppendEntriesResponse) {
         if *response == AppendEntriesResponse::Conflict {
-            // It cannot fail while the sender is borrowed.
-            let _ = self.has_passed.subscribe().wait_for(|has_passed| *has_passed).await;
+            let wait = if active(SeededBug::TransferNeverEnds) { Duration::MAX } else { HEARTBEAT_WAIT };
+            let mut has_passed = self.has_passed.subscribe();
+            let _ = tokio::time::timeout(wait, has_passed.wait_for(|has_passed| *has_passed)).await;
         }
     }
 }

@@ -235,13 +235,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, io::Error> {
-        let entries = self.entries(start, end, READ_BYTES_MAX)?;
-        // A replication task that is being closed may ask for purged entries, and would send later ones in their place.
-        Ok(if entries.first().is_some_and(|first| first.log_id.index == start) {
-            entries
-        } else {
-            Vec::new()
-        })
+        self.entries(start, end, READ_BYTES_MAX)
     }
 
     async fn entries_stream<RB>(
@@ -291,9 +285,13 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let (done, synced) = callback();
         *self.vote.lock() = Some(*vote);
         self.db.save_vote(&codec::encode(MetaRow::Vote.key(), vote), done);
-        // This vote is durable already, and no entry was appended since. That it won is no promise: a crash that loses this write
-        // loses the leader's entries too, before they are acknowledged. Waiting would block heartbeats for longer than a lease
-        // on a slow disk.
+        // openraft requires a durable vote on return. This is the one exception, because waiting would block heartbeats for longer
+        // than a lease on a slow disk. It is safe for three reasons:
+        // - The same term and node are durable already, and no vote lies between the two. So this node grants and rejects the same
+        //   rivals whether or not a crash loses the flag.
+        // - openraft concludes that all earlier entries are durable. They are: that earlier save synced them, and none can be
+        //   appended under a vote that has not won.
+        // - The leader's entries follow this write in the log, so none is acknowledged without it.
         if is_confirmation {
             return Ok(self.sticky_error().check()?);
         }

@@ -23,10 +23,9 @@ use crate::catch_up_tracker::CatchUpTracker;
 use crate::codec::{self, Encoded, Malformed, PayloadReader};
 use crate::commit_notice::{Holding, UrgentCommits, coalesce};
 use crate::disk::disk_report_of;
-use crate::runtime::VOTE_TIMEOUT;
 use crate::snapshot::{OutgoingSnapshot, SnapshotFiles};
 use crate::types::{
-    AppendEntriesRequest, AppendEntriesResponse, LogId, SnapshotResponse, StreamAppendResult,
+    AppendEntriesRequest, AppendEntriesResponse, AppendResult, LogId, SnapshotResponse,
     TransferLeaderRequest, TransferLeaderResponse, TypeConfig, Vote, VoteRequest, VoteResponse,
 };
 
@@ -44,6 +43,11 @@ pub(crate) const KIND_DISK: u8 = 16;
 /// The time that a follower has to make entries durable and respond. It exceeds any healthy fsync: heartbeats maintain
 /// the leadership meanwhile, and an earlier timeout would only resend the same entries.
 const APPEND_TIMEOUT: Duration = Duration::from_secs(5);
+/// The time that a follower has to acknowledge a heartbeat, unless their interval is longer: a round trip of 150 ms, and a margin
+/// for jitter.
+const HEARTBEAT_TIMEOUT: Duration = Duration::from_millis(250);
+/// The time that a voter has to save its vote.
+pub(crate) const VOTE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The interval of pings while a voter syncs its vote. A control connection is closed after a second without any response.
 const VOTE_PING_PERIOD: Duration = Duration::from_millis(250);
 
@@ -72,12 +76,12 @@ impl ConnectionFactory {
         RaftConnection {
             node: self.node,
             target,
-            pool: self.pool.clone(),
             peer,
             appends,
             catch_up_tracker,
             urgent_commit: self.urgent_commit.clone(),
             has_offered_snapshot: false,
+            acknowledged: None,
         }
     }
 }
@@ -98,8 +102,6 @@ impl RaftNetworkFactory<TypeConfig> for ConnectionFactory {
 pub(crate) struct RaftConnection {
     node: NodeId,
     target: NodeId,
-    pool: PeerPool,
-    /// The peer at the address that it had when openraft asked for this connection.
     peer: Peer,
     /// The channel for append requests. Heartbeats use another one than entries.
     appends: CallChannel,
@@ -107,14 +109,11 @@ pub(crate) struct RaftConnection {
     urgent_commit: watch::Receiver<UrgentCommits>,
     /// Whether a snapshot was offered on it.
     has_offered_snapshot: bool,
+    /// The last entry that the peer has acknowledged on it.
+    acknowledged: Option<LogId>,
 }
 
 impl RaftConnection {
-    /// Returns the peer at its current address: openraft keeps a connection when the address of its member changes.
-    fn peer(&self) -> Peer {
-        self.pool.latest(self.target).unwrap_or_else(|| self.peer.clone())
-    }
-
     async fn call<T: Encoded>(
         &self,
         channel: CallChannel,
@@ -124,7 +123,7 @@ impl RaftConnection {
         action: RPCTypes,
     ) -> Result<T, RPCError<TypeConfig>> {
         let failed = |error: CallError| self.failed(&error, action, timeout);
-        let response = self.peer().call(channel, kind, payload, timeout).await.map_err(failed)?;
+        let response = self.peer.call(channel, kind, payload, timeout).await.map_err(failed)?;
         decode_response(&response).map_err(|error| RPCError::Network(NetworkError::new(&error)))
     }
 
@@ -146,17 +145,6 @@ impl RaftConnection {
     }
 }
 
-/// Removes a commit index of a later leadership than the one that sends the request.
-///
-/// openraft 0.10.0-alpha.37 checks the leadership of a replication stream before it reads the commit index (its issue 2245).
-/// If the thread is descheduled in between while the node is elected again, a follower would commit entries of the old
-/// leadership that were replaced meanwhile. A leader commits only up to an entry of its own, so the index gives this away.
-pub(super) fn without_later_commit(mut request: AppendEntriesRequest) -> AppendEntriesRequest {
-    let sender = request.vote.leader_id;
-    request.leader_commit.take_if(|committed| sender < *committed.committed_leader_id());
-    request
-}
-
 /// Joins the chunks of a request into one frame.
 fn join(chunks: &[Bytes]) -> Bytes {
     if let [only] = chunks {
@@ -167,7 +155,7 @@ fn join(chunks: &[Bytes]) -> Bytes {
     frame.freeze()
 }
 
-type AppendResults<'s> = BoxStream<'s, Result<StreamAppendResult, RPCError<TypeConfig>>>;
+type AppendResults<'s> = BoxStream<'s, Result<AppendResult, RPCError<TypeConfig>>>;
 
 impl RaftNetworkV2<TypeConfig> for RaftConnection {
     type SnapshotData = SnapshotFiles;
@@ -176,18 +164,26 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
         &mut self,
         request: AppendEntriesRequest,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse, RPCError<TypeConfig>> {
+    ) -> Result<AppendResult, RPCError<TypeConfig>> {
         let timeout = match self.appends {
             CallChannel::Append => APPEND_TIMEOUT,
-            CallChannel::Control => option.hard_ttl(),
+            CallChannel::Control => HEARTBEAT_TIMEOUT.max(option.hard_ttl()),
         };
-        let request = without_later_commit(request);
         let frame = join(&codec::encode_append(&request));
         let call = self.call(self.appends, KIND_APPEND, frame, timeout, RPCTypes::AppendEntries);
         let response: AppendEntriesResponse =
             self.catch_up_tracker.unless_interrupted(&request, call).await?;
-        if self.appends == CallChannel::Append && response == AppendEntriesResponse::Success {
-            let last = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
+        // openraft takes that for impossible. The next heartbeat makes the peer record its loss and exit.
+        let has_regressed =
+            response == AppendEntriesResponse::Conflict && request.prev_log_id <= self.acknowledged;
+        let Some(result) = response.result_of(&request).filter(|_| !has_regressed) else {
+            let error = std::io::Error::other("the member lacks a log entry that it has acknowledged");
+            return Err(RPCError::Unreachable(Unreachable::new(&error)));
+        };
+        if self.appends == CallChannel::Append
+            && let Ok(last) = result
+        {
+            self.acknowledged = self.acknowledged.max(last);
             let index = |id: Option<LogId>| id.map(|id| id.index());
             self.catch_up_tracker.acknowledged(
                 self.target,
@@ -196,7 +192,7 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
                 Instant::now(),
             );
         }
-        Ok(response)
+        Ok(result)
     }
 
     fn stream_append<'s, S>(
@@ -224,7 +220,7 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
         let keep_alive = async {
             loop {
                 tokio::time::sleep(VOTE_PING_PERIOD).await;
-                disk_report_of(&self.peer()).await;
+                disk_report_of(&self.peer).await;
             }
         };
         tokio::select! {
@@ -272,8 +268,7 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
         let header = codec::encode(&[], &SnapshotHeader { vote, manifest });
         let stop = CancellationToken::new();
         let moved = || self.catch_up_tracker.record_snapshot_progress(self.target, Instant::now());
-        let peer = self.peer();
-        let sending = peer.send_files(&header, &files, &stop, &moved);
+        let sending = self.peer.send_files(&header, &files, &stop, &moved);
         let sent = tokio::select! {
             sent = sending => sent,
             closed = cancel => {

@@ -13,7 +13,6 @@ use holdfast_storage::data_dir::DataDir;
 use holdfast_storage::snapshot_store::SnapshotStore;
 use holdfast_storage::space::Fullness;
 use openraft::async_runtime::watch::WatchReceiver;
-use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
 use crate::addresses::KIND_ADVERTISED;
@@ -28,12 +27,14 @@ use crate::locations::KIND_LOCATIONS;
 use crate::log_regression::LogRegressionCheck;
 use crate::network::{
     KIND_APPEND, KIND_DISK, KIND_PRE_VOTE, KIND_TRANSFER, KIND_VOTE, SnapshotHeader, encode_error,
-    encode_response, without_later_commit,
+    encode_response,
 };
 use crate::rebuild::KIND_REBUILD;
 use crate::snapshot::{SnapshotFiles, meta_of};
 use crate::snapshot_receiver::SnapshotReceiver;
-use crate::types::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StoredSnapshot};
+use crate::types::{
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StoredSnapshot, VoteRequest,
+};
 use crate::{Handle, HoldfastRaft};
 
 /// Serves Raft to the other members.
@@ -80,13 +81,11 @@ impl RaftPeers {
         }
         Ok(match kind {
             KIND_APPEND => {
-                // The leader may run a release that does not check this.
                 let request = without_later_commit(codec::decode_append(payload)?);
                 self.handle.check_not_refused(request.vote).await?;
                 self.handle.record_leader_contact(request.vote);
                 self.handle.inner.health.record_leader_commit(request.leader_commit.map_or(0, |id| id.index));
-                // Empty appends also arrive on the append channel, where a response promises that all earlier entries
-                // are durable.
+                // Only heartbeats name an entry that this node has acknowledged. Empty appends also probe for one.
                 if channel == CallChannel::Control && request.entries.is_empty() {
                     return self.heartbeat(request).await;
                 }
@@ -101,12 +100,19 @@ impl RaftPeers {
                 let ids =
                     request.prev_log_id.into_iter().chain(request.entries.iter().map(|entry| entry.log_id));
                 self.handle.check_leader_log(request.vote, ids).await?;
-                let response = self.raft().append_entries(request).await?;
+                let response = AppendEntriesResponse::of(&self.raft().append_entries(request).await?);
                 self.log_regression.append(&response).await;
                 encode_response(&response)
             }
             KIND_VOTE | KIND_PRE_VOTE => {
-                let request = codec::decode(&[], payload)?;
+                let mut request: VoteRequest = codec::decode(&[], payload)?;
+                if request.leadership_transfer_from.is_some() {
+                    // A successor campaigns for the term after that of its leader. Any other request is a delayed one.
+                    let term = request.vote.leader_id.term;
+                    let followed = self.handle.inner.log.vote()?;
+                    request.leadership_transfer_from =
+                        followed.filter(|vote| vote.leader_id.term + 1 == term);
+                }
                 encode_response(&match self.handle.reject_under_lease(&request) {
                     Some(rejection) => rejection,
                     None if kind == KIND_VOTE => self.raft().vote(request).await?,
@@ -135,36 +141,17 @@ impl RaftPeers {
         })
     }
 
-    /// Acknowledges a heartbeat as soon as openraft has processed it.
-    ///
-    /// openraft's own response waits until all earlier entries are durable. The leader uses heartbeats only for
-    /// liveness, and a slow disk must neither cost it the leadership nor delay keepalives and reads.
+    /// Handles a heartbeat. openraft responds without waiting for entries that the heartbeat does not name.
     async fn heartbeat(
         &self,
         request: AppendEntriesRequest,
     ) -> Result<Bytes, Box<dyn std::error::Error + Send + Sync>> {
-        let (leadership, matching) = (request.vote, request.prev_log_id);
-        self.handle.inner.suspended_lease.renew(leadership);
-        let appended = self.raft().append_entries(request);
-        // Queued after the heartbeat, so it runs after the heartbeat was processed. A node that has voted for another
-        // leader, or has lost part of its log, must not acknowledge.
-        let follows = async {
-            let (sender, receiver) = oneshot::channel();
-            let queued = self.raft().external_request(move |state| {
-                let follows = *state.vote_ref() == leadership && matching.as_ref() <= state.log_ids.last();
-                // The receiver is gone if openraft responded first.
-                let _ = sender.send(follows);
-            });
-            queued.await.is_ok()
-                && receiver.await.unwrap_or(false)
-                && !seeded_bugs::active(SeededBug::HeartbeatWaitsForDisk)
-        };
-        tokio::pin!(appended, follows);
-        let response = tokio::select! {
-            biased;
-            response = &mut appended => response?,
-            follows = &mut follows => if follows { AppendEntriesResponse::Success } else { appended.await? },
-        };
+        let matching = request.prev_log_id;
+        self.handle.inner.suspended_lease.renew(request.vote);
+        let response = AppendEntriesResponse::of(&self.raft().append_entries(request).await?);
+        if seeded_bugs::active(SeededBug::HeartbeatWaitsForDisk) {
+            self.handle.inner.log.wait_synced().await?;
+        }
         self.log_regression.heartbeat(matching, &response).await?;
         Ok(encode_response(&response))
     }
@@ -187,11 +174,7 @@ impl RaftPeers {
             SnapshotResponse::new(vote)
         } else {
             let snapshot = StoredSnapshot { meta, snapshot: SnapshotFiles::Received(incoming) };
-            let response = self.raft().install_full_snapshot(vote, snapshot).await?;
-            // openraft responds immediately if the log already covers the snapshot, but those entries may not be
-            // durable yet.
-            self.handle.inner.log.wait_synced().await?;
-            response
+            self.raft().install_full_snapshot(vote, snapshot).await?
         };
         // The snapshot has moved into the store, or was not needed.
         self.snapshot_receiver.clear().await;
@@ -207,6 +190,17 @@ impl RaftPeers {
         }
         Ok(encode_response(&response))
     }
+}
+
+/// Removes a commit index of a later leadership than the one that sends the request.
+///
+/// The leaders of early releases check the leadership of a replication stream before they read the commit index.
+/// If the thread is descheduled in between while the node is elected again, a follower would commit entries of the old
+/// leadership that were replaced meanwhile. A leader commits only up to an entry of its own, so the index gives this away.
+fn without_later_commit(mut request: AppendEntriesRequest) -> AppendEntriesRequest {
+    let sender = request.vote.leader_id;
+    request.leader_commit.take_if(|committed| sender < *committed.committed_leader_id());
+    request
 }
 
 impl PeerService for RaftPeers {
@@ -264,13 +258,8 @@ impl PeerService for RaftPeers {
     }
 
     async fn disconnected(&self, from: NodeId) {
-        let status = self.handle.status();
-        if status.leader != Some(from) {
-            return;
-        }
-        let Some(leader) = status.membership.members.get(&from) else { return };
-        if self.pool.is_refused_by(from, &leader.peer).await {
-            self.handle.start_fast_failover(from, "leader's process has ended").await;
+        if self.handle.status().leader == Some(from) {
+            self.handle.replace_exited_leader().await;
         }
     }
 

@@ -116,6 +116,16 @@ async fn a_conflict_is_reported_after_a_heartbeat_rules_out_a_regression() {
 }
 
 #[tokio::test]
+async fn a_conflict_reaches_a_leader_that_sends_no_heartbeats() {
+    let dir = TempDir::new().unwrap();
+    let (peers, handle) = follower(&dir).await;
+    let probe = send_append(&peers, CallChannel::Append, heartbeat(3, Some(5)));
+    let response = tokio::time::timeout(std::time::Duration::from_secs(20), probe).await;
+    assert_eq!(response, Ok(Ok(AppendEntriesResponse::Conflict)));
+    handle.shutdown().await;
+}
+
+#[tokio::test]
 async fn a_leader_that_lacks_a_committed_entry_is_refused_and_the_log_does_not_fail() {
     let dir = TempDir::new().unwrap();
     let (peers, handle) = follower(&dir).await;

@@ -39,7 +39,7 @@ use crate::snapshot::{SnapshotSource, meta_of};
 use crate::state_machine::{StateMachine, StateMachineParts, applied_row};
 use crate::status::{Membership, Role, Status};
 use crate::types::{LogId, SnapshotMeta, StoredMembership, TypeConfig, Vote};
-use crate::{HoldfastRaft, ReadError, codec, heartbeats};
+use crate::{HoldfastRaft, ReadError, codec};
 
 /// How long a follower may take to install a snapshot, in milliseconds.
 const INSTALL_SNAPSHOT_MS: u64 = 300_000;
@@ -116,7 +116,7 @@ pub struct StartedRaft {
     pub notices: mpsc::Receiver<Notice>,
     /// The snapshot store, which also holds incoming snapshots.
     pub snapshots: Arc<SnapshotStore>,
-    /// Keeps the status up to date, sends the heartbeats and polls the members' levels; ends when Raft stops.
+    /// Keeps the status up to date and polls the members' levels; ends when Raft stops.
     pub watcher: JoinHandle<()>,
     /// Confirms the leadership for reads; ends with the last [`Handle`].
     pub read_index_task: JoinHandle<()>,
@@ -139,7 +139,10 @@ fn consensus_config(settings: &RaftConfig) -> Config {
         // A restarted leader starts as a follower, because its lease state is lost.
         enable_leader_restore: Some(false),
         allow_log_reversion: Some(false),
-        ..heartbeats::timing(settings.heartbeat_ms, settings.election_ms_min, settings.election_ms_max)
+        heartbeat_interval: settings.heartbeat_ms,
+        election_timeout_min: settings.election_ms_min,
+        election_timeout_max: settings.election_ms_max,
+        ..Config::default()
     }
 }
 
@@ -211,12 +214,10 @@ pub async fn start(
     let (status, status_watch) = watch::channel(Arc::new(first));
     let watching =
         watch_status(raft.clone(), applied_watch.clone(), withdrawn, status, Arc::clone(&counters));
-    let interval = std::time::Duration::from_millis(settings.heartbeat_ms);
-    let beating = heartbeats::send(raft.clone(), status_watch.clone(), interval);
     let levels = Arc::new(Levels::default());
     let polling = Arc::clone(&levels).run(pool.clone(), status_watch.clone());
     let watcher = tokio::spawn(async {
-        tokio::join!(watching, beating, polling);
+        tokio::join!(watching, polling);
     });
     let (read_index, requests) = ReadIndexBatcher::new();
     let confirming = raft.clone();

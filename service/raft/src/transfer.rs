@@ -1,8 +1,7 @@
 //! Leadership transfer.
 //!
-//! Once a transfer starts, openraft stops the leader from serving and never resumes it, so only a new leader restores
-//! service. If the successor does not take over, for instance because it has just crashed, the next eligible voter is
-//! tried.
+//! Once a transfer starts, the leader stops serving. If the successor does not take over, for instance because it has just
+//! crashed, the leader campaigns again after an election timeout, and the next eligible voter is tried.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -78,7 +77,12 @@ impl Handle {
     ) -> Result<Arc<Status>, MembershipError> {
         let deadline = Instant::now() + TRANSFER_TIMEOUT;
         let mut watch = self.watch_status();
-        for successor in candidates.iter().copied().cycle() {
+        for (attempt, successor) in candidates.iter().copied().cycle().enumerate() {
+            // This node serves again, which a second round would interrupt.
+            let is_reelected = self.status().leading.is_some_and(|leading| before.term < leading.term.0);
+            if is_reelected && candidates.len() <= attempt {
+                break;
+            }
             self.raft.trigger().transfer_leader(successor).await.map_err(unknown)?;
             let until = deadline.min(Instant::now() + SUCCESSOR_TIMEOUT + self.inner.health.election_delay());
             let taken_over =

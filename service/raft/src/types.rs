@@ -3,6 +3,7 @@
 use std::fmt;
 
 use bytes::Bytes;
+use openraft::raft::AppendError;
 use serde::{Deserialize, Serialize};
 
 /// The payload of a normal log entry: one encoded proposal.
@@ -43,7 +44,6 @@ openraft::declare_raft_types!(
         R = ApplyResponse,
         NodeId = holdfast_core::NodeId,
         Node = holdfast_core::Member,
-        AsyncRuntime = crate::runtime::RaftRuntime,
 );
 
 /// (term, node): one leadership.
@@ -65,8 +65,8 @@ pub(crate) type SnapshotMeta = openraft::alias::SnapshotMetaOf<TypeConfig>;
 
 /// Leader to follower: entries, or a heartbeat when there are none.
 pub(crate) type AppendEntriesRequest = openraft::raft::AppendEntriesRequest<TypeConfig>;
-/// The follower's response.
-pub(crate) type AppendEntriesResponse = openraft::raft::AppendEntriesResponse<TypeConfig>;
+/// The last entry that the follower accepted, or the reason why it accepted none.
+pub(crate) type AppendResult = openraft::raft::AppendResult<TypeConfig>;
 /// The response to one request of a replication stream.
 pub(crate) type StreamAppendResult = openraft::raft::StreamAppendResult<TypeConfig>;
 /// Candidate to voter; a pre-vote has the same form.
@@ -81,6 +81,37 @@ pub(crate) type TransferLeaderResponse = openraft::raft::TransferLeaderResponse<
 pub(crate) type SnapshotResponse = openraft::raft::SnapshotResponse<TypeConfig>;
 /// A snapshot with its files.
 pub(crate) type StoredSnapshot = openraft::alias::SnapshotOf<TypeConfig, crate::snapshot::SnapshotFiles>;
+
+/// An [`AppendResult`] as peer protocol 1 carries it: without the positions that the leader knows from its request, and without a
+/// conflict's hint.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum AppendEntriesResponse {
+    Success,
+    /// The entries up to this one were accepted. No release sends it.
+    PartialSuccess(Option<LogId>),
+    Conflict,
+    HigherVote(Vote),
+}
+
+impl AppendEntriesResponse {
+    pub(crate) const fn of(result: &AppendResult) -> Self {
+        match result {
+            Ok(_) => Self::Success,
+            Err(AppendError::Conflict { log_id: _, hint: _ }) => Self::Conflict,
+            Err(AppendError::HigherVote(vote)) => Self::HigherVote(*vote),
+        }
+    }
+
+    /// Returns the result of `request`, or `None` for a conflict with a request that names no previous entry.
+    pub(crate) fn result_of(self, request: &AppendEntriesRequest) -> Option<AppendResult> {
+        Some(match self {
+            Self::Success => Ok(request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id)),
+            Self::PartialSuccess(matched) => Ok(matched),
+            Self::Conflict => Err(AppendError::Conflict { log_id: request.prev_log_id?, hint: None }),
+            Self::HigherVote(vote) => Err(AppendError::HigherVote(vote)),
+        })
+    }
+}
 
 /// Builds a log id.
 pub(crate) fn log_id(term: u64, node: holdfast_core::NodeId, index: u64) -> LogId {

@@ -32,7 +32,7 @@ impl DiffSide {
 
     fn sha256(&self) -> Option<String> {
         let value = self.value.as_ref()?;
-        Some(format!("{:x}", Sha256::digest(value)))
+        Some(hex::encode(Sha256::digest(value)))
     }
 }
 

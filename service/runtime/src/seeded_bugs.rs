@@ -75,6 +75,8 @@ pub enum SeededBug {
     RemovalIgnoresLag,
     /// A follower acknowledges a heartbeat only once its log is durable.
     HeartbeatWaitsForDisk,
+    /// A leader whose successor has died never campaigns, and a restarted voter waits for its heartbeat without a deadline.
+    TransferNeverEnds,
     /// The probe for a removal displaces the connection that carries forwarded requests.
     ProbeDisplacesAppends,
     /// A leader whose sync hangs is not replaced.

@@ -28,7 +28,7 @@ const SAFETY_BUGS: &str = "result-depends-on-batch expiry-without-leader-check u
     watch-resume-inclusive row-lost row-unwritten zookeeper-reply-before-event";
 const LIVENESS_BUGS: &str = "probe-displaces-appends removal-ignores-lag locks-share-write-lane change-stops-writes
     log-dropped-under-join heartbeat-waits-for-disk hung-leader-stays starved-leader-stays stalled-follower-ready
-    revision-without-notice slow-disk-is-dead scans-pause";
+    revision-without-notice slow-disk-is-dead scans-pause transfer-never-ends";
 
 #[derive(clap::Args)]
 pub struct SweepOptions {

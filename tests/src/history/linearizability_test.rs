@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use crate::history::{
     Budget, Call, CallRejection, CallResult, ClaimName, ClientId, Condition, HeldClaim, History, Key,

@@ -89,21 +89,6 @@ fn user_facing_text_uses_standard_terms() {
 }
 
 #[test]
-fn every_dependency_has_a_licence_that_the_project_may_use() {
-    assert_none(&packages::unlicensed(&Repository::open().package_graph));
-}
-
-#[test]
-fn no_banned_package_is_in_the_dependency_graph() {
-    assert_none(&packages::banned(&Repository::open().package_graph));
-}
-
-#[test]
-fn every_package_comes_from_the_registry_or_the_workspace() {
-    assert_none(&packages::foreign(&Repository::open().package_graph));
-}
-
-#[test]
 fn the_packages_of_the_workspace_depend_in_one_direction() {
     assert_none(&packages::wrong_direction(&Repository::open().package_graph));
 }
@@ -111,11 +96,6 @@ fn the_packages_of_the_workspace_depend_in_one_direction() {
 #[test]
 fn storage_consensus_and_http_libraries_stay_in_their_layers() {
     assert_none(&packages::crossed_boundaries(&Repository::open().package_graph));
-}
-
-#[test]
-fn all_four_openraft_crates_are_pinned_to_one_version() {
-    assert_none(&packages::unpinned_openraft(&Repository::open().package_graph));
 }
 
 #[test]

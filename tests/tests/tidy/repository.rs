@@ -61,9 +61,6 @@ struct ResolvedPackage {
 pub(crate) struct Package {
     id: String,
     pub(crate) name: String,
-    pub(crate) version: String,
-    /// An SPDX expression.
-    pub(crate) license: Option<String>,
     /// Absent for a package that is read from a path.
     pub(crate) source: Option<String>,
     pub(crate) manifest_path: PathBuf,
@@ -75,8 +72,6 @@ pub(crate) struct Package {
 #[derive(Debug, Clone, Deserialize)]
 pub(crate) struct Dependency {
     pub(crate) name: String,
-    /// The version requirement, such as `^1.2` or `=0.10.0`.
-    pub(crate) req: String,
 }
 
 /// One crate that a package builds.

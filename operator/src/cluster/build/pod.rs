@@ -70,7 +70,7 @@ pub fn spec_hash(template: &PodTemplateSpec) -> SpecHash {
         annotations.remove(ANNOTATION_SPEC_HASH);
     }
     let text = serde_json::to_value(&hashed).expect("a template is plain data").to_string();
-    let mut digest = format!("{:x}", Sha256::digest(text));
+    let mut digest = hex::encode(Sha256::digest(text));
     digest.truncate(HASH_DIGITS);
     SpecHash(digest)
 }

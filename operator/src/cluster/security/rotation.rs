@@ -139,7 +139,7 @@ mod tests {
     use holdfast_api::access::AccessStatus;
     use jiff::{SignedDuration, Timestamp};
     use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     use super::{CertificateSet, OVERLAP_MIN, Rotation, RotationInputs, TlsState, next};
     use crate::cluster::security::authority::Authority;

@@ -19,7 +19,7 @@ use std::{
     time::Duration,
 };
 
-use rand::Rng;
+use rand::RngExt;
 use reqwest::{Url, header::AUTHORIZATION};
 use tokio::time::Instant;
 

@@ -92,7 +92,7 @@ fn binding_name(subject: &str, role: &str, namespace: &str) -> String {
     let words = parts.iter().flat_map(|part| part.split(|c: char| !c.is_ascii_alphanumeric()));
     let mut name = words.filter(|word| !word.is_empty()).flat_map(|word| [word, "-"]).collect::<String>();
     name.truncate(READABLE_LENGTH);
-    format!("{name}{:.12x}", Sha256::digest(parts.join("\n")))
+    format!("{name}{:.12}", hex::encode(Sha256::digest(parts.join("\n"))))
 }
 
 #[cfg(test)]

@@ -103,7 +103,7 @@ async fn create(args: CreateArgs, target: &ClientTarget) -> Result<(), Fatal> {
         None => format!("to give it rights, run `holdfast access grant {subject} ROLE`"),
     };
     let token = format!("{TOKEN_PREFIX}{}", BASE64_URL_SAFE_NO_PAD.encode(rand::random::<[u8; 32]>()));
-    let sha256 = format!("{:x}", Sha256::digest(&token));
+    let sha256 = hex::encode(Sha256::digest(&token));
     let (id, expires_at) = (format!("{name}.{sha256:.8}"), unix_now().saturating_add(ttl.as_secs()));
     let record = Token {
         name: id.clone(),

@@ -138,7 +138,7 @@ fn messages_keep_their_bytes() {
     check::<StreamAppendResult>("stream_higher_vote", &Err(StreamAppendError::HigherVote(vote(4, 5, true))));
     let mut request = VoteRequest::new(vote(4, 5, false), Some(log_id(1, 2, 3)));
     check("vote_request", &request);
-    request.leadership_transfer = true;
+    request.leadership_transfer_from = Some(request.vote);
     check("vote_request_transfer", &request);
     check("vote_response", &VoteResponse::new(vote(4, 5, false), Some(log_id(1, 2, 3)), true));
     check("transfer_request", &TransferLeaderRequest::new(vote(4, 5, true), node(6), Some(log_id(1, 2, 3))));

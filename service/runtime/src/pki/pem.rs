@@ -63,7 +63,7 @@ impl CertificateInfo {
         let timestamp = |time: ASN1Time| Timestamp::from_second(time.timestamp()).unwrap_or(Timestamp::MAX);
         let lines: String = der.chunks(PEM_LINE_BYTES).map(|line| STANDARD.encode(line) + "\n").collect();
         Ok(Self {
-            fingerprint: format!("{:x}", Sha256::digest(der)),
+            fingerprint: hex::encode(Sha256::digest(der)),
             common_name,
             names,
             uris,

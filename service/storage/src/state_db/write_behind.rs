@@ -159,7 +159,7 @@ mod tests {
 
     use holdfast_core::domain::Table;
     use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
     use tempfile::TempDir;
 
     use super::{AtomicBool, BUFFER_BYTES, Ordering, StateDb, WriteBack};

@@ -194,7 +194,7 @@ fn key(number: usize) -> String {
 
 /// Returns a random value. It is text, so that neither system has to encode it.
 fn value() -> Arc<str> {
-    use rand::Rng as _;
+    use rand::RngExt as _;
     let mut random = rand::rng();
     (0..VALUE_BYTES).map(|_| char::from(random.random_range(b'a'..=b'z'))).collect::<String>().into()
 }

@@ -14,7 +14,7 @@ use anyhow::{Context, Result, anyhow, ensure};
 use bytes::Bytes;
 use holdfast_tests::harness::{Access, Metrics};
 use http::{Method, StatusCode};
-use rand::Rng as _;
+use rand::RngExt as _;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::Instant;

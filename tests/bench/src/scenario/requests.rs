@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 use bytes::Bytes;
-use rand::Rng as _;
+use rand::RngExt as _;
 
 use crate::client::BenchClient;
 use crate::closed_loop::{Operation, Window, drive, measurement, sample_counters};

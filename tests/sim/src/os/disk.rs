@@ -8,7 +8,7 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use rand::Rng;
+use rand::RngExt;
 
 use super::scheduler::{WaitKey, block, sleep};
 use super::{HostId, Kernel, ProcessId, host_name, with};

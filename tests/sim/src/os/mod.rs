@@ -18,7 +18,7 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 pub use self::scheduler::{ProcessId, exit, spawn};
 use self::scheduler::{Scheduler, ThreadId};

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::{Condvar, Mutex};
 use std::time::Duration;
 
-use rand::Rng;
+use rand::RngExt;
 
 use super::tcp::NetworkEvent;
 use super::{CLIENTS, HostId, Kernel, THREAD, micros, ms, secs, unsimulated, with};

@@ -5,7 +5,7 @@ use std::io::Read;
 use std::net::SocketAddrV4;
 use std::time::Duration;
 
-use rand::Rng;
+use rand::RngExt;
 
 use super::links::Connection;
 use super::scheduler::WaitKey;

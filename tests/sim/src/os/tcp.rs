@@ -6,7 +6,7 @@
 use std::net::SocketAddrV4;
 use std::time::Duration;
 
-use rand::Rng;
+use rand::RngExt;
 
 use super::links::{Connection, LinkEffect};
 use super::scheduler::Event;

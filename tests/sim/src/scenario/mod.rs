@@ -125,7 +125,7 @@ async fn aim(time: Duration) -> Option<HostId> {
 async fn storm(cluster: &'static Cluster) {
     Expectation::Nothing.begin();
     let mut kinds =
-        Vec::from_iter(FaultKind::VARIANTS.choose_multiple(&mut rand::rng(), random_range(1..=5)).copied());
+        Vec::from_iter(FaultKind::VARIANTS.sample(&mut rand::rng(), random_range(1..=5)).copied());
     kinds.push(pick(&[Kill, Stop, PowerCut, PowerCut, Pause, Partition, HeldMessages]));
     let (mut faults, mut operations) = (Vec::new(), JoinSet::new());
     let (gap_ms, operations_share) = (pick(&[300, 1_500, 4_000]), pick(&[0.0, 0.3, 0.6]));

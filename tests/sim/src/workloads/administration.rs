@@ -22,7 +22,7 @@ pub(super) async fn create_tenant(Actor { client, .. }: &Actor) -> Result<(), Cl
     client.put_namespace(TENANT).await?;
     client
         .put_record::<Token>(&request(
-            json!({ "name": TENANT, "sha256": format!("{:x}", Sha256::digest(SECRET)) }),
+            json!({ "name": TENANT, "sha256": hex::encode(Sha256::digest(SECRET)) }),
         ))
         .await?;
     client

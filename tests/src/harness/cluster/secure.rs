@@ -123,7 +123,7 @@ impl Cluster {
     /// Registers a token for the subject `token:NAME`, without any right, and returns it.
     pub async fn create_token(&self, name: &str) -> Result<String> {
         let token = random_token();
-        let sha256 = format!("{:x}", Sha256::digest(&token));
+        let sha256 = hex::encode(Sha256::digest(&token));
         self.put_record(&Token { name: name.to_owned(), sha256, ..Token::default() }).await?;
         Ok(token)
     }
@@ -131,7 +131,7 @@ impl Cluster {
     /// Gives a role to a subject, in one namespace or in all. Returns the name of the binding.
     pub async fn bind(&self, subject: &str, role: &str, namespace: Option<&str>) -> Result<String> {
         let namespace = namespace.unwrap_or("*").to_owned();
-        let name = format!("{role}-{:.8x}", Sha256::digest(format!("{subject} {namespace}")));
+        let name = format!("{role}-{:.8}", hex::encode(Sha256::digest(format!("{subject} {namespace}"))));
         let (role, subjects) = (role.to_owned(), vec![subject.to_owned()]);
         self.put_record(&Binding { name: name.clone(), role, subjects, namespace, ..Binding::default() })
             .await?;

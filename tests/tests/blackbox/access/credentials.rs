@@ -67,7 +67,7 @@ fn now() -> i64 {
 }
 
 fn token_record(name: &str, token: &str) -> Token {
-    Token { name: name.to_owned(), sha256: format!("{:x}", Sha256::digest(token)), ..Token::default() }
+    Token { name: name.to_owned(), sha256: hex::encode(Sha256::digest(token)), ..Token::default() }
 }
 
 #[tokio::test]

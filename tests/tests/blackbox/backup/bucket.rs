@@ -91,7 +91,7 @@ impl Fixture {
             url.ends_with(".backup.age") && !stored.windows(9).any(|bytes| bytes == b"app/color"),
             "{url}"
         );
-        let sha256 = format!("{:x}", Sha256::digest(&stored));
+        let sha256 = hex::encode(Sha256::digest(&stored));
         let summary =
             self.shell.text(&["backup", "verify", &url, "--identity-file", &second, "--sha256", &sha256])?;
         ensure!(summary.contains("2 config keys") && summary.contains(&sha256), "{summary}");

@@ -12,7 +12,7 @@ use holdfast_api::query::{Consistency, HistoryQuery, ReadQuery};
 use holdfast_api::sessions::SessionRequest;
 use holdfast_tests::harness::{Binary, Cluster, LoopDisk, NodeOptions, Polled, cpu, poll, soak};
 use rand::rngs::StdRng;
-use rand::{RngCore as _, SeedableRng as _};
+use rand::{Rng as _, SeedableRng as _};
 
 const NAMESPACE: &str = "default";
 const DISK_BYTES: u64 = 512 << 20;

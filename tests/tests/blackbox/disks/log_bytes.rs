@@ -6,7 +6,7 @@ use anyhow::{Result, bail, ensure};
 use holdfast_api::client::{Client, WriteOptions};
 use holdfast_tests::harness::{Binary, Cluster, NodeOptions, Polled, cpu, poll};
 use rand::rngs::StdRng;
-use rand::{RngCore as _, SeedableRng as _};
+use rand::{Rng as _, SeedableRng as _};
 
 const MIB: usize = 1 << 20;
 /// Twelve times `--raft-snapshot-bytes`, and the entries in flight.

@@ -13,7 +13,7 @@ use holdfast_api::query::{Consistency, ListQuery};
 use holdfast_tests::harness::soak::{self, amount};
 use holdfast_tests::harness::{Cluster, NodeOptions, Polled, cpu, poll};
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 

@@ -16,7 +16,7 @@ use holdfast_tests::harness::{
 };
 use holdfast_tests::history::{Budget, Header, Ledger, Recording, Report, check};
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use tokio_util::sync::CancellationToken;
 
 const SEED_DEFAULT: u64 = 20_260_501;

@@ -15,7 +15,7 @@ use holdfast_etcd_wire::{
 };
 use holdfast_tests::harness::{GrpcClient, Polled, PortReservation, Scratch, poll, soak};
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use serde_json::{Value, json};
 use tokio::process::{Child, Command};
 

@@ -21,7 +21,7 @@ use holdfast_tests::history::{
     Budget, Call, CallRejection, CallResult, ClientId, Condition, Key, Outcome, Recording, ValueId, check,
 };
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status};
 

@@ -35,7 +35,7 @@ async fn load(client: &GrpcClient, keys: usize) -> Result<()> {
             let put = |number: usize| {
                 let hash = Sha256::digest(number.to_be_bytes());
                 let put = PutRequest {
-                    key: format!("/registry/pods/{hash:.32x}").into(),
+                    key: format!("/registry/pods/{:.32}", hex::encode(hash)).into(),
                     value: hash.repeat(4).into(),
                     ..PutRequest::default()
                 };

@@ -9,7 +9,7 @@ use holdfast_api::client::{Client, WriteOptions};
 use holdfast_api::cluster::NodeId;
 use holdfast_tests::harness::{Cluster, NodeOptions};
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use reqwest::StatusCode;
 use serde_json::json;
 use tokio::task::JoinSet;

@@ -12,7 +12,7 @@ use holdfast_tests::harness::{
 use holdfast_tests::history::{Budget, Header, Ledger, Recording, check};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use tokio_util::sync::CancellationToken;
 
 use crate::membership::admin::{MembershipAdmin, TargetRole};

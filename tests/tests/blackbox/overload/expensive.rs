@@ -21,7 +21,7 @@ use holdfast_tests::harness::{
 };
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom as _;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use reqwest::Method;
 use serde_json::json;
 use tokio::task::JoinSet;

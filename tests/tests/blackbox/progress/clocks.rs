@@ -91,7 +91,7 @@ async fn put(cluster: &Cluster, node: usize, record: &(impl Record + Sync)) -> R
 
 /// Registers a token of the subject `token:ci`.
 async fn register(cluster: &Cluster, node: usize, token: &str) -> Result<()> {
-    let (subject, sha256) = (Some("token:ci".to_owned()), format!("{:x}", Sha256::digest(token)));
+    let (subject, sha256) = (Some("token:ci".to_owned()), hex::encode(Sha256::digest(token)));
     put(cluster, node, &Token { name: token.to_owned(), subject, sha256, ..Token::default() }).await
 }
 

@@ -9,7 +9,7 @@ use anyhow::{Result, ensure};
 use holdfast_tests::harness::{Cluster, soak};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use serde_json::{Value, json};
 
 use super::wire::{RawRequest, RawResponse, raw_request, unchecked};

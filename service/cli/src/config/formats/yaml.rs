@@ -19,7 +19,7 @@ type Events<'a> = dyn Iterator<Item = Result<(Event<'a>, Span), ScanError>> + 'a
 pub(super) fn parse(text: &str) -> Result<Vec<Node>, InputError> {
     let options = granit_parser::options! { emit_comments: false };
     let events = Box::new(Parser::new_from_str_with_options(text, options));
-    let mut builder = TreeBuilder { text, events, anchors: HashMap::new(), expanded: 0 };
+    let mut builder = TreeBuilder { events, anchors: HashMap::new(), expanded: 0 };
     let mut documents = Vec::new();
     while let Some(document) = builder.node(0)? {
         documents.extend((!document.is_null()).then_some(document));
@@ -28,7 +28,6 @@ pub(super) fn parse(text: &str) -> Result<Vec<Node>, InputError> {
 }
 
 struct TreeBuilder<'a> {
-    text: &'a str,
     events: Box<Events<'a>>,
     anchors: HashMap<usize, Node>,
     /// The size that aliases have expanded to so far.
@@ -43,7 +42,9 @@ impl TreeBuilder<'_> {
                 InputError::at(error.marker().line(), format!("invalid YAML: {}", error.info()))
             })?;
             match next {
-                None | Some((Event::SequenceEnd | Event::MappingEnd | Event::StreamEnd, _)) => {
+                None
+                | Some((Event::SequenceEnd { .. } | Event::MappingEnd { .. } | Event::StreamEnd { .. }, _)) =>
+                {
                     return Ok(None);
                 }
                 Some((event, span)) if event.is_node() => break (event, span),
@@ -62,17 +63,17 @@ impl TreeBuilder<'_> {
             self.expand(&node, depth, line)?;
             node.kind
         } else if let Some((text, style)) = event.scalar() {
+            let is_plain = matches!(style, ScalarStyle::Plain { .. });
             match event.tag().map(Tag::suffix) {
                 Some("binary") => NodeKind::Binary(dumps::base64(text, line)?.into()),
                 Some("str") => NodeKind::Text(text.into()),
                 Some("float") if text.parse::<i128>().is_ok() => NodeKind::unquoted(&format!("{text}.0")),
-                None if text == "<<" && style == ScalarStyle::Plain => NodeKind::Plain(text.into()),
-                None if style != ScalarStyle::Plain => NodeKind::Text(text.into()),
-                // The parser reports a missing value as `~`.
-                _ if text == "~" && span.slice(self.text) != Some("~") => NodeKind::unquoted(""),
+                None if text == "<<" && is_plain => NodeKind::Plain(text.into()),
+                None if !is_plain => NodeKind::Text(text.into()),
+                _ if matches!(style, ScalarStyle::Plain { implicit: true, .. }) => NodeKind::unquoted(""),
                 _ => NodeKind::unquoted(text),
             }
-        } else if matches!(event, Event::SequenceStart(..)) {
+        } else if matches!(event, Event::SequenceStart { .. }) {
             let items = std::iter::from_fn(|| self.node(depth + 1).transpose());
             NodeKind::List(items.collect::<Result<_, _>>()?)
         } else {

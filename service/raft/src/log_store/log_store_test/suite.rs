@@ -45,7 +45,6 @@ openraft::declare_raft_types!(
         R = ApplyResponse,
         NodeId = SuiteId,
         Node = Member,
-        AsyncRuntime = crate::runtime::RaftRuntime,
 );
 
 // === between the suite's ids and ours: id n of the suite is node n + 1 ===

@@ -6,7 +6,7 @@ use std::net::SocketAddrV4;
 use std::slice::{from_raw_parts, from_raw_parts_mut};
 
 use libc::{addrinfo, c_char, c_int, c_uint, epoll_event, sockaddr_in, socklen_t};
-use rand::Rng;
+use rand::RngExt;
 
 use super::status;
 use crate::os::scheduler::{WaitKey, block, preempt};

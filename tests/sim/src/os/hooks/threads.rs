@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use libc::{c_int, c_long, c_uint, c_void, pthread_cond_t, pthread_mutex_t, pthread_t, timespec};
-use rand::RngCore;
+use rand::Rng;
 
 use super::status;
 use crate::os::scheduler::{Parker, ThreadId, WaitKey, block, end_thread, sleep};

@@ -62,7 +62,7 @@ impl TestCaller {
     ) -> Result<Self> {
         let (record, namespace) = (format!("{}-{name}", self.namespace), &self.namespace);
         let token = format!("{:032x}", rand::random::<u128>());
-        let sha256 = format!("{:x}", Sha256::digest(&token));
+        let sha256 = hex::encode(Sha256::digest(&token));
         self.call("PUT", &format!("/access/tokens/{record}"), json!({ "sha256": sha256 }), 200).await?;
         self.set_rules(name, rules).await?;
         let binding =

@@ -9,7 +9,7 @@ use anyhow::{Context, Result, bail};
 use holdfast_tests::harness::http_builder;
 use holdfast_tests::harness::openapi::send;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use reqwest::Method;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
