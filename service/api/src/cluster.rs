@@ -278,9 +278,9 @@ pub enum DiskRoom {
     /// The node is using its disk reserve. Releases, deletes, expiry and similar operations continue, but
     /// writes that add data are rejected.
     Reserve,
-    /// The reserve is almost used up. The node accepts no more log entries from the leader.
+    /// The reserve is almost used up. Deletes of keys wait until compaction has made room.
     Spent,
-    /// No space is left. The node exits.
+    /// No log entry fits. The node serves reads and keepalives, and waits for space.
     Exhausted,
 }
 

@@ -447,6 +447,9 @@ pub struct Problem {
     pub detail: String,
     #[cfg_attr(feature = "schema", schema(value_type = ErrorCode))]
     code: WireCode,
+    /// For a code that has several causes: which one it is, such as `release-exists`. Later versions may add causes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cause: Option<String>,
     /// Whether the request was applied.
     pub applied: Applied,
     /// Whether retrying the identical request may succeed.
@@ -544,6 +547,7 @@ impl Problem {
             code: WireCode::Known(code),
             applied: code.applied(),
             retryable: code.default_retryable(),
+            cause: None,
             pointer: None,
             retry_after_ms: None,
             replayable: None,

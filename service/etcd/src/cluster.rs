@@ -5,7 +5,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
-use holdfast_core::NodeId;
+use holdfast_core::domain::ConfigItem;
+use holdfast_core::{NodeId, Revision};
 use holdfast_etcd_wire::{
     ALARMS, AlarmMember, AlarmRequest, AlarmResponse, AuthStatusResponse, AuthenticateRequest,
     AuthenticateResponse, Empty, HashResponse, HeaderResponse, KeyValue, Member, MemberListResponse,
@@ -114,10 +115,14 @@ pub(crate) async fn defragment(call: &Call, _: Empty) -> Result<Empty> {
 pub(crate) async fn hash(call: &Call, RevisionRequest { revision }: RevisionRequest) -> Result<HashResponse> {
     call.service().cluster_admin(&call.caller).await?;
     let floor = read_status(call).await?.value.floor;
-    let all =
-        RangeRequest { key: vec![0].into(), range_end: vec![0].into(), revision, ..RangeRequest::default() };
-    let found = kv::range(call, all).await?;
-    let add = |hash, KeyValue { key, create_revision, mod_revision, version, value, lease }| {
+    // This checks the revision as any read does, and brings this node up to date.
+    kv::range(
+        call,
+        RangeRequest { key: vec![0].into(), count_only: true, revision, ..RangeRequest::default() },
+    )
+    .await?;
+    let add = |hash, item: &ConfigItem| {
+        let KeyValue { key, create_revision, mod_revision, version, value, lease } = kv::key_value(item);
         let numbers = [
             signed(key.len() as u64),
             signed(value.len() as u64),
@@ -130,9 +135,11 @@ pub(crate) async fn hash(call: &Call, RevisionRequest { revision }: RevisionRequ
             .into_iter()
             .fold(hash, crc32c::crc32c_append)
     };
-    let (hash, compact_revision) =
-        (found.kvs.into_iter().fold(0, add), floor.map_or(-1, |floor| signed(floor.as_u64())));
-    Ok(HashResponse { header: found.header, hash, compact_revision })
+    let at = u64::try_from(revision).ok().filter(|at| 0 < *at).map(Revision::new);
+    let Revised { value: hash, revision } =
+        call.service().etcd_hash(&call.caller, call.api.namespace.clone(), at, add).await?;
+    let compact_revision = floor.map_or(-1, |floor| signed(floor.as_u64()));
+    Ok(HashResponse { header: call.header(revision), hash, compact_revision })
 }
 
 pub(crate) async fn move_leader(call: &Call, request: MoveLeaderRequest) -> Result<HeaderResponse> {

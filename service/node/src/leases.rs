@@ -12,7 +12,7 @@ use holdfast_core::domain::{
     Change, ClaimRef, ClaimView, Command, Event, Expire, Rejection, SessionState, WaitRef,
 };
 use holdfast_core::{LeaderId, Revision, SessionId, limits};
-use holdfast_raft::{Handle, Notice, ProposeError, ReadError};
+use holdfast_raft::{Handle, Notice, Pacer, ProposeError, ReadError};
 use holdfast_runtime::scheduling::next_tick;
 use holdfast_runtime::seeded_bugs::{self, SeededBug};
 use parking_lot::{Mutex, MutexGuard};
@@ -29,6 +29,8 @@ use crate::watch::{Feed, TreeFeed};
 const CHECK_PERIOD: Duration = Duration::from_millis(100);
 /// A loop that is later than this was stalled, and so were the keepalives: all deadlines move by the stall.
 const STALL_MIN: Duration = Duration::from_millis(200);
+/// The longest pause that a large expiry leaves to clients. It delays the next expiry, for which a lock may be waiting.
+const EXPIRY_PAUSE_MAX: Duration = Duration::from_millis(50);
 /// An idle leader moves the replicated clock this often, for the records that age by it.
 const TICK_PERIOD: Duration = Duration::from_secs(60);
 /// The same during the last hour of a hold or lock delay. A node that restarts and then leads knows only the time of the last
@@ -347,7 +349,9 @@ impl Leases {
             };
             let due = self.due(leader);
             if let Some(expire) = due {
+                let mut pacer = Pacer::new(&handle);
                 self.propose(&handle, expire).await;
+                pacer.pause_at_most(&handle, EXPIRY_PAUSE_MAX).await;
                 last_tick = Instant::now();
             } else if TICK_PERIOD <= last_tick.elapsed() || self.closed_lock_needs_tick(&handle) {
                 last_tick = Instant::now();
@@ -410,6 +414,8 @@ impl Leases {
                 | ProposeError::NoQuorum
                 | ProposeError::Overloaded
                 | ProposeError::DiskReserve
+                | ProposeError::NoSpaceForDelete
+                | ProposeError::DiskExhausted
                 | ProposeError::LevelUnsupported(_)
                 | ProposeError::TooLarge { .. }),
             ) => {

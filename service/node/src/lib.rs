@@ -6,7 +6,6 @@ pub mod audit;
 pub mod auth;
 pub mod backup;
 pub mod config;
-mod disk;
 pub mod front_end;
 mod gossip;
 mod leases;

@@ -19,7 +19,7 @@ use holdfast_runtime::keys;
 use holdfast_runtime::tls::Tls;
 use holdfast_storage::data_dir::{DataDir, ExpectedIdentity, OpenError};
 use holdfast_storage::record::FailureKind;
-use holdfast_storage::space::Fullness;
+use holdfast_storage::space::{DiskSize, Fullness, Space};
 use tokio::net::TcpListener;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
@@ -29,7 +29,6 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::audit::Audit;
 use crate::auth::Authenticator;
 use crate::config::NodeConfig;
-use crate::disk::{self, SpaceMonitor};
 use crate::gossip::{self, Gossiper};
 use crate::leases::Leases;
 use crate::metrics::{ActivityMetrics, Metrics};
@@ -81,7 +80,7 @@ impl Node {
         let tls = Tls::follow(config.access_mode, config.tls.as_ref(), &mut loops).await?;
         let (auth, audit) = (Authenticator::new(admin_tokens), Audit::start(&config)?);
         let data = open_data(&config).await?;
-        let space = SpaceMonitor::open(Arc::clone(&data), config.disk_reserve_bytes).await?;
+        manage_volume(&config, &data)?;
         let identity = data.identity();
         let peer_metrics = Arc::new(PeerMetrics::default());
         let own = PeerIdentity {
@@ -116,7 +115,6 @@ impl Node {
         let feed = Feed::new(handle.applied().revision);
         let tree_feed = TreeFeed::new(config.zookeeper.as_ref().map(|zookeeper| zookeeper.namespace.clone()));
         let stop_peers = CancellationToken::new();
-        let kept = Arc::clone(&snapshots);
         let gossip_counters = Arc::<gossip::GossipCounters>::default();
         let activity = Arc::new(ActivityMetrics::new(handle.clone()));
         let metrics = Arc::new(Metrics::new(
@@ -171,8 +169,7 @@ impl Node {
         let calls = Arc::new(calls.with_forwarding(service.forward_handler()));
         let peer_server = peer::serve(peers, calls, peer_metrics, peer_keys, tls, stop_peers.clone());
         loops.spawn(leases.follow(handle.clone(), waits, feed, tree_feed, activity, notices));
-        loops.spawn(space.run(handle.clone()));
-        loops.spawn(disk::reclaim_space(handle, data, kept));
+        loops.spawn(handle.manage_space());
         loops.spawn(async { drop(watcher.await) });
         loops.spawn(async { drop(read_index_task.await) });
         start_background_tasks(&service, &mut loops);
@@ -214,9 +211,6 @@ impl Node {
                 _ = check.tick() => {
                     if self.service.raft.storage_failure().is_some() {
                         break String::new();
-                    }
-                    if self.service.data.space().fullness == Fullness::Exhausted {
-                        return disk_is_full(&self.service.config);
                     }
                 }
             }
@@ -342,15 +336,27 @@ impl From<ListenError> for Fatal {
     }
 }
 
-fn disk_is_full(config: &NodeConfig) -> Fatal {
-    Fatal::new(
-        ExitReason::DiskFull,
-        format!(
-            "the disk of {} is full and the disk reserve is exhausted; free up space or expand the volume, \
-             then restart the node; no acknowledged write is lost",
-            config.data_dir.display()
-        ),
-    )
+/// Sets up the disk reserve and measures the disk, before the databases are opened.
+fn manage_volume(config: &NodeConfig, data: &DataDir) -> Result<(), Fatal> {
+    let place = config.data_dir.display();
+    let unreadable = |error| {
+        Fatal::new(ExitReason::DataUnwritable, format!("cannot read the free disk space of {place}: {error}"))
+    };
+    let disk = DiskSize::of(data.root()).map_err(unreadable)?;
+    let wanted_reserve_bytes = config.disk_reserve_bytes.unwrap_or_else(|| disk.default_reserve());
+    data.volume().manage();
+    let usage = data.volume().usage().map_err(unreadable)?;
+    // The size of the databases is not known yet, so the largest is assumed.
+    let space = Space { wanted_reserve_bytes, ..Space::default() }.next(usage, 0, u64::MAX);
+    // A node that has data waits for space. A new one has nothing to serve.
+    if space.fullness == Fullness::Exhausted && data.cluster_id().is_none() {
+        return Err(Fatal::new(
+            ExitReason::DiskFull,
+            format!("the disk of {place} is full; free up space or expand the volume"),
+        ));
+    }
+    data.report_space(space);
+    Ok(())
 }
 
 async fn open_data(config: &NodeConfig) -> Result<Arc<DataDir>, Fatal> {

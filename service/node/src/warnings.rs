@@ -35,6 +35,13 @@ pub(crate) async fn run(service: Arc<Service>) {
                 ));
             }
         }
+        for (subject, until_ms) in service.misdated_revocations() {
+            let until = Timestamp::from_millisecond(until_ms.cast_signed()).unwrap_or(Timestamp::MAX);
+            warnings.insert(format!(
+                "the revocation of {subject:?} is dated in the future, so its new JWTs and certificates are rejected until \
+                 {until:.0}; correct the clocks, delete its static tokens, and revoke it again"
+            ));
+        }
         warnings.difference(&logged).for_each(|warning| tracing::warn!("{warning}"));
         logged = warnings;
         tokio::time::sleep_until(next_tick(CHECK_PERIOD)).await;

@@ -7,6 +7,8 @@ use std::time::Duration;
 use holdfast_storage::log_sync::{SYNC_DURATION_US_MAX, SyncStats};
 use parking_lot::Mutex;
 
+use crate::pacing::ApplyLoad;
+
 /// Counters since the process started.
 #[derive(Debug, Default)]
 pub struct RaftCounters {
@@ -18,6 +20,7 @@ pub struct RaftCounters {
     leader_changes: AtomicU64,
     apply_ns: AtomicU64,
     hash_ns: AtomicU64,
+    apply_load: Mutex<ApplyLoad>,
     integrity_scans: AtomicU64,
 }
 
@@ -77,10 +80,15 @@ impl RaftCounters {
     }
 
     /// Records the time that applying a batch took, and the part of it spent hashing.
-    pub(super) fn applied(&self, took: Duration, hashed: Duration) {
+    pub(super) fn applied(&self, took: Duration, hashed: Duration, load: ApplyLoad) {
+        self.apply_load.lock().add(load);
         for (counter, duration) in [(&self.apply_ns, took), (&self.hash_ns, hashed)] {
             counter.fetch_add(u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX), Ordering::Relaxed);
         }
+    }
+
+    pub(super) fn apply_load(&self) -> ApplyLoad {
+        *self.apply_load.lock()
     }
 
     pub(super) fn leader_changed(&self) {

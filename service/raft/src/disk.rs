@@ -1,25 +1,33 @@
-//! Disk health and free space: the report that a node gives the leader, the rejection of writes when space is low, and
-//! the reclaiming of space.
+//! Disk health and free space.
+//!
+//! ```text
+//!   monitor ── own space ──┬─▶ admission: which commands and entries fit
+//!   members ── theirs ─────┴─▶ reclaim: purges the log, and compacts the state in steps
+//! ```
+//!
+//! All of this works with estimates. `holdfast_storage::volume` handles a write that finds the disk full nevertheless.
+
+mod admission;
+mod members;
+mod monitor;
+mod reclaim;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_core::domain::{
-    Command, EtcdCommand, Fault, HistoryCommand, LockCommand, ReleaseAction, TxnOp, View,
-};
 use holdfast_core::{Member, NodeId};
 use holdfast_peer::{CallChannel, Peer, PeerPool};
 use holdfast_storage::log_db::LogDb;
 use holdfast_storage::log_sync::SyncStats;
 use holdfast_storage::record::RecordKind;
-use holdfast_storage::snapshot_store::SnapshotStore;
 use holdfast_storage::space::Fullness;
 use holdfast_storage::state_db::StateDb;
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 
-use crate::StateReader;
+pub(crate) use self::members::KIND_SPACE;
 use crate::codec::{Encoded, Malformed, PayloadReader};
 use crate::handle::Handle;
 use crate::network::{KIND_DISK, decode_response};
@@ -29,12 +37,6 @@ use crate::retention::LogAdmission;
 const REPORT_TIMEOUT: Duration = Duration::from_millis(500);
 /// The time that a full node delays its rejection of entries or a snapshot, because the leader retries immediately.
 pub(super) const FULL_BACKOFF: Duration = Duration::from_secs(1);
-/// A smaller log is not worth a snapshot to reclaim its space.
-const LOG_BYTES_MIN: u64 = 16 << 20;
-/// The time to wait for the snapshot that lets the log be purged.
-const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(120);
-/// The time to wait for the purge, which is postponed while the entries are being replicated.
-const PURGE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The health of a node's disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -75,6 +77,12 @@ pub(super) struct DiskState {
     others_are_full: AtomicBool,
     /// The admission limits of this node's log.
     pub(super) log: LogAdmission,
+    ledger: Mutex<admission::Ledger>,
+    members: Mutex<members::MemberSpaces>,
+    /// Makes the monitor measure now.
+    measure: Notify,
+    /// Whether a stepwise compaction runs.
+    is_compacting: AtomicBool,
 }
 
 pub(super) async fn disk_report_of(peer: &Peer) -> Option<DiskReport> {
@@ -126,96 +134,14 @@ impl Handle {
         (self.inner.log.db(), self.inner.state.current())
     }
 
-    /// Whether a command must be rejected for lack of space. Commands that add no data are always accepted.
-    pub(super) fn lacks_space_for(&self, command: &Command) -> bool {
-        self.is_full() && self.adds_data(command)
-    }
-
-    /// Waits until this node's own disk has no space for more data.
-    pub(super) async fn wait_until_full(&self) {
-        // The sender lives as long as the handle.
-        let _ = self.inner.data.watch_space().wait_for(|space| space.fullness != Fullness::Ample).await;
-    }
-
-    fn adds_data(&self, command: &Command) -> bool {
-        match command {
-            Command::As { command, .. } | Command::Annotated { command, .. } => self.adds_data(command),
-            // The policy is small and bounded, and a full disk must not prevent a revocation or a key rotation.
-            Command::Access(_) => false,
-            Command::History(HistoryCommand::Release(release)) => {
-                matches!(release.action, ReleaseAction::Create(_))
-            }
-            Command::Found { .. }
-            | Command::Tick
-            | Command::DeleteNamespace { .. }
-            | Command::EndSession { .. }
-            | Command::CancelWait(_)
-            | Command::Release { .. }
-            | Command::ForceRelease { .. }
-            | Command::DeleteConfig(_)
-            | Command::Expire(_)
-            | Command::Compact(_)
-            | Command::HoldLock { .. }
-            | Command::Lock(
-                LockCommand::Forfeit { .. } | LockCommand::Downgrade { .. } | LockCommand::Close(_),
-            )
-            | Command::History(_) => false,
-            Command::CreateNamespace { .. }
-            | Command::PutConfig(_)
-            | Command::RollbackConfig(_)
-            | Command::RollbackPrefix(_)
-            | Command::Proclaim(_) => true,
-            Command::WriteBatch(batch) => batch.puts().next().is_some(),
-            Command::Etcd(EtcdCommand::Txn { txn, .. }) => txn.puts().next().is_some(),
-            Command::Etcd(command) => matches!(command, EtcdCommand::GrantLease { .. }),
-            Command::Tree(tree) => tree.adds_data(),
-            Command::SetSchema(set) => set.document.is_some(),
-            Command::Txn(txn) => {
-                txn.success.iter().chain(&txn.failure).any(|op| matches!(op, TxnOp::Put { .. }))
-            }
-            // A retry for an existing session or claim only renews it or keeps waiting.
-            Command::CreateSession { id, .. } => !self.exists(|view| Ok(view.session(id)?.is_some())),
-            Command::Acquire(acquire) | Command::Lock(LockCommand::Acquire { acquire, .. }) => {
-                !self.exists(|view| Ok(view.claim(&acquire.claim)?.is_some()))
-            }
-            Command::AcquireSet(acquire) => {
-                !self.exists(|view| Ok(view.lock_set(&acquire.namespace, &acquire.claim)?.is_some()))
-            }
-        }
-    }
-
-    fn exists(&self, lookup: impl FnOnce(&View<'_, StateReader<'_>>) -> Result<bool, Fault>) -> bool {
-        self.read(lookup).unwrap_or(false)
-    }
-
-    /// Frees disk space: takes a snapshot, purges the log up to it, and removes older snapshots. A member that still
-    /// needs the purged entries is sent the snapshot instead.
-    pub async fn reclaim_space(&self, snapshots: &Arc<SnapshotStore>) {
-        let Some(applied) = self.status().applied_index else { return };
-        let (log, _) = self.databases();
-        let held = log.maintenance().space_demand();
-        if held.files + held.unflushed < LOG_BYTES_MIN || self.raft.trigger().snapshot().await.is_err() {
-            return;
-        }
-        let mut status = self.watch_status();
-        let made = status.wait_for(|now| Some(applied) <= now.snapshot_index);
-        if !matches!(tokio::time::timeout(SNAPSHOT_TIMEOUT, made).await, Ok(Ok(_))) {
-            return;
-        }
-        let snapshots = Arc::clone(snapshots);
-        let alone = tokio::task::spawn_blocking(move || snapshots.keep_newest()).await;
-        if alone.is_err() || self.raft.trigger().purge_log(applied).await.is_err() {
-            return;
-        }
-        let purged = status.wait_for(|now| Some(applied) <= now.purged_index);
-        if !matches!(tokio::time::timeout(PURGE_TIMEOUT, purged).await, Ok(Ok(_))) {
-            return;
-        }
-        // The log reports a failure through its sticky error.
-        let _ = tokio::task::spawn_blocking(move || log.flush_memtable()).await;
-        tracing::info!(
-            last = applied,
-            "purged the Raft log up to the latest snapshot because the disk is nearly full"
+    /// Measures the free space and reclaims it. Runs for the life of the node.
+    pub async fn manage_space(self) {
+        // Each may wait for the disk, and only another one may be able to free it.
+        tokio::join!(
+            self.monitor_space(),
+            self.reclaim_log(),
+            self.reclaim_state(),
+            self.relieve_full_members()
         );
     }
 }

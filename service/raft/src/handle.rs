@@ -13,7 +13,6 @@ use holdfast_core::{LeaderId, LogTime, limits};
 use holdfast_peer::PeerPool;
 use holdfast_runtime::seeded_bugs::{self, SeededBug};
 use holdfast_storage::data_dir::DataDir;
-use holdfast_storage::space::Fullness;
 use holdfast_storage::state_db::StateHandle;
 use holdfast_storage::sticky_error::StickyError;
 use openraft::async_runtime::watch::WatchReceiver;
@@ -73,6 +72,12 @@ pub enum ProposeError {
     /// Not applied: the proposal was never appended, because the disks lack free space for it.
     #[error("not enough free disk space")]
     DiskReserve,
+    /// Not applied: the proposal was never appended. It adds no data, but this node's disk has no space for any entry.
+    #[error("the leader's disk is full")]
+    DiskExhausted,
+    /// Not applied: the proposal was never appended. It deletes keys, and the disks have no space for their history yet.
+    #[error("the disks are too full to record this delete")]
+    NoSpaceForDelete,
     /// Not applied: the proposal was never appended.
     #[error("entry of {bytes} bytes exceeds the limit of {bytes_max} bytes")]
     TooLarge {
@@ -407,9 +412,7 @@ impl Handle {
         replay: Option<ReplayKey>,
     ) -> Result<Applied, ProposeError> {
         let Some(leader) = self.inner.status.borrow().leading else { return Err(ProposeError::NotLeading) };
-        if self.lacks_space_for(&command) {
-            return Err(ProposeError::DiskReserve);
-        }
+        self.check_space_for(&command)?;
         let level = level_of(&command);
         if Level::FIRST < level && self.cluster_level() < level {
             match Box::pin(self.raise_level(level)).await {
@@ -437,6 +440,7 @@ impl Handle {
         if priority == ProposalPriority::Normal && !self.log_admits(bytes.len()) {
             return Err(ProposeError::Overloaded);
         }
+        let _space = self.admit_command(&proposal.command, bytes.len()).await?;
         let term = PROPOSAL_TERM.try_with(|term| *term).unwrap_or(leader.term.0);
         let is_large = RECHECKED_BYTES_MIN <= bytes.len();
         let mut proposed = self.inner.proposer.propose(&self.raft, bytes, priority, term);
@@ -451,8 +455,10 @@ impl Handle {
                     outcome = proposed.outcome() => return outcome,
                     () = Box::pin(self.wait_until_full()) => {}
                 }
-                if self.lacks_space_for(&proposal.command) && proposed.cancel() {
-                    return Err(ProposeError::DiskReserve);
+                if let Err(error) = self.check_space_for(&proposal.command)
+                    && proposed.cancel()
+                {
+                    return Err(error);
                 }
             }
             proposed.outcome().await
@@ -563,13 +569,15 @@ impl Handle {
         }
     }
 
-    /// Makes the state durable, so that the next start replays fewer entries.
+    /// Makes the state durable, so that the next start replays fewer entries. No write waits for space after this.
     pub async fn flush(&self) {
-        // A failed disk is left untouched, and a full one has no space for the flush.
-        if self.storage_failure().is_some() || Fullness::Spent <= self.inner.data.space().fullness {
+        let state = self.inner.state.current();
+        let can_flush = state.maintenance().space_demand().unflushed < self.inner.data.space().free_bytes;
+        self.inner.data.volume().stop_waiting();
+        // A failed disk is left untouched, and a full one keeps its reserve for the next start.
+        if self.storage_failure().is_some() || !can_flush {
             return;
         }
-        let state = self.inner.state.current();
         match tokio::task::spawn_blocking(move || state.flush()).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => {

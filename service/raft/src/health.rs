@@ -101,6 +101,10 @@ impl Health {
         self.leader_commit.fetch_max(index, Ordering::Relaxed);
     }
 
+    pub(super) fn leader_commit(&self) -> u64 {
+        self.leader_commit.load(Ordering::Relaxed)
+    }
+
     /// Whether this node should not become the leader now.
     pub(super) fn is_slow(&self) -> bool {
         self.is_slow.load(Ordering::Relaxed)
@@ -169,6 +173,13 @@ impl Handle {
     /// zero.
     pub fn median_clock_offset_ms(&self) -> i64 {
         self.inner.health.members.lock().median_clock_offset_ms(&self.status())
+    }
+
+    /// Whether a quorum of the voters has reported its wall clocks, and all agree with this node's.
+    pub fn clocks_agree(&self) -> bool {
+        let status = self.status();
+        let offsets = self.inner.health.members.lock().clock_offsets_ms(&status);
+        status.membership.voters().len() < 2 * offsets.len() && offsets.iter().all(|offset| *offset == 0)
     }
 
     /// Checks the progress of this node and of its leader. Runs for the life of the node.
@@ -257,10 +268,11 @@ impl Handle {
             flushed: *self.inner.log.flushed().borrow(),
             committed: status.committed_index,
             applied: self.applied().index,
-            leader_commit: (hears_leader && is_member).then(|| health.leader_commit.load(Ordering::Relaxed)),
+            leader_commit: (hears_leader && is_member).then(|| health.leader_commit()),
             leads_quorum: leads && is_recent(status.quorum_ack_ms().map(Duration::from_millis)),
             awaits_snapshot: self.incoming_snapshot().is_some(),
-            is_full,
+            // A large entry is refused earlier.
+            is_full: is_full || !self.disk_report().has_space,
         });
         let is_slow = checks.progress.is_slow(timeout);
         health.is_slow.store(is_slow, Ordering::Relaxed);

@@ -38,6 +38,7 @@ mod membership;
 #[cfg(test)]
 mod membership_test;
 mod network;
+mod pacing;
 mod peers;
 #[cfg(test)]
 mod peers_test;
@@ -72,6 +73,7 @@ pub use handle::{Handle, ProposeError, ReadError};
 pub use health::HealthProblem;
 pub use level::{LevelReport, LevelUnsupported, supported_level};
 pub use membership::MembershipError;
+pub use pacing::Pacer;
 pub use peers::RaftPeers;
 pub use rebuild::RebuildError;
 pub use restore::{EtcdImport, begin_lineage, bootstrap_restored, revision_of, stored_policy};

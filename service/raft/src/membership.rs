@@ -1,8 +1,7 @@
 //! Executes membership changes one at a time, and completes those that a crash interrupted.
 //!
-//! A change of voters uses joint consensus: one entry with both voter sets, then one with only the new set. If the
-//! leader crashes between them, the cluster keeps working with a quorum of both sets, and the next leader writes the
-//! second entry.
+//! Each change adds or removes one voter, which takes one entry. Leaders of 0.2.0 and earlier use joint consensus: one entry
+//! with both voter sets, then one with only the new set. If such a leader crashes between them, the next one writes the second.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,9 +22,9 @@ use crate::handle::{Handle, IN_FLIGHT_MAX};
 use crate::level::{LevelUnsupported, raft_leader_id};
 use crate::state_machine::leader_of;
 use crate::status::{Role, Status};
-use crate::types::{LogId, TypeConfig};
+use crate::types::{LogId, Payload, TypeConfig};
 
-/// The time after which the outcome of a change is reported as unknown. It allows for two entries on a slow disk.
+/// The time after which the outcome of a change is reported as unknown. It allows for a slow disk.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time that a step waits for a member that has not acknowledged the leader since the step was requested.
 const LIVENESS_TIMEOUT: Duration = Duration::from_secs(1);
@@ -244,6 +243,16 @@ impl Handle {
             preconditions
                 .push(Precondition::CommittedLeaderId { committed_leader_id: raft_leader_id(leader) });
         }
+        if seeded_bugs::active(SeededBug::ChangeLeftHalfDone)
+            && let ChangeMembers::AddVoterIds(added) = &change
+        {
+            let old = status.membership.voters();
+            let new = &old | added;
+            let joint = openraft::Membership::new(vec![old, new], status.membership.members.clone())
+                .map_err(unknown)?;
+            self.raft.append_membership(joint, Payload::Blank, []).await.map_err(unknown)?;
+            seeded_bugs::die();
+        }
         let mut _all_proposals = None;
         if seeded_bugs::active(SeededBug::ChangeStopsWrites) {
             let all = u32::try_from(IN_FLIGHT_MAX).unwrap_or(u32::MAX);
@@ -276,8 +285,7 @@ impl Handle {
         Ok(())
     }
 
-    /// Maps the error of a failed change. A change has two entries, and only a rejection of the first proves that
-    /// nothing changed.
+    /// Maps the error of a failed change. Only a rejection before the append proves that nothing changed.
     async fn change_error(
         &self,
         error: ClientWriteError<TypeConfig>,

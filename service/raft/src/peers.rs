@@ -11,7 +11,6 @@ use holdfast_peer::{CallChannel, FileSpec, HandshakeRejection, Hello, PeerPool, 
 use holdfast_runtime::seeded_bugs::{self, SeededBug};
 use holdfast_storage::data_dir::DataDir;
 use holdfast_storage::snapshot_store::SnapshotStore;
-use holdfast_storage::space::Fullness;
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio_util::sync::CancellationToken;
 
@@ -19,7 +18,7 @@ use crate::addresses::KIND_ADVERTISED;
 use crate::codec;
 use crate::connectivity::KIND_CONNECTIVITY;
 use crate::consistency::KIND_HASH_REPORT;
-use crate::disk::FULL_BACKOFF;
+use crate::disk::{FULL_BACKOFF, KIND_SPACE};
 use crate::forward::{self, ForwardHandler, KIND_FORWARD};
 use crate::health::KIND_HEALTH;
 use crate::level::{KIND_LEVEL, supported_level};
@@ -89,20 +88,7 @@ impl RaftPeers {
                 if channel == CallChannel::Control && request.entries.is_empty() {
                     return self.heartbeat(request).await;
                 }
-                if !request.entries.is_empty() && Fullness::Spent <= self.data.space().fullness {
-                    tokio::time::sleep(FULL_BACKOFF).await;
-                    return Ok(encode_error(&"not enough free disk space to append to the Raft log"));
-                }
-                if !request.entries.is_empty() && self.handle.is_log_full() {
-                    tokio::time::sleep(FULL_BACKOFF).await;
-                    return Ok(encode_error(&"the Raft log is at its size limit"));
-                }
-                let ids =
-                    request.prev_log_id.into_iter().chain(request.entries.iter().map(|entry| entry.log_id));
-                self.handle.check_leader_log(request.vote, ids).await?;
-                let response = AppendEntriesResponse::of(&self.raft().append_entries(request).await?);
-                self.log_regression.append(&response).await;
-                encode_response(&response)
+                self.append(request).await?
             }
             KIND_VOTE | KIND_PRE_VOTE => {
                 let mut request: VoteRequest = codec::decode(&[], payload)?;
@@ -129,6 +115,7 @@ impl RaftPeers {
             KIND_LEVEL => encode_response(&supported_level()),
             KIND_HEALTH => encode_response(&self.handle.health_report()),
             KIND_DISK => encode_response(&self.handle.disk_report()),
+            KIND_SPACE => encode_response(&self.handle.space_report()),
             KIND_HASH_REPORT => encode_response(&self.handle.consistency().hash_tracker.report().1),
             KIND_REBUILD if self.handle.status().leading.is_some() => {
                 encode_error(&"cannot rebuild the leader")
@@ -139,6 +126,35 @@ impl RaftPeers {
             }
             unknown => encode_error(&format_args!("unknown message kind {unknown}")),
         })
+    }
+
+    /// Appends as many of the entries as the disk has space for.
+    async fn append(
+        &self,
+        mut request: AppendEntriesRequest,
+    ) -> Result<Bytes, Box<dyn std::error::Error + Send + Sync>> {
+        let sent = request.entries.len();
+        if 0 < sent {
+            if self.handle.is_log_full() {
+                tokio::time::sleep(FULL_BACKOFF).await;
+                return Ok(encode_error(&"the Raft log is at its size limit"));
+            }
+            // Without any entry, the request still shows whether the logs conflict, and so whether a snapshot is needed.
+            let admitted = self.handle.admit_entries(&request.entries).await;
+            request.entries.truncate(admitted);
+        }
+        let admitted = request.entries.len();
+        let ids = request.prev_log_id.into_iter().chain(request.entries.iter().map(|entry| entry.log_id));
+        self.handle.check_leader_log(request.vote, ids).await?;
+        let response = match self.raft().append_entries(request).await? {
+            Ok(_) if admitted == 0 && 0 < sent => {
+                return Ok(encode_error(&"not enough free disk space to append to the Raft log"));
+            }
+            Ok(last) if admitted < sent => AppendEntriesResponse::PartialSuccess(last),
+            result => AppendEntriesResponse::of(&result),
+        };
+        self.log_regression.append(&response).await;
+        Ok(encode_response(&response))
     }
 
     /// Handles a heartbeat. openraft responds without waiting for entries that the heartbeat does not name.

@@ -99,7 +99,7 @@ impl<'a> EtcdImport<'a> {
     /// Writes the last keys, and sorts the files, which would otherwise stall the node's first writes.
     pub fn finish(mut self) -> io::Result<()> {
         self.write()?;
-        Ok(self.state.rewrite().map(drop)?)
+        Ok(self.state.rewrite(|| ()).map(drop)?)
     }
 }
 

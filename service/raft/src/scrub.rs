@@ -7,12 +7,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use holdfast_storage::maintenance::FILE_BYTES;
-use openraft::RaftSnapshotBuilder;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
 use crate::Handle;
+use crate::snapshot::Flush;
 
 /// The interval at which the node looks for a new erasure.
 const CHECK_PERIOD: Duration = Duration::from_secs(1);
@@ -83,33 +82,23 @@ impl Handle {
             .map_err(io::Error::other)?;
         let written = Arc::clone(&state);
         let sequence = spawn_blocking(move || written.write_back().map(|()| written.sequence())).await??;
-        let needed = 2 * state.size() + FILE_BYTES;
-        require(
-            needed <= self.inner.data.space().free_bytes,
-            &format!("the disk needs {} MiB of free space", needed >> 20),
-        )?;
+        require(state.can_flush(), "the disk has no space for a flush")?;
         let is_unread = within(STEP_TIMEOUT, || !state.has_view_before(sequence)).await;
         require(is_unread, "a backup still reads the earlier state")?;
         self.purge_through(index).await?;
 
         let rewritten = Arc::clone(&state);
-        require(spawn_blocking(move || rewritten.rewrite()).await??, "the state was not rewritten")?;
+        let store = Arc::clone(self.snapshots());
+        let rewriting = spawn_blocking(move || rewritten.rewrite(|| store.release_replaced_files()));
+        require(rewriting.await??, "the state was not rewritten; the disk may lack the space for one file")?;
         let source = &self.consistency().rebuilds.source;
-        let old: Vec<_> = source
-            .store
-            .newest()
-            .into_iter()
-            .chain(source.store.second_newest())
-            .map(|old| Arc::downgrade(&old))
-            .collect();
-        source.clone().builder().await.build_snapshot().await?;
+        let built = source.clone().builder().await.build(Flush::First).await?;
         let store = Arc::clone(&source.store);
         spawn_blocking(move || store.keep_newest_only()).await?;
         require(spawn_blocking(move || log.rewrite_purged()).await?, "the Raft log was not rewritten")?;
         // A reader keeps the files from which it began to read.
         let sequence = state.sequence();
-        let is_released =
-            || old.iter().all(|old| old.strong_count() == 0) && !state.has_view_before(sequence);
+        let is_released = || !source.store.has_older_files(&built) && !state.has_view_before(sequence);
         require(
             within(STEP_TIMEOUT, is_released).await,
             "a member or a backup still reads the earlier files",

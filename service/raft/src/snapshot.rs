@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use holdfast_peer::{FileSpec, SourceFile};
 use holdfast_storage::snapshot_store::{IncomingSnapshot, Snapshot, SnapshotStore};
-use holdfast_storage::state_db::StateHandle;
+use holdfast_storage::state_db::{StateHandle, StateView};
 use openraft::storage::RaftSnapshotBuilder;
 use tokio::sync::OwnedMutexGuard;
 
@@ -15,11 +15,6 @@ use crate::codec;
 use crate::counters::RaftCounters;
 use crate::state_machine::applied_row;
 use crate::types::{LogId, SnapshotMeta, StoredSnapshot, TypeConfig};
-
-/// A failed build stops the node, and a compaction can take every free block for a moment. So a build that finds the disk full
-/// is repeated.
-const FULL_RETRIES: u32 = 20;
-const FULL_PAUSE: std::time::Duration = std::time::Duration::from_millis(500);
 
 /// The files of a local or a received snapshot.
 pub(crate) enum SnapshotFiles {
@@ -107,28 +102,35 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
     type SnapshotData = SnapshotFiles;
 
     async fn build_snapshot(&mut self) -> Result<StoredSnapshot, io::Error> {
+        stored(self.build(Flush::First).await?)
+    }
+}
+
+/// Whether a snapshot includes the rows that are only in memory. Their flush may have to wait for disk space.
+#[derive(Clone, Copy)]
+pub(super) enum Flush {
+    First,
+    Never,
+}
+
+impl SnapshotBuilder {
+    pub(super) async fn build(&mut self, flush: Flush) -> io::Result<Arc<Snapshot>> {
         let _build_lock = self.build_lock.take();
         let SnapshotSource { state: live, store: snapshots, counters, .. } = &self.source;
-        let mut retries = FULL_RETRIES;
         let snapshot = loop {
             let (state, store) = (live.current(), Arc::clone(snapshots));
             let source = Arc::clone(&state);
             let built = tokio::task::spawn_blocking(move || {
                 // Read the metadata from the checkpoint, because the live state keeps advancing.
-                store.build(&state, |checkpoint| {
-                    let row = applied_row(|key| checkpoint.get(key))?;
-                    Ok(codec::encode(&[], &row))
-                })
-            });
-            let snapshot = match built.await.map_err(io::Error::other)? {
-                Err(error) if 0 < retries && error.to_string().contains("No space left on device") => {
-                    tracing::warn!(%error, "failed to build a snapshot; retrying");
-                    retries -= 1;
-                    tokio::time::sleep(FULL_PAUSE).await;
-                    continue;
+                let describe = |checkpoint: &StateView<'_>| {
+                    Ok(codec::encode(&[], &applied_row(|key| checkpoint.get(key))?))
+                };
+                match flush {
+                    Flush::First => store.build(&state, describe),
+                    Flush::Never => store.build_without_flush(&state, describe),
                 }
-                built => built.map_err(io::Error::other)?,
-            };
+            });
+            let snapshot = built.await?.map_err(io::Error::other)?;
             if Arc::ptr_eq(&source, &live.current()) {
                 break snapshot;
             }
@@ -137,10 +139,9 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
         };
         counters.snapshot_built();
         tracing::debug!(bytes = snapshot.size(), "built snapshot");
-        let snapshot = stored(snapshot)?;
         // This snapshot makes a partly received older one obsolete, unless that is still arriving for a rebuild.
         if counters.incoming_snapshot().is_none() {
-            let (store, last) = (Arc::clone(snapshots), snapshot.meta.last_log_id);
+            let (store, last) = (Arc::clone(snapshots), meta_of(snapshot.meta())?.last_log_id);
             tokio::task::spawn_blocking(move || remove_obsolete_incoming(&store, last))
                 .await
                 .map_err(io::Error::other)?;

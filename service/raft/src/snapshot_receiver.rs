@@ -74,6 +74,7 @@ impl SnapshotReceiver {
         let acquired = tokio::time::timeout(REPLACE_TIMEOUT, Arc::clone(&self.permits).acquire_owned()).await;
         let Ok(Ok(acquired)) = acquired else { return Err("another snapshot is being installed".to_owned()) };
         let permit = ReceivePermit { counters: Arc::clone(&self.counters), _permit: acquired };
+        self.make_room();
         let store = Arc::clone(&self.store);
         let received = tokio::task::spawn_blocking(move || {
             let incoming = store.receive(manifest)?;
@@ -86,7 +87,7 @@ impl SnapshotReceiver {
         if !announced.eq(incoming.files().iter().map(|file| (file.name.as_str(), file.size))) {
             return Err("announced files do not match the snapshot manifest".to_owned());
         }
-        if !self.data.space().has_space_for(missing) {
+        if self.data.space().room_for_snapshot() < missing {
             tokio::time::sleep(FULL_BACKOFF).await;
             return Err(format!(
                 "not enough free disk space for the remaining {missing} bytes of the snapshot"
@@ -105,6 +106,15 @@ impl SnapshotReceiver {
     /// Records the number of bytes received so far.
     pub(super) fn advance(&self, bytes: u64) {
         self.counters.snapshot_advanced(bytes);
+        self.make_room();
+    }
+
+    /// A snapshot may use the reserve, because it replaces the state and the log.
+    fn make_room(&self) {
+        let space = self.data.space();
+        if space.is_tight && 0 < space.room_for_snapshot() {
+            self.data.volume().make_room();
+        }
     }
 
     /// Ends an incomplete transfer. Its files are kept for the next one.

@@ -271,6 +271,10 @@ struct OpenedStores {
 }
 
 fn open(data: &DataDir) -> Result<OpenedStores, StartError> {
+    let (snapshots, unreadable) = SnapshotStore::open(&data.snapshots_dir())?;
+    if data.space().is_low {
+        free_space(data, &snapshots);
+    }
     let log = LogStore::open(&data.log_dir()).map_err(|error| match error {
         LogOpenError::Rows(StorageError::Record {
             source: RecordError::Newer { what, found, .. }, ..
@@ -284,7 +288,6 @@ fn open(data: &DataDir) -> Result<OpenedStores, StartError> {
         data.check_has_cluster()?;
     }
     let state = StateDb::open(&data.current_state_dir()?)?;
-    let (snapshots, unreadable) = SnapshotStore::open(&data.snapshots_dir())?;
     for error in unreadable {
         tracing::warn!(%error, "ignoring unreadable snapshot");
     }
@@ -292,6 +295,16 @@ fn open(data: &DataDir) -> Result<OpenedStores, StartError> {
         check_reaches_log(&state, &snapshots, purged)?;
     }
     Ok(OpenedStores { log, state: StateHandle::new(state), snapshots: Arc::new(snapshots) })
+}
+
+/// Removes the files that the node can do without, and writes nothing. Opening the state reports any error afterwards.
+fn free_space(data: &DataDir, snapshots: &SnapshotStore) -> Option<()> {
+    let state = StateDb::open_to_free_space(&data.current_state_dir().ok()?).ok()?;
+    let applied = applied_row(|key| state.get(key)).ok()?.last_log_id;
+    // A crash can leave a received snapshot that is ahead of the state.
+    snapshots
+        .forget_unless(|snapshot| !meta_of(snapshot.meta()).is_ok_and(|meta| meta.last_log_id <= applied));
+    Some(())
 }
 
 /// Checks that the state or an intact snapshot contains the entries up to `purged`, which the log no longer has.

@@ -19,13 +19,12 @@ use futures_util::{FutureExt, Stream, StreamExt};
 use holdfast_core::access::Policy;
 use holdfast_core::domain::{Event, Machine, Recount, Table};
 use holdfast_core::{LeaderId, NodeId, Term};
-use holdfast_runtime::seeded_bugs::{self, SeededBug, active};
+use holdfast_runtime::seeded_bugs::{SeededBug, active};
 use holdfast_storage::data_dir::DataDir;
 use holdfast_storage::snapshot_store::SnapshotStore;
-use holdfast_storage::space::Fullness;
 use holdfast_storage::state_db::{StateDb, StateHandle};
 use holdfast_storage::sticky_error::StorageError;
-use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
+use openraft::storage::{EntryResponder, RaftStateMachine};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
@@ -36,9 +35,10 @@ use crate::counters::RaftCounters;
 use crate::hash_tracker::{HASH_KEY, HashTracker, StoredHash};
 use crate::level::supported_level;
 use crate::log_store::LogStore;
+use crate::pacing::ApplyLoad;
 use crate::probe::{self, RaftStep};
 use crate::snapshot::{
-    SnapshotBuilder, SnapshotFiles, SnapshotSource, meta_of, remove_obsolete_incoming, stored,
+    Flush, SnapshotBuilder, SnapshotFiles, SnapshotSource, meta_of, remove_obsolete_incoming, stored,
 };
 use crate::state_machine::decoded::DecodedEntry;
 use crate::state_machine::seeded::{core_bugs, lose_row};
@@ -298,6 +298,8 @@ impl StateMachine {
         let mut commands = Vec::with_capacity(entries.size_hint().0);
         let mut responses = Vec::with_capacity(entries.size_hint().0);
         let mut events: Vec<Event> = Vec::new();
+        let mut load = ApplyLoad::default();
+        let mut background_since = None;
         while batch.bytes() < APPLY_BYTES_MAX
             && let Some(DecodedEntry { entry: (entry, responder), proposal }) = entries.next()
         {
@@ -306,16 +308,16 @@ impl StateMachine {
                 (Payload::Membership(membership), _) => {
                     let members: BTreeSet<NodeId> = membership.nodes().map(|(node, _)| *node).collect();
                     batch.note_membership(&members).map_err(io::Error::other)?;
-                    // Only the leader that proposed the change has a responder.
-                    let is_half_done = responder.is_some() && 1 < membership.get_joint_config().len();
-                    if active(SeededBug::ChangeLeftHalfDone) && is_half_done {
-                        seeded_bugs::die();
-                    }
                     self.membership = StoredMembership::new(Some(entry.log_id), membership);
                     ApplyResponse::Nothing
                 }
                 (_, None) => ApplyResponse::Nothing,
                 (_, Some(proposal)) => {
+                    if ApplyLoad::is_background(&proposal.command) {
+                        background_since.get_or_insert_with(Instant::now);
+                    } else {
+                        load.client_entries += 1;
+                    }
                     let mut applied =
                         batch.apply(leader_of(&entry.log_id), &proposal).map_err(io::Error::other)?;
                     probe::report(|| RaftStep::Applied {
@@ -360,7 +362,9 @@ impl StateMachine {
                 tables::rows(changes).chain(own.map(|(key, value)| (key.to_vec(), Some(value.into())))),
             )?;
         }
-        self.counters.applied(begun.elapsed(), hashed);
+        load.background = background_since.map(|since| since.elapsed()).unwrap_or_default();
+        load.count_changes(&events);
+        self.counters.applied(begun.elapsed(), hashed, load);
         if let Some(last) = self.last_applied {
             self.hash_tracker.record(last.index(), self.hash);
         }
@@ -451,8 +455,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 
     async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<SnapshotBuilder> {
-        // A build flushes the memtables, and a failed build stops the node. Skipping it only postpones the purge.
-        let has_room = self.data.space().fullness < Fullness::Spent;
+        // A flush that does not fit would take the space that the log needs. Skipping it only postpones the purge.
+        let has_room = self.state.current().can_flush();
         if !force && (!has_room || self.defers_snapshot()) {
             return None;
         }
@@ -498,12 +502,18 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         if found.is_some() || purged.is_none() || self.last_applied < purged {
             return Ok(found);
         }
-        // Every remaining snapshot ends before the log begins, so none can serve a member. Build a new one from the
-        // state.
-        if let SnapshotFiles::Local(made) = self.get_snapshot_builder().await.build_snapshot().await?.snapshot
-        {
+        // No snapshot reaches the start of the log, for instance because it was removed for its space. The flushed state does.
+        let may_be_damaged = self.snapshots.newest().is_some();
+        let made = self.get_snapshot_builder().await.build(Flush::Never).await?;
+        if may_be_damaged {
+            // It has taken over the checksums of the files that it shares with the older one.
             made.mark_unverified();
+            let checked = Arc::clone(&made);
+            if let Err(error) = tokio::task::spawn_blocking(move || checked.verify_once()).await? {
+                tracing::warn!(%error, "ignoring damaged snapshot");
+                return Ok(None);
+            }
         }
-        self.usable_snapshot().await
+        stored(made).map(Some)
     }
 }

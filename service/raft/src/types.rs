@@ -87,7 +87,7 @@ pub(crate) type StoredSnapshot = openraft::alias::SnapshotOf<TypeConfig, crate::
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum AppendEntriesResponse {
     Success,
-    /// The entries up to this one were accepted. No release sends it.
+    /// Only the entries up to this one were accepted.
     PartialSuccess(Option<LogId>),
     Conflict,
     HigherVote(Vote),

@@ -120,6 +120,7 @@ pub(crate) fn requires_tls(what: &str, tls: &Tls, headers: &HeaderMap) -> ApiErr
         ErrorCode::Forbidden,
         format!("{what} requires TLS: use https://{host}; nothing was changed"),
     )
+    .with_cause(Some("tls-required"))
 }
 
 /// Makes a response the last one of its connection.

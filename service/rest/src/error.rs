@@ -16,6 +16,7 @@ use holdfast_node::service::{ClusterRefusal, ServiceError, hold_view};
 use http::{HeaderValue, StatusCode};
 
 use crate::access::rights;
+use crate::cause;
 use crate::lock_names::{api_mode, api_name, kind_and_name};
 
 /// A rejected or failed request, with the problem document to send.
@@ -74,9 +75,18 @@ const CHALLENGE: &str = "Bearer realm=\"holdfast\"";
 /// The delay before a client should retry, in milliseconds: about one election.
 const RETRY_AFTER_MS: u64 = 500;
 
+impl ApiError {
+    /// Names the cause of an error whose code has several.
+    pub(crate) fn with_cause(mut self, cause: Option<&str>) -> Self {
+        self.0.cause = cause.map(str::to_owned).or(self.0.cause);
+        self
+    }
+}
+
 impl From<ServiceError> for ApiError {
     fn from(error: ServiceError) -> Self {
-        match error {
+        let cause = cause::of_error(&error);
+        let converted = match error {
             ServiceError::Rejected(rejection) => from_rejection(*rejection),
             ServiceError::RejectedUnderKey(rejection) => stored_under_key(from_rejection(*rejection)),
             ServiceError::Denied(denial) => unauthenticated(denial),
@@ -88,7 +98,8 @@ impl From<ServiceError> for ApiError {
             ServiceError::DiskReserve => Self::new(
                 ErrorCode::DiskReserve,
                 "disk reserve reached on the leader, or too few voters have free space to form a quorum; \
-                 nothing was changed; reads, releases and deletes still work",
+                 nothing was changed; reads and releases still work, and so do small deletes until \
+                 the reserve is spent; deleted keys free their space when they leave the history",
             ),
             ServiceError::TooLarge(detail) => Self::new(ErrorCode::TooLarge, detail),
             ServiceError::OutcomeUnknown { detail, replayable } => outcome_unknown(detail, replayable),
@@ -123,7 +134,8 @@ impl From<ServiceError> for ApiError {
             ServiceError::Relayed => {
                 outcome_unknown("internal error: the leader's response was dropped", false)
             }
-        }
+        };
+        converted.with_cause(cause)
     }
 }
 
@@ -266,6 +278,11 @@ pub(crate) fn holder_view(holder: &Holder) -> HolderView {
 
 /// Converts a rejection by the state machine.
 pub(crate) fn from_rejection(rejection: Rejection) -> ApiError {
+    let cause = cause::of_rejection(&rejection);
+    describe(rejection).with_cause(cause)
+}
+
+fn describe(rejection: Rejection) -> ApiError {
     use ErrorCode as Code;
     match rejection {
         Rejection::NotFounded => not_bootstrapped(),

@@ -10,6 +10,7 @@ mod admission;
 mod authentication;
 mod backup;
 mod browser;
+mod cause;
 mod claims;
 mod cluster;
 mod config;

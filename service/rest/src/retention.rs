@@ -22,6 +22,10 @@ fn scope(namespace: Option<Path<String>>) -> Result<Option<NamespaceName>, ApiEr
 }
 
 fn view(Revised { value, revision }: Revised<RetentionRules>) -> Response {
+    respond::json(StatusCode::OK, &retention_of(value), revision)
+}
+
+fn retention_of(value: RetentionRules) -> api::Retention {
     let (RetentionRules { versions, age_ms, bytes, etcd_compact_frees, own }, mut view) =
         (value, api::Retention::default());
     (view.versions, view.age_ms, view.bytes, view.etcd_compact_frees) =
@@ -34,7 +38,7 @@ fn view(Revised { value, revision }: Revised<RetentionRules>) -> Response {
     ];
     view.inherited =
         own.into_iter().filter(|(_, own)| own.is_none()).map(|(name, _)| name.to_owned()).collect();
-    respond::json(StatusCode::OK, &view, revision)
+    view
 }
 
 /// `GET …/retention`.
@@ -58,7 +62,7 @@ pub(crate) async fn set(
     if namespace.is_none() {
         app.service.cluster_admin(&context.caller).await?;
     }
-    let (RetentionChange { versions, age_ms, bytes, etcd_compact_frees, .. }, _) =
+    let (RetentionChange { versions, age_ms, bytes, etcd_compact_frees, dry_run, .. }, _) =
         request::json(&context, body).await?;
     let checked = |pointer, number: Option<u64>, max| {
         number.map(|number| request::in_range(pointer, number, 1, max)).transpose()
@@ -69,6 +73,14 @@ pub(crate) async fn set(
         bytes: checked("/bytes", bytes, limits::RETAINED_BYTES_MAX)?,
         etcd_compact_frees,
     };
+    if dry_run {
+        let Revised { value: (rules, due), revision } =
+            app.service.preview_retention(&context.caller, namespace, retention).await?;
+        let mut preview = retention_of(rules);
+        preview.due_versions = Some(due.versions);
+        preview.due_bytes = Some(due.bytes);
+        return Ok(respond::json(StatusCode::OK, &preview, revision));
+    }
     Ok(view(app.service.set_retention(&context.caller, namespace, Some(retention)).await?))
 }
 
@@ -94,7 +106,7 @@ pub(crate) async fn erase(
 ) -> Result<Response, ApiError> {
     let (context, body) = Context::with_keys(request);
     let (namespace, EraseQuery {}) = (request::namespace(namespace)?, read::query(&context)?);
-    let (EraseRequest { key, prefix, all, from, .. }, _) = request::json(&context, body).await?;
+    let (EraseRequest { key, prefix, all, from, dry_run, .. }, _) = request::json(&context, body).await?;
     let span = match (key, prefix) {
         (Some(key), None) => KeySpan::single(named("/key", context.key(key))?.as_bytes().to_vec().into()),
         (None, Some(prefix)) if all || !prefix.is_empty() => KeySpan::prefix(read::prefix(prefix)?.into()),
@@ -112,8 +124,12 @@ pub(crate) async fn erase(
                 .ok_or_else(|| invalid_field("/from", "it must be the next of an earlier response"))
         })
         .transpose()?;
-    let Revised { value, revision } =
-        app.service.erase(&context.caller, Erase { namespace, span, from }).await?;
+    let erase = Erase { namespace, span, from };
+    let Revised { value, revision } = if dry_run {
+        app.service.preview_erase(&context.caller, erase).await?
+    } else {
+        app.service.erase(&context.caller, erase).await?
+    };
     let mut result = EraseResult::default();
     (result.erased, result.existing) = (value.versions, value.existing);
     result.next = value.next.map(|cursor| match cursor {

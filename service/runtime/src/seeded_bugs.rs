@@ -36,7 +36,7 @@ pub enum SeededBug {
     WatchResumeInclusive,
     /// Nothing is written while the membership changes.
     ChangeStopsWrites,
-    /// An injected fault: the leader crashes between the two entries of a membership change.
+    /// An injected fault: the leader promotes a member by joint consensus, as 0.2.0 does, and crashes after the first entry.
     ChangeLeftHalfDone,
     /// The log is purged below each new snapshot, even while a member installs the previous one.
     LogDroppedUnderJoin,

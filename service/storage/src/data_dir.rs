@@ -11,6 +11,7 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use holdfast_core::NodeId;
@@ -28,6 +29,7 @@ use crate::reserve::RESERVE;
 use crate::space::Space;
 use crate::state_db::StateDb;
 use crate::sticky_error::{StickyError, StorageError};
+use crate::volume::Volume;
 
 const LOCK: &str = "LOCK";
 const IDENTITY: &str = "identity";
@@ -35,7 +37,7 @@ const FIRST_START: &str = "FIRST_START";
 const CURRENT_STATE: &str = "CURRENT_STATE";
 const LOG: &str = "log";
 const STATE: &str = "state";
-const SNAPSHOTS: &str = "snapshots";
+pub(crate) const SNAPSHOTS: &str = "snapshots";
 const RESTORED: &str = "RESTORED";
 /// The directory that `mkfs` creates on a dedicated volume.
 const LOST_AND_FOUND: &str = "lost+found";
@@ -174,6 +176,7 @@ pub struct DataDir {
     identity: Mutex<NodeIdentity>,
     sticky_error: StickyError,
     space: watch::Sender<Space>,
+    volume: Arc<Volume>,
     /// Released on drop.
     _lock: DirLock,
 }
@@ -206,6 +209,7 @@ impl DataDir {
             identity: Mutex::new(identity),
             sticky_error: StickyError::default(),
             space: watch::Sender::default(),
+            volume: Arc::new(Volume::new(root)),
             _lock: lock,
         };
         dir.check_complete()?;
@@ -225,6 +229,11 @@ impl DataDir {
         &self.sticky_error
     }
 
+    /// The disk that it is on.
+    pub const fn volume(&self) -> &Arc<Volume> {
+        &self.volume
+    }
+
     /// The disk space at the latest check.
     pub fn space(&self) -> Space {
         *self.space.borrow()
@@ -237,6 +246,7 @@ impl DataDir {
 
     /// Publishes the result of a disk space check.
     pub fn report_space(&self, space: Space) {
+        space.log_change(self.space().fullness);
         self.space.send_if_modified(|before| std::mem::replace(before, space) != space);
     }
 

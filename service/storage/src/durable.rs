@@ -4,17 +4,20 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write};
 use std::path::Path;
 
+use crate::volume;
+
 /// The suffix of files and directories under construction. The next start removes those that a crash left.
 pub(super) const TEMPORARY: &str = "tmp";
 
 /// Replaces or creates the file `name` in `dir`: after a crash it holds either the old or the new bytes.
 pub(super) fn replace_file(dir: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
     let temporary = dir.join(format!("{name}.{TEMPORARY}"));
-    let mut file = File::create(&temporary)?;
-    file.write_all(bytes)?;
-    file.sync_all()?;
-    drop(file);
-    fs::rename(&temporary, dir.join(name))?;
+    volume::retry(&temporary, || {
+        let mut file = File::create(&temporary)?;
+        file.write_all(bytes)?;
+        file.sync_all()?;
+        fs::rename(&temporary, dir.join(name))
+    })?;
     sync_dir(dir)
 }
 

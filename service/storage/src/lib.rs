@@ -7,6 +7,7 @@
 //! - Damage is reported with its file or index. Only a torn last write is truncated, and a log that lacks
 //!   synced writes does not open ([`wal_check`]).
 //! - The state on disk is a prefix of what was applied, and is replaced as a whole or not at all.
+//! - A full disk is no failure: the write waits for space ([`volume`]).
 //!
 //! ```text
 //! data directory
@@ -32,13 +33,14 @@ pub mod log_sync;
 pub mod maintenance;
 pub mod record;
 mod record_file;
-pub mod reserve;
+mod reserve;
 pub mod snapshot_store;
 pub mod space;
 pub mod state_db;
 pub mod sticky_error;
 #[cfg(test)]
 pub mod testing;
+pub mod volume;
 pub mod wal_check;
 mod watermark;
 
@@ -46,8 +48,24 @@ mod watermark;
 /// change it: a member of an older release could not read them.
 const TABLE_FORMAT_VERSION: i32 = 7;
 
-/// Returns options with which a memtable starts to search where it last inserted a key with the same first byte.
-fn options_for_sorted_writes() -> rocksdb::Options {
-    let hint = "memtable_insert_with_hint_prefix_extractor=rocksdb.FixedPrefix.1";
-    rocksdb::Options::default().get_options_from_string(hint).expect("RocksDB has this option")
+/// The lowest of the levels that a database has.
+const LAST_LEVEL: i32 = 6;
+/// The MANIFEST preallocates disk blocks in steps of this size.
+const MANIFEST_STEP_BYTES: usize = 64 << 10;
+/// RocksDB starts a new MANIFEST at this size, or at twice that of its live records. Every snapshot has a copy.
+const MANIFEST_BYTES_MAX: usize = 1 << 20;
+
+/// Returns the options that the log and the state share.
+fn shared_options() -> rocksdb::Options {
+    let by_name = concat!(
+        // A memtable starts to search where it last inserted a key with the same first byte.
+        "memtable_insert_with_hint_prefix_extractor=rocksdb.FixedPrefix.1;",
+        "max_manifest_space_amp_pct=100",
+    );
+    let mut options =
+        rocksdb::Options::default().get_options_from_string(by_name).expect("RocksDB has these options");
+    options.set_max_manifest_file_size(MANIFEST_BYTES_MAX);
+    options.set_manifest_preallocation_size(MANIFEST_STEP_BYTES);
+    holdfast_rocksdb::guard_writes(&mut options, volume::permits);
+    options
 }

@@ -4,6 +4,9 @@
 //! rows (the vote and two positions). Every write is one `WriteBatch`, and writes are ordered by one lock, so the
 //! write-ahead log is the history of this database and a crash leaves a prefix of it.
 //!
+//! A write is only queued, and is read from memory until it is durable. The sync thread passes the queue to RocksDB, so no other
+//! thread waits for a disk that is slow or full.
+//!
 //! Invariants:
 //! 1. The entries are contiguous, from the one after the purge position to the last.
 //! 2. The flushed index never counts an entry that is not durable, truncations included.
@@ -13,8 +16,9 @@
 mod disk_usage;
 mod file_check;
 mod sizes;
+mod tail;
 
-use std::collections::VecDeque;
+use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -31,10 +35,12 @@ use tokio::sync::watch;
 
 use crate::log_db::file_check::SeenWal;
 use crate::log_db::sizes::EntrySizes;
+use crate::log_db::tail::TailCache;
 use crate::log_sync::{FlushCallback, LogSync, SyncRequest, SyncStats, Wal};
-use crate::maintenance::{Compactions, MANIFEST_BYTES_MAX, MANIFEST_STEP_BYTES, RECLAIM_BYTES_MIN};
+use crate::maintenance::{Compactions, RECLAIM_BYTES_MIN, number, remove_unfinished_tables};
 use crate::record::{FailureKind, RecordError, RecordKind};
 use crate::sticky_error::{StickyError, StorageError};
+use crate::volume;
 use crate::wal_check::{self, Database, MissingWrites, WalError};
 use crate::watermark::Watermark;
 
@@ -43,13 +49,9 @@ const MEMTABLE_BYTES_MAX: usize = 128 << 20;
 /// At this size the sync thread switches, at a moment when everything is synced.
 const MEMTABLE_BYTES_SWITCH: u64 = 48 << 20;
 /// The write-ahead log preallocates disk blocks in steps of this size, so writes within a step need none.
-const WAL_STEP_BYTES: u64 = 8 << 20;
+const WAL_STEP_BYTES: u64 = 1 << 20;
 /// The overhead of a row in a memtable: an upper estimate of RocksDB's key encoding and skip list node.
 const ROW_OVERHEAD_BYTES: u64 = 128;
-/// Replication and apply read the newest entries. This many bytes of them are cached outside RocksDB.
-const TAIL_CACHE_BYTES_MAX: usize = 32 << 20;
-/// And at most this many, so that their memory is reused while it is still in the CPU cache.
-const TAIL_CACHE_ROWS_MAX: usize = 1_024;
 const BLOCK_CACHE_BYTES: usize = 8 << 20;
 const OPEN_FILES_MAX: i32 = 64;
 const INFO_LOG_BYTES_MAX: usize = 1 << 20;
@@ -143,8 +145,7 @@ pub struct LogBounds {
     pub last: Option<u64>,
 }
 
-/// The open log. Reads and writes may come from any thread and take no longer than a copy of the bytes, except that a
-/// write may wait for one fsync when the memtable is full.
+/// The open log. Reads and writes may come from any thread and take no longer than a copy of the bytes.
 pub struct LogDb {
     // Declared first: the sync thread ends before the database is closed.
     sync: LogSync,
@@ -157,7 +158,6 @@ struct SharedLog {
     sticky_error: StickyError,
     writer: Mutex<WriteState>,
     tail: Mutex<TailCache>,
-    /// Not part of `writer`, whose lock may be held during a sync.
     sizes: Mutex<EntrySizes>,
     flushed: watch::Sender<Option<u64>>,
     /// At this size of the memtable the sync thread switches.
@@ -165,23 +165,41 @@ struct SharedLog {
     compactions: Mutex<Compactions>,
     watermark: Mutex<Watermark>,
     seen_wal: Mutex<SeenWal>,
-    /// Held by a purge, and by a rewrite of the purged range.
-    purging: Mutex<()>,
+    /// Held while the queue is written and synced, and while the write-ahead log is switched (invariant 3).
+    memtable: Mutex<MemtableUsage>,
+    /// The size of the purged entries that the files may still have.
+    stale_bytes: AtomicU64,
+}
+
+#[derive(Debug, Default)]
+struct MemtableUsage {
+    bytes: u64,
+    /// Bytes of the entries purged by this memtable. Compaction cannot remove them from files until it is flushed.
+    purged_bytes: u64,
 }
 
 /// The state that depends on the order of writes.
-#[derive(Debug, Default)]
+#[derive(Default)]
 struct WriteState {
     bounds: LogBounds,
     /// The last entry that the flush under way will make durable; a truncation lowers it.
     marked: Option<u64>,
-    memtable_bytes: u64,
-    /// Bytes of the entries purged by this memtable. Compaction cannot remove them from files until it is flushed.
+    /// The writes that RocksDB has yet to get, and the bytes of the entries that they purge.
+    queue: Vec<WriteBatch>,
     purged_bytes: u64,
+    /// The metadata rows that were written since the log was opened.
+    meta: BTreeMap<&'static [u8], Bytes>,
     /// Something was written since the last mark.
     unsynced: bool,
     /// The row [`MetaRow::Committed`], until the next write carries it.
     committed: Option<Bytes>,
+}
+
+impl WriteState {
+    fn put_meta(&mut self, batch: &mut WriteBatch, row: MetaRow, value: Bytes) {
+        batch.put(row.key(), &value);
+        self.meta.insert(row.key(), value);
+    }
 }
 
 impl LogDb {
@@ -199,7 +217,7 @@ impl LogDb {
     /// the entries' rows.
     ///
     /// A torn last write is truncated, and the loss of a synced write is an error. Everything in the opened log is
-    /// durable: RocksDB writes the recovered rows to a synced file before it returns.
+    /// durable.
     ///
     /// # Errors
     /// [`LogOpenError`], which names the damaged file or entry.
@@ -214,9 +232,23 @@ impl LogDb {
         }
         wal_check::cut_torn(&torn)?;
         wal_check::sync_logs(path)?;
-        let db = DB::open(&options(), path)
+        let mut options = options();
+        let mut memtable = MemtableUsage::default();
+        let wal_bytes = disk_usage::file_bytes(path, "log");
+        // Opening copies the write-ahead logs to a table file. Without ample room for that, they stay.
+        if !volume::has_room(path, 2 * wal_bytes + volume::FLOOR_BYTES) {
+            DB::open_for_read_only(&options, path, false).iter().for_each(remove_unfinished_tables);
+            options = options
+                .get_options_from_string("avoid_flush_during_recovery=true")
+                .expect("RocksDB has this option");
+            memtable.bytes = wal_bytes;
+        }
+        let db = DB::open(&options, path)
             .map_err(|error| StorageError::failed("open the Raft log", path, &error))?;
         let (bounds, sizes) = check_rows(&db, path, entries)?;
+        let stale_bytes =
+            (memtable.bytes + disk_usage::file_bytes(path, "sst")).saturating_sub(sizes.bytes_after(None));
+        memtable.bytes = memtable.bytes.max(number(&db, rocksdb::properties::CUR_SIZE_ACTIVE_MEM_TABLE));
         let watermark = Watermark::create(path, db.latest_sequence_number())
             .map_err(|error| StorageError::failed("write the watermark of the Raft log", path, &error))?;
         let mut seen_wal = SeenWal::default();
@@ -228,14 +260,15 @@ impl LogDb {
             db,
             sticky_error: sticky_error.clone(),
             writer: Mutex::new(WriteState { bounds, ..WriteState::default() }),
-            tail: Mutex::new(TailCache { start: end, ..TailCache::default() }),
+            tail: Mutex::new(TailCache::starting_at(end)),
             sizes: Mutex::new(sizes),
             flushed: watch::Sender::new(bounds.last.or(bounds.purged)),
             switch_bytes: AtomicU64::new(MEMTABLE_BYTES_SWITCH),
             compactions: Mutex::new(Compactions::Undecided),
             watermark: Mutex::new(watermark),
             seen_wal: Mutex::new(seen_wal),
-            purging: Mutex::default(),
+            memtable: Mutex::new(memtable),
+            stale_bytes: stale_bytes.into(),
         });
         let sync = LogSync::start(Arc::clone(&log), sticky_error, path)?;
         Ok(Self { sync, log })
@@ -333,19 +366,20 @@ impl LogDb {
     /// Removes every entry up to `index` and keeps `row` as [`MetaRow::Purged`]. The caller has made sure that a durable
     /// state or snapshot holds them. Not synced. A position below an earlier one changes nothing.
     pub fn purge(&self, index: u64, row: &[u8]) -> Result<(), StorageError> {
-        let _purging = self.log.purging.lock();
         let mut writer = self.log.writer();
         if Some(index) <= writer.bounds.purged {
             return Ok(());
         }
         let mut batch = WriteBatch::default();
         batch.delete_range(entry_key(0).as_slice(), &entry_key(index.saturating_add(1)));
-        batch.put(MetaRow::Purged.key(), row);
+        writer.put_meta(&mut batch, MetaRow::Purged, Bytes::copy_from_slice(row));
         let position = PURGED_INDEX.seal(PURGED_INDEX_KEY, |out| out.extend_from_slice(&index.to_le_bytes()));
         batch.put(PURGED_INDEX_KEY, position);
         self.log.write(&mut writer, batch)?;
         self.log.tail().purge(index.saturating_add(1));
-        writer.purged_bytes += self.sizes().purge(index);
+        let bytes = self.sizes().purge(index);
+        self.log.stale_bytes.fetch_add(bytes, Ordering::Relaxed);
+        writer.purged_bytes += bytes;
         if RECLAIM_BYTES_MIN <= writer.purged_bytes {
             // Wakes the sync thread, which flushes the memtable even if nothing else is written.
             self.sync(Box::new(drop));
@@ -370,7 +404,7 @@ impl LogDb {
     pub fn put_meta(&self, row: MetaRow, value: &[u8]) -> Result<(), StorageError> {
         let mut writer = self.log.writer();
         let mut batch = WriteBatch::default();
-        batch.put(row.key(), value);
+        writer.put_meta(&mut batch, row, Bytes::copy_from_slice(value));
         self.log.write(&mut writer, batch)
     }
 
@@ -388,6 +422,9 @@ impl LogDb {
     /// A metadata row.
     pub fn meta(&self, row: MetaRow) -> Result<Option<Bytes>, StorageError> {
         self.log.sticky_error.check()?;
+        if let Some(value) = self.log.writer().meta.get(row.key()) {
+            return Ok(Some(value.clone()));
+        }
         let value =
             self.log.db.get(row.key()).map_err(|error| self.log.fail("read Raft log metadata", &error))?;
         Ok(value.map(Bytes::from))
@@ -414,6 +451,7 @@ impl Drop for LogDb {
     fn drop(&mut self) {
         // Without it, the next start only waits for a leader to tell it.
         let _ = self.write_deferred();
+        let _ = self.log.write_queue(&mut self.log.memtable.lock());
     }
 }
 
@@ -442,18 +480,29 @@ impl SharedLog {
         StorageError::NotNext { path: self.path.clone(), expected, found }
     }
 
-    /// The one place where the log is written.
+    /// Queues a write.
     fn write(&self, writer: &mut WriteState, mut batch: WriteBatch) -> Result<(), StorageError> {
         self.sticky_error.check()?;
         if let Some(row) = writer.committed.take() {
-            batch.put(MetaRow::Committed.key(), row);
+            writer.put_meta(&mut batch, MetaRow::Committed, row);
         }
         batch.put_log_data(WRITE_END);
-        let bytes = u64::try_from(batch.size_in_bytes()).unwrap_or(u64::MAX);
-        let rows = u64::try_from(batch.len()).unwrap_or(u64::MAX);
-        self.db.write(batch).map_err(|error| self.fail("write the Raft log", &error))?;
-        writer.memtable_bytes += bytes + rows * ROW_OVERHEAD_BYTES;
+        writer.queue.push(batch);
         writer.unsynced = true;
+        Ok(())
+    }
+
+    /// The one place where the log is written.
+    fn write_queue(&self, memtable: &mut MemtableUsage) -> Result<(), StorageError> {
+        self.sticky_error.check()?;
+        let mut writer = self.writer();
+        let queue = std::mem::take(&mut writer.queue);
+        memtable.purged_bytes += std::mem::take(&mut writer.purged_bytes);
+        drop(writer);
+        for batch in queue {
+            memtable.bytes += batch.size_in_bytes() as u64 + batch.len() as u64 * ROW_OVERHEAD_BYTES;
+            self.db.write(batch).map_err(|error| self.fail("write the Raft log", &error))?;
+        }
         Ok(())
     }
 
@@ -490,13 +539,13 @@ impl SharedLog {
 
     fn read(&self, start: u64, end: u64, bytes_max: usize) -> Result<Vec<(u64, Bytes)>, StorageError> {
         // The bounds and the iterator's view belong together, or a concurrent truncation would look like a hole.
-        let (iterator, range) = {
-            let writer = self.writer();
-            let LogBounds { purged: _, first, last } = writer.bounds;
-            let (Some(first), Some(last)) = (first, last) else { return Ok(Vec::new()) };
-            (self.entries(), first.max(start)..end.min(last + 1))
-        };
-        let mut iterator = iterator;
+        let writer = self.writer();
+        let Some(first) = writer.bounds.first else { return Ok(Vec::new()) };
+        let tail = self.tail();
+        let range = first.max(start)..end.min(tail.start);
+        let newest = tail.read(tail.start.max(start), end, bytes_max).unwrap_or_default();
+        let mut iterator = self.entries();
+        drop((tail, writer));
         let mut rows = Vec::new();
         let mut bytes = 0;
         iterator.seek(entry_key(range.start));
@@ -517,6 +566,13 @@ impl SharedLog {
             rows.push((index, Bytes::copy_from_slice(row)));
             iterator.next();
         }
+        for (index, row) in newest {
+            if !rows.is_empty() && bytes_max <= bytes {
+                break;
+            }
+            bytes += row.len();
+            rows.push((index, row));
+        }
         Ok(rows)
     }
 
@@ -530,8 +586,8 @@ impl SharedLog {
         self.db.write_without_wal(batch).map_err(|error| self.fail("write the Raft log", &error))
     }
 
-    fn flush_wal(&self) -> Result<(), StorageError> {
-        // Read first, because the sync may miss a write that begins during it.
+    fn flush_wal(&self, memtable: &mut MemtableUsage) -> Result<(), StorageError> {
+        self.write_queue(memtable)?;
         let sequence = self.db.latest_sequence_number();
         self.db
             .flush_wal(true)
@@ -546,15 +602,20 @@ impl SharedLog {
     }
 
     /// Begins the next memtable and write-ahead log. Everything in the old one must be synced (invariant 3).
-    fn switch(&self, writer: &mut WriteState) -> Result<(), StorageError> {
+    fn switch(&self, memtable: &mut MemtableUsage) -> Result<(), StorageError> {
         let mut options = FlushOptions::default();
         options.set_wait(false);
         self.db
             .flush_opt(&options)
             .map_err(|error| StorageError::failed("rotate the write-ahead log", &self.path, &error))?;
-        writer.memtable_bytes = 0;
-        writer.purged_bytes = 0;
+        *memtable = MemtableUsage::default();
         Ok(())
+    }
+
+    /// Returns whether the disk has room for the entries of the memtable that are not purged.
+    fn can_flush(&self, memtable: &MemtableUsage) -> bool {
+        let live = self.sizes().bytes_after(None);
+        volume::has_room(&self.path, memtable.bytes.min(live))
     }
 }
 
@@ -570,7 +631,9 @@ impl Wal for SharedLog {
     }
 
     fn flush(&self) -> Result<(), StorageError> {
-        self.flush_wal()
+        // Sticky before the lock is free, so that no other thread syncs again.
+        let mut memtable = self.memtable.lock();
+        self.flush_wal(&mut memtable).map_err(|error| self.sticky_error.fail(error))
     }
 
     fn publish(&self) {
@@ -581,82 +644,19 @@ impl Wal for SharedLog {
             *flushed = (*flushed).max(writer.marked);
             higher
         });
+        self.tail().evict(writer.marked);
     }
 
     /// Switches to another memtable and write-ahead log before RocksDB would, with everything in the old one synced.
     fn rotate_if_due(&self) -> Result<(), StorageError> {
-        let mut writer = self.writer();
-        let switch_bytes = self.switch_bytes.load(Ordering::Relaxed);
-        // Between two bursts it costs no extra fsync; at twice the size it cannot wait for that.
-        let due_bytes = if writer.unsynced { 2 * switch_bytes } else { switch_bytes };
-        if writer.memtable_bytes < due_bytes && writer.purged_bytes < RECLAIM_BYTES_MIN {
-            return Ok(());
+        let mut memtable = self.memtable.lock();
+        let is_due = self.switch_bytes.load(Ordering::Relaxed) <= memtable.bytes
+            || RECLAIM_BYTES_MIN <= memtable.purged_bytes;
+        // A flush that does not fit would take the space that further entries need, and a purge may still make it smaller.
+        if (is_due && self.can_flush(&memtable)) || 2 * MEMTABLE_BYTES_SWITCH <= memtable.bytes {
+            self.switch(&mut memtable)?;
         }
-        if writer.unsynced {
-            self.flush_wal()?;
-        }
-        self.switch(&mut writer)
-    }
-}
-
-/// The newest entries, in memory. Invariant: `rows` are the entries from `start` to the last one of the log.
-#[derive(Debug, Default)]
-struct TailCache {
-    start: u64,
-    rows: VecDeque<Bytes>,
-    bytes: usize,
-}
-
-impl TailCache {
-    fn end(&self) -> u64 {
-        self.start + u64::try_from(self.rows.len()).unwrap_or(u64::MAX)
-    }
-
-    fn append(&mut self, first: u64, rows: Vec<Bytes>) {
-        if first != self.end() {
-            *self = Self { start: first, ..Self::default() };
-        }
-        self.bytes += rows.iter().map(Bytes::len).sum::<usize>();
-        self.rows.extend(rows);
-        while TAIL_CACHE_BYTES_MAX < self.bytes || TAIL_CACHE_ROWS_MAX < self.rows.len() {
-            self.drop_first();
-        }
-    }
-
-    fn drop_first(&mut self) {
-        if let Some(row) = self.rows.pop_front() {
-            self.bytes -= row.len();
-            self.start += 1;
-        }
-    }
-
-    fn truncate(&mut self, end: u64) {
-        while end < self.end() && !self.rows.is_empty() {
-            self.bytes -= self.rows.pop_back().map_or(0, |row| row.len());
-        }
-        self.start = self.start.min(end);
-    }
-
-    fn purge(&mut self, start: u64) {
-        while self.start < start && !self.rows.is_empty() {
-            self.drop_first();
-        }
-        self.start = self.start.max(start);
-    }
-
-    /// `None` when the rows begin before the tail.
-    fn read(&self, start: u64, end: u64, bytes_max: usize) -> Option<Vec<(u64, Bytes)>> {
-        let skip = usize::try_from(start.checked_sub(self.start)?).unwrap_or(usize::MAX);
-        let mut rows = Vec::new();
-        let mut bytes = 0;
-        for (index, row) in (start..end).zip(self.rows.iter().skip(skip)) {
-            if !rows.is_empty() && bytes_max <= bytes {
-                break;
-            }
-            bytes += row.len();
-            rows.push((index, row.clone()));
-        }
-        Some(rows)
+        Ok(())
     }
 }
 
@@ -707,7 +707,7 @@ fn options() -> Options {
     let mut table = BlockBasedOptions::default();
     table.set_format_version(super::TABLE_FORMAT_VERSION);
     table.set_block_cache(&Cache::new_lru_cache(BLOCK_CACHE_BYTES));
-    let mut options = super::options_for_sorted_writes();
+    let mut options = super::shared_options();
     options.set_block_based_table_factory(&table);
     options.set_manual_wal_flush(true);
     options.set_wal_recovery_mode(DBRecoveryMode::TolerateCorruptedTailRecords);
@@ -726,8 +726,6 @@ fn options() -> Options {
     options.set_max_open_files(OPEN_FILES_MAX);
     // With a single column family, this limits only the preallocation step.
     options.set_max_total_wal_size(WAL_STEP_BYTES);
-    options.set_max_manifest_file_size(MANIFEST_BYTES_MAX);
-    options.set_manifest_preallocation_size(MANIFEST_STEP_BYTES);
     options.set_log_level(LogLevel::Warn);
     options.set_keep_log_file_num(2);
     options.set_max_log_file_size(INFO_LOG_BYTES_MAX);

@@ -1,23 +1,19 @@
 //! A database's background work: flushes and compactions. Both need disk space, and both can fail while the database
 //! is idle.
 
-use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use rocksdb::properties::{self, PropName};
-use rocksdb::{DB, WriteBatch};
+use rocksdb::{DB, ErrorKind, WriteBatch, WriteOptions};
 
+use crate::durable;
+use crate::space::table_file_bytes;
 use crate::sticky_error::{StickyError, StorageError};
 
-/// The MANIFEST preallocates disk blocks in steps of this size, because the database stops if a write to it finds the
-/// disk full.
-pub(super) const MANIFEST_STEP_BYTES: usize = 1 << 20;
-
-/// RocksDB starts a new MANIFEST at this size. It only ever appends to one, and every snapshot has a copy.
-pub(super) const MANIFEST_BYTES_MAX: usize = 16 << 20;
-/// The size of the files that a usual compaction writes.
-pub const FILE_BYTES: u64 = 64 << 20;
+/// The interval at which a thread looks whether background work has ended.
+pub(crate) const POLL_PERIOD: Duration = Duration::from_millis(5);
 /// Less deleted data than this is not worth an extra flush or compaction.
 pub const RECLAIM_BYTES_MIN: u64 = 16 << 20;
 
@@ -30,29 +26,8 @@ pub enum Compactions {
     Usual,
     /// Compact at once, because at least half of the files' content is deleted.
     Reclaiming,
-    /// Compact at once, because the space of deleted data is needed.
-    Eager,
-    /// Disabled, because there is no space for new files.
-    Paused,
-}
-
-impl Compactions {
-    /// The options of RocksDB, by their names.
-    const fn options(self) -> [(&'static str, &'static str); 3] {
-        let (is_disabled, level_0_files, file_size) = match self {
-            Self::Usual => ("false", "4", "64M"),
-            Self::Reclaiming => ("false", "1", "64M"),
-            // RocksDB preallocates each output file by the size of the inputs, deleted data included, up to this size. A
-            // larger one could take every free block, and a write to the log would fail meanwhile.
-            Self::Eager => ("false", "1", "2M"),
-            Self::Undecided | Self::Paused => ("true", "4", "64M"),
-        };
-        [
-            ("disable_auto_compactions", is_disabled),
-            ("level0_file_num_compaction_trigger", level_0_files),
-            ("target_file_size_base", file_size),
-        ]
-    }
+    /// Disabled, because RocksDB's own compactions may not fit. The owner compacts in small steps.
+    Stepwise,
 }
 
 /// A database's demand for disk space.
@@ -83,21 +58,17 @@ pub struct Maintenance<'a> {
 impl Maintenance<'_> {
     /// Returns the database's demand for disk space.
     pub fn space_demand(&self) -> SpaceDemand {
-        let number = |name: &PropName| self.db.property_int_value(name).ok().flatten().unwrap_or(0);
+        let number = |name: &PropName| number(self.db, name);
         let files = number(properties::LIVE_SST_FILES_SIZE);
         let live = self.live.map_or(files, |live| live.min(files));
         SpaceDemand { unflushed: number(properties::CUR_SIZE_ALL_MEM_TABLES) + self.buffered, files, live }
     }
 
-    /// Returns the disk space that the running compaction has taken so far, if one runs.
-    pub fn compaction_output(&self) -> Option<u64> {
-        let number = |name: &PropName| self.db.property_int_value(name).ok().flatten();
-        number(properties::NUM_RUNNING_COMPACTIONS).filter(|running| 0 < *running)?;
-        let files = std::fs::read_dir(self.path).into_iter().flatten().flatten();
-        let tables = files.filter(|file| file.path().extension().is_some_and(|kind| kind == "sst"));
-        let allocated: u64 =
-            tables.filter_map(|file| file.metadata().ok()).map(|file| file.blocks() * 512).sum();
-        Some(allocated.saturating_sub(number(properties::TOTAL_SST_FILES_SIZE)?))
+    /// Waits until none of RocksDB's own compactions runs, because their files cannot be part of another.
+    pub(crate) fn wait_for_compactions(&self) {
+        while 0 < number(self.db, properties::NUM_RUNNING_COMPACTIONS) {
+            std::thread::sleep(POLL_PERIOD);
+        }
     }
 
     /// Returns the compaction policy.
@@ -107,13 +78,18 @@ impl Maintenance<'_> {
 
     /// Sets the compaction policy. A running compaction continues.
     pub fn set_compactions(&self, wanted: Compactions) {
-        let mut current = self.compactions.lock();
-        if *current == wanted {
+        if std::mem::replace(&mut *self.compactions.lock(), wanted) == wanted {
             return;
         }
-        *current = wanted;
+        let is_disabled = matches!(wanted, Compactions::Undecided | Compactions::Stepwise).to_string();
+        let file_bytes = table_file_bytes(self.path).to_string();
+        let options = [
+            ("disable_auto_compactions", is_disabled.as_str()),
+            ("level0_file_num_compaction_trigger", if wanted == Compactions::Reclaiming { "1" } else { "4" }),
+            ("target_file_size_base", &file_bytes),
+        ];
         // The options take effect before RocksDB saves them to a file, which is never read.
-        if let Err(error) = self.db.set_options(&wanted.options()) {
+        if let Err(error) = self.db.set_options(&options) {
             tracing::debug!(%error, ?wanted, "failed to persist database options; they are still in effect");
         }
     }
@@ -122,18 +98,38 @@ impl Maintenance<'_> {
     /// the next writer, which may come much later, so this makes an empty write. A compaction that ran out of space
     /// does not count: it is retried when there is space.
     pub fn check_background(&self) {
-        let failures = self.db.property_int_value(properties::BACKGROUND_ERRORS);
-        let checked = match failures {
-            Ok(None | Some(0)) => Ok(()),
-            Ok(Some(_)) => self.db.write_without_wal(WriteBatch::default()),
-            Err(error) => Err(error),
-        };
-        if let Err(error) = checked {
+        if number(self.db, properties::BACKGROUND_ERRORS) == 0 {
+            return;
+        }
+        let mut options = WriteOptions::default();
+        options.disable_wal(true);
+        // Writes are stalled while a flush waits for space.
+        options.set_no_slowdown(true);
+        if let Err(error) = self.db.write_opt(WriteBatch::default(), &options)
+            && error.kind() != ErrorKind::Incomplete
+        {
             self.sticky_error.fail(StorageError::failed(
                 "run a background flush or compaction",
                 self.path,
                 &error,
             ));
+        }
+    }
+}
+
+/// Reads a property of a database.
+pub(crate) fn number(db: &DB, name: &PropName) -> u64 {
+    db.property_int_value(name).ok().flatten().unwrap_or(0)
+}
+
+/// Removes the table files that a crash has left unfinished, from a database that is open for reading only. RocksDB does so only
+/// at the end of a regular opening, which may need their space.
+pub(crate) fn remove_unfinished_tables(db: &DB) {
+    let Ok(live) = db.live_files() else { return };
+    for name in durable::names_in(db.path()).unwrap_or_default() {
+        if name.ends_with(".sst") && live.iter().all(|file| file.name.trim_start_matches('/') != name) {
+            // RocksDB tries again.
+            let _ = std::fs::remove_file(db.path().join(name));
         }
     }
 }

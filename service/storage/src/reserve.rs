@@ -15,7 +15,7 @@ const STAT_BLOCK_BYTES: u64 = 512;
 
 /// The reserve of one data directory.
 #[derive(Debug)]
-pub struct ReserveFile {
+pub(crate) struct ReserveFile {
     file: File,
     bytes: u64,
 }
@@ -25,7 +25,7 @@ impl ReserveFile {
     ///
     /// # Errors
     /// When the file cannot be created or inspected.
-    pub fn open(dir: &Path) -> io::Result<Self> {
+    pub(crate) fn open(dir: &Path) -> io::Result<Self> {
         let path = dir.join(RESERVE);
         let file = OpenOptions::new().write(true).create(true).truncate(false).open(path)?;
         let found = file.metadata()?;
@@ -39,7 +39,7 @@ impl ReserveFile {
     }
 
     /// The allocated bytes.
-    pub const fn bytes(&self) -> u64 {
+    pub(crate) const fn bytes(&self) -> u64 {
         self.bytes
     }
 
@@ -47,7 +47,7 @@ impl ReserveFile {
     ///
     /// # Errors
     /// When the disk is full, or the file system does not support preallocation. The reserve keeps its size.
-    pub fn resize(&mut self, bytes: u64) -> io::Result<()> {
+    pub(crate) fn resize(&mut self, bytes: u64) -> io::Result<()> {
         if self.bytes < bytes {
             let taken = rustix::fs::fallocate(&self.file, FallocateFlags::empty(), 0, bytes);
             if let Err(error) = taken {

@@ -13,6 +13,7 @@
 
 mod incoming;
 
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Read};
 use std::os::unix::fs::MetadataExt;
@@ -30,6 +31,7 @@ use crate::durable::{self, TEMPORARY};
 use crate::record::{RecordError, RecordKind};
 use crate::state_db::{RetiredDir, StateDb, StateView};
 use crate::sticky_error::StorageError;
+use crate::volume;
 
 const MANIFEST: &str = "manifest";
 const DB: &str = "db";
@@ -197,7 +199,7 @@ impl Snapshot {
     }
 
     /// Reads every byte, unless that was done since the process began. Blocks.
-    fn verify_once(&self) -> Result<(), SnapshotError> {
+    pub fn verify_once(&self) -> Result<(), SnapshotError> {
         if !self.verified.load(Ordering::Acquire) {
             self.verify()?;
             self.verified.store(true, Ordering::Release);
@@ -250,12 +252,22 @@ fn checksum(path: &Path) -> Result<(u64, u32), SnapshotError> {
     read().map_err(|source| io_error("read", path, source))
 }
 
+/// The inode of a file and the time of its last change. The inode alone can be reused.
+type FileIdentity = (u64, std::time::SystemTime);
+
+fn identity_of(path: &Path) -> Option<FileIdentity> {
+    let found = fs::metadata(path).ok().filter(|_| is_immutable(path))?;
+    Some((found.ino(), found.modified().ok()?))
+}
+
 /// The snapshots of this node.
 pub struct SnapshotStore {
     root: PathBuf,
     next_number: AtomicU64,
     /// Oldest first.
     kept: Mutex<Vec<Arc<Snapshot>>>,
+    /// The checksums of the last snapshot that was removed for its space, so that the next one need not read all files again.
+    released: Mutex<BTreeMap<FileIdentity, (u64, u32)>>,
 }
 
 impl SnapshotStore {
@@ -275,7 +287,10 @@ impl SnapshotStore {
             }
         }
         let next_number = AtomicU64::new(last + 1);
-        Ok((Self { root: root.to_owned(), next_number, kept: Mutex::new(kept) }, errors))
+        Ok((
+            Self { root: root.to_owned(), next_number, kept: Mutex::new(kept), released: Mutex::default() },
+            errors,
+        ))
     }
 
     /// The newest snapshot whose manifest is intact. Its files are not read.
@@ -312,6 +327,17 @@ impl SnapshotStore {
         state: &StateDb,
         describe: impl FnOnce(&StateView<'_>) -> Result<Bytes, StorageError>,
     ) -> Result<Arc<Snapshot>, SnapshotError> {
+        state.flush()?;
+        self.build_without_flush(state, describe)
+    }
+
+    /// Like [`Self::build`], for the state as of its last flush. That is no older than any earlier snapshot of it, and needs hardly
+    /// any space.
+    pub fn build_without_flush(
+        &self,
+        state: &StateDb,
+        describe: impl FnOnce(&StateView<'_>) -> Result<Bytes, StorageError>,
+    ) -> Result<Arc<Snapshot>, SnapshotError> {
         let work = self.unfinished()?;
         let db = work.dir.path.join(DB);
         state.checkpoint(&db)?;
@@ -326,6 +352,7 @@ impl SnapshotStore {
                 continue;
             }
             let known = before.as_ref().and_then(|before| before.checksum_of(&name, &path));
+            let known = known.or_else(|| self.released.lock().get(&identity_of(&path)?).copied());
             let (size, crc) = known.map_or_else(|| checksum(&path), Ok)?;
             files.push(SnapshotFile { name, size, crc });
         }
@@ -391,12 +418,35 @@ impl SnapshotStore {
         self.forget_unless(|kept| Arc::ptr_eq(kept, snapshot));
     }
 
+    /// Removes the snapshots that take space of their own: all older ones, and the newest if the state has replaced one of its
+    /// files. The flushed state contains them, and another is built when a member needs one. Blocks.
+    pub fn release_replaced_files(&self) {
+        self.keep_newest();
+        let Some(newest) = self.newest() else { return };
+        let paths = || newest.files.iter().map(|file| (newest.file_path(file), file));
+        if paths()
+            .any(|(path, _)| is_immutable(&path) && fs::metadata(path).is_ok_and(|found| found.nlink() == 1))
+        {
+            *self.released.lock() = paths()
+                .filter_map(|(path, file)| Some((identity_of(&path)?, (file.size, file.crc))))
+                .collect();
+            self.forget(&newest);
+        }
+    }
+
+    /// Returns whether an older snapshot is still on the disk. A removed one stays there while it is being sent.
+    pub fn has_older_files(&self, snapshot: &Snapshot) -> bool {
+        let names = durable::names_in(&self.root).unwrap_or_default();
+        names.iter().filter_map(|name| durable::number_of(name)).any(|number| number < snapshot.number)
+    }
+
     /// Removes one snapshot.
     pub fn forget(&self, snapshot: &Arc<Snapshot>) {
         self.forget_unless(|kept| !Arc::ptr_eq(kept, snapshot));
     }
 
-    fn forget_unless(&self, stays: impl Fn(&Arc<Snapshot>) -> bool) {
+    /// Removes the snapshots for which `stays` is false.
+    pub fn forget_unless(&self, stays: impl Fn(&Arc<Snapshot>) -> bool) {
         let forgotten: Vec<_> = self.kept().extract_if(.., |kept| !stays(kept)).collect();
         // Each directory is removed when its last user drops it.
         forgotten.iter().for_each(|snapshot| snapshot.dir.retire());
@@ -410,7 +460,7 @@ impl SnapshotStore {
         let number = self.next_number.fetch_add(1, Ordering::Relaxed);
         let path = self.root.join(format!("{}.{TEMPORARY}", durable::numbered(number)));
         durable::remove_dir(&path).map_err(|source| io_error("remove", &path, source))?;
-        fs::create_dir(&path).map_err(|source| io_error("create", &path, source))?;
+        volume::retry(&path, || fs::create_dir(&path)).map_err(|source| io_error("create", &path, source))?;
         let dir = RetiredDir::new(&path);
         dir.retire();
         Ok(UnfinishedSnapshot { number, dir })
@@ -427,7 +477,7 @@ impl SnapshotStore {
             }
             durable::sync_dir(&db)?;
             durable::replace_file(path, MANIFEST, manifest)?;
-            fs::rename(path, &complete)?;
+            volume::retry(path, || fs::rename(path, &complete))?;
             durable::sync_dir(&self.root)
         };
         sync().map_err(|source| io_error("finalize", path, source))?;
@@ -469,7 +519,7 @@ impl SnapshotStore {
 fn new_state_dir(data: &DataDir) -> Result<PathBuf, SnapshotError> {
     loop {
         let dir = data.unused_state_dir()?;
-        match fs::create_dir(&dir) {
+        match volume::retry(&dir, || fs::create_dir(&dir)) {
             Ok(()) => return Ok(dir),
             Err(taken) if taken.kind() == io::ErrorKind::AlreadyExists => {}
             Err(source) => return Err(io_error("create", &dir, source)),
@@ -485,9 +535,9 @@ fn is_immutable(path: &Path) -> bool {
 /// Hard-links an immutable file, and copies the few small ones that RocksDB replaces or appends to.
 fn copy(from: &Path, to: &Path) -> io::Result<()> {
     if is_immutable(from) {
-        return fs::hard_link(from, to);
+        return volume::retry(to, || fs::hard_link(from, to));
     }
-    fs::copy(from, to)?;
+    volume::retry(to, || fs::copy(from, to))?;
     durable::sync_file(to)
 }
 

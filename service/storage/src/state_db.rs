@@ -7,8 +7,9 @@
 mod buffer;
 mod ingest;
 mod range_cache;
-pub(crate) mod rewrite;
+mod rewrite;
 mod row_cache;
+mod stepwise;
 mod write_behind;
 
 use std::ops::ControlFlow;
@@ -19,23 +20,26 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use parking_lot::{Mutex, RwLock};
 use rocksdb::checkpoint::Checkpoint;
 use rocksdb::{
-    BlockBasedOptions, Cache, DB, DBCompressionType, DBRawIterator, LogLevel, Options, ReadOptions, Snapshot,
-    WriteBatch, properties,
+    BlockBasedOptions, Cache, DB, DBCompressionType, DBRawIterator, LogLevel, LruCacheOptions, Options,
+    ReadOptions, Snapshot, WriteBatch, properties,
 };
 
 use self::buffer::{Buffer, Span, Visitor};
 pub use self::write_behind::WriteBack;
 use self::write_behind::{Buffers, Layers};
-use crate::durable;
-use crate::maintenance::{Compactions, MANIFEST_BYTES_MAX, MANIFEST_STEP_BYTES, Maintenance};
+use crate::maintenance::{Compactions, Maintenance, remove_unfinished_tables};
 use crate::state_db::range_cache::RangeCache;
 use crate::state_db::row_cache::RowCache;
 use crate::sticky_error::{StickyError, StorageError};
 use crate::wal_check::{self, Database};
+use crate::{durable, volume};
 
 /// Every write searches the memtable, and less of a larger one fits in the CPU cache.
 const MEMTABLE_BYTES: usize = 16 << 20;
+/// It holds the indexes and filters too, which are evicted last.
 const BLOCK_CACHE_BYTES: usize = 64 << 20;
+/// Eight shards, each much larger than an index.
+const BLOCK_CACHE_SHARD_BITS: i32 = 3;
 /// About one false positive in a hundred look-ups of an absent key.
 const BLOOM_BITS_PER_KEY: f64 = 10.0;
 /// Most batches fit without growing.
@@ -53,6 +57,8 @@ pub struct StateDb {
     dir: RetiredDir,
     sticky_error: StickyError,
     compactions: Mutex<Compactions>,
+    /// Held during a stepwise compaction.
+    compacting: Mutex<()>,
     cache: RowCache,
     ranges: RangeCache,
     buffers: RwLock<Buffers>,
@@ -84,7 +90,19 @@ impl StateDb {
         let db = DB::open(&options(), path)
             .map_err(|error| StorageError::failed("open the state", path, &error))?;
         ingest::remove_leftovers(path)?;
-        Ok(Self::of(db, path))
+        let state = Self::of(db, path);
+        state.rewrite_large_indexes();
+        Ok(state)
+    }
+
+    /// Opens the state in `path` for reading only, which needs no disk space, and removes the files that a crash has left
+    /// unfinished. Nothing else may have it open.
+    pub fn open_to_free_space(path: &Path) -> Result<Self, StorageError> {
+        wal_check::check_and_cut(path, Database::State)?;
+        let state = Self::open_checkpoint(path)?;
+        remove_unfinished_tables(&state.db);
+        ingest::remove_leftovers(path)?;
+        Ok(state)
     }
 
     /// Opens the checkpoint in `path` for reading only.
@@ -100,6 +118,7 @@ impl StateDb {
             dir: RetiredDir::new(path),
             sticky_error: StickyError::default(),
             compactions: Mutex::new(Compactions::Undecided),
+            compacting: Mutex::default(),
             cache: RowCache::default(),
             ranges: RangeCache::default(),
             buffers: RwLock::new(Buffers::new(None)),
@@ -239,16 +258,20 @@ impl StateDb {
         self.db.flush().map_err(|error| self.fail("flush the state", &error))
     }
 
-    /// Makes a durable copy of the state at one moment in the directory `path`, which must not exist. Files are shared
-    /// by hard links. Blocks for a flush, during which writes go on.
+    /// Returns whether the disk has room for [`Self::flush`], which would otherwise wait for it.
+    pub fn can_flush(&self) -> bool {
+        volume::has_room(self.path(), self.maintenance().space_demand().unflushed)
+    }
+
+    /// Makes a durable copy of the flushed state in the directory `path`, which must not exist. Files are shared by hard links.
     ///
     /// # Errors
     /// When RocksDB or the file system refuses.
     pub fn checkpoint(&self, path: &Path) -> Result<(), StorageError> {
-        self.write_back()?;
-        let failed = |error: &rocksdb::Error| StorageError::failed("create a checkpoint", path, error);
-        let checkpoint = Checkpoint::new(&self.db).map_err(|error| failed(&error))?;
-        checkpoint.create_checkpoint(path).map_err(|error| failed(&error))?;
+        // RocksDB deletes no file during a checkpoint, so this must not wait for a flush, which may wait for space.
+        let create = || Checkpoint::new(&self.db)?.create_checkpoint_with_log_size(path, u64::MAX);
+        volume::retry(path, || create().map_err(std::io::Error::other))
+            .map_err(|error| StorageError::failed("create a checkpoint", path, &error))?;
         sync_tree(path).map_err(|error| StorageError::failed("sync the checkpoint", path, &error))
     }
 
@@ -438,6 +461,10 @@ impl RetiredDir {
         self.retired.store(true, Ordering::Release);
     }
 
+    fn is_retired(&self) -> bool {
+        self.retired.load(Ordering::Acquire)
+    }
+
     pub(super) fn keep(&self) {
         self.retired.store(false, Ordering::Release);
     }
@@ -462,25 +489,27 @@ impl Drop for RetiredDir {
 fn options() -> Options {
     let mut table = BlockBasedOptions::default();
     table.set_format_version(super::TABLE_FORMAT_VERSION);
-    table.set_block_cache(&Cache::new_lru_cache(BLOCK_CACHE_BYTES));
+    let mut cache = LruCacheOptions::default();
+    cache.set_capacity(BLOCK_CACHE_BYTES);
+    cache.set_num_shard_bits(BLOCK_CACHE_SHARD_BITS);
+    table.set_block_cache(&Cache::new_lru_cache_opts(&cache));
     table.set_bloom_filter(BLOOM_BITS_PER_KEY, false);
-    // Filters stay in memory, at 1.25 bytes per row. A large one would not fit its shard of the block cache, and
-    // would be read again for every lookup.
-    table.set_cache_index_and_filter_blocks(false);
+    table.set_cache_index_and_filter_blocks(true);
     let by_name = concat!(
-        // A compaction writes no file that spans two tables, so that the files of a bulk load fit in between.
-        "sst_partitioner_factory={id=SstPartitionerFixedPrefixFactory;length=1};",
         // Otherwise a new file of the last level is rewritten as soon as any view ends.
         "bottommost_file_compaction_delay=600;",
         // A large value gets a block of its own, and the index has each block's first and last key. Otherwise a seek reads the
         // block of the nearest row in every file, which can be megabytes that do not fit the cache.
-        "block_based_table_factory={block_size_deviation=99;index_type=kBinarySearchWithFirstKey;",
-        // The index stays in memory, so its keys share their prefixes.
+        "block_based_table_factory={index_type=kBinarySearchWithFirstKey;",
+        // The keys of the index share their prefixes.
         "index_shortening=kNoShortening;index_block_restart_interval=16}",
     );
-    let mut options = super::options_for_sorted_writes();
+    let mut options = super::shared_options();
     options.set_block_based_table_factory(&table);
     let mut options = options.get_options_from_string(by_name).expect("RocksDB has these options");
+    holdfast_rocksdb::shape_tables(&mut options);
+    // Each loads the index of a file.
+    options.set_max_file_opening_threads(1);
     // Most lookups that get this far are of rows that no memtable has.
     options.set_memtable_whole_key_filtering(true);
     options.set_memtable_prefix_bloom_ratio(0.02);
@@ -494,8 +523,6 @@ fn options() -> Options {
     // Until the free space has been checked (`Compactions::Undecided`).
     options.set_disable_auto_compactions(true);
     options.set_max_open_files(OPEN_FILES_MAX);
-    options.set_max_manifest_file_size(MANIFEST_BYTES_MAX);
-    options.set_manifest_preallocation_size(MANIFEST_STEP_BYTES);
     options.set_log_level(LogLevel::Warn);
     options.set_keep_log_file_num(2);
     options.set_max_log_file_size(INFO_LOG_BYTES_MAX);
@@ -611,6 +638,7 @@ mod tests {
         let state = new_state(&dir.path().join("state"));
         put(&state, "a", "1");
         let path = dir.path().join("checkpoint");
+        state.flush().unwrap();
         state.checkpoint(&path).unwrap();
         put(&state, "a", "2");
         assert_eq!(StateDb::open_checkpoint(&path).unwrap().get(b"a").unwrap().unwrap(), b"1");

@@ -12,8 +12,8 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-use crate::durable;
 use crate::record::RecordKind;
+use crate::{durable, volume};
 
 const RECORD: RecordKind = RecordKind { what: "log watermark", version: 1 };
 const KEY: &[u8] = b"watermark";
@@ -21,6 +21,7 @@ const KEY: &[u8] = b"watermark";
 /// The open watermark file of a log.
 #[derive(Debug)]
 pub(crate) struct Watermark {
+    path: PathBuf,
     file: File,
     sequence: u64,
 }
@@ -49,18 +50,20 @@ impl Watermark {
     /// Durably sets the watermark of the log in `dir` to `sequence`, whatever it was.
     pub(crate) fn create(dir: &Path, sequence: u64) -> io::Result<Self> {
         let (path, record) = (Self::path(dir), encode(sequence));
-        let file = OpenOptions::new().write(true).create(true).truncate(false).open(&path)?;
-        file.write_all_at(&record, 0)?;
+        let file =
+            volume::retry(&path, || OpenOptions::new().write(true).create(true).truncate(false).open(&path))?;
+        volume::retry(&path, || file.write_all_at(&record, 0))?;
         file.set_len(record.len() as u64)?;
         file.sync_all()?;
         durable::sync_dir(&dir.join(".."))?;
-        Ok(Self { file, sequence })
+        Ok(Self { path, file, sequence })
     }
 
     /// Records that the log is synced up to `sequence`. Overwrites part of one sector, and does not wait for the disk.
     pub(crate) fn raise(&mut self, sequence: u64) -> io::Result<()> {
         if self.sequence < sequence {
-            self.file.write_all_at(&encode(sequence), 0)?;
+            // On a copy-on-write file system, even this needs space.
+            volume::retry(&self.path, || self.file.write_all_at(&encode(sequence), 0))?;
             self.sequence = sequence;
         }
         Ok(())

@@ -4,4 +4,6 @@ mod failing;
 mod full;
 mod log_bytes;
 mod lost_files;
+mod refill;
+mod shapes;
 mod torn;

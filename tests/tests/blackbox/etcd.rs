@@ -11,6 +11,7 @@ mod erasing;
 mod faults;
 mod gateway;
 mod generator;
+mod maintenance;
 mod one_store;
 mod operating;
 mod snapshots;

@@ -14,7 +14,8 @@ const DIRECTION: &[(&str, &[&str])] = &[
     ("holdfast-zookeeper-wire", &["holdfast-types"]),
     ("holdfast-runtime", &["holdfast-api"]),
     ("holdfast-backup", &["holdfast-api", "holdfast-runtime"]),
-    ("holdfast-storage", &["holdfast-core", "holdfast-runtime"]),
+    ("holdfast-rocksdb", &[]),
+    ("holdfast-storage", &["holdfast-rocksdb", "holdfast-core", "holdfast-runtime"]),
     ("holdfast-peer", &["holdfast-types", "holdfast-runtime"]),
     ("holdfast-raft", &["holdfast-storage", "holdfast-peer", "holdfast-core", "holdfast-runtime"]),
     (
@@ -92,7 +93,7 @@ const DIRECTION: &[(&str, &[&str])] = &[
 /// Libraries that only the listed packages of the workspace may depend on directly.
 const CONFINED: &[(&str, &[&str])] = &[
     // The simulation sizes the thread pools that its nodes share.
-    ("rocksdb", &["holdfast-storage", "holdfast-sim"]),
+    ("rocksdb", &["holdfast-rocksdb", "holdfast-storage", "holdfast-sim"]),
     ("openraft", &["holdfast-raft"]),
     // The operator has its own server for probes and metrics.
     ("axum", &["holdfast-rest", "holdfast-console", "holdfast-operator"]),
@@ -200,7 +201,9 @@ mod tests {
         let uses_rocksdb = |name| member(name, &json!([dependency("rocksdb", "*")]), &json!({}));
         assert_eq!(
             crossed_boundaries(&graph(&[uses_rocksdb("holdfast-storage"), uses_rocksdb("holdfast-raft")])),
-            ["holdfast-raft: only holdfast-storage and holdfast-sim may depend on rocksdb"]
+            [
+                "holdfast-raft: only holdfast-rocksdb and holdfast-storage and holdfast-sim may depend on rocksdb"
+            ]
         );
     }
 

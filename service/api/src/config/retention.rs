@@ -17,6 +17,12 @@ pub struct Retention {
     pub etcd_compact_frees: bool,
     /// Names of the fields that come from the cluster, or for the cluster, from its bootstrap.
     pub inherited: Vec<String>,
+    /// For a dry run: number of earlier versions that would be deleted now.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub due_versions: Option<u64>,
+    /// For a dry run: size of their keys and values.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub due_bytes: Option<u64>,
 }
 
 /// A change of the retention. An absent field stays as it is.
@@ -38,6 +44,9 @@ pub struct RetentionChange {
     /// Whether a compaction by an etcd client deletes the versions that it hides.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub etcd_compact_frees: Option<bool>,
+    /// Changes nothing, and returns the retention that would apply, with what it would delete.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub dry_run: bool,
 }
 
 /// The keys whose past values to erase: either `key` or `prefix`.
@@ -58,6 +67,9 @@ pub struct EraseRequest {
     /// `next` of the previous response.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub from: Option<String>,
+    /// Changes nothing, and counts what would be erased.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub dry_run: bool,
 }
 
 impl EraseRequest {

@@ -53,7 +53,7 @@ pub use etcd::{
 };
 pub use event::{Change, Event};
 pub use history::{
-    Compactor, Erase, EraseCursor, Erased, HistoryCommand, NewRelease, Release, ReleaseAction,
+    Compactor, DueVersions, Erase, EraseCursor, Erased, HistoryCommand, NewRelease, Release, ReleaseAction,
     ReleaseCommand, ReleaseRejection, Releases, Retention, RetentionRules, Rollout, RolloutAction,
     RolloutStep, Trim, Withdrawal,
 };

@@ -54,7 +54,12 @@ pub(super) async fn run(args: ServeArgs) -> Result<(), Fatal> {
             }
         });
     }
-    let mut node = server::start(Listeners::bind(&config)?, config).await?;
+    let starting = server::start(Listeners::bind(&config)?, config);
+    let mut node = tokio::select! {
+        started = starting => started?,
+        // A start can wait for disk space without end. Leaving it is as safe as a crash.
+        () = stop.received() => return Ok(()),
+    };
     let service = node.service();
     match service.config().access_mode {
         AccessMode::Open => tracing::warn!("{}", exposure(service.config())),

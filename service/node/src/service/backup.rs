@@ -34,8 +34,10 @@ impl Default for BackupPermits {
 }
 
 /// Parts that are packed before the client reads them.
-const PARTS_AHEAD_MAX: usize = 4;
-/// The size of a message of an etcd snapshot.
+const PARTS_AHEAD_MAX: usize = 32;
+/// A backup ends when its client reads no part for this long. It keeps a permit, and the files that it began with.
+const UNREAD_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(15);
+/// The size of a part, which is a message in an etcd snapshot.
 const SNAPSHOT_PART_BYTES: usize = 32 << 10;
 
 /// Sends one part. It fails once the client has disconnected or the node stops.
@@ -77,6 +79,9 @@ impl BackupReader<'_> {
     /// Starts a backup. Unless it is `stale`, it has every write that was acknowledged before this call.
     pub async fn backup(self, stale: bool) -> Result<Backup> {
         self.audited(stale, |export, manifest, send| {
+            let send = |bytes: Bytes| {
+                bytes.chunks(SNAPSHOT_PART_BYTES).try_for_each(|part| send(bytes.slice_ref(part)))
+            };
             let (mut packer, first) = Packer::begin(manifest);
             let mut sent = send(first);
             let visit = |key: &[u8], value: &[u8]| {
@@ -175,7 +180,12 @@ fn pack<P>(
         if drain.is_closed() {
             return Err(io::Error::other("the node is shutting down"));
         }
-        parts.blocking_send(part).map_err(|_| io::ErrorKind::BrokenPipe.into())
+        tokio::runtime::Handle::current().block_on(parts.send_timeout(part, UNREAD_TIMEOUT)).map_err(|_| {
+            if !parts.is_closed() {
+                tracing::warn!("backup cancelled: the client has stopped reading");
+            }
+            io::Error::other("the client has stopped reading")
+        })
     };
     raft.export(|export| {
         let Some(manifest) = Manifest::of(export, node, stale) else { return Ok(()) };

@@ -1,14 +1,20 @@
-//! Compacts the config history, one bounded entry at a time, so that other entries are committed in between.
+//! Compacts the config history, in small entries and at the pace of a [`Pacer`].
 
 use std::sync::Arc;
 
+use futures_util::future::try_join_all;
 use holdfast_core::NamespaceName;
-use holdfast_core::domain::{Command, Compactor, Fault, HistoryCommand, Level, Success, View};
-use holdfast_raft::StateReader;
+use holdfast_core::domain::{Command, Compact, Compactor, Fault, HistoryCommand, Level, Success, Trim, View};
+use holdfast_raft::{Pacer, StateReader};
 use holdfast_runtime::seeded_bugs::{SeededBug, active};
 
 use super::write::Propose;
-use super::{Result, Service, ServiceError};
+use super::{Result, Revised, Service, ServiceError};
+
+/// The most versions that one trim is planned for.
+pub(super) const ENTRY_VERSIONS: u64 = 200;
+/// Below level 4, a version has up to this many rows that count towards the size of an entry.
+const ROWS_PER_VERSION: u64 = 3;
 
 impl Service {
     /// Enforces the retention periodically while this node leads. Runs for the life of the node.
@@ -33,14 +39,18 @@ impl Service {
     async fn compact(&self, compactor: Compactor) -> Result<Compactor> {
         let (now, mut total) = (self.raft.log_time(), 0);
         let mut due = self.raft.read(|view| view.compaction_due(now))?;
+        let mut pacer = Pacer::new(&self.raft);
         while let Some(compact) = due {
+            let compact = Compact { rows: compact.rows.min(ROWS_PER_VERSION * pacer.versions()), ..compact };
             let outcome = self.propose_own(&Propose::new(Command::Compact(compact), None)).await?.value;
             let Success::Compacted { rows, compacted_revision, more } = outcome else {
                 return Err(ServiceError::unexpected(&outcome));
             };
             self.metrics.compacted(rows);
             total += rows;
-            if !more {
+            if more {
+                pacer.pause(&self.raft).await;
+            } else {
                 tracing::info!(
                     rows = total,
                     compacted_revision = compacted_revision.as_u64(),
@@ -67,30 +77,45 @@ impl Service {
 
     async fn finish_round(&self, mut compactor: Compactor) -> Result<Compactor> {
         let mut total = 0;
+        let mut pacer = Pacer::new(&self.raft);
         loop {
+            let versions = pacer.versions();
             let trims;
-            (compactor, trims) = self.plan(compactor, |compactor, view| compactor.step(view)).await?;
+            (compactor, trims) =
+                self.plan(compactor, move |compactor, view| next_trims(compactor, view, versions)).await?;
             let Some(trims) = trims else { break };
-            for trim in trims {
-                let write = Propose::new(Command::History(HistoryCommand::Trim(trim.clone())), None);
-                loop {
-                    let outcome = self.propose_own(&write).await?.value;
-                    let Success::Trimmed { versions, bytes, more } = outcome else {
-                        return Err(ServiceError::unexpected(&outcome));
-                    };
-                    compactor.trimmed(&trim, bytes);
-                    self.metrics.compacted(versions);
-                    total += versions;
-                    if !more {
-                        break;
-                    }
-                }
+            if trims.is_empty() {
+                continue;
             }
+            // Together, because one entry per commit could not keep up with many clients. Their order does not matter.
+            let results = try_join_all(trims.iter().map(|trim| self.trim(trim))).await?;
+            for (trim, Revised { value: (versions, bytes), .. }) in trims.iter().zip(results) {
+                compactor.trimmed(trim, bytes);
+                self.metrics.compacted(versions);
+                total += versions;
+            }
+            pacer.pause(&self.raft).await;
         }
         if 0 < total {
             tracing::info!(rows = total, "compacted config history");
         }
         Ok(compactor)
+    }
+
+    /// Applies a trim to its end. Returns the number and the size of the deleted versions.
+    pub(super) async fn trim(&self, trim: &Trim) -> Result<Revised<(u64, u64)>> {
+        let write = Propose::new(Command::History(HistoryCommand::Trim(trim.clone())), None);
+        let mut total = (0, 0);
+        loop {
+            let Revised { value, revision } = self.propose_own(&write).await?;
+            let Success::Trimmed { versions, bytes, more } = value else {
+                return Err(ServiceError::unexpected(&value));
+            };
+            total = (total.0 + versions, total.1 + bytes);
+            if !more {
+                return Ok(Revised { value: total, revision });
+            }
+        }
     }
 
     /// Lets the compactor read the state on a blocking thread.
@@ -109,4 +134,19 @@ impl Service {
         Ok(planned
             .inspect_err(|error| tracing::error!(%error, "failed to check whether compaction is due"))?)
     }
+}
+
+/// Plans the trims of up to `versions`, in entries that leave gaps for those of clients. Returns `None` at the end of the round.
+fn next_trims(
+    compactor: &mut Compactor,
+    view: &View<'_, StateReader<'_>>,
+    versions: u64,
+) -> std::result::Result<Option<Vec<Trim>>, Fault> {
+    let entries = versions.div_ceil(ENTRY_VERSIONS);
+    let mut trims: Option<Vec<Trim>> = None;
+    for _ in 0..entries {
+        let Some(more) = compactor.step(view, versions / entries)? else { break };
+        trims.get_or_insert_default().extend(more);
+    }
+    Ok(trims)
 }

@@ -151,6 +151,13 @@ impl ServiceError {
                     .to_owned(),
             ),
             ProposeError::DiskReserve => Self::DiskReserve,
+            // Clients retry this, and compaction usually makes room meanwhile.
+            ProposeError::NoSpaceForDelete => Self::Overloaded(
+                "the disks are too full to record this delete in the history; shorten the retention, delete fewer keys \
+                 at once, or expand the volumes; nothing was changed"
+                    .to_owned(),
+            ),
+            ProposeError::DiskExhausted => Self::no_leader("the leader's disk is full; nothing was changed"),
             ProposeError::LevelUnsupported(why) => {
                 Self::Cluster(ClusterRefusal::MembersLackLevel, format!("{why}; nothing was changed"))
             }

@@ -398,7 +398,7 @@ impl Service {
 
     /// Returns the replicated clock. The leader reads the one that it stamps entries with. Other nodes count from when they
     /// applied the last entry.
-    fn log_time(&self) -> LogTime {
+    pub(super) fn log_time(&self) -> LogTime {
         if self.raft.status().leading.is_some() {
             return self.raft.log_time();
         }

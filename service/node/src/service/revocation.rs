@@ -11,6 +11,9 @@ use holdfast_core::domain::Command;
 
 use crate::service::Service;
 
+/// A revocation that lies further ahead was dated by a wrong clock.
+const AHEAD_MS_MAX: u64 = 5_000;
+
 /// Returns the Unix time for a token or a revocation whose request has none.
 pub fn record_time_now_ms() -> u64 {
     let now_ms = u64::try_from(jiff::Timestamp::now().as_millisecond()).unwrap_or(0);
@@ -30,6 +33,19 @@ fn revoked_until_ms(policy: &Policy, subject: &str, now_ms: u64) -> Option<u64> 
 }
 
 impl Service {
+    /// Returns the subjects whose revocation lies in the future although no administrator chose that, each with its Unix time in
+    /// milliseconds.
+    pub(crate) fn misdated_revocations(&self) -> Vec<(String, u64)> {
+        let latest_ms = record_time_now_ms() + AHEAD_MS_MAX;
+        let policy = self.policy();
+        let misdated = policy.records(Kind::Revocation).filter_map(|stored| {
+            let Spec::Revocation(revocation) = stored.record.spec else { return None };
+            let is_misdated = !is_chosen(revocation) && latest_ms < revocation.issued_until_ms;
+            is_misdated.then(|| (stored.record.name.clone(), revocation.issued_until_ms))
+        });
+        misdated.collect()
+    }
+
     /// On the leader, dates the token or revocation that a command writes. The leader's policy has every acknowledged change.
     pub(super) fn date_record(&self, command: &mut Command) {
         let Command::Access(AccessChange::Put(Record { name, spec, .. })) = command else { return };
@@ -46,7 +62,10 @@ impl Service {
                     let Spec::Token(token) = &stored.record.spec else { return None };
                     (token.subject.as_str() == name).then_some(token.created_ms)
                 });
-                let earlier = tokens.chain(revoked_until_ms(&policy, name, now_ms));
+                // Repeating a revocation corrects its date, but only if no clock is in doubt: an earlier date makes credentials valid.
+                let is_wrong = |until_ms: u64| now_ms + AHEAD_MS_MAX < until_ms && self.raft.clocks_agree();
+                let earlier = tokens
+                    .chain(revoked_until_ms(&policy, name, now_ms).filter(|until_ms| !is_wrong(*until_ms)));
                 revocation.issued_until_ms = earlier.fold(now_ms, u64::max);
                 revocation.issued_until_ms += u64::from(is_chosen(*revocation));
             }

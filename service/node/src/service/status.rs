@@ -131,7 +131,7 @@ impl Service {
     }
 }
 
-fn disk(Space { fullness, free_bytes, reserve_bytes, is_low: _ }: Space) -> DiskView {
+fn disk(Space { fullness, free_bytes, reserve_bytes, .. }: Space) -> DiskView {
     let room = match fullness {
         Fullness::Ample => DiskRoom::Ample,
         Fullness::Reserve => DiskRoom::Reserve,

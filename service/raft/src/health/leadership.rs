@@ -6,10 +6,13 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use futures_util::future::join_all;
+use holdfast_core::NodeId;
 use holdfast_runtime::scheduling::next_tick;
 use tokio::time::Instant;
 
 use crate::Handle;
+use crate::disk::disk_report_of;
 
 /// Interval at which a node evaluates its disk.
 const PERIOD: Duration = Duration::from_secs(1);
@@ -55,6 +58,18 @@ impl LatencyWindow {
 }
 
 impl Handle {
+    /// Leaves out the successors that have become full since their last report. Disks that hold the same data fill together.
+    async fn still_better(&self, successors: Vec<NodeId>) -> Vec<NodeId> {
+        if self.disk_report().has_space {
+            return successors;
+        }
+        let has_space = async |node: NodeId| {
+            let report = disk_report_of(&self.inner.pool.latest(node)?).await?;
+            report.has_space.then_some(node)
+        };
+        join_all(successors.into_iter().map(has_space)).await.into_iter().flatten().collect()
+    }
+
     pub(super) async fn transfer_on_bad_disk(&self) {
         let (health, syncs, mut window) = (&self.inner.health, self.syncs(), LatencyWindow::default());
         let slow = Duration::from_millis(self.raft.config().election_timeout_min / 2);
@@ -72,6 +87,10 @@ impl Handle {
             // The followers replace a stalled leader.
             let is_stalled = health.reported_stall.lock().is_some();
             if leadership.is_none() || successors.is_empty() || is_stalled || since.elapsed() < cooldown {
+                continue;
+            }
+            let successors = self.still_better(successors).await;
+            if successors.is_empty() {
                 continue;
             }
             let why =

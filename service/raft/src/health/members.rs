@@ -152,13 +152,17 @@ impl MemberReports {
     }
 
     #[expect(clippy::cast_possible_truncation, reason = "the cast saturates, and fractions do not matter")]
-    pub(super) fn median_clock_offset_ms(&self, status: &Status) -> i64 {
+    pub(super) fn clock_offsets_ms(&self, status: &Status) -> Vec<i64> {
         let offset_ms = |voter: NodeId| {
             let member = self.0.get(&voter).filter(|member| member.clock.has_sample());
             let seconds = member.map(|member| member.clock.offset_seconds().unwrap_or(0.0));
             seconds.or((voter == status.node).then_some(0.0)).map(|seconds| (1e3 * seconds).ceil() as i64)
         };
-        let mut offsets: Vec<_> = status.membership.voters().into_iter().filter_map(offset_ms).collect();
+        status.membership.voters().into_iter().filter_map(offset_ms).collect()
+    }
+
+    pub(super) fn median_clock_offset_ms(&self, status: &Status) -> i64 {
+        let mut offsets = self.clock_offsets_ms(status);
         offsets.sort_unstable();
         offsets.get(offsets.len() / 2).copied().unwrap_or(0)
     }
@@ -195,7 +199,11 @@ impl Handle {
         let result =
             peer.call(CallChannel::Append, KIND_HEALTH, Bytes::new(), 2 * self.stall_timeout()).await;
         let received = health.clock.read();
-        let disk = if result.is_ok() { disk_report_of(&peer).await } else { None };
+        let disk = if result.is_ok() {
+            tokio::join!(disk_report_of(&peer), self.poll_space(node, &peer)).0
+        } else {
+            None
+        };
         let mut members = health.members.lock();
         let Some(member) = members.0.get_mut(&node) else { return };
         member.is_polling = false;

@@ -4,24 +4,24 @@ use std::fs;
 use std::path::Path;
 use std::sync::atomic::Ordering;
 
-use rocksdb::Range;
+use rocksdb::{Range, properties};
 
 use super::{LogDb, MEMTABLE_BYTES_SWITCH, entry_key};
-use crate::maintenance::Maintenance;
-use crate::sticky_error::StorageError;
+use crate::maintenance::{Maintenance, POLL_PERIOD, number};
+use crate::space::table_file_bytes;
+use crate::{LAST_LEVEL, volume};
 
 /// The smallest memtable size, however little space is free.
 const MEMTABLE_BYTES_SWITCH_MIN: u64 = 4 << 20;
 
-impl LogDb {
-    /// Returns the bytes that opening the log in `path` flushes: the size of its write-ahead logs.
-    pub fn bytes_to_open(path: &Path) -> u64 {
-        let entries = fs::read_dir(path).into_iter().flatten().flatten();
-        let logs =
-            entries.filter(|entry| entry.path().extension().is_some_and(|extension| extension == "log"));
-        logs.filter_map(|entry| entry.metadata().ok()).map(|log| log.len()).sum()
-    }
+/// Returns the size of the files with an extension.
+pub(super) fn file_bytes(dir: &Path, extension: &str) -> u64 {
+    let entries = fs::read_dir(dir).into_iter().flatten().flatten();
+    let files = entries.filter(|entry| entry.path().extension().is_some_and(|found| found == extension));
+    files.filter_map(|entry| entry.metadata().ok()).map(|file| file.len()).sum()
+}
 
+impl LogDb {
     /// Returns the flush and compaction controls. Only entries that were not purged count as live data.
     pub fn maintenance(&self) -> Maintenance<'_> {
         let live: u64 = self.bounds().first.map_or(0, |first| {
@@ -45,29 +45,57 @@ impl LogDb {
         self.log.switch_bytes.store(bytes, Ordering::Relaxed);
     }
 
-    /// Rewrites the files without the purged entries, and returns whether that succeeded. Blocks.
-    #[must_use]
-    pub fn rewrite_purged(&self) -> bool {
-        // With a purge in its memtable, RocksDB would begin the next write-ahead log before this one is synced.
-        let _purging = self.log.purging.lock();
-        self.flush_memtable();
-        let last = self.bounds().purged.map(entry_key).filter(|_| self.log.sticky_error.check().is_ok());
-        last.is_some_and(|last| crate::state_db::rewrite::rewrite(&self.log.db, Some(&last)))
+    /// Returns the size of the entries that were purged since the last [`Self::rewrite_purged`].
+    pub fn stale_bytes(&self) -> u64 {
+        self.log.stale_bytes.load(Ordering::Relaxed)
     }
 
-    /// Flushes the memtable and waits for that, so that a later compaction sees the purges and does not copy purged
-    /// entries. Blocks all writes for the duration of a sync.
+    /// Rewrites the files without the purged entries, and returns whether that succeeded. It needs room for the others. Blocks.
+    #[must_use]
+    pub fn rewrite_purged(&self) -> bool {
+        let live = self.sizes().bytes_after(None);
+        if !volume::has_room(self.path(), live) {
+            return false;
+        }
+        let stale = self.log.stale_bytes.swap(0, Ordering::Relaxed);
+        self.flush_memtable();
+        let compact = || {
+            self.maintenance().wait_for_compactions();
+            let Ok(files) = self.log.db.live_files() else { return false };
+            let names: Vec<_> = files.iter().map(|file| file.name.as_str()).collect();
+            holdfast_rocksdb::compact_files(
+                &self.log.db,
+                &names,
+                LAST_LEVEL,
+                table_file_bytes(self.path()),
+                &[],
+            )
+            .is_ok()
+        };
+        // The flush may have scheduled a compaction of the same files, which then fails the first attempt.
+        let is_done = self.log.sticky_error.check().is_ok() && (0..2).any(|_| compact());
+        if !is_done {
+            self.log.stale_bytes.fetch_add(stale, Ordering::Relaxed);
+        }
+        is_done
+    }
+
+    /// Flushes the memtable and waits for that, so that a later compaction sees the purges and does not copy purged entries. A
+    /// failure is sticky.
     pub fn flush_memtable(&self) {
-        let mut writer = self.log.writer();
-        let synced = self.log.sticky_error.check().and_then(|()| self.log.flush_wal());
-        let written = synced.and_then(|()| self.log.switch(&mut writer)).and_then(|()| {
-            // The writer lock is held, so this only waits for the flush that `switch` started.
-            let waited = self.log.db.flush();
-            waited
-                .map_err(|error| StorageError::failed("flush the Raft log memtable", &self.log.path, &error))
-        });
-        if let Err(error) = written {
-            self.log.sticky_error.fail(error);
+        let log = &self.log;
+        let mut memtable = log.memtable.lock();
+        if let Err(error) = log.flush_wal(&mut memtable).and_then(|()| log.switch(&mut memtable)) {
+            log.sticky_error.fail(error);
+        }
+        // Writes go on while the flush runs, or waits for space.
+        drop(memtable);
+        while 0 < number(&log.db, properties::NUM_IMMUTABLE_MEM_TABLE)
+            + number(&log.db, properties::NUM_RUNNING_FLUSHES)
+            && log.sticky_error.check().is_ok()
+        {
+            std::thread::sleep(POLL_PERIOD);
+            self.maintenance().check_background();
         }
     }
 }

@@ -72,7 +72,7 @@ impl LogDb {
         if seen.follow(&log.path) {
             return;
         }
-        let mut writer = log.writer();
+        let memtable = log.memtable.lock();
         // The lock rules out a switch to the next file during the listing.
         if seen.follow(&log.path) {
             return;
@@ -80,8 +80,8 @@ impl LogDb {
         // RocksDB does not flush an empty memtable, and would start no new write-ahead log.
         let mut batch = WriteBatch::default();
         batch.delete(UNUSED_KEY);
-        let written = log.write(&mut writer, batch);
-        drop(writer);
+        let written = log.write(&mut log.writer(), batch);
+        drop(memtable);
         if written.is_ok() {
             self.flush_memtable();
         }

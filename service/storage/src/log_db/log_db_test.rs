@@ -7,8 +7,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use tempfile::TempDir;
 
-use super::{ENTRY_PREFIX, LogBounds, LogDb, LogOpenError, MetaRow, TAIL_CACHE_BYTES_MAX, entry_key};
-use crate::maintenance::Compactions;
+use super::{ENTRY_PREFIX, LogBounds, LogDb, LogOpenError, MetaRow, entry_key, tail::TAIL_CACHE_BYTES_MAX};
 use crate::record::RecordKind;
 use crate::sticky_error::StorageError;
 use crate::testing::copy_dir;
@@ -151,7 +150,7 @@ fn rows_older_than_the_tail_in_memory_are_read_from_the_database() {
         assert_eq!(rows, [(index, row(index, &payload(index)))]);
     }
     // So much was written that the write-ahead log was switched, and the old one is complete.
-    assert!(fixture.db.log.writer().memtable_bytes < super::MEMTABLE_BYTES_SWITCH);
+    assert!(fixture.db.log.memtable.lock().bytes < super::MEMTABLE_BYTES_SWITCH);
     let path = fixture.db.path().to_owned();
     drop(fixture.db);
     let logs = std::fs::read_dir(&path).unwrap().filter(|entry| {
@@ -196,22 +195,15 @@ fn the_live_bytes_include_the_last_entry_of_each_file() {
     assert!(6 << 20 <= demand.live, "{demand:?}");
 }
 
-/// RocksDB preallocates the target size for each file, and only 8 MiB need to be free beside the live entries.
 #[test]
-fn a_compaction_on_a_nearly_full_disk_writes_small_files() {
+fn a_rewrite_frees_the_purged_entries() {
     let Fixture { db, dir: _dir } = fixture();
     append(&db, 0, vec![vec![b'x'; 256 << 10]; 96]);
     db.flush_memtable();
     db.purge(55, b"purged").unwrap();
-    db.flush_memtable();
-    db.maintenance().set_compactions(Compactions::Eager);
-    let begun = Instant::now();
-    while 11 << 20 < db.maintenance().space_demand().files {
-        assert!(begun.elapsed() < Duration::from_secs(30), "{:?}", db.maintenance().space_demand());
-        std::thread::sleep(Duration::from_millis(1));
-    }
-    let sizes: Vec<usize> = db.log.db.live_files().unwrap().iter().map(|file| file.size).collect();
-    assert!(sizes.iter().all(|size| *size < 3 << 20), "{sizes:?}");
+    assert_eq!(db.stale_bytes() >> 20, 14);
+    assert!(db.rewrite_purged());
+    assert_eq!((db.stale_bytes(), db.maintenance().space_demand().files >> 20), (0, 10));
     assert_eq!(payloads(&db, 0, 96).len(), 40);
 }
 
@@ -291,6 +283,25 @@ fn a_flush_under_way_does_not_count_what_was_truncated_meanwhile() {
     assert_eq!(*fixture.db.flushed().borrow(), Some(0));
     held.send(()).unwrap();
     appended.recv().unwrap().unwrap();
+}
+
+#[test]
+fn writes_and_reads_go_on_while_the_disk_blocks() {
+    let fixture = fixture();
+    let db = &fixture.db;
+    append(db, 0, vec![b"old".to_vec(); 3_000]);
+    let blocked = db.log.memtable.lock();
+    db.truncate_after(Some(9)).unwrap();
+    db.append(10, (10..2_000).map(|index| row(index, b"new")).collect(), Box::new(drop)).unwrap();
+    db.purge(4, b"purged").unwrap();
+    let expected = [vec!["old"; 5], vec!["new"; 1_990]].concat();
+    assert_eq!(payloads(db, 0, 9_999), expected);
+    assert_eq!(db.meta(MetaRow::Purged).unwrap().unwrap(), "purged");
+    assert_eq!(*db.flushed().borrow(), Some(9));
+    drop(blocked);
+    wait(|done| db.sync(done));
+    assert_eq!(payloads(db, 0, 9_999), expected);
+    assert_eq!(payloads(&reopen(&fixture.crashed("synced")), 0, 9_999), expected);
 }
 
 #[test]

@@ -324,7 +324,7 @@ mod tests {
             state.write_behind(|add| add(b"a", Some(&[way]))).unwrap();
             let copy = dir.path().join(way.to_string());
             match way {
-                0 => state.checkpoint(&copy),
+                0 => state.flush().and_then(|()| state.checkpoint(&copy)),
                 1 => state.flush(),
                 2 => state.ingest([(b"b".to_vec(), None)]),
                 _ => state.write([(b"b", Some(b""))]).map(|()| state.db.flush().unwrap()),

@@ -18,8 +18,7 @@ const NAMESPACE: &str = "default";
 const DISK_BYTES: u64 = 512 << 20;
 /// The default reserve for a disk of this size.
 const RESERVE: &str = "33554432";
-/// The minimum space, reserve included, that a node keeps after another process has filled its disk. A follower that
-/// fills up before the others spends its reserve on their log, and a node with no space left is right to exit.
+/// The minimum space, reserve included, that a node keeps after another process has filled its disk.
 const OWN_BYTES_MIN: u64 = 16 << 20;
 /// The space that the other process leaves on each disk for the nodes to fill.
 const LEFT_BYTES: u64 = 120 << 20;
@@ -79,6 +78,44 @@ async fn flushes_and_compactions_of_a_burst_never_take_the_last_space() -> Resul
         read.map_err(|error| cluster.explain(error.into()))?;
     }
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_without_a_free_block_serves_reads_and_resumes_by_itself() -> Result<()> {
+    if !LoopDisk::is_possible() {
+        return Ok(());
+    }
+    // With a reserve of 1 MiB.
+    let options = NodeOptions::default();
+    let mut cluster = Cluster::start_on_disks(&Binary::locate()?, 1, &options, 128 << 20).await?;
+    let client = Client::new(cluster.endpoints())?;
+    client
+        .put_session(SESSION, &SessionRequest { ttl_ms: Some(SESSION_TTL_MS), ..SessionRequest::default() })
+        .await?;
+    // Their write-ahead log is larger than the reserve.
+    for number in 0..16 {
+        put(&client, number).await?;
+    }
+    let wait_until_rejected = async |expected| {
+        poll("writes to follow the space", TIMEOUT, async || match is_write_rejected(&client).await {
+            Ok(is_rejected) if is_rejected == expected => Polled::Ready(()),
+            other => Polled::NotYet(format!("{other:?}")),
+        })
+        .await
+    };
+    cluster.nodes()[0].disk()?.fill("filler", 0)?;
+    for _ in 0..2 {
+        wait_until_rejected(true).await.map_err(|error| cluster.explain(error))?;
+        client.keepalive(SESSION).await?;
+        ensure!(
+            client.get_config(NAMESPACE, &key(15), &ReadQuery::default()).await?.value.bytes == value(15)
+        );
+        ensure!(cluster.node_mut(0).stop().await?.success());
+        cluster.node_mut(0).start()?;
+    }
+    cluster.nodes()[0].disk()?.remove_file("filler")?;
+    wait_until_rejected(false).await?;
+    find(&cluster, &Vec::from_iter(0..16)).await
 }
 
 async fn fill_and_recover(cluster: &mut Cluster) -> Result<()> {

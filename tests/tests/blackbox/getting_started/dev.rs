@@ -294,17 +294,22 @@ async fn without_a_data_directory_the_data_is_temporary_and_removed_on_exit() ->
 async fn a_busy_port_is_reported_before_anything_is_written() -> Result<()> {
     let scratch = Scratch::new()?;
     let data = scratch.path().join("data");
-    let base_port = free_base_port()?;
     // Occupy the last port: nothing may be written before all ports are bound.
-    let busy = base_port + PORTS[PORTS.len() - 1];
-    let busy_socket = TcpListener::bind((Ipv4Addr::LOCALHOST, busy));
+    let last = PORTS[PORTS.len() - 1];
+    let busy_socket = loop {
+        // Another process can hold it for a moment.
+        if let Ok(socket) = TcpListener::bind((Ipv4Addr::LOCALHOST, free_base_port()? + last)) {
+            break socket;
+        }
+    };
+    let busy = busy_socket.local_addr()?.port();
+    let base_port = busy - last;
     let args = ["--data-dir", data.to_str().context("a path in UTF-8")?];
     let output = dev_command(base_port, &args)?.output()?;
     let message = String::from_utf8_lossy(&output.stderr);
     ensure!(output.status.code() == Some(ADDRESS_IN_USE), "{}: {message}", output.status);
     ensure!(message.contains("n1") || message.contains("n2") || message.contains("n3"), "{message}");
-    // If another process took the port first, it is in use all the same.
-    ensure!(busy_socket.is_err() || message.contains(&busy.to_string()), "{message} names not {busy}");
+    ensure!(message.contains(&busy.to_string()), "{message} names not {busy}");
     ensure!(!data.exists(), "{} was made", data.display());
     Ok(())
 }

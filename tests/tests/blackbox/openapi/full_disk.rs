@@ -27,6 +27,8 @@ async fn a_node_without_free_space_rejects_only_requests_that_add_data() {
     sent(raw_request("DELETE", "/v1/sessions/s")).await.expect(204);
     sent(raw_request("GET", "/v1/namespaces/default/config/a")).await.rejected(404, "key-not-found");
     assert_eq!(sent(raw_request("GET", "/v1/cluster")).await.value()["disk"]["room"], "reserve");
+    let reserved = cluster.nodes()[0].data_dir().join("reserve").metadata().expect("a reserve file").len();
+    assert!(reserved <= 1 << 30, "the reserve has taken {reserved} bytes");
     let metrics = Metrics::scrape(cluster.http(), &cluster.nodes()[0].ops_url()).await;
     let metrics = metrics.unwrap_or_else(|error| panic!("{error:#}"));
     assert_eq!(metrics.value("holdfast_disk_is_full", &[]), Some(1.0));

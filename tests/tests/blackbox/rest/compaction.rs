@@ -144,3 +144,29 @@ async fn the_oldest_versions_are_compacted_first_at_the_byte_limit() {
         read("even", written[4]).await.rejected(410, "revision-compacted")["revision"].clone();
     assert_eq!(oldest, written[6], "where the newest of the dropped ones was superseded");
 }
+
+#[tokio::test]
+async fn a_backlog_of_history_is_deleted_in_small_entries() {
+    let cluster = cluster(1, &[]).await;
+    let post = async |path: &str, body: Value| {
+        let url = format!("{}{NAMESPACE}/{path}", cluster.nodes()[0].api_url());
+        cluster.http().post(url).json(&body).send().await.unwrap().error_for_status().unwrap();
+    };
+    for value in ["a", "b", "c", "d"] {
+        let puts: Vec<_> = (0..1_000).map(|key| json!({ "key": key.to_string(), "value": value })).collect();
+        post("batch", json!({ "put": puts })).await;
+    }
+    let applied = async || cluster.metric(0, "holdfast_raft_applied_index").await.unwrap();
+    let before = applied().await;
+    post("retention", json!({ "bytes": 1 })).await;
+    let deleted = poll("30 trims of 100 versions", TIMEOUT, async || {
+        let left = cluster.metric(0, "holdfast_config_superseded_versions").await.unwrap();
+        let entries = applied().await - before;
+        if left == 0.0 && 30.0 <= entries {
+            Polled::Ready(())
+        } else {
+            Polled::NotYet(format!("{left} left after {entries}"))
+        }
+    });
+    deleted.await.unwrap();
+}

@@ -13,7 +13,7 @@ use crate::limits::{PAGE_ROWS_MAX, TRIM_BYTES_MAX};
 use crate::{LogTime, NamespaceName, Revision};
 
 /// The keys of the trims of one step, so that each fits a log entry.
-const KEY_BYTES_MAX: usize = 256 << 10;
+pub(super) const KEY_BYTES_MAX: usize = 256 << 10;
 
 /// Plans the trims of one store. Discard it if one of them was not applied to its end.
 #[derive(Debug, Default)]
@@ -126,8 +126,12 @@ impl Compactor {
         )
     }
 
-    /// Examines one page of versions, and returns their trims, if any. Returns `None` at the end of the round.
-    pub fn step(&mut self, view: &View<'_, impl Tables>) -> Result<Option<Vec<Trim>>, Fault> {
+    /// Examines one page of versions, and returns the trims of at most `versions`. Returns `None` at the end of the round.
+    pub fn step(
+        &mut self,
+        view: &View<'_, impl Tables>,
+        mut versions: u64,
+    ) -> Result<Option<Vec<Trim>>, Fault> {
         let starts = self.goals.keys().map(|id| self.cursors.get(id).map_or(&[][..], |cursor| &cursor.row));
         let Some(start) = starts.min().map(<[u8]>::to_vec) else { return Ok(None) };
         let end = key::revision_prefix(self.counted.next());
@@ -139,6 +143,7 @@ impl Compactor {
             &KeyRange::at_or_after(start).up_to(end.clone()),
             |row, value| {
                 if rows == PAGE_ROWS_MAX
+                    || versions == 0
                     || TRIM_BYTES_MAX <= bytes
                     || KEY_BYTES_MAX <= key_bytes
                     || self.goals.is_empty()
@@ -160,6 +165,7 @@ impl Compactor {
                             generation: self.generation,
                         };
                         trims.entry(id).or_insert_with(new).keys.insert(key.clone(), revision);
+                        versions = versions.saturating_sub(1);
                     }
                 }
                 Ok(true)
@@ -209,7 +215,7 @@ impl Compactor {
 }
 
 /// Returns the size to which the largest histories must shrink for all to fit `total`. Smaller ones lose nothing.
-fn fair_share(mut sizes: Vec<u64>, mut total: u64) -> u64 {
+pub(super) fn fair_share(mut sizes: Vec<u64>, mut total: u64) -> u64 {
     sizes.sort_unstable();
     for (at, size) in sizes.iter().enumerate() {
         let share = total / (sizes.len() - at) as u64;

@@ -6,6 +6,7 @@
 
 mod compactor;
 mod erase;
+mod preview;
 mod release;
 mod retention;
 mod rollout;
@@ -16,6 +17,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::compactor::Compactor;
 pub use self::erase::{Erase, EraseCursor, Erased};
+pub use self::preview::DueVersions;
 pub use self::release::{NewRelease, Release, ReleaseAction, ReleaseCommand, ReleaseRejection, Releases};
 pub(crate) use self::retention::ClusterHistory;
 pub use self::retention::{Retention, RetentionRules};

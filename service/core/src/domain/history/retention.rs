@@ -64,13 +64,26 @@ impl<T: Tables> View<'_, T> {
 
     /// Returns the retention of a namespace, or else of the cluster.
     pub fn retention(&self, namespace: Option<&NamespaceName>) -> Result<RetentionRules, Fault> {
-        let (cluster, meta) = (self.cluster_history()?.retention, self.current_meta()?);
+        self.retention_after(namespace, None, Retention::default())
+    }
+
+    /// Like [`Self::retention`], as it would be after `changes` to the namespace `changed`, or else to the cluster.
+    pub fn retention_after(
+        &self,
+        namespace: Option<&NamespaceName>,
+        changed: Option<&NamespaceName>,
+        changes: Retention,
+    ) -> Result<RetentionRules, Fault> {
+        let changes_of = |scope| if scope == changed { changes } else { Retention::default() };
+        let cluster = changes_of(None).or(self.cluster_history()?.retention);
+        let meta = self.current_meta()?;
         let own = match namespace {
             Some(name) => {
                 record::read(self.tables(), Table::Retention, &key::namespace(name))?.unwrap_or_default()
             }
             None => cluster,
         };
+        let own = changes_of(namespace).or(own);
         let Retention { versions, age_ms, bytes, etcd_compact_frees } = own.or(cluster);
         Ok(RetentionRules {
             versions: versions.unwrap_or(meta.settings.history_versions),

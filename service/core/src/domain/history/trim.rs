@@ -19,6 +19,9 @@ const VERSIONS_PER_READ: usize = 16;
 const FOLDER_DEPTH: u8 = 3;
 const FOLDER_ROWS: u32 = 4_096;
 
+/// The key and the value of a row.
+type VersionRow = (Vec<u8>, Vec<u8>);
+
 /// Deletes superseded versions, as many as one entry may. Repeating it continues with the rest.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Trim {
@@ -130,8 +133,11 @@ impl<T: Tables> Entry<'_, '_, T> {
         let end = Bound::Excluded(key::config_version(namespace, key, up_to));
         let mut range = KeyRange::between(key::config_versions_prefix(namespace, key), end);
         let mut at = RevisionKey { revision: up_to, namespace: namespace.clone(), key: key.clone() };
+        let mut known = self.only_version_before(&at)?;
         loop {
-            let rows = record::rows(self.rows, Table::ConfigVersion, &range, VERSIONS_PER_READ)?;
+            let scan = || record::rows(self.rows, Table::ConfigVersion, &range, VERSIONS_PER_READ);
+            debug_assert!(known.is_none() || scan()? == known.as_slice());
+            let rows = known.take().map_or_else(scan, |row| Ok(vec![row]))?;
             let is_last = rows.len() < VERSIONS_PER_READ;
             for (row, value) in rows {
                 let mut reader = KeyReader::new(Table::ConfigVersion, &row);
@@ -153,6 +159,23 @@ impl<T: Tables> Entry<'_, '_, T> {
                 return self.trim_version(&RevisionKey { revision: up_to, ..at }, trimmed);
             }
         }
+    }
+
+    /// Returns the row of the version that a revision superseded, if it is certain that the key has no older one. This is the usual
+    /// case, and a scan would have to skip all that were deleted before.
+    fn only_version_before(&self, at: &RevisionKey) -> Result<Option<VersionRow>, Fault> {
+        let Some(Superseded { version, .. }) = self.superseded(at)? else { return Ok(None) };
+        if self.superseded(&RevisionKey { revision: version, ..at.clone() })?.is_some() {
+            return Ok(None);
+        }
+        let row = key::config_version(&at.namespace, &at.key, version);
+        let Some(value) = self.rows.get(Table::ConfigVersion, &row)? else { return Ok(None) };
+        // It had a predecessor, which is gone, and versions go oldest first. One that created its key may follow a retained delete.
+        let had_predecessor = matches!(
+            record::open(Table::ConfigVersion, &row, &value)?,
+            ConfigVersion::Put { create_revision, .. } if create_revision < version
+        );
+        Ok(had_predecessor.then_some((row, value)))
     }
 
     /// Deletes the version that a revision superseded, if there is one. Returns whether the limits prevented that.

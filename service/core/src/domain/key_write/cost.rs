@@ -10,7 +10,7 @@ use crate::domain::{
     Command, Compare, EtcdCommand, EtcdOp, EtcdPut, EtcdTarget, EtcdTxn, Fault, KeyTest, ReadBudget,
     Rejection, Table, Tables, Txn, TxnOp, View, tables::key, tables::record,
 };
-use crate::domain::{HistoryCommand, NewRelease, ReleaseAction, ReleaseCommand};
+use crate::domain::{HistoryCommand, NewRelease, ReleaseAction, ReleaseCommand, ZnodeOp};
 use crate::limits::{LEASE_LONG_KEY_BYTES, LEASE_LONG_KEYS_BYTES_MAX, SESSION_OWNED_MAX};
 use crate::{ConfigKey, NamespaceName, SessionId};
 
@@ -54,6 +54,29 @@ impl Command {
             (None, _) => 0,
         };
         carried + self.annotation().map_or(0, |annotation| annotation.message.len())
+    }
+
+    /// Returns the bytes of the values that it carries. Each is stored once, whereas a key is part of several rows.
+    #[must_use]
+    pub fn sent_value_bytes(&self) -> usize {
+        match (self.key_write(), self.inner()) {
+            (Some(KeyWrite::Put(put)), _) => put.value.len(),
+            (Some(write), _) => write.sent_values().iter().map(|(_, value, _)| value.len()).sum(),
+            (None, Self::Tree(tree)) => {
+                let data = tree.ops().filter_map(|op| match op {
+                    ZnodeOp::Create { data, .. } | ZnodeOp::SetData { data, .. } => data.as_ref(),
+                    ZnodeOp::Delete { .. } | ZnodeOp::SetAcl { .. } | ZnodeOp::Check { .. } => None,
+                });
+                data.map(|data| data.len()).sum()
+            }
+            (None, _) => 0,
+        }
+    }
+
+    /// Returns whether it puts or deletes keys or znodes.
+    #[must_use]
+    pub fn writes_keys(&self) -> bool {
+        self.key_write().is_some() || matches!(self.inner(), Self::Tree(tree) if tree.ops().next().is_some())
     }
 
     /// Returns whether only [`View::write_cost`] knows its cost, which [`Command::sent_bytes`] does not bound.
@@ -154,6 +177,43 @@ impl<T: Tables> View<'_, T> {
             }
         }
         Ok(Ok(cost))
+    }
+
+    /// Returns whether a command that puts nothing deletes only single keys that sessions own. Clients of etcd and ZooKeeper release
+    /// their locks that way.
+    pub fn only_releases(&self, command: &Command) -> Result<bool, Fault> {
+        let mut keys: Vec<&[u8]> = Vec::new();
+        let namespace = match (command.key_write(), command.inner()) {
+            (Some(KeyWrite::Delete(delete)), _) => {
+                keys.push(delete.key.as_bytes());
+                &delete.namespace
+            }
+            (Some(KeyWrite::Etcd(namespace, txn)), _) => {
+                for op in txn.ops() {
+                    match op {
+                        EtcdOp::Delete { span, .. } if span.is_single() => keys.push(&span.key),
+                        EtcdOp::Delete { .. } => return Ok(false),
+                        EtcdOp::Put(_) | EtcdOp::Range(_) | EtcdOp::Txn(_) => {}
+                    }
+                }
+                namespace
+            }
+            (None, Command::Tree(tree)) => {
+                for op in tree.ops() {
+                    if let ZnodeOp::Delete { path, .. } = op {
+                        keys.push(path.as_bytes());
+                    }
+                }
+                &tree.namespace
+            }
+            _ => return Ok(false),
+        };
+        for key in keys.into_iter().flat_map(ConfigKey::from_bytes) {
+            if self.head(namespace, &key)?.is_some_and(|head| head.session.is_none()) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     fn exceeded_lease_limit(&self, namespace: &NamespaceName, txn: &EtcdTxn) -> Result<Option<u64>, Fault> {

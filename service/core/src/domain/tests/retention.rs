@@ -33,12 +33,16 @@ impl CheckedStore {
     }
 
     fn round(&mut self, compactor: &mut Compactor) {
-        compactor.begin(&self.view(), LogTime::from_ms(self.now_ms)).unwrap();
+        let now = LogTime::from_ms(self.now_ms);
+        let superseded = |store: &Self| store.view().meta().unwrap().counters.superseded;
+        let previewed = superseded(self) - self.view().due_after(None, UNSET, now).unwrap().versions;
+        compactor.begin(&self.view(), now).unwrap();
         self.finish_round(compactor);
+        assert_eq!(superseded(self), previewed);
     }
 
     fn finish_round(&mut self, compactor: &mut Compactor) {
-        while let Some(trims) = compactor.step(&self.view()).unwrap() {
+        while let Some(trims) = compactor.step(&self.view(), 100).unwrap() {
             for trim in trims {
                 let outcome = self.outcome(Command::History(HistoryCommand::Trim(trim.clone())));
                 let Ok(Success::Trimmed { bytes, more: false, .. }) = outcome else { panic!("{outcome:?}") };

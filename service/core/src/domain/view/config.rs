@@ -144,6 +144,38 @@ impl<T: Tables> View<'_, T> {
         }
     }
 
+    /// Visits the keys that a namespace had at a revision, in their order, until `visit` returns false. It holds one value at a time.
+    pub fn each_item_at(
+        &self,
+        namespace: &NamespaceName,
+        at: Revision,
+        mut visit: impl FnMut(&ConfigItem) -> bool,
+    ) -> Result<(), Fault> {
+        let Some(created) = self.namespace(namespace)?.map(|found| found.create_revision) else {
+            return Ok(());
+        };
+        let mut newest: Option<ConfigItem> = None;
+        record::scan(
+            self.0,
+            Table::ConfigVersion,
+            &KeyRange::prefix(key::config_prefix(namespace, b"")),
+            |row, value| {
+                let mut reader = KeyReader::new(Table::ConfigVersion, row);
+                let (_, key) = reader.config()?;
+                if newest.take_if(|item| item.key != key).is_some_and(|item| !visit(&item)) {
+                    return Ok::<_, Fault>(false);
+                }
+                let revision = reader.revision()?;
+                if (created..=at).contains(&revision) {
+                    newest = item_of(&key, revision, record::open(Table::ConfigVersion, row, value)?);
+                }
+                Ok(true)
+            },
+        )?;
+        newest.as_ref().map(visit);
+        Ok(())
+    }
+
     /// Returns the next key under a prefix that has a retained version, even if the key is deleted.
     pub(crate) fn next_versioned_key(
         &self,

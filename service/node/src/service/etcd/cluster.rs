@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_core::agreement::Standing;
-use holdfast_core::domain::{Command, EtcdCommand, HistoryCommand, Level, Retention};
+use holdfast_core::domain::{Command, ConfigItem, EtcdCommand, HistoryCommand, Level, Retention};
 use holdfast_core::{NamespaceName, NodeId, Revision};
 use holdfast_raft::LevelReport;
 
@@ -172,6 +172,32 @@ impl Service {
             Ok(())
         };
         audited.finish_with(Box::pin(done).await, |()| None)
+    }
+
+    /// Folds the keys that a namespace has at a revision, or else now, into a checksum. It holds one value at a time.
+    pub async fn etcd_hash(
+        &self,
+        caller: &Caller,
+        namespace: NamespaceName,
+        at: Option<Revision>,
+        add: fn(u32, &ConfigItem) -> u32,
+    ) -> Result<Revised<u32>> {
+        self.cluster_admin(caller).await?;
+        let this = self.shared()?;
+        let hashing = caller.permit.scan_until_cancelled(move |cancelled| {
+            this.read_state(None, |state| {
+                if let Some(at) = at {
+                    state.view.check_complete(&namespace, at)??;
+                }
+                let mut hash = 0;
+                state.view.each_item_at(&namespace, at.unwrap_or(Revision::MAX), |item| {
+                    hash = add(hash, item);
+                    !cancelled.is_cancelled()
+                })?;
+                Ok(hash)
+            })
+        });
+        hashing.await?
     }
 
     /// Returns whether this node has no space for new data, and whether its state differs from the quorum's.

@@ -146,6 +146,7 @@ impl Service {
     pub(crate) async fn delete_containers(self: Arc<Self>) {
         loop {
             tokio::time::sleep_until(next_tick(CONTAINER_PERIOD)).await;
+            let mut pacer = holdfast_raft::Pacer::new(&self.raft);
             while self.raft.status().leading.is_some()
                 && Level::HISTORY <= self.raft.cluster_level()
                 && let Ok(Some(tree)) =
@@ -155,7 +156,9 @@ impl Service {
                 )
                 .await
                 .is_ok()
-            {}
+            {
+                pacer.pause(&self.raft).await;
+            }
         }
     }
 }

@@ -1,0 +1,60 @@
+//! The field `cause` of a problem. The list of error codes is fixed, so later errors share a code with an earlier one.
+
+#![expect(clippy::wildcard_enum_match_arm, reason = "the other errors have a code of their own")]
+
+use holdfast_core::domain::{Rejection, ReleaseRejection, TreeRejection};
+use holdfast_node::service::{ClusterRefusal, ServiceError};
+
+pub(crate) const fn of_error(error: &ServiceError) -> Option<&'static str> {
+    Some(match error {
+        ServiceError::SchemaNotFound(_) => "schema-not-found",
+        ServiceError::InvalidSchema(_) => "invalid-schema",
+        ServiceError::SchemaViolation(_) => "schema-violation",
+        ServiceError::Unsupported => "leader-too-old",
+        ServiceError::Cluster(ClusterRefusal::MembersLackLevel | ClusterRefusal::NodeLacksLevel, _) => {
+            "level-unsupported"
+        }
+        ServiceError::Cluster(ClusterRefusal::Observer, _) => "member-is-observer",
+        ServiceError::Cluster(ClusterRefusal::UnverifiedAddress, _) => "address-unverified",
+        _ => return None,
+    })
+}
+
+pub(crate) const fn of_rejection(rejection: &Rejection) -> Option<&'static str> {
+    Some(match rejection {
+        Rejection::Release(why) => match why {
+            ReleaseRejection::NotFound => "release-not-found",
+            ReleaseRejection::EmptyPrefix(_) => "prefix-empty",
+            ReleaseRejection::Exists(_) => "release-exists",
+            ReleaseRejection::InUse(_) => "release-in-use",
+            ReleaseRejection::RolloutInProgress => "rollout-in-progress",
+            ReleaseRejection::NoRollout => "no-rollout",
+            ReleaseRejection::NoPrevious => "no-previous-release",
+            ReleaseRejection::TooLarge => "release-too-large",
+            ReleaseRejection::NamespaceFull => "too-many-releases",
+            ReleaseRejection::HasErasedValue(..) => "value-in-release",
+            _ => return None,
+        },
+        Rejection::Tree(why) => match why {
+            TreeRejection::NamespaceInUse => "tree-namespace-in-use",
+            TreeRejection::NoTree => "tree-not-found",
+            TreeRejection::OtherWriter => "tree-write-refused",
+            TreeRejection::OtherKey => "tree-session-key",
+            TreeRejection::SessionMoved => "tree-session-moved",
+            TreeRejection::Importing => "tree-importing",
+            TreeRejection::NotEmpty => "tree-not-empty",
+            TreeRejection::ImportEnded => "tree-import-ended",
+            TreeRejection::ZxidTooHigh | TreeRejection::InvalidZnode { .. } => "tree-import-invalid",
+        },
+        Rejection::QuotaExceeded(_) => "quota-exceeded",
+        Rejection::PrefixChanged { .. } => "prefix-changed",
+        Rejection::LockClosed { .. } => "lock-has-hold",
+        Rejection::CannotDowngrade => "cannot-downgrade",
+        Rejection::LeaseCannotClaim => "lease-cannot-claim",
+        Rejection::NotValidated => "schemas-changed",
+        Rejection::TooManySchemas { .. } => "too-many-schemas",
+        Rejection::TooManySecretPrefixes => "too-many-secret-prefixes",
+        Rejection::ReplayAnswerNotKept => "response-not-kept",
+        _ => return None,
+    })
+}
