@@ -70,6 +70,8 @@ type Error struct {
 	Retryable bool   `json:"retryable"`
 	Hint      string `json:"hint"`
 	RequestID string `json:"request_id"`
+	// Cause tells the errors that share a code apart, such as "release-exists". It is empty for most.
+	Cause string `json:"cause"`
 	// Revision is the key's ModRevision for ErrRevisionMismatch, and the oldest revision for ErrCompacted.
 	Revision uint64 `json:"revision"`
 

@@ -206,7 +206,7 @@ pub fn advice(error: &ClientError) -> Option<&'static str> {
     match error {
         // The usual advice for its code does not apply.
         ClientError::Problem(problem)
-            if problem.code() == ErrorCode::NamespaceNotEmpty && problem.detail.contains("ZooKeeper") =>
+            if problem.code() == ErrorCode::NamespaceNotEmpty && cause(problem).is_some() =>
         {
             None
         }
@@ -223,17 +223,15 @@ pub fn advice(error: &ClientError) -> Option<&'static str> {
         ClientError::Problem(problem) if problem.violation.is_some() => {
             Some("correct the value; `holdfast config schema get PREFIX` shows the schema")
         }
-        ClientError::Problem(problem)
-            if problem.code() == ErrorCode::KeyNotFound && problem.detail.starts_with("no schema") =>
-        {
+        ClientError::Problem(problem) if cause(problem) == Some("schema-not-found") => {
             Some("`holdfast config schema list` shows the prefixes that have one")
         }
         ClientError::Problem(problem)
-            if problem.code() == ErrorCode::NotCaughtUp && problem.detail.contains("level") =>
+            if problem.code() == ErrorCode::NotCaughtUp && cause(problem) == Some("level-unsupported") =>
         {
             Some("upgrade, start or remove the members that lack the cluster level, then retry")
         }
-        ClientError::Problem(problem) if problem.detail.contains("a value to erase") => {
+        ClientError::Problem(problem) if cause(problem) == Some("value-in-release") => {
             Some("`holdfast config release rm PREFIX NAME...` deletes releases")
         }
         ClientError::Problem(problem) if requires_tls(problem) => Some(
@@ -261,7 +259,23 @@ pub fn advice(error: &ClientError) -> Option<&'static str> {
 
 /// Returns whether a secure node rejected the request because it came over plain HTTP.
 fn requires_tls(problem: &Problem) -> bool {
-    problem.code() == ErrorCode::Forbidden && problem.missing.is_none() && problem.detail.contains("https://")
+    cause(problem) == Some("tls-required")
+}
+
+/// Returns the cause of a problem. Nodes of earlier releases have it only in their text.
+fn cause(problem: &Problem) -> Option<&str> {
+    const EARLIER: [(ErrorCode, &str, &str); 5] = [
+        (ErrorCode::NamespaceNotEmpty, "ZooKeeper", "tree-write-refused"),
+        (ErrorCode::KeyNotFound, "no schema is", "schema-not-found"),
+        (ErrorCode::NotCaughtUp, "level", "level-unsupported"),
+        (ErrorCode::RevisionMismatch, "a value to erase", "value-in-release"),
+        (ErrorCode::Forbidden, "https://", "tls-required"),
+    ];
+    problem.cause.as_deref().or_else(|| {
+        let found =
+            EARLIER.iter().find(|(code, text, _)| problem.code() == *code && problem.detail.contains(text));
+        found.filter(|_| problem.missing.is_none()).map(|(.., cause)| *cause)
+    })
 }
 
 fn advice_on_tls(fault: TlsFault) -> &'static str {
@@ -336,8 +350,8 @@ const fn advice_on(code: ErrorCode) -> Option<&'static str> {
         }
         ErrorCode::Overloaded | ErrorCode::ShuttingDown => "retry later, or list more nodes in --endpoint",
         ErrorCode::DiskReserve => {
-            "free up disk space on the nodes or expand their volumes; `holdfast cluster gossip` shows the \
-             free space of each"
+            "free up disk space on the nodes or expand their volumes, or shorten the history with `holdfast config \
+             retention` and delete keys, fewer at a time; `holdfast cluster gossip` shows the free space of each node"
         }
         ErrorCode::InvalidJson
         | ErrorCode::InvalidField

@@ -3,6 +3,7 @@
 pub mod access;
 pub mod cluster;
 pub mod config;
+mod confirm;
 mod descendants;
 pub mod elect;
 pub mod failure;

@@ -116,6 +116,11 @@ impl Shell {
 
     /// Runs a command to completion on a pseudo-terminal (util-linux `script`).
     pub fn terminal(&self, args: &[&str]) -> Result<TerminalOutput> {
+        self.terminal_typing(args, "")
+    }
+
+    /// Like [`Self::terminal`], with text that is typed into it.
+    pub fn terminal_typing(&self, args: &[&str], typed: &str) -> Result<TerminalOutput> {
         let binary = self.binary.path().to_str().context("the binary has a path in UTF-8")?;
         let words: Vec<String> = std::iter::once(&binary).chain(args).map(|word| quoted(word)).collect();
         let mut command = self.prepare(OsStr::new("script"));
@@ -128,7 +133,8 @@ impl Shell {
             .stderr(Stdio::piped())
             .spawn()
             .context("run script, which is part of util-linux")?;
-        let input = child.stdin.take();
+        let mut input = child.stdin.take().context("the input is piped")?;
+        std::io::Write::write_all(&mut input, typed.as_bytes())?;
         let output = deadline::finish(child).with_context(|| format!("run holdfast {args:?}"))?;
         drop(input);
         let (text, message) = texts(&output);

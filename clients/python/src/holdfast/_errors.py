@@ -65,6 +65,8 @@ class ProblemError(HoldfastError):
         super().__init__(problem)
         self.problem = problem
         self.code = str(problem["code"])
+        self.cause: str | None = problem.get("cause")
+        """For a code that has several causes: which one it is, such as `release-exists`."""
         self.status = int(problem["status"])
         applied = problem.get("applied")
         self.applied = "yes" if applied == "yes" else "no" if applied == "no" and self.status != 504 else "unknown"

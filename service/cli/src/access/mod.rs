@@ -152,8 +152,17 @@ pub async fn run(args: AccessArgs, target: &ClientTarget) -> Result<(), Fatal> {
 
 async fn revoke(target: &ClientTarget, subject: String) -> Result<(), Fatal> {
     let shown = printable(&subject);
-    let written = target.client().put_record(&Revocation { name: subject, ..Revocation::default() }).await;
+    let written =
+        target.client().put_record(&Revocation { name: subject.clone(), ..Revocation::default() }).await;
     let written = written.map_err(|error| failed(target, &format!("revoke {shown}"), &error))?.value;
+    if let Ok(stored) = target.client().get_record(&subject).await
+        && let Some(until) = records::future_date(&stored.value)
+    {
+        output::warning(&format!(
+            "the revocation is dated in the future, so new JWTs and certificates of {shown} are rejected until {until}; \
+             correct the nodes' clocks, delete the subject's static tokens, and repeat this command"
+        ));
+    }
     output::result(target.output, &written, |_| {
         output::line(&format!("the current credentials of {shown} are revoked"))
     })

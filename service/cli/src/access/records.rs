@@ -126,8 +126,16 @@ impl RecordRow for Revocation {
     const HEADINGS: &[&str] = &["SUBJECT", "REVOKED"];
 
     fn row(&self) -> Vec<String> {
-        vec![self.name.clone(), or_dash(self.revoked_at.map(date))]
+        let future = future_date(self).map(|date| format!("{date} (in the future)"));
+        vec![self.name.clone(), or_dash(future.or(self.revoked_at.map(date)))]
     }
+}
+
+/// Returns the date of a revocation, if it is further ahead than clocks usually differ.
+pub(super) fn future_date(revocation: &Revocation) -> Option<String> {
+    const SKEW_SECONDS: u64 = 5;
+    let now = jiff::Timestamp::now().as_second().unsigned_abs();
+    revocation.revoked_at.filter(|at| now + SKEW_SECONDS < *at).map(date)
 }
 
 impl RecordRow for Quota {

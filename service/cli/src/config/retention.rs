@@ -1,6 +1,7 @@
 //! `holdfast config retention` and `erase`: how much history is kept, and removing values from it.
 
 use clap::Args;
+use holdfast_api::client::ClientError;
 use holdfast_api::config::{EraseRequest, Retention, RetentionChange};
 use holdfast_api::duration;
 use holdfast_runtime::exit::{ExitReason, Fatal};
@@ -8,8 +9,12 @@ use holdfast_runtime::exit::{ExitReason, Fatal};
 use crate::access::parse_size;
 use crate::config::item::describe_key;
 use crate::config::prefix::{Selection, SelectionArgs, check_not_empty, describe_prefix};
+use crate::confirm::{self, ConfirmArgs};
 use crate::output;
 use crate::target::ClientTarget;
+
+/// A smaller size without a unit was probably meant in MiB or GiB.
+const PLAIN_BYTES_MIN: u64 = 4_096;
 
 /// The flags of `holdfast config retention`.
 #[derive(Debug, Args)]
@@ -25,7 +30,7 @@ pub(super) struct RetentionArgs {
     age: Option<u64>,
     /// Delete the oldest versions regardless above this size, such as 256MiB. For the cluster, this is the sum of all
     /// namespaces
-    #[arg(long, value_name = "SIZE", value_parser = parse_size)]
+    #[arg(long, value_name = "SIZE", value_parser = parse_limit)]
     bytes: Option<u64>,
     /// Whether a compaction by an etcd client frees old versions, or keeps them for REST
     #[arg(long, value_name = "MODE", value_parser = ["free", "keep"])]
@@ -33,6 +38,8 @@ pub(super) struct RetentionArgs {
     /// Make the namespace inherit all settings again
     #[arg(long, conflicts_with_all = ["cluster", "versions", "age", "bytes", "etcd_compact"])]
     reset: bool,
+    #[command(flatten)]
+    confirm: ConfirmArgs,
 }
 
 /// The flags of `holdfast config erase`.
@@ -43,6 +50,8 @@ pub(super) struct EraseArgs {
     /// Confirm an empty prefix, which matches every key of the namespace
     #[arg(long, requires = "prefix")]
     all: bool,
+    #[command(flatten)]
+    confirm: ConfirmArgs,
 }
 
 /// Parses a duration that may begin with days. Returns milliseconds.
@@ -55,22 +64,79 @@ pub(crate) fn parse_age(text: &str) -> Result<u64, String> {
     Ok(u64::try_from(u128::from(days) * 86_400_000 + rest.as_millis()).unwrap_or(u64::MAX))
 }
 
+fn parse_limit(text: &str) -> Result<u64, String> {
+    match text.parse::<u64>() {
+        Ok(1..PLAIN_BYTES_MIN) => {
+            Err(format!("the size needs a unit, such as {text}MiB; {text}B would delete nearly all history"))
+        }
+        Ok(_) | Err(_) => Ok(parse_size(text)?),
+    }
+}
+
+const fn plural(count: u64) -> &'static str {
+    if count == 1 { "" } else { "s" }
+}
+
+/// Returns what a change would set and delete, or else a reset.
+async fn preview(
+    target: &ClientTarget,
+    namespace: Option<&str>,
+    change: Option<&RetentionChange>,
+) -> Result<Retention, ClientError> {
+    let mut request = change.cloned().unwrap_or_default();
+    request.dry_run = true;
+    if change.is_some() {
+        return Ok(target.client().set_retention(namespace, &request).await?.value);
+    }
+    let cluster = target.client().retention(None).await?.value;
+    request.versions = Some(cluster.versions);
+    request.age_ms = Some(cluster.age_ms);
+    request.bytes = Some(cluster.bytes);
+    request.etcd_compact_frees = Some(cluster.etcd_compact_frees);
+    let mut preview = target.client().set_retention(namespace, &request).await?.value;
+    preview.inherited = ["versions", "age_ms", "bytes", "etcd_compact_frees"].map(str::to_owned).into();
+    Ok(preview)
+}
+
+fn describe_loss(preview: &Retention, scope: &str) -> Option<String> {
+    let versions = preview.due_versions?;
+    let size = indicatif::BinaryBytes(preview.due_bytes?);
+    Some(format!(
+        "delete {versions} earlier version{} ({size}) from the history of {scope}",
+        plural(versions)
+    ))
+}
+
 pub(super) async fn retention(args: RetentionArgs, target: &ClientTarget) -> Result<(), Fatal> {
-    let RetentionArgs { cluster, versions, age, bytes, etcd_compact, reset } = args;
+    let RetentionArgs { cluster, versions, age, bytes, etcd_compact, reset, confirm } = args;
     let (client, namespace, mut change) =
         (target.client(), (!cluster).then_some(&*target.namespace), RetentionChange::default());
     (change.versions, change.age_ms, change.bytes) = (versions, age, bytes);
     change.etcd_compact_frees = etcd_compact.map(|mode| mode == "free");
-    let (verb, result) = if reset {
-        ("reset", client.reset_retention(&target.namespace).await)
-    } else if change == RetentionChange::default() {
-        ("read", client.retention(namespace).await)
-    } else {
-        ("change", client.set_retention(namespace, &change).await)
-    };
     let scope = namespace.map_or_else(|| "the cluster".to_owned(), |name| format!("namespace {name}"));
-    let retention =
-        result.map_err(|error| target.failed(&format!("{verb} the retention of {scope}"), &error))?.value;
+    let failed = |verb: &str, error| target.failed(&format!("{verb} the retention of {scope}"), &error);
+    let is_read = !reset && change == RetentionChange::default();
+    let change = (!reset).then_some(&change);
+    if !is_read && confirm.asks() {
+        // An earlier release has no preview, and the change itself reports any other error.
+        let preview = preview(target, namespace, change).await.unwrap_or_default();
+        if preview.due_versions != Some(0) {
+            let unknown = || format!("delete the history of {scope} that the new retention does not keep");
+            confirm::ask(&describe_loss(&preview, &scope).unwrap_or_else(unknown)).await?;
+        }
+    }
+    let retention = match change {
+        _ if is_read => client.retention(namespace).await.map_err(|error| failed("read", error))?.value,
+        _ if confirm.dry_run => {
+            preview(target, namespace, change).await.map_err(|error| failed("preview", error))?
+        }
+        Some(change) => {
+            client.set_retention(namespace, change).await.map_err(|error| failed("change", error))?.value
+        }
+        None => {
+            client.reset_retention(&target.namespace).await.map_err(|error| failed("reset", error))?.value
+        }
+    };
     output::result(
         target.output,
         &retention,
@@ -93,13 +159,15 @@ pub(super) async fn retention(args: RetentionArgs, target: &ClientTarget) -> Res
             output::table(
                 &["SETTING", "VALUE", "FROM"],
                 &rows.map(|(name, field, value)| vec![name.to_owned(), value, source(field).to_owned()]),
-            )
+            )?;
+            describe_loss(&retention, &scope)
+                .map_or(Ok(()), |loss| output::line(&format!("would {loss}; nothing was changed")))
         },
     )
 }
 
 pub(super) async fn erase(
-    EraseArgs { selection, all }: EraseArgs,
+    EraseArgs { selection, all, confirm }: EraseArgs,
     target: &ClientTarget,
 ) -> Result<(), Fatal> {
     // A key that has no history left may still be in the files.
@@ -114,6 +182,20 @@ pub(super) async fn erase(
         }
     };
     request.all = all;
+    if confirm.asks() {
+        request.dry_run = true;
+        match target.client().erase(&target.namespace, &request).await.map(|preview| preview.value.erased) {
+            Ok(0) => {}
+            Ok(count) => {
+                confirm::ask(&format!("erase {count} past value{} of {what}", plural(count))).await?
+            }
+            Err(error) if error.is_unsupported() => {
+                confirm::ask(&format!("erase all past values of {what}")).await?
+            }
+            Err(error) => return Err(target.failed(&format!("erase {what}"), &error)),
+        }
+    }
+    request.dry_run = confirm.dry_run;
     let erased = target.client().erase(&target.namespace, &request).await;
     let result = erased.map_err(|error| target.failed(&format!("erase {what}"), &error))?.value;
     if result.erased + result.existing == 0 {
@@ -122,11 +204,11 @@ pub(super) async fn erase(
         ));
     }
     output::result(target.output, &result, |result| {
-        let plural = |count| if count == 1 { "" } else { "s" };
-        output::line(&format!("erased {} past value{} of {what}", result.erased, plural(result.erased)))?;
+        let [erased, kept] = if confirm.dry_run { ["would erase", "would keep"] } else { ["erased", "kept"] };
+        output::line(&format!("{erased} {} past value{} of {what}", result.erased, plural(result.erased)))?;
         if 0 < result.existing {
             output::line(&format!(
-                "kept {} current value{}; to erase a current value, delete or replace it first",
+                "{kept} {} current value{}; to erase a current value, delete or replace it first",
                 result.existing,
                 plural(result.existing)
             ))?;

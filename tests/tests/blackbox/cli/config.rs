@@ -1,5 +1,6 @@
 //! The `config` commands, against one real node.
 
+mod destroying;
 mod editing;
 mod history;
 mod items;

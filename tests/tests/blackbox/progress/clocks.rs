@@ -59,6 +59,25 @@ async fn wrong_clocks_are_reported_and_do_not_defeat_a_revocation() -> Result<()
     result.map_err(|error| cluster.explain(error))
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_revocation_by_a_wrong_clock_is_reported_and_repeating_it_corrects_it() -> Result<()> {
+    let faults = HostFaults::compile()?;
+    let security = Security::generate()?;
+    let cluster =
+        Cluster::start_secured(&Binary::locate()?, 1, AccessMode::Enforced, &security, &faults.options())
+            .await?;
+    let shell = cluster.shell()?.with_env("HOLDFAST_TOKEN", security.admin_token());
+    for offset in [3_600, 0] {
+        faults.offset_wall_clock(&cluster.nodes()[0], offset)?;
+        let warnings = String::from_utf8(shell.run(&["access", "revoke", "sa:billing/worker"])?.stderr)?;
+        let stored: Revocation = cluster.admin()?.get_record("sa:billing/worker").await?.value;
+        let ahead = stored.revoked_at.unwrap_or(0).cast_signed() - Timestamp::now().as_second();
+        ensure!((offset - 60..=offset).contains(&ahead), "it is dated {ahead} s ahead");
+        ensure!(warnings.contains("dated in the future") == (0 < offset), "{warnings}");
+    }
+    Ok(())
+}
+
 async fn revoke_tokens(cluster: &Cluster) -> Result<()> {
     register(cluster, AHEAD, "first").await?;
     expect_status(cluster, "first", 200).await?;

@@ -16,6 +16,7 @@ use self::status::WaitArgs;
 use crate::config::prefix::describe_prefix;
 use crate::config::secret::ShowSecrets;
 use crate::config::{compare, source};
+use crate::confirm::{self, ConfirmArgs};
 use crate::target::ClientTarget;
 use crate::{failure, names, output};
 
@@ -116,7 +117,40 @@ pub(super) enum Command {
         /// Releases, or '*' for all, also those in use
         #[arg(value_name = "NAME", required = true)]
         names: Vec<String>,
+        #[command(flatten)]
+        confirm: ConfirmArgs,
     },
+}
+
+async fn remove(
+    target: &ClientTarget,
+    prefix: &str,
+    names: &[String],
+    confirm: ConfirmArgs,
+) -> Result<(), Fatal> {
+    let client = target.client();
+    let failed = |error| failed(target, "delete a release", prefix, &error);
+    if confirm.dry_run || confirm.asks() {
+        let mut releases =
+            client.release_status(&target.namespace, prefix).await.map_err(failed)?.value.releases;
+        releases.retain(|release| names.iter().any(|name| name == "*" || *name == release.name));
+        let found: Vec<&str> = releases.iter().map(|release| release.name.as_str()).collect();
+        let loss = format!(
+            "delete these releases of {prefix:?}: {}",
+            if found.is_empty() { "none".to_owned() } else { found.join(", ") }
+        );
+        if confirm.dry_run {
+            return output::result(target.output, &releases, |_| output::line(&format!("would {loss}")));
+        }
+        if !found.is_empty() {
+            confirm::ask(&loss).await?;
+        }
+    }
+    for name in names {
+        client.delete_release(&target.namespace, prefix, name).await.map_err(failed)?;
+        output::done(target.output, &format!("release {name} is deleted"))?;
+    }
+    Ok(())
 }
 
 fn step(text: &str) -> Result<RolloutStep, String> {
@@ -220,15 +254,8 @@ pub(super) async fn run(command: Command, target: &ClientTarget) -> Result<ExitC
             };
             return compare::print(&from.into(), &to, secrets, target).await;
         }
-        Command::Rm { of: PrefixArg { prefix }, names } => {
-            for name in names {
-                target
-                    .client()
-                    .delete_release(&target.namespace, &prefix, &name)
-                    .await
-                    .map_err(|error| failed(target, "delete a release", &prefix, &error))?;
-                output::done(target.output, &format!("release {name} is deleted"))?;
-            }
+        Command::Rm { of: PrefixArg { prefix }, names, confirm } => {
+            remove(target, &prefix, &names, confirm).await?;
             return Ok(ExitCode::SUCCESS);
         }
     };

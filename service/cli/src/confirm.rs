@@ -1,0 +1,41 @@
+//! The preview and the question of the commands that destroy data for good.
+
+use std::io::{IsTerminal as _, Write as _};
+
+use clap::Args;
+use holdfast_runtime::exit::{ExitReason, Fatal};
+
+/// Their shared flags.
+#[derive(Debug, Clone, Copy, Args)]
+pub(crate) struct ConfirmArgs {
+    /// Show what would be lost, and change nothing
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+    /// Do not ask on a terminal
+    #[arg(long, short)]
+    yes: bool,
+}
+
+impl ConfirmArgs {
+    /// Whether a person is there to confirm. A command whose input or output is redirected is part of a script.
+    pub(crate) fn asks(self) -> bool {
+        let is_interactive = std::io::stdin().is_terminal()
+            && std::io::stdout().is_terminal()
+            && std::io::stderr().is_terminal();
+        is_interactive && !self.yes && !self.dry_run
+    }
+}
+
+/// Says what will be lost, and fails unless the answer is yes.
+pub(crate) async fn ask(loss: &str) -> Result<(), Fatal> {
+    let question = format!("This will {loss}. It cannot be undone. Continue? [y/N] ");
+    let asking = tokio::task::spawn_blocking(move || {
+        std::io::stderr().write_all(question.as_bytes()).ok()?;
+        std::io::stdin().lines().next()?.ok()
+    });
+    let answer = asking.await.ok().flatten().unwrap_or_default();
+    if ["y", "yes"].contains(&answer.trim().to_lowercase().as_str()) {
+        return Ok(());
+    }
+    Err(Fatal::new(ExitReason::Usage, "not confirmed; nothing was changed; --yes skips the question"))
+}
