@@ -127,16 +127,18 @@ impl Cluster {
                 tokio::runtime::Builder::new_multi_thread().worker_threads(workers).enable_all().build();
             let runtime = runtime.expect("start a runtime");
             let config = NodeConfig { data_dir: os::disk::data_dir(process), ..config };
+            let is_new =
+                !config.data_dir.join("identity").exists() || config.data_dir.join("FIRST_START").exists();
             let result = runtime.block_on(serve(host, config, stop));
             tracing::info!("process exited: {result:?}");
             if let Err(Fatal { exit, reason }) = result {
-                let is_disk = matches!(
-                    exit,
-                    ExitReason::StorageFailed | ExitReason::DataUnwritable | ExitReason::DiskFull
-                );
+                let is_disk = matches!(exit, ExitReason::StorageFailed | ExitReason::DataUnwritable);
+                // Only a node that belongs to no cluster gives up on a full disk.
+                let lacks_space =
+                    exit == ExitReason::DiskFull || (is_new && reason.contains("No space left"));
                 check!(
                     "exit",
-                    is_disk && may_exit.load(Ordering::Relaxed),
+                    lacks_space || (is_disk && may_exit.load(Ordering::Relaxed)),
                     "n{host} exited with {exit:?}: {reason}"
                 );
                 Goal::NodeExited.reach();

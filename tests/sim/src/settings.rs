@@ -49,12 +49,17 @@ pub enum Focus {
     HungDisks,
     /// Schema validation is slow.
     SlowValidation,
+    /// All disks are full.
+    FullDisks,
+    /// The successor dies during a leadership transfer.
+    FailedTransfer,
 }
 
 impl Focus {
     const fn features(self) -> &'static [Feature] {
         match self {
-            Self::SlowElection => &[Feature::Keys],
+            Self::SlowElection | Self::FailedTransfer => &[Feature::Keys],
+            Self::FullDisks => &[Feature::Keys, Feature::Locks],
             Self::HungDisks => &[Feature::Locks, Feature::LateKeepalives],
             Self::SlowValidation => &[Feature::Locks, Feature::Schemas],
         }

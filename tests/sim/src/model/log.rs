@@ -131,8 +131,9 @@ impl Log {
         check!("durability", is_safe, "entry {} is applied before a quorum has synced it", entry.index);
         let current = self.memberships.remove(0);
         self.memberships.retain(|later| entry.index < later.index && entry.leader.term <= later.leader.term);
-        Goal::LeaderChangedWhileJoint
-            .reach_if(1 < current.voter_sets.len() && current.leader != entry.leader);
+        Goal::LeaderChangedAfterMembership.reach_if(
+            0 < current.index && current.index + 1 == entry.index && current.leader != entry.leader,
+        );
         self.memberships.insert(0, if entry.voter_sets.is_empty() { current } else { entry.clone() });
         self.committed.insert(entry.index, entry);
     }

@@ -1,8 +1,9 @@
-//! Disks: real files in memory, with simulated syncs. A power cut keeps a random part of what each file has grown by since its
-//! last sync. Changes of directories are durable at once.
+//! Disks: real files in memory, with simulated syncs and a simulated size.
+
+mod durable;
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
+use std::fs;
 use std::ops::Range;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
@@ -10,8 +11,13 @@ use std::time::Duration;
 
 use rand::RngExt;
 
+use self::durable::{Durable, list};
 use super::scheduler::{WaitKey, block, sleep};
 use super::{HostId, Kernel, ProcessId, host_name, with};
+use crate::coverage::Goal;
+
+/// The free space of a disk that is not full.
+const AMPLE_BYTES: u64 = 64 << 30;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum DiskFault {
@@ -20,9 +26,13 @@ pub enum DiskFault {
     /// Writes block too, as on a frozen file system.
     Frozen,
     FailingSyncs,
+    /// Another program has taken all but this much. With a quota, the reported free space does not show it.
     Full {
-        free_mib: u64,
+        free_kib: u64,
+        is_quota: bool,
     },
+    /// Another program takes whatever becomes free, also of the reserve.
+    KeptFull,
 }
 
 #[derive(Default)]
@@ -31,8 +41,9 @@ pub struct Disk {
     /// The start of the last completed sync of a write-ahead log. Entries that were appended before it are durable.
     pub log_synced_at: Duration,
     fault: Option<DiskFault>,
-    /// The durable length of each file, by inode.
-    synced: BTreeMap<u64, u64>,
+    /// The size that the files may have in total, while the disk is full.
+    capacity: Option<u64>,
+    durable: Durable,
 }
 
 /// Each process has its own path, because RocksDB's shared threads can still work for a dead one.
@@ -52,9 +63,24 @@ fn walk(root: &Path) -> Vec<PathBuf> {
     paths
 }
 
+/// Returns the size of the files. RocksDB's information logs do not count, because their text differs between runs.
+fn used_bytes(root: &Path) -> u64 {
+    let is_counted =
+        |path: &PathBuf| path.file_name().is_some_and(|name| !name.as_encoded_bytes().starts_with(b"LOG"));
+    let files = walk(root).into_iter().filter(is_counted).flat_map(|path| root.join(path).metadata());
+    BTreeMap::from_iter(files.filter(fs::Metadata::is_file).map(|file| (file.ino(), file.len())))
+        .values()
+        .sum()
+}
+
+fn process_of(path: &Path) -> Option<ProcessId> {
+    path.iter().find_map(|part| part.to_str()?.strip_prefix("process-")?.parse().ok())
+}
+
 impl Kernel {
     pub fn set_disk_fault(&mut self, host: HostId, fault: Option<DiskFault>) {
         self.hosts[host].disk.fault = fault;
+        self.hosts[host].disk.capacity = None;
         self.wake(WaitKey::Disk(host), usize::MAX);
     }
 
@@ -63,23 +89,14 @@ impl Kernel {
         self.hosts[host].is_off = true;
         self.forget_sockets_of(host);
         self.kill(process);
-        let (root, mut has_lost) = (PathBuf::from(host_name(host)), false);
-        for path in walk(&root) {
-            let Ok(file) = File::options().write(true).open(root.join(&path)) else { continue };
-            let found = file.metadata().expect("an open file has metadata");
-            let synced = self.hosts[host].disk.synced.entry(found.ino()).or_default();
-            let fraction = self.rng.random_range(-1.0..1.5_f64).clamp(0.0, 1.0);
-            *synced =
-                found.len().min(*synced + (found.len().saturating_sub(*synced) as f64 * fraction) as u64);
-            has_lost |= *synced < found.len() && is_wal(&path);
-            file.set_len(*synced).expect("truncate a file");
-        }
-        has_lost
+        let root = PathBuf::from(host_name(host));
+        self.hosts[host].disk.durable.cut_power(&root, &mut self.rng).expect("replace a data directory")
     }
 
     /// Erases the disk of a host that runs no process.
     pub fn wipe(&mut self, host: HostId) {
         fs::remove_dir_all(host_name(host)).expect("remove a data directory");
+        self.hosts[host].disk.durable = Durable::default();
     }
 
     pub(super) fn mount(&mut self, process: ProcessId, host: HostId) {
@@ -92,33 +109,46 @@ impl Kernel {
 
     /// Copies the files, because those of the dead process stay open and locked.
     pub(super) fn unmount(&mut self, process: ProcessId, host: HostId) {
-        let (from, to) = (data_dir(process), PathBuf::from(host_name(host)));
-        let synced = &mut self.hosts[host].disk.synced;
-        let mut copy = || {
-            let before = std::mem::take(synced);
-            fs::create_dir(&to)?;
-            for (from, to) in walk(&from).iter().map(|path| (from.join(path), to.join(path))) {
-                if from.is_dir() {
-                    fs::create_dir(to)?;
-                } else {
-                    fs::copy(&from, &to)?;
-                    synced.insert(
-                        to.metadata()?.ino(),
-                        before.get(&from.metadata()?.ino()).copied().unwrap_or(0),
-                    );
-                }
-            }
-            fs::remove_dir_all(&from)
-        };
-        copy().expect("copy a data directory");
+        let to = PathBuf::from(host_name(host));
+        self.hosts[host].disk.durable.relocate(&data_dir(process), &to).expect("copy a data directory");
         self.wake(WaitKey::Disk(host), usize::MAX);
     }
 
-    pub(super) fn free_bytes(&self) -> u64 {
-        match self.hosts[self.host()].disk.fault {
-            Some(DiskFault::Full { free_mib }) => free_mib << 20,
-            _ => 64 << 30,
+    /// Returns the free space of the disk that has a path, and whether it reports that. `None` if it is not full.
+    fn shortage(&mut self, path: &Path) -> Option<(u64, bool)> {
+        let process = process_of(path)?;
+        let disk = &mut self.hosts[self.host_of(process)?].disk;
+        match disk.fault {
+            Some(DiskFault::Full { free_kib, is_quota }) => {
+                let used = used_bytes(&data_dir(process));
+                let capacity = disk.capacity.get_or_insert(used + (free_kib << 10));
+                Some((capacity.saturating_sub(used), !is_quota))
+            }
+            Some(DiskFault::KeptFull) => Some((0, true)),
+            _ => None,
         }
+    }
+
+    pub(super) fn free_bytes(&mut self, path: &Path) -> u64 {
+        self.shortage(path).filter(|(_, is_reported)| *is_reported).map_or(AMPLE_BYTES, |(free, _)| free)
+    }
+}
+
+/// Returns how many bytes of a write fit, at an offset or else at the end of the file. As on Linux, it fails only if none does.
+pub(super) fn fitting_bytes(fd: i32, offset: Option<u64>, bytes: usize) -> Result<usize, i32> {
+    let room = with(|kernel| {
+        kernel.hosts.iter().find(|host| host.disk.fault.is_some())?;
+        let link = format!("/proc/self/fd/{fd}");
+        let (free, _) = kernel.shortage(&fs::read_link(&link).ok()?)?;
+        let length = fs::metadata(link).ok()?.len();
+        Some(free + offset.map_or(0, |offset| length.saturating_sub(offset)))
+    });
+    match room {
+        Some(0) if 0 < bytes => {
+            Goal::NoSpace.reach();
+            Err(libc::ENOSPC)
+        }
+        _ => Ok(room.map_or(bytes, |room| bytes.min(room as usize))),
     }
 }
 
@@ -140,7 +170,9 @@ pub(super) fn before_write() {
 pub(super) fn sync(fd: i32) -> Result<(), i32> {
     let link = format!("/proc/self/fd/{fd}");
     let (Ok(path), Ok(found)) = (fs::read_link(&link), fs::metadata(&link)) else { return Err(libc::EBADF) };
-    let process = path.iter().find_map(|part| part.to_str()?.strip_prefix("process-")?.parse().ok());
+    let process = process_of(&path);
+    // Changes during the sync need not become durable.
+    let listing = found.is_dir().then(|| super::unsimulated(|| list(Path::new(&link))));
     let disk =
         || with(|kernel| kernel.host_of(process?).map(|host| (host, kernel.hosts[host].disk.fault.clone())));
     let (Some((host, fault)), began) = (disk(), super::now()) else { return Ok(()) };
@@ -159,7 +191,10 @@ pub(super) fn sync(fd: i32) -> Result<(), i32> {
     with(|kernel| {
         kernel.trace(("sync", host));
         let disk = &mut kernel.hosts[host].disk;
-        disk.synced.insert(found.ino(), found.len());
+        match listing {
+            Some(listing) => disk.durable.sync_dir(listing.expect("list a directory")),
+            None => disk.durable.sync_file(&found),
+        }
         if is_wal(&path) {
             disk.log_synced_at = disk.log_synced_at.max(began);
         } else if kernel.rng.random_ratio(1, 8) {

@@ -134,7 +134,11 @@ impl FaultKind {
             Self::HungDisk => Effect::Disk(DiskFault::HungSyncs),
             Self::FrozenDisk => Effect::Disk(DiskFault::Frozen),
             Self::FailingDisk => Effect::Disk(DiskFault::FailingSyncs),
-            Self::FullDisk => Effect::Disk(DiskFault::Full { free_mib: pick(&[1, 6, 14]) }),
+            Self::FullDisk => Effect::Disk(match random_range(0..4) {
+                0 => DiskFault::KeptFull,
+                1 => DiskFault::Full { free_kib: random_range(0..2), is_quota: true },
+                _ => DiskFault::Full { free_kib: pick(&[0, 1_100, 5 << 10, 14 << 10]), is_quota: false },
+            }),
             Self::WallClockJump => Effect::WallOffset { seconds: pick(&[-50, -5, 5, 86_400]) },
             Self::SlowValidation => Effect::ValidationDelay(random_ms(200..400)),
         }
@@ -189,7 +193,7 @@ impl Fault {
             let count = |faults: &mut u32| *faults = if is_on { *faults + 1 } else { *faults - 1 };
             match self.kind {
                 Kill | PowerCut | Stop => count(&mut node.held_down),
-                FailingDisk | FullDisk => count(&mut node.fatal_faults),
+                FailingDisk => count(&mut node.fatal_faults),
                 _ => {}
             }
             node.may_exit.fetch_or(0 < node.fatal_faults, Ordering::Relaxed);

@@ -11,6 +11,7 @@ use super::faults::FaultKind::{self, *};
 use super::liveness::{self, check_quorum_serves};
 use super::members;
 use crate::cluster::Cluster;
+use crate::coverage::Goal;
 use crate::expectation::Expectation;
 use crate::model::model;
 use crate::os::{self, HostId, ms, secs};
@@ -21,7 +22,7 @@ pub async fn on_one_node(cluster: &'static Cluster) {
     let kind = if random_bool(0.4) {
         pick(FaultKind::VARIANTS)
     } else {
-        pick(&[HungDisk, HungDisk, SlowDisk, Unreachable, BlackHole])
+        pick(&[HungDisk, HungDisk, SlowDisk, FullDisk, Unreachable, BlackHole])
     };
     let leader = model().log.leader();
     let victim = if kind == BlackHole && random_bool(0.7) {
@@ -63,6 +64,7 @@ pub async fn on_all_nodes(cluster: &'static Cluster) {
         (SlowDisk, Expectation::Leases),
         (HungDisk, Expectation::Leases),
         (HungDisk, Expectation::Leases),
+        (FullDisk, Expectation::Leases),
         (SlowLinks, Expectation::Leases),
         (pick(&[GossipLoss, WallClockJump]), Expectation::Prompt),
     ]);
@@ -72,6 +74,8 @@ pub async fn on_all_nodes(cluster: &'static Cluster) {
         Some(Focus::SlowElection) => (SlowDisk, Expectation::Leases),
         Some(Focus::HungDisks) => (HungDisk, Expectation::Leases),
         Some(Focus::SlowValidation) => (SlowValidation, Expectation::PromptLocks),
+        Some(Focus::FullDisks) => (FullDisk, Expectation::Leases),
+        Some(Focus::FailedTransfer) => return failed_transfer(cluster).await,
         None => (kind, expectation),
     };
     // The fault is most dangerous while an expiry is on its way through the log.
@@ -92,7 +96,7 @@ pub async fn on_all_nodes(cluster: &'static Cluster) {
         check!("readiness", ready.contains(&true), "no node is ready, although all have the same fault");
     }
     let leader = model().log.leader();
-    if kind != HungDisk
+    if !matches!(kind, HungDisk | FullDisk)
         && model().log.has_quorum_without(&[leader])
         && (focus == Some(Focus::SlowElection) || random_bool(0.4))
     {
@@ -187,4 +191,27 @@ pub async fn full_disk_of_new_leader(cluster: &'static Cluster) {
             async || (model().log.leader() != leader).then_some(()).context("the full node leads");
         liveness::eventually("a leadership transfer", secs(6), is_replaced).await;
     }
+}
+
+/// The successor of a leader dies during the transfer. Then a voter returns whose log that leader has never seen.
+pub async fn failed_transfer(cluster: &'static Cluster) {
+    let successor = model().log.leader();
+    let mut others = model().log.voters();
+    others.retain(|host| *host != successor);
+    let [leader, behind] = others[..] else { return resize(cluster).await };
+    Expectation::Nothing.begin();
+    let absence = Fault::begin(cluster, Kill, vec![behind]);
+    check_quorum_serves(cluster).await;
+    members::transfer_to(cluster, leader).await;
+    check_quorum_serves(cluster).await;
+    // It cannot save its vote, so it dies before it asks for any.
+    let _hang = Fault::begin(cluster, HungDisk, vec![successor]);
+    let die = async {
+        sleep(random_ms(50..1_000)).await;
+        Fault::begin(cluster, Kill, vec![successor])
+    };
+    let (_death, ()) = tokio::join!(die, members::transfer_to(cluster, successor));
+    Goal::SuccessorDied.reach();
+    drop(absence);
+    check_quorum_serves(cluster).await;
 }

@@ -51,6 +51,17 @@ async fn join(cluster: &Cluster, host: HostId, role: &str) -> Result<()> {
     Ok(())
 }
 
+/// Asks the leader once to transfer its leadership. It may fail.
+pub async fn transfer_to(cluster: &Cluster, host: HostId) {
+    let transfer = async {
+        let to = cluster.client_of(host).cluster().await?.value.this_node.id;
+        let leader = model().log.leader();
+        cluster.client_of(leader).with_deadline(secs(6)).transfer_leader(&request(json!({ "to": to }))).await
+    };
+    let result = transfer.await.map(drop);
+    tracing::info!("transfer to n{host}: {result:?}");
+}
+
 /// Adds, promotes or removes a member. The cluster may refuse.
 pub async fn change_membership(cluster: &Cluster) {
     let change = async {

@@ -69,13 +69,14 @@ async fn run_rounds(settings: Settings) {
         let is_long = LOAD.get() == Load::Quiet && random_bool(0.1);
         sleep(if is_long { secs(130) } else { random_ms(2_100..4_000) }).await;
         model().locks.check_no_idle_waiter(os::now() - secs(2));
-        match random_range(0..15) {
+        match random_range(0..16) {
             _ if cluster.settings.focus.is_some() => incidents::on_all_nodes(cluster).await,
             0..5 => storm(cluster).await,
             5..9 => incidents::on_one_node(cluster).await,
             9..12 => incidents::on_all_nodes(cluster).await,
             12 => incidents::partial_connectivity(cluster).await,
             13 => incidents::late_messages(cluster).await,
+            14 => incidents::failed_transfer(cluster).await,
             _ => incidents::resize(cluster).await,
         }
     }

@@ -14,17 +14,33 @@ hooks! {
         Some(fsync(fd))
     }
 
-    // Preallocation would only cost memory and time.
-    fn fallocate(_fd: c_int, _mode: c_int, _offset: i64, _length: i64) -> c_int {
-        Some(0)
+    fn pwrite(fd: c_int, bytes: *const u8, length: usize, offset: i64) -> isize {
+        match disk::fitting_bytes(fd, Some(offset as u64), length) {
+            Ok(fitting) => Some(real::pwrite(fd, bytes, fitting, offset)),
+            full => status(full),
+        }
     }
 
-    fn fallocate64(_fd: c_int, _mode: c_int, _offset: i64, _length: i64) -> c_int {
-        Some(0)
+    fn pwrite64(fd: c_int, bytes: *const u8, length: usize, offset: i64) -> isize {
+        Some(pwrite(fd, bytes, length, offset))
     }
 
-    fn statvfs(_path: *const c_char, out: *mut libc::statvfs) -> c_int {
-        let free = with(|kernel| kernel.free_bytes());
+    fn fallocate(fd: c_int, mode: c_int, offset: i64, length: i64) -> c_int {
+        // Preallocation beyond the end of a file would only cost memory and time.
+        if mode != 0 {
+            return Some(0);
+        }
+        let fits = disk::fitting_bytes(fd, Some(offset as u64), length as usize) == Ok(length as usize);
+        if fits { None } else { status(Err(libc::ENOSPC)) }
+    }
+
+    fn fallocate64(fd: c_int, mode: c_int, offset: i64, length: i64) -> c_int {
+        Some(fallocate(fd, mode, offset, length))
+    }
+
+    fn statvfs(path: *const c_char, out: *mut libc::statvfs) -> c_int {
+        let path = std::ffi::CStr::from_ptr(path).to_string_lossy();
+        let free = with(|kernel| kernel.free_bytes(std::path::Path::new(&*path)));
         out.write_bytes(0, 1);
         let out = &mut *out;
         (out.f_bsize, out.f_frsize, out.f_blocks, out.f_bfree, out.f_bavail) = (1, 1, 128 << 30, free, free);

@@ -150,6 +150,10 @@ hooks! {
         let sent = call(fd, |kernel, id| kernel.send(id, from_raw_parts(bytes, length).to_vec()));
         if sent.is_none() && libc::STDERR_FILENO < fd {
             disk::before_write();
+            return match disk::fitting_bytes(fd, None, length) {
+                Ok(fitting) => Some(real::write(fd, bytes, fitting)),
+                full => status(full),
+            };
         }
         sent
     }
