@@ -44,6 +44,9 @@ pub(super) enum Figure {
     ExpiredSessions,
     LeaderChanges,
     JoinSeconds,
+    BackupSeconds,
+    BackupMb,
+    PeakMemoryMib,
 }
 
 impl Figure {
@@ -81,6 +84,9 @@ impl Figure {
             Self::ExpiredSessions => "expired sessions",
             Self::LeaderChanges => "changes of leader",
             Self::JoinSeconds => "until the node votes, s",
+            Self::BackupSeconds => "backup, s",
+            Self::BackupMb => "backup, MB",
+            Self::PeakMemoryMib => "peak anonymous memory of a node, MiB",
         }
     }
 }

@@ -87,7 +87,7 @@ pub(super) struct BenchOptions {
     /// Leaders killed by `failover`, and stopped by `silent-leader`
     #[arg(long, default_value_t = 30)]
     pub(super) kills: usize,
-    /// Keys written by `million`
+    /// Keys written by `million` and `large`
     #[arg(long, default_value_t = 1_000_000)]
     pub(super) keys: usize,
     /// The clients that write them, each in ascending order

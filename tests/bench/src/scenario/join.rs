@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use holdfast_tests::harness::{Cluster, Metrics, NodeOptions};
+use holdfast_tests::harness::{Cluster, Metrics, NodeOptions, PeakMemory};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -31,8 +31,18 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(120);
 /// Measures writes before and while the node joins.
 pub(super) async fn measure(system: &mut System, options: &BenchOptions) -> Result<Vec<Measurement>> {
     load(system, KEYS, LOADERS).await?;
+    measure_loaded(system, options, KEYS).await
+}
+
+/// Like [`measure`], for a cluster that has `keys` already.
+pub(super) async fn measure_loaded(
+    system: &mut System,
+    options: &BenchOptions,
+    keys: usize,
+) -> Result<Vec<Measurement>> {
     fill_log(system).await?;
     let joining = cluster_of(system)?.start_another(&NodeOptions::default()).await?;
+    let memory = PeakMemory::watch(cluster_of(system)?);
 
     let clients = system.clients(WRITERS, TargetNodes::Leader).await?;
     let window = Window::after(options.warmup(), options.measured());
@@ -59,14 +69,15 @@ pub(super) async fn measure(system: &mut System, options: &BenchOptions) -> Resu
         (Figure::P99Ms, p99),
         (Figure::WorstMs, worst),
         (Figure::JoinSeconds, took.as_secs_f64()),
+        (Figure::PeakMemoryMib, memory.mib() as f64),
     ];
     figures.extend(quiet.figure(Figure::P99Ms).map(|before| (Figure::P99Growth, p99 / before)));
     let (succeeded, RequestStats { latencies: _, failed, first_failure }) = (stats.latencies.len(), stats);
-    let case = format!("put, {WRITERS} clients while a node joins {KEYS} keys");
+    let case = format!("put, {WRITERS} clients while a node joins {keys} keys");
     Ok(vec![quiet, Measurement { case, system: system.kind(), figures, succeeded, failed, first_failure }])
 }
 
-fn cluster_of(system: &mut System) -> Result<&mut Cluster> {
+pub(super) fn cluster_of(system: &mut System) -> Result<&mut Cluster> {
     match system {
         System::Holdfast(holdfast) => Ok(&mut holdfast.cluster),
         System::Etcd(_) => bail!("the join scenario supports only Holdfast"),

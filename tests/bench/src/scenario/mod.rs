@@ -7,6 +7,7 @@ mod flood;
 mod hostile;
 mod idle;
 mod join;
+mod large;
 mod lock_cycle;
 mod million;
 mod ordinary;
@@ -79,6 +80,8 @@ pub(super) enum Scenario {
     Overload,
     /// A fourth node joins a cluster with half a million keys while clients write
     Join,
+    /// Like million, followed by a backup and by a node that joins
+    Large,
     /// CPU for pages, old revisions, and puts beside unrelated watchers; needs --systems holdfast-etcd,etcd
     Ranges,
     /// A release for 5,000 consumers, and their status
@@ -96,7 +99,8 @@ impl Scenario {
             | Self::Idle
             | Self::Consumers
             | Self::Overload
-            | Self::Join => true,
+            | Self::Join
+            | Self::Large => true,
             Self::Put
             | Self::Get
             | Self::Mixed
@@ -122,7 +126,7 @@ impl Scenario {
 
     /// Returns whether the scenario ignores `--target`, because it tests what the leader withstands.
     pub(super) fn uses_only_the_leader(self) -> bool {
-        matches!(self, Self::Hostile | Self::Overload | Self::Join)
+        matches!(self, Self::Hostile | Self::Overload | Self::Join | Self::Large)
     }
 
     /// Returns whether the scenario applies to a system. The malformed requests and overload errors are specific to the REST
@@ -136,8 +140,8 @@ impl Scenario {
                 matches!(self, Self::Put | Self::Get | Self::Mixed | Self::LockCycle) || has_tenants
             }
         };
-        let is_general =
-            !has_tenants && !matches!(self, Self::Consumers | Self::Hostile | Self::Overload | Self::Join);
+        let is_general = !has_tenants
+            && !matches!(self, Self::Consumers | Self::Hostile | Self::Overload | Self::Join | Self::Large);
         let has_api = self != Self::Ranges || matches!(system, SystemKind::HoldfastEtcd | SystemKind::Etcd);
         has_api
             && has_control
@@ -173,6 +177,7 @@ impl Scenario {
             Self::Sessions => sessions::measure(system, options).await,
             Self::Failover => failover::measure(system, options, LeaderFault::Killed).await,
             Self::SilentLeader => failover::measure(system, options, LeaderFault::Silent).await,
+            Self::Large => large::measure(system, options).await,
             Self::Million => million::measure(system, options).await,
             Self::Idle => idle::measure(system, options).await,
             Self::Hostile => hostile::measure(system, options).await,
