@@ -1,6 +1,7 @@
 //! `holdfast config retention` and `erase`: how much history is kept, and removing values from it.
 
 use clap::Args;
+use holdfast_api::ErrorCode;
 use holdfast_api::client::ClientError;
 use holdfast_api::config::{EraseRequest, Retention, RetentionChange};
 use holdfast_api::duration;
@@ -189,7 +190,8 @@ pub(super) async fn erase(
             Ok(count) => {
                 confirm::ask(&format!("erase {count} past value{} of {what}", plural(count))).await?
             }
-            Err(error) if error.is_unsupported() => {
+            // An earlier release does not know the field. The erase itself reports any other invalid one.
+            Err(error) if error.code() == Some(ErrorCode::InvalidField) => {
                 confirm::ask(&format!("erase all past values of {what}")).await?
             }
             Err(error) => return Err(target.failed(&format!("erase {what}"), &error)),

@@ -9,7 +9,7 @@ use clap::{Args, Subcommand};
 use holdfast_api::client::ClientError;
 use holdfast_api::releases::{Release, ReleaseRequest, RolloutAction, RolloutRequest, RolloutStep};
 use holdfast_api::terminal::printable;
-use holdfast_api::{ErrorCode, duration};
+use holdfast_api::{ErrorCode, Problem, duration};
 use holdfast_runtime::exit::{ExitReason, Fatal};
 
 use self::status::WaitArgs;
@@ -131,8 +131,25 @@ async fn remove(
     let client = target.client();
     let failed = |error| failed(target, "delete a release", prefix, &error);
     if confirm.dry_run || confirm.asks() {
-        let mut releases =
-            client.release_status(&target.namespace, prefix).await.map_err(failed)?.value.releases;
+        let status = client.release_status(&target.namespace, prefix).await.map_err(failed)?.value;
+        let in_use = [status.current, status.rollout.map(|rollout| rollout.release)];
+        if let Some(name) = in_use.into_iter().flatten().find(|name| names.contains(name)) {
+            let problem = Problem::new(
+                ErrorCode::RevisionMismatch,
+                format!("release {name} is in use; nothing was changed"),
+            );
+            return Err(failed(ClientError::Problem(problem.into())));
+        }
+        let is_missing =
+            |name: &&String| *name != "*" && status.releases.iter().all(|release| release.name != **name);
+        if let Some(name) = names.iter().find(is_missing) {
+            let problem = Problem::new(
+                ErrorCode::KeyNotFound,
+                format!("release {name} does not exist; nothing was changed"),
+            );
+            return Err(failed(ClientError::Problem(problem.into())));
+        }
+        let mut releases = status.releases;
         releases.retain(|release| names.iter().any(|name| name == "*" || *name == release.name));
         let found: Vec<&str> = releases.iter().map(|release| release.name.as_str()).collect();
         let loss = format!(

@@ -13,6 +13,11 @@ async fn nothing_is_destroyed_by_a_dry_run_a_declined_question_or_a_size_without
     }
     shell.text(&["config", "release", "create", "app/", "--name", "first"])?;
     ensure!(shell.refusal(2, &["config", "retention", "--bytes", "64"])?.contains("such as 64MiB"));
+    shell.text(&["config", "release", "rollout", "app/", "first"])?;
+    for flag in ["--dry-run", "--yes"] {
+        shell.refusal(4, &["config", "release", "rm", "app/", "first", flag])?;
+        shell.refusal(3, &["config", "release", "rm", "app/", "missing", flag])?;
+    }
     let state = || {
         let versions = shell.text(&["config", "history", "app/key"])?.lines().count();
         let releases =
