@@ -7,13 +7,14 @@
 use std::io;
 use std::ops::ControlFlow;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream};
 use holdfast_core::access::{Need, authorize};
-use holdfast_core::{NamespaceName, NodeId, Revision};
-use holdfast_raft::{Export, Handle, ReadError};
-use holdfast_runtime::drain::Drain;
+use holdfast_core::{NamespaceName, Revision};
+use holdfast_raft::{Export, ReadError};
+use tokio::sync::mpsc::error::SendTimeoutError;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 
@@ -35,8 +36,10 @@ impl Default for BackupPermits {
 
 /// Parts that are packed before the client reads them.
 const PARTS_AHEAD_MAX: usize = 32;
-/// A backup ends when its client reads no part for this long. It keeps a permit, and the files that it began with.
-const UNREAD_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(15);
+/// A backup ends when its connection takes no part for this long, if others wait for its permit or for the files that it keeps.
+const UNREAD_TIMEOUT: Duration = Duration::from_secs(15);
+/// Otherwise it ends after this long. A connection takes parts in bursts, once a slow client has read megabytes from its buffers.
+const UNREAD_TIMEOUT_MAX: Duration = Duration::from_secs(600);
 /// The size of a part, which is a message in an etcd snapshot.
 const SNAPSHOT_PART_BYTES: usize = 32 << 10;
 
@@ -142,10 +145,10 @@ impl BackupReader<'_> {
         }
         let (begin, begun) = oneshot::channel();
         let (parts, ready) = mpsc::channel(PARTS_AHEAD_MAX);
-        let (raft, drain, node) = (service.raft.clone(), service.drain.clone(), service.node_id);
+        let this = service.shared()?;
         let packing = tokio::task::spawn_blocking(move || {
             let _permit = permit;
-            pack(&raft, &drain, node, stale, begin, &parts, encode)
+            pack(&this, stale, begin, &parts, encode)
         });
         let (this, reader) = (service.shared()?, caller.authenticated.clone());
         let check = move || {
@@ -166,29 +169,39 @@ impl BackupReader<'_> {
     }
 }
 
+/// Waits until the connection takes a part. Blocks.
+fn send_part<P>(service: &Service, parts: &mpsc::Sender<P>, mut part: P) -> io::Result<()> {
+    let began = Instant::now();
+    loop {
+        if service.drain.is_closed() {
+            return Err(io::Error::other("the node is shutting down"));
+        }
+        part = match tokio::runtime::Handle::current().block_on(parts.send_timeout(part, UNREAD_TIMEOUT)) {
+            Ok(()) => return Ok(()),
+            Err(SendTimeoutError::Closed(_)) => return Err(io::ErrorKind::BrokenPipe.into()),
+            Err(SendTimeoutError::Timeout(part)) => part,
+        };
+        let blocks_others = service.backups.0.available_permits() == 0
+            || service.raft.is_scrub_due()
+            || service.data.space().is_low;
+        if blocks_others || UNREAD_TIMEOUT_MAX <= began.elapsed() {
+            tracing::warn!("backup cancelled: the client has stopped reading");
+            return Err(io::Error::other("the client has stopped reading"));
+        }
+    }
+}
+
 /// Reads the state and sends it part by part. It first sends the manifest, if there is a cluster.
 fn pack<P>(
-    raft: &Handle,
-    drain: &Drain,
-    node: NodeId,
+    service: &Service,
     stale: bool,
     begin: oneshot::Sender<Manifest>,
     parts: &mpsc::Sender<P>,
     encode: Encoder<P>,
 ) -> std::result::Result<(), ReadError> {
-    let send = |part| {
-        if drain.is_closed() {
-            return Err(io::Error::other("the node is shutting down"));
-        }
-        tokio::runtime::Handle::current().block_on(parts.send_timeout(part, UNREAD_TIMEOUT)).map_err(|_| {
-            if !parts.is_closed() {
-                tracing::warn!("backup cancelled: the client has stopped reading");
-            }
-            io::Error::other("the client has stopped reading")
-        })
-    };
-    raft.export(|export| {
-        let Some(manifest) = Manifest::of(export, node, stale) else { return Ok(()) };
+    let send = |part| send_part(service, parts, part);
+    service.raft.export(|export| {
+        let Some(manifest) = Manifest::of(export, service.node_id, stale) else { return Ok(()) };
         let revision = manifest.revision;
         if begin.send(manifest.clone()).is_err() {
             return Ok(());

@@ -40,6 +40,21 @@ async fn stalled_snapshot_downloads_end_and_let_backups_run() -> Result<()> {
 }
 
 #[tokio::test]
+async fn a_slow_backup_that_holds_up_nothing_completes() -> Result<()> {
+    let cluster = start(1).await?;
+    let etcd = client(&cluster, 0)?;
+    for key in 0..24 {
+        put(&etcd, key.to_string(), vec![1; 1 << 20], 0).await?;
+    }
+    let url = format!("http://{}/v3/maintenance/snapshot", cluster.nodes()[0].etcd_address());
+    let download = holdfast_tests::harness::http_builder().build()?.post(url).body("{}").send().await?;
+    // To the node, a client that slowly reads the buffers of its connection looks like this.
+    tokio::time::sleep(Duration::from_secs(18)).await;
+    ensure!(32 << 20 < download.bytes().await?.len());
+    Ok(())
+}
+
+#[tokio::test]
 async fn a_hash_reads_one_value_at_a_time_and_depends_only_on_its_revision() -> Result<()> {
     let cluster = start(1).await?;
     let etcd = client(&cluster, 0)?;
