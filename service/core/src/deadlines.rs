@@ -296,6 +296,18 @@ impl Deadlines {
         }
     }
 
+    /// Takes a session that was listed, but never proposed, out of its expiry. It is renewable, and due again at `due_ms`.
+    pub fn postpone(&mut self, listed: &SessionRef, due_ms: u64) {
+        if let Some(session) = self.sessions.get_mut(&listed.id)
+            && session.create_revision == listed.create_revision
+            && session.expiring
+        {
+            session.expiring = false;
+            session.due_ms = session.due_ms.max(due_ms);
+            self.sessions_due.insert((session.due_ms, listed.id.clone()));
+        }
+    }
+
     /// Extends all deadlines after the leader stalled for `stall_ms`, because keepalives may have
     /// been waiting unread for that long.
     pub fn stall(&mut self, stall_ms: u64) {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use holdfast_core::access::Requester;
 use holdfast_core::deadlines::{Deadlines, Renewal};
 use holdfast_core::domain::{
-    Change, ClaimRef, ClaimView, Command, Event, Expire, Rejection, SessionState, WaitRef,
+    Change, ClaimRef, ClaimView, Command, Event, Expire, Rejection, SessionRef, SessionState, WaitRef,
 };
 use holdfast_core::{LeaderId, Revision, SessionId, limits};
 use holdfast_raft::{Handle, Notice, Pacer, ProposeError, ReadError};
@@ -38,6 +38,8 @@ const TICK_PERIOD: Duration = Duration::from_secs(60);
 const HOLD_TICK_MS: u64 = 1_000;
 /// How long the loop pauses after a proposal that was rejected.
 const REJECTED_PAUSE: Duration = Duration::from_millis(50);
+/// The time after which a session is due again if the disks had no space for the history of its keys.
+const POSTPONED_MS: u64 = 2_000;
 /// How long a keepalive waits for this node to have followed its own state.
 const FOLLOW_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a keepalive waits for committed entries to be applied. It is short, so that a slow disk costs no lease.
@@ -349,6 +351,8 @@ impl Leases {
             };
             let due = self.due(leader);
             if let Some(expire) = due {
+                let postponed = handle.sessions_without_space(&expire.sessions).await;
+                let Some(expire) = self.postpone(expire, &postponed) else { continue };
                 let mut pacer = Pacer::new(&handle);
                 self.propose(&handle, expire).await;
                 pacer.pause_at_most(&handle, EXPIRY_PAUSE_MAX).await;
@@ -397,6 +401,26 @@ impl Leases {
         current.pending.as_ref().map(|pending| pending.expire.clone())
     }
 
+    /// Leaves sessions out of the pending expiry, so that they do not hold up the others. Returns what is left to propose.
+    fn postpone(&self, mut expire: Expire, sessions: &[SessionRef]) -> Option<Expire> {
+        let due_ms = self.now_ms() + POSTPONED_MS;
+        let mut current = self.current();
+        // An attempt with an unknown outcome may still end them, so they must not become renewable.
+        let is_unsent = |pending: &PendingExpiry| !pending.is_unknown && pending.expire == expire;
+        if sessions.is_empty() || !current.pending.as_ref().is_some_and(is_unsent) {
+            return Some(expire);
+        }
+        for session in sessions {
+            current.deadlines.postpone(session, due_ms);
+        }
+        expire.sessions.retain(|session| !sessions.contains(session));
+        let left = Some(expire).filter(|expire| !expire.sessions.is_empty() || !expire.waits.is_empty());
+        current.pending = left.clone().map(|expire| PendingExpiry { expire, is_unknown: false });
+        drop(current);
+        self.inner.followed.send_modify(|followed| followed.settled += 1);
+        left
+    }
+
     async fn propose(&self, handle: &Handle, expire: Expire) {
         match handle.propose(Command::Expire(expire.clone()), None).await {
             Ok(applied) => {
@@ -414,7 +438,6 @@ impl Leases {
                 | ProposeError::NoQuorum
                 | ProposeError::Overloaded
                 | ProposeError::DiskReserve
-                | ProposeError::NoSpaceForDelete
                 | ProposeError::DiskExhausted
                 | ProposeError::LevelUnsupported(_)
                 | ProposeError::TooLarge { .. }),

@@ -72,12 +72,9 @@ pub enum ProposeError {
     /// Not applied: the proposal was never appended, because the disks lack free space for it.
     #[error("not enough free disk space")]
     DiskReserve,
-    /// Not applied: the proposal was never appended. It adds no data, but this node's disk has no space for any entry.
-    #[error("the leader's disk is full")]
+    /// Not applied: the proposal was never appended. It adds no data, but the reserve has no room for it.
+    #[error("the disk reserve is used up")]
     DiskExhausted,
-    /// Not applied: the proposal was never appended. It deletes keys, and the disks have no space for their history yet.
-    #[error("the disks are too full to record this delete")]
-    NoSpaceForDelete,
     /// Not applied: the proposal was never appended.
     #[error("entry of {bytes} bytes exceeds the limit of {bytes_max} bytes")]
     TooLarge {

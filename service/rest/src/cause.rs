@@ -5,8 +5,9 @@
 use holdfast_core::domain::{Rejection, ReleaseRejection, TreeRejection};
 use holdfast_node::service::{ClusterRefusal, ServiceError};
 
-pub(crate) const fn of_error(error: &ServiceError) -> Option<&'static str> {
+pub(crate) fn of_error(error: &ServiceError) -> Option<&'static str> {
     Some(match error {
+        _ if error.is_disk_full() => "disk-full",
         ServiceError::SchemaNotFound(_) => "schema-not-found",
         ServiceError::InvalidSchema(_) => "invalid-schema",
         ServiceError::SchemaViolation(_) => "schema-violation",

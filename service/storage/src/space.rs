@@ -70,6 +70,8 @@ pub struct Space {
     pub wanted_reserve_bytes: u64,
     /// The bytes, including the reserve, that will be free once the state is flushed.
     pub spare_bytes: u64,
+    /// The size of the largest flushed file, whose compaction needs as much again and cannot be divided.
+    pub step_bytes: u64,
     /// Whether RocksDB's own compactions may not fit.
     pub is_tight: bool,
     /// Whether the node should free the space that it can do without.
@@ -85,6 +87,7 @@ impl Default for Space {
             reserve_bytes: 0,
             wanted_reserve_bytes: 0,
             spare_bytes: UNCOUNTED_BYTES,
+            step_bytes: 0,
             is_tight: false,
             is_low: false,
         }
@@ -102,7 +105,7 @@ impl Space {
         let hysteresis = |applies: bool| if applies { HYSTERESIS_BYTES } else { 0 };
         let fullness = if is_write_waiting || available < EXHAUSTED_BYTES {
             Fullness::Exhausted
-        } else if spare_bytes < self.left_by_deletes() {
+        } else if spare_bytes < self.spent_bytes() {
             Fullness::Spent
         } else if spare_bytes < self.left_by_data() + hysteresis(self.fullness != Fullness::Ample) {
             Fullness::Reserve
@@ -140,7 +143,7 @@ impl Space {
             ),
             Fullness::Exhausted => tracing::error!(
                 free_mib,
-                "disk is full: no log entry fits; free up space or expand the volume"
+                "disk is full: no log entry fits; free up space or inodes, or expand the volume"
             ),
         }
     }
@@ -152,6 +155,10 @@ impl Space {
 
     /// Returns the spare bytes at which a leader refuses deletes, which add to the history.
     pub fn left_by_deletes(&self) -> u64 {
+        self.spent_bytes().max(self.step_bytes + SPENT_BYTES)
+    }
+
+    fn spent_bytes(&self) -> u64 {
         self.wanted_reserve_bytes.min(RESERVE_BYTES_MAX) / 4 + SPENT_BYTES
     }
 

@@ -150,7 +150,7 @@ impl Volume {
         let mut warned_at = self.warned_at.lock();
         if warned_at.is_none_or(|at| WARNING_PERIOD <= at.elapsed()) {
             *warned_at = Some(Instant::now());
-            tracing::warn!(path = %path.display(), "disk is full: a write is waiting for space; free up space or expand the volume");
+            tracing::warn!(path = %path.display(), "disk is full: a write is waiting for space; free up space or inodes, or expand the volume");
         }
         drop(warned_at);
         let waiting = if is_table(path) { &self.waiting_flushes } else { &self.waiting_writes };

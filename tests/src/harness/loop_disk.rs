@@ -126,6 +126,14 @@ impl LoopDisk {
         }
     }
 
+    /// Like [`Self::fill`], but takes the last block too.
+    pub fn exhaust(&self, name: &str) -> Result<()> {
+        self.fill(name, 0)?;
+        let mut file = std::fs::OpenOptions::new().append(true).open(self.dir.join(name))?;
+        while std::io::Write::write_all(&mut file, &[0; 4_096]).is_ok() {}
+        Ok(())
+    }
+
     /// Removes a file that [`Self::take`] or [`Self::fill`] created.
     pub fn remove_file(&self, name: &str) -> Result<()> {
         std::fs::remove_file(self.dir.join(name)).with_context(|| format!("remove {name} from the disk"))

@@ -1,6 +1,7 @@
 //! Compacts the config history, in small entries and at the pace of a [`Pacer`].
 
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use futures_util::future::try_join_all;
 use holdfast_core::NamespaceName;
@@ -15,6 +16,8 @@ use super::{Result, Revised, Service, ServiceError};
 pub(super) const ENTRY_VERSIONS: u64 = 200;
 /// Below level 4, a version has up to this many rows that count towards the size of an entry.
 const ROWS_PER_VERSION: u64 = 3;
+/// The shortest interval between rounds when space is short.
+const URGENT_PERIOD: Duration = Duration::from_secs(1);
 
 impl Service {
     /// Enforces the retention periodically while this node leads. Runs for the life of the node.
@@ -22,8 +25,12 @@ impl Service {
         let mut ticks = tokio::time::interval(self.config.compaction_period);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut kept = None;
+        let mut last_round = Duration::ZERO;
         loop {
-            ticks.tick().await;
+            tokio::select! {
+                _ = ticks.tick() => {}
+                () = self.wait_for_urgent_round(last_round) => {}
+            }
             let compactor = kept.take().unwrap_or_default();
             if self.raft.status().leading.is_none() {
                 continue;
@@ -32,7 +39,19 @@ impl Service {
             let stopped = |error: &ServiceError| {
                 tracing::debug!(?error, "compaction stopped early; the next run continues it")
             };
+            let began = Instant::now();
             kept = self.compact(compactor).await.inspect_err(stopped).ok();
+            last_round = began.elapsed();
+        }
+    }
+
+    /// Returns after a pause if space is short, because deletes then wait for history to go.
+    async fn wait_for_urgent_round(&self, last_round: Duration) {
+        loop {
+            tokio::time::sleep(URGENT_PERIOD.max(last_round)).await;
+            if self.raft.is_full() || self.data.space().is_low {
+                return;
+            }
         }
     }
 

@@ -13,6 +13,8 @@ pub(super) const REMOVED: &str = "this node was removed from its cluster and no 
                                   nothing was changed; use another node";
 const WITHDRAWN: &str = "this node is out of service because its state differs from the quorum's; \
                          nothing was changed; use another node";
+const DISK_FULL: &str = "the disks are too full for this request; shorten the retention, delete fewer keys at once, or \
+                         expand the volumes; nothing was changed";
 const SHUTTING_DOWN: &str = "this node is shutting down; nothing was changed; retry on another node";
 
 /// The reason why an operation has no result. Only after [`Self::OutcomeUnknown`] may it have been applied.
@@ -151,13 +153,7 @@ impl ServiceError {
                     .to_owned(),
             ),
             ProposeError::DiskReserve => Self::DiskReserve,
-            // Clients retry this, and compaction usually makes room meanwhile.
-            ProposeError::NoSpaceForDelete => Self::Overloaded(
-                "the disks are too full to record this delete in the history; shorten the retention, delete fewer keys \
-                 at once, or expand the volumes; nothing was changed"
-                    .to_owned(),
-            ),
-            ProposeError::DiskExhausted => Self::no_leader("the leader's disk is full; nothing was changed"),
+            ProposeError::DiskExhausted => Self::no_leader(DISK_FULL),
             ProposeError::LevelUnsupported(why) => {
                 Self::Cluster(ClusterRefusal::MembersLackLevel, format!("{why}; nothing was changed"))
             }
@@ -173,6 +169,12 @@ impl ServiceError {
                 Self::unknown(format!("{reason}; the write may or may not be applied: {next}"), replayable)
             }
         }
+    }
+
+    /// Returns whether the disk reserve had no room for a release or a delete. That has no variant, because nodes of earlier releases
+    /// must pass it on, and their clients must retry it.
+    pub fn is_disk_full(&self) -> bool {
+        matches!(self, Self::NoLeader(detail) if detail.ends_with(DISK_FULL))
     }
 
     /// Returns whether apply rejected a write because it was not validated against the current schemas.
@@ -192,6 +194,7 @@ impl ServiceError {
             )
         };
         matches!(self, Self::Overloaded(_) | Self::DiskReserve)
+            || self.is_disk_full()
             || matches!(self, Self::Rejected(rejection) if is_limit(rejection))
     }
 }

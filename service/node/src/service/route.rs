@@ -145,6 +145,7 @@ impl Service {
             let timeout = if let ServiceError::NoLeader(_)
             | ServiceError::ShuttingDown(_)
             | ServiceError::Unsupported = error
+                && !error.is_disk_full()
             {
                 LEADER_TIMEOUT
             } else if let ServiceError::OutcomeUnknown { detail, .. } = &error {

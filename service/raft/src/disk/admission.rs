@@ -6,8 +6,10 @@
 
 use std::time::Duration;
 
+use holdfast_core::SessionId;
 use holdfast_core::domain::{
-    Command, EtcdCommand, Fault, HistoryCommand, LockCommand, Proposal, ReleaseAction, TxnOp, View,
+    Command, EtcdCommand, Fault, HistoryCommand, LockCommand, Proposal, ReleaseAction, SessionRef, TxnOp,
+    View,
 };
 use holdfast_core::limits::WRITTEN_BYTES_MAX;
 use holdfast_storage::space::{EXHAUSTED_BYTES, Fullness};
@@ -23,6 +25,8 @@ pub(super) const VALUE_COPIES: u64 = 3;
 const KEY_COPIES: u64 = 11;
 /// A follower accepts this much before the blank entry of a new leader, however full it is.
 const TAKEOVER_BYTES_MAX: usize = 64 << 10;
+/// Records leave this much room for deletes, which can free space.
+const LEFT_BY_RECORDS_BYTES: u64 = 16 << 20;
 /// The time that a command waits for earlier ones to land, and for space to be reclaimed.
 const ADMISSION_TIMEOUT: Duration = Duration::from_secs(3);
 pub(super) const RECHECK_PERIOD: Duration = Duration::from_millis(10);
@@ -31,8 +35,10 @@ pub(super) const RECHECK_PERIOD: Duration = Duration::from_millis(10);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Demand {
     Data,
-    /// Deleting a key adds to its history.
+    /// Deleting a key adds to its history, also at the end of its session.
     Delete,
+    /// It ends nothing, but leaves a record that no delete can remove.
+    Record,
     /// It ends something, frees space, or is small and rare.
     Essential,
 }
@@ -125,7 +131,9 @@ impl Handle {
         entry_bytes: usize,
     ) -> Result<SpaceCharge, ProposeError> {
         let bytes = growth(command, entry_bytes);
-        let most = if command.has_stored_cost() { KEY_COPIES * WRITTEN_BYTES_MAX } else { 0 };
+        let ends_sessions = self.inner.data.space().is_tight && !command.ended_sessions().is_empty();
+        let most =
+            if command.has_stored_cost() || ends_sessions { KEY_COPIES * WRITTEN_BYTES_MAX } else { 0 };
         match self.charge_if(bytes, |ledger| bytes + most < self.room(ledger).data) {
             Some(charge) => Ok(charge),
             None => Box::pin(self.admit_when_it_fits(command, bytes)).await,
@@ -149,12 +157,19 @@ impl Handle {
                     bytes.max(cost.written * if demand == Demand::Data { VALUE_COPIES } else { KEY_COPIES });
             }
         }
+        let ended = command.ended_sessions();
+        if demand == Demand::Delete && !ended.is_empty() {
+            let handle = self.clone();
+            let total = move || ended.iter().map(|id| handle.session_end_growth(id, u64::MAX)).sum();
+            bytes = tokio::task::spawn_blocking(total).await.unwrap_or(bytes);
+        }
         let fits = |ledger: &Ledger| {
             let room = self.room(ledger);
             match demand {
                 // The last one crosses the limit, so that a node which refuses data also reports that it is full.
                 Demand::Data => 0 < room.data && bytes <= room.deletes,
                 Demand::Delete => bytes <= room.deletes,
+                Demand::Record => 0 < room.data || bytes + LEFT_BY_RECORDS_BYTES <= room.deletes,
                 Demand::Essential => true,
             }
         };
@@ -165,9 +180,37 @@ impl Handle {
                 return Ok(charge);
             }
             self.inner.disks.measure.notify_one();
+            // While it waited, it would hold a permit that real releases need.
+            if demand == Demand::Record {
+                break;
+            }
             sleep(RECHECK_PERIOD).await;
         }
-        Err(if demand == Demand::Data { ProposeError::DiskReserve } else { ProposeError::NoSpaceForDelete })
+        Err(if demand == Demand::Data { ProposeError::DiskReserve } else { ProposeError::DiskExhausted })
+    }
+
+    /// Estimates the space for the history of a session's keys. It stops counting above `limit`.
+    fn session_end_growth(&self, id: &SessionId, limit: u64) -> u64 {
+        // A failed read stops the node.
+        KEY_COPIES * self.read(|view| view.session_end_bytes(id, limit / KEY_COPIES)).unwrap_or(0)
+    }
+
+    /// Returns those of the due sessions whose keys cannot be deleted yet for lack of space. The others fit into one entry.
+    pub async fn sessions_without_space(&self, due: &[SessionRef]) -> Vec<SessionRef> {
+        if !self.inner.data.space().is_tight || due.is_empty() {
+            return Vec::new();
+        }
+        let handle = self.clone();
+        let due = due.to_vec();
+        let mut room = self.room_for_deletes();
+        let lacks_space = move |session: &SessionRef| {
+            let left = room.checked_sub(handle.session_end_growth(&session.id, room));
+            room = left.unwrap_or(room);
+            left.is_none()
+        };
+        tokio::task::spawn_blocking(|| due.into_iter().filter(lacks_space).collect())
+            .await
+            .unwrap_or_default()
     }
 
     /// On a follower, returns how many of the leader's entries it has space for. It waits a moment before it returns 0.
@@ -234,12 +277,17 @@ impl Handle {
 
     fn demand(&self, command: &Command) -> Demand {
         if self.adds_data(command) {
-            Demand::Data
-        } else if command.writes_keys() && self.read(|view| view.only_releases(command)) != Ok(true) {
-            Demand::Delete
-        } else {
-            Demand::Essential
+            return Demand::Data;
         }
+        if self.read(|view| view.leaves_only_a_record(command)) == Ok(true) {
+            return Demand::Record;
+        }
+        let deletes_keys = if command.writes_keys() {
+            self.read(|view| view.only_releases(command)) != Ok(true)
+        } else {
+            command.ended_sessions().iter().any(|id| 0 < self.session_end_growth(id, 0))
+        };
+        if deletes_keys { Demand::Delete } else { Demand::Essential }
     }
 
     /// Rejects a command for which there is no space, whatever its size.

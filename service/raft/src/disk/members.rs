@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::{BufMut as _, Bytes};
+use futures_util::future::join_all;
 use holdfast_core::NodeId;
 use holdfast_peer::{CallChannel, Peer};
 use holdfast_storage::record::RecordKind;
@@ -147,6 +148,22 @@ impl Handle {
                     .then(|| SpaceReport { flushed: purged, ..SpaceReport::default() }),
             })
             .collect()
+    }
+
+    /// Returns the other voters that can still append releases, if they are a quorum.
+    pub(crate) async fn quorum_for_releases(&self) -> Vec<NodeId> {
+        let status = self.status();
+        let has_room = async |node: NodeId| {
+            let peer = self.inner.pool.latest(node)?;
+            let response =
+                peer.call(CallChannel::Control, KIND_SPACE, Bytes::new(), REPORT_TIMEOUT).await.ok()?;
+            let report: SpaceReport = decode_response(&response).ok()?;
+            (0 < report.snapshot).then_some(node)
+        };
+        let voters = status.membership.voters();
+        let others = voters.iter().copied().filter(|node| *node != status.node);
+        let found: Vec<NodeId> = join_all(others.map(has_room)).await.into_iter().flatten().collect();
+        if voters.len() / 2 < found.len() { found } else { Vec::new() }
     }
 
     /// Returns the report of a member that has no space for its next entries: of several, the one with the most room.

@@ -22,7 +22,9 @@ const UNCOMPACTED_FILES_MAX: usize = 4;
 const FUTILE_PAUSES: u32 = 4;
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 /// The longest time that the deletion of history waits for a compaction.
-const COMPACTION_WAIT_MAX: Duration = Duration::from_secs(5);
+const COMPACTION_WAIT_MAX: Duration = Duration::from_secs(60);
+/// The time in which a flush and a compaction begin, also on the other members.
+const COMPACTION_START: Duration = Duration::from_secs(3);
 
 /// Chooses the compaction policy of a database.
 fn policy(space: &Space, SpaceDemand { files, live, .. }: SpaceDemand) -> Compactions {
@@ -49,7 +51,12 @@ impl Handle {
     pub(crate) async fn wait_for_reclaiming(&self) {
         let began = Instant::now();
         while self.room_for_deletes() == 0
-            && began.elapsed() < if self.is_compacting() { COMPACTION_WAIT_MAX } else { PAUSE_MIN }
+            && began.elapsed()
+                < if self.inner.state.current().is_compacting_in_steps() {
+                    COMPACTION_WAIT_MAX
+                } else {
+                    COMPACTION_START
+                }
         {
             self.inner.disks.measure.notify_one();
             sleep(RECHECK_PERIOD).await;

@@ -9,6 +9,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use holdfast_core::NodeId;
 use holdfast_runtime::scheduling::next_tick;
+use holdfast_storage::space::Fullness;
 use tokio::time::Instant;
 
 use crate::Handle;
@@ -74,6 +75,7 @@ impl Handle {
         let (health, syncs, mut window) = (&self.inner.health, self.syncs(), LatencyWindow::default());
         let slow = Duration::from_millis(self.raft.config().election_timeout_min / 2);
         let (mut leadership, mut since, mut has_tried) = (None, Instant::now(), false);
+        let mut was_exhausted = false;
         loop {
             tokio::time::sleep_until(next_tick(PERIOD)).await;
             *health.slow_syncs.lock() =
@@ -81,15 +83,23 @@ impl Handle {
             if std::mem::replace(&mut leadership, self.status().leading) != leadership {
                 (since, has_tried) = (Instant::now(), false);
             }
+            // If the same has struck the others, they cannot save a vote. They need a period to measure and report that.
+            let is_exhausted = self.inner.data.space().fullness == Fullness::Exhausted;
+            if !std::mem::replace(&mut was_exhausted, is_exhausted) && is_exhausted {
+                continue;
+            }
             // A full leader refuses writes, and its successor has space, so leadership cannot flap.
             let cooldown = if has_tried || self.disk_report().has_space { TRANSFER_COOLDOWN } else { PERIOD };
             let successors = health.verdict.lock().successors.clone();
             // The followers replace a stalled leader.
             let is_stalled = health.reported_stall.lock().is_some();
-            if leadership.is_none() || successors.is_empty() || is_stalled || since.elapsed() < cooldown {
+            if leadership.is_none() || is_stalled || since.elapsed() < cooldown {
                 continue;
             }
-            let successors = self.still_better(successors).await;
+            let mut successors = self.still_better(successors).await;
+            if successors.is_empty() && is_exhausted {
+                successors = self.quorum_for_releases().await;
+            }
             if successors.is_empty() {
                 continue;
             }

@@ -75,8 +75,8 @@ impl Stall {
             ),
             Self::Replication => (
                 "replication",
-                "is stalled: it receives the leader's heartbeats, but not the committed entries; it needs a snapshot, \
-                 or the leader's connection to it fails",
+                "is stalled: it receives the leader's heartbeats, but not the committed entries; it needs a snapshot \
+                 and the disk space for it, or the leader's connection to it fails",
             ),
             Self::Apply => {
                 ("apply", "is stalled: it does not apply committed entries; check its disk and CPU")

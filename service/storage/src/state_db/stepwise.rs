@@ -19,7 +19,7 @@ use crate::maintenance::number;
 use crate::space::table_file_bytes;
 use crate::{LAST_LEVEL, volume};
 
-/// A step takes further files until it has the size of this many.
+/// A step takes further files until it has the size of this many, or of one unless the disk has room for twice as many.
 const STEP_FILES: u64 = 2;
 /// It takes this many instead, if the disk has room for twice as many.
 const ROOMY_STEP_FILES: u64 = 16;
@@ -107,6 +107,17 @@ impl StateDb {
         files.iter().filter(|file| file.level < LAST_LEVEL || 0 < file.num_deletions).count()
     }
 
+    /// Returns the size of the largest file that is flushed, but not cut yet.
+    pub fn largest_flushed_file(&self) -> u64 {
+        let files = self.db.live_files().unwrap_or_default();
+        files.iter().filter(|file| file.level == 0).map(|file| file.size as u64).max().unwrap_or(0)
+    }
+
+    /// Returns whether a stepwise compaction runs.
+    pub fn is_compacting_in_steps(&self) -> bool {
+        self.compacting.is_locked()
+    }
+
     /// Removes the deleted and overwritten rows from the files, as far as the steps fit the disk. `before_step` can release
     /// replaced files that have another name. RocksDB's own compactions must be disabled. Blocks.
     pub fn compact_in_steps(&self, before_step: impl FnMut()) {
@@ -133,8 +144,10 @@ impl StateDb {
         let mut pass = CompactionPass { due, failed: BTreeSet::new(), file_bytes };
         loop {
             before_step();
-            let is_roomy = volume::has_room(self.path(), 2 * ROOMY_STEP_FILES * file_bytes);
-            let budget = file_bytes * if is_roomy { ROOMY_STEP_FILES } else { STEP_FILES };
+            let fits = |files: &u64| volume::has_room(self.path(), 2 * files * file_bytes);
+            let step_files = [ROOMY_STEP_FILES, STEP_FILES].into_iter().find(fits).unwrap_or(1);
+            let is_roomy = step_files == ROOMY_STEP_FILES;
+            let budget = step_files * file_bytes;
             let Ok(files) = self.db.live_files() else { return false };
             let Some(Step { own, merged, level }) = pass.next(&files, budget) else {
                 return pass.failed.is_empty();

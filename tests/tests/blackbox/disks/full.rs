@@ -103,7 +103,7 @@ async fn a_node_without_a_free_block_serves_reads_and_resumes_by_itself() -> Res
         })
         .await
     };
-    cluster.nodes()[0].disk()?.fill("filler", 0)?;
+    cluster.nodes()[0].disk()?.exhaust("filler")?;
     for _ in 0..2 {
         wait_until_rejected(true).await.map_err(|error| cluster.explain(error))?;
         client.keepalive(SESSION).await?;
@@ -116,6 +116,39 @@ async fn a_node_without_a_free_block_serves_reads_and_resumes_by_itself() -> Res
     cluster.nodes()[0].disk()?.remove_file("filler")?;
     wait_until_rejected(false).await?;
     find(&cluster, &Vec::from_iter(0..16)).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_without_a_free_block_gives_way_to_voters_that_can_still_release() -> Result<()> {
+    if !LoopDisk::is_possible() {
+        return Ok(());
+    }
+    let cluster = Cluster::start_on_disks(&Binary::locate()?, 3, &NodeOptions::default(), 128 << 20).await?;
+    let client = Client::new(cluster.endpoints())?;
+    let session = SessionRequest { ttl_ms: Some(SESSION_TTL_MS), ..SessionRequest::default() };
+    client.put_session(SESSION, &session).await?;
+    acquire(&client, "lock").await?;
+    let leader = cluster.wait_leader().await?;
+    for node in [(leader + 1) % 3, (leader + 2) % 3] {
+        cluster.nodes()[node].disk()?.fill("filler", 6 << 20)?;
+        cluster.wait_metric_above(node, "holdfast_disk_is_full", 0.0, TIMEOUT).await?;
+    }
+    cluster.nodes()[leader].disk()?.exhaust("filler")?;
+    let moved = poll("another leader", TIMEOUT, async || match cluster.leader().await {
+        Ok(Some(new)) if new != leader => Polled::Ready(()),
+        other => Polled::NotYet(format!("{other:?}")),
+    });
+    moved.await.map_err(|error| cluster.explain(error))?;
+    let url = cluster.nodes()[(leader + 1) % 3].api_url() + "/v1/namespaces/default/locks/lock/claims/mine";
+    let released = poll("a release", TIMEOUT, async || match cluster.http().delete(&url).send().await {
+        Ok(response) if response.status().is_success() => Polled::Ready(()),
+        other => Polled::NotYet(format!("{other:?}")),
+    });
+    released.await.map_err(|error| cluster.explain(error))?;
+    // A claim that never existed would only leave a tombstone.
+    let problem: serde_json::Value = cluster.http().delete(url + "-unknown").send().await?.json().await?;
+    ensure!(problem["status"] == 503 && problem["cause"] == "disk-full", "{problem}");
+    Ok(())
 }
 
 async fn fill_and_recover(cluster: &mut Cluster) -> Result<()> {

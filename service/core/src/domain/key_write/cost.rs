@@ -5,12 +5,13 @@
 use crate::domain::access::usage::key_bytes;
 use crate::domain::key_write::KeyWrite;
 use crate::domain::keys::prefix::{PlanError, split_fault};
+use crate::domain::locks::claim;
 use crate::domain::sessions::session::Session;
 use crate::domain::{
     Command, Compare, EtcdCommand, EtcdOp, EtcdPut, EtcdTarget, EtcdTxn, Fault, KeyTest, ReadBudget,
     Rejection, Table, Tables, Txn, TxnOp, View, tables::key, tables::record,
 };
-use crate::domain::{HistoryCommand, NewRelease, ReleaseAction, ReleaseCommand, ZnodeOp};
+use crate::domain::{HistoryCommand, LockCommand, NewRelease, ReleaseAction, ReleaseCommand, ZnodeOp};
 use crate::limits::{LEASE_LONG_KEY_BYTES, LEASE_LONG_KEYS_BYTES_MAX, SESSION_OWNED_MAX};
 use crate::{ConfigKey, NamespaceName, SessionId};
 
@@ -18,6 +19,8 @@ use crate::{ConfigKey, NamespaceName, SessionId};
 const READ_BYTES_PER_WRITTEN: u64 = 16;
 /// The bytes that reading a row counts for, besides its key.
 const ROW_BYTES: u64 = 256;
+/// Deleting ephemeral keys of up to this size in total counts as releasing locks.
+const RELEASED_KEY_BYTES_MAX: u64 = 1 << 10;
 /// A transaction that reads more stored values than this may take long to apply.
 const VALUE_READS_MAX: usize = 4;
 
@@ -70,6 +73,18 @@ impl Command {
                 data.map(|data| data.len()).sum()
             }
             (None, _) => 0,
+        }
+    }
+
+    /// Returns the sessions that it ends by name.
+    #[must_use]
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the others name none")]
+    pub fn ended_sessions(&self) -> Vec<SessionId> {
+        match self.inner() {
+            Self::EndSession { id } | Self::Lock(LockCommand::Forfeit { session: id }) => vec![id.clone()],
+            Self::Etcd(EtcdCommand::RevokeLease { id }) => vec![SessionId::lease(*id)],
+            Self::Expire(expire) => expire.sessions.iter().map(|session| session.id.clone()).collect(),
+            _ => Vec::new(),
         }
     }
 
@@ -179,7 +194,34 @@ impl<T: Tables> View<'_, T> {
         Ok(Ok(cost))
     }
 
-    /// Returns whether a command that puts nothing deletes only single keys that sessions own. Clients of etcd and ZooKeeper release
+    /// Returns the bytes of the keys that the end of a session deletes, or 0 if they are as few as those of its locks would be. It
+    /// stops counting above `limit`.
+    pub fn session_end_bytes(&self, id: &SessionId, limit: u64) -> Result<u64, Fault> {
+        let mut bytes = 0;
+        let range = key::KeyRange::prefix(key::session_prefix(id));
+        record::scan::<Fault>(self.tables(), Table::SessionKey, &range, |row, _| {
+            bytes += row.len() as u64;
+            Ok(bytes <= limit.max(RELEASED_KEY_BYTES_MAX))
+        })?;
+        Ok(if bytes <= RELEASED_KEY_BYTES_MAX { 0 } else { bytes })
+    }
+
+    /// Returns whether a command that adds no data ends nothing either. It can still leave a tombstone, a hold or a stored response,
+    /// and clients can send any number of them.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the others are bounded, or count as deletes")]
+    pub fn leaves_only_a_record(&self, command: &Command) -> Result<bool, Fault> {
+        Ok(match command.inner() {
+            Command::Release { claim } => claim::known(self.tables(), claim)?.is_none(),
+            Command::EndSession { id } | Command::Lock(LockCommand::Forfeit { session: id }) => {
+                self.session(id)?.is_none()
+            }
+            Command::DeleteConfig(delete) => self.head(&delete.namespace, &delete.key)?.is_none(),
+            Command::Lock(LockCommand::Close(_)) => true,
+            _ => false,
+        })
+    }
+
+    /// Returns whether a command that puts nothing deletes only a few keys that sessions own. Clients of etcd and ZooKeeper release
     /// their locks that way.
     pub fn only_releases(&self, command: &Command) -> Result<bool, Fault> {
         let mut keys: Vec<&[u8]> = Vec::new();
@@ -208,6 +250,9 @@ impl<T: Tables> View<'_, T> {
             }
             _ => return Ok(false),
         };
+        if RELEASED_KEY_BYTES_MAX < keys.iter().map(|key| key.len() as u64).sum() {
+            return Ok(false);
+        }
         for key in keys.into_iter().flat_map(ConfigKey::from_bytes) {
             if self.head(namespace, &key)?.is_some_and(|head| head.session.is_none()) {
                 return Ok(false);
