@@ -148,7 +148,7 @@ impl Units<'_> {
         let found = send(self.request(Method::GET, &format!("{path}consistency=stale")), None).await?;
         ensure!(found == expected || found.contains(&expected), "unit {number} is {found:.200}");
         if self.shape == Shape::Releases {
-            send(self.request(Method::GET, &format!("releases/first?prefix={number}/")), None).await?;
+            send(self.request(Method::GET, &format!("release?name=first&prefix={number}/")), None).await?;
         }
         Ok(())
     }
@@ -172,7 +172,7 @@ impl Units<'_> {
                 .await;
             }
             Shape::Releases => {
-                delete(format!("releases/*?prefix={number}/")).await?;
+                delete(format!("release?name=*&prefix={number}/")).await?;
                 delete(format!("config/{number}/key")).await?
             }
         };
