@@ -53,6 +53,7 @@ async fn run_cases(cases: Vec<(Shape, Filled, u64)>) -> Result<()> {
         return Ok(());
     }
     let _cpu = cpu::half().await;
+    let mut failures = Vec::new();
     for (shape, filled, mib) in cases {
         // The default reserve, which the harness would replace.
         let reserve = ((mib / 20).max(32) << 20).to_string();
@@ -72,15 +73,18 @@ async fn run_cases(cases: Vec<(Shape, Filled, u64)>) -> Result<()> {
         let began = Instant::now();
         let result = Box::pin(fill_twice(&mut cluster, shape, filled)).await;
         let case = format!("{shape:?}, {filled:?}, {mib} MiB");
-        let units = result.context(case.clone()).map_err(|error| cluster.explain(error))?;
+        let outcome = match result {
+            Ok(units) => format!("{units} units, and half as many again"),
+            Err(error) => {
+                let outcome = format!("{error:#}");
+                failures.push(cluster.explain(error.context(case.clone())));
+                outcome
+            }
+        };
         // Not through `println!`, which the test runner captures.
-        writeln!(
-            std::io::stdout(),
-            "{case}: {units} units, and half as many again; {:.0?}",
-            began.elapsed()
-        )?;
+        writeln!(std::io::stdout(), "{case}: {outcome}; {:.0?}", began.elapsed())?;
     }
-    Ok(())
+    failures.into_iter().next().map_or(Ok(()), Err)
 }
 
 /// Repeats a request until it succeeds. Returns false once it has been refused for lack of space for `patience`.
