@@ -1,6 +1,6 @@
 //! Periodically verifies all rows against the state hash, to detect damage in rows that no write touches.
 //!
-//! The scan reads the whole state. Nothing waits for it, so it is throttled.
+//! The scan reads the whole state. It is throttled, unless space is tight: compactions free nothing while it keeps their files open.
 
 use std::time::{Duration, Instant};
 
@@ -34,7 +34,8 @@ impl Handle {
             let scanning = tokio::task::spawn_blocking(move || {
                 // A scan keeps deleted rows in the files, so it gives way to a scrub.
                 let is_stopped = || stop.is_cancelled() || handle.inner.scrubbing.try_lock().is_err();
-                scan(&handle.consistency().hash_tracker, &handle.inner.counters, is_stopped)
+                let may_pause = || !handle.inner.data.space().is_tight;
+                scan(&handle.consistency().hash_tracker, &handle.inner.counters, is_stopped, may_pause)
             });
             match scanning.await {
                 Ok(None) => continue,
@@ -47,12 +48,17 @@ impl Handle {
 }
 
 /// Returns `None` if it was stopped.
-fn scan(hash_tracker: &HashTracker, counters: &RaftCounters, is_stopped: impl Fn() -> bool) -> Option<()> {
+fn scan(
+    hash_tracker: &HashTracker,
+    counters: &RaftCounters,
+    is_stopped: impl Fn() -> bool,
+    may_pause: impl Fn() -> bool,
+) -> Option<()> {
     let (generation, state) = hash_tracker.current_state();
     let (mut rows, mut began) = (0_u32, Instant::now());
     let should_continue = || {
         rows = rows.wrapping_add(1);
-        if rows.is_multiple_of(ROWS_PER_CLOCK_CHECK) && WORK_SLICE <= began.elapsed() {
+        if rows.is_multiple_of(ROWS_PER_CLOCK_CHECK) && WORK_SLICE <= began.elapsed() && may_pause() {
             std::thread::sleep(SLICE_PAUSE);
             began = Instant::now();
         }

@@ -75,7 +75,8 @@ impl Pacer {
 
     /// Waits after a step that has deleted history.
     pub async fn pause(&mut self, raft: &Handle) {
-        self.pause_at_most(raft, PAUSE_MAX).await;
+        // On a full disk, the clients' deletes wait for the space that this job frees.
+        self.pause_at_most(raft, if raft.is_full() { Duration::ZERO } else { PAUSE_MAX }).await;
         raft.wait_for_reclaiming().await;
         if raft.is_full() {
             self.versions = STEP_VERSIONS;

@@ -11,11 +11,12 @@
 //! RocksDB checks each step and completes its inputs, so a wrong choice costs space or time, but no data.
 
 use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
 
 use rocksdb::{LiveFile, properties};
 
 use super::StateDb;
-use crate::maintenance::number;
+use crate::maintenance::{POLL_PERIOD, number};
 use crate::space::table_file_bytes;
 use crate::{LAST_LEVEL, volume};
 
@@ -23,6 +24,9 @@ use crate::{LAST_LEVEL, volume};
 const STEP_FILES: u64 = 2;
 /// It takes this many instead, if the disk has room for twice as many.
 const ROOMY_STEP_FILES: u64 = 16;
+/// A pass waits this long for a read that keeps replaced files. The next pass begins at the first key again, so passes that gave up
+/// at every read would never reach the last keys.
+const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// One compaction.
 struct Step<'a> {
@@ -142,6 +146,7 @@ impl StateDb {
         let due =
             files.into_iter().filter(|file| file.level == 0 || is_due(file)).map(|file| file.name).collect();
         let mut pass = CompactionPass { due, failed: BTreeSet::new(), file_bytes };
+        let mut stepped_at = Instant::now();
         loop {
             before_step();
             let fits = |files: &u64| volume::has_room(self.path(), 2 * files * file_bytes);
@@ -152,11 +157,18 @@ impl StateDb {
             let Some(Step { own, merged, level }) = pass.next(&files, budget) else {
                 return pass.failed.is_empty();
             };
-            // A long read, such as a backup, keeps the replaced files. Further steps would then only use up space.
+            if self.dir.is_retired() || self.sticky_error.check().is_err() {
+                return false;
+            }
+            // A read keeps the replaced files. Further steps would then only use up space.
             let kept = number(&self.db, properties::TOTAL_SST_FILES_SIZE)
                 .saturating_sub(size(&Vec::from_iter(&files)));
-            if (budget < kept && !is_roomy) || self.dir.is_retired() || self.sticky_error.check().is_err() {
-                return false;
+            if budget < kept && !is_roomy {
+                if READ_TIMEOUT < stepped_at.elapsed() {
+                    return false;
+                }
+                std::thread::sleep(POLL_PERIOD);
+                continue;
             }
             let names: Vec<_> = own.iter().chain(&merged).map(|file| file.name.as_str()).collect();
             let below = files.iter().filter(|file| level < file.level);
@@ -166,6 +178,7 @@ impl StateDb {
                 tracing::debug!(error, "skipping a step of a compaction");
                 pass.failed.extend(own.iter().map(|file| file.name.clone()));
             }
+            stepped_at = Instant::now();
         }
     }
 }
