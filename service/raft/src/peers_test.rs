@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use holdfast_core::domain::{Command, Precondition, PutConfig};
-use holdfast_core::{ConfigKey, Member, NamespaceName, NodeId};
+use holdfast_core::domain::{Command, HistoryCommand, Level, Precondition, Proposal, PutConfig, Trim};
+use holdfast_core::{ConfigKey, Member, NamespaceName, NodeId, Revision};
 use holdfast_peer::{CallChannel, FileSpec, PeerIdentity, PeerMetrics, PeerPool, PeerService as _};
 use holdfast_storage::data_dir::{DataDir, ExpectedIdentity};
 use holdfast_storage::space::{Fullness, Space};
@@ -18,8 +18,8 @@ use crate::peers::RaftPeers;
 use crate::rebuild::KIND_REBUILD;
 use crate::snapshot::SnapshotFiles;
 use crate::types::{
-    AppendEntriesRequest, AppendEntriesResponse, Entry, Payload, SnapshotResponse, Vote, VoteRequest,
-    VoteResponse, log_id,
+    AppendEntriesRequest, AppendEntriesResponse, Entry, Payload, ProposalBytes, SnapshotResponse, Vote,
+    VoteRequest, VoteResponse, log_id,
 };
 use crate::{Handle, ProposeError, RaftCounters, codec, start};
 
@@ -233,6 +233,39 @@ async fn a_queued_value_is_not_appended_once_the_disk_is_full() {
         tokio::join!(biased; handle.propose(put, None), handle.propose(Command::Tick, None), fill);
     assert_eq!((put.map(drop), tick.map(drop)), (Err(ProposeError::DiskReserve), Ok(())));
     assert_eq!(handle.applied().index, Some(before + 1));
+    handle.shutdown().await;
+}
+
+#[tokio::test]
+async fn a_full_follower_accepts_trims_only_as_fast_as_it_reclaims_their_space() {
+    let dir = TempDir::new().unwrap();
+    let (_peers, handle) = follower(&dir).await;
+    let key = |number| ConfigKey::from_bytes(format!("{number:04000}").as_bytes()).unwrap();
+    let keys = (0..100).map(|number| (key(number), Revision::default())).collect();
+    let trim = Trim { namespace: NamespaceName::default_namespace(), keys, keep: 0, generation: 0 };
+    let entries_of = |command: Command| {
+        let proposal =
+            Proposal { level: Level::HISTORY, time: handle.log_time(), replay: None, command }.encode();
+        let entry = |index| Entry {
+            log_id: log_id(1, NodeId::new(7).unwrap(), index),
+            payload: Payload::Normal(ProposalBytes(proposal.clone())),
+        };
+        Vec::from_iter((1..=10).map(entry))
+    };
+    let trims = entries_of(Command::History(HistoryCommand::Trim(trim)));
+    let free_bytes = 9 << 20;
+    let space = Space {
+        fullness: Fullness::Spent,
+        free_bytes,
+        spare_bytes: free_bytes,
+        is_tight: true,
+        ..Space::default()
+    };
+    handle.inner.data.report_space(space);
+    handle.inner.health.record_leader_commit(10);
+    assert_eq!(handle.admit_entries(&trims).await, 1);
+    assert_eq!(handle.admit_entries(&trims).await, 0);
+    assert_eq!(handle.admit_entries(&entries_of(Command::Tick)).await, 10);
     handle.shutdown().await;
 }
 

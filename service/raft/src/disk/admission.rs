@@ -16,6 +16,7 @@ use holdfast_storage::space::{EXHAUSTED_BYTES, Fullness};
 use tokio::time::{Instant, sleep};
 
 use super::FULL_BACKOFF;
+use super::monitor::PORTION_BYTES_MIN;
 use crate::types::{Entry, Payload};
 use crate::{Handle, ProposeError, StateReader};
 
@@ -39,7 +40,9 @@ enum Demand {
     Delete,
     /// It ends nothing, but leaves a record that no delete can remove.
     Record,
-    /// It ends something, frees space, or is small and rare.
+    /// It deletes history. That takes space, and only the next compaction frees any.
+    Trim,
+    /// It ends something, or is small and rare.
     Essential,
 }
 
@@ -170,7 +173,8 @@ impl Handle {
                 Demand::Data => 0 < room.data && bytes <= room.deletes,
                 Demand::Delete => bytes <= room.deletes,
                 Demand::Record => 0 < room.data || bytes + LEFT_BY_RECORDS_BYTES <= room.deletes,
-                Demand::Essential => true,
+                // Their jobs pace the trims.
+                Demand::Trim | Demand::Essential => true,
             }
         };
         let deadline = Instant::now() + ADMISSION_TIMEOUT;
@@ -270,14 +274,32 @@ impl Handle {
         // The other half is for the compaction, for which the margin leaves some room.
         self.charge_if(bytes, |ledger| space.left_by_replication() + bytes / 2 <= self.uncharged(ledger))
             .or_else(|| {
-                let is_essential = self.demand(&command) == Demand::Essential;
-                self.charge_if(bytes, |_| is_needed || is_essential)
+                let demand = self.demand(&command);
+                self.charge_if(bytes, |ledger| {
+                    is_needed
+                        || demand == Demand::Essential
+                        || (demand == Demand::Trim && self.has_reclaimed(ledger))
+                })
             })
+    }
+
+    /// Whether flushes and compactions have caught up with the admitted entries. The leader paces trims only by a quorum, so a
+    /// slower member that took them all would fill the space in which it has to compact them.
+    fn has_reclaimed(&self, ledger: &Ledger) -> bool {
+        let space = self.inner.data.space();
+        let unflushed = (space.free_bytes + space.reserve_bytes).saturating_sub(self.uncharged(ledger));
+        unflushed < PORTION_BYTES_MIN && !self.inner.state.current().is_compacting_in_steps()
     }
 
     fn demand(&self, command: &Command) -> Demand {
         if self.adds_data(command) {
             return Demand::Data;
+        }
+        if matches!(
+            command.inner(),
+            Command::Compact(_) | Command::History(HistoryCommand::Trim(_) | HistoryCommand::Erase(_))
+        ) {
+            return Demand::Trim;
         }
         if self.read(|view| view.leaves_only_a_record(command)) == Ok(true) {
             return Demand::Record;

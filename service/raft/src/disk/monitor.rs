@@ -15,7 +15,7 @@ const TIGHT_CHECK_PERIOD: Duration = Duration::from_millis(100);
 /// When space is tight, the memtables and the log since the last snapshot each get this part of it.
 const SPARE_SHARE: u64 = 8;
 /// They get at least this much.
-const PORTION_BYTES_MIN: u64 = 2 << 20;
+pub(super) const PORTION_BYTES_MIN: u64 = 2 << 20;
 
 /// Returns the interval at which the tasks for the disk look at it.
 pub(super) const fn period(space: &Space) -> Duration {
