@@ -53,13 +53,15 @@ pub enum Focus {
     FullDisks,
     /// The successor dies during a leadership transfer.
     FailedTransfer,
+    /// Members join by snapshots that take long to send.
+    SlowJoin,
 }
 
 impl Focus {
     const fn features(self) -> &'static [Feature] {
         match self {
             Self::SlowElection | Self::FailedTransfer => &[Feature::Keys],
-            Self::FullDisks => &[Feature::Keys, Feature::Locks],
+            Self::FullDisks | Self::SlowJoin => &[Feature::Keys, Feature::Locks],
             Self::HungDisks => &[Feature::Locks, Feature::LateKeepalives],
             Self::SlowValidation => &[Feature::Locks, Feature::Schemas],
         }
@@ -125,7 +127,13 @@ impl Settings {
 
     pub fn focused(seed: u64, focus: Focus) -> Self {
         let (voters, mut all) = (pick(&[3, 5]), std::iter::repeat_with(|| Self::random(seed)));
-        let settings = all.find(|settings| settings.voters == voters).expect("the sequence has no end");
+        let joins_slowly = |settings: &Self| {
+            settings.snapshot_bytes <= 16 << 10 && settings.transfer_bytes_per_second < 1 << 20
+        };
+        let fits = |settings: &Self| {
+            settings.voters == voters && (focus != Focus::SlowJoin || joins_slowly(settings))
+        };
+        let settings = all.find(fits).expect("the sequence has no end");
         Self { focus: Some(focus), is_complete: false, features: focus.features().to_vec(), ..settings }
     }
 

@@ -188,6 +188,7 @@ pub fn find_bugs(names: &[String], focus: Option<Focus>, first: u64, seeds: u64)
         let focus = focus.or(match *bug {
             "expiry-outcome-forgotten" => Some(Focus::HungDisks),
             "transfer-never-ends" => Some(Focus::FailedTransfer),
+            "log-dropped-under-join" => Some(Focus::SlowJoin),
             "locks-share-write-lane" => Some(Focus::SlowValidation),
             _ => None,
         });

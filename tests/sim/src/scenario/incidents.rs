@@ -76,6 +76,7 @@ pub async fn on_all_nodes(cluster: &'static Cluster) {
         Some(Focus::SlowValidation) => (SlowValidation, Expectation::PromptLocks),
         Some(Focus::FullDisks) => (FullDisk, Expectation::Leases),
         Some(Focus::FailedTransfer) => return failed_transfer(cluster).await,
+        Some(Focus::SlowJoin) => return resize(cluster).await,
         None => (kind, expectation),
     };
     // The fault is most dangerous while an expiry is on its way through the log.
