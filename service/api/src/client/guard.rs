@@ -51,7 +51,7 @@ pub struct LockRequest {
 ///
 /// Dropping the guard without calling [`release`](Self::release) gives up the lock without waiting. If the
 /// guard has its own session, its keepalives stop and the server frees the lock when the TTL expires. If it
-/// uses the caller's session, that session's keepalive task releases the lock.
+/// uses the caller's session, that session's keepalive task releases the lock, unless the session has been dropped too.
 #[derive(Debug)]
 pub struct LockGuard {
     client: Client,

@@ -195,9 +195,12 @@ impl Session {
         &self.inner.handle.lease
     }
 
-    /// Queues the claim for release by the keepalive task.
+    /// Queues the claim for release by the keepalive task, before this clone is dropped.
     pub(crate) fn abandon(&self, claim: ClaimAddress) {
-        self.inner.handle.abandoned.push(claim);
+        // The last clone stops the task, and leaves the session to expire. A release would race with that.
+        if 1 < Arc::strong_count(&self.inner) {
+            self.inner.handle.abandoned.push(claim);
+        }
     }
 }
 
