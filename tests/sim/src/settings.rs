@@ -55,12 +55,18 @@ pub enum Focus {
     FailedTransfer,
     /// Members join by snapshots that take long to send.
     SlowJoin,
+    /// A follower can call the others, but cannot be called.
+    UnreachableFollower,
+    /// The membership changes while a follower's disk hangs.
+    HungFollower,
 }
 
 impl Focus {
     const fn features(self) -> &'static [Feature] {
         match self {
-            Self::SlowElection | Self::FailedTransfer => &[Feature::Keys],
+            Self::SlowElection | Self::FailedTransfer | Self::UnreachableFollower | Self::HungFollower => {
+                &[Feature::Keys]
+            }
             Self::FullDisks | Self::SlowJoin => &[Feature::Keys, Feature::Locks],
             Self::HungDisks => &[Feature::Locks, Feature::LateKeepalives],
             Self::SlowValidation => &[Feature::Locks, Feature::Schemas],

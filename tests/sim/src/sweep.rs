@@ -189,6 +189,8 @@ pub fn find_bugs(names: &[String], focus: Option<Focus>, first: u64, seeds: u64)
             "expiry-outcome-forgotten" => Some(Focus::HungDisks),
             "transfer-never-ends" => Some(Focus::FailedTransfer),
             "log-dropped-under-join" => Some(Focus::SlowJoin),
+            "probe-displaces-appends" => Some(Focus::UnreachableFollower),
+            "removal-ignores-lag" => Some(Focus::HungFollower),
             "locks-share-write-lane" => Some(Focus::SlowValidation),
             _ => None,
         });

@@ -32,6 +32,17 @@ pub async fn on_one_node(cluster: &'static Cluster) {
     } else {
         random_range(cluster.hosts())
     };
+    on_node(cluster, kind, victim).await;
+}
+
+async fn on_follower(cluster: &'static Cluster, kind: FaultKind) {
+    let leader = model().log.leader();
+    let follower = model().log.voters().into_iter().find(|host| *host != leader);
+    on_node(cluster, kind, follower.unwrap_or(leader)).await;
+}
+
+async fn on_node(cluster: &'static Cluster, kind: FaultKind, victim: HostId) {
+    let leader = model().log.leader();
     if !kind.is_tolerated() || !model().log.has_quorum_without(&[victim]) {
         return resize(cluster).await;
     }
@@ -77,6 +88,8 @@ pub async fn on_all_nodes(cluster: &'static Cluster) {
         Some(Focus::FullDisks) => (FullDisk, Expectation::Leases),
         Some(Focus::FailedTransfer) => return failed_transfer(cluster).await,
         Some(Focus::SlowJoin) => return resize(cluster).await,
+        Some(Focus::UnreachableFollower) => return on_follower(cluster, Unreachable).await,
+        Some(Focus::HungFollower) => return on_follower(cluster, HungDisk).await,
         None => (kind, expectation),
     };
     // The fault is most dangerous while an expiry is on its way through the log.
