@@ -59,6 +59,10 @@ pub enum Focus {
     UnreachableFollower,
     /// The membership changes while a follower's disk hangs.
     HungFollower,
+    /// A follower restarts, and applies what it has missed in large batches.
+    RestartedFollower,
+    /// Messages reach a leader in a later term.
+    LateMessages,
 }
 
 impl Focus {
@@ -68,6 +72,10 @@ impl Focus {
                 &[Feature::Keys]
             }
             Self::FullDisks | Self::SlowJoin => &[Feature::Keys, Feature::Locks],
+            Self::RestartedFollower => {
+                &[Feature::Keys, Feature::Prefixes, Feature::Schemas, Feature::Watches]
+            }
+            Self::LateMessages => &[Feature::SingleAttempts],
             Self::HungDisks => &[Feature::Locks, Feature::LateKeepalives],
             Self::SlowValidation => &[Feature::Locks, Feature::Schemas],
         }

@@ -191,6 +191,8 @@ pub fn find_bugs(names: &[String], focus: Option<Focus>, first: u64, seeds: u64)
             "log-dropped-under-join" => Some(Focus::SlowJoin),
             "probe-displaces-appends" => Some(Focus::UnreachableFollower),
             "removal-ignores-lag" => Some(Focus::HungFollower),
+            "result-depends-on-batch" | "watch-past-skipped" => Some(Focus::RestartedFollower),
+            "forward-not-bound-to-term" => Some(Focus::LateMessages),
             "locks-share-write-lane" => Some(Focus::SlowValidation),
             _ => None,
         });

@@ -90,6 +90,8 @@ pub async fn on_all_nodes(cluster: &'static Cluster) {
         Some(Focus::SlowJoin) => return resize(cluster).await,
         Some(Focus::UnreachableFollower) => return on_follower(cluster, Unreachable).await,
         Some(Focus::HungFollower) => return on_follower(cluster, HungDisk).await,
+        Some(Focus::RestartedFollower) => return on_follower(cluster, Stop).await,
+        Some(Focus::LateMessages) => return late_messages(cluster).await,
         None => (kind, expectation),
     };
     // The fault is most dangerous while an expiry is on its way through the log.
