@@ -2,6 +2,7 @@
 //!
 //! While clients write, a backlog gets a fifth of the time of apply. On top of that, each step may delete as many versions as clients
 //! have written since the previous one, so that it keeps up at any rate. Without clients there are no pauses.
+//! On a full disk, deleting history waits only for compactions.
 
 use std::time::Duration;
 
