@@ -9,6 +9,14 @@ const REVISIONS_SKIPPED: u64 = 1_000_000_000;
 /// More revisions than any store issues in a second. Two restores of one backup, a second apart,
 /// start this far apart.
 const REVISIONS_PER_SECOND: u64 = 1 << 20;
+/// The step by which the clock is put forward for a store that is ahead of it: about a year.
+const REVISIONS_PER_ERA: u64 = 1 << 45;
+
+/// Returns the revision that stands for a time in milliseconds since the start of 2025.
+const fn by_clock(since_2025_ms: u64) -> u64 {
+    let whole = (since_2025_ms / 1_000).saturating_mul(REVISIONS_PER_SECOND);
+    whole.saturating_add(since_2025_ms % 1_000 * REVISIONS_PER_SECOND / 1_000)
+}
 
 /// A point in the store's history. It stays below 2^53, so that JSON carries it as a number.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -49,9 +57,7 @@ impl Revision {
     /// are left.
     #[must_use]
     pub fn of_restore(backup: Self, since_2025_ms: u64, at_least: Self) -> Option<Self> {
-        let (seconds, ms) = (since_2025_ms / 1_000, since_2025_ms % 1_000);
-        let by_clock =
-            seconds.saturating_mul(REVISIONS_PER_SECOND).saturating_add(ms * REVISIONS_PER_SECOND / 1_000);
+        let by_clock = by_clock(since_2025_ms);
         // A clock that is behind the store is wrong. A correct clock decides alone, so that
         // restores start in chronological order, even from a backup of a store that was just
         // restored.
@@ -62,6 +68,20 @@ impl Revision {
         };
         let first = Self::new(first).max(at_least);
         (first < Self::MAX).then_some(first)
+    }
+
+    /// Returns the least first revision of a restore, if the store was ahead of the clock when its backup was taken, as after an
+    /// import from ZooKeeper. Its restores follow a clock that is whole eras ahead, so that they too start in chronological order.
+    /// Both times are in milliseconds since the start of 2025.
+    #[must_use]
+    pub fn of_restore_ahead(backup: Self, taken_ms: u64, now_ms: u64) -> Option<Self> {
+        let lead = backup.0.checked_sub(by_clock(taken_ms))?;
+        // A small lead comes from the clocks of two hosts, and does not last.
+        if taken_ms == 0 || (lead < REVISIONS_SKIPPED && backup.0 < by_clock(now_ms)) {
+            return None;
+        }
+        let eras = lead / REVISIONS_PER_ERA + 1;
+        Some(Self(by_clock(now_ms.max(taken_ms)).saturating_add(eras.saturating_mul(REVISIONS_PER_ERA))))
     }
 }
 
@@ -129,6 +149,21 @@ mod tests {
         let backup = first(812, 60_000_000, 0).unwrap() + 5;
         let at = |ms| first(backup, ms, 0).unwrap();
         assert!(backup < at(60_001_000) && at(60_001_000) < at(60_002_000));
+    }
+
+    #[test]
+    fn the_restores_of_a_store_that_is_ahead_of_the_clock_start_in_chronological_order() {
+        let at = |backup, taken, now| {
+            Revision::of_restore_ahead(Revision::new(backup), taken, now).map(Revision::as_u64)
+        };
+        let first = at(1 << 50, 60_000_000, 61_000_000).unwrap();
+        assert!((1 << 50) + REVISIONS_SKIPPED < first);
+        // The same backup, an older one, and one of the restored store.
+        for (backup, taken) in [(1 << 50, 60_000_000), ((1 << 50) - 900, 50_000_000), (first + 7, 61_000_500)]
+        {
+            assert_eq!(at(backup, taken, 61_001_000), Some(first + REVISIONS_PER_SECOND));
+        }
+        assert_eq!(at(812, 60_000_000, 61_000_000), None);
     }
 
     #[test]

@@ -5,6 +5,7 @@
 //! | `key` | revision, `_`, position within it, and `t` for a delete | [`KeyValue`] |
 //! | `lease` | lease ID | its ID and TTL |
 //! | `meta` | a name | the compacted revision, and Raft's position |
+//! | `alarm` | a member and its alarm | empty |
 //! | `authUsers`, `authRoles` | a name | not read |
 
 mod bolt;
@@ -21,6 +22,7 @@ use self::bolt::{Reader, Writer, damaged};
 use crate::KeyValue;
 
 const HASH_BYTES: usize = 32;
+const ALARM_CORRUPT: i32 = 2;
 const COMPACTED: [&str; 2] = ["finishedCompactRev", "scheduledCompactRev"];
 
 #[derive(Message)]
@@ -29,6 +31,12 @@ struct Lease {
     id: i64,
     #[prost(int64, tag = 2)]
     ttl: i64,
+}
+
+#[derive(Message)]
+struct Alarm {
+    #[prost(int32, tag = 2)]
+    kind: i32,
 }
 
 /// Copies a snapshot and verifies its checksum, which it returns. `progress` receives the number of bytes read.
@@ -105,6 +113,16 @@ impl Snapshot {
             Ok(true)
         })?;
         Ok(leases)
+    }
+
+    /// Returns whether the alarm CORRUPT is raised for any member.
+    pub fn has_corrupt_alarm(&self) -> io::Result<bool> {
+        let mut is_raised = false;
+        self.0.each_backwards("alarm", &mut |key, _| {
+            is_raised |= Alarm::decode(key).is_ok_and(|alarm| alarm.kind == ALARM_CORRUPT);
+            Ok(true)
+        })?;
+        Ok(is_raised)
     }
 
     /// Returns the names of the users, and those of the roles.

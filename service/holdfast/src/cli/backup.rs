@@ -17,7 +17,7 @@ use holdfast_cli::run::runtime;
 use holdfast_cli::target::ClientTarget;
 use holdfast_core::NodeId;
 use holdfast_core::domain::Table;
-use holdfast_node::backup::{BackupError, BackupItem, BackupSummary, Manifest, RestoreError, Unpacker, read};
+use holdfast_node::backup::{BackupError, BackupItem, BackupSummary, Manifest, RestoreError, Unpacker};
 use holdfast_runtime::exit::{ExitReason, Fatal};
 use serde::Serialize;
 
@@ -231,8 +231,19 @@ fn verify(args: &VerifyArgs) -> Result<(), Fatal> {
     let from = identities.decode(&mut stored).map_err(unreadable)?;
     let mut progress = ByteProgress::start();
     let on_progress = |bytes| progress.update("checked", bytes, size.map(|size| size.saturating_sub(bytes)));
-    let summary = read::<RestoreError>(from, on_progress, |_| Ok(())).map_err(unusable)?;
+    let verified = holdfast_node::backup::verify(from, on_progress).map_err(unusable)?;
     drop(progress);
+    if let Some(etcd) = &verified.etcd {
+        let text = format!(
+            "revision  {} of an etcd snapshot\nsize      {} bytes\nsha256    {}\n{}",
+            etcd.revision,
+            stored.checksum.size(),
+            stored.checksum.sha256(),
+            restore::describe_etcd(etcd),
+        );
+        output::bytes(text.as_bytes())?;
+    }
+    let Some(summary) = verified.backup else { return Ok(()) };
     output::bytes(describe(&summary, &stored.checksum).as_bytes())?;
     summary.manifest.check_readable().map_err(|fault| unusable(fault.into()))
 }

@@ -26,10 +26,10 @@ const MIN_REVISION_MAX: u64 = 8_000_000_000_000_000;
 #[command(after_help = "Examples:
   holdfast restore nightly.backup --data-dir /var/lib/holdfast
   holdfast restore nightly.backup --data-dir /var/lib/holdfast --force --name n1
-  holdfast restore etcd-snapshot.db --data-dir /var/lib/holdfast
+  holdfast restore etcd-snapshot.db --data-dir /var/lib/holdfast --move
   holdfast restore s3://backups/nightly.backup --identity-file key.txt --data-dir data")]
 pub(super) struct RestoreArgs {
-    /// Backup or etcd snapshot: a file, an s3:// URL, or - for standard input. A pipe is first copied to TMPDIR
+    /// Backup or etcd snapshot, which may be gzipped: a file, an s3:// URL, or - for standard input. A pipe is first copied to TMPDIR
     #[arg(value_name = "FILE")]
     file: PathBuf,
     /// Data directory to create for the first node of the new cluster
@@ -43,6 +43,11 @@ pub(super) struct RestoreArgs {
     /// last revision you know of
     #[arg(long, value_name = "REV", value_parser = min_revision)]
     min_revision: Option<u64>,
+    /// Continue a million above the file's revision, for clients that cannot handle large ones.
+    /// Use it only if the source's clients stopped before the file was made, and only once:
+    /// otherwise fencing tokens can repeat
+    #[arg(long = "move")]
+    is_move: bool,
     /// Name that the node will be started with [default: the name given at its first start]
     #[arg(long)]
     name: Option<String>,
@@ -68,7 +73,7 @@ fn min_revision(text: &str) -> Result<u64, String> {
 /// # Errors
 /// [`Fatal`] with the cause. Nothing has then been changed.
 pub(super) fn run(args: RestoreArgs) -> Result<(), Fatal> {
-    let RestoreArgs { file, data_dir, force, min_revision, name, etcd_namespace, source } = args;
+    let RestoreArgs { file, data_dir, force, min_revision, is_move, name, etcd_namespace, source } = args;
     if let Some(name) = &name {
         check_name(name).map_err(|error| Fatal::new(ExitReason::Usage, error.to_string()))?;
     }
@@ -87,6 +92,7 @@ pub(super) fn run(args: RestoreArgs) -> Result<(), Fatal> {
         data_dir: &data_dir,
         replace: force,
         revision_min,
+        is_move,
         name,
         etcd_namespace,
     };
@@ -172,15 +178,25 @@ fn describe(restored: &Restoration, request: &RestoreRequest<'_>) -> String {
             "restored revision {} of cluster {}, taken at {}\n",
             of.revision, of.cluster_id, of.made_at
         ),
-        (_, Some(etcd)) => describe_etcd(etcd, namespace),
+        (_, Some(etcd)) => format!(
+            "restored revision {} of an etcd snapshot into namespace {namespace}\n{}",
+            etcd.revision,
+            describe_etcd(etcd)
+        ),
         _ => format!("{dir} was already restored from this backup and never started; nothing was changed\n"),
     };
     // Another restored cluster may have issued higher revisions since then.
     let since =
         if *earlier { " that restore; if another cluster was restored since then, use --force" } else { "" };
+    text.push_str(&format!("cluster   {cluster_id}, new, with node {node_id} as its only member\n"));
+    let (above, alternative) = if request.is_move {
+        ("the source, which must issue no more".to_owned(), "without --move it comes from the clock")
+    } else {
+        let alternative = "if the source has stopped for good, --move continues just above it";
+        (format!("every revision and fencing token issued before{since}"), alternative)
+    };
     text.push_str(&format!(
-        "cluster   {cluster_id}, new, with node {node_id} as its only member\n\
-         revision  {revision}: above every revision and fencing token issued before{since}\n"
+        "revision  {revision}: above {above}\n          --min-revision chooses a higher one; {alternative}\n"
     ));
     let flags = if backup.is_some() {
         text.push_str("ended     all sessions, with their claims and ephemeral keys\n");
@@ -190,7 +206,7 @@ fn describe(restored: &Restoration, request: &RestoreRequest<'_>) -> String {
     };
     text.extend(policy.as_deref().map(describe_policy));
     if let Some(kept) = kept {
-        text.push_str(&format!("kept      {} (the previous data)\n", kept.display()));
+        text.push_str(&format!("kept      {} (the previous data)\n          an erase does not reach it; delete it when it is no longer needed\n", kept.display()));
     }
     text.push_str(&format!(
         "next      start the node: holdfast serve --data-dir {dir}{flags}\n          \
@@ -199,10 +215,9 @@ fn describe(restored: &Restoration, request: &RestoreRequest<'_>) -> String {
     text
 }
 
-fn describe_etcd(etcd: &EtcdSummary, namespace: &NamespaceName) -> String {
-    let EtcdSummary { revision, keys, leases, orphans, users, roles, .. } = etcd;
-    let mut text = format!("restored revision {revision} of an etcd snapshot into namespace {namespace}\n");
-    text.push_str(&format!("keys      {keys}, without their earlier versions\n"));
+pub(super) fn describe_etcd(etcd: &EtcdSummary) -> String {
+    let EtcdSummary { keys, leases, orphans, users, roles, .. } = etcd;
+    let mut text = format!("keys      {keys}, without their earlier versions\n");
     text.push_str(&format!("leases    {leases}, whose TTLs start again with the node\n"));
     if 0 < *orphans {
         text.push_str(&format!(
@@ -214,6 +229,7 @@ fn describe_etcd(etcd: &EtcdSummary, namespace: &NamespaceName) -> String {
     {
         text.push_str(&format!("left out  the {kind} {names:?}; replace them with `holdfast access`\n"));
     }
+    text.extend(etcd.warnings().iter().map(|warning| format!("warning   {warning}\n")));
     text
 }
 

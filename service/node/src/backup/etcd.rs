@@ -11,8 +11,12 @@ use holdfast_etcd_wire::KeyValue;
 use holdfast_etcd_wire::snapshot::{self, Snapshot};
 use holdfast_raft::EtcdImport;
 
+use crate::config::etcd::{WRITE_BYTES, WRITE_BYTES_DEFAULT};
+
 /// The largest value that is imported: the largest request that etcd recommends. It fits a part of a backup.
 const VALUE_BYTES_MAX: usize = 10 << 20;
+/// More than a transaction usually adds to the key and the value that it writes.
+const REQUEST_OVERHEAD_BYTES: usize = 1 << 10;
 
 /// The imported and the omitted contents of an etcd snapshot.
 #[derive(Debug, Default)]
@@ -26,13 +30,45 @@ pub struct EtcdSummary {
     pub orphans: u64,
     pub users: Vec<String>,
     pub roles: Vec<String>,
+    /// The size of the largest key together with its value, and the start of that key as text.
+    pub largest: (usize, String),
+    /// Whether etcd had found that the data of a member differs from that of the others.
+    pub has_corrupt_alarm: bool,
+}
+
+impl EtcdSummary {
+    /// Returns what an administrator must know before clients use the restored keys.
+    pub fn warnings(&self) -> Vec<String> {
+        let mut warnings = Vec::new();
+        let (bytes, key) = &self.largest;
+        let request_bytes = bytes + REQUEST_OVERHEAD_BYTES;
+        let highest = *WRITE_BYTES.end();
+        if highest < request_bytes {
+            warnings.push(format!(
+                "the largest key, {key}, has {bytes} bytes; clients can read, shrink and delete it, but not write it again, \
+                 because --etcd-max-request-bytes is at most {highest}"
+            ));
+        } else if WRITE_BYTES_DEFAULT < request_bytes {
+            warnings.push(format!(
+                "the largest key, {key}, has {bytes} bytes; so that clients can write it again, start the nodes with \
+                 --etcd-max-request-bytes {highest}"
+            ));
+        }
+        if self.has_corrupt_alarm {
+            warnings.push(
+                "etcd had raised the alarm CORRUPT, so these keys may be wrong; compare `etcdctl endpoint hashkv --cluster`, and \
+                 take the snapshot from a member that agrees with the others"
+                    .to_owned(),
+            );
+        }
+        warnings
+    }
 }
 
 /// Returns whether a file is a bbolt database, and a reader of all of it.
-pub(super) fn detect(mut file: impl Read) -> io::Result<(bool, impl Read)> {
-    let mut start = Vec::new();
-    file.by_ref().take(snapshot::MAGIC_END as u64).read_to_end(&mut start)?;
-    Ok((snapshot::has_magic(&start), io::Cursor::new(start).chain(file)))
+pub(super) fn detect(file: impl Read) -> io::Result<(bool, impl Read)> {
+    let (start, file) = super::compression::peek(file, snapshot::MAGIC_END)?;
+    Ok((snapshot::has_magic(&start), file))
 }
 
 /// Loads a snapshot. `begin` receives the TTL in milliseconds of each lease.
@@ -40,24 +76,39 @@ pub(super) fn import<'s>(
     snapshot: Snapshot,
     begin: impl FnOnce(&BTreeMap<i64, u64>) -> io::Result<EtcdImport<'s>>,
 ) -> io::Result<EtcdSummary> {
-    let leases: BTreeMap<_, _> = snapshot
-        .leases()?
-        .into_iter()
-        .map(|(id, ttl)| (id, ttl.clamp(1, 9_000_000_000).unsigned_abs() * 1_000))
-        .collect();
-    let (newest, [users, roles]) = (snapshot.revision()?, snapshot.users_and_roles()?);
+    let leases = leases_of(&snapshot)?;
+    let mut import = begin(&leases)?;
+    let summary = read_keys(&snapshot, &leases, |item| import.add(item))?;
+    // Sorting needs the disk space of this copy.
+    drop(snapshot);
+    import.finish().map(|()| summary)
+}
+
+pub(super) fn leases_of(snapshot: &Snapshot) -> io::Result<BTreeMap<i64, u64>> {
+    let in_ms = |(id, ttl): (i64, i64)| (id, ttl.clamp(1, 9_000_000_000).unsigned_abs() * 1_000);
+    Ok(snapshot.leases()?.into_iter().map(in_ms).collect())
+}
+
+/// Checks and visits the keys of a snapshot.
+pub(super) fn read_keys(
+    snapshot: &Snapshot,
+    leases: &BTreeMap<i64, u64>,
+    mut visit: impl FnMut(ConfigItem) -> io::Result<()>,
+) -> io::Result<EtcdSummary> {
+    let newest = snapshot.revision()?;
+    let [users, roles] = snapshot.users_and_roles()?;
     let mut summary = EtcdSummary {
         revision: newest.unsigned_abs(),
         leases: leases.len(),
         users,
         roles,
+        has_corrupt_alarm: snapshot.has_corrupt_alarm()?,
         ..EtcdSummary::default()
     };
-    let (mut import, mut attached) = (begin(&leases)?, BTreeMap::<i64, u64>::new());
+    let mut attached = BTreeMap::<i64, u64>::new();
     snapshot.each_key(|KeyValue { key, create_revision, mod_revision, version, value, lease }| {
-        let refused = |why: String| {
-            io::Error::other(format!("the key \"{}\" {why}", key[..key.len().min(100)].escape_ascii()))
-        };
+        let name = || format!("\"{}\"", key[..key.len().min(100)].escape_ascii());
+        let refused = |why: String| io::Error::other(format!("the key {} {why}", name()));
         if ![2, create_revision, mod_revision, newest].is_sorted() || version < 1 {
             return Err(refused("has invalid revisions".to_owned()));
         }
@@ -72,7 +123,10 @@ pub(super) fn import<'s>(
         }
         summary.keys += 1;
         summary.orphans += u64::from(lease != 0 && !has_lease);
-        import.add(ConfigItem {
+        if summary.largest.0 < key.len() + value.len() {
+            summary.largest = (key.len() + value.len(), name());
+        }
+        visit(ConfigItem {
             key: ConfigKey::from_bytes(&key)
                 .map_err(|_| refused(format!("is longer than {ANY_KEY_BYTES_MAX} bytes")))?,
             value,
@@ -84,9 +138,7 @@ pub(super) fn import<'s>(
             managed_by: String::new(),
         })
     })?;
-    // Sorting needs the disk space of this copy.
-    drop(snapshot);
-    import.finish().map(|()| summary)
+    Ok(summary)
 }
 
 /// Writes the snapshot of a namespace; see [`snapshot::write`] for `out`. It leaves out the keys of sessions that are not

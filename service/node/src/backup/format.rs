@@ -28,8 +28,8 @@ pub const FORMAT: u32 = 1;
 pub(super) const FIRST_LINE: &[u8] = b"holdfast backup\n";
 /// The size of a part's header.
 pub(super) const HEADER_BYTES: usize = 13;
-/// The largest body that is read. A part of rows, even with its last row, is far smaller.
-pub(super) const BODY_BYTES_MAX: usize = 16 << 20;
+/// The largest body that is read. A part of rows, even with its last row, is smaller.
+pub(super) const BODY_BYTES_MAX: usize = 24 << 20;
 
 /// The type of a part.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

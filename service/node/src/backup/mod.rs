@@ -8,6 +8,7 @@
 //! A backup holds the state's rows, not its database files, so it does not depend on the storage engine. Taking a
 //! backup verifies every byte, and a restore does so before it changes anything.
 
+mod compression;
 pub(crate) mod etcd;
 mod format;
 #[cfg(test)]
@@ -17,9 +18,11 @@ mod restore;
 #[cfg(test)]
 mod restore_test;
 mod unpack;
+mod verify;
 
 pub use etcd::EtcdSummary;
 pub use format::{FORMAT, Manifest, hex};
 pub use pack::Packer;
 pub use restore::{Restoration, RestoreError, RestoreRequest, RestoreStage, restore};
 pub use unpack::{BackupError, BackupItem, BackupSummary, Unpacker, read};
+pub use verify::{Verified, verify};

@@ -20,6 +20,7 @@ use holdfast_storage::sticky_error::StorageError;
 use jiff::Timestamp;
 use sha2::{Digest, Sha256};
 
+use crate::backup::compression::decompress;
 use crate::backup::etcd::{self, EtcdSummary};
 use crate::backup::unpack::{BackupError, BackupItem, BackupSummary, read};
 
@@ -28,6 +29,9 @@ const YEAR_2025_MS: i64 = 1_735_689_600_000;
 
 /// The highest revision at which a restored cluster starts. The 2^48 that remain last nine years at a million a second.
 const FIRST_REVISION_MAX: u64 = (1 << 53) - (1 << 48);
+
+/// The revisions that a move skips. After its clients have stopped, the source still takes some as their leases expire.
+const REVISIONS_OF_MOVE: u64 = 1_000_000;
 
 /// The parameters of a restore.
 pub struct RestoreRequest<'a> {
@@ -39,6 +43,8 @@ pub struct RestoreRequest<'a> {
     pub replace: bool,
     /// The lower bound of the first revision.
     pub revision_min: Revision,
+    /// Whether the source has stopped for good at the revision of the backup, so that the new cluster can continue from there.
+    pub is_move: bool,
     /// The name of its node; without one, that of its first start.
     pub name: Option<String>,
     /// The namespace for the keys of an etcd snapshot.
@@ -122,12 +128,12 @@ pub fn restore(
     mut progress: impl FnMut(RestoreStage, u64),
 ) -> Result<Restoration, RestoreError> {
     let checking = |bytes| progress(RestoreStage::Checking, bytes);
-    let (checksum, backup) = match etcd::detect((request.open)()?)? {
+    let (checksum, backup) = match etcd::detect(decompress((request.open)()?)?)? {
         (true, file) => (request.identify(snapshot::copy_verified(file, io::sink(), checking)?), None),
         (false, file) => {
             let backup = read::<RestoreError>(file, checking, |_| Ok(()))?;
             backup.manifest.check_readable()?;
-            (backup.sha256, Some(backup))
+            (request.with_kind(backup.sha256), Some(backup))
         }
     };
     let new = match NewDirectory::begin(request.data_dir, request.replace)? {
@@ -151,16 +157,18 @@ pub fn restore(
     let state = StateDb::open(&new.state_dir())?;
     let cluster_id = format!("{:032x}", rand::random::<u128>());
     let identity = NodeIdentity::new_bootstrap_node(request.name.clone(), &cluster_id);
+    let taken = backup.as_ref().and_then(|backup| backup.manifest.made_at.parse().ok());
     let lineage = |last| {
         Ok::<_, RestoreError>(Lineage {
             cluster_id: cluster_id.clone(),
             // 53 bits, so that a client that reads it as a number reads it exactly.
             history_id: rand::random::<u64>() >> 11,
-            revision: request.first_revision(last)?,
+            revision: request.first_revision(last, taken)?,
             member: identity.node_id,
         })
     };
-    let (file, copying) = ((request.open)()?, |bytes| progress(RestoreStage::Copying, bytes));
+    let file = decompress((request.open)()?)?;
+    let copying = |bytes| progress(RestoreStage::Copying, bytes);
     let (revision, etcd) = if let Some(backup) = &backup {
         let copied = read::<RestoreError>(file, copying, |piece| match piece {
             BackupItem::Manifest(_) => Ok(()),
@@ -206,7 +214,14 @@ pub fn restore(
 impl RestoreRequest<'_> {
     /// Returns the checksum of an etcd snapshot together with its namespace.
     fn identify(&self, snapshot: [u8; 32]) -> [u8; 32] {
-        Sha256::new_with_prefix(snapshot).chain_update(self.etcd_namespace.as_str()).finalize().into()
+        self.with_kind(
+            Sha256::new_with_prefix(snapshot).chain_update(self.etcd_namespace.as_str()).finalize().into(),
+        )
+    }
+
+    /// Gives a move another checksum than a restore of the same file, so that neither counts as a retry of the other.
+    fn with_kind(&self, checksum: [u8; 32]) -> [u8; 32] {
+        if self.is_move { Sha256::digest(checksum).into() } else { checksum }
     }
 
     /// Whether a directory already holds the result of this request, which may be a retry.
@@ -217,14 +232,21 @@ impl RestoreRequest<'_> {
     }
 
     /// Returns the first revision of a cluster restored from a backup at revision `backup`.
-    fn first_revision(&self, backup: Revision) -> Result<Revision, RestoreError> {
+    fn first_revision(&self, backup: Revision, taken: Option<Timestamp>) -> Result<Revision, RestoreError> {
         if seeded_bugs::active(SeededBug::RestoreKeepsRevision) {
             return Ok(backup);
         }
-        let since_2025_ms = Timestamp::now().as_millisecond() - YEAR_2025_MS;
         // A clock before 2025 has no effect.
-        let since_2025_ms = u64::try_from(since_2025_ms).unwrap_or(0);
-        let first = Revision::of_restore(backup, since_2025_ms, self.revision_min).unwrap_or(Revision::MAX);
+        let since_2025_ms =
+            |time: Timestamp| u64::try_from(time.as_millisecond() - YEAR_2025_MS).unwrap_or(0);
+        let now_ms = since_2025_ms(Timestamp::now());
+        let first = if self.is_move {
+            Revision::new(backup.as_u64() + REVISIONS_OF_MOVE).max(self.revision_min)
+        } else {
+            let ahead = Revision::of_restore_ahead(backup, taken.map_or(now_ms, since_2025_ms), now_ms);
+            let at_least = ahead.unwrap_or_default().max(self.revision_min);
+            Revision::of_restore(backup, now_ms, at_least).unwrap_or(Revision::MAX)
+        };
         if FIRST_REVISION_MAX < first.as_u64() { Err(RestoreError::Exhausted(first)) } else { Ok(first) }
     }
 }

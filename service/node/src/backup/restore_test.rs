@@ -75,6 +75,7 @@ impl RestorePaths {
     fn request(&self) -> RestoreRequest<'_> {
         let (open, data_dir) = (&*self.open, self.data_dir.as_path());
         RestoreRequest {
+            is_move: false,
             open,
             data_dir,
             replace: false,

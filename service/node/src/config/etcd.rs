@@ -16,9 +16,9 @@ const URL_BYTES_MAX: usize = 300;
 /// The settings for the longest list of a transaction. One entry applies it.
 const TXN_OPS: RangeInclusive<usize> = 1..=10_000;
 /// The settings for the largest write. Its log entry must fit a frame of the peer protocol.
-const WRITE_BYTES: RangeInclusive<usize> = 1_024..=3 << 20;
+pub(crate) const WRITE_BYTES: RangeInclusive<usize> = 1_024..=3 << 20;
 /// The default of etcd.
-const WRITE_BYTES_DEFAULT: usize = 1_536 << 10;
+pub(crate) const WRITE_BYTES_DEFAULT: usize = 1_536 << 10;
 
 /// The flags of the etcd API.
 #[derive(Debug, Clone, Default, Args)]

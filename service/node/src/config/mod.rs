@@ -8,7 +8,7 @@
 mod access;
 mod args;
 mod bootstrap;
-mod etcd;
+pub(crate) mod etcd;
 mod file;
 mod node;
 mod raft;

@@ -6,8 +6,8 @@ use std::path::Path;
 use anyhow::{Context, Result, ensure};
 use futures_util::future::try_join_all;
 use holdfast_etcd_wire::{
-    DeleteRangeRequest, Empty, KeyValue, LeaseId, PutRequest, RangeRequest, RangeResponse, RequestOp,
-    TxnRequest,
+    DeleteRangeRequest, Empty, KeyValue, LeaseId, PutRequest, RangeRequest, RangeResponse,
+    RequestOp, TxnRequest,
 };
 use holdfast_tests::harness::{Binary, Cluster, GrpcClient, Node, NodeOptions, Scratch, Shell, soak};
 use sha2::{Digest, Sha256};
@@ -134,6 +134,30 @@ async fn keys_and_leases_move_from_etcd_and_back() -> Result<()> {
 }
 
 #[tokio::test]
+async fn a_gzipped_snapshot_is_verified_and_moved_with_its_warnings() -> Result<()> {
+    let scratch = Scratch::new()?;
+    let shell = Shell::without_endpoint()?;
+    let (_process, address) = start_etcd(&scratch).await?;
+    let etcd = GrpcClient::plain(address)?;
+    let last = put(&etcd, "large", vec![7; (3 << 19) - 100], 0).await?;
+    let alarm = serde_json::json!({ "action": "ACTIVATE", "memberID": 1, "alarm": "CORRUPT" });
+    let url = format!("http://{address}/v3/maintenance/alarm");
+    holdfast_tests::harness::http_client().post(url).json(&alarm).send().await?.error_for_status()?;
+    let file = scratch.path().join("snapshot.db");
+    save(address, &file).await?;
+    ensure!(Command::new("gzip").arg(&file).status().await?.success());
+
+    let file = format!("{}.gz", file.display());
+    let data = scratch.path().join("data").display().to_string();
+    let moved = shell.text(&["restore", &file, "--move", "--data-dir", &data])?;
+    ensure!(moved.contains(&format!("revision  {}:", last + 1_000_000)), "{moved}");
+    for report in [moved, shell.text(&["backup", "verify", &file])?] {
+        ensure!(report.contains("--etcd-max-request-bytes") && report.contains("CORRUPT"), "{report}");
+    }
+    Ok(())
+}
+
+#[tokio::test]
 async fn a_damaged_snapshot_is_rejected_and_leaves_nothing() -> Result<()> {
     let (scratch, shell) = (Scratch::new()?, Shell::without_endpoint()?);
     let (_process, address) = start_etcd(&scratch).await?;
@@ -149,6 +173,7 @@ async fn a_damaged_snapshot_is_rejected_and_leaves_nothing() -> Result<()> {
         (whole[..10_000].to_vec(), "truncated"),
         (whole[..whole.len() - 32].to_vec(), "use the file of `etcdctl snapshot save`"),
         (sealed(&whole[..8_192]), "cannot read page"),
+        ([b"\x28\xb5\x2f\xfd", &whole[..]].concat(), "zstd -dc"),
         (whole.clone(), "longer than 4096 bytes"),
     ] {
         std::fs::write(&file, bytes)?;
