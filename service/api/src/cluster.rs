@@ -192,7 +192,8 @@ pub struct MemberProblem {
     /// Node id of the member.
     pub id: NodeId,
     /// `disk`, `apply`, `commit` or `replication` for a stalled member; `certificate` for a failed TLS
-    /// handshake; `clock` for a clock that differs from the responding node's. Later versions may add causes.
+    /// handshake; `clock` for a clock that differs from the responding node's, and `settings` for a flag that does;
+    /// `etcd` or `zookeeper` for a port that serves no client. Later versions may add causes.
     pub cause: String,
     /// Human-readable description that follows the member's name.
     pub detail: String,

@@ -20,7 +20,7 @@ struct HealthOutput {
     /// `healthy`, `degraded` or `unavailable`.
     status: &'static str,
     problems: Vec<String>,
-    /// Differences between clocks, which do not change the status.
+    /// Differences between clocks or flags, which do not change the status.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<String>,
 }
@@ -57,15 +57,16 @@ pub(crate) async fn run(cluster: &ClusterClient, format: Format) -> Result<(), F
     outcome.and(printed)
 }
 
-/// Returns the problems that one node reports, and separately those of clocks.
+/// Returns the problems that one node reports, and separately those that are only warnings.
 fn describe(health: &ClusterHealth) -> (Vec<String>, Vec<String>) {
     let view = &health.status.cluster;
     let line = |MemberProblem { id, detail, .. }: &MemberProblem| {
         let name = view.members.iter().find(|member| member.id == *id).map_or("node", |member| &member.name);
         format!("{name} ({id}) {detail} (reported by {})", view.name)
     };
-    let lines = |of_clocks: bool| {
-        health.problems.iter().filter(|problem| (problem.cause == "clock") == of_clocks).map(line).collect()
+    let is_warning = |problem: &MemberProblem| matches!(&*problem.cause, "clock" | "settings");
+    let lines = |of_warnings: bool| {
+        health.problems.iter().filter(|problem| is_warning(problem) == of_warnings).map(line).collect()
     };
     (lines(false), lines(true))
 }

@@ -3,6 +3,8 @@
 //! It walks the source twice. The first walk finds what cannot be imported before anything is changed, and the second must
 //! see the same znodes.
 
+mod source;
+
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -12,11 +14,13 @@ use holdfast_api::config::{Znode, ZnodeImport};
 use holdfast_api::query::ReadQuery;
 use holdfast_runtime::exit::{ExitReason, Fatal};
 use holdfast_types::limits::{
-    ANY_KEY_BYTES_MAX, ZNODE_ACL_MAX, ZNODE_ID_BYTES_MAX, ZOOKEEPER_FRAME_BYTES_MAX,
+    ANY_KEY_BYTES_MAX, ZNODE_ACL_MAX, ZNODE_ID_BYTES_MAX, ZOOKEEPER_FRAME_BYTES_DEFAULT,
+    ZOOKEEPER_FRAME_BYTES_MAX,
 };
-use holdfast_zookeeper_wire::{Acl, Client, Code, ConnectRequest, Op, Request, Response, Stat};
+use holdfast_zookeeper_wire::{Acl, Code, ConnectRequest, Op, Request, Response, Stat};
 use serde::Serialize;
 
+use self::source::{Client, SourceTls};
 use crate::output;
 use crate::progress::ProgressLine;
 use crate::target::ClientTarget;
@@ -43,15 +47,18 @@ enum Command {
     /// import has finished, the tree accepts no sessions, and the import can be run again.
     #[command(after_help = "Examples:
   holdfast zookeeper import zk-0.zk:2181 --dry-run
-  holdfast zookeeper import zk-0.zk:2181 --digest-file super.txt")]
+  holdfast zookeeper import zk-0.zk:2181 --digest-file super.txt
+  holdfast zookeeper import zk-0.zk:2281 --source-ca-file ca.crt --source-cert-file tls.crt --source-key-file tls.key")]
     Import(ImportArgs),
 }
 
 #[derive(Debug, Args)]
 struct ImportArgs {
-    /// One server of the source, on its port without TLS
+    /// One server of the source
     #[arg(value_name = "HOST:PORT")]
     source: String,
+    #[command(flatten)]
+    tls: SourceTls,
     /// File with one `user:password` on each line, which together may read every znode and its ACL
     #[arg(long, value_name = "FILE")]
     digest_file: Option<PathBuf>,
@@ -68,6 +75,8 @@ struct Summary {
     znodes: u64,
     bytes: usize,
     ephemeral_skipped: u64,
+    /// The size of the largest znode, with its path and ACL.
+    largest_bytes: usize,
     #[serde(skip)]
     hash: DefaultHasher,
 }
@@ -83,12 +92,22 @@ pub async fn run(
         Box::pin(args.copy(&mut source, &found, target)).await?;
     }
     drop(args.ask(source.call(Request::new(Op::CloseSession, ""))).await);
-    output::result(target.output, &found, |Summary { znodes, bytes, ephemeral_skipped, .. }| {
-        let done = if args.dry_run { "would import" } else { "imported" };
-        output::line(&format!(
-            "{done} {znodes} znodes with {bytes} bytes of data; ephemeral znodes left out: {ephemeral_skipped}"
-        ))
-    })
+    output::result(
+        target.output,
+        &found,
+        |Summary { znodes, bytes, ephemeral_skipped, largest_bytes, .. }| {
+            let done = if args.dry_run { "would import" } else { "imported" };
+            output::line(&format!(
+                "{done} {znodes} znodes with {bytes} bytes of data; ephemeral znodes left out: {ephemeral_skipped}"
+            ))?;
+            if ZOOKEEPER_FRAME_BYTES_DEFAULT < *largest_bytes {
+                output::line(&format!(
+                    "the largest has {largest_bytes} bytes; to write it again, the nodes need at least that as --zookeeper-max-request-bytes"
+                ))?;
+            }
+            Ok(())
+        },
+    )
 }
 
 fn changed() -> Fatal {
@@ -127,7 +146,8 @@ impl ImportArgs {
         if !digests.iter().all(|line| line.contains(':')) {
             return Err(usage("each line of --digest-file must be user:password"));
         }
-        let mut source = self.ask(Client::connect(&self.source, ConnectRequest::new(40_000))).await?;
+        let connecting = self.tls.connect(&self.source, ConnectRequest::new(40_000))?;
+        let mut source = self.ask(connecting).await?;
         // Outer spaces may or may not belong to it, and a wrong credential does no harm.
         for digest in digests.into_iter().flat_map(|line| [line, line.trim()]) {
             self.ask(source.run(Request::digest(digest.to_owned()))).await?;
@@ -199,7 +219,7 @@ impl ImportArgs {
                     Code::NO_NODE => return Err(changed()),
                     Code(code) => {
                         let why = format!(
-                            "cannot read {path:?} (ZooKeeper error {code}); give credentials with --digest-file"
+                            "cannot read {path:?} (ZooKeeper error {code}); give credentials with --digest-file or --source-cert-file"
                         );
                         return Err(Fatal::new(ExitReason::Denied, why));
                     }
@@ -218,6 +238,7 @@ impl ImportArgs {
                 })?;
                 (summary.znodes, summary.bytes) = (summary.znodes + 1, summary.bytes + bytes);
                 let size = bytes + path.len() + Acl::bytes(&acl);
+                summary.largest_bytes = summary.largest_bytes.max(size);
                 visit(znode(path, node, &acl), size).await?;
             }
             if let Some(progress) = &mut progress {

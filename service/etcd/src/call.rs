@@ -11,8 +11,8 @@ use holdfast_etcd_wire::{AuthenticateRequest, ResponseHeader};
 use holdfast_node::auth::{Authenticated, Credentials};
 use holdfast_node::metrics::RequestLabels;
 use holdfast_node::service::{
-    Account, Allowance, AllowanceKind, Caller, Demand, Limit, Permit, Priority, SMALL_BYTES_MAX, Service,
-    ServiceError,
+    Account, Allowance, AllowanceKind, Api, Caller, Demand, Limit, Permit, Priority, SMALL_BYTES_MAX,
+    Service, ServiceError,
 };
 use http::header::{AUTHORIZATION, CONTENT_TYPE, ORIGIN};
 use http::{HeaderMap, Request};
@@ -287,6 +287,9 @@ fn check_available(service: &Service, connection: &Connection, headers: &HeaderM
     }
     if !service.is_etcd_ready() {
         return Err(if service.has_leader() { Status::NOT_CAPABLE } else { Status::NO_LEADER });
+    }
+    if let Some(Err(reason)) = service.agreement(Api::Etcd) {
+        return Err(Status::new(Code::Unavailable, format!("this member serves no etcd clients: {reason}")));
     }
     Ok(requires_leader)
 }

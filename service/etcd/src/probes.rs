@@ -28,6 +28,7 @@ pub(crate) fn http(service: &Service, uri: &Uri) -> Option<Response> {
             .unready_reasons()
             .pop()
             .or_else(|| (!service.is_etcd_ready()).then(|| "the etcd API is not available yet".to_owned()))
+            .or_else(|| service.agreement(holdfast_node::service::Api::Etcd)?.err())
     };
     let mut checks = match (probe, only) {
         ("version", "") => {

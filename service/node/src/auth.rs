@@ -11,6 +11,7 @@ mod jwks;
 mod jwt;
 mod key_sync;
 mod rounds;
+mod session_password;
 mod verify;
 
 use std::collections::BTreeMap;
@@ -34,6 +35,7 @@ pub use self::fetch::check_issuer;
 pub use self::key_sync::KubernetesKeys;
 use self::key_sync::SourceState;
 use self::rounds::Rounds;
+pub use self::session_password::SessionPassword;
 use self::verify::JwtCache;
 
 /// What a request presents.

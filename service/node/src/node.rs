@@ -33,7 +33,7 @@ use crate::gossip::{self, Gossiper};
 use crate::leases::Leases;
 use crate::metrics::{ActivityMetrics, Metrics};
 use crate::ready::silence_max;
-use crate::service::{DenialLog, Forwarder, OwnWrites, Service};
+use crate::service::{Apis, DenialLog, Forwarder, OwnWrites, Service};
 use crate::waits::Waits;
 use crate::watch::{Feed, TreeFeed};
 
@@ -158,6 +158,7 @@ impl Node {
             backups: crate::service::BackupPermits::default(),
             forwarder: Forwarder::default(),
             etcd_writes: OwnWrites::default(),
+            apis: Apis::default(),
             validators: Default::default(),
             consumers: Default::default(),
             release_waiters: Default::default(),
@@ -436,6 +437,7 @@ fn start_background_tasks(service: &Arc<Service>, loops: &mut JoinSet<()>) {
     loops.spawn(initialize_store(handle.clone(), Arc::clone(service)));
     loops.spawn(Arc::clone(service).raise_level_for_policy());
     loops.spawn(Arc::clone(service).fetch_keys());
+    loops.spawn(Arc::clone(service).compare_settings());
     loops.spawn(Arc::clone(service).advertise_etcd());
     loops.spawn(Arc::clone(service).create_tree());
     loops.spawn(Arc::clone(service).delete_containers());

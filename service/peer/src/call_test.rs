@@ -11,8 +11,8 @@ use crate::frame::FrameType;
 use crate::test_support::{ECHO, NEVER, PANIC, TIMEOUT, TestNode, WAIT, accept, id, pool, receive};
 use crate::{
     CALL_BYTES_MAX, CALLS_IN_FLIGHT_MAX, CallChannel, CallError, Channel, ChannelMetrics, DialError,
-    FrameError, HandshakeRejection, IN_FLIGHT_BYTES_MAX, NoResponse, NotSent, Peer, PeerIdentity,
-    PeerMetrics, PeerPool, PendingCall, RejectionReason, SOFTWARE,
+    FrameError, HandshakeRejection, NoResponse, NotSent, Peer, PeerIdentity, PeerMetrics, PeerPool,
+    PendingCall, RejectionReason, SOFTWARE,
 };
 
 async fn echo(peer: &Peer, channel: CallChannel) -> Result<Bytes, CallError> {
@@ -140,9 +140,7 @@ async fn the_window_is_bounded_in_bytes_too() {
     let (pool, _) = pool(id(1));
     let peer = pool.peer(id(2), &node.address.to_string());
     let large = Bytes::from(vec![7; CALL_BYTES_MAX]);
-    let calls: Vec<_> = (0..IN_FLIGHT_BYTES_MAX / CALL_BYTES_MAX)
-        .map(|_| start(&peer, CallChannel::Append, WAIT, large.clone()))
-        .collect();
+    let calls: Vec<_> = (0..2).map(|_| start(&peer, CallChannel::Append, WAIT, large.clone())).collect();
     let refused = peer.call(CallChannel::Append, ECHO, large.clone(), TIMEOUT).await;
     assert!(matches!(refused, Err(CallError::NotSent(NotSent::WindowFull))), "{refused:?}");
     node.service.gate.add_permits(calls.len());

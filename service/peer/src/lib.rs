@@ -55,7 +55,7 @@ pub(crate) use frame::FrameError;
 pub use frame::PROTOCOL_VERSION;
 pub use handshake::{CallChannel, Channel, HandshakeRejection, Hello, RejectionReason, SOFTWARE};
 #[cfg(test)]
-pub(crate) use limits::{CALL_BYTES_MAX, CALLS_IN_FLIGHT_MAX, IN_FLIGHT_BYTES_MAX};
+pub(crate) use limits::{CALL_BYTES_MAX, CALLS_IN_FLIGHT_MAX};
 #[cfg(test)]
 pub(crate) use metrics::ChannelMetrics;
 pub use metrics::PeerMetrics;

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-/// Maximum size of a frame after its length field. A log entry is at most 2 MiB and a batch of
-/// entries about twice that. The rest is headroom, and a larger length indicates invalid data.
-pub(super) const FRAME_BYTES_MAX: usize = 8 << 20;
+/// Maximum size of a frame after its length field: the largest log entry, and the 2 MiB of entries
+/// that may precede it in a batch. Builds without cluster level 5 accept 8 MiB, which the entries
+/// of their levels never exceed.
+pub(super) const FRAME_BYTES_MAX: usize = 20 << 20;
 
 /// The largest payload of a call: a frame without its header and its kind byte.
 pub(crate) const CALL_BYTES_MAX: usize = FRAME_BYTES_MAX - 64;
@@ -23,8 +24,8 @@ pub(super) const SOFTWARE_BYTES_MAX: usize = 128;
 /// acceptor runs at most this many at a time too.
 pub(crate) const CALLS_IN_FLIGHT_MAX: usize = 64;
 
-/// Maximum total payload of those calls. It bounds the memory held for a peer that stopped reading,
-/// and fits two of the largest frames.
+/// Maximum total payload of those calls. It bounds the memory held for a peer that stopped reading.
+/// One call counts for at most half of it, so that the largest cannot keep all others out.
 pub(crate) const IN_FLIGHT_BYTES_MAX: usize = 16 << 20;
 
 /// Size of a file chunk: large enough that headers and CRCs are negligible, and small enough to

@@ -207,7 +207,7 @@ impl RpcChannel {
         if CALL_BYTES_MAX < bytes {
             return Err(too_large);
         }
-        let share = u32::try_from(bytes).map_err(|_| too_large)?;
+        let share = u32::try_from(bytes.min(IN_FLIGHT_BYTES_MAX / 2)).map_err(|_| too_large)?;
         let full = |_| CallError::NotSent(NotSent::WindowFull);
         let window = Arc::new(WindowShare {
             _call: Arc::clone(&self.calls).try_acquire_owned().map_err(full)?,

@@ -430,7 +430,13 @@ impl Handle {
             proposal.command.inner(),
             Command::WriteBatch(_) | Command::Tree(_) | Command::Etcd(EtcdCommand::Txn { .. })
         );
-        let bytes_max = if is_batch { limits::BATCH_ENTRY_BYTES_MAX } else { limits::ENTRY_BYTES_MAX };
+        let bytes_max = if Level::HOLDS <= level && matches!(proposal.command.inner(), Command::Tree(_)) {
+            limits::TREE_ENTRY_BYTES_MAX
+        } else if is_batch {
+            limits::BATCH_ENTRY_BYTES_MAX
+        } else {
+            limits::ENTRY_BYTES_MAX
+        };
         if bytes_max < bytes.len() {
             return Err(ProposeError::TooLarge { bytes: bytes.len(), bytes_max });
         }

@@ -78,6 +78,7 @@ pub use peers::RaftPeers;
 pub use rebuild::RebuildError;
 pub use restore::{EtcdImport, begin_lineage, bootstrap_restored, revision_of, stored_policy};
 pub use start::{StartError, StartedRaft, start};
+pub use state_machine::untrimmed::UntrimmedState;
 pub use status::{Membership, Role, Status};
 pub use tables::StateReader;
 

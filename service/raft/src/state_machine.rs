@@ -9,6 +9,7 @@ mod replacement;
 mod seeded;
 #[cfg(test)]
 pub(crate) mod state_machine_test;
+pub(crate) mod untrimmed;
 mod write_back;
 
 use std::collections::BTreeSet;
@@ -240,6 +241,9 @@ impl StateMachine {
         while 0 < entries.len() {
             // The receiver is gone only during shutdown.
             let permit = self.notices.clone().reserve_owned().await.ok();
+            if entries.as_slice()[0].trims_recent(self.machine.meta().revision) {
+                self.keep_untrimmed();
+            }
             let bytes;
             if is_long {
                 let mut moved = self.hand_over();
@@ -287,7 +291,7 @@ impl StateMachine {
     /// that batch.
     fn write_batch(
         &mut self,
-        entries: &mut impl Iterator<Item = DecodedEntry>,
+        entries: &mut std::vec::IntoIter<DecodedEntry>,
         permit: Option<mpsc::OwnedPermit<Notice>>,
     ) -> io::Result<usize> {
         let begun = Instant::now();
@@ -301,6 +305,8 @@ impl StateMachine {
         let mut load = ApplyLoad::default();
         let mut background_since = None;
         while batch.bytes() < APPLY_BYTES_MAX
+            && (commands.is_empty()
+                || entries.as_slice().first().is_none_or(|next| !next.trims_recent(before)))
             && let Some(DecodedEntry { entry: (entry, responder), proposal }) = entries.next()
         {
             probe::report(|| RaftStep::Committed(probe::summary(&entry)));

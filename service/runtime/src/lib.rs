@@ -13,5 +13,6 @@ mod reload;
 pub mod scheduling;
 pub mod seeded_bugs;
 pub mod socket;
+pub mod throttle;
 pub mod tls;
 pub mod version;

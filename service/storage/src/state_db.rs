@@ -6,6 +6,7 @@
 
 mod buffer;
 mod ingest;
+mod kept;
 mod range_cache;
 mod rewrite;
 mod row_cache;
@@ -25,6 +26,7 @@ use rocksdb::{
 };
 
 use self::buffer::{Buffer, Span, Visitor};
+pub use self::kept::{KeptView, KeptViews};
 pub use self::write_behind::WriteBack;
 use self::write_behind::{Buffers, Layers};
 use crate::maintenance::{Compactions, Maintenance, remove_unfinished_tables};
@@ -424,24 +426,33 @@ impl StateView<'_> {
 
 /// The live state, which the installation of a snapshot replaces as a whole.
 #[derive(Clone)]
-pub struct StateHandle(Arc<RwLock<Arc<StateDb>>>);
+pub struct StateHandle {
+    live: Arc<RwLock<Arc<StateDb>>>,
+    kept: Arc<KeptViews>,
+}
 
 impl StateHandle {
     /// A handle of `state`.
     pub fn new(state: StateDb) -> Self {
-        Self(Arc::new(RwLock::new(Arc::new(state))))
+        Self { live: Arc::new(RwLock::new(Arc::new(state))), kept: Arc::default() }
+    }
+
+    /// Returns the earlier moments of the live state that can still be read.
+    pub const fn kept(&self) -> &Arc<KeptViews> {
+        &self.kept
     }
 
     /// Returns the live state. A caller that keeps it continues to read the old state after a replacement.
     pub fn current(&self) -> Arc<StateDb> {
-        Arc::clone(&self.0.read())
+        Arc::clone(&self.live.read())
     }
 
     /// Makes `state`, to which the data directory already points, the live one. The previous state's directory is
     /// removed when its last user drops it.
     pub fn replace(&self, state: impl Into<Arc<StateDb>>) {
         let state = state.into();
-        let before = std::mem::replace(&mut *self.0.write(), state);
+        let before = std::mem::replace(&mut *self.live.write(), state);
+        self.kept.release_through(u64::MAX);
         before.retire();
     }
 }

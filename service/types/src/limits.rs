@@ -219,7 +219,11 @@ pub const ROLLOUT_PAUSE_MS_MAX: u64 = 2_592_000_000;
 pub const SECRET_PREFIXES_MAX: usize = 256;
 
 /// A request of a ZooKeeper client.
-pub const ZOOKEEPER_FRAME_BYTES_MAX: usize = 4_000_000;
+pub const ZOOKEEPER_FRAME_BYTES_MAX: usize = 16 << 20;
+/// Its default, which is that of ZooKeeper. The Java client cannot read a larger znode unless it is configured to.
+pub const ZOOKEEPER_FRAME_BYTES_DEFAULT: usize = 1_048_575;
+/// The log entry of such a request, from cluster level 5 on.
+pub const TREE_ENTRY_BYTES_MAX: usize = 17 << 20;
 /// The operations of one multi, and the znodes of one step of an import.
 pub const ZNODE_OPS_MAX: usize = 10_000;
 /// The entries of a znode's ACL.

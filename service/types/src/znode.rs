@@ -26,6 +26,11 @@ pub struct Identity {
 }
 
 impl Identity {
+    /// The scheme whose id is the distinguished name of a certificate.
+    pub const X509: &str = "x509";
+    /// The scheme of a digest whose password is a token. Only connections have it, and no ACL does.
+    pub const TOKEN: &str = "token";
+
     #[must_use]
     pub fn new(scheme: &str, id: &str) -> Self {
         Self { scheme: scheme.to_owned(), id: id.to_owned() }
@@ -38,6 +43,7 @@ impl Identity {
             "world" => self.id == "anyone",
             "digest" => self.id.trim_end_matches(':').split(':').count() == 2,
             "holdfast" => !self.id.is_empty(),
+            Self::X509 => self.id.contains('='),
             _ => false,
         }
     }

@@ -22,6 +22,8 @@ pub struct Client<S = TcpStream> {
     pub resume: ConnectRequest,
     /// The events that have arrived.
     pub events: VecDeque<Event>,
+    /// The ping responses that the server has sent unasked.
+    pub heartbeats: usize,
     received: BytesMut,
     pending: VecDeque<(i32, Op)>,
     xid: i32,
@@ -60,7 +62,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Client<S> {
         let (mut out, events, received, pending) = Default::default();
         put_frame(&mut out, |out| resume.put(out));
         stream.write_all(&out).await?;
-        let mut client = Self { stream, resume, events, received, pending, xid: 0 };
+        let mut client = Self { stream, resume, events, heartbeats: 0, received, pending, xid: 0 };
         let frame = &mut client.frame().await?;
         client.resume.session = i32::take(frame).and_then(|_| Session::take(frame)).map_err(malformed)?;
         if client.resume.session.timeout_ms <= 0 {
@@ -125,6 +127,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Client<S> {
         }
         // Pings have an order of their own.
         let next = self.pending.iter().position(|(sent, _)| (*sent == PING_XID) == (xid == PING_XID));
+        if next.is_none() && xid == PING_XID {
+            self.heartbeats += 1;
+            return Ok(None);
+        }
         let next = next.and_then(|at| self.pending.remove(at)).filter(|(sent, _)| *sent == xid);
         let (_, op) = next.ok_or_else(|| malformed(xid))?;
         if 0 < zxid {

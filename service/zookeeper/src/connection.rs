@@ -1,79 +1,63 @@
 //! The life of a connection: its handshake, and the reasons for its end.
 
 use std::pin::pin;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use holdfast_core::domain::{Rejection, TreeAction};
-use holdfast_node::auth::{Authenticated, Credentials};
-use holdfast_node::front_end::{ClientConnection, PendingConnection};
-use holdfast_node::service::{
-    Account, Caller, Demand, Limit, Permit, Priority, Service, ServiceError, TreeSession,
-};
+use holdfast_core::limits::ZNODE_ID_BYTES_MAX;
+use holdfast_node::auth::{Authenticated, SessionPassword};
+use holdfast_node::front_end::PendingConnection;
+use holdfast_node::service::{Api, Demand, Limit, Priority, ServiceError, TreeSession};
 use holdfast_runtime::tls::Stream;
 use holdfast_zookeeper_wire::{ConnectRequest, Field as _, Session, put_frame};
-use sha2::{Digest as _, Sha256};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, timeout, timeout_at};
 
+use crate::client::Client;
+use crate::login::LOGIN_TIMEOUT;
 use crate::output::{Output, renew};
 use crate::worker::Worker;
-use crate::{Result, ZookeeperApi, input};
+use crate::{Result, ZookeeperApi, input, login};
 
 /// The bounds of a session's timeout.
-pub(crate) const TIMEOUT_MS_MIN: u64 = 4_000;
-pub(crate) const TIMEOUT_MS_MAX: u64 = 3_600_000;
+pub(crate) const TIMEOUT_MS_MIN: i32 = 4_000;
+pub(crate) const TIMEOUT_MS_MAX: i32 = 3_600_000;
 /// The time for each step of the start and the end of a connection.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The first frame of a connection.
 const HANDSHAKE_BYTES_MAX: usize = 1_024;
-/// The time for which a request waits for capacity. The protocol has no error for an overload.
-const OVERLOAD_TIMEOUT: Duration = Duration::from_secs(60);
-const OVERLOAD_PAUSE: Duration = Duration::from_millis(20);
 
-/// The authenticated client of a connection.
-pub(crate) struct Client {
-    pub(crate) service: Arc<Service>,
-    pub(crate) frame_bytes_max: usize,
-    authenticated: Authenticated,
+/// The end of a handshake: the frames to send, and the session unless the connection closes after them.
+pub(crate) struct Greeting {
+    pub(crate) frames: Vec<u8>,
+    pub(crate) started: Option<Started>,
 }
 
-impl Client {
-    pub(crate) fn account(&self) -> Option<Account> {
-        self.service.account(&self.authenticated.requester)
-    }
+/// A session that was opened or resumed.
+pub(crate) struct Started {
+    pub(crate) session: TreeSession,
+    /// The instant from which its timeout counts at the earliest.
+    renewed_at: Instant,
+}
 
-    /// Admits and runs a request, and does so again for as long as it is rejected as an overload.
-    pub(crate) async fn run<T, F>(
-        &self,
-        demand: Demand,
-        request: impl Fn(Caller) -> F,
-    ) -> Result<T, ServiceError>
-    where
-        F: Future<Output = Result<T, ServiceError>>,
-    {
-        let began = Instant::now();
-        loop {
-            let caller = |permit: Permit| Caller::new(self.authenticated.clone(), Arc::new(permit));
-            let attempt = async {
-                request(caller(self.service.admission().admit_demand(self.account().as_ref(), demand).await?))
-                    .await
-            };
-            match attempt.await {
-                Err(ServiceError::Overloaded(_)) if began.elapsed() < OVERLOAD_TIMEOUT => {}
-                result => return result,
-            }
-            tokio::time::sleep(OVERLOAD_PAUSE).await;
-        }
+impl Greeting {
+    pub(crate) fn expired(request: &ConnectRequest) -> Self {
+        let expired =
+            Session { is_read_only: request.session.is_read_only, ..ConnectRequest::new(0).session };
+        Self { frames: handshake_response(&expired), started: None }
     }
 }
 
 impl ZookeeperApi {
     pub(crate) fn is_serving(&self) -> bool {
-        !self.service.is_out_of_service() && self.service.is_tree_open(&self.config.namespace) == Some(true)
+        let Self { service, config, .. } = self;
+        !service.is_out_of_service()
+            && service.agreement(Api::Zookeeper) == Some(Ok(()))
+            && service.is_tree_open(&config.namespace) == Some(true)
+            && service.namespace_obstacle(Api::Zookeeper, &config.namespace).is_none()
     }
 
     pub(crate) async fn serve_connection(
@@ -83,88 +67,149 @@ impl ZookeeperApi {
         is_overflow: bool,
     ) -> Result<()> {
         holdfast_runtime::socket::prepare(&socket, Duration::ZERO)?;
+        let is_enforced = self.service.config().access_mode.is_enforced();
         let (mut stream, connection) =
             pending.establish(socket, HANDSHAKE_TIMEOUT).await.ok_or("no handshake")?;
-        let start = timeout(HANDSHAKE_TIMEOUT, stream.read_u32()).await??;
+        let client = Client::unknown(self, &connection);
+        let deadline = Instant::now() + if is_enforced { LOGIN_TIMEOUT } else { HANDSHAKE_TIMEOUT };
+        let start = timeout_at(deadline, stream.read_u32()).await??;
         if start.to_be_bytes().iter().all(u8::is_ascii_lowercase) {
-            return finish(stream, self.word(&start.to_be_bytes(), &connection).await.as_bytes()).await;
+            return finish(stream, self.word(&start.to_be_bytes(), &client).await.as_bytes()).await;
         }
-        let mut frame = vec![
-            0;
-            Some(start as usize)
-                .filter(|bytes| *bytes <= HANDSHAKE_BYTES_MAX)
-                .ok_or("another protocol")?
-        ];
-        timeout(HANDSHAKE_TIMEOUT, stream.read_exact(&mut frame)).await??;
+        if HANDSHAKE_BYTES_MAX < start as usize {
+            return Err("another protocol".into());
+        }
+        let mut frame = vec![0; start as usize];
+        timeout_at(deadline, stream.read_exact(&mut frame)).await??;
         let mut request = ConnectRequest::take(&mut frame.into())?;
         if is_overflow && request.session.id == 0 {
             return Err(self.service.admission().reject(Limit::Connections).into());
         }
+        if !self.service.is_out_of_service() {
+            self.service.check_agreement(Api::Zookeeper).await?;
+        }
         if !self.is_serving() {
             return Err("this node is out of service, or its tree is not ready".into());
         }
-        let client = self.authenticate(&connection).await?;
+        negotiate(&mut request);
         // It is never closed as idle. A silent client loses it with its session.
         let _exchange = connection.activity().begin_exchange();
-        connection.activity().protect();
-        request.session.is_read_only = request.session.is_read_only.and(Some(false));
-        match timeout(HANDSHAKE_TIMEOUT, Box::pin(self.connect(&client, &mut request))).await? {
-            Ok((session, renewed_at)) => {
-                Box::pin(serve_session(&client, stream, session, &request, renewed_at)).await
+        let Greeting { frames, started } = if is_enforced && connection.certificate().is_none() {
+            timeout(HANDSHAKE_TIMEOUT, Box::pin(login::start(&client, &mut stream, &mut request))).await??
+        } else {
+            timeout(HANDSHAKE_TIMEOUT, Box::pin(client.start(&mut request))).await??
+        };
+        match started {
+            Some(started) => {
+                Box::pin(serve_session(&client, stream, started, frames, request.last_zxid)).await
             }
-            Err(error) if error == Rejection::SessionNotFound.into() => {
-                let expired =
-                    Session { is_read_only: request.session.is_read_only, ..ConnectRequest::new(0).session };
-                finish(stream, &handshake_response(&expired)).await
+            None => finish(stream, &frames).await,
+        }
+    }
+}
+
+/// Replaces what a client has asked for by what it gets.
+fn negotiate(ConnectRequest { last_zxid, session, .. }: &mut ConnectRequest) {
+    session.is_read_only = session.is_read_only.and(Some(false));
+    session.timeout_ms = session.timeout_ms.clamp(TIMEOUT_MS_MIN, TIMEOUT_MS_MAX);
+    if session.id == 0 {
+        session.password = Some(Bytes::from_owner(rand::random::<[u8; 16]>()));
+        *last_zxid = 0;
+    }
+}
+
+pub(crate) fn password_of(request: &ConnectRequest) -> SessionPassword {
+    SessionPassword::new(request.session.password.clone().unwrap_or_default())
+}
+
+pub(crate) fn resumption(request: &ConnectRequest) -> TreeAction {
+    let password_hash = password_of(request).hash();
+    TreeAction::Resume { session: request.session.id, password_hash, last_zxid: request.last_zxid }
+}
+
+impl Client<'_> {
+    /// Opens or resumes the session of a client that needs no token.
+    async fn start(&self, request: &mut ConnectRequest) -> Result<Greeting> {
+        match self.connect_as_requested(request).await {
+            Ok(started) => {
+                request.session.id = started.session.id;
+                request.session.timeout_ms = i32::try_from(started.session.timeout_ms).unwrap_or(i32::MAX);
+                Ok(Greeting { frames: handshake_response(&request.session), started: Some(started) })
             }
+            Err(error) if error == Rejection::SessionNotFound.into() => Ok(Greeting::expired(request)),
             Err(error) => Err(error.into()),
         }
     }
 
-    /// Authenticates the client by its certificate, and counts the connection against its account.
-    pub(crate) async fn authenticate(&self, connection: &ClientConnection) -> Result<Client, ServiceError> {
-        let (certificate, address) = (connection.certificate(), Some(connection.address()));
-        let credentials = Credentials { bearer: None, certificate, is_tls: connection.is_tls(), address };
-        let client = Client {
-            authenticated: self.service.authenticate(credentials, None).await?,
-            service: Arc::clone(&self.service),
-            frame_bytes_max: self.config.frame_bytes_max,
+    async fn connect_as_requested(&self, request: &ConnectRequest) -> Result<Started, ServiceError> {
+        let password = password_of(request);
+        let mut recorded = None;
+        let action = if request.session.id == 0 {
+            let timeout_ms = request.session.timeout_ms.unsigned_abs().into();
+            TreeAction::Connect { timeout_ms, password_hash: password.hash() }
+        } else {
+            // In mode `permissive`, so that the report does not list a client whose token is about to follow.
+            if self.service.config().access_mode.is_secure() && self.connection.certificate().is_none() {
+                recorded = self.recorded(request).await?;
+            }
+            resumption(request)
         };
-        connection.mark_identified();
-        if let Some(account) = client.account() {
-            let share = self.service.admission().share_connection(&account, self.connections.max())?;
-            connection.share().get_or_init(|| share);
-        }
-        Ok(client)
+        let verified = match recorded {
+            Some((owner, _)) => Ok(owner),
+            None => self.verify(None).await,
+        };
+        verified.and_then(|verified| self.accept(verified)).inspect_err(|error| self.warn_of(error))?;
+        self.connect(action, password, false).await
     }
 
-    /// Opens or resumes a session, and fills in `request` as it was granted. Also returns when the timeout began.
-    async fn connect(
+    /// Returns the client whose token the requested session has recorded, and its timeout in milliseconds.
+    pub(crate) async fn recorded(
         &self,
-        client: &Client,
-        request: &mut ConnectRequest,
-    ) -> Result<(TreeSession, Instant), ServiceError> {
-        let (ConnectRequest { last_zxid, session: wanted, .. }, began) = (request, Instant::now());
-        if wanted.id == 0 {
-            (wanted.password, *last_zxid) = (Some(Bytes::from_owner(rand::random::<[u8; 16]>())), 0);
+        request: &ConnectRequest,
+    ) -> Result<Option<(Authenticated, u64)>, ServiceError> {
+        let namespace = &self.api.config.namespace;
+        let mut recorded =
+            self.service.session_client(namespace, request.session.id, &password_of(request)).await?;
+        if let Some((owner, _)) = &mut recorded {
+            owner.address = Some(self.connection.address());
         }
-        let password_hash = Sha256::digest(wanted.password.as_deref().unwrap_or_default()).into();
-        let timeout_ms = u64::try_from(wanted.timeout_ms).unwrap_or(0).clamp(TIMEOUT_MS_MIN, TIMEOUT_MS_MAX);
-        let action = &match wanted.id {
-            0 => TreeAction::Connect { timeout_ms, password_hash },
-            session => TreeAction::Resume { session, password_hash, last_zxid: *last_zxid },
-        };
+        Ok(recorded)
+    }
+
+    /// Opens or resumes a session. If the client `has_token`, the session records that.
+    pub(crate) async fn connect(
+        &self,
+        action: TreeAction,
+        password: SessionPassword,
+        has_token: bool,
+    ) -> Result<Started, ServiceError> {
+        self.connection.activity().protect();
+        let mut renewed_at = Instant::now();
+        let action = &action;
+        let password = &password;
         let connect = |caller| async move {
-            TreeSession::connect(&self.service, &caller, &self.config.namespace, action.clone()).await
+            let namespace = &self.api.config.namespace;
+            let session =
+                TreeSession::connect(self.service, &caller, namespace, action.clone(), password.clone())
+                    .await?;
+            if has_token {
+                session.identify(&caller).await?;
+            }
+            Ok(session)
         };
-        let session = client.run(Demand::new(Priority::Normal, 0).for_locks(true), connect).await?;
-        let renewed_at = if wanted.id == 0 { began } else { renew(client, session.id).await? };
-        (wanted.id, wanted.timeout_ms) = (session.id, i32::try_from(session.timeout_ms).unwrap_or(i32::MAX));
-        Ok((session, renewed_at))
+        let connected = self.run(Demand::new(Priority::Normal, 0).for_locks(true), connect).await;
+        let mut session = connected.inspect_err(|error| self.warn_of(error))?;
+        if matches!(action, TreeAction::Resume { .. }) {
+            renewed_at = renew(self, session.id).await?;
+        }
+        let name =
+            self.connection.certificate().and_then(|presented| presented.as_ref().ok()?.distinguished_name());
+        session.certificate_name = name.filter(|name| name.len() <= ZNODE_ID_BYTES_MAX);
+        Ok(Started { session, renewed_at })
     }
 }
 
-fn handshake_response(session: &Session) -> Vec<u8> {
+pub(crate) fn handshake_response(session: &Session) -> Vec<u8> {
     let mut out = Vec::new();
     put_frame(&mut out, |out| {
         0_i32.put(out);
@@ -180,22 +225,24 @@ async fn finish(mut stream: Stream, bytes: &[u8]) -> Result<()> {
         stream.shutdown().await?;
         tokio::io::copy(&mut stream.take(HANDSHAKE_BYTES_MAX as u64), &mut tokio::io::sink()).await
     };
-    Ok(timeout(HANDSHAKE_TIMEOUT, closing).await?.map(drop)?)
+    Ok(timeout(LOGIN_TIMEOUT, closing).await?.map(drop)?)
 }
 
 async fn serve_session(
-    client: &Client,
+    client: &Client<'_>,
     stream: Stream,
-    session: TreeSession,
-    granted: &ConnectRequest,
-    renewed_at: Instant,
+    Started { session, renewed_at }: Started,
+    greeting: Vec<u8>,
+    last_zxid: i64,
 ) -> Result<()> {
-    let ((reader, writer), (sender, queue), closed) =
-        (tokio::io::split(stream), mpsc::unbounded_channel(), session.closed());
-    let output = Output::new(writer, client, &session, granted.last_zxid, renewed_at);
+    let (reader, writer) = tokio::io::split(stream);
+    let (sender, queue) = mpsc::unbounded_channel();
+    let closed = session.closed();
+    let output = Output::new(writer, client, &session, last_zxid, renewed_at);
     let reading = async {
-        output.send(&handshake_response(&granted.session), None, true).await?;
+        output.send(&greeting, None, true).await?;
         let Err(reason) = input::read(reader, client, &output, sender).await;
+        output.end_input();
         tracing::debug!(reason = reason.0, "the input of a ZooKeeper connection has ended");
         // The worker ends after the requests that came before.
         std::future::pending().await

@@ -5,16 +5,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_core::limits::ZNODE_OPS_MAX;
+use holdfast_core::limits::{BATCH_ENTRY_BYTES_MAX, ZNODE_OPS_MAX};
 use holdfast_node::service::{Allowance, AllowanceKind, Caller, Demand, Priority, SMALL_BYTES_MAX};
 use holdfast_runtime::tls::Stream;
 use holdfast_zookeeper_wire::{Code, Field as _, Op, Request};
 use tokio::io::{AsyncReadExt as _, BufReader, ReadHalf};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, timeout_at};
 
 use crate::Result;
-use crate::connection::Client;
+use crate::client::Client;
 use crate::output::Output;
 
 /// The requests that one connection may have without a response, and so also those of one log entry. A larger one is alone.
@@ -23,6 +23,8 @@ const WINDOW_BYTES_MAX: u32 = 1 << 20;
 const REQUEST_BYTES: u32 = 1_024;
 /// The most by which a frame grows when it is decoded, apart from the parts of a multi.
 const DECODED_FACTOR: usize = 6;
+/// Each part of a large frame is a sign of life.
+const PART_BYTES: usize = 64 << 10;
 /// The time to receive one frame, or to send a response.
 pub(crate) const FRAME_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -31,12 +33,14 @@ pub(crate) struct Frame {
     pub(crate) xid: i32,
     pub(crate) request: Result<Request, Code>,
     pub(crate) received_at: Instant,
+    pub(crate) bytes: usize,
+    _counted: [Arc<()>; 2],
     _held: (OwnedSemaphorePermit, Option<Allowance>, Option<Box<Caller>>),
 }
 
 pub(crate) async fn read(
     reader: ReadHalf<Stream>,
-    client: &Client,
+    client: &Client<'_>,
     output: &Output<'_>,
     queue: mpsc::UnboundedSender<Box<Frame>>,
 ) -> Result<Infallible> {
@@ -44,7 +48,7 @@ pub(crate) async fn read(
         (BufReader::with_capacity(4 << 10, reader), Arc::new(Semaphore::new(WINDOW_BYTES_MAX as usize)));
     loop {
         let length = reader.read_u32().await?;
-        if client.frame_bytes_max < length as usize {
+        if client.api.config.frame_bytes_max < length as usize {
             // The client sees only a lost connection.
             tracing::warn!(
                 bytes = length,
@@ -55,11 +59,11 @@ pub(crate) async fn read(
         let bytes = length.checked_sub(8).ok_or("a frame has no header")? as usize;
         let header = &mut Bytes::from_owner(reader.read_u64().await?.to_be_bytes());
         let (xid, op) = (i32::take(header)?, Op::from_repr(i32::take(header)?));
-        output.saw_frame();
         if op == Some(Op::Ping) && bytes == 0 {
             output.ping();
             continue;
         }
+        let waiting = output.begin_wait();
         // Only a request that waits behind others is counted. Without memory, it waits until it is alone.
         let is_alone = window.available_permits() == WINDOW_BYTES_MAX as usize;
         let mut memory = (!is_alone)
@@ -74,16 +78,29 @@ pub(crate) async fn read(
         } else {
             None
         };
+        // Now it is the node that waits for the client.
+        drop(waiting);
         let mut body = vec![0; bytes];
-        timeout(FRAME_TIMEOUT, reader.read_exact(&mut body)).await??;
+        let deadline = Instant::now() + FRAME_TIMEOUT;
+        for part in body.chunks_mut(PART_BYTES) {
+            output.saw_input();
+            timeout_at(deadline, reader.read_exact(part)).await??;
+        }
         let request = op.ok_or(Code::UNIMPLEMENTED).and_then(|op| Request::take_body(op, &mut body.into()));
-        let frame = Frame { xid, request, received_at: Instant::now(), _held: (share, memory, large) };
+        let frame = Frame {
+            xid,
+            request,
+            received_at: Instant::now(),
+            bytes,
+            _counted: [output.begin_wait(), client.api.traffic.receive()],
+            _held: (share, memory, large),
+        };
         queue.send(Box::new(frame)).or(Err("the worker has ended"))?;
     }
 }
 
 /// Waits for the memory of a large request.
-async fn admit_large(client: &Client, op: Option<Op>, bytes: usize) -> Result<Box<Caller>> {
+async fn admit_large(client: &Client<'_>, op: Option<Op>, bytes: usize) -> Result<Box<Caller>> {
     let decoded = match op {
         Some(Op::SetData) => 0,
         Some(Op::Multi | Op::MultiRead) => {
@@ -91,6 +108,8 @@ async fn admit_large(client: &Client, op: Option<Op>, bytes: usize) -> Result<Bo
         }
         _ => DECODED_FACTOR * bytes,
     };
+    // The charge for a body includes the copies of the log, replication and apply only up to the size of other entries.
+    let decoded = decoded + 3 * bytes.saturating_sub(BATCH_ENTRY_BYTES_MAX);
     let admitted = client.run(Demand::new(Priority::Normal, bytes), |caller| async move {
         caller.permit().reserve_decoded(decoded).await?;
         caller.permit().begin_wait();

@@ -8,10 +8,14 @@
 //!                                                                └──▶ keepalives
 //! ```
 
+mod client;
 mod connection;
 mod input;
+mod login;
 mod output;
+mod passwords;
 mod reads;
+mod traffic;
 mod words;
 mod worker;
 mod writes;
@@ -22,14 +26,19 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use holdfast_node::config::ZookeeperConfig;
 use holdfast_node::front_end::{Acceptor, ConnectionLimit};
 use holdfast_node::service::{Service, ServiceError};
+use holdfast_runtime::throttle::Throttle;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
+
+use crate::traffic::Traffic;
 
 /// The ZooKeeper API of one node.
 pub struct ZookeeperApi {
     service: Arc<Service>,
     config: ZookeeperConfig,
     connections: Arc<ConnectionLimit>,
+    traffic: Traffic,
+    refusal_warnings: Throttle,
 }
 
 impl ZookeeperApi {
@@ -39,7 +48,13 @@ impl ZookeeperApi {
         config: ZookeeperConfig,
         connections: Arc<ConnectionLimit>,
     ) -> Arc<Self> {
-        Arc::new(Self { service, config, connections })
+        Arc::new(Self {
+            service,
+            config,
+            connections,
+            traffic: Traffic::default(),
+            refusal_warnings: Throttle::default(),
+        })
     }
 
     /// Serves connections until `stop` is cancelled.
@@ -49,6 +64,11 @@ impl ZookeeperApi {
         if !self.service.config().access_mode.is_enforced() && !HAS_WARNED.swap(true, Ordering::Relaxed) {
             tracing::warn!(
                 "ZooKeeper ACLs do not bind REST, the CLI or the console; without --access enforced, their users can read and change every znode"
+            );
+        }
+        if self.service.config().access_mode.is_secure() && self.config.allows_plaintext {
+            tracing::warn!(
+                "--zookeeper-allow-plaintext lets tokens and znodes cross the network unencrypted"
             );
         }
         let acceptor = Acceptor::new(self.service.tls().cloned());

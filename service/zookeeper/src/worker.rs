@@ -3,26 +3,21 @@
 //! A response at a revision follows the events up to exactly that revision. So an event precedes every read that shows its
 //! change, and follows the response that set its watch.
 
-use base64::Engine as _;
 use holdfast_core::Revision;
 use holdfast_core::domain::{Rejection, zxid};
-use holdfast_core::limits::ZNODE_ID_BYTES_MAX;
 use holdfast_node::metrics::RequestLabels;
 use holdfast_node::service::{Charge, Demand, Priority, SMALL_BYTES_MAX, ServiceError, TreeSession};
 use holdfast_runtime::seeded_bugs::{self, SeededBug};
 use holdfast_zookeeper_wire::{Code, Event, Identity, Op, Request, Response};
 use tokio::sync::mpsc::UnboundedReceiver;
 
-use crate::connection::Client;
+use crate::client::Client;
 use crate::input::Frame;
 use crate::output::Output;
 use crate::{Result, writes};
 
-/// The identities that a connection can add.
-const IDENTITIES_MAX: usize = 16;
-
 pub(crate) struct Worker<'a> {
-    pub(crate) client: &'a Client,
+    pub(crate) client: &'a Client<'a>,
     output: &'a Output<'a>,
     pub(crate) session: TreeSession,
     pub(crate) queue: UnboundedReceiver<Box<Frame>>,
@@ -50,7 +45,7 @@ pub(crate) fn code_of(error: ServiceError) -> Result<Code> {
 
 impl<'a> Worker<'a> {
     pub(crate) fn new(
-        client: &'a Client,
+        client: &'a Client<'a>,
         output: &'a Output<'a>,
         session: TreeSession,
         queue: UnboundedReceiver<Box<Frame>>,
@@ -127,13 +122,14 @@ impl<'a> Worker<'a> {
                     self.client.run(demand, |caller| async move { session.end(&caller).await }).await?;
                 self.advance(revision).await?;
             }
-            Op::Auth => response.error = self.add_identity(request),
+            Op::Auth => response.error = Box::pin(self.add_password(request)).await?,
             Op::WhoAmI => {
                 response.identities = self
                     .session
                     .access()
                     .identities()
                     .iter()
+                    .filter(|it| it.scheme != Identity::TOKEN)
                     .map(|it| Identity::new(&it.scheme, it.user()))
                     .collect();
             }
@@ -154,23 +150,6 @@ impl<'a> Worker<'a> {
             }
         }
         Ok(response)
-    }
-
-    fn add_identity(&mut self, request: &Request) -> Code {
-        let credential = String::from_utf8_lossy(request.data.as_deref().unwrap_or_default());
-        let hash = ring::digest::digest(&ring::digest::SHA1_FOR_LEGACY_USE_ONLY, credential.as_bytes());
-        let user = credential.split(':').next().unwrap_or_default();
-        let identity =
-            Identity::new("digest", &format!("{user}:{}", base64::prelude::BASE64_STANDARD.encode(hash)));
-        let (is_known, digests) = (self.session.digests.contains(&identity), &mut self.session.digests);
-        if request.scheme != "digest"
-            || ZNODE_ID_BYTES_MAX < identity.id.len()
-            || (!is_known && digests.len() == IDENTITIES_MAX)
-        {
-            return Code::AUTH_FAILED;
-        }
-        digests.extend((!is_known).then_some(identity));
-        Code::OK
     }
 
     /// Adds the events up to a revision that this node has applied.
@@ -202,6 +181,7 @@ impl<'a> Worker<'a> {
             .service
             .metrics()
             .request_ended(RequestLabels::new("POST", route, status), frame.received_at.elapsed());
+        self.client.api.traffic.respond(frame.received_at.elapsed());
         let charge = self.charge.take();
         if charge.is_some() || SMALL_BYTES_MAX < self.unsent.len() { self.flush().await } else { Ok(()) }
     }

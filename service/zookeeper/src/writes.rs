@@ -1,7 +1,8 @@
 //! Sends the consecutive writes of a connection as one log entry.
 
 use holdfast_core::domain::{ZnodeOp, ZnodeOutcome};
-use holdfast_node::service::{Demand, Priority, SMALL_BYTES_MAX};
+use holdfast_core::limits::ZNODE_ACL_MAX;
+use holdfast_node::service::{ClusterRefusal, Demand, Priority, SMALL_BYTES_MAX, ServiceError};
 use holdfast_zookeeper_wire::{Code, Op, Request, Response, Stat, flags};
 
 use crate::Result;
@@ -10,6 +11,9 @@ use crate::worker::{Worker, code_of};
 
 /// An entry takes no further request once it has this many operations.
 const BATCH_OPS_MAX: usize = 256;
+/// Or once it has this part of what its account may write in a second. Sessions that wait for that rate then take short turns, and
+/// none stops reading its socket for so long that its client gives up.
+const BATCHES_PER_SECOND: u64 = 32;
 
 /// Returns the operations of a request, if it is a write.
 pub(crate) fn operations(frame: &Frame) -> Option<Vec<ZnodeOp>> {
@@ -23,7 +27,10 @@ pub(crate) fn operations(frame: &Frame) -> Option<Vec<ZnodeOp>> {
 #[expect(clippy::wildcard_enum_match_arm, reason = "the other operations do not write")]
 fn operation(request: &Request, is_part: bool) -> Option<ZnodeOp> {
     let Request { version, mode, .. } = *request;
-    let (path, data, acl) = (|| request.path.clone(), || request.data.clone(), || request.acl.clone());
+    let path = || request.path.clone();
+    let data = || request.data.clone();
+    // One entry too many gets the same error as a million, which would be copied on their way to the log.
+    let acl = || request.acl.iter().take(ZNODE_ACL_MAX + 1).cloned().collect();
     let create = |flags| ZnodeOp::Create { path: path(), data: data(), acl: acl(), flags };
     Some(match request.op {
         // Outside a multi, the flag alone makes no container.
@@ -86,7 +93,13 @@ impl Worker<'_> {
     pub(crate) async fn write_batch(&mut self, first: Box<Frame>, ops: Vec<ZnodeOp>) -> Result<()> {
         self.flush().await?;
         let (mut count, mut frames, mut batch) = (ops.len(), vec![first], vec![ops]);
+        let bytes_max = self
+            .client
+            .account()
+            .map_or(u64::MAX, |account| account.write_bytes_per_second / BATCHES_PER_SECOND);
+        let mut bytes = frames[0].bytes as u64;
         while count < BATCH_OPS_MAX
+            && bytes < bytes_max
             && let Ok(frame) = self.queue.try_recv()
         {
             let Some(ops) = operations(&frame) else {
@@ -94,6 +107,7 @@ impl Worker<'_> {
                 break;
             };
             count += ops.len().max(1);
+            bytes += frame.bytes as u64;
             frames.push(frame);
             batch.push(ops);
         }
@@ -106,6 +120,16 @@ impl Worker<'_> {
         Ok(())
     }
 
+    /// Beside members without the level for a write, it gets the error that those would give.
+    fn code_of_write(&self, error: ServiceError, batch: &[Vec<ZnodeOp>]) -> Result<Code> {
+        let ServiceError::Cluster(ClusterRefusal::MembersLackLevel, why) = error else {
+            return code_of(error);
+        };
+        self.client.warn(&why);
+        let names_certificate = batch.iter().flatten().any(ZnodeOp::names_certificate);
+        Ok(if names_certificate { Code::INVALID_ACL } else { Code::BAD_ARGUMENTS })
+    }
+
     /// Executes writes and responds to them, unless several are rejected as a whole.
     async fn write(&mut self, frames: &[Box<Frame>], batch: &[Vec<ZnodeOp>]) -> Result<Result<(), Code>> {
         let (session, demand) =
@@ -116,10 +140,10 @@ impl Worker<'_> {
             .await
         {
             Ok(outcomes) => outcomes,
-            Err(error) if 1 < frames.len() => return code_of(error).map(Err),
+            Err(error) if 1 < frames.len() => return self.code_of_write(error, batch).map(Err),
             Err(error) => vec![ZnodeOutcome {
                 revision: self.client.service.revision(),
-                result: Err((0, code_of(error)?)),
+                result: Err((0, self.code_of_write(error, batch)?)),
             }],
         };
         for (frame, ZnodeOutcome { revision, result }) in frames.iter().zip(outcomes) {

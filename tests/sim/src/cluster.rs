@@ -207,9 +207,12 @@ impl Cluster {
         self.http_builder().build().expect("valid settings")
     }
 
-    pub fn zookeeper(&self, host: HostId) -> Server {
-        static ACCESS: OnceLock<Access> = OnceLock::new();
+    pub fn zookeeper(&self, host: HostId, has_token: bool) -> Server {
+        static ACCESS: [OnceLock<Access>; 2] = [const { OnceLock::new() }; 2];
         let secure = |(security, tls): &(Security, TlsOptions)| {
+            if has_token {
+                return Access::with_config(tls.rustls_config(), "");
+            }
             let own = security.client_ca().issue("tree", &[]).expect("a valid name");
             let tls = tls
                 .clone()
@@ -217,11 +220,9 @@ impl Cluster {
                 .expect("a valid certificate");
             Access::with_config(tls.rustls_config(), "")
         };
-        ACCESS.get_or_init(|| self.security.as_ref().map(secure).unwrap_or_default()).to((
-            os::with(|kernel| kernel.address(host)),
-            2181,
-        )
-            .into())
+        let access = ACCESS[usize::from(has_token)]
+            .get_or_init(|| self.security.as_ref().map(secure).unwrap_or_default());
+        access.to(SocketAddr::from((os::with(|kernel| kernel.address(host)), 2181)))
     }
 
     pub fn grpc(&self, host: HostId) -> GrpcClient {

@@ -28,7 +28,8 @@ impl Level {
     /// The level of retention for each namespace, erasing, releases, minimum hold times, lock names that are not plain,
     /// and the ZooKeeper API.
     pub const HISTORY: Self = Self(4);
-    /// The level of holds, downgrades, sessions that end as lost, and lock names that are not paths.
+    /// The level of holds, downgrades, sessions that end as lost, and lock names that are not paths. In the ZooKeeper
+    /// API, that of tokens as passwords, the scheme `x509`, and requests of over 4 MB.
     pub const HOLDS: Self = Self(5);
 
     /// Checks that a build that supports levels up to `supported` can use data of this level.
@@ -88,7 +89,8 @@ impl Command {
             | Self::RollbackPrefix(_)
             | Self::SetSchema(_) => (Level::ACCESS, true),
             Self::Etcd(_) => (Level::ETCD, true),
-            Self::History(_) | Self::Tree(_) | Self::HoldLock { .. } => (Level::HISTORY, true),
+            Self::History(_) | Self::HoldLock { .. } => (Level::HISTORY, true),
+            Self::Tree(tree) => (tree.level(), true),
             Self::Lock(_) => (Level::HOLDS, true),
         };
         let level = if has_only_paths { level } else { Level::ETCD };

@@ -80,8 +80,8 @@ pub use view::{
     Page, PrefixRevision, QueuedWait, SessionState, SessionView, View, Waiter,
 };
 pub use znode::{
-    ImportStep, ImportedZnode, TreeAction, TreeChange, TreeCommand, TreeRejection, ZnodeAccess, ZnodeEvent,
-    ZnodeOp, ZnodeOutcome, ZnodeRead, ZnodeView, zxid,
+    ImportStep, ImportedZnode, SessionCredential, TreeAction, TreeChange, TreeCommand, TreeRejection,
+    ZnodeAccess, ZnodeEvent, ZnodeOp, ZnodeOutcome, ZnodeRead, ZnodeView, zxid,
 };
 
 #[cfg(test)]

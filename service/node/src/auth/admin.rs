@@ -63,6 +63,10 @@ impl fmt::Debug for TokenDigest {
 pub struct AdminTokens(Vec<TokenDigest>);
 
 impl AdminTokens {
+    pub(super) fn digests(&self) -> &[TokenDigest] {
+        &self.0
+    }
+
     /// Checks that the identity has one of them.
     pub(super) fn check(&self, identity: &Identity) -> Result<(), Denial> {
         match identity {

@@ -2,10 +2,11 @@
 
 use std::time::{Duration, SystemTime};
 
-use holdfast_core::access::{Actor, KeySource, Requester};
+use holdfast_core::access::{Actor, KeySource, Requester, TokenDigest};
 
 use crate::audit::{AuditLevel, Event, Outcome};
 use crate::auth::error::CredentialError;
+use crate::auth::jwt::Jwt;
 use crate::auth::verify::{Verified, Verifier};
 use crate::auth::{Authenticated, Credentials, Identity, now_ms, system_time};
 use crate::service::{Service, ServiceError};
@@ -14,6 +15,8 @@ use crate::service::{Service, ServiceError};
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 /// The same, when the leader first fetches an issuer's keys.
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(5);
+/// The length of the tokens that the CLI generates.
+const STATIC_TOKEN_BYTES: usize = 52;
 
 /// A credential that was not accepted.
 struct Rejected {
@@ -82,6 +85,17 @@ impl Service {
         })
     }
 
+    /// Returns whether a password is a token that this node knows, or has the form of one.
+    pub fn may_be_token(&self, password: &[u8]) -> bool {
+        let identity = Identity::bearer(password);
+        let Identity::Bearer(digest) = &identity else { return false };
+        let is_generated = password.len() == STATIC_TOKEN_BYTES && password.starts_with(b"holdfast_");
+        let is_of_policy = is_generated
+            || self.policy().token(&TokenDigest(*digest.bytes())).is_some()
+            || Jwt::parse(password).is_ok();
+        self.auth.is_admin_token(&identity) || (is_of_policy && self.config.access_mode.is_secure())
+    }
+
     /// Checks that the credential of a long-running request has not expired or left the admin token file.
     pub(crate) fn recheck(&self, caller: &Authenticated) -> Result<(), ServiceError> {
         let error = if !caller.requester.is_enforced {
@@ -120,7 +134,7 @@ impl Service {
         identity: &Identity,
         first_error: CredentialError,
     ) -> Result<Verified, Rejected> {
-        if !self.auth.catch_up.join(self.try_sync(None, CATCH_UP_TIMEOUT)).await {
+        if !self.try_catch_up().await {
             return Err(Rejected { error: first_error, is_certain: false });
         }
         let (mut result, mut is_certain) = (self.verify(credentials, identity), true);
@@ -130,6 +144,11 @@ impl Service {
             result = self.verify(credentials, identity);
         }
         result.map_err(|error| Rejected { error, is_certain })
+    }
+
+    /// Catches up with the leader for a client that is not known yet. All such clients share the rounds.
+    pub(super) async fn try_catch_up(&self) -> bool {
+        self.auth.catch_up.join(self.try_sync(None, CATCH_UP_TIMEOUT)).await
     }
 
     async fn try_sync(&self, refresh: Option<KeySource>, timeout: Duration) -> bool {

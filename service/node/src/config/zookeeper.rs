@@ -4,14 +4,11 @@ use std::net::SocketAddr;
 
 use clap::Args;
 use holdfast_core::NamespaceName;
-use holdfast_core::limits::ZOOKEEPER_FRAME_BYTES_MAX;
+use holdfast_core::limits::{ZOOKEEPER_FRAME_BYTES_DEFAULT, ZOOKEEPER_FRAME_BYTES_MAX};
 
 use crate::config::etcd::within;
 use crate::config::node::listen_address;
 use crate::config::{ConfigError, EtcdConfig};
-
-/// The default of ZooKeeper, whose Java client cannot read a larger znode unless it is configured to.
-const FRAME_BYTES_DEFAULT: usize = 1_048_575;
 
 /// The flags of the ZooKeeper API.
 #[derive(Debug, Clone, Default, Args)]
@@ -24,9 +21,14 @@ pub struct ZookeeperArgs {
     /// necessary, and cannot be deleted afterwards [default: zookeeper]
     #[arg(long, env = "HOLDFAST_ZOOKEEPER_NAMESPACE", value_name = "NAME")]
     zookeeper_namespace: Option<String>,
-    /// Largest ZooKeeper request in bytes, like jute.maxbuffer (1024 to 4000000) [default: 1048575]
+    /// Largest ZooKeeper request in bytes, like jute.maxbuffer (1024 to 16777216). One of over
+    /// 4 MB raises the cluster level [default: 1048575]
     #[arg(long, env = "HOLDFAST_ZOOKEEPER_MAX_REQUEST_BYTES", value_name = "BYTES")]
     zookeeper_max_request_bytes: Option<usize>,
+    /// In a secure mode, accept tokens as ZooKeeper passwords without TLS, and all four-letter words
+    /// without a credential. Tokens and data then cross the network in plaintext [default: false]
+    #[arg(long, env = "HOLDFAST_ZOOKEEPER_ALLOW_PLAINTEXT", value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
+    zookeeper_allow_plaintext: Option<bool>,
 }
 
 /// The settings of the ZooKeeper API.
@@ -39,6 +41,8 @@ pub struct ZookeeperConfig {
     pub namespace: NamespaceName,
     /// The largest request.
     pub frame_bytes_max: usize,
+    /// Whether a client may present a token without TLS.
+    pub allows_plaintext: bool,
 }
 
 impl ZookeeperArgs {
@@ -57,7 +61,7 @@ impl ZookeeperArgs {
         let frame_bytes = self
             .zookeeper_max_request_bytes
             .or(file.zookeeper_max_request_bytes)
-            .unwrap_or(FRAME_BYTES_DEFAULT);
+            .unwrap_or(ZOOKEEPER_FRAME_BYTES_DEFAULT);
         let frame_bytes_max =
             within("zookeeper-max-request-bytes", frame_bytes, 1_024..=ZOOKEEPER_FRAME_BYTES_MAX)?;
         let given = self.zookeeper_namespace.or(file.zookeeper_namespace);
@@ -78,6 +82,7 @@ impl ZookeeperArgs {
             addr: listen_address("zookeeper-listen", &listen)?,
             namespace,
             frame_bytes_max,
+            allows_plaintext: self.zookeeper_allow_plaintext.or(file.zookeeper_allow_plaintext) == Some(true),
         }))
     }
 }

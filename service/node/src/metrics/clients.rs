@@ -21,6 +21,10 @@ pub(super) fn observe(registry: &mut Registry, service: &Service, connections: u
         /// requests), `waits` (waiting requests), `bodies` (request bytes), `answers` (response bytes), `connections` (open
         /// connections) or `backups` (concurrent backups)
         "http_requests_refused" => gauges(["scarce"], Limit::ALL.map(|limit| ([limit.label()], admission.rejected(limit)))),
+        /// Number of writes that had to wait for the write rate of their account since process start. The log names the account
+        "quota_waits" => admission.quota_waits.clone(),
+        /// Total time for which writes have waited for the write rate of their account since process start
+        "quota_wait_seconds" => admission.quota_wait_seconds.clone(),
         /// Number of requests on this node that are waiting for a lock
         "lock_waiting_requests" => gauge(service.waits.count()),
         /// Number of open watch streams

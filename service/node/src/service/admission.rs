@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use prometheus_client::metrics::counter::Counter;
 use tokio::time::Instant;
 
 pub use self::account::{Account, Share};
@@ -32,6 +33,8 @@ pub const SMALL_BYTES_MAX: usize = 8 << 10;
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(4);
 /// How long a request with a later deadline queues.
 const QUEUE_TIMEOUT_MAX: Duration = Duration::from_secs(30);
+/// How long a request queues if its protocol has no error for an overload.
+const PATIENT_TIMEOUT: Duration = Duration::from_secs(3_600);
 
 /// An admission limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -128,6 +131,11 @@ impl Demand {
     pub fn within(self, timeout: Duration) -> Self {
         Self { timeout: timeout.min(QUEUE_TIMEOUT_MAX), ..self }
     }
+
+    /// Lets the request keep its place in a queue, because its front end would only have to repeat it at the back.
+    pub const fn patient(self) -> Self {
+        Self { timeout: PATIENT_TIMEOUT, ..self }
+    }
 }
 
 /// The capacity of one node. A request that is not admitted in time fails with [`ServiceError::Overloaded`].
@@ -138,6 +146,8 @@ pub struct Admission {
     /// Each request that only waits holds a reference.
     waiting: Arc<()>,
     rejected: [AtomicU64; Limit::ALL.len()],
+    pub(crate) quota_waits: Counter,
+    pub(crate) quota_wait_seconds: Counter<f64, AtomicU64>,
 }
 
 #[expect(clippy::missing_errors_doc, reason = "see the type")]

@@ -10,11 +10,12 @@
 //! This node's copy of the policy may lag, so it catches up with the leader before it denies a request that is not stale.
 //! In mode `permissive` only this node checks a request, and it records a denial instead of returning it.
 
+use std::fmt::Display;
 use std::sync::Arc;
 
 use holdfast_core::Revision;
 use holdfast_core::access::{Actor, Denial, Need, Policy, Requester, authorize};
-use holdfast_core::domain::{Command, Rejection};
+use holdfast_core::domain::{Command, Rejection, TreeAction, TreeCommand};
 
 use crate::audit::{Event, Outcome, PolicyChange};
 use crate::auth::Identity;
@@ -158,6 +159,14 @@ impl Service {
         if requester.is_enforced || !self.config.access_mode.is_secure() {
             return;
         }
+        // A ZooKeeper client presents its token after the handshake. If it has none, its next request is reported.
+        if requester.actor == Actor::Anonymous
+            && let AccessRequest::Write(Command::Tree(TreeCommand {
+                action: TreeAction::Connect { .. }, ..
+            })) = request
+        {
+            return;
+        }
         let reason = self.raft.read(|view| {
             let policy = self.policy();
             Ok(match (request.check(view, &policy, requester)?, request) {
@@ -220,6 +229,13 @@ impl AuditedRequest<'_> {
             Err(error) => self.service.record_error(self.caller, &self.request, error),
         }
         result
+    }
+
+    /// Records one of several parts that each have their own outcome, in place of the whole request.
+    pub(super) fn finish_part(&mut self, resource: &(dyn Display + Sync), outcome: Outcome<'_>) {
+        self.is_finished = true;
+        let event = Event { resource, ..event(self.caller, &self.request) };
+        self.service.audit.record(self.request.action().1, &event, outcome);
     }
 
     fn record(&self, outcome: Outcome<'_>) {

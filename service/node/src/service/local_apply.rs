@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use holdfast_core::NodeId;
 use holdfast_core::access::Requester;
-use holdfast_core::domain::{Command, EtcdCommand, EtcdOp, EtcdTxn, Success};
+use holdfast_core::domain::{Command, EtcdCommand, EtcdOp, EtcdTxn, Level, Success};
 use serde::{Deserialize, Serialize};
 
 use crate::service::forward::{Lane, Operation};
@@ -33,6 +33,10 @@ impl Operation for ProposeForFollower {
 
     fn lane(&self) -> Lane {
         self.propose.lane()
+    }
+
+    fn level(&self) -> Level {
+        self.propose.level()
     }
 
     fn needs_preparation(&self, node: &Service) -> bool {
@@ -72,8 +76,14 @@ impl Service {
                     Executor::Remote { .. } => self.call(caller, executor, write).await,
                 }
             });
-            let (applied, index) =
-                audited.finish_with(written.await, |(applied, _)| Some(applied.revision))?;
+            let written = written.await;
+            let (applied, index) = match (&write.propose.command, &written) {
+                (Command::Tree(tree), Ok((Revised { value: Success::Znodes(outcomes), .. }, _))) => {
+                    audited.finish_znode_writes(tree, outcomes);
+                    written?
+                }
+                _ => audited.finish_with(written, |(applied, _)| Some(applied.revision))?,
+            };
             self.wait_applied(index).await?;
             Ok(applied)
         })

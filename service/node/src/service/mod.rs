@@ -7,6 +7,7 @@
 mod acquire;
 mod admission;
 mod ages;
+mod apis;
 mod authorization;
 mod backup;
 mod browse;
@@ -61,6 +62,8 @@ pub use self::admission::{
     Share,
 };
 pub(crate) use self::admission::{Lane, run_holding};
+pub use self::apis::Api;
+pub(crate) use self::apis::Apis;
 pub(crate) use self::backup::BackupPermits;
 pub use self::backup::{Backup, BackupReader};
 pub use self::browse::{
@@ -130,6 +133,7 @@ pub struct Service {
     pub(crate) consumers: releases::Consumers,
     pub(crate) release_waiters: releases::ReleaseWaiters,
     pub(crate) etcd_writes: OwnWrites,
+    pub(crate) apis: Apis,
     pub(crate) drain: Drain,
     pub(crate) tls: Option<Tls>,
     pub(crate) peer_keys: Option<Secret<KeyRing>>,

@@ -163,7 +163,8 @@ fn command_action(command: &Command) -> (&'static str, AuditLevel) {
             ReleaseAction::Rollout(_) => ("roll-out-release", admin),
         },
         Command::Tree(tree) => match tree.action {
-            TreeAction::Connect { .. } => ("create-session", write),
+            TreeAction::Connect { .. } | TreeAction::Open { .. } => ("create-session", write),
+            TreeAction::Identify { .. } => ("identify-session", write),
             TreeAction::Resume { .. } => ("resume-session", write),
             TreeAction::Write { .. } => ("write-znodes", write),
             TreeAction::Import(_) => ("import-znodes", admin),
@@ -238,14 +239,7 @@ fn write_command(f: &mut fmt::Formatter<'_>, command: &Command) -> fmt::Result {
         | Command::Release { claim }
         | Command::Lock(LockCommand::Downgrade { claim }) => AccessRequest::Claim(claim.clone()),
         Command::Tree(tree) if tree.ops().next().is_none() => AccessRequest::Namespace(&tree.namespace),
-        Command::Tree(tree) => {
-            // A path is not validated yet.
-            let paths = tree
-                .ops()
-                .map(ZnodeOp::path)
-                .map(|path| if path.len() <= ANY_KEY_BYTES_MAX { path } else { "(too long)" });
-            return write_keys(f, &tree.namespace, paths);
-        }
+        Command::Tree(tree) => return write_paths(f, &tree.namespace, tree.ops().map(ZnodeOp::path)),
         Command::CancelWait(wait) => AccessRequest::Claim(wait.claim.clone()),
         Command::ForceRelease { lock, .. } => AccessRequest::Lock(lock),
         Command::Proclaim(proclaim) => AccessRequest::Lock(&proclaim.election),
@@ -309,6 +303,28 @@ fn write_etcd_keys(f: &mut fmt::Formatter<'_>, namespace: &NamespaceName, txn: &
         EtcdOp::Txn(_) => None,
     });
     write_keys(f, namespace, keys.collect::<Vec<_>>().iter().map(String::as_str))
+}
+
+/// The znodes of one request of a ZooKeeper client, as a resource.
+pub(super) struct Znodes<'a, I>(pub(super) &'a NamespaceName, pub(super) I);
+
+impl<'a, I: Iterator<Item = &'a str> + Clone> fmt::Display for Znodes<'a, I> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write_paths(f, self.0, self.1.clone())
+    }
+}
+
+fn write_paths<'p>(
+    f: &mut fmt::Formatter<'_>,
+    namespace: &NamespaceName,
+    paths: impl Iterator<Item = &'p str>,
+) -> fmt::Result {
+    // A path is not validated yet.
+    write_keys(
+        f,
+        namespace,
+        paths.map(|path| if path.len() <= ANY_KEY_BYTES_MAX { path } else { "(too long)" }),
+    )
 }
 
 fn write_keys<'k>(

@@ -53,6 +53,8 @@ impl Service {
         let problems = self.raft.problems().into_iter();
         problems
             .map(|problem| MemberProblem::new(api_id(problem.node), problem.cause, problem.detail))
+            .chain(self.api_problems())
+            .chain(self.setting_problems())
             .collect()
     }
 

@@ -173,8 +173,10 @@ impl Service {
         }
         // In mode `permissive`, writes must work beside members that do not support the policy yet.
         let has_level = self.is_policy_ready() || Level::FIRST < command.level();
-        if has_level && requester.actor == Actor::AdminToken && command.written_namespace().is_some() {
-            // The admin token needs no check, but the history names it.
+        let writes_keys = command.written_namespace().is_some()
+            || matches!(&command, Command::Tree(tree) if tree.ops().next().is_some());
+        if has_level && requester.actor == Actor::AdminToken && writes_keys {
+            // The admin token needs no check, but the history names it, and it passes ACLs.
             command = Command::As { requester: requester.clone(), command: Box::new(command) };
         } else if has_level || requester.is_enforced {
             command = command.on_behalf_of(requester);

@@ -22,6 +22,8 @@ use crate::watch::feed::{Feed, RingRead};
 const UPDATE_BYTES: usize = 1 << 20;
 /// The time without an update after which a watcher that asks for it reports its position.
 const PROGRESS_PERIOD: Duration = Duration::from_secs(5);
+/// The same for a watcher of the whole store, if that has passed revisions without events.
+const STORE_PROGRESS_PERIOD: Duration = Duration::from_millis(250);
 /// The most events whose previous items are read on an async worker.
 const INLINE_EVENTS_MAX: usize = 32;
 
@@ -77,7 +79,10 @@ pub struct EtcdWatcher {
     too_old: Option<Revision>,
     /// The feed's replacement count from before the last read of the state.
     replaced: u64,
-    last_update: Instant,
+    /// The time and the revision of its last update.
+    last_update: (Instant, Revision),
+    /// When it last had an update, or found none to be due.
+    last_check: Instant,
     check: UpdateCheck,
     /// Pays for its updates.
     permit: Arc<Permit>,
@@ -102,6 +107,11 @@ impl EventBatch {
 }
 
 impl EtcdWatch {
+    /// In etcd such a watcher gets an event at every revision, so its client may wait for the revision of a read.
+    fn is_of_whole_store(&self) -> bool {
+        self.puts && self.deletes && *self.span.key == [0] && *self.span.end == [0]
+    }
+
     fn reports(&self, change: &Change) -> bool {
         key_change(change).is_some_and(|(namespace, key, item)| {
             (if item.is_some() { self.puts } else { self.deletes })
@@ -153,7 +163,8 @@ impl EtcdWatcher {
             cursor: Revision::new(start.as_u64() - 1),
             too_old: (start < oldest).then_some(oldest),
             replaced,
-            last_update: Instant::now(),
+            last_update: (Instant::now(), Revision::new(start.as_u64() - 1)),
+            last_check: Instant::now(),
             check,
             permit,
         })
@@ -164,7 +175,18 @@ impl EtcdWatcher {
     }
 
     fn notify_at(&self) -> Option<Instant> {
-        self.watch.progress_notify.then(|| self.last_update + PROGRESS_PERIOD)
+        if self.watch.is_of_whole_store() {
+            return Some(self.last_check + STORE_PROGRESS_PERIOD);
+        }
+        self.watch.progress_notify.then(|| self.last_check + PROGRESS_PERIOD)
+    }
+
+    /// Returns whether to send a progress notification, once [`Self::notify_at`] has come.
+    fn has_progress(&self) -> bool {
+        let (time, revision) = self.last_update;
+        !self.watch.is_of_whole_store()
+            || revision < self.cursor
+            || (self.watch.progress_notify && PROGRESS_PERIOD <= time.elapsed())
     }
 
     /// Advances the cursor by one batch, at most to `limit`. Returns the events, and whether more may follow at once.
@@ -184,8 +206,13 @@ impl EtcdWatcher {
         let this = &*self;
         let fetch = |bytes_max| async move {
             let mut examined = 0;
-            let fetched = this.fetch(feed, raft, limit, bytes_max, &mut examined).await?;
-            Ok(fetched.map(|fetched| {
+            let mut fetched = this.fetch(feed, raft, limit, bytes_max, &mut examined).await;
+            if matches!(fetched, Err(ServiceError::WatchCompacted(_)))
+                && let Ok(found) = Box::pin(this.fetch_untrimmed(feed, raft, limit, bytes_max)).await
+            {
+                fetched = Ok(found.map(|batch| (batch, true, this.replaced)));
+            }
+            Ok(fetched?.map(|fetched| {
                 let bytes = fetched.0.bytes();
                 ((fetched, examined), bytes)
             }))
@@ -254,6 +281,27 @@ impl EtcdWatcher {
         }
         let has_more = !at_head || batch.up_to < up_to || limit.is_some();
         Ok(Some((batch, has_more, self.replaced)))
+    }
+
+    /// Reads the next batch from the state before an erasure or a compaction that has just overtaken this watcher.
+    async fn fetch_untrimmed(
+        &self,
+        feed: &Feed,
+        raft: &Handle,
+        limit: Option<Revision>,
+        bytes_max: usize,
+    ) -> Result<Option<EventBatch>> {
+        let Self { cursor, created, .. } = *self;
+        let earlier = raft.untrimmed_since(cursor.next()).ok_or(ServiceError::WatchCompacted(cursor))?;
+        let permits = (self.permit.take_thread(Lane::Watch).await, feed.reads().acquire_owned().await);
+        let watch = Arc::clone(&self.watch);
+        let reading = run_holding(permits, move || {
+            let meter = Meter::new(usize::MAX, bytes_max);
+            let batch =
+                earlier.read(|view| meter.read(view, |view| page(view, &watch, created, cursor, limit)));
+            if meter.is_exceeded() { Ok(None) } else { batch.map(Some) }
+        });
+        reading.await?
     }
 
     /// Reads the state on a blocking thread. Only a few streams do so at a time, and accounts take turns. Returns `None` if

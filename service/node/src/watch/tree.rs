@@ -109,6 +109,10 @@ impl TreeFeed {
         self.delivered.send_replace(revision.max(delivered));
     }
 
+    pub(crate) fn close_all(&self) {
+        self.subscribers.lock().close(FIRST..LAST);
+    }
+
     /// Closes all connections, because a snapshot has replaced the state by one at `revision`.
     pub(crate) fn replace(&self, revision: Revision) {
         let mut all = self.subscribers.lock();

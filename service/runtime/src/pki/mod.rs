@@ -3,6 +3,7 @@
 //! No error or `Debug` output contains any part of a key.
 
 mod issue;
+mod name;
 mod pem;
 #[cfg(test)]
 mod pki_test;

@@ -1,9 +1,10 @@
-//! Copies of the ranges of config keys that are costly to list: those with many keys, and those where keys come and go,
-//! whose deletion markers the database has to skip.
+//! Copies of the ranges that are costly to list: config keys if they are many, and the rows of any table where they come and
+//! go, whose deletion markers the database has to skip.
 //!
 //! As in the row cache, a write updates the copies before the database, with the sequence number that it will get. Each
 //! copy can undo its last writes for a reader of an older state. Any other reader uses the database, and so does apply.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::{Bound, ControlFlow};
 use std::time::{Duration, Instant};
@@ -11,7 +12,8 @@ use std::time::{Duration, Instant};
 use holdfast_core::domain::Table;
 use parking_lot::{Mutex, RwLock};
 
-use super::StateView;
+use super::buffer::Span;
+use super::{StateView, bounded, iterate};
 use crate::sticky_error::StorageError;
 
 /// The size of all copies together.
@@ -24,8 +26,10 @@ const ROW_OVERHEAD_BYTES: usize = 96;
 const UNDO_MAX: usize = 128;
 /// The rows that a reader visits before it lets writes in.
 const ROWS_PER_LOCK: usize = 256;
-/// A range is copied after a scan of it took this long. Test builds copy all, so that every test covers the cache.
+/// A range of config keys is copied after a scan of it took this long. Test builds copy all, so that every test covers the cache.
 const SCAN_TIME_MIN: Duration = Duration::from_micros(if cfg!(debug_assertions) { 0 } else { 100 });
+/// Any range is copied after a scan has skipped more dead rows than this in one step, and then taken this long.
+const SPARSE: (u64, Duration) = (16, Duration::from_micros(200));
 /// A copy that was unused for this long gives way to a new one.
 const IDLE_TIME: Duration = Duration::from_secs(10);
 
@@ -53,8 +57,28 @@ struct CachedRange {
     used: Mutex<Instant>,
 }
 
+thread_local! {
+    /// Whether this thread visits the rows of a copy. A scan from there must not wait for the lock that it holds.
+    static IS_VISITING: Cell<bool> = const { Cell::new(false) };
+}
+
+/// The tables of the history are left out. They grow at their end, so a copy would soon displace all others.
 fn is_cached(key: &[u8]) -> bool {
-    key.first() == Some(&Table::ConfigHead.number())
+    use Table::{ConfigChange, ConfigVersion, Event, Note, Prunable, Superseded};
+    let table = key.first().copied().and_then(Table::of_number);
+    table.is_some_and(|table| {
+        !matches!(table, ConfigVersion | ConfigChange | Superseded | Prunable | Event | Note)
+    })
+}
+
+/// The course of a scan of the database.
+#[derive(Default)]
+struct Scanned {
+    /// The size of a copy of the visited rows.
+    bytes: usize,
+    /// The least key after them.
+    next: Vec<u8>,
+    is_stopped: bool,
 }
 
 fn row_bytes(key: &[u8], value: Option<&[u8]>) -> usize {
@@ -108,9 +132,11 @@ impl RangeCache {
         loop {
             let ranges = self.ranges.read();
             let covers = |range: &&CachedRange| {
-                range.start <= start && *end <= *range.end && range.since.is_some_and(|since| since <= at)
+                range.start <= start && start < range.end && range.since.is_some_and(|since| since <= at)
             };
-            let Some(range) = ranges.iter().find(covers) else { return Some(start) };
+            let Some(range) = ranges.iter().filter(covers).max_by_key(|range| &range.end) else {
+                return Some(start);
+            };
             *range.used.lock() = Instant::now();
             let mut rows = range.rows.range::<[u8], _>((Bound::Included(&*start), Bound::Excluded(end)));
             for (key, (written, newest)) in rows.by_ref().take(ROWS_PER_LOCK) {
@@ -125,7 +151,11 @@ impl RangeCache {
                     visit(key, value).continue_value()?;
                 }
             }
-            start = rows.next()?.0.to_vec();
+            start = match rows.next() {
+                Some((key, _)) => key.to_vec(),
+                None if *range.end < *end => range.end.clone(),
+                None => return None,
+            };
         }
     }
 
@@ -164,25 +194,58 @@ impl StateView<'_> {
         end: &[u8],
         mut visit: impl FnMut(&[u8], &[u8]) -> ControlFlow<()>,
     ) -> Result<(), StorageError> {
-        if !is_cached(start) || !is_cached(end) || end <= start {
+        let is_one_table = is_cached(start) && start < end && *end <= [start[0] + 1][..];
+        if !is_one_table || IS_VISITING.replace(true) {
             return self.scan_database(start, end, visit);
         }
-        let Some(start) =
-            self.state.ranges.scan(start.to_vec(), end, self.snapshot.sequence_number(), &mut visit)
-        else {
-            return Ok(());
-        };
-        let (began, mut bytes, mut flow) = (Instant::now(), 0, ControlFlow::Continue(()));
-        self.scan_database(&start, end, |key, value| {
-            bytes += row_bytes(key, Some(value));
-            flow = visit(key, value);
+        let mut scanned = Scanned::default();
+        let rest =
+            self.state.ranges.scan(start.to_vec(), end, self.snapshot.sequence_number(), |key, value| {
+                scanned.bytes += row_bytes(key, Some(value));
+                visit(key, value)
+            });
+        IS_VISITING.set(false);
+        let Some(rest) = rest else { return Ok(()) };
+        scanned.next = rest;
+        let began = Instant::now();
+        let mut is_sparse = false;
+        if !self.continue_scan(&mut scanned, end, SPARSE.0, &mut visit)? {
+            let resumed = Instant::now();
+            self.continue_scan(&mut scanned, end, 0, &mut visit)?;
+            is_sparse = SPARSE.1 <= resumed.elapsed();
+        }
+        let is_large =
+            start[0] == Table::ConfigHead.number() && !scanned.is_stopped && SCAN_TIME_MIN <= began.elapsed();
+        if is_sparse || is_large {
+            // Only for the part that was scanned is the size of a copy known.
+            self.copy(start, if scanned.is_stopped { &scanned.next } else { end }, scanned.bytes)?;
+        }
+        Ok(())
+    }
+
+    /// Scans the database. Returns `false` if it gave up at more than `skipped_max` dead rows in a row. 0 is no limit.
+    fn continue_scan(
+        &self,
+        scanned: &mut Scanned,
+        end: &[u8],
+        skipped_max: u64,
+        mut visit: impl FnMut(&[u8], &[u8]) -> ControlFlow<()>,
+    ) -> Result<bool, StorageError> {
+        let span = Span { start: &scanned.next.clone(), end, is_back: false };
+        let mut options = bounded(span);
+        options.set_max_skippable_internal_keys(skipped_max);
+        let result = iterate(self.snapshot.raw_iterator_opt(options), span, |key, value| {
+            scanned.bytes += row_bytes(key, Some(value));
+            key.clone_into(&mut scanned.next);
+            scanned.next.push(0);
+            let flow = visit(key, value);
+            scanned.is_stopped = flow.is_break();
             flow
-        })?;
-        // Only after a whole scan is the cost of a copy known to be no more than that.
-        if flow.is_continue() && SCAN_TIME_MIN <= began.elapsed() {
-            self.copy(&start, end, bytes)
-        } else {
-            Ok(())
+        });
+        match result {
+            Ok(()) => Ok(true),
+            Err(error) if 0 < skipped_max && error.kind() == rocksdb::ErrorKind::Incomplete => Ok(false),
+            Err(error) => Err(self.state.fail("read the state", &error)),
         }
     }
 
@@ -225,6 +288,27 @@ mod tests {
     use crate::state_db::StateDb;
 
     #[test]
+    fn the_dead_rows_of_a_queue_are_passed_once_in_any_table_and_with_any_limit() {
+        let dir = tempfile::tempdir().unwrap();
+        StateDb::create(&dir.path().join("db")).unwrap();
+        let state = StateDb::open(&dir.path().join("db")).unwrap();
+        for (table, limit) in
+            [(Table::Znode, 100), (Table::Session, 100), (Table::Queue, 1), (Table::ConfigHead, 1)]
+        {
+            let key = |number: u32| [&[table.number()][..], &number.to_be_bytes()].concat();
+            state.write((0..20_010).map(|number| (key(number), (20_000 <= number).then_some(b"")))).unwrap();
+            let end = [table.number() + 1];
+            assert_eq!(state.range(&key(0), &end, limit).unwrap().len(), limit.min(10));
+            state.write([(key(20_000), None), (key(7), Some(b""))]).unwrap();
+            let rest = state.ranges.scan(key(0), &end, u64::MAX, |_, _| ControlFlow::Continue(()));
+            assert!(rest.is_none_or(|rest| key(20_000) < rest), "{table:?} has no copy");
+            let found: Vec<_> =
+                state.range(&key(0), &end, 3).unwrap().into_iter().map(|(key, _)| key).collect();
+            assert_eq!(found, [7, 20_001, 20_002].map(key));
+        }
+    }
+
+    #[test]
     fn every_scan_equals_that_of_the_database_while_keys_come_and_go() {
         let dir = tempfile::tempdir().unwrap();
         StateDb::create(&dir.path().join("db")).unwrap();
@@ -255,8 +339,10 @@ mod tests {
                             })
                             .is_none(),
                     );
-                    let found = view.range(&start, &end, usize::MAX).unwrap();
+                    let limit = 1 << random.below(12);
+                    let found = view.range(&start, &end, limit).unwrap();
                     view.scan_database(&start, &end, collect).unwrap();
+                    expected.truncate(limit);
                     assert_eq!(found, expected);
                 });
                 state.ranges.ranges.write().retain(|range| {

@@ -89,6 +89,10 @@ impl Layers {
         self.active.scan_over((span, self.visible), below, visit)
     }
 
+    pub(super) fn buffers(&self) -> impl Iterator<Item = &Arc<Buffer>> {
+        self.frozen.iter().chain([&self.active])
+    }
+
     /// Sums a measure over both buffers.
     pub(super) fn total(&self, of: fn(&Buffer) -> usize) -> u64 {
         (of(&self.active) + self.frozen.as_deref().map_or(0, of)) as u64

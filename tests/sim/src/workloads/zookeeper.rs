@@ -1,10 +1,13 @@
 //! ZooKeeper sessions that move between nodes. Their reads, writes and events are checked against the model's keys.
 
 use std::io::{self, ErrorKind};
+use std::time::Duration;
 
+use holdfast_api::access::{Binding, Token};
 use holdfast_zookeeper_wire::{Client, Code, ConnectRequest, Op, Request, flags};
 use rand::{random_bool, random_range};
 use serde_json::json;
+use sha2::{Digest as _, Sha256};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{sleep, timeout};
 
@@ -12,17 +15,23 @@ use super::{Actor, request, unique_id};
 use crate::coverage::Goal;
 use crate::model::model;
 use crate::os::{self, ms, secs};
-use crate::settings::pick;
+use crate::settings::{Feature, pick};
 
 const PATHS: [&str; 3] = ["/n1", "/n2", "/n3"];
+const SECRET: &str = "the-password-of-the-simulated-tree";
 
-/// Binds the clients' certificate, and imports a first znode.
+/// Each write of it sets the time of issue, which a session records when it next presents the token.
+fn token_record() -> Token {
+    request(json!({ "name": "tree", "sha256": hex::encode(Sha256::digest(SECRET)) }))
+}
+
+/// Binds the clients' certificate and token, and imports a first znode.
 pub(super) async fn prepare(Actor { client, cluster, .. }: &Actor) {
     let attempt = async || {
-        if cluster.settings.has(crate::settings::Feature::Tenants) {
-            let binding =
-                json!({ "name": "tree", "role": "user", "subjects": ["cn:tree"], "namespace": "zookeeper" });
-            client.put_record::<holdfast_api::access::Binding>(&request(binding)).await?;
+        if cluster.settings.has(Feature::Tenants) {
+            let binding = json!({ "name": "tree", "role": "user", "subjects": ["cn:tree", "token:tree"], "namespace": "zookeeper" });
+            client.put_record::<Binding>(&request(binding)).await?;
+            client.put_record::<Token>(&token_record()).await?;
         }
         let import = client.import_znodes("zookeeper", &request(json!({}))).await?.value.import;
         let step = json!({ "import": import, "last": true, "znodes": [{ "path": PATHS[0], "acl": ["31:world:anyone"] }] });
@@ -46,11 +55,28 @@ struct Known {
 
 pub(super) async fn use_session(actor: &Actor) {
     let (mut resume, mut known) = (ConnectRequest::new(pick(&[4_000, 20_000])), Known::default());
+    let has_token = actor.cluster.settings.has(Feature::Tenants) && random_bool(0.6);
     for _ in 0..random_range(1..8) {
+        if has_token && random_bool(0.5) {
+            // The token stays valid whether or not this is applied.
+            drop(timeout(ms(500), actor.client.put_record::<Token>(&token_record())).await);
+        }
         let connecting = async {
-            let stream =
-                actor.cluster.zookeeper(actor.random_host()).connect().await.map_err(io::Error::other)?;
-            Client::handshake(stream.into_inner(), resume.clone()).await
+            let server = actor.cluster.zookeeper(actor.random_host(), has_token);
+            let stream = server.connect().await.map_err(io::Error::other)?;
+            let sent = os::now();
+            let mut client = Client::handshake(stream.into_inner(), resume.clone()).await?;
+            if resume.session.id != 0 {
+                promise(actor, &resume, sent);
+            }
+            if has_token {
+                let code = client.call(Request::digest(format!("user:{SECRET}"))).await?.error;
+                check!("protocol", code == Code::OK, "a valid token got {code:?}");
+                // A node that has not applied the token yet takes it for another password.
+                client.run(Request::new(Op::Exists, "/")).await?;
+                client.resume.last_zxid = resume.last_zxid;
+            }
+            io::Result::Ok(client)
         };
         match timeout(secs(3), connecting).await {
             Ok(Ok(mut client)) => {
@@ -70,6 +96,11 @@ pub(super) async fn use_session(actor: &Actor) {
     }
 }
 
+/// Records that a client relies on its session because of the response to what it `sent` then.
+fn promise(actor: &Actor, ConnectRequest { session, .. }: &ConnectRequest, sent: Duration) {
+    actor.promise(&format!("c-zk-{:x}", session.id), sent, ms(session.timeout_ms as u64 * 2 / 3));
+}
+
 async fn work(
     actor: &Actor,
     client: &mut Client<impl AsyncRead + AsyncWrite + Unpin>,
@@ -87,8 +118,8 @@ async fn work(
         client.send(&requests).await?;
         for request in requests.drain(..) {
             let (before, response) = (client.resume.last_zxid, client.receive().await?);
-            let (session, zxid) = (&client.resume.session, client.resume.last_zxid);
-            actor.promise(&format!("c-zk-{:x}", session.id), sent, ms(session.timeout_ms as u64 * 2 / 3));
+            let zxid = client.resume.last_zxid;
+            promise(actor, &client.resume, sent);
             check!(
                 "revisions",
                 before <= zxid && (request.op != Op::Sync || committed <= zxid as u64),

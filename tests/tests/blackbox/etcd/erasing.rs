@@ -3,11 +3,11 @@
 use std::path::Path;
 
 use anyhow::{Result, ensure};
-use holdfast_etcd_wire::{CompactionRequest, Empty};
+use holdfast_etcd_wire::{CompactionRequest, Empty, PutRequest, PutResponse, WatchCreateRequest};
 use holdfast_tests::harness::{Cluster, NodeOptions, Polled, Scratch, Shell, poll};
 use tokio::process::Command;
 
-use super::{COMPACT, TIMEOUT, client, follower, put, start, start_enforced};
+use super::{COMPACT, PUT, TIMEOUT, client, follower, next, put, start, start_enforced, watch, watching};
 
 /// Compression cannot hide its middle from a search.
 fn secret() -> String {
@@ -85,6 +85,53 @@ async fn an_erased_value_is_in_no_file_even_of_a_member_that_was_down() -> Resul
     cluster.wait_serving().await?;
     ensure!(shell.text(&["config", "get", "db/password"])? == "new" && backup_has(&shell, &kept).await?);
     Ok(())
+}
+
+#[tokio::test]
+async fn an_erase_costs_no_write_its_result_and_no_live_watcher_its_stream() -> Result<()> {
+    const WRITERS: usize = 6;
+    const WRITES: usize = 100;
+    let cluster = start(3).await?;
+    let etcd = client(&cluster, follower(&cluster).await?)?;
+    let mut stream =
+        watch(&etcd, WatchCreateRequest { prev_kv: true, ..watching("/pods/", "/pods0", 0) }).await?;
+    let write = async |writer| {
+        for version in 0..WRITES {
+            let put =
+                PutRequest { key: format!("/pods/{writer}").into(), prev_kv: true, ..PutRequest::default() };
+            let response: PutResponse = etcd.call(PUT, put).await?;
+            ensure!(response.prev_kv.map_or(0, |previous| previous.version) == i64::try_from(version)?);
+        }
+        Ok(())
+    };
+    let watching = async {
+        let mut events = 0;
+        while events < WRITERS * WRITES {
+            let response = next(&mut stream).await?;
+            ensure!(!response.canceled, "{response:?}");
+            events += response.events.len();
+        }
+        Ok(())
+    };
+    let erasing = async {
+        let url = format!("{}/v1/namespaces/default/erase", cluster.nodes()[0].api_url());
+        let mut pace = tokio::time::interval(std::time::Duration::from_millis(100));
+        loop {
+            pace.tick().await;
+            cluster
+                .http()
+                .post(&url)
+                .json(&serde_json::json!({ "prefix": "/pods/" }))
+                .send()
+                .await?
+                .error_for_status()?;
+        }
+    };
+    let writing = futures_util::future::try_join_all((0..WRITERS).map(write));
+    tokio::select! {
+        result = futures_util::future::try_join(writing, watching) => result.map(drop),
+        result = erasing => result,
+    }
 }
 
 #[tokio::test]

@@ -179,3 +179,16 @@ async fn a_lease_is_renewed_although_another_client_leaks_connections() -> Resul
     })
     .await
 }
+
+#[tokio::test]
+async fn a_watch_of_all_keys_reaches_a_revision_without_events() -> Result<()> {
+    let cluster = super::start(1).await?;
+    let etcd = client(&cluster, 0)?;
+    let mut stream = watch(&etcd, watching("\0", "\0", 0)).await?;
+    super::grant(&etcd, 600).await?;
+    let read: holdfast_etcd_wire::RangeResponse = etcd.call(super::RANGE, super::range("a", "")).await?;
+    let progress = next(&mut stream).await?;
+    ensure!(progress.events.is_empty());
+    ensure!(super::revision(progress.header.as_ref()) == super::revision(read.header.as_ref()));
+    Ok(())
+}

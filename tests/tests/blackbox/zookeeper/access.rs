@@ -1,4 +1,4 @@
-//! On an enforced cluster, a request needs a certificate, and must pass the policy, the quotas and the ACL.
+//! On an enforced cluster, a request needs a credential, and must pass the policy, the quotas and the ACL.
 
 use anyhow::{Result, ensure};
 use holdfast_tests::harness::{
@@ -6,9 +6,10 @@ use holdfast_tests::harness::{
 };
 use holdfast_zookeeper_wire::{Acl, Client, Code, ConnectRequest, Identity, Op, Request};
 use serde_json::json;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::timeout;
 
-use super::{TIMEOUT, connect};
+use super::{TIMEOUT, connect, expect_logged};
 use crate::access::routes::Api;
 
 /// Returns a node's ZooKeeper port, for a client with a certificate of this name or without one.
@@ -21,31 +22,45 @@ pub(crate) fn server(cluster: &Cluster, node: usize, name: Option<&str>) -> Resu
     Ok(Access::with_config(tls.rustls_config(), "").to(cluster.nodes()[node].zookeeper_address()))
 }
 
+pub(super) async fn start_secured(nodes: usize, mode: AccessMode, args: &[&str]) -> Result<Cluster> {
+    let args = args.iter().map(|arg| (*arg).to_owned()).collect();
+    let options = NodeOptions { args, env: Vec::new() }.with_zookeeper();
+    let cluster =
+        Cluster::start_secured(&Binary::locate()?, nodes, mode, &Security::generate()?, &options).await?;
+    cluster.wait_zookeeper().await?;
+    Ok(cluster)
+}
+
+pub(super) async fn connect_tls(
+    cluster: &Cluster,
+    node: usize,
+    name: Option<&str>,
+    request: ConnectRequest,
+) -> Result<Client<impl AsyncRead + AsyncWrite + Unpin + use<>>> {
+    Ok(Client::handshake(server(cluster, node, name)?.connect().await?.into_inner(), request).await?)
+}
+
+pub(super) fn only(scheme: &str, id: &str) -> Vec<Acl> {
+    vec![Acl { permissions: Acl::ALL, identity: Identity::new(scheme, id) }]
+}
+
 #[tokio::test]
 async fn a_request_passes_the_policy_the_quotas_and_the_acl() -> Result<()> {
-    let (security, options) = (Security::generate()?, NodeOptions::default().with_zookeeper());
-    let cluster =
-        Cluster::start_secured(&Binary::locate()?, 3, AccessMode::Enforced, &security, &options).await?;
+    let cluster = start_secured(3, AccessMode::Enforced, &[]).await?;
     let (plain, rest) = (cluster.wait_zookeeper().await?[1], Api::admin(&cluster, 0)?);
     cluster.bind("cn:app", "user", Some("zookeeper")).await?;
     cluster.bind("cn:root", "admin", None).await?;
     let binding = cluster.bind("cn:reader", "viewer", Some("zookeeper")).await?;
-    let resume = async |name, request| {
-        anyhow::Ok(
-            Client::handshake(server(&cluster, 1, name)?.connect().await?.into_inner(), request).await?,
-        )
-    };
+    let resume = async |name, request| connect_tls(&cluster, 1, name, request).await;
     let open = async |name| resume(name, ConnectRequest::new(40_000)).await;
-    ensure!(
-        connect(plain).await.is_err() && open(None).await.is_err() && open(Some("unbound")).await.is_err()
-    );
+    ensure!(connect(plain).await.is_err() && open(Some("unbound")).await.is_err());
+    ensure!(open(None).await?.call(Request::new(Op::Exists, "/")).await?.error == Code::NO_AUTH);
     ensure!(four_letter_word(plain, "mntr").await?.contains("needs TLS"));
 
     let (mut app, mut reader, mut root) =
         (open(Some("app")).await?, open(Some("reader")).await?, open(Some("root")).await?);
     ensure!(resume(Some("reader"), app.resume.clone()).await.is_err());
     reader.run(Request { mode: 1, ..Request::new(Op::AddWatch, "/") }).await?;
-    let only = |scheme, id| vec![Acl { permissions: Acl::ALL, identity: Identity::new(scheme, id) }];
     app.run(Request::multi([
         Request { acl: only("auth", ""), ..Request::create("/own", "", 0) },
         Request::create("/open", "", 0),
@@ -68,8 +83,9 @@ async fn a_request_passes_the_policy_the_quotas_and_the_acl() -> Result<()> {
     for expected in [Code::QUOTA_EXCEEDED, Code::OK, Code::OK] {
         ensure!(app.receive().await?.error == expected);
     }
+    expect_logged(&cluster, 1, &["cn:app", "/more", "denied", "quota"]).await?;
     ensure!(timeout(TIMEOUT, reader.event()).await??.path == "/own");
-    let shell = cluster.shell()?.with_env("HOLDFAST_TOKEN", security.admin_token());
+    let shell = cluster.shell()?.with_env("HOLDFAST_TOKEN", cluster.security().admin_token());
     let history = shell.text(&["config", "history", "-n", "zookeeper", "/own"])?;
     ensure!(history.matches("cn:app").count() == 3 && history.contains("cn:root"), "{history}");
 
@@ -77,4 +93,41 @@ async fn a_request_passes_the_policy_the_quotas_and_the_acl() -> Result<()> {
     app.run(Request::set("/open", "")).await?;
     ensure!(timeout(TIMEOUT, reader.event()).await?.is_err(), "an event followed the end of the binding");
     Ok(())
+}
+
+#[tokio::test]
+async fn an_acl_names_a_certificate_and_an_import_over_tls_keeps_it() -> Result<()> {
+    let source = start_secured(1, AccessMode::Enforced, &[]).await?;
+    let target = start_secured(1, AccessMode::Enforced, &[]).await?;
+    let open = async |cluster, name| {
+        Cluster::bind(cluster, &format!("cn:{name}"), "user", Some("zookeeper")).await?;
+        connect_tls(cluster, 0, Some(name), ConnectRequest::new(40_000)).await
+    };
+    let create = Request { acl: only("x509", "CN=app"), ..Request::create("/own", "data", 0) };
+    open(&source, "app").await?.run(create).await?;
+
+    let security = source.security();
+    let certificate = security.client_ca().issue("app", &[])?;
+    let mut args = vec![
+        source.nodes()[0].zookeeper_address().to_string(),
+        format!("--source-ca-file={}", security.ca_file().display()),
+    ];
+    for (name, pem) in [("cert", &certificate.cert_pem), ("key", &certificate.key_pem)] {
+        let path = security.dir().join(format!("import.{name}"));
+        std::fs::write(&path, pem)?;
+        args.push(format!("--source-{name}-file={}", path.display()));
+    }
+    let command = Vec::from_iter(["zookeeper", "import"].into_iter().chain(args.iter().map(String::as_str)));
+    let shell = target.shell()?.with_env("HOLDFAST_TOKEN", target.security().admin_token());
+    ensure!(String::from_utf8(shell.run(&command[..3])?.stderr)?.contains("add --source-ca-file"));
+    shell.text(&command)?;
+
+    target.wait_zookeeper().await?;
+    for (name, code) in [("app", Code::OK), ("other", Code::NO_AUTH)] {
+        let mut client = open(&target, name).await?;
+        for request in [Request::new(Op::GetData, "/own"), Request::set("/own", "")] {
+            ensure!(client.call(request).await?.error == code, "{name}");
+        }
+    }
+    expect_logged(&target, 0, &["cn:other", "/own", "denied", "ACL"]).await
 }

@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use holdfast_tests::harness::{Cluster, four_letter_word, soak};
+use holdfast_tests::harness::{Binary, Cluster, Node, Scratch, Shell, four_letter_word, soak};
 use holdfast_types::Random;
 use holdfast_zookeeper_wire::{Acl, Client, Code, Op, Request, flags};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use super::{TIMEOUT, connect, expect_closed, pipeline, read, start};
+use super::{LARGEST_FRAME, TIMEOUT, connect, expect_closed, pipeline, read, start};
 
 /// Less than any timeout of the server.
 const AT_ONCE: Duration = Duration::from_secs(5);
@@ -28,6 +28,7 @@ async fn requests_work_up_to_each_limit() -> Result<()> {
     let multi = |count| Request::multi(vec![Request::create("/acl/", "", flags::SEQUENTIAL); count]);
     let reads =
         |count| Request { op: Op::MultiRead, ..Request::multi(vec![Request::new(Op::GetData, "/"); count]) };
+    client.run(Request::set("/", vec![7; LARGEST_FRAME - 21])).await?;
     client.run(Request::set("/", vec![7; 4_000_000 - 21])).await?;
     for requests in [
         [with_acl(33), with_acl(32)],
@@ -44,8 +45,33 @@ async fn requests_work_up_to_each_limit() -> Result<()> {
         );
     }
     ensure!(read(&mut client, Op::GetChildren, "/acl").await?.names.len() == 10_000);
-    client.stream.write_u32(4_000_001).await?;
+    client.stream.write_u32(u32::try_from(LARGEST_FRAME)? + 1).await?;
     timeout(AT_ONCE, expect_closed(&mut client)).await?
+}
+
+#[tokio::test]
+async fn the_largest_znode_passes_through_a_restart_a_backup_and_a_snapshot() -> Result<()> {
+    let options = super::largest_requests();
+    let mut source = Cluster::start_with(1, &options).await?;
+    let mut data = vec![0; LARGEST_FRAME - 21];
+    rand::fill(&mut data[..]);
+    connect(source.wait_zookeeper().await?[0]).await?.run(Request::set("/", data.clone())).await?;
+    source.node_mut(0).restart()?;
+    source.wait_serving().await?;
+
+    let files = Scratch::durable()?;
+    let backup = files.path().join("backup").display().to_string();
+    let node = Node::new(&Binary::locate()?, files.path(), "restored", options.clone())?;
+    let shell = Shell::at(&source.endpoints())?;
+    shell.text(&["backup", &backup])?;
+    shell.text(&["restore", &backup, "--data-dir", &node.data_dir().to_string_lossy()])?;
+    drop(source);
+    let mut cluster = Cluster::resume(vec![node], files).await?;
+    let joined = cluster.start_another(&options).await?;
+    cluster.add_voter(joined).await?;
+    let mut client = connect(cluster.wait_zookeeper().await?[joined]).await?;
+    ensure!(read(&mut client, Op::GetData, "/").await?.data.is_some_and(|found| found == data));
+    Ok(())
 }
 
 #[tokio::test]
@@ -134,5 +160,13 @@ async fn four_letter_words_give_roles_and_counts() -> Result<()> {
         let text = four_letter_word(servers[(leader + node) % 3], word).await?;
         ensure!(text.contains(expected), "{word}: {text}");
     }
+    // Go's client needs these lines, in this order.
+    let text = four_letter_word(servers[0], "srvr").await?;
+    let names = Vec::from_iter(text.lines().filter_map(|line| line.split(':').next())).join(",");
+    ensure!(
+        names
+            == "Zookeeper version,Latency min/avg/max,Received,Sent,Connections,Outstanding,Zxid,Mode,Node count"
+    );
+    ensure!(text.contains(", built on 01/01/1970 00:00 GMT\n"), "{text}");
     Ok(())
 }

@@ -8,7 +8,7 @@ use holdfast_tests::harness::{Scratch, Shell, Zookeeper, soak};
 use holdfast_zookeeper_wire::{Acl, Client, Identity, Op, Request, flags};
 use serde_json::json;
 
-use super::{clients, connect, expect_closed, pipeline, start};
+use super::{clients, connect, expect_closed, expect_logged, expect_unhealthy, pipeline, start};
 use crate::rest::wire::{exchange, raw_request};
 
 async fn import_from(source: SocketAddr) -> Result<()> {
@@ -42,6 +42,8 @@ async fn import_from(source: SocketAddr) -> Result<()> {
     begin().await.expect(200);
     expect_closed(&mut early).await?;
     ensure!(connect(servers[1]).await.is_err());
+    expect_unhealthy(&cluster, "an import is unfinished").await?;
+    expect_logged(&cluster, 1, &["WARN", "an import is unfinished"]).await?;
     shell.text(&command)?;
     ensure!(fails(&command, "already has znodes")?);
     begin().await.expect(409);

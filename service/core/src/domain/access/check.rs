@@ -197,8 +197,8 @@ impl<T: Tables> Check<'_, T> {
             Command::Tree(TreeCommand { namespace, unix_ms: _, action }) => {
                 let all = |verb| self.need(&Need::prefix(namespace, verb, Resource::Keys, ""));
                 match action {
-                    TreeAction::Connect { .. } => all(Verb::Read),
-                    TreeAction::Resume { session, .. } => {
+                    TreeAction::Connect { .. } | TreeAction::Open { .. } => all(Verb::Read),
+                    TreeAction::Resume { session, .. } | TreeAction::Identify { session, .. } => {
                         all(Verb::Read).and_then(|()| self.tree_session(*session))
                     }
                     TreeAction::Write { session, .. } => {

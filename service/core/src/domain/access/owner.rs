@@ -63,6 +63,14 @@ impl<T: Tables> Entry<'_, '_, T> {
         Ok(())
     }
 
+    /// Makes the requester the owner of a live session that has none.
+    pub(crate) fn adopt_session(&mut self, id: &SessionId, requester: &Requester) -> Result<(), Fault> {
+        let (Some(owner), None) = (requester.subject(), self.owner(id)?) else { return Ok(()) };
+        self.rows.put(Table::SessionOwner, key::session(id), owner);
+        self.rows.put(Table::OwnedSession, key::owned_session(owner, id), &());
+        self.update_account(&owner.account(), |usage| usage.sessions += 1).map(drop)
+    }
+
     fn owner(&self, id: &SessionId) -> Result<Option<Subject>, Fault> {
         if self.has_access_tables() { self.view().session_owner(id) } else { Ok(None) }
     }

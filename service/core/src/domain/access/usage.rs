@@ -149,9 +149,10 @@ impl<T: Tables> View<'_, T> {
                 self.exceeded_by_changes(policy, plan.write.namespace(), &plan.changes)
             }),
             Command::Etcd(EtcdCommand::GrantLease { .. })
-            | Command::Tree(TreeCommand { action: TreeAction::Connect { .. }, .. }) => {
-                self.exceeded_by_session(limits)
-            }
+            | Command::Tree(TreeCommand {
+                action: TreeAction::Connect { .. } | TreeAction::Open { .. },
+                ..
+            }) => self.exceeded_by_session(limits),
             // Each request of a ZooKeeper client is checked when it runs.
             Command::Tree(_)
             | Command::Etcd(_)

@@ -10,11 +10,12 @@ use crate::domain::keys::compaction::{RevisionKey, Superseded};
 use crate::domain::keys::config::ConfigVersion;
 use crate::domain::tables::key::{self, KeyRange, KeyReader};
 use crate::domain::{Fault, Level, Rejection, Success, Table, Tables, View, tables::record};
-use crate::limits::{TRIM_BYTES_MAX, TRIM_VERSIONS_MAX};
+use crate::limits::{TRIM_BYTES_MAX, TRIM_VERSIONS_MAX, VALUE_BYTES_MAX};
 use crate::{ConfigKey, NamespaceName, Revision};
 
-/// The versions that are in memory at a time.
+/// The versions that are in memory at a time. Fewer are read while those of a key are large, or of unknown size.
 const VERSIONS_PER_READ: usize = 16;
+const LARGE_VERSIONS_PER_READ: usize = 2;
 /// The levels of folders that have a compacted revision of their own, and the rows of each level.
 const FOLDER_DEPTH: u8 = 3;
 const FOLDER_ROWS: u32 = 4_096;
@@ -134,11 +135,14 @@ impl<T: Tables> Entry<'_, '_, T> {
         let mut range = KeyRange::between(key::config_versions_prefix(namespace, key), end);
         let mut at = RevisionKey { revision: up_to, namespace: namespace.clone(), key: key.clone() };
         let mut known = self.only_version_before(&at)?;
+        let mut limit = LARGE_VERSIONS_PER_READ;
         loop {
-            let scan = || record::rows(self.rows, Table::ConfigVersion, &range, VERSIONS_PER_READ);
+            let scan = || record::rows(self.rows, Table::ConfigVersion, &range, limit);
             debug_assert!(known.is_none() || scan()? == known.as_slice());
             let rows = known.take().map_or_else(scan, |row| Ok(vec![row]))?;
-            let is_last = rows.len() < VERSIONS_PER_READ;
+            let is_last = rows.len() < limit;
+            let has_large = rows.iter().any(|(_, value)| VALUE_BYTES_MAX < value.len());
+            limit = if has_large { LARGE_VERSIONS_PER_READ } else { VERSIONS_PER_READ };
             for (row, value) in rows {
                 let mut reader = KeyReader::new(Table::ConfigVersion, &row);
                 reader.config()?;

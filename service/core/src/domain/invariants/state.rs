@@ -24,7 +24,9 @@ use crate::domain::sessions::session::Session;
 use crate::domain::sessions::tombstone::{Age, ClaimTombstone, SessionTombstone};
 use crate::domain::tables::key::{KeyRange, KeyReader};
 use crate::domain::znode::rows::{Tree, TreeSession, Znode};
-use crate::domain::{ClaimRef, Fault, LockRef, Meta, Schema, SchemaRevisions, Table, Tables, tables::record};
+use crate::domain::{
+    ClaimRef, Fault, LockRef, Meta, Schema, SchemaRevisions, SessionCredential, Table, Tables, tables::record,
+};
 use crate::limits::PAGE_ROWS_MAX;
 use crate::{ClaimId, ConfigKey, FencingToken, LogTime, NamespaceName, NodeId, Revision, SessionId};
 
@@ -92,6 +94,7 @@ pub(super) struct DecodedState {
     pub(super) child_lists: BTreeMap<Vec<u8>, String>,
     pub(super) due_containers: BTreeSet<Vec<u8>>,
     pub(super) tree_sessions: BTreeSet<i64>,
+    pub(super) tree_credentials: BTreeSet<i64>,
 }
 
 /// A row of claims that a session owns.
@@ -254,6 +257,10 @@ impl DecodedState {
             Table::DueContainer => self.due_containers.extend([row.open().map(|()| key.to_vec())?]),
             Table::TreeSession => {
                 self.tree_sessions.extend([row.open::<TreeSession>().and(k.number())?.cast_signed()])
+            }
+            Table::TreeCredential => {
+                row.open::<SessionCredential>()?;
+                self.tree_credentials.insert(k.number()?.cast_signed());
             }
             Table::EtcdFloor => drop(self.etcd_floors.insert(k.last_namespace()?, row.open()?)),
             Table::EtcdMember => drop(self.etcd_urls.insert(k.node()?, row.open()?)),

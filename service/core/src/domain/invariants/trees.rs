@@ -67,6 +67,7 @@ pub(super) fn check(state: &DecodedState, violations: &mut Violations) {
         );
         expect(!state.schemas.contains_key(name), "schemas", name.as_str());
     }
+    expect(state.tree_credentials.is_subset(&state.tree_sessions), "credentials", "sessions");
     expect(
         state.tree_sessions == state.sessions.keys().filter_map(|id| id.as_zookeeper()).collect(),
         "rows",

@@ -69,6 +69,7 @@ const fn lifecycle(table: Table) -> RowLifecycle {
         | Table::ZnodeChildren
         | Table::DueContainer
         | Table::TreeSession
+        | Table::TreeCredential
         | Table::Hold
         | Table::QueuedHold
         | Table::Compacted => RowLifecycle::Changes,

@@ -109,11 +109,13 @@ pub enum Table {
     Hold = 0x31,
     /// (namespace, lock, claim) → the minimum hold that a queued claim has asked for.
     QueuedHold = 0x32,
+    /// The id of a ZooKeeper session → what its token has proved.
+    TreeCredential = 0x33,
 }
 
 impl Table {
     /// All tables, in the order of their numbers.
-    pub const ALL: [Self; 50] = [
+    pub const ALL: [Self; 51] = [
         Self::Meta,
         Self::Namespace,
         Self::Session,
@@ -164,6 +166,7 @@ impl Table {
         Self::TreeSession,
         Self::Hold,
         Self::QueuedHold,
+        Self::TreeCredential,
     ];
 
     /// The table's number on disk.
@@ -173,7 +176,7 @@ impl Table {
     }
 
     /// The table that has this number on disk.
-    pub(crate) fn of_number(number: u8) -> Option<Self> {
+    pub fn of_number(number: u8) -> Option<Self> {
         Self::ALL.get(usize::from(number).checked_sub(1)?).copied()
     }
 

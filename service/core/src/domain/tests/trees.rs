@@ -2,9 +2,10 @@
 
 use super::golden_level_4::assert_pinned;
 use super::{CheckedStore, default_ns, put, rev};
+use crate::access::Actor;
 use crate::domain::{
-    Command, ImportStep, ImportedZnode, Rejection, SetSchema, Success, Table, TreeAction, TreeCommand,
-    TreeRejection, ZnodeAccess, ZnodeOp, ZnodeRead, ZnodeView,
+    Command, ImportStep, ImportedZnode, Level, Rejection, SessionCredential, SetSchema, Success, Table,
+    TreeAction, TreeCommand, TreeRejection, ZnodeAccess, ZnodeOp, ZnodeRead, ZnodeView,
 };
 use crate::znode::{Acl, Code, Identity, Stat, flags};
 use crate::{LogTime, SessionId};
@@ -158,4 +159,32 @@ fn every_format_of_a_tree_is_as_it_is_pinned() {
         [begin(8), add(9, [path()], true), write(ops), write([delete("/b")]), resume(1, 2), put("a", "")];
     let first = [TreeAction::Create, CONNECT, TreeAction::DeleteContainers].map(command);
     assert_pinned(CheckedStore::founded(), first.into_iter().chain(later), include_str!("trees.txt"));
+}
+
+#[test]
+fn tokens_and_certificates_need_level_5_and_are_as_they_are_pinned() {
+    let credential = |expires_ms| SessionCredential::new(Actor::AdminToken, expires_ms, Some([2; 32]));
+    let open = |session| {
+        command(TreeAction::Open {
+            session,
+            timeout_ms: 4_000,
+            password_hash: [1; 32],
+            credential: credential(None),
+        })
+    };
+    let identify =
+        command(TreeAction::Identify { session: 3, connection: rev(3), credential: credential(Some(9)) });
+    let acl = vec![Acl { permissions: Acl::ALL, identity: Identity::new("x509", "CN=a") }];
+    let set_acl = write([ZnodeOp::SetAcl { path: "/".to_owned(), acl, version: -1 }]);
+    let commands = [open(1 << 62), open(1 << 62), open(77), identify, set_acl];
+    assert!(commands.iter().all(|command| command.level() == Level::HOLDS));
+    assert_pinned(connected(), commands.into_iter(), include_str!("trees_level_5.txt"));
+}
+
+#[test]
+fn only_a_request_that_level_4_could_not_take_needs_level_5() {
+    let set = |bytes| {
+        write([ZnodeOp::SetData { path: "/".to_owned(), data: Some(vec![0; bytes].into()), version: -1 }])
+    };
+    assert_eq!([4_000_000, 4 << 20].map(|bytes| set(bytes).level()), [Level::HISTORY, Level::HOLDS]);
 }

@@ -18,7 +18,7 @@ use crate::domain::tables::{overlay::Overlay, record};
 use crate::domain::{Change, Fault, Rejection, Success, Table, Tables};
 use crate::limits::PAGE_ROWS_MAX;
 use crate::znode::{Acl, Code, Stat};
-use crate::{NamespaceName, SessionId};
+use crate::{NamespaceName, Revision, SessionId};
 
 /// A tree's clock is corrected once it differs from the leader's by more than this.
 const CLOCK_ERROR_MS_MAX: u64 = 100;
@@ -57,6 +57,21 @@ impl<'a, T: Tables> Entry<'_, 'a, T> {
                 self.grant_lease(&SessionId::zookeeper(session), *timeout_ms)??;
                 self.connect(namespace, session, *password_hash)
             }
+            TreeAction::Open { session, timeout_ms, password_hash, credential } => {
+                // Any other id could also be the revision of a later session.
+                if *session <= zxid(Revision::MAX) {
+                    return Err(Rejection::SessionExists.into());
+                }
+                self.grant_lease(&SessionId::zookeeper(*session), *timeout_ms)??;
+                self.rows.put(Table::TreeCredential, session.to_be_bytes().to_vec(), credential);
+                self.connect(namespace, *session, *password_hash)
+            }
+            TreeAction::Identify { session, connection, credential } => {
+                self.view().check_connection(namespace, *session, *connection)??;
+                self.adopt_session(&SessionId::zookeeper(*session), requester)?;
+                self.rows.put(Table::TreeCredential, session.to_be_bytes().to_vec(), credential);
+                Success::Done
+            }
             TreeAction::Resume { session, password_hash, last_zxid } => {
                 let known = self.view().tree_session(namespace, *session)?;
                 if known.is_none_or(|known| known.password_hash != *password_hash)
@@ -92,7 +107,7 @@ impl<'a, T: Tables> Entry<'_, 'a, T> {
         namespace: &'d NamespaceName,
         tree: &Tree,
     ) -> Draft<'d, Overlay<'a, T>> {
-        Draft::new(self.view(), namespace, tree, self.meta.revision.next(), self.meta.time)
+        Draft::new(self.view(), namespace, tree, self.meta)
     }
 
     fn create_tree(&mut self, namespace: &NamespaceName, tree: &Tree) -> Result<Success, PlanError> {

@@ -3,8 +3,14 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use crate::access::Actor;
+use crate::domain::Level;
+use crate::limits::BATCH_ENTRY_BYTES_MAX;
 use crate::znode::{Acl, Code, EventKind, Identity, Stat};
 use crate::{NamespaceName, Revision};
+
+/// The largest command that fits an entry of level 4, together with its requester.
+const LEVEL_4_BYTES: usize = BATCH_ENTRY_BYTES_MAX - (64 << 10);
 
 /// A command for one tree.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,6 +47,38 @@ pub enum TreeAction {
     /// Deletes some of the containers that have been empty for long enough.
     DeleteContainers,
     Import(ImportStep),
+    /// Like [`Self::Connect`], for a client that needed the id of its session before it could present its token.
+    Open {
+        session: i64,
+        timeout_ms: u64,
+        password_hash: [u8; 32],
+        credential: SessionCredential,
+    },
+    /// Replaces the credential of a session. One without an owner becomes the requester's.
+    Identify {
+        session: i64,
+        connection: Revision,
+        credential: SessionCredential,
+    },
+}
+
+/// What the token of a session has proved. A client that reconnects takes the response to its handshake as proof that its
+/// session lives, and presents its token only afterwards. So that renewal is authorized by this.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct SessionCredential {
+    pub actor: Actor,
+    /// The Unix time at which the token expires.
+    pub expires_ms: Option<u64>,
+    /// Identifies an admin token, but only together with the session's password, which is not stored.
+    pub admin_mac: Option<[u8; 32]>,
+}
+
+impl SessionCredential {
+    #[must_use]
+    pub const fn new(actor: Actor, expires_ms: Option<u64>, admin_mac: Option<[u8; 32]>) -> Self {
+        Self { actor, expires_ms, admin_mac }
+    }
 }
 
 /// An operation that writes, or that guards a write. A version of -1 matches any.
@@ -138,6 +176,12 @@ impl ZnodeOp {
         path
     }
 
+    /// Returns whether it sets an ACL that names a certificate.
+    #[must_use]
+    pub fn names_certificate(&self) -> bool {
+        matches!(self, Self::Create { acl, .. } | Self::SetAcl { acl, .. } if names_certificate(acl))
+    }
+
     fn bytes(&self) -> usize {
         let size = |data: &Option<Bytes>| data.as_ref().map_or(0, Bytes::len);
         self.path().len()
@@ -150,7 +194,34 @@ impl ZnodeOp {
     }
 }
 
+fn names_certificate(acl: &[Acl]) -> bool {
+    acl.iter().any(|entry| entry.identity.scheme == Identity::X509)
+}
+
 impl TreeCommand {
+    pub(crate) fn level(&self) -> Level {
+        let is_newer = match &self.action {
+            TreeAction::Open { .. } | TreeAction::Identify { .. } => true,
+            TreeAction::Write { identities, .. } => {
+                identities.iter().any(|identity| identity.scheme != "digest")
+                    || self.ops().any(ZnodeOp::names_certificate)
+            }
+            TreeAction::Import(ImportStep::Add { znodes, .. }) => {
+                znodes.iter().any(|znode| names_certificate(&znode.acl))
+            }
+            TreeAction::Create
+            | TreeAction::Connect { .. }
+            | TreeAction::Resume { .. }
+            | TreeAction::DeleteContainers
+            | TreeAction::Import(ImportStep::Begin { .. }) => false,
+        };
+        if is_newer || self.is_large() { Level::HOLDS } else { Level::HISTORY }
+    }
+
+    fn is_large(&self) -> bool {
+        postcard::experimental::serialized_size(self).is_ok_and(|bytes| LEVEL_4_BYTES < bytes)
+    }
+
     /// Returns the operations of all its requests.
     pub fn ops(&self) -> impl Iterator<Item = &ZnodeOp> {
         let requests =
@@ -173,5 +244,6 @@ impl TreeCommand {
     pub(crate) fn has_long_apply(&self) -> bool {
         matches!(self.action, TreeAction::Import(_) | TreeAction::DeleteContainers)
             || crate::limits::TXN_OPS_MAX < self.ops().count()
+            || self.is_large()
     }
 }

@@ -11,7 +11,7 @@ use crate::domain::key_write::KeyChange;
 use crate::domain::keys::config::NewValue;
 use crate::domain::sessions::session::Session;
 use crate::domain::tables::{key, record};
-use crate::domain::{Fault, Table, Tables, View};
+use crate::domain::{Fault, Level, Meta, Table, Tables, View};
 use crate::limits::{LEASE_KEYS_MAX, SESSION_OWNED_MAX};
 use crate::znode::{Acl, Code, EventKind, Stat, flags};
 use crate::{ConfigKey, LogTime, NamespaceName, Revision, SessionId};
@@ -36,6 +36,7 @@ pub(super) struct Draft<'a, T: Tables> {
     view: View<'a, T>,
     namespace: &'a NamespaceName,
     pub(super) revision: Revision,
+    pub(super) level: Level,
     time: LogTime,
     unix_ms: i64,
     nodes: BTreeMap<String, DraftNode>,
@@ -70,16 +71,19 @@ impl Znode {
 }
 
 impl<'a, T: Tables> Draft<'a, T> {
-    pub(super) fn new(
-        view: View<'a, T>,
-        namespace: &'a NamespaceName,
-        tree: &Tree,
-        revision: Revision,
-        time: LogTime,
-    ) -> Self {
-        let (unix_ms, (nodes, events)) =
-            (tree.clock_offset_ms.saturating_add_unsigned(time.as_ms()), Default::default());
-        Self { view, namespace, revision, time, unix_ms, nodes, events, ephemerals: 0, touched_bytes: 0 }
+    pub(super) fn new(view: View<'a, T>, namespace: &'a NamespaceName, tree: &Tree, meta: &Meta) -> Self {
+        Self {
+            view,
+            namespace,
+            revision: meta.revision.next(),
+            level: meta.level,
+            time: meta.time,
+            unix_ms: tree.clock_offset_ms.saturating_add_unsigned(meta.time.as_ms()),
+            nodes: BTreeMap::new(),
+            events: Vec::new(),
+            ephemerals: 0,
+            touched_bytes: 0,
+        }
     }
 
     fn load(&mut self, path: &str) -> Result<&mut DraftNode, Fault> {
@@ -146,7 +150,7 @@ impl<'a, T: Tables> Draft<'a, T> {
                 self.write_data(path, data.as_ref())?
             }
             ZnodeOp::SetAcl { path, acl, version } => {
-                let acl = is_valid().and_then(|()| access.resolve(acl))?;
+                let acl = is_valid().and_then(|()| access.resolve(acl, self.level))?;
                 let node = self.permitted(path, access, Acl::ADMIN)?;
                 check_version(*version, node.stat.aversion)?;
                 (node.acl, node.stat.aversion) = (acl, next_version(node.stat.aversion));
@@ -175,8 +179,8 @@ impl<'a, T: Tables> Draft<'a, T> {
             (0..=flags::CONTAINER).contains(&mode) && path.contains('/') && !path.contains('\0'),
             Code::BAD_ARGUMENTS,
         )?;
-        let (acl, parent_path) =
-            (access.resolve(acl)?, parent_and_name(path).map_or("/", |(parent, _)| parent));
+        let acl = access.resolve(acl, self.level)?;
+        let parent_path = parent_and_name(path).map_or("/", |(parent, _)| parent);
         let parent = self.permitted(parent_path, access, Acl::CREATE)?;
         let path = if mode & flags::SEQUENTIAL == 0 {
             path.to_owned()

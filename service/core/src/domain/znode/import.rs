@@ -75,7 +75,8 @@ impl<T: Tables> Draft<'_, T> {
         require(is_valid_path(path) && is_past && stat.ephemeral_owner == 0, Code::BAD_ARGUMENTS)?;
         // `cversion` has overflowed from 2^30 creations on.
         let creations = (stat.cversion.wrapping_add(stat.num_children).cast_unsigned() / 2).cast_signed();
-        let (stat, acl) = (Stat { num_children: 0, ..*stat }, ZnodeAccess::SERVER.resolve(acl)?);
+        let stat = Stat { num_children: 0, ..*stat };
+        let acl = ZnodeAccess::SERVER.resolve(acl, self.level)?;
         let mut node = Znode { stat, acl, creations, ..Znode::default() };
         if let Some((parent, _)) = parent_and_name(path) {
             self.get(parent)?.ok_or(Code::NO_NODE)?;

@@ -14,8 +14,8 @@ pub(crate) mod rows;
 
 pub use access::ZnodeAccess;
 pub use command::{
-    ImportStep, ImportedZnode, TreeAction, TreeChange, TreeCommand, TreeRejection, ZnodeEvent, ZnodeOp,
-    ZnodeOutcome,
+    ImportStep, ImportedZnode, SessionCredential, TreeAction, TreeChange, TreeCommand, TreeRejection,
+    ZnodeEvent, ZnodeOp, ZnodeOutcome,
 };
 pub use read::{ZnodeRead, ZnodeView};
 

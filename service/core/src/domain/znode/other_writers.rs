@@ -43,6 +43,9 @@ impl<T: Tables> Entry<'_, '_, T> {
         revision: Revision,
     ) -> Result<(), Fault> {
         self.rows.delete(Table::TreeSession, session.to_be_bytes().to_vec());
+        if self.rows.get(Table::TreeCredential, &session.to_be_bytes())?.is_some() {
+            self.rows.delete(Table::TreeCredential, session.to_be_bytes().to_vec());
+        }
         // It can own no other keys.
         let Some((namespace, _)) = keys.first() else { return Ok(()) };
         let mut draft = self.draft(namespace, &self.view().tree(namespace)?.unwrap_or_default());

@@ -3,9 +3,9 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::rows::Tree;
-use super::{OpError, TreeRejection, ZnodeAccess, require, split};
-use crate::domain::tables::key::{self, KeyReader};
+use super::rows::{Tree, TreeSession};
+use super::{OpError, SessionCredential, TreeRejection, ZnodeAccess, require, split};
+use crate::domain::tables::key::{self, KeyRange, KeyReader};
 use crate::domain::{Fault, Rejection, Table, Tables, View, tables::record};
 use crate::znode::{Acl, Code, Stat};
 use crate::{ConfigKey, LogTime, NamespaceName, Revision, SessionId};
@@ -124,6 +124,32 @@ impl<T: Tables> View<'_, T> {
     /// Returns whether a namespace is a tree, and if so whether it accepts sessions.
     pub fn is_tree_open(&self, namespace: &NamespaceName) -> Result<Option<bool>, Fault> {
         Ok(self.tree(namespace)?.map(|tree| tree.import.is_none()))
+    }
+
+    /// Returns another tree that has sessions. Nodes admit those of only one tree at a time, so the first session shows it.
+    pub fn other_tree_in_use(&self, namespace: &NamespaceName) -> Result<Option<NamespaceName>, Fault> {
+        if record::rows(self.tables(), Table::Tree, &KeyRange::all(), 2)?.len() < 2 {
+            return Ok(None);
+        }
+        let Some((row, value)) = record::rows(self.tables(), Table::TreeSession, &KeyRange::all(), 1)?.pop()
+        else {
+            return Ok(None);
+        };
+        let first: TreeSession = record::open(Table::TreeSession, &row, &value)?;
+        Ok(Some(first.namespace).filter(|other| other != namespace))
+    }
+
+    /// Checks that a session is live and has this password. Returns its credential, if its client has presented a token.
+    pub fn session_credential(
+        &self,
+        namespace: &NamespaceName,
+        session: i64,
+        password_hash: &[u8; 32],
+    ) -> Result<Result<Option<SessionCredential>, Rejection>, Fault> {
+        if self.tree_session(namespace, session)?.is_none_or(|known| known.password_hash != *password_hash) {
+            return Ok(Err(Rejection::SessionNotFound));
+        }
+        record::read(self.tables(), Table::TreeCredential, &session.to_be_bytes()).map(Ok)
     }
 
     /// Checks that a session is live, and has no newer connection.

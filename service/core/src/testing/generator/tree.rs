@@ -1,7 +1,10 @@
 //! Random commands for a ZooKeeper tree, and the other commands that can reach one.
 
 use super::Generator;
-use crate::domain::{Command, ImportStep, ImportedZnode, Success, TreeAction, TreeCommand, ZnodeOp};
+use crate::access::Actor;
+use crate::domain::{
+    Command, ImportStep, ImportedZnode, SessionCredential, Success, TreeAction, TreeCommand, ZnodeOp,
+};
 use crate::znode::{Acl, Identity, Stat};
 use crate::{ConfigKey, NamespaceName, Revision, SessionId};
 
@@ -34,9 +37,14 @@ impl Generator {
         let namespace = NamespaceName::new("tree").expect("a valid name");
         let recent = self.tree.connections.iter().rev().nth(self.random.index(4) / 3).copied();
         let ((session, connection), password_hash) = (recent.unwrap_or_default(), [0; 32]);
+        let credential = SessionCredential::new(Actor::AdminToken, None, Some([1; 32]));
         let action = match self.random.below(if recent.is_some() { 50 } else { 11 }) {
             0..3 => TreeAction::Create,
-            3..7 => TreeAction::Connect { timeout_ms: 4_000, password_hash },
+            3..6 => TreeAction::Connect { timeout_ms: 4_000, password_hash },
+            6 => {
+                let session = i64::from(self.random.u32_below(8)) << 52;
+                TreeAction::Open { session, timeout_ms: 4_000, password_hash, credential }
+            }
             7 => TreeAction::Import(ImportStep::Begin { zxid: self.random.below(200) }),
             8..11 => {
                 let stat = Stat { cversion: 5, num_children: 1, ..Stat::default() };
@@ -51,6 +59,7 @@ impl Generator {
             11 => TreeAction::Resume { session, password_hash, last_zxid: 0 },
             12 => return Command::EndSession { id: SessionId::zookeeper(session) },
             13..16 => TreeAction::DeleteContainers,
+            20 => TreeAction::Identify { session, connection, credential },
             16..20 => {
                 let mut command = self.put_config();
                 if let Command::PutConfig(put) = &mut command {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
+use holdfast_runtime::throttle::Throttle;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -22,11 +23,12 @@ pub(super) struct WriteRates {
     used: Mutex<[(Instant, Instant); 3]>,
     /// The first write of each queue holds this while it waits.
     turns: [tokio::sync::Mutex<()>; 3],
+    warnings: Throttle,
 }
 
 impl WriteRates {
     pub(super) fn new(now: Instant) -> Self {
-        Self { used: Mutex::new([(now, now); 3]), turns: Default::default() }
+        Self { used: Mutex::new([(now, now); 3]), turns: Default::default(), warnings: Throttle::default() }
     }
 
     pub(super) fn is_unused(&self, now: Instant) -> bool {
@@ -56,6 +58,22 @@ impl WriteRates {
 }
 
 impl Permit {
+    /// Reports a wait for the rates, which lasts until the result is dropped. Its client sees only a slow write.
+    fn count_quota_wait(&self, account: &Account) -> impl Sized {
+        if self.usage.rates.warnings.admits() {
+            tracing::warn!(
+                account = account.name,
+                writes_per_second = account.writes_per_second,
+                write_bytes_per_second = account.write_bytes_per_second,
+                "writes wait for their account's quota; raise it with `holdfast access quota put`"
+            );
+        }
+        self.admission.quota_waits.inc();
+        scopeguard::guard(Instant::now(), |began| {
+            self.admission.quota_wait_seconds.inc_by(began.elapsed().as_secs_f64());
+        })
+    }
+
     /// Charges a write to the account's rates, and delays it until it is within them.
     pub(in crate::service) async fn charge_write(&self, bytes: usize, is_release: bool) -> Result<()> {
         let Some(account) = &self.account else { return Ok(()) };
@@ -67,10 +85,13 @@ impl Permit {
         // An account that may not write can still release what it holds.
         if !is_release && writes.min(rate) == 0 {
             Box::pin(tokio::time::sleep(REJECTION_DELAY)).await;
-        } else if charged.as_mut().now_or_never().is_some()
-            || Box::pin(self.while_waiting(tokio::time::timeout_at(until, charged))).await?.is_ok()
-        {
+        } else if charged.as_mut().now_or_never().is_some() {
             return Ok(());
+        } else {
+            let _counted = self.count_quota_wait(account);
+            if Box::pin(self.while_waiting(tokio::time::timeout_at(until, charged))).await?.is_ok() {
+                return Ok(());
+            }
         }
         Err(self
             .admission

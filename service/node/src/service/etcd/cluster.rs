@@ -10,7 +10,7 @@ use holdfast_raft::LevelReport;
 
 use crate::service::request::AccessRequest;
 use crate::service::write::Propose;
-use crate::service::{Caller, Result, Revised, Service, ServiceError};
+use crate::service::{Api, Caller, Result, Revised, Service, ServiceError};
 
 /// The pause between two attempts to record the URL.
 const ADVERTISE_PAUSE: Duration = Duration::from_millis(250);
@@ -114,7 +114,6 @@ impl Service {
             return;
         }
         let write = Propose::new(Command::Etcd(EtcdCommand::Advertise { node, url }), None);
-        let mut is_logged = false;
         loop {
             self.wait_for_leadership(|status| status.leader.is_some()).await;
             let advertising = async {
@@ -122,15 +121,13 @@ impl Service {
                 self.propose_own(&write).await
             };
             match Box::pin(advertising).await {
-                Ok(Revised { revision, .. }) => return self.etcd_writes.record_start(revision),
-                Err(error @ (ServiceError::Cluster(..) | ServiceError::Unsupported)) if !is_logged => {
-                    let reason = if let ServiceError::Cluster(_, why) = &error {
-                        why
-                    } else {
-                        "the leader runs an older version"
-                    };
-                    tracing::warn!(reason, "the etcd API is not available yet");
-                    is_logged = true;
+                Ok(Revised { revision, .. }) => {
+                    self.set_setup_failure(Api::Etcd, None);
+                    return self.etcd_writes.record_start(revision);
+                }
+                Err(ServiceError::Cluster(_, why)) => self.set_setup_failure(Api::Etcd, Some(why)),
+                Err(ServiceError::Unsupported) => {
+                    self.set_setup_failure(Api::Etcd, Some("the leader runs an older version".to_owned()));
                 }
                 Err(error) => tracing::debug!(?error, "failed to record the etcd URL; retrying"),
             }

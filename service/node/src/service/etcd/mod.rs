@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use holdfast_core::access::{Requester, authorize};
 use holdfast_core::domain::{
-    Command, EtcdCommand, EtcdOutcome, EtcdResult, EtcdTxn, ReadBudget, Rejection, Success,
+    Command, EtcdCommand, EtcdOutcome, EtcdResult, EtcdTxn, ReadBudget, Rejection, Success, Tables, View,
 };
 use holdfast_core::{NamespaceName, Revision};
 
@@ -20,10 +20,9 @@ pub use self::leases::{GetLease, LeaseInfo, ListLeases};
 pub use self::locks::ListEtcdLocks;
 pub(crate) use self::own_writes::OwnWrites;
 use self::own_writes::{has_only_plain_puts, result_of_puts};
-use crate::service::read::StateAt;
 use crate::service::request::AccessRequest;
 use crate::service::write::Propose;
-use crate::service::{Caller, Meter, ReadMode, Result, Revised, Service, ServiceError, Share};
+use crate::service::{Api, Caller, Meter, ReadMode, Result, Revised, Service, ServiceError, Share};
 use crate::watch::{EtcdWatch, EtcdWatcher, EtcdWatchers, StreamPermit};
 
 /// The work that a read may do on an async worker. A larger one starts again as a scan.
@@ -59,18 +58,27 @@ impl ResultRead {
         budget: ReadBudget,
     ) -> Result<Option<Revised<EtcdResult>>> {
         let Self { namespace, txn, applied } = self;
-        let read =
-            |state: &StateAt<'_>| match state.view.etcd_result(namespace, txn, applied.as_ref(), budget)? {
-                Ok((revision, value)) => Ok(Some(Revised { value, revision })),
-                Err(Rejection::EtcdTooLarge(_)) => Ok(None),
-                Err(rejection) => Err(rejection.into()),
-            };
         let result = service.read_metered(meter, None, |state| match applied {
             // Apply has authorized it.
-            Some(_) => read(state),
-            None => state.read_as(requester, &AccessRequest::EtcdRead(namespace, txn), read),
+            Some(_) => self.read(state.view, &budget),
+            None => state.read_as(requester, &AccessRequest::EtcdRead(namespace, txn), |state| {
+                self.read(state.view, &budget)
+            }),
         });
+        if let (Err(ServiceError::Rejected(_)), Some(applied)) = (&result, applied)
+            && let Some(earlier) = service.raft.untrimmed_since(applied.revision)
+        {
+            return earlier.read(|view| meter.read(view, |view| self.read(view, &budget)));
+        }
         Ok(result?.value)
+    }
+
+    fn read(&self, view: &View<'_, impl Tables>, budget: &ReadBudget) -> Result<Option<Revised<EtcdResult>>> {
+        match view.etcd_result(&self.namespace, &self.txn, self.applied.as_ref(), ReadBudget { ..*budget })? {
+            Ok((revision, value)) => Ok(Some(Revised { value, revision })),
+            Err(Rejection::EtcdTooLarge(_)) => Ok(None),
+            Err(rejection) => Err(rejection.into()),
+        }
     }
 
     fn rows_max(&self, service: &Service) -> Result<usize> {
@@ -121,6 +129,7 @@ impl Service {
         mode: ReadMode,
     ) -> BoxFuture<'a, Result<Revised<EtcdResult>>> {
         Box::pin(async move {
+            self.check_agreement(Api::Etcd).await?;
             if !txn.is_read_only() && has_only_plain_puts(&txn) {
                 return self.etcd_puts(caller, namespace.clone(), txn).await;
             }
@@ -256,6 +265,7 @@ impl Service {
         if caller.requester().is_enforced {
             self.check(caller, &AccessRequest::EtcdWatch(watch), false).await?;
         }
+        self.check_agreement(Api::Etcd).await?;
         self.apply_own_writes(caller).await?;
         let (permit, share) = self.admit_watch(caller)?;
         let budget = Arc::clone(&caller.permit);

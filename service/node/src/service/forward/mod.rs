@@ -132,6 +132,7 @@ operations! {
     18 => super::releases::RecordReport,
     19 => acquire::Requeue,
     20 => holds::CloseLock,
+    21 => super::apis::GetSettings,
     31 => read::FollowerReadIndex,
     32 => namespaces::GetNamespace,
     33 => namespaces::ListNamespaces,

@@ -1,5 +1,6 @@
 //! The operations behind ZooKeeper's API that need no session.
 
+mod audit;
 mod session;
 
 use std::sync::Arc;
@@ -18,7 +19,7 @@ pub use self::session::TreeSession;
 use crate::service::read::StateAt;
 use crate::service::request::AccessRequest;
 use crate::service::write::{Propose, QUEUED_CLAIM_DELAY_MAX};
-use crate::service::{Caller, Query, Result, Revised, Service, ServiceError};
+use crate::service::{Api, Caller, Query, Result, Revised, Service, ServiceError};
 
 /// The pause between two attempts to create the tree.
 const CREATE_PAUSE: Duration = Duration::from_millis(250);
@@ -59,12 +60,17 @@ impl Service {
         namespace: &NamespaceName,
     ) -> Result<Revised<TreeStatus>> {
         let audited = self.authorize(caller, AccessRequest::Own("zookeeper-status")).await?;
+        audited.finish(self.public_tree_status(namespace))
+    }
+
+    /// Returns the status of a tree without a check. The metrics of the ops port reveal as much.
+    pub fn public_tree_status(&self, namespace: &NamespaceName) -> Result<Revised<TreeStatus>> {
         let (status, [connections, watches]) = (self.raft.status(), self.tree_feed.counts());
         let voters = status.membership.members.keys().copied().filter(|id| status.membership.is_voter(*id));
         let silence_max = crate::ready::silence_max(self.config.raft.election_ms_max);
         let is_in_contact =
             |id: &_| matches!(status.last_acked.get(id), Some(Some(at)) if at.elapsed() < silence_max);
-        audited.finish(self.read_state(None, |state| {
+        self.read_state(None, |state| {
             let usage = state.view.namespace_usage(namespace)?.unwrap_or_default();
             Ok(TreeStatus {
                 is_leader: status.leading.is_some(),
@@ -76,7 +82,7 @@ impl Service {
                 connections,
                 watches,
             })
-        }))
+        })
     }
 
     /// On the leader, dates a command. One that only joins the queue of a busy lock waits to share a commit, because a commit
@@ -117,28 +123,25 @@ impl Service {
     /// Creates the tree of this node's listener. If it exists, this corrects its clock, which stood still while the cluster did.
     pub(crate) async fn create_tree(self: Arc<Self>) {
         let Some(config) = &self.config.zookeeper else { return };
-        let (write, mut logged) =
-            (Propose::new(command(&config.namespace, TreeAction::Create), None), String::new());
+        let write = Propose::new(command(&config.namespace, TreeAction::Create), None);
         loop {
+            // A tree cannot be deleted, so a mistaken flag must not create one.
+            self.wait_for_agreement(Api::Zookeeper).await;
             self.wait_for_leadership(|status| status.leader.is_some()).await;
             let reason = match Box::pin(self.propose_own(&write)).await {
-                Ok(_) => return,
+                Ok(_) => return self.set_setup_failure(Api::Zookeeper, None),
                 Err(ServiceError::Cluster(_, why)) => why,
                 Err(ServiceError::Unsupported) => "the leader runs an older version".to_owned(),
                 Err(ServiceError::Rejected(why)) if *why != Rejection::NotFounded => {
                     if let Rejection::Tree(why) = *why { why.to_string() } else { format!("{why:?}") }
                 }
-                Err(_) => logged.clone(),
+                Err(_) => {
+                    tokio::time::sleep(CREATE_PAUSE).await;
+                    continue;
+                }
             };
-            if reason != logged {
-                tracing::warn!(
-                    reason,
-                    namespace = config.namespace.as_str(),
-                    "the ZooKeeper API is not available yet"
-                );
-                logged = reason;
-            }
-            tokio::time::sleep(if logged.is_empty() { CREATE_PAUSE } else { 8 * CREATE_PAUSE }).await;
+            self.set_setup_failure(Api::Zookeeper, Some(reason));
+            tokio::time::sleep(8 * CREATE_PAUSE).await;
         }
     }
 

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use holdfast_core::access::{Requester, Resource};
 use holdfast_core::domain::{
-    Command, Rejection, SessionState, Success, TreeAction, ZnodeAccess, ZnodeEvent, ZnodeOp, ZnodeOutcome,
-    ZnodeRead, ZnodeView,
+    Command, Level, Rejection, SessionState, Success, TreeAction, ZnodeAccess, ZnodeEvent, ZnodeOp,
+    ZnodeOutcome, ZnodeRead, ZnodeView,
 };
 use holdfast_core::znode::{Acl, Code, Identity};
 use holdfast_core::{NamespaceName, Revision, SessionId};
@@ -13,7 +13,7 @@ use holdfast_runtime::seeded_bugs::{self, SeededBug};
 use tokio_util::sync::CancellationToken;
 
 use super::command;
-use crate::auth::Authenticated;
+use crate::auth::{Authenticated, SessionPassword};
 use crate::service::request::AccessRequest;
 use crate::service::{AllowanceKind, Caller, Meter, Result, Revised, Service, ServiceError};
 use crate::watch::{TreeWatches, WatchKind};
@@ -21,7 +21,7 @@ use crate::watch::{TreeWatches, WatchKind};
 /// The memory of the results of one request.
 const RESULT_BYTES_MAX: usize = 32 << 20;
 
-type ReadResults = Revised<Vec<std::result::Result<ZnodeView, Code>>>;
+pub(super) type ReadResults = Revised<Vec<std::result::Result<ZnodeView, Code>>>;
 
 /// A session on its present connection.
 pub struct TreeSession {
@@ -29,8 +29,11 @@ pub struct TreeSession {
     pub timeout_ms: u64,
     /// The identities that the client has added.
     pub digests: Vec<Identity>,
+    /// The distinguished name of the client's certificate.
+    pub certificate_name: Option<String>,
     service: Arc<Service>,
     client: Authenticated,
+    password: SessionPassword,
     namespace: NamespaceName,
     connection: Revision,
     watches: TreeWatches,
@@ -68,12 +71,13 @@ const fn whole_tree(namespace: &NamespaceName) -> AccessRequest<'_> {
 }
 
 impl TreeSession {
-    /// Opens or resumes a session, by one of those two actions.
+    /// Opens or resumes a session, by one of those actions.
     pub async fn connect(
         service: &Arc<Service>,
         caller: &Caller,
         namespace: &NamespaceName,
         action: TreeAction,
+        password: SessionPassword,
     ) -> Result<Self> {
         let outcome = service.write_and_apply(caller, command(namespace, action)).await?.value;
         let Success::Connected { session: id, connection } = outcome else {
@@ -95,8 +99,10 @@ impl TreeSession {
             id,
             timeout_ms: live.spec.ttl_ms,
             digests: Vec::new(),
+            certificate_name: None,
             service,
             client,
+            password,
             namespace,
             connection,
             watches,
@@ -110,7 +116,31 @@ impl TreeSession {
 
     /// Returns the client as ACLs see it.
     pub fn access(&self) -> ZnodeAccess {
-        ZnodeAccess::new(self.id, &self.digests, &self.client.requester, &self.service.policy())
+        ZnodeAccess::new(self.id, &self.identities(true), &self.client.requester, &self.service.policy())
+    }
+
+    fn identities(&self, includes_certificate: bool) -> Vec<Identity> {
+        let name = self.certificate_name.as_ref().filter(|_| includes_certificate);
+        self.digests.iter().cloned().chain(name.map(|name| Identity::new(Identity::X509, name))).collect()
+    }
+
+    /// Continues with another credential.
+    pub fn set_client(&mut self, client: Authenticated) {
+        self.client = client;
+    }
+
+    /// Stores what the caller's token has proved, for the next resumption, unless that is stored already.
+    pub async fn identify(&self, caller: &Caller) -> Result<()> {
+        let credential = self.password.credential(&caller.authenticated);
+        let stored = self
+            .service
+            .raft
+            .read(|view| view.session_credential(&self.namespace, self.id, &self.password.hash()))??;
+        if stored.as_ref() != Some(&credential) {
+            let action = TreeAction::Identify { session: self.id, connection: self.connection, credential };
+            self.service.write_and_apply(caller, command(&self.namespace, action)).await?;
+        }
+        Ok(())
     }
 
     /// Runs requests as one log entry. Entries can overtake each other, so a session must have only one in flight.
@@ -121,8 +151,11 @@ impl TreeSession {
         } else {
             self.connection
         };
-        let action =
-            TreeAction::Write { session: self.id, connection, identities: self.digests.clone(), requests };
+        // Below level 5 no ACL names a certificate, and sending one would raise the level.
+        let may_be_named = Level::HOLDS <= self.service.raft.cluster_level()
+            || requests.iter().flatten().any(ZnodeOp::names_certificate);
+        let identities = self.identities(may_be_named);
+        let action = TreeAction::Write { session: self.id, connection, identities, requests };
         let outcome = self.service.write_and_apply(caller, command(&self.namespace, action)).await?.value;
         if let Success::Znodes(outcomes) = outcome {
             Ok(outcomes)
@@ -167,7 +200,13 @@ impl TreeSession {
             caller.permit.end_scan();
             found?
         });
-        audited.finish(reading.await)
+        match reading.await {
+            Ok(results) if !results.value.is_empty() => {
+                audited.finish_znode_reads(&self.namespace, &reads.reads, &results);
+                Ok(results)
+            }
+            result => audited.finish(result),
+        }
     }
 
     /// Prepares a watch before its read. Returns `false` if the account has no memory for it.

@@ -121,10 +121,13 @@ impl EtcdWatchers {
             if !events.is_empty() || watcher.notify_at().is_some_and(|due| due <= Instant::now()) {
                 if let Some(due) = watcher.notify_at() {
                     self.due.remove(&(due, id));
-                    watcher.last_update = Instant::now();
+                    watcher.last_check = Instant::now();
                     self.due.extend(watcher.notify_at().map(|due| (due, id)));
                 }
-                if !events.is_empty() || !watcher.starts_above(self.raft.applied().revision) {
+                if !events.is_empty()
+                    || (watcher.has_progress() && !watcher.starts_above(self.raft.applied().revision))
+                {
+                    watcher.last_update = (Instant::now(), watcher.cursor);
                     self.feed.counters().count_frame(if events.is_empty() {
                         FrameKind::Progress
                     } else {

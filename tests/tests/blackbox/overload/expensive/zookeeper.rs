@@ -1,16 +1,18 @@
 //! The most expensive request of every operation of the ZooKeeper port.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::Result;
 use holdfast_tests::harness::{Cluster, Server, soak};
 use holdfast_zookeeper_wire::{Acl, Client, Code, ConnectRequest, Identity, Op, Request, flags};
 use serde_json::json;
+use tokio::task::JoinSet;
 
 use super::{Expensive, Response, Role};
 use crate::access::routes::Api;
 
-const LARGEST: usize = 3_990_000;
+const LARGEST: usize = crate::zookeeper::LARGEST_FRAME - 10_000;
 
 pub(super) fn server(cluster: &Cluster, node: usize, role: Role) -> Result<Server> {
     crate::zookeeper::access::server(cluster, node, [None, Some("reader"), Some("writer")][role as usize])
@@ -33,6 +35,36 @@ pub(super) async fn send(server: &Server, request: &Request, copy: usize) -> Res
         error: format!("{code:?}"),
         _unread: Box::new(client),
     })
+}
+
+/// Keeps connections open that never authenticate, and replaces those that the node closes, until the result is dropped.
+pub(super) fn strangers(cluster: &Cluster) -> Result<JoinSet<()>> {
+    let mut strangers = JoinSet::new();
+    for number in 0..soak::amount(30, 600) {
+        let server = server(cluster, number % 3, Role::Anonymous)?;
+        strangers.spawn(async move {
+            let mut pace = tokio::time::interval(Duration::from_secs(5));
+            loop {
+                pace.tick().await;
+                // It always ends with an error.
+                drop(loiter(&server, number / 3).await);
+            }
+        });
+    }
+    Ok(strangers)
+}
+
+async fn loiter(server: &Server, kind: usize) -> Result<()> {
+    let mut client =
+        Client::handshake(server.connect().await?.into_inner(), ConnectRequest::new(i32::MAX)).await?;
+    match kind % 3 {
+        0 => client.send(&vec![Request::digest(format!("user:{}", "x".repeat(16_000))); 4]).await?,
+        // A frame that never ends.
+        1 => tokio::io::AsyncWriteExt::write_u32(&mut client.stream, 17_000).await?,
+        _ => {}
+    }
+    client.event().await?;
+    Ok(())
 }
 
 pub(super) async fn requests(cluster: &Cluster, admin: &Api) -> Result<Vec<Expensive>> {
@@ -72,7 +104,7 @@ pub(super) async fn requests(cluster: &Cluster, admin: &Api) -> Result<Vec<Expen
             Op::SetAcl => (Role::Writer, Request { acl: acl.clone(), ..Request::new(op, "/large") }),
             Op::Multi => (Role::Writer, creates("", flags::EPHEMERAL | flags::SEQUENTIAL)),
             Op::MultiRead => {
-                (Role::Reader, Request { op, ..Request::multi(vec![Request::new(Op::GetData, "/large"); 8]) })
+                (Role::Reader, Request { op, ..Request::multi(vec![Request::new(Op::GetData, "/large"); 2]) })
             }
             Op::GetChildren2 | Op::GetAllChildrenNumber => (Role::Reader, Request::watching(op, "/many")),
             Op::Sync => (Role::Reader, Request::new(op, "/".repeat(LARGEST))),
@@ -80,7 +112,7 @@ pub(super) async fn requests(cluster: &Cluster, admin: &Api) -> Result<Vec<Expen
             Op::Exists => (Role::Reader, Request::watching(op, "/large")),
             Op::Auth => (Role::Reader, Request::digest([b"u:".to_vec(), large()].concat())),
             Op::SetWatches2 => {
-                let exist_watches = (0..soak::amount(20_000, 350_000)).map(|at| format!("/{at}")).collect();
+                let exist_watches = (0..soak::amount(20_000, 1_400_000)).map(|at| format!("/{at}")).collect();
                 (Role::Reader, Request { exist_watches, ..Request::new(op, "") })
             }
             // Each of these does a part of the work of one above. Expiry ends the sessions.
