@@ -45,7 +45,7 @@ pub fn trust_config_map(cluster: &str, namespace: &str) -> String {
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp")
 )]
 #[serde(rename_all = "camelCase")]
-#[schemars(extend("x-kubernetes-validations" = [{"rule": "has(self.role) != has(self.rules)", "message": "exactly one of role and rules must be set"}, {"rule": "self.clusterRef == oldSelf.clusterRef && has(self.clusterNamespace) == has(oldSelf.clusterNamespace) && (!has(self.clusterNamespace) || self.clusterNamespace == oldSelf.clusterNamespace)", "message": "clusterRef and clusterNamespace are immutable; create a new HoldfastAccess"}]))]
+#[schemars(extend("x-kubernetes-validations" = [{"rule": "has(self.role) != has(self.rules)", "message": "exactly one of role and rules must be set"}, {"rule": "has(self.subjects) || has(self.certificate)", "message": "subjects or certificate must be set"}, {"rule": "self.clusterRef == oldSelf.clusterRef && has(self.clusterNamespace) == has(oldSelf.clusterNamespace) && (!has(self.clusterNamespace) || self.clusterNamespace == oldSelf.clusterNamespace)", "message": "clusterRef and clusterNamespace are immutable; create a new HoldfastAccess"}]))]
 pub struct HoldfastAccessSpec {
     /// Name of the HoldfastCluster. Immutable.
     #[schemars(length(min = 1, max = 40), regex(pattern = "^[a-z]([-a-z0-9]*[a-z0-9])?$"))]
@@ -65,6 +65,7 @@ pub struct HoldfastAccessSpec {
     pub namespace: Option<String>,
     /// Subjects that get the rights, such as `sa:shop/reports` for one
     /// ServiceAccount or `sa:shop/*` for all of a Kubernetes namespace.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(min = 1, max = 32), inner(length(min = 1, max = 256)))]
     pub subjects: Vec<String>,
     /// Role to grant: `viewer`, `user` or `owner`. In the cluster's Kubernetes
@@ -77,6 +78,43 @@ pub struct HoldfastAccessSpec {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(min = 1, max = 32))]
     pub rules: Vec<AccessRule>,
+    /// Asks for a client certificate, whose subject gets the rights too. That is
+    /// always `cert:holdfast://NAMESPACE/NAME`, after this resource. The cluster
+    /// needs `spec.security.clientCertificates`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub certificate: Option<AccessCertificate>,
+}
+
+/// A client certificate that the operator issues and renews.
+#[derive(JsonSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct AccessCertificate {
+    /// Secret to write, in the namespace of this resource. It gets `tls.crt`,
+    /// `tls.key` and `ca.crt`, and for Java `keystore.p12` and `truststore.p12`,
+    /// whose `password` is `changeit`.
+    #[schemars(
+        length(max = 253),
+        regex(pattern = r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$")
+    )]
+    pub secret_name: String,
+    /// Lifetime of each certificate, by default 180 days. It is renewed after a
+    /// third of that.
+    #[serde(default = "default_lifetime_minutes")]
+    #[schemars(range(min = 5, max = 525_600))]
+    pub lifetime_minutes: i32,
+}
+
+const fn default_lifetime_minutes() -> i32 {
+    180 * 24 * 60
+}
+
+impl AccessCertificate {
+    /// Returns the request for a Secret, with the default lifetime.
+    #[must_use]
+    pub const fn new(secret_name: String) -> Self {
+        Self { secret_name, lifetime_minutes: default_lifetime_minutes() }
+    }
 }
 
 /// One right.
@@ -133,17 +171,23 @@ pub struct HoldfastAccessStatus {
     /// is added, with the status True and the same reason, if a user must act.
     ///
     /// Reasons:
-    /// - `Granted`: The cluster has the binding. The message names it.
+    /// - `Granted`: The cluster has the binding. The message names it, and
+    ///   the subject and the expiry of the certificate.
     /// - `ClusterNotFound`: The HoldfastCluster does not exist, or this operator
     ///   does not watch its namespace.
     /// - `ClusterOpen`: The cluster has no `spec.security`.
     /// - `ClusterUnavailable`: The policy cannot be read or written now. An earlier
     ///   version of the grant stays in effect. The operator retries.
+    /// - `CertificatePending`: The Secret cannot be written now. The operator
+    ///   retries.
+    /// - `CertificateUnavailable` (Stalled): The cluster issues no certificates, or
+    ///   the Secret belongs to something else. `subjects` have their rights.
     /// - `NotATenant` (Stalled): The namespace of this resource is not a tenant of
     ///   the cluster. Nothing is granted.
     /// - `NotAllowed` (Stalled): A tenant cannot grant this role or namespace, or
-    ///   has more than 64 of these resources for the cluster, or more than 32 KiB
-    ///   of subjects and rule names in them. Nothing is granted.
+    ///   has more than 64 of these resources for the cluster, more than 8 with a
+    ///   certificate, or more than 32 KiB of subjects and rule names in them.
+    ///   Nothing is granted.
     /// - `Rejected` (Stalled): The cluster rejects the grant, for example for a
     ///   malformed subject. Nothing is granted.
     #[schemars(length(max = 8))]

@@ -58,6 +58,11 @@ pub struct HoldfastBackupSpec {
     #[serde(default = "default_deadline")]
     #[schemars(range(min = 10, max = 86400))]
     pub deadline_seconds: i32,
+    /// Slot of the member to back up without a quorum: 0 for the pod `NAME-0`. Its
+    /// data may lack the newest writes, so use it only if the quorum is lost. Immutable.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 0, max = 15))]
+    pub stale_slot: Option<i32>,
 }
 
 pub(crate) const fn default_deadline() -> i32 {
@@ -73,6 +78,7 @@ impl Default for HoldfastBackupSpec {
             recipients: Vec::new(),
             retention: None,
             deadline_seconds: default_deadline(),
+            stale_slot: None,
         }
     }
 }

@@ -78,6 +78,11 @@ pub struct FromBackup {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = "^[0-9a-fA-F]{64}$"))]
     pub sha256: Option<String>,
+    /// Continues a million above the file's revision, for clients that cannot handle
+    /// large ones. Use it only if the source's clients stopped before the file was
+    /// made, and only once: otherwise fencing tokens can repeat.
+    #[serde(default, rename = "move", skip_serializing_if = "std::ops::Not::not")]
+    pub is_move: bool,
 }
 
 impl std::fmt::Display for FromBackup {

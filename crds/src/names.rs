@@ -74,6 +74,12 @@ pub fn ca_secret(cluster: &str) -> String {
     format!("{cluster}-ca")
 }
 
+/// Name of the Secret with the CA of the client certificates that the operator issues. Members mount only its bundle.
+#[must_use]
+pub fn client_ca_secret(cluster: &str) -> String {
+    format!("{cluster}-clients.ca")
+}
+
 /// Name of the cert-manager Certificate, and of the Secret that cert-manager writes for it.
 #[must_use]
 pub fn issued_certificate(cluster: &str) -> String {

@@ -95,6 +95,12 @@ spec:
                         - key
                         - name
                         type: object
+                      move:
+                        description: |-
+                          Continues a million above the file's revision, for clients that cannot handle
+                          large ones. Use it only if the source's clients stopped before the file was
+                          made, and only once: otherwise fencing tokens can repeat.
+                        type: boolean
                       s3:
                         description: |-
                           Backup in a bucket, instead of `claimName` and `file`. Its `url` is that of
@@ -181,7 +187,9 @@ spec:
                     type: boolean
                   namespace:
                     default: default
-                    description: Holdfast namespace that holds the keys of etcd clients. It must exist.
+                    description: |-
+                      Holdfast namespace that holds the keys of etcd clients. It must exist.
+                      It cannot change while the API serves clients.
                     pattern: ^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$
                     type: string
                 type: object
@@ -458,6 +466,38 @@ spec:
                     maxProperties: 16
                     type: object
                 type: object
+              retention:
+                description: |-
+                  How long earlier versions of keys are kept, in the namespaces that do not set
+                  their own retention. It applies without a restart, and may raise the cluster level.
+                nullable: true
+                properties:
+                  ageSeconds:
+                    description: Time for which any other version is kept after it was overwritten or deleted.
+                    format: int64
+                    maximum: 315360000.0
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
+                  etcdCompactFrees:
+                    description: Whether a compaction by an etcd client deletes the versions that it hides.
+                    nullable: true
+                    type: boolean
+                  mebibytes:
+                    description: Size of all earlier versions above which the oldest are deleted regardless.
+                    format: int64
+                    maximum: 1048576.0
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
+                  versions:
+                    description: Number of newest versions of each existing key that are kept at any age.
+                    format: int64
+                    maximum: 10000.0
+                    minimum: 1.0
+                    nullable: true
+                    type: integer
+                type: object
               scheduling:
                 default:
                   nodeSelector: {}
@@ -537,7 +577,7 @@ spec:
                 nullable: true
                 properties:
                   clientCA:
-                    description: CA bundle for client certificates. If omitted, they are not accepted.
+                    description: CA bundle for client certificates that you issue yourself.
                     nullable: true
                     properties:
                       configMapName:
@@ -561,6 +601,11 @@ spec:
                     x-kubernetes-validations:
                     - message: exactly one of configMapName and secretName must be set
                       rule: has(self.configMapName) != has(self.secretName)
+                  clientCertificates:
+                    description: |-
+                      Lets a HoldfastAccess ask for a client certificate, which the operator issues
+                      from a CA of its own. Changing it restarts the members one at a time.
+                    type: boolean
                   issuers:
                     default: []
                     description: OIDC issuers whose tokens are accepted, besides ServiceAccount tokens.
@@ -668,7 +713,7 @@ spec:
                     description: |-
                       Kubernetes namespaces whose ServiceAccounts get the role `user` in the
                       Holdfast namespace of the same name, or `["*"]` for all that the operator
-                      watches.
+                      watches, except those named like the namespace of the etcd or ZooKeeper API.
                     items:
                       maxLength: 63
                       pattern: ^(\*|[a-z0-9]([-a-z0-9]*[a-z0-9])?)$
@@ -850,13 +895,20 @@ spec:
                 description: The ZooKeeper API, on port 2181 of the Service. Changing it restarts the members one at a time.
                 nullable: true
                 properties:
+                  allowPlaintext:
+                    description: |-
+                      On a secured cluster, accepts clients without TLS. Their tokens and znodes then
+                      cross the network unencrypted, and the condition `Secured` is False.
+                    type: boolean
                   enabled:
                     default: false
                     description: Serves the API. This raises the cluster level, after which the cluster cannot run older versions.
                     type: boolean
                   namespace:
                     default: zookeeper
-                    description: Holdfast namespace that holds the znodes and no other keys. It is created if necessary.
+                    description: |-
+                      Holdfast namespace that holds the znodes and no other keys. It is created if necessary.
+                      It cannot change while the API serves clients.
                     pattern: ^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$
                     type: string
                 type: object
@@ -919,6 +971,8 @@ spec:
                   - `ForeignData` (False): A PVC or the StatefulSet belongs to another cluster
                     or resource.
                   - `Hibernated` (False): All members are stopped by `spec.hibernate`.
+                  - `KeysMissing` (Unknown): The operator cannot query the members without the
+                    Secret `NAME-keys`.
                   - `NoLeader` (False): No member is the leader.
                   - any activity (False): There is no leader during this activity.
                   - `Unreachable` (Unknown): The operator cannot reach enough members. If
@@ -1002,6 +1056,8 @@ spec:
                     need a token, but clients are not authenticated and only gossip is
                     encrypted. Set `spec.security`.
                   - `Permissive` (False): A member does not enforce the policy.
+                  - `ZookeeperPlaintext` (False): `spec.zookeeper.allowPlaintext` is set, or a
+                    member still runs with it.
                   - `ReplacingAdminToken` (False): The admin token from the time when the
                     cluster was open is still valid.
                   - `IssuerUnreadable` (False): The members lack the keys that sign
@@ -1010,6 +1066,10 @@ spec:
                     days.
                   - `NotObserved` (Unknown): No member reports its mode.
                   - `KeysMissing` (False): The Secret `NAME-keys` is missing or lacks a key.
+
+                  `VariablesIgnored`: Present only while it is True.
+                  - `Restored` (True): `HOLDFAST_FOUND_` variables have no effect on a cluster
+                    from a backup. Use `spec.retention`.
 
                   `Paused`: The operator makes no changes to the cluster.
                   - `BySpec` (True): `spec.paused` is set.
@@ -1435,12 +1495,16 @@ spec:
                               the cause.
                             - `RestoreFailed`: The backup could not be restored. Check the log of the
                               restore Job, then delete the Job to retry.
-                            - `ImageTooOld`: The members' image does not support `spec.security`. Set a
-                              newer `spec.image`.
+                            - `ImageTooOld`: The members' image does not support a field of the spec. Set
+                              a newer `spec.image`.
                             - `CertificateUnavailable`: The source in `spec.security.tls` has no usable
                               certificate. Running members keep the one that they have.
                             - `SecurityRequired`: The operator creates no open clusters. Set
                               `spec.security`.
+                            - `ApiUnavailable`: The etcd or ZooKeeper API is enabled, but has refused all
+                              clients for 30 seconds. The message gives the cause.
+                            - `NoProgress`: The operator has waited for 30 minutes under one of the guards
+                              below, besides `spec.repair.graceSeconds`. It continues if that clears.
 
                             Guards under which the operator waits:
                             - `Paused`: `spec.paused` is set.

@@ -126,8 +126,8 @@ pub enum ServiceClientError {
     Build(#[from] BuildError),
 }
 
-/// Creates a client that reaches a cluster from inside Kubernetes. It is valid until `status.security` changes, and
-/// only briefly while the cluster has both open and secured pods.
+/// Creates a client that reaches a cluster from inside Kubernetes. It is valid until `status.security` or the keys
+/// Secret changes, and only briefly while the cluster has both open and secured pods.
 ///
 /// # Errors
 /// [`ServiceClientError`] if the admin token or the CA bundle cannot be read or is invalid.
@@ -149,6 +149,22 @@ pub async fn service_client(
 /// Returns the URL of a cluster's client Service.
 pub(crate) fn service_url(cluster: &str, namespace: &str, is_secured: bool) -> String {
     url(&format!("{}:{API_PORT}", names::tls_name(cluster, namespace)), is_secured)
+}
+
+/// Returns the URL of the member in a slot, which need not be Ready.
+pub(crate) async fn member_url(
+    kube: &kube::Client,
+    cluster: &HoldfastCluster,
+    slot: u32,
+) -> Result<String, CallError> {
+    let namespace = cluster.namespace().unwrap_or_default();
+    let name = names::pod(&cluster.name_any(), slot);
+    let pod = Api::<Pod>::namespaced(kube.clone(), &namespace)
+        .get_opt(&name)
+        .await
+        .map_err(failed("read a pod"))?;
+    let address = format!("{name}.{}.{namespace}.svc:{API_PORT}", names::nodes_service(&cluster.name_any()));
+    Ok(url(&address, pod.as_ref().map_or(security_status(cluster).is_some(), is_secured)))
 }
 
 /// Returns the URLs of a cluster: that of its Service, or those of its pods while some are open and others are not. An

@@ -12,8 +12,8 @@ pub use security::{
 pub use spec::{
     BootstrapSpec, Deletion, EtcdSpec, HoldfastCluster, HoldfastClusterSpec, ImageSpec, IpFamily,
     IpFamilyPolicy, LogFormat, LogLevel, LogSpec, MonitoringSpec, PodTemplateSpec, PullPolicy, PullSecret,
-    RaftSpec, RepairMode, RepairSpec, ResourcesSpec, ScaleIn, SchedulingSpec, ServiceSpec, ServiceType,
-    Spread, StorageSpec, ZookeeperSpec,
+    RaftSpec, RepairMode, RepairSpec, ResourcesSpec, RetentionSpec, ScaleIn, SchedulingSpec, ServiceSpec,
+    ServiceType, Spread, StorageSpec, ZookeeperSpec,
 };
 pub use status::{
     BlockedBy, Grant, HoldfastClusterStatus, Intent, LeaderStatus, MemberState, MemberStatus,

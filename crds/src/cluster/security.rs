@@ -14,7 +14,7 @@ pub struct SecuritySpec {
     pub mode: SecurityMode,
     /// Kubernetes namespaces whose ServiceAccounts get the role `user` in the
     /// Holdfast namespace of the same name, or `["*"]` for all that the operator
-    /// watches.
+    /// watches, except those named like the namespace of the etcd or ZooKeeper API.
     #[serde(default)]
     #[schemars(length(max = 1000))]
     #[schemars(inner(length(max = 63), regex(pattern = r"^(\*|[a-z0-9]([-a-z0-9]*[a-z0-9])?)$")))]
@@ -25,9 +25,13 @@ pub struct SecuritySpec {
     /// The members' certificate. By default the operator issues it from its own CA.
     #[serde(default)]
     pub tls: TlsSpec,
-    /// CA bundle for client certificates. If omitted, they are not accepted.
+    /// CA bundle for client certificates that you issue yourself.
     #[serde(default, rename = "clientCA", skip_serializing_if = "Option::is_none")]
     pub client_ca: Option<ClientCaSpec>,
+    /// Lets a HoldfastAccess ask for a client certificate, which the operator issues
+    /// from a CA of its own. Changing it restarts the members one at a time.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub client_certificates: bool,
     /// OIDC issuers whose tokens are accepted, besides ServiceAccount tokens.
     #[serde(default)]
     #[schemars(length(max = 16))]
@@ -54,6 +58,7 @@ impl SecuritySpec {
             tenant_quota: None,
             tls: TlsSpec::default(),
             client_ca: None,
+            client_certificates: false,
             issuers: Vec::new(),
             outage_grace_hours: default_outage_grace_hours(),
         }

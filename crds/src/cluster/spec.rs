@@ -105,6 +105,10 @@ pub struct HoldfastClusterSpec {
     /// The ZooKeeper API, on port 2181 of the Service. Changing it restarts the members one at a time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zookeeper: Option<ZookeeperSpec>,
+    /// How long earlier versions of keys are kept, in the namespaces that do not set
+    /// their own retention. It applies without a restart, and may raise the cluster level.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub retention: Option<RetentionSpec>,
 }
 
 impl Default for HoldfastClusterSpec {
@@ -130,6 +134,7 @@ impl Default for HoldfastClusterSpec {
             security: None,
             etcd: None,
             zookeeper: None,
+            retention: None,
         }
     }
 }
@@ -537,6 +542,7 @@ pub struct EtcdSpec {
     /// Serves the API. This raises the cluster level, after which the cluster cannot run older versions.
     pub enabled: bool,
     /// Holdfast namespace that holds the keys of etcd clients. It must exist.
+    /// It cannot change while the API serves clients.
     #[schemars(regex(pattern = "^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$"))]
     pub namespace: String,
 }
@@ -555,14 +561,41 @@ pub struct ZookeeperSpec {
     /// Serves the API. This raises the cluster level, after which the cluster cannot run older versions.
     pub enabled: bool,
     /// Holdfast namespace that holds the znodes and no other keys. It is created if necessary.
+    /// It cannot change while the API serves clients.
     #[schemars(regex(pattern = "^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$"))]
     pub namespace: String,
+    /// On a secured cluster, accepts clients without TLS. Their tokens and znodes then
+    /// cross the network unencrypted, and the condition `Secured` is False.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub allow_plaintext: bool,
 }
 
 impl Default for ZookeeperSpec {
     fn default() -> Self {
-        Self { enabled: false, namespace: "zookeeper".to_owned() }
+        Self { enabled: false, namespace: "zookeeper".to_owned(), allow_plaintext: false }
     }
+}
+
+/// The retention of a cluster. An omitted field stays as the cluster has it.
+#[derive(JsonSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+#[non_exhaustive]
+pub struct RetentionSpec {
+    /// Number of newest versions of each existing key that are kept at any age.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 10_000))]
+    pub versions: Option<i64>,
+    /// Time for which any other version is kept after it was overwritten or deleted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 0, max = 315_360_000))]
+    pub age_seconds: Option<i64>,
+    /// Size of all earlier versions above which the oldest are deleted regardless.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 0, max = 1_048_576))]
+    pub mebibytes: Option<i64>,
+    /// Whether a compaction by an etcd client deletes the versions that it hides.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub etcd_compact_frees: Option<bool>,
 }
 
 /// Prometheus integration.

@@ -132,6 +132,8 @@ pub struct HoldfastClusterStatus {
     /// - `ForeignData` (False): A PVC or the StatefulSet belongs to another cluster
     ///   or resource.
     /// - `Hibernated` (False): All members are stopped by `spec.hibernate`.
+    /// - `KeysMissing` (Unknown): The operator cannot query the members without the
+    ///   Secret `NAME-keys`.
     /// - `NoLeader` (False): No member is the leader.
     /// - any activity (False): There is no leader during this activity.
     /// - `Unreachable` (Unknown): The operator cannot reach enough members. If
@@ -215,6 +217,8 @@ pub struct HoldfastClusterStatus {
     ///   need a token, but clients are not authenticated and only gossip is
     ///   encrypted. Set `spec.security`.
     /// - `Permissive` (False): A member does not enforce the policy.
+    /// - `ZookeeperPlaintext` (False): `spec.zookeeper.allowPlaintext` is set, or a
+    ///   member still runs with it.
     /// - `ReplacingAdminToken` (False): The admin token from the time when the
     ///   cluster was open is still valid.
     /// - `IssuerUnreadable` (False): The members lack the keys that sign
@@ -223,6 +227,10 @@ pub struct HoldfastClusterStatus {
     ///   days.
     /// - `NotObserved` (Unknown): No member reports its mode.
     /// - `KeysMissing` (False): The Secret `NAME-keys` is missing or lacks a key.
+    ///
+    /// `VariablesIgnored`: Present only while it is True.
+    /// - `Restored` (True): `HOLDFAST_FOUND_` variables have no effect on a cluster
+    ///   from a backup. Use `spec.retention`.
     ///
     /// `Paused`: The operator makes no changes to the cluster.
     /// - `BySpec` (True): `spec.paused` is set.
@@ -506,12 +514,16 @@ pub struct BlockedBy {
     ///   the cause.
     /// - `RestoreFailed`: The backup could not be restored. Check the log of the
     ///   restore Job, then delete the Job to retry.
-    /// - `ImageTooOld`: The members' image does not support `spec.security`. Set a
-    ///   newer `spec.image`.
+    /// - `ImageTooOld`: The members' image does not support a field of the spec. Set
+    ///   a newer `spec.image`.
     /// - `CertificateUnavailable`: The source in `spec.security.tls` has no usable
     ///   certificate. Running members keep the one that they have.
     /// - `SecurityRequired`: The operator creates no open clusters. Set
     ///   `spec.security`.
+    /// - `ApiUnavailable`: The etcd or ZooKeeper API is enabled, but has refused all
+    ///   clients for 30 seconds. The message gives the cause.
+    /// - `NoProgress`: The operator has waited for 30 minutes under one of the guards
+    ///   below, besides `spec.repair.graceSeconds`. It continues if that clears.
     ///
     /// Guards under which the operator waits:
     /// - `Paused`: `spec.paused` is set.

@@ -334,6 +334,16 @@ fn of_access() -> Vec<RuleCase> {
             ],
         ),
         case(
+            "subjects or certificate must be set",
+            "spec",
+            None,
+            vec![
+                role("prod", "viewer"),
+                json!({"metadata": {"name": "a"}, "spec": {"clusterRef": "prod", "role": "user", "certificate": {"secretName": "a"}}}),
+            ],
+            vec![json!({"metadata": {"name": "a"}, "spec": {"clusterRef": "prod", "role": "user"}})],
+        ),
+        case(
             "write applies to keys; acquire and break apply to locks and elections",
             "spec.rules[0]",
             None,

@@ -60,13 +60,13 @@ rules:
     verbs: [get, list, watch, create, patch, delete]
   - apiGroups: [""]
     resources: [services]
-    verbs: [get, create, patch]
+    verbs: [get, list, watch, create, patch]
   # Secrets are updated only for clusters with `spec.security`: certificates and the admin token. `patch` sets
-  # `spec.labels`. Secrets that other resources refer to are read by name and polled, not watched, so a change is picked
-  # up within a minute.
+  # `spec.labels`. The operator watches the metadata of its own Secrets. Those that other resources refer to are read by
+  # name and polled, so a change is picked up within a minute.
   - apiGroups: [""]
     resources: [secrets]
-    verbs: [get, create, update, patch]
+    verbs: [get, list, watch, create, update, patch]
   # The operator writes only the ConfigMaps that give pods the CA and the endpoint of a secured cluster.
   - apiGroups: [""]
     resources: [configmaps]
@@ -83,7 +83,7 @@ rules:
     verbs: [get, list, watch, create, delete]
   - apiGroups: [policy]
     resources: [poddisruptionbudgets]
-    verbs: [get, create, patch, delete]
+    verbs: [get, list, watch, create, patch, delete]
   - apiGroups: [monitoring.coreos.com]
     resources: [servicemonitors]
     verbs: [get, create, patch, delete]

@@ -440,13 +440,13 @@ rules:
     verbs: [get, list, watch, create, patch, delete]
   - apiGroups: [""]
     resources: [services]
-    verbs: [get, create, patch]
+    verbs: [get, list, watch, create, patch]
   # Secrets are updated only for clusters with `spec.security`: certificates and the admin token. `patch` sets
-  # `spec.labels`. Secrets that other resources refer to are read by name and polled, not watched, so a change is picked
-  # up within a minute.
+  # `spec.labels`. The operator watches the metadata of its own Secrets. Those that other resources refer to are read by
+  # name and polled, so a change is picked up within a minute.
   - apiGroups: [""]
     resources: [secrets]
-    verbs: [get, create, update, patch]
+    verbs: [get, list, watch, create, update, patch]
   # The operator writes only the ConfigMaps that give pods the CA and the endpoint of a secured cluster.
   - apiGroups: [""]
     resources: [configmaps]
@@ -463,7 +463,7 @@ rules:
     verbs: [get, list, watch, create, delete]
   - apiGroups: [policy]
     resources: [poddisruptionbudgets]
-    verbs: [get, create, patch, delete]
+    verbs: [get, list, watch, create, patch, delete]
   - apiGroups: [monitoring.coreos.com]
     resources: [servicemonitors]
     verbs: [get, create, patch, delete]
@@ -1085,7 +1085,7 @@ spec:
         runbook_url: https://docs.example.com/holdfast/runbooks.md#holdfastneedssomebody
         summary: 'The guard {{ $labels.guard }} blocks at least one cluster and needs
           user action (occurrences: {{ $value }}).'
-      expr: holdfast_operator_holds{guard=~"InvalidSpec|OwnedByOtherOperator|KeysMissing|ForeignData|AllDataLost|QuorumLost|UpdateStalled|ManualRepair|ClaimTerminating|VolumeExpansion|RestoreFailed|PodBlocked|ApplyFailed|ImageTooOld|CertificateUnavailable|SecurityRequired"}
+      expr: holdfast_operator_holds{guard=~"InvalidSpec|OwnedByOtherOperator|KeysMissing|ForeignData|AllDataLost|QuorumLost|UpdateStalled|ManualRepair|ClaimTerminating|VolumeExpansion|RestoreFailed|PodBlocked|ApplyFailed|ImageTooOld|CertificateUnavailable|SecurityRequired|ApiUnavailable|NoProgress"}
         > 0
       for: 15m
       labels:

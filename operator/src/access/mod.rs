@@ -10,11 +10,14 @@
 //! | `records` | The policy records, their names and their ownership. |
 //! | `apply` | Makes the cluster's policy equal to a plan. |
 //! | `trust` | Writes the ConfigMaps with the CA and the endpoint. |
+//! | `certificate`, `key_store` | Write the Secrets with client certificates. |
 //!
 //! The controller changes only records and ConfigMaps that it wrote. It keeps whatever belongs to an object that it
 //! cannot read, so a failed request to the API server never revokes access.
 
 mod apply;
+mod certificate;
+mod key_store;
 mod observe;
 mod plan;
 mod queue;

@@ -8,6 +8,7 @@ use holdfast_crds::access::{ALL_NAMESPACES, AccessResource, AccessRule, AccessVe
 use holdfast_crds::cluster::{IssuerSpec, SecuritySpec};
 use kube::ResourceExt;
 
+use crate::access::certificate;
 use crate::access::observe::{AccessList, TenantNamespace};
 use crate::access::records::{Origin, Policy, PolicyKind, PolicyRecord, RecordKey};
 
@@ -17,6 +18,8 @@ pub(super) const DEFAULT_NAMESPACE: &str = "default";
 pub(super) const TENANT_ACCESSES_MAX: usize = 64;
 /// Limit of the subjects and rule names in them, so that no tenant can fill the policy.
 pub(super) const TENANT_BYTES_MAX: usize = 32 << 10;
+/// Limit of the certificates in them, each of which is an account with its own quota.
+pub(super) const TENANT_CERTIFICATES_MAX: usize = 8;
 /// The roles that a tenant may grant. A custom role could be changed to allow anything.
 const TENANT_ROLES: [&str; 3] = ["viewer", "user", "owner"];
 /// The roles that apply to the whole cluster.
@@ -27,6 +30,8 @@ pub(super) struct PlanInputs<'a> {
     /// The cluster's Kubernetes namespace.
     pub(super) home: &'a str,
     pub(super) security: &'a SecuritySpec,
+    /// The Holdfast namespaces of the etcd and ZooKeeper APIs.
+    pub(super) api_namespaces: &'a BTreeSet<String>,
     pub(super) namespaces: &'a BTreeMap<String, TenantNamespace>,
     pub(super) accesses: &'a AccessList,
     pub(super) current: &'a Policy,
@@ -44,6 +49,14 @@ pub(super) struct RecordGroup {
 pub(super) enum Ineligible {
     NotATenant(String),
     NotAllowed(String),
+}
+
+/// What the `HoldfastAccess` resources of a namespace ask for.
+#[derive(Default)]
+struct TenantUsage {
+    accesses: usize,
+    certificates: usize,
+    bytes: usize,
 }
 
 /// The desired policy.
@@ -95,22 +108,23 @@ pub(super) fn plan(inputs: &PlanInputs<'_>) -> PolicyPlan {
     let mut accesses: Vec<&HoldfastAccess> = inputs.accesses.items.iter().collect();
     accesses.retain(|access| access.metadata.deletion_timestamp.is_none());
     accesses.sort_by_key(|access| (access.creation_timestamp(), access.uid()));
-    let mut usage: BTreeMap<String, (usize, usize)> = BTreeMap::new();
+    let mut usage: BTreeMap<String, TenantUsage> = BTreeMap::new();
     for access in accesses {
         let namespace = access.namespace().unwrap_or_default();
-        let (count, bytes) = usage.entry(namespace.clone()).or_default();
+        let used = usage.entry(namespace.clone()).or_default();
         let texts = access.spec.subjects.iter().chain(access.spec.rules.iter().map(|rule| &rule.name));
-        *count += 1;
-        *bytes += texts.map(String::len).sum::<usize>();
+        used.accesses += 1;
+        used.certificates += usize::from(access.spec.certificate.is_some());
+        used.bytes += texts.map(String::len).sum::<usize>();
         let target = if namespace == inputs.home {
             Ok(home_target(access))
         } else if inputs.is_unreadable(&namespace) {
             continue;
         } else {
-            tenant_target(access, &namespace, (*count, *bytes), &plan)
+            tenant_target(access, &namespace, used, &plan)
         };
         match target {
-            Ok(target) => plan.groups.push(access_group(access, target)),
+            Ok(target) => plan.groups.push(access_group(access, target, inputs)),
             Err(reason) => drop(plan.ineligible.insert(access.uid().unwrap_or_default(), reason)),
         }
     }
@@ -139,7 +153,16 @@ impl PlanInputs<'_> {
         let is_own =
             matches!(quota, Some(PolicyRecord::Quota(quota)) if quota.tenant_uid.as_deref() == Some(uid));
         let is_new = !self.has_namespace(name) && name != DEFAULT_NAMESPACE;
-        is_own || is_new || self.security.tenants.iter().any(|tenant| tenant == name)
+        self.is_named(name) || ((is_own || is_new) && !self.is_reserved(name))
+    }
+
+    fn is_named(&self, name: &str) -> bool {
+        self.security.tenants.iter().any(|tenant| tenant == name)
+    }
+
+    /// Whether a namespace belongs to an API, whose data no tenant may get by its choice of a name.
+    fn is_reserved(&self, name: &str) -> bool {
+        self.api_namespaces.contains(name) && !self.is_named(name)
     }
 
     /// Whether a record that the plan does not contain is to be deleted.
@@ -147,6 +170,8 @@ impl PlanInputs<'_> {
         match record.origin() {
             None => false,
             Some(Origin::Cluster) => true,
+            // This includes the quota, which would give the namespace back once the API is disabled.
+            Some(Origin::Tenant(name)) if self.is_reserved(&name) => true,
             // The quota records whose data the namespace has, and stays as long as that.
             Some(Origin::Tenant(name)) if matches!(record, PolicyRecord::Quota(_)) => {
                 !self.has_namespace(&name) && !self.is_unreadable(&name)
@@ -191,25 +216,36 @@ fn issuer_group(spec: &IssuerSpec) -> RecordGroup {
     RecordGroup { origin: Origin::Cluster, records: vec![PolicyRecord::Issuer(issuer)] }
 }
 
+fn limit(limit: Option<i64>) -> Option<u64> {
+    limit.map(|limit| u64::try_from(limit).unwrap_or_default())
+}
+
+/// Returns the limits of an account of a tenant.
+fn account_quota(account: String, security: &SecuritySpec, origin: &Origin) -> Quota {
+    let limits = security.tenant_quota.clone().unwrap_or_default();
+    Quota {
+        account: Some(account),
+        sessions: limit(limits.sessions),
+        writes_per_second: limit(limits.writes_per_second),
+        write_bytes_per_second: limit(limits.write_bytes_per_second),
+        managed_by: Some(origin.managed_by()),
+        ..Quota::default()
+    }
+}
+
 /// The quota comes first: a namespace that exists without it would never be given to its tenant.
 fn tenant_group(tenant: &str, uid: Option<String>, security: &SecuritySpec) -> RecordGroup {
     let (name, origin) = (tenant_record(tenant), Origin::Tenant(tenant.to_owned()));
     let limits = security.tenant_quota.clone().unwrap_or_default();
-    let limit = |limit: Option<i64>| limit.map(|limit| u64::try_from(limit).unwrap_or_default());
     let binding = user_binding(&name, tenant, tenant, &origin);
     let quota = Quota {
         name,
         namespace: Some(tenant.to_owned()),
-        account: Some(service_accounts(tenant)),
-        unlimited: false,
         bytes: limit(limits.bytes),
         keys: limit(limits.keys),
         claims: limit(limits.claims),
-        sessions: limit(limits.sessions),
-        writes_per_second: limit(limits.writes_per_second),
-        write_bytes_per_second: limit(limits.write_bytes_per_second),
         tenant_uid: uid,
-        managed_by: Some(origin.managed_by()),
+        ..account_quota(service_accounts(tenant), security, &origin)
     };
     let records = vec![PolicyRecord::Quota(quota), PolicyRecord::Namespace(tenant.to_owned()), binding];
     RecordGroup { origin, records }
@@ -225,12 +261,12 @@ fn home_target(access: &HoldfastAccess) -> &str {
     })
 }
 
-/// Returns the Holdfast namespace of a resource in another namespace, if it may grant what it asks for. `count` and
-/// `bytes` include it and the older ones there.
+/// Returns the Holdfast namespace of a resource in another namespace, if it may grant what it asks for. `used`
+/// includes it and the older ones there.
 fn tenant_target<'a>(
     access: &HoldfastAccess,
     namespace: &'a str,
-    (count, bytes): (usize, usize),
+    used: &TenantUsage,
     plan: &PolicyPlan,
 ) -> Result<&'a str, Ineligible> {
     if plan.withheld.contains(namespace) {
@@ -248,9 +284,11 @@ fn tenant_target<'a>(
         format!("this tenant can grant rights only in the Holdfast namespace {namespace}")
     } else if access.spec.role.as_deref().is_some_and(|role| !TENANT_ROLES.contains(&role)) {
         format!("a tenant can grant only rules, or one of the roles {}", TENANT_ROLES.join(", "))
-    } else if TENANT_ACCESSES_MAX < count {
+    } else if TENANT_ACCESSES_MAX < used.accesses {
         format!("this tenant already has {TENANT_ACCESSES_MAX} HoldfastAccess resources for the cluster")
-    } else if TENANT_BYTES_MAX < bytes {
+    } else if access.spec.certificate.is_some() && TENANT_CERTIFICATES_MAX < used.certificates {
+        format!("this tenant already has {TENANT_CERTIFICATES_MAX} certificates for the cluster")
+    } else if TENANT_BYTES_MAX < used.bytes {
         format!("the subjects and rule names of this tenant exceed {TENANT_BYTES_MAX} bytes")
     } else {
         return Ok(namespace);
@@ -258,7 +296,7 @@ fn tenant_target<'a>(
     Err(Ineligible::NotAllowed(excess))
 }
 
-fn access_group(access: &HoldfastAccess, target: &str) -> RecordGroup {
+fn access_group(access: &HoldfastAccess, target: &str, inputs: &PlanInputs<'_>) -> RecordGroup {
     let uid = access.uid().unwrap_or_default();
     let name = access_binding(&uid);
     let origin = Origin::Access { namespace: access.namespace().unwrap_or_default(), uid };
@@ -271,7 +309,25 @@ fn access_group(access: &HoldfastAccess, target: &str) -> RecordGroup {
         records.push(PolicyRecord::Role(Role { name: name.clone(), rules, managed_by: managed_by.clone() }));
         name
     });
-    let (subjects, namespace) = (access.spec.subjects.clone(), target.to_owned());
+    let mut subjects = access.spec.subjects.clone();
+    if access.spec.certificate.is_some() {
+        let subject = certificate::subject(access);
+        subjects.retain(|other| *other != subject);
+        subjects.push(subject.clone());
+        // It gets the limits of the ServiceAccounts of its namespace.
+        let quota = if access.namespace().as_deref() == Some(inputs.home) {
+            Quota {
+                account: Some(subject),
+                unlimited: true,
+                managed_by: managed_by.clone(),
+                ..Quota::default()
+            }
+        } else {
+            account_quota(subject, inputs.security, &origin)
+        };
+        records.push(PolicyRecord::Quota(Quota { name: name.clone(), ..quota }));
+    }
+    let namespace = target.to_owned();
     records.push(PolicyRecord::Binding(Binding { name, role, subjects, namespace, managed_by }));
     RecordGroup { origin, records }
 }

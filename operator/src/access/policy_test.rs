@@ -1,6 +1,6 @@
 //! Tests planning and applying together, on a policy in memory.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_api::access::Binding;
 use holdfast_crds::HoldfastAccess;
@@ -9,7 +9,9 @@ use serde_json::{Value, json};
 
 use crate::access::apply::{PolicyWriter, WriteError, apply};
 use crate::access::observe::{AccessList, TenantNamespace};
-use crate::access::plan::{Ineligible, PlanInputs, PolicyPlan, TENANT_ACCESSES_MAX, TENANT_BYTES_MAX, plan};
+use crate::access::plan::{
+    Ineligible, PlanInputs, PolicyPlan, TENANT_ACCESSES_MAX, TENANT_BYTES_MAX, TENANT_CERTIFICATES_MAX, plan,
+};
 use crate::access::records::{Policy, PolicyKind, PolicyRecord, RecordKey};
 
 const HOME: &str = "user default sa:data/*";
@@ -18,6 +20,7 @@ const SHOP: &str = "user shop sa:shop/*";
 /// A cluster in the namespace `data`, and the Kubernetes around it.
 struct TestCluster {
     security: SecuritySpec,
+    api_namespaces: BTreeSet<String>,
     namespaces: BTreeMap<String, TenantNamespace>,
     accesses: AccessList,
     policy: Policy,
@@ -49,6 +52,7 @@ impl TestCluster {
         let tenants = tenants.iter().map(|&tenant| tenant.to_owned()).collect();
         let mut cluster = Self {
             security: SecuritySpec { tenants, ..SecuritySpec::new(SecurityMode::Enforced) },
+            api_namespaces: BTreeSet::new(),
             namespaces: BTreeMap::new(),
             accesses: AccessList::default(),
             policy: Policy::new(),
@@ -93,8 +97,16 @@ impl TestCluster {
     }
 
     async fn try_reconcile(&mut self) -> Result<(PolicyPlan, Vec<Option<String>>), WriteError> {
-        let (Self { security, namespaces, accesses, .. }, current) = (&*self, self.policy.clone());
-        let plan = plan(&PlanInputs { home: "data", security, namespaces, accesses, current: &current });
+        let (Self { security, api_namespaces, namespaces, accesses, .. }, current) =
+            (&*self, self.policy.clone());
+        let plan = plan(&PlanInputs {
+            home: "data",
+            security,
+            api_namespaces,
+            namespaces,
+            accesses,
+            current: &current,
+        });
         let rejections = apply(self, &plan, &current).await?;
         Ok((plan, rejections))
     }
@@ -268,4 +280,43 @@ async fn an_interrupted_reconcile_mixes_no_generations_and_is_completed_by_the_n
         assert_eq!(cluster.bindings(), [new, HOME, "user billing sa:billing/*", SHOP]);
         assert!(!cluster.has(PolicyKind::Role, "k8s-access-a-1"));
     }
+}
+
+#[tokio::test]
+async fn the_namespace_of_an_api_goes_to_no_tenant_by_its_name_whichever_comes_first() {
+    for is_tenant_first in [false, true] {
+        let mut cluster = TestCluster::new(&["*"]);
+        cluster.create_namespace("zookeeper", "z");
+        cluster.grant("zookeeper", "a", json!({ "role": "owner" }));
+        if is_tenant_first {
+            cluster.reconcile().await;
+        }
+        cluster.api_namespaces.insert("zookeeper".to_owned());
+        cluster.reconcile().await;
+        assert_eq!(cluster.bindings(), [HOME, SHOP]);
+
+        // The tree stays when the API is disabled.
+        cluster.insert(PolicyRecord::Namespace("zookeeper".to_owned()));
+        cluster.api_namespaces.clear();
+        cluster.reconcile().await;
+        assert_eq!(cluster.bindings(), [HOME, SHOP]);
+    }
+}
+
+#[tokio::test]
+async fn a_tenant_has_a_few_certificates_with_its_own_subjects_and_limits() {
+    let mut cluster = TestCluster::new(&["shop"]);
+    cluster.security.tenant_quota = serde_json::from_value(json!({ "sessions": 5 })).unwrap();
+    for number in 0..=TENANT_CERTIFICATES_MAX {
+        let spec = json!({ "role": "user", "subjects": [], "certificate": { "secretName": "s" } });
+        cluster.grant("shop", &number.to_string(), spec);
+    }
+    let (plan, _) = cluster.reconcile().await;
+    assert_eq!(Vec::from_iter(plan.ineligible.into_keys()), [TENANT_CERTIFICATES_MAX.to_string()]);
+    assert_eq!(cluster.bindings()[0], "user shop cert:holdfast://shop/0");
+    let quota = &cluster.policy[&(PolicyKind::Quota, "k8s-access-0".to_owned())];
+    assert!(matches!(quota, PolicyRecord::Quota(quota) if quota.sessions == Some(5) && !quota.unlimited));
+    cluster.accesses.items.clear();
+    cluster.reconcile().await;
+    assert!(cluster.bindings() == [HOME, SHOP] && !cluster.has(PolicyKind::Quota, "k8s-access-0"));
 }

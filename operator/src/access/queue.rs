@@ -11,7 +11,8 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream, FuturesUnordered};
 use holdfast_crds::HoldfastCluster;
-use k8s_openapi::api::core::v1::{ConfigMap, Namespace};
+use holdfast_crds::names::LABEL_CLUSTER;
+use k8s_openapi::api::core::v1::{ConfigMap, Namespace, Secret};
 use kube::api::PartialObjectMeta;
 use kube::core::DeserializeGuard;
 use kube::runtime::{WatchStreamExt, watcher};
@@ -20,6 +21,7 @@ use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep_until};
 
 use crate::access::ClusterKey;
+use crate::access::certificate::CLIENT_OF;
 use crate::access::observe::GuardedAccess;
 use crate::access::reconciler::{AccessReconciler, Requeue};
 use crate::access::trust::{LABEL_TRUST, cluster_of};
@@ -147,6 +149,14 @@ fn triggers(context: &ControllerContext) -> Vec<BoxStream<'static, Trigger>> {
         let maps = scoped_api::<PartialObjectMeta<ConfigMap>>(kube, scope);
         streams.push(watch(maps, all().labels(LABEL_TRUST), |map, _| {
             cluster_of(&map.name_any()).map(Trigger::Object)
+        }));
+        let secrets = scoped_api::<PartialObjectMeta<Secret>>(kube, scope);
+        streams.push(watch(secrets.clone(), all().labels(CLIENT_OF), |secret, _| {
+            cluster_of(secret.annotations().get(CLIENT_OF)?).map(Trigger::Object)
+        }));
+        streams.push(watch(secrets, all().labels(LABEL_CLUSTER), |secret, _| {
+            let name = secret.labels().get(LABEL_CLUSTER)?.clone();
+            Some(Trigger::Object(ClusterKey { namespace: secret.namespace()?, name }))
         }));
     }
     if context.namespaces.is_empty() {

@@ -1,4 +1,4 @@
-//! Reconciles the access to one cluster: its policy, its trust ConfigMaps and the status of its `HoldfastAccess`
+//! Reconciles the access to one cluster: its policy, its trust ConfigMaps, and the certificates and the status of its `HoldfastAccess`
 //! resources.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,11 +11,13 @@ use kube::runtime::events::{EventType, Recorder};
 use kube::{Api, Resource, ResourceExt};
 
 use crate::access::apply::{self, WriteError};
+use crate::access::certificate::{self, CertificateIssuer, NotIssued};
 use crate::access::observe::{self, AccessList, TenantNamespace, is_available};
 use crate::access::plan::{DEFAULT_NAMESPACE, Ineligible, PlanInputs, PolicyPlan, access_binding, plan};
 use crate::access::records::Origin;
 use crate::access::trust::TrustMaps;
 use crate::access::{ClusterKey, INCOMPLETE};
+use crate::cluster::{effects, last_valid};
 use crate::condition::{ConditionStatus, ConditionValue, reason_of, set_condition, set_stalled};
 use crate::controller::{ControllerContext, publish_event};
 use crate::kubernetes::{CallError, failed, now, post_params};
@@ -32,6 +34,10 @@ const CLUSTER_UNAVAILABLE: &str = "ClusterUnavailable";
 const NOT_A_TENANT: &str = "NotATenant";
 const NOT_ALLOWED: &str = "NotAllowed";
 const REJECTED: &str = "Rejected";
+const CERTIFICATE_PENDING: &str = "CertificatePending";
+const CERTIFICATE_UNAVAILABLE: &str = "CertificateUnavailable";
+
+type Issuer<'a> = Result<CertificateIssuer<'a>, NotIssued>;
 
 pub(super) struct AccessReconciler {
     pub(super) context: ControllerContext,
@@ -136,6 +142,7 @@ impl AccessReconciler {
     ) -> Result<Requeue, CallError> {
         let mut maps = TrustMaps::list(&self.context, key, problems).await;
         let ca = ca_bundle(&self.context.kube, cluster).await?;
+        let issuer = Box::pin(CertificateIssuer::new(&self.context.kube, cluster, ca.as_deref())).await;
         // A new CA must reach the clients even while the cluster is unavailable.
         let mut failed_writes = BTreeMap::new();
         if let Some(ca) = &ca {
@@ -149,9 +156,10 @@ impl AccessReconciler {
         // Before the bootstrap the Service may not exist, and DNS would cache that for 30 seconds.
         let is_serving =
             serves_tls(cluster) && cluster.status.as_ref().is_some_and(|status| status.cluster_id.is_some());
-        let (Some(security), Some(ca), true) = (&cluster.spec.security, ca, is_serving) else {
+        let (Some(security), Some(ca), true) = (&cluster.spec.security, &ca, is_serving) else {
             self.report_unavailable(
                 accesses,
+                &issuer,
                 "the members are starting, or changing their access mode",
                 problems,
             )
@@ -161,7 +169,7 @@ impl AccessReconciler {
         let written = match Box::pin(self.write_policy(key, cluster, security, accesses, problems)).await {
             Ok(written) => written,
             Err(cause) => {
-                self.report_unavailable(accesses, &cause, problems).await;
+                self.report_unavailable(accesses, &issuer, &cause, problems).await;
                 // While the members start or are down, the cluster's own conditions have the cause.
                 if is_available(cluster) {
                     problems.push(format!("update the access policy: {cause}"));
@@ -173,7 +181,7 @@ impl AccessReconciler {
         for (tenant, namespace) in &written.namespaces {
             let is_active = matches!(namespace, TenantNamespace::Exists { is_terminating: false, .. });
             if is_active && written.plan.tenants.contains(tenant) && !refreshed.contains(tenant) {
-                problems.extend(maps.write(cluster, &ca, tenant, false).await.err());
+                problems.extend(maps.write(cluster, ca, tenant, false).await.err());
             }
         }
         for namespace in refreshed {
@@ -182,8 +190,8 @@ impl AccessReconciler {
             }
         }
         let is_synced = written.rejections.first().is_some_and(Option::is_none);
-        problems.extend(maps.write(cluster, &ca, &key.namespace, is_synced).await.err());
-        Box::pin(self.report(accesses, &written, problems)).await;
+        problems.extend(maps.write(cluster, ca, &key.namespace, is_synced).await.err());
+        Box::pin(self.report(accesses, &issuer, &written, problems)).await;
         Ok(Requeue::Periodically)
     }
 
@@ -201,23 +209,37 @@ impl AccessReconciler {
         let namespaces = observe::tenants(&self.context, &security.tenants, problems).await;
         let namespaces = namespaces.map_err(|error| error.to_string())?;
         let home = &key.namespace;
-        let plan = plan(&PlanInputs { home, security, namespaces: &namespaces, accesses, current: &current });
+        // While an edit is invalid, the members run with the recorded spec.
+        let recorded = last_valid::recorded(cluster);
+        let apis = recorded.iter().chain([&cluster.spec]).flat_map(effects::api_namespaces);
+        let api_namespaces = &apis.filter_map(|(_, namespace)| namespace.map(str::to_owned)).collect();
+        let plan = plan(&PlanInputs {
+            home,
+            security,
+            api_namespaces,
+            namespaces: &namespaces,
+            accesses,
+            current: &current,
+        });
         let rejections = apply::apply(&mut client, &plan, &current).await;
         let rejections = rejections.map_err(|error: WriteError| error.to_string())?;
         Ok(WrittenPolicy { plan, rejections, namespaces })
     }
 
     /// Writes the result of each `HoldfastAccess` to its status, and adds the other failures to `problems`.
-    async fn report(&self, accesses: &AccessList, written: &WrittenPolicy, problems: &mut Vec<String>) {
+    async fn report(
+        &self,
+        accesses: &AccessList,
+        issuer: &Issuer<'_>,
+        written: &WrittenPolicy,
+        problems: &mut Vec<String>,
+    ) {
         let WrittenPolicy { plan, rejections, .. } = written;
         let mut results = BTreeMap::new();
         for (group, rejection) in plan.groups.iter().zip(rejections) {
             match (&group.origin, rejection) {
                 (Origin::Access { uid, .. }, None) => {
-                    results.insert(
-                        uid,
-                        (GRANTED, format!("the cluster has the binding {}", access_binding(uid))),
-                    );
+                    results.insert(uid, (GRANTED, String::new()));
                 }
                 (Origin::Access { uid, .. }, Some(cause)) => {
                     drop(results.insert(uid, (REJECTED, cause.clone())))
@@ -234,19 +256,48 @@ impl AccessReconciler {
         // Every Kubernetes has a namespace `default`, and `*` never makes it a tenant.
         problems.extend(plan.withheld.iter().filter(|name| *name != DEFAULT_NAMESPACE).map(|name| {
             format!(
-                "{name} is not a tenant, because the Holdfast namespace {name} was not created for it: add it to \
-                 spec.security.tenants, or delete the Holdfast namespace"
+                "{name} is not a tenant, because the Holdfast namespace {name} was not created for it, or is that of the \
+                 etcd or ZooKeeper API; to give it all that data, add it to spec.security.tenants"
             )
         }));
         for access in &accesses.items {
-            if let Some((reason, message)) = results.remove(&access.uid().unwrap_or_default()) {
-                problems.extend(self.write_status(access, reason, message).await.err());
-            }
+            let reported = match results.remove(&access.uid().unwrap_or_default()) {
+                Some((GRANTED, _)) => Box::pin(self.complete_grant(access, issuer)).await,
+                Some((reason, message)) => self.write_status(access, reason, message).await,
+                None => Ok(()),
+            };
+            problems.extend(reported.err());
         }
     }
 
+    /// Maintains the certificate of a resource whose binding exists, and writes its status.
+    async fn complete_grant(&self, access: &HoldfastAccess, issuer: &Issuer<'_>) -> Result<(), String> {
+        let bound =
+            format!("the cluster has the binding {}", access_binding(&access.uid().unwrap_or_default()));
+        let issued = match (&access.spec.certificate, issuer) {
+            (None, _) => return self.write_status(access, GRANTED, bound).await,
+            (Some(wanted), Ok(issuer)) => issuer.maintain(access, wanted, now()).await,
+            (Some(_), Err(cause)) => Err(cause.clone()),
+        };
+        let subject = certificate::subject(access);
+        let (reason, message) = match issued {
+            Ok(expiry) => (GRANTED, format!("{bound}; the certificate of {subject} is valid until {expiry}")),
+            Err(NotIssued::Pending(why)) => (CERTIFICATE_PENDING, format!("no certificate is issued: {why}")),
+            Err(NotIssued::Unavailable(why)) => {
+                (CERTIFICATE_UNAVAILABLE, format!("no certificate is issued: {why}"))
+            }
+        };
+        self.write_status(access, reason, message).await
+    }
+
     /// Reports that the policy cannot be written, in the resources whose current generation has no result yet.
-    async fn report_unavailable(&self, accesses: &AccessList, cause: &str, problems: &mut Vec<String>) {
+    async fn report_unavailable(
+        &self,
+        accesses: &AccessList,
+        issuer: &Issuer<'_>,
+        cause: &str,
+        problems: &mut Vec<String>,
+    ) {
         for access in &accesses.items {
             let status = access.status.as_ref();
             let status = status.filter(|status| status.observed_generation == access.metadata.generation);
@@ -254,6 +305,11 @@ impl AccessReconciler {
             // An unchanged reason keeps its message: each write would trigger another reconcile.
             if matches!(reason, None | Some(CLUSTER_NOT_FOUND | CLUSTER_OPEN)) {
                 problems.extend(self.write_status(access, CLUSTER_UNAVAILABLE, cause.to_owned()).await.err());
+            } else if matches!(reason, Some(GRANTED | CERTIFICATE_PENDING))
+                && access.metadata.deletion_timestamp.is_none()
+            {
+                // Clients need a valid certificate and the new CA when the cluster returns.
+                problems.extend(Box::pin(self.complete_grant(access, issuer)).await.err());
             }
         }
     }
@@ -269,7 +325,9 @@ impl AccessReconciler {
             (access.status.clone().unwrap_or_default(), access.metadata.generation);
         let is_ready = if reason == GRANTED { ConditionStatus::True } else { ConditionStatus::False };
         let value = ConditionValue { status: is_ready, reason: reason.into(), message };
-        let stalled = [NOT_A_TENANT, NOT_ALLOWED, REJECTED].contains(&reason).then(|| value.clone());
+        let stalled = [NOT_A_TENANT, NOT_ALLOWED, REJECTED, CERTIFICATE_UNAVAILABLE]
+            .contains(&reason)
+            .then(|| value.clone());
         status.observed_generation = generation;
         set_condition(&mut status.conditions, READY, value, generation, now());
         set_stalled(&mut status.conditions, stalled, generation, now());

@@ -123,6 +123,7 @@ fn command(backup: &HoldfastBackup, uid: &str) -> Vec<String> {
     });
     command.extend(backup.spec.recipients.iter().map(|key| format!("--recipient={key}")));
     command.extend(backup.spec.retention.map(|retention| format!("--keep={}", retention.keep)));
+    command.extend(backup.spec.stale_slot.map(|_| "--stale".to_owned()));
     command
 }
 

@@ -26,7 +26,7 @@ use crate::cluster::observe::{job_obstacle, job_state};
 use crate::cluster::observed::Obstacle;
 use crate::controller::{ControllerContext, publish_event};
 use crate::kubernetes::{CallError, failed, is_not_found, post_params};
-use crate::members::{cluster_urls, service_url};
+use crate::members::{cluster_urls, member_url, service_url};
 
 /// How often a pending backup checks its prerequisites.
 const PENDING_POLL_INTERVAL: Duration = Duration::from_secs(10);
@@ -192,7 +192,10 @@ impl BackupReconciler {
         let (name, clusters) = (&backup.spec.cluster_ref, self.api_for::<HoldfastCluster>(backup));
         let cluster = clusters.get_opt(name).await.map_err(failed("read the HoldfastCluster"))?;
         let urls = match &cluster {
-            Some(cluster) => Box::pin(cluster_urls(&self.kube, cluster)).await?,
+            Some(cluster) => match backup.spec.stale_slot {
+                Some(slot) => vec![Box::pin(member_url(&self.kube, cluster, slot.unsigned_abs())).await?],
+                None => Box::pin(cluster_urls(&self.kube, cluster)).await?,
+            },
             // The Job fails, and the backup with it.
             None => vec![service_url(name, &backup.namespace().unwrap_or_default(), false)],
         };

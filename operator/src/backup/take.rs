@@ -54,6 +54,9 @@ struct TakeArgs {
     /// Number of the cluster's backups to keep in the bucket's folder
     #[arg(long, value_name = "N", requires = "url")]
     keep: Option<u32>,
+    /// Back up the member's own data, without a quorum
+    #[arg(long)]
+    stale: bool,
 }
 
 /// The JSON output of `holdfast backup`.
@@ -152,6 +155,7 @@ fn back_up(args: &TakeArgs, destination: &Path) -> anyhow::Result<BackupOutput> 
     command.args(["backup", "--force", "--output", "json"]).arg(destination).stdin(Stdio::null());
     command.args(args.recipient.iter().map(|key| format!("--recipient={key}")));
     command.args(args.keep.map(|keep| format!("--keep={keep}")));
+    command.args(args.stale.then_some("--stale"));
     let output = command.output().context("run holdfast backup")?;
     let printed = serde_json::from_slice(&output.stdout).context("parse the output of holdfast backup");
     if output.status.success() {

@@ -13,7 +13,6 @@ use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 
 use crate::amount::Amount;
-use crate::cluster::build::KEYS_PATH;
 use crate::cluster::desired::Desired;
 use crate::cluster::observed::{Observed, ObservedSlot, VolumeState};
 use crate::cluster::plan::{Activity, Decision, Guard, Plan};
@@ -110,6 +109,8 @@ pub(crate) const fn needs_user_action(guard: Guard) -> bool {
         | Guard::ApplyFailed
         | Guard::ImageTooOld
         | Guard::CertificateUnavailable
+        | Guard::ApiUnavailable
+        | Guard::NoProgress
         | Guard::SecurityRequired => true,
         Guard::Paused
         | Guard::Unreachable
@@ -247,6 +248,11 @@ impl<'a> ConditionInputs<'a> {
                 "Hibernated",
                 "all members are stopped; their data is retained",
             );
+        }
+        if let Some((guard, reason)) =
+            self.blockers().find(|(guard, _)| *guard == Guard::KeysMissing && !responses)
+        {
+            return value(ConditionStatus::Unknown, guard.name(), reason);
         }
         if self.plan.activity != Activity::Idle {
             return value(ConditionStatus::False, self.plan.activity.name(), "the cluster has no leader yet");
@@ -513,7 +519,7 @@ fn kube_node_with_quorum<'a>(voters: impl Iterator<Item = &'a MemberStatus>) -> 
 
 /// Describes how a user recovers from a permanent loss of quorum. The operator never does that by itself.
 fn quorum_recovery_advice(inputs: ConditionInputs<'_>) -> String {
-    let namespace = &inputs.desired.identity.namespace;
+    let cluster = &inputs.desired.identity.name;
     let newest = inputs
         .slots()
         .filter_map(|(pod, seen)| Some((pod, &seen.answer.as_ref()?.cluster)))
@@ -524,13 +530,12 @@ fn quorum_recovery_advice(inputs: ConditionInputs<'_>) -> String {
                 there are none, create a new HoldfastCluster from a backup (spec.bootstrap.fromBackup)"
             .to_owned();
     };
+    let slot = names::slot_of_pod(cluster, &pod).unwrap_or_default();
     format!(
         ". Recover the other members if you can: their data may be intact. If they are permanently lost, \
-         {pod} has the newest reachable data (term {term}, index {applied_index}). Back it up: kubectl -n \
-         {namespace} exec {pod} -c {} -- holdfast backup --stale --token-file {KEYS_PATH}/{} - > \
-         saved.backup. Then copy the file to a PVC and create a new HoldfastCluster from it \
-         (spec.bootstrap.fromBackup)",
-        names::CONTAINER,
-        names::SECRET_ADMIN_TOKEN,
+         {pod} has the newest reachable data (term {term}, index {applied_index}). Create a PVC named rescue, and a \
+         HoldfastBackup with the spec {{clusterRef: {cluster}, claimName: rescue, staleSlot: {slot}}}. Then create a new \
+         HoldfastCluster with spec.bootstrap.fromBackup {{claimName: rescue, file: FILE}}, where FILE is the backup's \
+         status.file"
     )
 }

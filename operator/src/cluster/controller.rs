@@ -8,7 +8,9 @@ use futures_util::StreamExt;
 use futures_util::future::ready;
 use holdfast_crds::names::LABEL_CLUSTER;
 use k8s_openapi::api::apps::v1::StatefulSet;
-use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
+use k8s_openapi::api::batch::v1::Job;
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, Secret, Service};
+use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::api::PartialObjectMeta;
 use kube::runtime::controller::{self, Action, Controller};
 use kube::runtime::reflector::ObjectRef;
@@ -50,6 +52,14 @@ async fn watch(context: Arc<ClusterContext>, scope: Option<String>) {
         .watches(scoped_api::<PartialObjectMeta<Pod>>(&kube, scope), of_clusters(), cluster_of)
         .watches(
             scoped_api::<PartialObjectMeta<PersistentVolumeClaim>>(&kube, scope),
+            of_clusters(),
+            cluster_of,
+        )
+        .watches(scoped_api::<PartialObjectMeta<Service>>(&kube, scope), of_clusters(), cluster_of)
+        .watches(scoped_api::<PartialObjectMeta<Secret>>(&kube, scope), of_clusters(), cluster_of)
+        .watches(scoped_api::<PartialObjectMeta<Job>>(&kube, scope), of_clusters(), cluster_of)
+        .watches(
+            scoped_api::<PartialObjectMeta<PodDisruptionBudget>>(&kube, scope),
             of_clusters(),
             cluster_of,
         )

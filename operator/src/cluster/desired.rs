@@ -83,6 +83,8 @@ pub struct PodShape {
     pub etcd_namespace: Option<String>,
     /// The same for the ZooKeeper API.
     pub zookeeper_namespace: Option<String>,
+    /// Whether secured members accept ZooKeeper clients without TLS.
+    pub allows_plaintext: bool,
 }
 
 /// The security settings in the pod template.
@@ -92,6 +94,8 @@ pub struct MemberSecurity {
     pub mode: SecurityMode,
     /// The CA bundle for client certificates.
     pub client_ca: Option<ClientCaSpec>,
+    /// Whether the members mount the operator's bundle instead, which includes that one.
+    pub has_client_certificates: bool,
     /// Hours for which ServiceAccount tokens outlast an outage of the Kubernetes API.
     pub outage_grace_hours: i32,
 }
@@ -101,6 +105,7 @@ impl MemberSecurity {
         Self {
             mode: spec.mode,
             client_ca: spec.client_ca.clone(),
+            has_client_certificates: spec.client_certificates,
             outage_grace_hours: spec.outage_grace_hours,
         }
     }

@@ -14,6 +14,7 @@ use serde_json::json;
 
 use crate::cluster::build::pod_template;
 use crate::cluster::desired::Desired;
+use crate::cluster::effects::refused_edits;
 use crate::cluster::validate::{InvalidSpec, validate};
 use crate::kubernetes::{CallError, failed, patch_params};
 
@@ -55,7 +56,9 @@ pub(crate) async fn in_effect(
         let desired = validate(&HoldfastCluster { spec: spec.clone(), ..cluster.clone() }, image).ok()?;
         Some((spec, desired))
     });
+    let refused = earlier.as_ref().map(|(spec, _)| refused_edits(cluster, spec)).unwrap_or_default();
     let faults = match validate(cluster, image) {
+        Ok(desired) if !desired.is_deleting && !refused.is_empty() => refused,
         Ok(desired) => {
             let is_new_template =
                 earlier.as_ref().is_some_and(|(_, earlier)| earlier.spec_hash != desired.spec_hash);

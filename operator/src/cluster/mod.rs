@@ -15,6 +15,7 @@
 pub mod build;
 pub(crate) mod conditions;
 pub mod desired;
+pub(crate) mod effects;
 pub mod evidence;
 pub mod observed;
 pub mod plan;
@@ -31,4 +32,5 @@ mod invalid;
 pub(crate) mod last_valid;
 pub mod observe;
 mod reconcile;
-mod security;
+mod retention;
+pub(crate) mod security;

@@ -1,4 +1,4 @@
-//! Finds the objects with which Kubernetes makes no progress, and decides when that needs user action.
+//! Finds the objects with which Kubernetes makes no progress, and decides when a wait needs user action.
 //!
 //! A cause is reported at once in a condition of its own. It makes the cluster `Stalled` only after that condition has
 //! lasted a while, because Helm and Flux treat `Stalled` as a failure.
@@ -9,14 +9,20 @@ use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
 use crate::amount::Amount;
+use crate::cluster::conditions::needs_user_action;
 use crate::cluster::desired::Desired;
 use crate::cluster::observed::{Observed, Obstacle, VolumeState};
-use crate::cluster::plan::{Blocked, Guard};
+use crate::cluster::plan::{Blocked, Decision, Guard, Plan};
 
 /// The condition that is True while Kubernetes cannot create, schedule or start a pod.
 pub(crate) const PODS_BLOCKED: &str = "PodsBlocked";
 /// The condition that is False while a volume is missing or too small.
 pub(crate) const STORAGE_READY: &str = "StorageReady";
+
+/// The time after which any wait is a stall. It allows for the transfer of a large snapshot.
+const NO_PROGRESS_SECONDS: i64 = 1_800;
+/// The same for an API that refuses all clients.
+const API_SECONDS: i64 = 30;
 
 /// The objects that keep a pod from running, errors before waits. It omits pods that the operator replaces by itself.
 pub(crate) fn blocked_pods<'a>(desired: &Desired, observed: &'a Observed) -> Vec<(String, &'a Obstacle)> {
@@ -86,6 +92,48 @@ pub(crate) fn resize(desired: &Desired, observed: &Observed, now: Timestamp) -> 
     Some(Blocked { guard: Guard::InFlight, reason: message })
 }
 
+/// The guard for an API that refuses all clients.
+pub(crate) fn api(reason: String, desired: &Desired, observed: &Observed, now: Timestamp) -> Blocked {
+    let is_stalled = has_waited(Guard::ApiUnavailable, API_SECONDS, desired, observed, now);
+    Blocked { guard: if is_stalled { Guard::ApiUnavailable } else { Guard::InFlight }, reason }
+}
+
+/// The guard for a plan that has been held for too long, by guards that should have cleared by themselves.
+pub(crate) fn no_progress(
+    plan: &Plan,
+    desired: &Desired,
+    observed: &Observed,
+    now: Timestamp,
+) -> Option<Blocked> {
+    let Decision::Hold(hold) = &plan.decision else { return None };
+    let has_own_end =
+        |guard| needs_user_action(guard) || matches!(guard, Guard::Paused | Guard::ReplacementRate);
+    let seconds = NO_PROGRESS_SECONDS + i64::from(desired.repair.grace_seconds);
+    if hold.reasons.iter().any(|blocked| has_own_end(blocked.guard))
+        || !has_waited(Guard::NoProgress, seconds, desired, observed, now)
+    {
+        return None;
+    }
+    let reason = format!(
+        "has waited over {} minutes to {}: {}",
+        seconds / 60,
+        hold.next,
+        hold.reasons.first()?.reason
+    );
+    Some(Blocked { guard: Guard::NoProgress, reason })
+}
+
+/// Whether the operator has been reconciling for this long without finishing a step, or has reported that as `stall`. Unlike
+/// the times of members and guards, this one does not restart when they flap.
+fn has_waited(stall: Guard, seconds: i64, desired: &Desired, observed: &Observed, now: Timestamp) -> bool {
+    let status = &observed.status;
+    let is_reported = status.observed_generation == Some(desired.identity.generation)
+        && status.plan.blocked_by.iter().any(|blocked| blocked.guard == stall.name());
+    let has_recent_step =
+        status.past_steps.iter().any(|step| now.duration_since(step.ended.0).as_secs() < seconds);
+    is_reported || (!has_recent_step && seconds <= seconds_in(observed, "Reconciling", "True", now))
+}
+
 /// Seconds for which a condition has had this status.
 fn seconds_in(observed: &Observed, type_: &str, status: &str, now: Timestamp) -> i64 {
     let found = observed.status.conditions.iter().find(|one| one.type_ == type_ && one.status == status);
@@ -112,11 +160,16 @@ mod tests {
         let now = at(seconds);
         let causes = super::pod(desired, observed, now).into_iter().collect();
         let plan = plan(desired, observed, now).blocked_by(causes, |step| step.name().to_owned());
+        let causes = super::no_progress(&plan, desired, observed, now).into_iter().collect();
+        let plan = plan.blocked_by(causes, |step| step.name().to_owned());
         observed.status = status::next(desired, observed, &assess(desired, observed, now), &plan, now);
         ["Ready", "Stalled", third].map(|kind| {
             let found = observed.status.conditions.iter().find(|one| one.type_ == kind).unwrap();
             assert!(
-                kind != "Stalled" || found.status == "False" || found.message.contains("the cause"),
+                kind != "Stalled"
+                    || found.status == "False"
+                    || ["NoProgress", "KeysMissing"].contains(&&*found.reason)
+                    || found.message.contains("the cause"),
                 "{found:?}"
             );
             format!("{} {}", found.status, found.reason)
@@ -159,6 +212,33 @@ mod tests {
             conditions(&desired, &mut observed, 700, "PodsBlocked")[1..],
             ["False NotStalled", "False NotBlocked"]
         );
+    }
+
+    #[test]
+    fn a_wait_that_does_not_end_becomes_a_stall_until_it_does() {
+        let desired = desired(|spec| spec.repair.grace_seconds = 60);
+        let healthy = observed(&desired, 3);
+        let mut observed = healthy.clone();
+        observed.slots.values_mut().for_each(|seen| seen.answer = None);
+        for (seconds, stalled) in [
+            (0, "False NotStalled"),
+            (1_859, "False NotStalled"),
+            (1_860, "True NoProgress"),
+            (1_861, "True NoProgress"),
+        ] {
+            assert_eq!(conditions(&desired, &mut observed, seconds, "Available")[1], stalled);
+        }
+        let mut observed = Observed { status: observed.status, ..healthy };
+        assert_eq!(conditions(&desired, &mut observed, 1_900, "Available")[0], "True AsDesired");
+    }
+
+    #[test]
+    fn missing_keys_are_not_blamed_on_the_network() {
+        let desired = desired(|_| {});
+        let mut observed = Observed { has_keys: false, ..observed(&desired, 3) };
+        observed.slots.values_mut().for_each(|seen| seen.answer = None);
+        let found = conditions(&desired, &mut observed, 0, "Available");
+        assert_eq!(found, ["False KeysMissing", "True KeysMissing", "Unknown KeysMissing"]);
     }
 
     #[test]

@@ -9,13 +9,15 @@ use holdfast_api::ErrorCode;
 use holdfast_api::client::{Answer, Client, ClientError, ProtocolError, WatchError};
 use holdfast_api::config::{ConfigItem, ConfigList};
 use holdfast_api::query::{ListQuery, WatchQuery};
-use holdfast_crds::HoldfastCluster;
 use holdfast_crds::cluster::SecurityStatus;
-use kube::ResourceExt;
+use holdfast_crds::{HoldfastCluster, names};
+use k8s_openapi::api::core::v1::Secret;
+use kube::{Api, ResourceExt};
 use parking_lot::{Mutex, MutexGuard};
 use tokio_util::sync::CancellationToken;
 
 use crate::config::decide::{KeyObservation, StoreState, StoredValue, TypedValue};
+use crate::kubernetes::failed;
 use crate::members::{ServiceClientError, security_status, serves_tls, service_client};
 
 /// Deadline of a call with all its retries. It outlasts an election.
@@ -41,9 +43,11 @@ pub(super) struct StoreConnection {
     /// The UID of the `HoldfastCluster`. A recreated resource of the same name has a different admin token.
     pub(super) cluster_uid: String,
     pub(super) client: Client,
-    /// The `status.security` for which the client was created. It determines the URLs, the CAs and the token.
+    /// The `status.security` for which the client was created. It determines the URLs and the CAs.
     security: Option<SecurityStatus>,
-    /// Cancelled when that changes, so that no watch resumes with this client.
+    /// The version of the Secret with the admin token, from before the client read it.
+    keys_version: Option<String>,
+    /// Cancelled when either changes, so that no watch resumes with this client.
     pub(super) outdated: CancellationToken,
     created: Instant,
     known: Mutex<ConnectionCache>,
@@ -67,7 +71,14 @@ impl StoreConnections {
     ) -> Result<Arc<StoreConnection>, ServiceClientError> {
         let key = (cluster.namespace().unwrap_or_default(), cluster.name_any());
         let cluster_uid = cluster.uid().unwrap_or_default();
+        let secrets: Api<Secret> = Api::namespaced(kube.clone(), &key.0);
+        let keys = secrets
+            .get_metadata_opt(&names::keys_secret(&key.1))
+            .await
+            .map_err(failed("read the keys Secret"))?;
+        let keys_version = keys.and_then(|keys| keys.metadata.resource_version);
         self.drop_outdated(cluster);
+        self.drop_if(&key, |connection| connection.keys_version != keys_version);
         let known = self.lock().get(&key).cloned();
         let is_open = cluster.spec.security.is_none() && security_status(cluster).is_none();
         if let Some(connection) = &known
@@ -85,6 +96,7 @@ impl StoreConnections {
             cluster_uid,
             client,
             security,
+            keys_version,
             outdated,
             created: Instant::now(),
             known: Mutex::default(),
@@ -97,19 +109,23 @@ impl StoreConnections {
     /// Drops the connection to a cluster, and ends its watches, if it was created for another state of the cluster.
     pub(super) fn drop_outdated(&self, cluster: &HoldfastCluster) {
         let key = (cluster.namespace().unwrap_or_default(), cluster.name_any());
-        let mut known = self.lock();
-        if let Some(connection) = known.get(&key)
-            && (cluster.uid().unwrap_or_default() != connection.cluster_uid
-                || security_status(cluster) != connection.security.as_ref())
-        {
-            connection.outdated.cancel();
-            known.remove(&key);
-        }
+        self.drop_if(&key, |connection| {
+            cluster.uid().unwrap_or_default() != connection.cluster_uid
+                || security_status(cluster) != connection.security.as_ref()
+        });
     }
 
     /// Drops the connection to a deleted cluster.
     pub(super) fn forget(&self, namespace: &str, cluster: &str) {
-        self.lock().remove(&(namespace.to_owned(), cluster.to_owned()));
+        self.drop_if(&(namespace.to_owned(), cluster.to_owned()), |_| true);
+    }
+
+    fn drop_if(&self, key: &(String, String), is_outdated: impl FnOnce(&StoreConnection) -> bool) {
+        let mut known = self.lock();
+        if let Some(connection) = known.get(key).filter(|connection| is_outdated(connection)) {
+            connection.outdated.cancel();
+            known.remove(key);
+        }
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<(String, String), Arc<StoreConnection>>> {
@@ -233,6 +249,10 @@ impl RequestFailure {
         if code == Some(ErrorCode::RevisionMismatch) || code == Some(ErrorCode::IdempotencyKeyReused) {
             return Self::Stale(why);
         }
+        // The members get a new admin token later than the operator.
+        if code.map(ErrorCode::status) == Some(401) {
+            return Self::Unavailable(why);
+        }
         match error {
             ClientError::OutcomeUnknown { .. } => Self::Stale(why),
             ClientError::Problem(problem) if problem.retryable => Self::Unavailable(why),
@@ -286,6 +306,17 @@ mod tests {
             connections.get(&kube, &cluster).await.is_err(),
             "without a CA there is no client, not a plain one"
         );
+    }
+
+    #[tokio::test]
+    async fn a_connection_and_its_watches_end_when_the_admin_token_changes() {
+        let keys = |version| serde_json::json!({ "metadata": { "resourceVersion": version } });
+        let server = ApiServer::with([("secrets/prod-keys", keys("1"))]);
+        let connections = StoreConnections::default();
+        let first = connections.get(&server.client(), &cluster(|_| {})).await.unwrap();
+        server.edit(|objects| drop(objects.insert("secrets/prod-keys".to_owned(), keys("2"))));
+        let second = connections.get(&server.client(), &cluster(|_| {})).await.unwrap();
+        assert!(first.outdated.is_cancelled() && !second.outdated.is_cancelled());
     }
 
     #[test]

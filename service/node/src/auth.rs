@@ -68,6 +68,8 @@ pub struct Authenticated {
     pub expires_at: Option<SystemTime>,
     /// The pod that its ServiceAccount token was issued to.
     pub pod: Option<String>,
+    /// The binding without which its certificate is invalid.
+    pub binding: Option<Arc<str>>,
     pub address: Option<SocketAddr>,
     /// Whether its connection uses TLS.
     pub is_tls: bool,
@@ -83,6 +85,7 @@ impl Authenticated {
             identity: Identity::Anonymous,
             expires_at: None,
             pod: None,
+            binding: None,
             address: None,
             is_tls: false,
             ignored: None,

@@ -34,12 +34,27 @@ pub(crate) const SIDECAR: Section = Section("docs/guides/managing-config.md", "I
 pub(crate) const RELEASES: Section = Section("docs/guides/releases.md", "On Kubernetes");
 pub(crate) const SCHEDULE: Section = Section("docs/guides/backup.md", "Scheduled backups");
 pub(crate) const RECOVER: Section = Section("docs/guides/backup.md", "Restore from a bucket");
+const CREDENTIALS: &str = "docs/guides/client-credentials.md";
+pub(crate) const APIS: Section = Section(CREDENTIALS, "Prepare the cluster");
+pub(crate) const CERTIFICATE: Section = Section(CREDENTIALS, "A certificate");
+pub(crate) const PASSWORD: Section = Section(CREDENTIALS, "A password");
 pub(crate) const TOKEN: Section = Section("docs/guides/security.md", "On Kubernetes");
 
 /// Commands that provide Kubernetes, the image, the plugin and namespaces. `.ci/run-e2e` and the suites do that instead.
 const SETUP: [&str; 4] = ["kind ", "make image", "install -D ", "kubectl create namespace "];
 
 impl Section {
+    /// The code block of its page that contains this text.
+    pub(crate) fn block_with(self, text: &str) -> Result<String> {
+        let page = fs::read_to_string(repository(self.0))?;
+        let block = page.split("```").skip(1).step_by(2).find(|block| block.contains(text));
+        Ok(block
+            .and_then(|block| block.split_once('\n'))
+            .with_context(|| format!("no block has {text}"))?
+            .1
+            .to_owned())
+    }
+
     /// A shell script for each example, in order.
     pub(crate) fn scripts(self) -> Result<Vec<String>> {
         let Self(file, heading) = self;
@@ -144,8 +159,29 @@ mod tests {
     #[test]
     fn every_section_with_a_kubernetes_example_is_known_to_the_suites() {
         let run = [
-            README, INSTALL, CREATE, TENANTS, GRANT, CHANGE, PLUGIN, CONFIG, DELETE, UNINSTALL, FINALIZERS,
-            BACKUP, TOKEN, OBSERVERS, OVERRIDES, SIDECAR, SCHEDULE, RECOVER, FORWARD, RELEASES,
+            README,
+            INSTALL,
+            CREATE,
+            TENANTS,
+            GRANT,
+            CHANGE,
+            PLUGIN,
+            CONFIG,
+            DELETE,
+            UNINSTALL,
+            FINALIZERS,
+            BACKUP,
+            TOKEN,
+            OBSERVERS,
+            OVERRIDES,
+            SIDECAR,
+            SCHEDULE,
+            RECOVER,
+            FORWARD,
+            RELEASES,
+            APIS,
+            CERTIFICATE,
+            PASSWORD,
         ];
         assert!(run.iter().all(|section| section.scripts().is_ok()));
         // Its commands need a registry.

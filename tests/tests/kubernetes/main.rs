@@ -10,6 +10,7 @@
 //!   platform   the smoke scenario on IPv6 alone, with user IDs that are assigned as on OpenShift
 //!   backups    a schedule writes encrypted backups to S3 and prunes them; an outage of the store; a restore from the bucket
 //!   outage     a lock outlasts an outage of the API server that is longer than its holder's token lives
+//!   consumers  Curator, kazoo and etcdctl keep locks on an enforced cluster; the operator reports what it cannot do
 //!   store      Kubernetes runs on Holdfast in place of etcd, and rolls a Deployment out while the leader is killed
 //! ```
 //!
@@ -22,6 +23,8 @@ mod buckets;
 mod changes;
 mod clients;
 mod cluster;
+mod consumers;
+mod diagnoses;
 mod evictions;
 mod examples;
 mod helm_changes;
@@ -69,11 +72,22 @@ use crate::nodes::NodeControl;
 use crate::retry::TIMEOUT;
 use crate::suite::{STEPS_ENV, Suite};
 
-/// The suites to run, or `all`: every suite but smoke, outage, platform and store, which run alone.
+/// The suites to run, or `all`: every suite but smoke, outage, platform, store and consumers, which run alone.
 const SUITES_ENV: &str = "HOLDFAST_E2E";
 const SEED_DEFAULT: u64 = 20_260_601;
-const SUITES: [&str; 10] =
-    ["smoke", "outage", "platform", "store", "upgrade", "security", "tour", "lifecycle", "faults", "backups"];
+const SUITES: [&str; 11] = [
+    "smoke",
+    "outage",
+    "platform",
+    "store",
+    "consumers",
+    "upgrade",
+    "security",
+    "tour",
+    "lifecycle",
+    "faults",
+    "backups",
+];
 /// The namespaces of the suites.
 const NAMESPACES: [&str; 9] = [
     tour::HOME,
@@ -102,7 +116,7 @@ async fn the_selected_suites_pass_on_kubernetes() -> Result<()> {
         writeln!(std::io::stdout(), "kubernetes: not run: use `make e2e`")?;
         return Ok(());
     };
-    let wanted: Vec<&str> = if wanted == "all" { SUITES[4..].to_vec() } else { wanted.split(',').collect() };
+    let wanted: Vec<&str> = if wanted == "all" { SUITES[5..].to_vec() } else { wanted.split(',').collect() };
     let unknown: Vec<_> = wanted.iter().filter(|suite| !SUITES.contains(suite)).collect();
     ensure!(unknown.is_empty(), "{SUITES_ENV} names {unknown:?}, and there are {SUITES:?}");
     let kube = Kube::connect().await?;
@@ -111,7 +125,7 @@ async fn the_selected_suites_pass_on_kubernetes() -> Result<()> {
     let signals = nodes.as_ref().and_then(NodeControl::with_signals);
     let mut failed = Vec::new();
     let is_alone = |suite: &&str| wanted == [*suite] || !wanted.contains(suite);
-    ensure!(SUITES[..4].iter().all(is_alone), "the suites {:?} run alone", &SUITES[..4]);
+    ensure!(SUITES[..5].iter().all(is_alone), "the suites {:?} run alone", &SUITES[..5]);
     let smoke = Suite::within("smoke", tour::HOME, &kube);
     failed.extend(smoke.run_if(wanted == ["smoke"], tour::smoke(&smoke)).await);
     let outage = Suite::within("outage", tour::HOME, &kube);
@@ -120,6 +134,8 @@ async fn the_selected_suites_pass_on_kubernetes() -> Result<()> {
     failed.extend(platform.run_if(wanted == ["platform"], platform::run_steps(&platform)).await);
     let store = Suite::new("store", &kube);
     failed.extend(store.run_if(wanted == ["store"], store::run_steps(&store, nodes.as_ref())).await);
+    let consumers = Suite::within("consumers", tour::HOME, &kube);
+    failed.extend(consumers.run_if(wanted == ["consumers"], consumers::run_steps(&consumers)).await);
     let upgrade = Suite::new("upgrade", &kube);
     failed.extend(upgrade.run_if(wanted.contains(&"upgrade"), upgrade::run_steps(&upgrade)).await);
     upgrade::clean_up(&upgrade).await?;
@@ -142,7 +158,7 @@ async fn the_selected_suites_pass_on_kubernetes() -> Result<()> {
     failed.extend(backups.run_if(wanted.contains(&"backups"), buckets::run_steps(&backups)).await);
     ensure!(failed.is_empty(), "seed {}: failed: {failed:?}", seed()?);
     clean_up(&kube).await?;
-    let has_steps = [&smoke, &outage, &platform, &store, &upgrade, &security, &tour, &backups]
+    let has_steps = [&smoke, &outage, &platform, &store, &consumers, &upgrade, &security, &tour, &backups]
         .into_iter()
         .chain(&suites)
         .any(|suite| suite.has_steps.get());

@@ -50,6 +50,7 @@ const RULES: &[ImportRule] = &[
     ImportRule {
         folder: "operator/src",
         except: &[
+            "operator/src/access/certificate",
             "operator/src/access/policy_test",
             "operator/src/access/queue",
             "operator/src/access/trust",

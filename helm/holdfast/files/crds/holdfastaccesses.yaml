@@ -38,6 +38,33 @@ spec:
           spec:
             description: Grants a role, or a list of rules, to subjects in a Holdfast cluster that has `spec.security`.
             properties:
+              certificate:
+                description: |-
+                  Asks for a client certificate, whose subject gets the rights too. That is
+                  always `cert:holdfast://NAMESPACE/NAME`, after this resource. The cluster
+                  needs `spec.security.clientCertificates`.
+                nullable: true
+                properties:
+                  lifetimeMinutes:
+                    default: 259200
+                    description: |-
+                      Lifetime of each certificate, by default 180 days. It is renewed after a
+                      third of that.
+                    format: int32
+                    maximum: 525600.0
+                    minimum: 5.0
+                    type: integer
+                  secretName:
+                    description: |-
+                      Secret to write, in the namespace of this resource. It gets `tls.crt`,
+                      `tls.key` and `ca.crt`, and for Java `keystore.p12` and `truststore.p12`,
+                      whose `password` is `changeit`.
+                    maxLength: 253
+                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                    type: string
+                required:
+                - secretName
+                type: object
               clusterNamespace:
                 description: |-
                   Kubernetes namespace of the HoldfastCluster. Defaults to the namespace of
@@ -122,11 +149,12 @@ spec:
                 type: array
             required:
             - clusterRef
-            - subjects
             type: object
             x-kubernetes-validations:
             - message: exactly one of role and rules must be set
               rule: has(self.role) != has(self.rules)
+            - message: subjects or certificate must be set
+              rule: has(self.subjects) || has(self.certificate)
             - message: clusterRef and clusterNamespace are immutable; create a new HoldfastAccess
               rule: self.clusterRef == oldSelf.clusterRef && has(self.clusterNamespace) == has(oldSelf.clusterNamespace) && (!has(self.clusterNamespace) || self.clusterNamespace == oldSelf.clusterNamespace)
           status:
@@ -141,17 +169,23 @@ spec:
                   is added, with the status True and the same reason, if a user must act.
 
                   Reasons:
-                  - `Granted`: The cluster has the binding. The message names it.
+                  - `Granted`: The cluster has the binding. The message names it, and
+                    the subject and the expiry of the certificate.
                   - `ClusterNotFound`: The HoldfastCluster does not exist, or this operator
                     does not watch its namespace.
                   - `ClusterOpen`: The cluster has no `spec.security`.
                   - `ClusterUnavailable`: The policy cannot be read or written now. An earlier
                     version of the grant stays in effect. The operator retries.
+                  - `CertificatePending`: The Secret cannot be written now. The operator
+                    retries.
+                  - `CertificateUnavailable` (Stalled): The cluster issues no certificates, or
+                    the Secret belongs to something else. `subjects` have their rights.
                   - `NotATenant` (Stalled): The namespace of this resource is not a tenant of
                     the cluster. Nothing is granted.
                   - `NotAllowed` (Stalled): A tenant cannot grant this role or namespace, or
-                    has more than 64 of these resources for the cluster, or more than 32 KiB
-                    of subjects and rule names in them. Nothing is granted.
+                    has more than 64 of these resources for the cluster, more than 8 with a
+                    certificate, or more than 32 KiB of subjects and rule names in them.
+                    Nothing is granted.
                   - `Rejected` (Stalled): The cluster rejects the grant, for example for a
                     malformed subject. Nothing is granted.
                 items:

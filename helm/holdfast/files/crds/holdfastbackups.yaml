@@ -140,6 +140,15 @@ spec:
                 required:
                 - url
                 type: object
+              staleSlot:
+                description: |-
+                  Slot of the member to back up without a quorum: 0 for the pod `NAME-0`. Its
+                  data may lack the newest writes, so use it only if the quorum is lost. Immutable.
+                format: int32
+                maximum: 15.0
+                minimum: 0.0
+                nullable: true
+                type: integer
             required:
             - clusterRef
             type: object

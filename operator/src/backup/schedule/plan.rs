@@ -99,6 +99,7 @@ fn backup_spec(schedule: &HoldfastBackupSchedule) -> HoldfastBackupSpec {
     let spec = schedule.spec.clone();
     let url = format!("{}{}/", folder(&spec.s3.url), schedule.name_any());
     HoldfastBackupSpec {
+        stale_slot: None,
         cluster_ref: spec.cluster_ref,
         claim_name: String::new(),
         s3: Some(S3Location { url, ..spec.s3 }),

@@ -279,7 +279,9 @@ fn environment(identity: &Identity, shape: &PodShape) -> Vec<EnvVar> {
         value: Some(value),
         ..EnvVar::default()
     };
-    let values = values.into_iter().chain(etcd).chain(zookeeper).map(variable);
+    let plaintext = (shape.allows_plaintext && shape.security.is_some())
+        .then(|| (super::ALLOW_PLAINTEXT, "true".to_owned()));
+    let values = values.into_iter().chain(etcd).chain(zookeeper).chain(plaintext).map(variable);
     std::iter::once(name).chain(values).collect()
 }
 

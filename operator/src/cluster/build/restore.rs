@@ -41,6 +41,7 @@ pub fn restore_job(desired: &Desired, backup: &FromBackup) -> Job {
         command.push(format!("--identity-file={}", store::mount_secret(&mut pod, "identity", secret)));
     }
     command.extend(backup.sha256.iter().map(|sha256| format!("--sha256={sha256}")));
+    command.extend(backup.is_move.then(|| "--move".to_owned()));
     pod.containers[0].command = Some(command);
     // For an etcd snapshot. Older images would reject a flag.
     if let Some(namespace) = desired.pods.etcd_namespace.clone() {

@@ -73,7 +73,14 @@ pub(super) fn secure(pod: &mut PodSpec, identity: &Identity, security: &MemberSe
             json!({"name": "kubernetes", "projected": {"sources": api_access, "defaultMode": 0o440}}),
         ),
     ];
-    if let Some(ClientCaSpec { config_map_name, secret_name, key }) = &security.client_ca {
+    let own_ca = security.has_client_certificates.then(|| ClientCaSpec {
+        config_map_name: None,
+        secret_name: Some(names::client_ca_secret(name)),
+        key: SECRET_CA.to_owned(),
+    });
+    if let Some(ClientCaSpec { config_map_name, secret_name, key }) =
+        own_ca.as_ref().or(security.client_ca.as_ref())
+    {
         variables.push(("HOLDFAST_CLIENT_CA_FILE", format!("{CLIENT_CA_PATH}/{SECRET_CA}")));
         let volume = match config_map_name {
             Some(name) => json!({"name": "client-ca", "configMap": {"name": name, "items": as_ca(key)}}),

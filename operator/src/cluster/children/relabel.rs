@@ -27,11 +27,13 @@ pub(crate) async fn relabel(
 ) -> Result<(), CallError> {
     let mut secrets: Vec<ObjectMeta> =
         observation.keys.iter().chain(&observation.tls).map(|secret| secret.metadata.clone()).collect();
-    // The CA Secret is not observed. It goes first, so that the others still differ if its update fails.
+    // The CA Secrets are not observed. They go first, so that the others still differ if an update fails.
     if secrets.iter().any(|secret| patch_for(secret, desired).is_some()) {
         let api: Api<Secret> = Api::namespaced(kube.clone(), &desired.identity.namespace);
-        let ca = api.get_metadata_opt(&names::ca_secret(&desired.identity.name)).await;
-        secrets.splice(..0, ca.map_err(failed("read the CA Secret"))?.map(|ca| ca.metadata));
+        for name in [names::ca_secret, names::client_ca_secret] {
+            let ca = api.get_metadata_opt(&name(&desired.identity.name)).await;
+            secrets.splice(..0, ca.map_err(failed("read the CA Secret"))?.map(|ca| ca.metadata));
+        }
     }
     update::<StatefulSet>(kube, desired, observation.set_metadata.as_slice()).await?;
     update::<PersistentVolumeClaim>(kube, desired, &observation.pvc_metadata).await?;

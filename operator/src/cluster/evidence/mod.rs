@@ -167,13 +167,20 @@ impl<'a> Assessment<'a> {
                 format!("pod {} now runs a different member: its disk was wiped", member.name),
             )
         };
+        // The status has one entry for each slot, so the time is that of the member which has taken it.
+        let successor = self.observed.status.members.iter().find(|other| {
+            other.name == member.name
+                && other.node_id != Some(member.id.to_string())
+                && state == MemberState::DataLost
+        });
+        let own_since = self.since(self.previous(&member.name, Some(member.id)), state);
         MemberEvidence {
             name: member.name.clone(),
             slot: None,
             node: Some(member.id),
             role: Some(member.role),
             state,
-            since: self.since(self.previous(&member.name, Some(member.id)), state),
+            since: successor.map_or(own_since, |successor| successor.since.0.min(self.now)),
             reason,
             sources: Sources {
                 raft,

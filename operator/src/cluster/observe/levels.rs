@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use futures_util::future::try_join;
 use holdfast_api::ErrorCode;
 use holdfast_api::client::Client;
-use holdfast_api::cluster::{LevelView, NodeId};
+use holdfast_api::cluster::{LevelView, MemberProblem, NodeId};
 use tracing::debug;
 
 use crate::cluster::observed::{MemberResponse, Observed, Slot};
@@ -51,11 +51,25 @@ pub(crate) struct ClusterLevels {
     pub(crate) level: Option<u32>,
     /// A description of each stalled member.
     pub(crate) stalls: Vec<String>,
+    /// For each API, why the first member that refuses all its clients does so.
+    pub(crate) refusals: BTreeMap<String, String>,
     versions: BTreeMap<NodeId, String>,
     supported: BTreeMap<NodeId, u32>,
 }
 
 impl ClusterLevels {
+    /// Keeps the problems that a member reports about itself.
+    pub(crate) fn record_problems(&mut self, pod: &str, problems: &[MemberProblem]) {
+        let with_cause = |causes: &'static [&str]| {
+            problems.iter().filter(move |problem| causes.contains(&problem.cause.as_str()))
+        };
+        let describe = |problem: &MemberProblem| format!("{pod} {}", problem.detail);
+        self.stalls.extend(with_cause(&["disk", "apply", "commit", "replication"]).next().map(describe));
+        for problem in with_cause(&["etcd", "zookeeper"]) {
+            self.refusals.entry(problem.cause.clone()).or_insert_with(|| describe(problem));
+        }
+    }
+
     /// Stores the status response of a slot in `observed`, and keeps its version and levels.
     pub(crate) fn record(
         &mut self,

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use holdfast_api::client::Client;
+use holdfast_api::cluster::MemberProblem;
 use holdfast_crds::names;
 use tracing::debug;
 
@@ -57,8 +58,8 @@ impl MemberClients {
         });
         let mut levels = ClusterLevels::default();
         for (slot, responses) in join_all(requests).await {
-            let responses = responses.map(|((status, stall), level)| {
-                levels.stalls.extend(stall);
+            let responses = responses.map(|((status, problems), level)| {
+                levels.record_problems(&status.cluster.name, &problems);
                 (status, level)
             });
             levels.record(observed, slot, responses);
@@ -67,16 +68,16 @@ impl MemberClients {
     }
 
     /// The response of the pod in a slot, unless another member responds there: pod addresses are reused.
-    async fn of(&self, slot: Slot) -> Option<(MemberResponse, Option<String>)> {
+    async fn of(&self, slot: Slot) -> Option<(MemberResponse, Vec<MemberProblem>)> {
         let pod = names::pod(&self.cluster, slot.0);
-        let (response, stall) = query_health(self.client(slot)?, &pod).await?;
+        let (response, problems) = query_health(self.client(slot)?, &pod).await?;
         let host = format!("{pod}.{}.{}.", names::nodes_service(&self.cluster), self.namespace);
         let (name, api) = (&response.cluster.name, &response.cluster.this_node.api);
         if *name != pod || !api.starts_with(&host) {
             debug!(pod, name, api, "a different member responded at the pod's address");
             return None;
         }
-        Some((response, stall))
+        Some((response, problems))
     }
 }
 
@@ -86,14 +87,11 @@ pub(crate) async fn query_status(client: &Client, pod: &str) -> Option<MemberRes
     Some(query_health(client, pod).await?.0)
 }
 
-/// Like [`query_status`], with a description of the member's own stall.
-async fn query_health(client: &Client, pod: &str) -> Option<(MemberResponse, Option<String>)> {
+/// Like [`query_status`], with the member's own problems.
+async fn query_health(client: &Client, pod: &str) -> Option<(MemberResponse, Vec<MemberProblem>)> {
     let (health, gossip) = tokio::join!(Box::pin(client.cluster_health()), Box::pin(client.gossip()));
     let health = health.inspect_err(|error| debug!(pod, %error, "member status request failed")).ok()?.value;
     let cluster = health.status.cluster;
-    let mut own = health.problems.iter().filter(|problem| problem.id == cluster.node_id);
-    let stall =
-        own.find(|problem| ["disk", "apply", "commit", "replication"].contains(&problem.cause.as_str()));
-    let stall = stall.map(|stall| format!("{pod} {}", stall.detail));
-    Some((MemberResponse { cluster, gossip: gossip.ok().map(|gossip| gossip.value) }, stall))
+    let own = health.problems.into_iter().filter(|problem| problem.id == cluster.node_id).collect();
+    Some((MemberResponse { cluster, gossip: gossip.ok().map(|gossip| gossip.value) }, own))
 }

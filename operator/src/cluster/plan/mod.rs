@@ -210,7 +210,7 @@ pub enum Guard {
     PodBlocked,
     /// The API server rejects a request of the operator, or a foreign object has the name of one of the cluster's.
     ApplyFailed,
-    /// The members' image does not support the secure modes.
+    /// The members' image does not support a field of the spec.
     ImageTooOld,
     /// The source of the members' certificate has no usable one.
     CertificateUnavailable,
@@ -218,6 +218,10 @@ pub enum Guard {
     SecurityRequired,
     /// A part of securing the cluster has not finished.
     Securing,
+    /// The etcd or ZooKeeper API refuses all clients.
+    ApiUnavailable,
+    /// A guard that should clear by itself has not.
+    NoProgress,
 }
 
 impl Guard {
@@ -252,6 +256,8 @@ impl Guard {
             Self::CertificateUnavailable => "CertificateUnavailable",
             Self::SecurityRequired => "SecurityRequired",
             Self::Securing => "Securing",
+            Self::ApiUnavailable => "ApiUnavailable",
+            Self::NoProgress => "NoProgress",
         }
     }
 }

@@ -33,7 +33,7 @@ use crate::cluster::plan::{Blocked, Decision, Guard, Hold, Plan, Step, invariant
 use crate::cluster::security::{self, SecurityOutcome};
 use crate::cluster::status::{self, StatusChange};
 use crate::cluster::validate::inherited_image;
-use crate::cluster::{children, evidence, invalid, stalls};
+use crate::cluster::{children, effects, evidence, invalid, retention, stalls};
 use crate::kubernetes::{CallError, failed, now};
 use crate::metrics::ReconcileResult;
 
@@ -186,6 +186,8 @@ impl<'a> ClusterReconciler<'a> {
         }
         self.stalls.extend(stalls::pod(&self.desired, &observation.observed, self.now));
         let plan = self.with_security(plan(&self.desired, &observation.observed, self.now), security);
+        Box::pin(self.apply_retention(&observation, &plan)).await;
+        let plan = self.with_apis(plan, &observation.observed, &levels);
         Box::pin(self.write_status(&observation.observed, &levels, &plan)).await?;
         match plan.decision {
             Decision::Step(step) => Box::pin(self.execute_step(&step)).await,
@@ -208,6 +210,30 @@ impl<'a> ClusterReconciler<'a> {
         blocked.retain(|blocked| needs_user_action(blocked.guard) || plan.decision == Decision::Done);
         self.stalls.extend(blocked);
         Plan { look_again: look_again.map_or(plan.look_again, |soon| soon.min(plan.look_again)), ..plan }
+    }
+
+    /// It does not wait for the plan, because a shorter retention may be what frees a full disk.
+    async fn apply_retention(&mut self, observation: &Observation, plan: &Plan) {
+        let Observation { observed, .. } = observation;
+        let is_own = observed.led().is_some_and(|leader| leader.cluster_id == observed.status.cluster_id);
+        let may_change = is_own && !self.desired.is_paused && !self.desired.is_deleting;
+        if let Some(spec) = self.cluster.spec.retention.as_ref().filter(|_| may_change) {
+            let failure = retention::apply(spec, observation).await;
+            // During a rollout, the old image may be the cause.
+            self.stalls.extend(failure.filter(|_| plan.decision == Decision::Done));
+        }
+    }
+
+    /// Adds the guards of the APIs that serve no clients, once the members run with the spec.
+    fn with_apis(&mut self, mut plan: Plan, observed: &Observed, levels: &ClusterLevels) -> Plan {
+        if plan.decision == Decision::Done {
+            self.stalls.extend(effects::image_too_old(&self.cluster.spec, &observed.status));
+            for reason in levels.refusals.values() {
+                self.stalls.push(stalls::api(reason.clone(), &self.desired, observed, self.now));
+                plan.look_again = plan.look_again.min(REQUEUE_REJECTED);
+            }
+        }
+        plan
     }
 
     /// Returns the operator installation that owns the cluster, if it is another one.
@@ -278,6 +304,8 @@ impl<'a> ClusterReconciler<'a> {
         let earlier = self.cluster.status.clone().unwrap_or_default();
         let describe = |step: &Step| step.in_words(&self.desired.identity.name, observed);
         let reported = self.with_rejection(observed, plan).blocked_by(self.stalls.clone(), describe);
+        let overdue = stalls::no_progress(&reported, &self.desired, observed, self.now);
+        let reported = reported.blocked_by(overdue.into_iter().collect(), describe);
         let evidence = evidence::assess(&self.desired, observed, self.now);
         let mut next = status::next(&self.desired, observed, &evidence, &reported, self.now);
         crate::cluster::conditions::add_stalls(
@@ -286,6 +314,7 @@ impl<'a> ClusterReconciler<'a> {
             &levels.stalls,
             self.now,
         );
+        effects::report_variables(&mut next.conditions, &self.cluster, self.now);
         let pruned_at = self.context.memories.with(&self.reference, |memory| memory.levels_pruned_at);
         if pruned_at.is_none_or(|pruned_at| PRUNED_RETRY < pruned_at.elapsed()) {
             status::add_levels(&mut next, levels);

@@ -13,7 +13,7 @@ use crate::cluster::observe::{ClusterLevels, LevelResponse};
 use crate::cluster::observed::{MemberResponse, Slot};
 use crate::cluster::plan::plan;
 use crate::fixtures::api_server::ApiServer;
-use crate::fixtures::{NAME, cluster, context, desired, observed, view};
+use crate::fixtures::{NAME, at, cluster, context, desired, node, observed, view};
 
 const CLUSTER: &str = "holdfastclusters/prod";
 
@@ -375,5 +375,34 @@ async fn on_openshift_only_new_clusters_lose_their_fixed_user() {
         let is_unchanged =
             template["metadata"]["annotations"]["holdfast.dev/spec-hash"] == desired(|_| {}).spec_hash.0;
         assert_eq!(is_unchanged, !is_new);
+    }
+}
+
+#[tokio::test]
+async fn a_cluster_whose_api_refuses_all_clients_is_not_ready_and_then_stalls() {
+    let server = server(|_| {});
+    let context = context(&server);
+    let desired = desired(|_| {});
+    let mut observed = observed(&desired, 3);
+    let problem = holdfast_api::cluster::MemberProblem::new(
+        node(0),
+        "etcd".to_owned(),
+        "serves no etcd clients".to_owned(),
+    );
+    let mut levels = ClusterLevels::default();
+    levels.record_problems("prod-0", &[problem]);
+    for (seconds, reason) in [(0, "InFlight"), (30, "ApiUnavailable"), (31, "ApiUnavailable")] {
+        let cluster: HoldfastCluster = serde_json::from_value(server.object(CLUSTER).unwrap()).unwrap();
+        let in_effect = InEffect { spec: cluster.spec.clone(), desired: desired.clone(), faults: Vec::new() };
+        let mut reconciler =
+            ClusterReconciler { now: at(seconds), ..ClusterReconciler::new(&context, cluster, in_effect) };
+        let plan = reconciler.with_apis(plan(&desired, &observed, at(seconds)), &observed, &levels);
+        Box::pin(reconciler.write_status(&observed, &levels, &plan)).await.unwrap();
+        observed.status = reconciler.cluster.status.unwrap();
+        let ready = &observed.status.conditions[0];
+        assert_eq!(
+            [&ready.status, &ready.reason, &ready.message],
+            ["False", reason, "prod-0 serves no etcd clients"]
+        );
     }
 }

@@ -10,9 +10,9 @@ use crate::cluster::security::rotation::CertificateSet;
 
 const DAY: u64 = 86_400;
 /// Lifetime of a CA.
-const CA_LIFETIME: Duration = Duration::from_secs(3650 * DAY);
+pub(super) const CA_LIFETIME: Duration = Duration::from_secs(3650 * DAY);
 /// A CA is replaced when it has less than this left.
-const CA_REPLACE_BEFORE: Duration = Duration::from_secs(365 * DAY);
+pub(super) const CA_REPLACE_BEFORE: Duration = Duration::from_secs(365 * DAY);
 /// Lifetime of the members' certificate.
 const CERTIFICATE_LIFETIME: Duration = Duration::from_secs(180 * DAY);
 /// The certificate is renewed when it has less than this left, so it outlives an absent operator by that long.

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_crds::cluster::{IssuerRef, TlsSpec};
+use holdfast_crds::cluster::{ClientCaSpec, IssuerRef, SecuritySpec, TlsSpec};
 use holdfast_crds::names::{self, ANNOTATION_ROTATE_CA, SECRET_CA, SECRET_CERTIFICATE, SECRET_PRIVATE_KEY};
-use holdfast_runtime::pki::PemPair;
-use jiff::Timestamp;
-use k8s_openapi::api::core::v1::Secret;
+use holdfast_runtime::pki::{self, PemPair};
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::core::v1::{ConfigMap, Secret};
 use kube::api::{ApiResource, DynamicObject};
 use kube::core::GroupVersionKind;
 use kube::{Api, ResourceExt};
@@ -16,6 +16,7 @@ use crate::cluster::children::{self, ChildError};
 use crate::cluster::desired::Desired;
 use crate::cluster::plan::{Blocked, Guard};
 use crate::cluster::security::authority::Authority;
+use crate::cluster::security::client_ca::ClientCa;
 use crate::cluster::security::rotation::{CertificateSet, Rotation, TlsState};
 use crate::kubernetes::{CallError, failed, post_params};
 use crate::members::secret_text;
@@ -178,6 +179,62 @@ impl Certificates<'_> {
         Ok(next.set)
     }
 
+    /// Keeps the CA of the operator's client certificates, and the bundle that the members mount for it.
+    pub(super) async fn advance_client_ca(
+        self,
+        spec: &SecuritySpec,
+        members: &CertificateSet,
+    ) -> Result<(), Blocked> {
+        let name = names::client_ca_secret(&self.desired.identity.name);
+        let found = self.read(&name).await?;
+        self.check_own(found.as_ref())?;
+        let foreign = match &spec.client_ca {
+            Some(source) => self.client_bundle(source).await?,
+            None => String::new(),
+        };
+        let overlap = SignedDuration::from_hours(spec.tls.ca_overlap_hours.into());
+        let next = ClientCa::maintain(found.as_ref().and_then(ClientCa::read), members, overlap, self.now)
+            .map_err(|error| unavailable(format!("create the CA for clients: {error}")))?;
+        let entries = next.entries(&foreign);
+        let entries: Vec<_> = entries.iter().map(|(key, text)| (*key, text.as_str())).collect();
+        let annotations = found.as_ref().map(|found| found.annotations().clone()).unwrap_or_default();
+        let secret = build::tls_secret(&self.desired.identity, name, &entries, annotations);
+        if found.as_ref().is_none_or(|found| found.data != secret.data) {
+            self.put(found.as_ref(), secret).await?;
+        }
+        Ok(())
+    }
+
+    /// Reads the certificates of `spec.security.clientCA`.
+    async fn client_bundle(self, source: &ClientCaSpec) -> Result<String, Blocked> {
+        let ClientCaSpec { config_map_name, secret_name, key } = source;
+        let name = config_map_name.as_deref().or(secret_name.as_deref()).unwrap_or_default();
+        let mut secret = None;
+        if config_map_name.is_some() {
+            let maps: Api<ConfigMap> = Api::namespaced(self.kube.clone(), &self.desired.identity.namespace);
+            if let Some(map) =
+                maps.get_opt(name).await.map_err(failed("read the client CA")).map_err(not_applied)?
+            {
+                let texts = map
+                    .data
+                    .into_iter()
+                    .flatten()
+                    .map(|(key, text)| (key, k8s_openapi::ByteString(text.into())));
+                let data = texts.chain(map.binary_data.into_iter().flatten()).collect();
+                secret = Some(Secret { data: Some(data), ..Secret::default() });
+            }
+        } else {
+            secret = self.read(name).await?;
+        }
+        let unusable =
+            |why: String| unavailable(format!("entry {key} of {name} in spec.security.clientCA: {why}"));
+        let text = secret
+            .and_then(|secret| secret_text(&secret, key))
+            .ok_or_else(|| unusable("it does not exist".to_owned()))?;
+        let all = pki::inspect(&text).map_err(|error| unusable(error.to_string()))?;
+        Ok(all.iter().map(|ca| format!("{}\n", ca.pem.trim_end())).collect())
+    }
+
     /// Fails if a Secret that the operator would write belongs to something else.
     pub(super) fn check_own(self, found: Option<&Secret>) -> Result<(), Blocked> {
         match found.filter(|secret| !is_own(secret, self.desired)) {
@@ -210,8 +267,12 @@ impl Certificates<'_> {
             (SECRET_PRIVATE_KEY, &set.pair.key),
             (SECRET_CA, &bundle),
         ];
-        let mut secret =
+        let secret =
             build::tls_secret(&self.desired.identity, name, &[&entries[..], more].concat(), annotated);
+        self.put(found, secret).await
+    }
+
+    async fn put(self, found: Option<&Secret>, mut secret: Secret) -> Result<Secret, Blocked> {
         let written = match found {
             Some(found) => {
                 secret.metadata.resource_version = found.resource_version();

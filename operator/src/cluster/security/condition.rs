@@ -4,7 +4,10 @@ use holdfast_api::access::AccessStatus;
 use holdfast_crds::cluster::{SecurityMode, SecurityStatus};
 use holdfast_runtime::pki::CertificateInfo;
 use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::core::v1::Pod;
 
+use crate::cluster::build::ALLOW_PLAINTEXT;
+use crate::cluster::desired::Desired;
 use crate::condition::{ConditionStatus, ConditionValue};
 
 /// A certificate is reported as expiring for this long, or for the last quarter of a shorter life.
@@ -65,6 +68,27 @@ pub(super) fn secured(
     match missing_issuer_keys(members) {
         Some(message) => value(ConditionStatus::False, "IssuerUnreadable", &message),
         None => value(ConditionStatus::True, "Enforced", "all members require TLS and enforce the policy"),
+    }
+}
+
+/// Reports a ZooKeeper port without TLS, unless `secured` has a more urgent cause.
+pub(super) fn with_plaintext<'a>(
+    secured: ConditionValue,
+    desired: &Desired,
+    pods: impl Iterator<Item = &'a Pod>,
+) -> ConditionValue {
+    let containers = pods.filter_map(|pod| pod.spec.as_ref()).flat_map(|pod| &pod.containers);
+    let mut variables = containers.flat_map(|container| container.env.iter().flatten());
+    let is_allowed =
+        desired.pods.allows_plaintext || variables.any(|variable| variable.name == ALLOW_PLAINTEXT);
+    if !is_allowed || secured.status != ConditionStatus::True {
+        return secured;
+    }
+    let message = "the policy is enforced, but spec.zookeeper.allowPlaintext lets tokens and znodes cross the network unencrypted";
+    ConditionValue {
+        status: ConditionStatus::False,
+        reason: "ZookeeperPlaintext".into(),
+        message: message.to_owned(),
     }
 }
 

@@ -4,7 +4,7 @@
 //! | Module | Job |
 //! |---|---|
 //! | `mode`, `rotation`, `token`, `condition` | Pure decisions. |
-//! | `authority` | The operator's own CA. |
+//! | `authority`, `client_ca` | The operator's own CAs, for members and for clients. |
 //! | `certificates`, `members` | Requests to the API server and to the members. |
 //!
 //! All state is in the Secrets and the pods, and each Secret changes in one conditional write. The status only reports
@@ -12,6 +12,7 @@
 
 mod authority;
 mod certificates;
+pub(crate) mod client_ca;
 mod condition;
 mod members;
 mod mode;
@@ -101,6 +102,7 @@ pub(crate) async fn reconcile(
     let SecurityPass { modes, reports, blocked, .. } = pass;
     let certificate = state.as_ref().map(|state| &state.set.certificate);
     let secured = condition::secured(&status, &modes, &reports, certificate, now);
+    let secured = condition::with_plaintext(secured, desired, observation.pods.values());
     desired.set_mode(status.mode);
     let next = &mut observation.observed.status;
     // Otherwise the condition reports the missing keys.
@@ -163,6 +165,12 @@ impl SecurityPass<'_> {
         if let Some(spec) = desired.security.as_ref().filter(|_| !desired.is_paused && !desired.is_deleting) {
             let certificate = Box::pin(self.advance_certificate(&spec.tls, began_open)).await;
             self.blocked.extend(certificate.err());
+            if let Some(members) =
+                self.tls.as_ref().and_then(certificates::state_of).filter(|_| spec.client_certificates)
+            {
+                let certificates = Certificates { kube: &self.context.kube, desired, now: self.now };
+                self.blocked.extend(Box::pin(certificates.advance_client_ca(spec, &members.set)).await.err());
+            }
             match Box::pin(self.advance_token(is_exposed)).await {
                 Ok(responses) => accepted = responses,
                 Err(blocked) => self.blocked.push(blocked),

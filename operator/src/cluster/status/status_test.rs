@@ -167,7 +167,7 @@ fn a_lost_quorum_names_the_newest_data_and_how_to_save_it() {
     assert_eq!(status_and_reason(&status, "Available"), ("False", "QuorumLost"));
     let message = &condition(&status, "Available").message;
     assert!(message.contains("prod-2 has the newest reachable data"), "{message}");
-    assert!(message.contains("kubectl -n apps exec prod-2"), "{message}");
+    assert!(message.contains("{clusterRef: prod, claimName: rescue, staleSlot: 2}"), "{message}");
     assert_eq!((status.phase.as_deref(), status.leader), (Some("QuorumLost"), None));
     assert_eq!(status.membership.map(|membership| membership.voters.len()), Some(3), "it is remembered");
 }

@@ -77,6 +77,7 @@ pub fn validate(cluster: &HoldfastCluster, defaults: &ImageSpec) -> Result<Desir
         security,
         etcd,
         zookeeper,
+        retention: _,
     } = &cluster.spec;
     let mut faults = SpecErrors::default();
     let identity = identity(cluster, &mut faults);
@@ -122,6 +123,7 @@ pub fn validate(cluster: &HoldfastCluster, defaults: &ImageSpec) -> Result<Desir
         security: security.as_ref().map(MemberSecurity::of),
         etcd_namespace,
         zookeeper_namespace,
+        allows_plaintext: zookeeper.as_ref().is_some_and(|api| api.enabled && api.allow_plaintext),
     };
     Ok(Desired {
         is_deleting,
@@ -320,6 +322,14 @@ fn check_security(security: &SecuritySpec, cluster: &str, faults: &mut SpecError
     if let Some(name) = security.tls.secret_name.as_ref().filter(|name| own.contains(name)) {
         let reason = format!("the operator writes Secret {name} itself; give your Secret another name");
         faults.add("spec.security.tls.secretName", reason);
+    }
+    if security.client_certificates
+        && security
+            .client_ca
+            .as_ref()
+            .is_some_and(|ca| ca.secret_name == Some(names::client_ca_secret(cluster)))
+    {
+        faults.add("spec.security.clientCA", "clientCertificates already includes this CA; remove the field");
     }
     for name in security.tls.extra_names.iter().filter(|name| !is_certificate_name(name)) {
         let reason =

@@ -60,9 +60,14 @@ impl Service {
             result => result.map_err(|error| Rejected { error, is_certain: true }),
         };
         let Rejected { error, is_certain } = match result {
-            Ok(Verified { principal, expires_ms, pod }) => {
+            Ok(Verified { principal, expires_ms, pod, binding }) => {
                 caller.requester.actor = Actor::Principal(principal);
-                return Ok(Authenticated { expires_at: expires_ms.and_then(system_time), pod, ..caller });
+                return Ok(Authenticated {
+                    expires_at: expires_ms.and_then(system_time),
+                    pod,
+                    binding,
+                    ..caller
+                });
             }
             Err(rejected) => rejected,
         };
@@ -96,7 +101,7 @@ impl Service {
         self.auth.is_admin_token(&identity) || (is_of_policy && self.config.access_mode.is_secure())
     }
 
-    /// Checks that the credential of a long-running request has not expired or left the admin token file.
+    /// Checks that the credential of a long-running request has not expired, lost its binding, or left the admin token file.
     pub(crate) fn recheck(&self, caller: &Authenticated) -> Result<(), ServiceError> {
         let error = if !caller.requester.is_enforced {
             return Ok(());
@@ -104,6 +109,10 @@ impl Service {
             CredentialError::ExpiredInUse
         } else if caller.requester.actor == Actor::AdminToken && !self.auth.is_admin_token(&caller.identity) {
             CredentialError::AdminTokenRemoved
+        } else if let (Some(binding), Some(subject)) = (&caller.binding, caller.requester.subject())
+            && !super::verify::is_bound(&self.policy(), binding, subject)
+        {
+            CredentialError::Unbound(subject.clone())
         } else {
             return Ok(());
         };

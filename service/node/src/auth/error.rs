@@ -24,6 +24,8 @@ pub(super) enum CredentialError {
     ExpiredInUse,
     #[error("the credential was revoked; get a new one, or see `holdfast access revocation list`")]
     Revoked(Subject),
+    #[error("the certificate of {0} was withdrawn: its binding or its HoldfastAccess no longer grants it")]
+    Unbound(Subject),
     #[error("the JWT is invalid: {0}")]
     InvalidJwt(&'static str),
     #[error("the JWT is invalid: its `{0}` claim is missing or has the wrong type")]
@@ -77,6 +79,7 @@ impl CredentialError {
             Self::UnknownToken
             | Self::StaticTokenExpired
             | Self::Revoked(_)
+            | Self::Unbound(_)
             | Self::UnknownIssuer
             | Self::UnknownKubernetesIssuer
             | Self::WrongAudience(_)
@@ -113,7 +116,7 @@ impl CredentialError {
     pub(super) const fn reason(&self) -> &'static str {
         match self {
             Self::Missing => "missing",
-            Self::Revoked(_) => "revoked",
+            Self::Revoked(_) | Self::Unbound(_) => "revoked",
             Self::StaticTokenExpired
             | Self::ExpiredInUse
             | Self::JwtExpired(_)

@@ -3,7 +3,9 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 
-use holdfast_core::access::{self, GROUPS_MAX, KeySource, Outage, Policy, Principal, SigningKey, Subject};
+use holdfast_core::access::{
+    self, GROUPS_MAX, KeySource, Kind, Outage, Policy, Principal, SigningKey, Spec, Subject,
+};
 use holdfast_runtime::tls::ClientCertificate;
 use jiff::Timestamp;
 use parking_lot::Mutex;
@@ -28,6 +30,16 @@ pub(super) struct Verified {
     /// When it stops being accepted.
     pub(super) expires_ms: Option<u64>,
     pub(super) pod: Option<String>,
+    pub(super) binding: Option<Arc<str>>,
+}
+
+/// Returns whether a binding exists, and names this very subject.
+pub(super) fn is_bound(policy: &Policy, binding: &str, subject: &Subject) -> bool {
+    let Some(Spec::Binding(binding)) = policy.get(Kind::Binding, binding).map(|stored| &stored.record.spec)
+    else {
+        return false;
+    };
+    binding.subjects.iter().any(|pattern| pattern.as_str() == subject.as_str())
 }
 
 /// A JWT whose signature and claims are valid, apart from what depends on the time.
@@ -93,7 +105,12 @@ impl Verifier<'_> {
                 token_digest: Some(stored_digest),
                 ..Principal::new(record.subject.clone())
             };
-            return self.unless_revoked(Verified { principal, expires_ms: record.expires_ms, pod: None });
+            return self.unless_revoked(Verified {
+                principal,
+                expires_ms: record.expires_ms,
+                pod: None,
+                binding: None,
+            });
         }
         let jwt = match cache.get(self.policy, digest) {
             Some(jwt) => jwt,
@@ -117,6 +134,7 @@ impl Verifier<'_> {
             return Err(CredentialError::JwtExpired(jwt.source.clone()));
         }
         self.unless_revoked(Verified {
+            binding: None,
             principal: jwt.principal.clone(),
             expires_ms: Some(expires_ms),
             pod: jwt.pod.clone(),
@@ -139,10 +157,21 @@ impl Verifier<'_> {
             ([], None) => return Err(invalid("has neither a URI name nor a common name")),
             _ => return Err(invalid("has more than one URI name")),
         };
-        let subject =
-            Subject::new(subject).map_err(|_| invalid("has a name that cannot be used as a subject"))?;
+        // Such a certificate can be withdrawn without a revocation, which would depend on clocks and stay for ever.
+        let bound = subject.split_once("?binding=").filter(|_| subject.starts_with("cert:holdfast://"));
+        let binding = bound.map(|(_, binding)| binding);
+        let subject = Subject::new(bound.map_or(&*subject, |(subject, _)| subject))
+            .map_err(|_| invalid("has a name that cannot be used as a subject"))?;
+        if binding.is_some_and(|binding| !is_bound(self.policy, binding, &subject)) {
+            return Err(CredentialError::Unbound(subject));
+        }
         let principal = Principal { issued_ms: unix_ms(certificate.not_before), ..Principal::new(subject) };
-        self.unless_revoked(Verified { principal, expires_ms: Some(expires_ms), pod: None })
+        self.unless_revoked(Verified {
+            principal,
+            expires_ms: Some(expires_ms),
+            pod: None,
+            binding: binding.map(Arc::from),
+        })
     }
 
     fn unless_revoked(&self, verified: Verified) -> Result<Verified, CredentialError> {

@@ -6,8 +6,8 @@ use std::path::Path;
 use anyhow::{Context, Result, ensure};
 use futures_util::future::try_join_all;
 use holdfast_etcd_wire::{
-    DeleteRangeRequest, Empty, KeyValue, LeaseId, PutRequest, RangeRequest, RangeResponse,
-    RequestOp, TxnRequest,
+    DeleteRangeRequest, Empty, KeyValue, LeaseId, PutRequest, RangeRequest, RangeResponse, RequestOp,
+    TxnRequest,
 };
 use holdfast_tests::harness::{Binary, Cluster, GrpcClient, Node, NodeOptions, Scratch, Shell, soak};
 use sha2::{Digest, Sha256};

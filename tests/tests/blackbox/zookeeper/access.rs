@@ -1,6 +1,7 @@
 //! On an enforced cluster, a request needs a credential, and must pass the policy, the quotas and the ACL.
 
 use anyhow::{Result, ensure};
+use holdfast_runtime::pki::CertificateSpec;
 use holdfast_tests::harness::{
     Access, AccessMode, Binary, Cluster, NodeOptions, Security, Server, four_letter_word,
 };
@@ -12,11 +13,14 @@ use tokio::time::timeout;
 use super::{TIMEOUT, connect, expect_logged};
 use crate::access::routes::Api;
 
-/// Returns a node's ZooKeeper port, for a client with a certificate of this name or without one.
+/// Returns a node's ZooKeeper port, for a client with a certificate of this name or URI, or without one.
 pub(crate) fn server(cluster: &Cluster, node: usize, name: Option<&str>) -> Result<Server> {
     let mut tls = cluster.security().tls()?;
     if let Some(name) = name {
-        let certificate = cluster.security().client_ca().issue(name, &[])?;
+        let mut spec =
+            CertificateSpec::client(name, jiff::Timestamp::now(), std::time::Duration::from_secs(86_400));
+        spec.uris.extend(name.contains("://").then(|| name.to_owned()));
+        let certificate = cluster.security().client_ca().issue_spec(&spec)?;
         tls = tls.identity_pem(certificate.cert_pem.as_bytes(), certificate.key_pem.as_bytes())?;
     }
     Ok(Access::with_config(tls.rustls_config(), "").to(cluster.nodes()[node].zookeeper_address()))
@@ -130,4 +134,32 @@ async fn an_acl_names_a_certificate_and_an_import_over_tls_keeps_it() -> Result<
         }
     }
     expect_logged(&target, 0, &["cn:other", "/own", "denied", "ACL"]).await
+}
+
+#[tokio::test]
+async fn a_bound_certificate_ends_with_its_binding_whatever_else_its_subject_may_do() -> Result<()> {
+    let cluster = start_secured(1, AccessMode::Enforced, &[]).await?;
+    cluster.bind("cert:holdfast://shop/*", "user", Some("zookeeper")).await?;
+    let bind = async |name, subject| {
+        let binding = json!({ "role": "viewer", "namespace": "default", "subjects": [subject] });
+        Api::admin(&cluster, 0)?
+            .put(&format!("/v1/access/bindings/{name}"), &binding)
+            .await?
+            .expect(200)
+            .map(drop)
+    };
+    let open = async |binding| {
+        let uri = format!("holdfast://shop/app?binding={binding}");
+        connect_tls(&cluster, 0, Some(&uri), ConnectRequest::new(40_000)).await
+    };
+    ensure!(open("first").await.is_err());
+    bind("first", "cert:holdfast://shop/app").await?;
+    let mut old = open("first").await?;
+    old.run(Request { acl: only("auth", ""), ..Request::create("/own", "", 0) }).await?;
+
+    bind("first", "cert:holdfast://shop/*").await?;
+    bind("second", "cert:holdfast://shop/app").await?;
+    ensure!(old.run(Request::new(Op::GetData, "/own")).await.is_err() && open("first").await.is_err());
+    open("second").await?.run(Request::set("/own", "")).await?;
+    Ok(())
 }

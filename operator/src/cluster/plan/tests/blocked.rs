@@ -219,3 +219,13 @@ fn a_downgrade_of_all_members_loses_no_data_and_can_be_reverted() {
         assert!(model.steps.iter().all(restarts) && model.violations.is_empty(), "{}", model.summary());
     }
 }
+
+#[test]
+fn a_quorum_whose_disks_were_replaced_is_reported_as_lost() {
+    let mut model = ClusterModel::bootstrapped(3);
+    model.empty_disk(1);
+    model.empty_disk(2);
+
+    assert_eq!(guards(&model.run_for(140)), [Guard::QuorumLost]);
+    assert_reason(&model, &model.observe(), "too many voters have lost their data");
+}

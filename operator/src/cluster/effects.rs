@@ -1,0 +1,156 @@
+//! Finds the fields of a valid spec that have no effect on this cluster, or a harmful one.
+
+use holdfast_crds::cluster::SecurityMode;
+use holdfast_crds::{HoldfastCluster, HoldfastClusterSpec, HoldfastClusterStatus};
+use jiff::Timestamp;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
+use serde_json::Value;
+
+use crate::cluster::plan::{Blocked, Guard};
+use crate::cluster::validate::InvalidSpec;
+use crate::condition::{ConditionStatus, ConditionValue, set_condition};
+
+/// The level of the first image that accepts tokens as ZooKeeper passwords, and the operator's client certificates.
+const CREDENTIALS_LEVEL: i64 = 5;
+const VARIABLES_IGNORED: &str = "VariablesIgnored";
+
+/// Returns the name of each API's field, and its namespace if it is enabled.
+pub(crate) fn api_namespaces(spec: &HoldfastClusterSpec) -> [(&'static str, Option<&str>); 2] {
+    [
+        ("etcd", spec.etcd.as_ref().filter(|api| api.enabled).map(|api| &*api.namespace)),
+        ("zookeeper", spec.zookeeper.as_ref().filter(|api| api.enabled).map(|api| &*api.namespace)),
+    ]
+}
+
+/// Returns the names and the definitions of the variables that apply only to the bootstrap of an empty cluster.
+fn bootstrap_variables(spec: &HoldfastClusterSpec) -> impl Iterator<Item = (&str, &Value)> {
+    let containers = spec.pod_template.spec.iter().filter_map(|pod| pod["containers"].as_array()).flatten();
+    let variables = containers.filter_map(|container| container["env"].as_array()).flatten();
+    let named = variables.filter_map(|variable| Some((variable["name"].as_str()?, variable)));
+    named.filter(|(name, _)| name.starts_with("HOLDFAST_FOUND_"))
+}
+
+/// Returns the changes since the `earlier` spec that a bootstrapped cluster cannot follow.
+pub(crate) fn refused_edits(cluster: &HoldfastCluster, earlier: &HoldfastClusterSpec) -> Vec<InvalidSpec> {
+    let mut faults = Vec::new();
+    let Some(status) = cluster.status.as_ref().filter(|status| status.cluster_id.is_some()) else {
+        return faults;
+    };
+    for ((api, old), (_, new)) in api_namespaces(earlier).into_iter().zip(api_namespaces(&cluster.spec)) {
+        let (Some(old), Some(new)) = (old, new) else { continue };
+        let refusal = format!("clients from the namespace {old}:");
+        let is_unused = status.plan.blocked_by.iter().any(|blocked| blocked.reason.contains(&refusal));
+        if old != new && !is_unused {
+            let reason = format!(
+                "clients have their data and their locks in {old}, and would not find them in {new}; to switch all the \
+                 same, set enabled to false, wait until the cluster is Ready, and set it to true again"
+            );
+            faults.push(InvalidSpec { field: format!("spec.{api}.namespace"), reason });
+        }
+    }
+    let is_new = |variable: &_| !bootstrap_variables(earlier).any(|old| old == *variable);
+    faults.extend(bootstrap_variables(&cluster.spec).filter(is_new).map(|(name, _)| InvalidSpec {
+        field: "spec.podTemplate.spec".to_owned(),
+        reason: format!("{name} has no effect after the bootstrap; for the history, use spec.retention"),
+    }));
+    faults
+}
+
+/// Sets or removes the condition about variables that a restore has ignored.
+pub(crate) fn report_variables(conditions: &mut Vec<Condition>, cluster: &HoldfastCluster, now: Timestamp) {
+    let names: Vec<&str> = bootstrap_variables(&cluster.spec).map(|(name, _)| name).collect();
+    if names.is_empty() || cluster.spec.bootstrap.is_none() {
+        return conditions.retain(|condition| condition.type_ != VARIABLES_IGNORED);
+    }
+    let message =
+        format!("a cluster from a backup ignores {}; for the history, use spec.retention", names.join(", "));
+    let value = ConditionValue { status: ConditionStatus::True, reason: "Restored".into(), message };
+    set_condition(conditions, VARIABLES_IGNORED, value, cluster.metadata.generation, now);
+}
+
+/// Whether a member is known to accept neither passwords nor the operator's client certificates.
+pub(crate) fn lacks_credentials(status: &HoldfastClusterStatus) -> bool {
+    status.members.iter().filter_map(|member| member.supported_level).any(|level| level < CREDENTIALS_LEVEL)
+}
+
+/// Returns the guard for a field that the running members ignore.
+pub(crate) fn image_too_old(spec: &HoldfastClusterSpec, status: &HoldfastClusterStatus) -> Option<Blocked> {
+    let security = spec.security.as_ref().filter(|_| lacks_credentials(status))?;
+    let zookeeper = spec.zookeeper.as_ref().filter(|api| api.enabled);
+    let lacking = if security.client_certificates {
+        "spec.security.clientCertificates"
+    } else if zookeeper?.allow_plaintext {
+        "spec.zookeeper.allowPlaintext"
+    } else if security.mode == SecurityMode::Enforced && security.client_ca.is_none() {
+        "ZooKeeper clients without spec.security.clientCA"
+    } else {
+        return None;
+    };
+    let reason = format!("the members' image does not support {lacking}; set spec.image to a newer version");
+    Some(Blocked { guard: Guard::ImageTooOld, reason })
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_crds::HoldfastCluster;
+    use serde_json::{Value, json};
+
+    use super::{image_too_old, refused_edits, report_variables};
+    use crate::fixtures::at;
+
+    fn cluster(spec: &Value, status: &Value) -> HoldfastCluster {
+        serde_json::from_value(json!({ "metadata": {}, "spec": spec, "status": status })).unwrap()
+    }
+
+    fn with_versions(value: &str) -> Value {
+        let env = json!([{ "name": "HOLDFAST_FOUND_HISTORY_VERSIONS", "value": value }]);
+        json!({ "podTemplate": { "spec": { "containers": [{ "name": "holdfast", "env": env }] } } })
+    }
+
+    #[test]
+    fn a_running_cluster_refuses_the_edits_that_it_cannot_follow() {
+        let api =
+            |name: &str, enabled, namespace| json!({ name: { "enabled": enabled, "namespace": namespace } });
+        let running = json!({ "clusterId": "c" });
+        let reason = "prod-0 serves no etcd clients from the namespace a: it does not exist";
+        let blocked = json!([{ "guard": "ApiUnavailable", "reason": reason, "since": at(0) }]);
+        let refusing = json!({ "clusterId": "c", "plan": { "blockedBy": blocked } });
+        for (old, new, status, faults) in [
+            (api("zookeeper", true, "a"), api("zookeeper", true, "b"), &running, 1),
+            (api("etcd", true, "a"), api("etcd", true, "b"), &running, 1),
+            (api("etcd", true, "a"), api("etcd", true, "b"), &refusing, 0),
+            (api("etcd", true, "a"), api("etcd", true, "b"), &json!({}), 0),
+            (api("etcd", true, "a"), api("etcd", false, "b"), &running, 0),
+            (api("etcd", false, "a"), api("etcd", true, "b"), &running, 0),
+            (json!({}), with_versions("1"), &running, 1),
+            (with_versions("2"), with_versions("1"), &running, 1),
+            (with_versions("1"), with_versions("1"), &running, 0),
+            (with_versions("1"), json!({}), &running, 0),
+        ] {
+            let found = refused_edits(&cluster(&new, status), &cluster(&old, status).spec);
+            assert_eq!(found.len(), faults, "{old} to {new} with {status}");
+        }
+    }
+
+    #[test]
+    fn a_condition_names_the_variables_that_a_restore_ignores() {
+        let mut spec = with_versions("1");
+        spec["bootstrap"] = json!({ "fromBackup": { "claimName": "a", "file": "b" } });
+        let mut conditions = Vec::new();
+        report_variables(&mut conditions, &cluster(&spec, &json!({})), at(0));
+        assert!(conditions[0].message.contains("HOLDFAST_FOUND_HISTORY_VERSIONS"));
+        report_variables(&mut conditions, &cluster(&with_versions("1"), &json!({})), at(0));
+        assert_eq!(conditions, []);
+    }
+
+    #[test]
+    fn an_old_image_that_no_zookeeper_client_can_use_is_reported() {
+        let spec = json!({ "security": { "mode": "Enforced" }, "zookeeper": { "enabled": true } });
+        let is_reported = |level| {
+            let member = json!({ "name": "prod-0", "slot": 0, "role": "voter", "state": "Alive", "since": at(0), "reason": "", "supportedLevel": level });
+            let cluster = cluster(&spec, &json!({ "members": [member] }));
+            image_too_old(&cluster.spec, &cluster.status.unwrap()).is_some()
+        };
+        assert_eq!([4, 5].map(is_reported), [true, false]);
+    }
+}
