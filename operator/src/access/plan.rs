@@ -51,7 +51,7 @@ pub(super) enum Ineligible {
     NotAllowed(String),
 }
 
-/// What the `HoldfastAccess` resources of a namespace ask for.
+/// The totals of the `HoldfastAccess` resources of a namespace.
 #[derive(Default)]
 struct TenantUsage {
     accesses: usize,
@@ -107,7 +107,9 @@ pub(super) fn plan(inputs: &PlanInputs<'_>) -> PolicyPlan {
     }
     let mut accesses: Vec<&HoldfastAccess> = inputs.accesses.items.iter().collect();
     accesses.retain(|access| access.metadata.deletion_timestamp.is_none());
-    accesses.sort_by_key(|access| (access.creation_timestamp(), access.uid()));
+    // A certificate that is in use comes first, so that an edit of an older resource cannot take its place.
+    accesses
+        .sort_by_key(|access| (!inputs.has_certificate(access), access.creation_timestamp(), access.uid()));
     let mut usage: BTreeMap<String, TenantUsage> = BTreeMap::new();
     for access in accesses {
         let namespace = access.namespace().unwrap_or_default();
@@ -154,6 +156,10 @@ impl PlanInputs<'_> {
             matches!(quota, Some(PolicyRecord::Quota(quota)) if quota.tenant_uid.as_deref() == Some(uid));
         let is_new = !self.has_namespace(name) && name != DEFAULT_NAMESPACE;
         self.is_named(name) || ((is_own || is_new) && !self.is_reserved(name))
+    }
+
+    fn has_certificate(&self, access: &HoldfastAccess) -> bool {
+        self.current.contains_key(&(PolicyKind::Quota, access_binding(&access.uid().unwrap_or_default())))
     }
 
     fn is_named(&self, name: &str) -> bool {
@@ -271,8 +277,8 @@ fn tenant_target<'a>(
 ) -> Result<&'a str, Ineligible> {
     if plan.withheld.contains(namespace) {
         return Err(Ineligible::NotATenant(format!(
-            "the Holdfast namespace {namespace} was not created for this Kubernetes namespace; to give it to this \
-             one, add {namespace} to spec.security.tenants of the cluster"
+            "the Holdfast namespace {namespace} was not created for this Kubernetes namespace, or is that of the etcd \
+             or ZooKeeper API; to give it to this one, add {namespace} to spec.security.tenants of the cluster"
         )));
     }
     if !plan.tenants.contains(namespace) {

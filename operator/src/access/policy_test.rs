@@ -316,6 +316,8 @@ async fn a_tenant_has_a_few_certificates_with_its_own_subjects_and_limits() {
     assert_eq!(cluster.bindings()[0], "user shop cert:holdfast://shop/0");
     let quota = &cluster.policy[&(PolicyKind::Quota, "k8s-access-0".to_owned())];
     assert!(matches!(quota, PolicyRecord::Quota(quota) if quota.sessions == Some(5) && !quota.unlimited));
+    cluster.grant("shop", "-older", json!({ "role": "user", "certificate": { "secretName": "s" } }));
+    assert!(cluster.reconcile().await.0.ineligible.contains_key("-older"));
     cluster.accesses.items.clear();
     cluster.reconcile().await;
     assert!(cluster.bindings() == [HOME, SHOP] && !cluster.has(PolicyKind::Quota, "k8s-access-0"));

@@ -535,7 +535,7 @@ fn quorum_recovery_advice(inputs: ConditionInputs<'_>) -> String {
         ". Recover the other members if you can: their data may be intact. If they are permanently lost, \
          {pod} has the newest reachable data (term {term}, index {applied_index}). Create a PVC named rescue, and a \
          HoldfastBackup with the spec {{clusterRef: {cluster}, claimName: rescue, staleSlot: {slot}}}. Then create a new \
-         HoldfastCluster with spec.bootstrap.fromBackup {{claimName: rescue, file: FILE}}, where FILE is the backup's \
-         status.file"
+         HoldfastCluster with the same spec, including security, and with spec.bootstrap.fromBackup {{claimName: rescue, \
+         file: FILE}}, where FILE is the backup's status.file. Create the resources whose clusterRef is {cluster} again for it"
     )
 }

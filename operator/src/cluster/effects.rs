@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::cluster::plan::{Blocked, Guard};
 use crate::cluster::validate::InvalidSpec;
-use crate::condition::{ConditionStatus, ConditionValue, set_condition};
+use crate::condition::{ConditionStatus, ConditionValue, reason_of, set_condition};
 
 /// The level of the first image that accepts tokens as ZooKeeper passwords, and the operator's client certificates.
 const CREDENTIALS_LEVEL: i64 = 5;
@@ -36,8 +36,16 @@ pub(crate) fn refused_edits(cluster: &HoldfastCluster, earlier: &HoldfastCluster
     let Some(status) = cluster.status.as_ref().filter(|status| status.cluster_id.is_some()) else {
         return faults;
     };
-    for ((api, old), (_, new)) in api_namespaces(earlier).into_iter().zip(api_namespaces(&cluster.spec)) {
-        let (Some(old), Some(new)) = (old, new) else { continue };
+    // Members serve a disabled API until they have restarted.
+    let is_updated =
+        reason_of(&status.conditions, "MembersUpToDate").is_none_or(|reason| reason == "AllUpdated");
+    let named = [
+        earlier.etcd.as_ref().map(|api| &*api.namespace),
+        earlier.zookeeper.as_ref().map(|api| &*api.namespace),
+    ];
+    let served = if is_updated { api_namespaces(earlier).map(|(_, namespace)| namespace) } else { named };
+    for (old, (api, new)) in served.into_iter().zip(api_namespaces(&cluster.spec)) {
+        let Some((old, new)) = old.zip(new) else { continue };
         let refusal = format!("clients from the namespace {old}:");
         let is_unused = status.plan.blocked_by.iter().any(|blocked| blocked.reason.contains(&refusal));
         if old != new && !is_unused {
@@ -115,6 +123,8 @@ mod tests {
         let reason = "prod-0 serves no etcd clients from the namespace a: it does not exist";
         let blocked = json!([{ "guard": "ApiUnavailable", "reason": reason, "since": at(0) }]);
         let refusing = json!({ "clusterId": "c", "plan": { "blockedBy": blocked } });
+        let pending = json!({ "type": "MembersUpToDate", "status": "False", "reason": "UpdatePending", "message": "", "lastTransitionTime": at(0) });
+        let rolling = json!({ "clusterId": "c", "conditions": [pending] });
         for (old, new, status, faults) in [
             (api("zookeeper", true, "a"), api("zookeeper", true, "b"), &running, 1),
             (api("etcd", true, "a"), api("etcd", true, "b"), &running, 1),
@@ -122,6 +132,7 @@ mod tests {
             (api("etcd", true, "a"), api("etcd", true, "b"), &json!({}), 0),
             (api("etcd", true, "a"), api("etcd", false, "b"), &running, 0),
             (api("etcd", false, "a"), api("etcd", true, "b"), &running, 0),
+            (api("etcd", false, "a"), api("etcd", true, "b"), &rolling, 1),
             (json!({}), with_versions("1"), &running, 1),
             (with_versions("2"), with_versions("1"), &running, 1),
             (with_versions("1"), with_versions("1"), &running, 0),

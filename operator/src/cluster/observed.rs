@@ -91,6 +91,8 @@ pub struct ObservedPod {
     pub machine: Option<KubeNode>,
     /// Its creation time.
     pub created: Option<Timestamp>,
+    /// Whether it has the port of the ZooKeeper API.
+    pub serves_zookeeper: bool,
     /// Why it cannot be scheduled or started.
     pub obstacle: Option<Obstacle>,
 }

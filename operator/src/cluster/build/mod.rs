@@ -49,6 +49,8 @@ pub(crate) use security::{TLS_PATH, certificate_names, issued_certificate, mode_
 pub use service::{client_service, nodes_service, service_monitor};
 pub use stateful_set::{first_claim, stateful_set};
 
+/// The name of the container port of the ZooKeeper API.
+pub(crate) const ZOOKEEPER_PORT_NAME: &str = port::ZOOKEEPER.name;
 /// The variable with which a secured member accepts ZooKeeper clients without TLS.
 pub(crate) const ALLOW_PLAINTEXT: &str = "HOLDFAST_ZOOKEEPER_ALLOW_PLAINTEXT";
 /// The label that names an object's component.

@@ -110,6 +110,8 @@ pub(super) fn pod(pod: &Pod, kube_nodes: &BTreeMap<String, KubeNodeState>) -> Ob
         name: name.to_owned(),
         state: kube_nodes.get(name).copied().unwrap_or(KubeNodeState::Unknown),
     };
+    let declared = pod.spec.iter().flat_map(|spec| &spec.containers);
+    let mut ports = declared.flat_map(|container| container.ports.iter().flatten());
     ObservedPod {
         uid: pod.uid().unwrap_or_default(),
         ip: status.and_then(|status| status.pod_ip.clone()).filter(|ip| !ip.is_empty()),
@@ -124,6 +126,8 @@ pub(super) fn pod(pod: &Pod, kube_nodes: &BTreeMap<String, KubeNodeState>) -> Ob
         restarts: node.map_or(0, |container| u32::try_from(container.restart_count).unwrap_or(0)),
         machine: kube_node_of(pod).map(kube_node),
         created: pod.creation_timestamp().map(|time| time.0),
+        serves_zookeeper: ports
+            .any(|port| port.name.as_deref() == Some(crate::cluster::build::ZOOKEEPER_PORT_NAME)),
         obstacle: None,
     }
 }

@@ -17,6 +17,9 @@ use crate::cluster::observed::{ObservedPod, Slot};
 use crate::cluster::plan::membership::transfer_leadership;
 use crate::cluster::plan::{Activity, Guard, PodReason, ProposedAction, Situation, Step, observers};
 
+/// The time for which a Java client may dial the old address of a member: DNS and the JVM each cache it for 30 seconds.
+const CLIENT_DNS_SECONDS: i64 = 65;
+
 /// Restarts an outdated pod that does not work anyway. That costs no availability and needs no leader.
 pub(super) fn replace_failing(situation: &Situation<'_>) -> Option<ProposedAction> {
     let is_stalled = situation.stalled().is_some();
@@ -57,7 +60,8 @@ pub(super) fn replace_outdated(situation: &Situation<'_>) -> Option<ProposedActi
         };
         return Some(ProposedAction::hold(Activity::RollingUpdate, "restart the next pod", guard, reason));
     }
-    if let Some(reason) = observers::restarting(situation) {
+    if let Some(reason) = observers::restarting(situation).or_else(|| unresolved_voter(situation, slot, pod))
+    {
         return Some(ProposedAction::hold(
             Activity::RollingUpdate,
             "restart the next pod",
@@ -70,4 +74,22 @@ pub(super) fn replace_outdated(situation: &Situation<'_>) -> Option<ProposedActi
     let restart =
         || ProposedAction::step(Activity::RollingUpdate, Step::delete_pod(slot, pod, PodReason::Outdated));
     Some(transfer.unwrap_or_else(restart))
+}
+
+/// Describes a voter that the ZooKeeper clients of this pod may not find yet. They can name each member, and a rollout that is
+/// faster than their caches leaves them only dead addresses until their sessions expire.
+fn unresolved_voter(situation: &Situation<'_>, slot: Slot, pod: &ObservedPod) -> Option<String> {
+    if !pod.serves_zookeeper || !pod.is_ready {
+        return None;
+    }
+    let recent = situation.voters().find(|voter| {
+        let other = voter.slot.filter(|other| *other != slot).and_then(|other| situation.pod(other));
+        other.is_some_and(|other| {
+            !situation.is_older(other.created.max(Some(voter.since)), CLIENT_DNS_SECONDS)
+        })
+    })?;
+    Some(format!(
+        "ZooKeeper clients can have the old address of {} for {CLIENT_DNS_SECONDS} seconds after its restart",
+        recent.name
+    ))
 }

@@ -69,6 +69,7 @@ impl ClusterModel {
             state: self.kube_nodes[kube_node].map_or(KubeNodeState::Ready, KubeNodeState::NotReady),
         };
         ObservedPod {
+            serves_zookeeper: false,
             uid: pod.uid.clone(),
             ip: Some("10.0.0.1".to_owned()),
             is_ready: self.runs(slot) && self.phase(slot) == Phase::Serving,

@@ -229,3 +229,19 @@ fn a_quorum_whose_disks_were_replaced_is_reported_as_lost() {
     assert_eq!(guards(&model.run_for(140)), [Guard::QuorumLost]);
     assert_reason(&model, &model.observe(), "too many voters have lost their data");
 }
+
+#[test]
+fn a_rollout_waits_until_zookeeper_clients_can_find_the_restarted_member() {
+    let mut model = ClusterModel::bootstrapped(3);
+    model.change_template("b");
+    model.run_for(1);
+    let mut observed = model.observe();
+    for pod in observed.slots.values_mut().filter_map(|seen| seen.pod.as_mut()) {
+        pod.serves_zookeeper = true;
+        pod.created = Some(model.now);
+    }
+    model.now += SignedDuration::from_secs(64);
+    assert_reason(&model, &observed, "ZooKeeper clients can have the old address");
+    let later = plan(&model.desired, &observed, model.now + SignedDuration::from_secs(1));
+    assert!(matches!(later.decision, Decision::Step(Step::DeletePod { .. })), "{later:?}");
+}
