@@ -1,7 +1,7 @@
 //! Issues and renews the client certificate of a `HoldfastAccess`.
 //!
 //! Its names come from the resource's metadata alone, and its key is always new, so nothing that a tenant writes is signed.
-//! Its URI names the resource's binding, without which the members reject it.
+//! Its second URI names the resource's binding, without which the members reject it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -57,12 +57,9 @@ pub(super) fn subject(access: &HoldfastAccess) -> String {
     format!("cert:holdfast://{}", common_name(access))
 }
 
-fn uri(access: &HoldfastAccess) -> String {
-    format!(
-        "holdfast://{}?binding={}",
-        common_name(access),
-        access_binding(&access.uid().unwrap_or_default())
-    )
+fn uris(access: &HoldfastAccess) -> Vec<String> {
+    let binding = access_binding(&access.uid().unwrap_or_default());
+    vec![format!("holdfast://{}", common_name(access)), format!("holdfast-binding:{binding}")]
 }
 
 /// Writes the Secrets for the clients of one cluster.
@@ -113,7 +110,7 @@ impl<'a> CertificateIssuer<'a> {
         let found = secrets.get_opt(name).await.map_err(failed("read the Secret"))?;
         if found.as_ref().is_some_and(|found| !is_owned(found, access)) {
             return Err(NotIssued::Unavailable(format!(
-                "the Secret {name} exists, and does not belong to this resource; delete it, or choose another secretName"
+                "the Secret {name} exists, and does not belong to this resource; choose another secretName"
             )));
         }
         let lifetime = Duration::from_secs(60 * u64::from(wanted.lifetime_minutes.unsigned_abs()));
@@ -150,7 +147,7 @@ impl<'a> CertificateIssuer<'a> {
         now: Timestamp,
     ) -> anyhow::Result<BTreeMap<String, ByteString>> {
         let spec = CertificateSpec {
-            uris: vec![uri(access)],
+            uris: uris(access),
             ..CertificateSpec::client(&common_name(access), now, lifetime)
         };
         let pair = pki::issue(&self.ca, &spec)?;
@@ -166,7 +163,7 @@ impl<'a> CertificateIssuer<'a> {
     }
 
     fn hash(&self, secret: &Secret, access: &HoldfastAccess, lifetime: Duration) -> String {
-        let all = serde_json::json!([secret.data, self.ca.certificate, self.trusted, uri(access), lifetime]);
+        let all = serde_json::json!([secret.data, self.ca.certificate, self.trusted, uris(access), lifetime]);
         hex::encode(Sha256::digest(all.to_string()))
     }
 }
@@ -232,7 +229,7 @@ mod tests {
 
         let secret = serde_json::from_value(server.object("secrets/own").unwrap()).unwrap();
         let certificate = pki::inspect(&secret_text(&secret, "tls.crt").unwrap()).unwrap().remove(0);
-        assert_eq!(certificate.uris, ["holdfast://apps/orders?binding=k8s-access-b"]);
+        assert_eq!(certificate.uris, ["holdfast://apps/orders", "holdfast-binding:k8s-access-b"]);
         assert!(certificate.names.is_empty(), "only members have DNS names");
     }
 }

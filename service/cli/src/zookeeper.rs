@@ -102,7 +102,7 @@ pub async fn run(
             ))?;
             if ZOOKEEPER_FRAME_BYTES_DEFAULT < *largest_bytes {
                 output::line(&format!(
-                    "the largest has {largest_bytes} bytes; to write it again, the nodes need at least that as --zookeeper-max-request-bytes"
+                    "the largest has {largest_bytes} bytes; clients can write it again only if --zookeeper-max-request-bytes, which is at most 16 MiB, allows that"
                 ))?;
             }
             Ok(())

@@ -108,7 +108,7 @@ impl StateDb {
     }
 
     /// Opens the checkpoint in `path` for reading only.
-    pub(super) fn open_checkpoint(path: &Path) -> Result<Self, StorageError> {
+    pub fn open_checkpoint(path: &Path) -> Result<Self, StorageError> {
         let db = DB::open_for_read_only(&options(), path, false)
             .map_err(|error| StorageError::failed("open the checkpoint", path, &error))?;
         Ok(Self::of(db, path))

@@ -27,7 +27,7 @@ pub(crate) const LOGIN_TIMEOUT: Duration = Duration::from_secs(5);
 const LOGIN_FRAMES_MAX: usize = 256;
 /// The size of such a frame, which fits the largest JWT.
 const LOGIN_FRAME_BYTES_MAX: usize = 17 << 10;
-/// Up to this size it is not counted, so that other strangers cannot keep a static token out.
+/// Up to this size it is not counted, so that other anonymous clients cannot keep a static token out.
 const UNCOUNTED_BYTES: usize = 2 << 10;
 /// Sets the ids of these sessions apart from revisions, which are the ids of the others.
 const RANDOM_ID_BIT: i64 = 1 << 62;

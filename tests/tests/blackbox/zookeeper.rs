@@ -76,8 +76,8 @@ async fn expect_logged(cluster: &Cluster, node: usize, parts: &[&str]) -> Result
     poll(&format!("a line with {parts:?}"), TIMEOUT, check).await
 }
 
-/// Waits until `holdfast health` fails with this text.
-async fn expect_unhealthy(cluster: &Cluster, text: &str) -> Result<()> {
+/// Waits until `holdfast cluster health` fails with this text.
+pub(crate) async fn expect_unhealthy(cluster: &Cluster, text: &str) -> Result<()> {
     let shell = holdfast_tests::harness::Shell::at(&cluster.endpoints())?;
     let check = async || match shell.run(&["cluster", "health"]) {
         Ok(output) if !output.status.success() && format!("{output:?}").contains(text) => Polled::Ready(()),

@@ -156,7 +156,7 @@ impl Service {
     }
 
     /// Catches up with the leader for a client that is not known yet. All such clients share the rounds.
-    pub(super) async fn try_catch_up(&self) -> bool {
+    pub(crate) async fn try_catch_up(&self) -> bool {
         self.auth.catch_up.join(self.try_sync(None, CATCH_UP_TIMEOUT)).await
     }
 

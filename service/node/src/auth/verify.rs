@@ -151,17 +151,18 @@ impl Verifier<'_> {
         if expires_ms <= self.now_ms {
             return Err(CredentialError::CertificateExpired);
         }
+        // Such a certificate can be withdrawn without a revocation, which would depend on clocks and stay for ever. Versions
+        // that would ignore the binding reject a second URI.
+        let binding = certificate.uris.get(1).and_then(|uri| uri.strip_prefix("holdfast-binding:"));
         let subject = match (&certificate.uris[..], &certificate.common_name) {
+            ([uri, _], _) if binding.is_some() => format!("cert:{uri}"),
             ([uri], _) => format!("cert:{uri}"),
             ([], Some(name)) => format!("cn:{name}"),
             ([], None) => return Err(invalid("has neither a URI name nor a common name")),
             _ => return Err(invalid("has more than one URI name")),
         };
-        // Such a certificate can be withdrawn without a revocation, which would depend on clocks and stay for ever.
-        let bound = subject.split_once("?binding=").filter(|_| subject.starts_with("cert:holdfast://"));
-        let binding = bound.map(|(_, binding)| binding);
-        let subject = Subject::new(bound.map_or(&*subject, |(subject, _)| subject))
-            .map_err(|_| invalid("has a name that cannot be used as a subject"))?;
+        let subject =
+            Subject::new(subject).map_err(|_| invalid("has a name that cannot be used as a subject"))?;
         if binding.is_some_and(|binding| !is_bound(self.policy, binding, &subject)) {
             return Err(CredentialError::Unbound(subject));
         }

@@ -231,6 +231,13 @@ impl RestoreRequest<'_> {
             && self.name.as_ref().is_none_or(|name| *name == node.name)
     }
 
+    /// Returns a revision above those of the data that is being replaced, if that is readable. Its state may lag behind its log.
+    fn above_replaced(&self) -> Option<Revision> {
+        let path = Some(self.data_dir.join("state")).filter(|path| self.replace && path.is_dir())?;
+        let revision = raft::revision_of(&StateDb::open_checkpoint(&path).ok()?).ok()?;
+        Some(Revision::new(revision.as_u64() + REVISIONS_OF_MOVE))
+    }
+
     /// Returns the first revision of a cluster restored from a backup at revision `backup`.
     fn first_revision(&self, backup: Revision, taken: Option<Timestamp>) -> Result<Revision, RestoreError> {
         if seeded_bugs::active(SeededBug::RestoreKeepsRevision) {
@@ -247,6 +254,7 @@ impl RestoreRequest<'_> {
             let at_least = ahead.unwrap_or_default().max(self.revision_min);
             Revision::of_restore(backup, now_ms, at_least).unwrap_or(Revision::MAX)
         };
+        let first = first.max(self.above_replaced().unwrap_or_default());
         if FIRST_REVISION_MAX < first.as_u64() { Err(RestoreError::Exhausted(first)) } else { Ok(first) }
     }
 }

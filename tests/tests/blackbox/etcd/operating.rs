@@ -113,3 +113,22 @@ async fn the_highest_limits_work_through_a_follower() -> Result<()> {
     );
     Ok(())
 }
+
+#[tokio::test]
+async fn another_namespace_is_served_only_after_the_leases_of_the_former_have_ended() -> Result<()> {
+    let mut cluster = super::start(1).await?;
+    let shell = holdfast_tests::harness::Shell::at(&cluster.endpoints())?;
+    shell.text(&["namespace", "create", "other"])?;
+    let lease = super::grant(&client(&cluster, 0)?, 600).await?;
+    super::put(&client(&cluster, 0)?, "lock", "", lease).await?;
+    cluster.node_mut(0).stop().await?;
+    cluster.node_mut(0).set_env("HOLDFAST_ETCD_NAMESPACE", "other");
+    cluster.node_mut(0).start()?;
+    crate::zookeeper::expect_unhealthy(&cluster, "still have keys").await?;
+    ensure!(super::put(&client(&cluster, 0)?, "lock", "", 0).await.is_err());
+
+    shell.text(&["session", "end", &format!("c-etcd-{lease:016x}")])?;
+    cluster.wait_etcd().await?;
+    ensure!(super::get(&client(&cluster, 0)?, "lock").await?.is_none());
+    Ok(())
+}

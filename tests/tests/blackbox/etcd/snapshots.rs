@@ -151,6 +151,9 @@ async fn a_gzipped_snapshot_is_verified_and_moved_with_its_warnings() -> Result<
     let data = scratch.path().join("data").display().to_string();
     let moved = shell.text(&["restore", &file, "--move", "--data-dir", &data])?;
     ensure!(moved.contains(&format!("revision  {}:", last + 1_000_000)), "{moved}");
+    shell.text(&["restore", &file, "--force", "--min-revision=7000000000000000", "--data-dir", &data])?;
+    let again = shell.text(&["restore", &file, "--force", "--move", "--data-dir", &data])?;
+    ensure!(again.contains("revision  7000000001000000:"), "{again}");
     for report in [moved, shell.text(&["backup", "verify", &file])?] {
         ensure!(report.contains("--etcd-max-request-bytes") && report.contains("CORRUPT"), "{report}");
     }

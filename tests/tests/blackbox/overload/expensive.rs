@@ -228,7 +228,7 @@ async fn no_request_within_the_limits_costs_a_node_a_leader_or_a_lock() -> Resul
         roles.iter().map(|(role, token)| Ok((*role, Client::new(&cluster, node, *role, *token)?))).collect()
     };
     let mut clients: Vec<Vec<_>> = (0..3).map(connect).collect::<Result<_>>()?;
-    let _strangers = zookeeper::strangers(&cluster)?;
+    let _anonymous_clients = zookeeper::anonymous_clients(&cluster)?;
     for (round, expensive) in all.iter().enumerate() {
         let (name, node, began) = (&expensive.name, random.random_range(0..3), Instant::now());
         // Unread responses block a gRPC connection, so each round has new ones.

@@ -13,13 +13,13 @@ use tokio::time::timeout;
 use super::{TIMEOUT, connect, expect_logged};
 use crate::access::routes::Api;
 
-/// Returns a node's ZooKeeper port, for a client with a certificate of this name or URI, or without one.
+/// Returns a node's ZooKeeper port, for a client with a certificate of this name or these URIs, or without one.
 pub(crate) fn server(cluster: &Cluster, node: usize, name: Option<&str>) -> Result<Server> {
     let mut tls = cluster.security().tls()?;
     if let Some(name) = name {
         let mut spec =
             CertificateSpec::client(name, jiff::Timestamp::now(), std::time::Duration::from_secs(86_400));
-        spec.uris.extend(name.contains("://").then(|| name.to_owned()));
+        spec.uris.extend(name.split(' ').filter(|part| part.contains(':')).map(str::to_owned));
         let certificate = cluster.security().client_ca().issue_spec(&spec)?;
         tls = tls.identity_pem(certificate.cert_pem.as_bytes(), certificate.key_pem.as_bytes())?;
     }
@@ -149,7 +149,7 @@ async fn a_bound_certificate_ends_with_its_binding_whatever_else_its_subject_may
             .map(drop)
     };
     let open = async |binding| {
-        let uri = format!("holdfast://shop/app?binding={binding}");
+        let uri = format!("holdfast://shop/app holdfast-binding:{binding}");
         connect_tls(&cluster, 0, Some(&uri), ConnectRequest::new(40_000)).await
     };
     ensure!(open("first").await.is_err());

@@ -1,7 +1,7 @@
 //! Clients never see two trees at the same time, whatever the flags of the members say.
 
 use anyhow::{Result, ensure};
-use holdfast_tests::harness::Cluster;
+use holdfast_tests::harness::{Cluster, NodeOptions, Shell};
 use holdfast_zookeeper_wire::{Client, ConnectRequest, Op, Request, flags};
 
 use super::{connect, expect_logged, expect_unhealthy, start};
@@ -43,4 +43,16 @@ async fn a_limit_that_differs_between_members_is_a_warning() -> Result<()> {
     restart_with(&mut cluster, 1, "HOLDFAST_ZOOKEEPER_MAX_REQUEST_BYTES", "2000000").await?;
     expect_logged(&cluster, 1, &["WARN", "has --zookeeper-max-request-bytes"]).await?;
     connect(cluster.wait_zookeeper().await?[1]).await.map(drop)
+}
+
+#[tokio::test]
+async fn a_new_cluster_with_both_apis_has_the_defaults_for_etcd() -> Result<()> {
+    for _ in 0..4 {
+        let cluster = Cluster::start_with(1, &NodeOptions::default().with_etcd().with_zookeeper()).await?;
+        cluster.wait_zookeeper().await?;
+        ensure!(
+            Shell::at(&cluster.endpoints())?.json(&["config", "retention"])?["etcd_compact_frees"] == true
+        );
+    }
+    Ok(())
 }

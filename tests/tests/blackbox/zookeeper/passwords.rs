@@ -38,26 +38,26 @@ async fn a_client_without_a_valid_token_gets_nothing_and_is_closed() -> Result<(
     let open = async || connect_tls(&cluster, 0, None, new_session()).await;
 
     let mut silent = open().await?;
-    let mut stranger = open().await?;
+    let mut anonymous = open().await?;
     for request in [read_root(), Request::create("/a", "", 0), Request::new(Op::AddWatch, "/")] {
-        ensure!(stranger.call(request).await?.error == Code::NO_AUTH);
+        ensure!(anonymous.call(request).await?.error == Code::NO_AUTH);
     }
-    stranger.call(login(&token[1..])).await?;
-    ensure!(stranger.call(read_root()).await?.error == Code::AUTH_FAILED);
+    anonymous.call(login(&token[1..])).await?;
+    ensure!(anonymous.call(read_root()).await?.error == Code::AUTH_FAILED);
     ensure!(open().await?.call(login(&unbound)).await?.error == Code::AUTH_FAILED);
     expect_logged(&cluster, 0, &["refused a ZooKeeper client", "token:unbound"]).await?;
     let mut large = open().await?;
     large.stream.write_u32(100_000).await?;
     ensure!(timeout(Duration::from_secs(4), large.receive()).await?.is_err());
 
-    let pinging = async { while stranger.call(Request::new(Op::Ping, "")).await.is_ok() {} };
+    let pinging = async { while anonymous.call(Request::new(Op::Ping, "")).await.is_ok() {} };
     timeout(TIMEOUT, pinging).await?;
     ensure!(timeout(Duration::from_secs(10), silent.receive()).await?.is_err());
     let resumed = connect_tls(&cluster, 0, None, silent.resume).await.map(drop);
     ensure!(
         resumed.expect_err("it had no session").downcast::<std::io::Error>()?.kind() == ErrorKind::NotFound
     );
-    ensure!(cluster.status(0).await?.revision == revision, "a stranger has changed the state");
+    ensure!(cluster.status(0).await?.revision == revision, "an anonymous client has changed the state");
     Ok(())
 }
 
@@ -159,5 +159,20 @@ async fn the_admin_token_repairs_an_acl_on_an_open_cluster() -> Result<()> {
     ensure!(client.call(repair.clone()).await?.error == Code::NO_AUTH);
     client.run(login(security.admin_token())).await?;
     client.run(repair).await?;
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_token_beside_a_certificate_raises_the_level_only_for_an_acl() -> Result<()> {
+    let cluster = start_secured(1, AccessMode::Enforced, &[]).await?;
+    cluster.bind("cn:app", "user", Some("zookeeper")).await?;
+    let token = user(&cluster, "app").await?;
+    let mut client = connect_tls(&cluster, 0, Some("app"), new_session()).await?;
+    client.run(login(&token)).await?;
+    for (path, acl, level) in [("/open", only("world", "anyone"), 4), ("/own", only("auth", ""), 5)] {
+        client.run(Request { acl, ..Request::create(path, "", 0) }).await?;
+        ensure!(cluster.admin()?.cluster_level().await?.value.level == level);
+    }
+    ensure!(client.run(Request::new(Op::GetAcl, "/own")).await?.acl == only("holdfast", "cn:app"));
     Ok(())
 }

@@ -172,7 +172,7 @@ impl Service {
     }
 
     /// Asks the other members, and decides which APIs to serve. Returns `false` if this node may be isolated.
-    async fn compare_once(&self) -> bool {
+    async fn compare_once(self: &Arc<Self>) -> bool {
         let status = self.raft.status();
         let members = &status.membership.members;
         let calls = members.keys().filter(|node| **node != self.node_id).map(|node| async move {
@@ -191,17 +191,21 @@ impl Service {
         self.apis.0.send_modify(|known| {
             known.members.extend(responses);
             known.members.retain(|node, _| members.contains_key(node));
-            for api in Api::ALL.into_iter().filter(|api| is_informed && own.namespace(*api).is_some()) {
-                let refusal = rival(api, &own, &known.members).map(|(node, namespace)| {
-                    let name = &members[&node].name;
-                    format!("the member {name} has {} {namespace}; give all members the same", api.flag())
-                });
-                if api == Api::Zookeeper && refusal.is_some() {
-                    self.tree_feed.close_all();
-                }
-                known.agreements.insert(api, refusal.map_or(Ok(()), Err));
-            }
         });
+        for api in Api::ALL.into_iter().filter(|api| is_informed && own.namespace(*api).is_some()) {
+            let mut refusal = rival(api, &own, &self.apis.0.borrow().members).map(|(node, namespace)| {
+                let name = &members[&node].name;
+                format!("the member {name} has {} {namespace}; give all members the same", api.flag())
+            });
+            if api == Api::Etcd && refusal.is_none() && !own.serves(api) {
+                refusal = self.leave_former_namespace().await.err();
+            }
+            let ends_sessions = api == Api::Zookeeper && refusal.is_some();
+            self.apis.0.send_modify(|known| drop(known.agreements.insert(api, refusal.map_or(Ok(()), Err))));
+            if ends_sessions {
+                self.tree_feed.close_all();
+            }
+        }
         is_informed
     }
 }

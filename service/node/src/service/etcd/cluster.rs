@@ -136,7 +136,7 @@ impl Service {
     }
 
     /// Makes compactions free old versions, if the cluster is new. One with older members keeps their behavior.
-    async fn adopt_etcd_defaults(&self) -> Result<()> {
+    pub(in crate::service) async fn adopt_etcd_defaults(&self) -> Result<()> {
         let is_new = || self.raft.read(|view| view.is_new_to_etcd());
         if is_new()? {
             // This node may lag. Unlike a read, this also tells a leader that is too old.

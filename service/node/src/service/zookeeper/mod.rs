@@ -128,7 +128,14 @@ impl Service {
             // A tree cannot be deleted, so a mistaken flag must not create one.
             self.wait_for_agreement(Api::Zookeeper).await;
             self.wait_for_leadership(|status| status.leader.is_some()).await;
-            let reason = match Box::pin(self.propose_own(&write)).await {
+            let creating = async {
+                // With the keys of a tree, the cluster would no longer count as new.
+                if self.config.etcd.is_some() {
+                    self.adopt_etcd_defaults().await?;
+                }
+                self.propose_own(&write).await
+            };
+            let reason = match Box::pin(creating).await {
                 Ok(_) => return self.set_setup_failure(Api::Zookeeper, None),
                 Err(ServiceError::Cluster(_, why)) => why,
                 Err(ServiceError::Unsupported) => "the leader runs an older version".to_owned(),

@@ -116,12 +116,28 @@ impl TreeSession {
 
     /// Returns the client as ACLs see it.
     pub fn access(&self) -> ZnodeAccess {
-        ZnodeAccess::new(self.id, &self.identities(true), &self.client.requester, &self.service.policy())
+        ZnodeAccess::new(self.id, &self.identities(), &self.client.requester, &self.service.policy())
     }
 
-    fn identities(&self, includes_certificate: bool) -> Vec<Identity> {
-        let name = self.certificate_name.as_ref().filter(|_| includes_certificate);
-        self.digests.iter().cloned().chain(name.map(|name| Identity::new(Identity::X509, name))).collect()
+    fn identities(&self) -> Vec<Identity> {
+        let certificate = self.certificate_name.as_ref().map(|name| Identity::new(Identity::X509, name));
+        self.digests.iter().cloned().chain(certificate).collect()
+    }
+
+    /// Certificates and tokens raise the cluster level to 5, so below it they are sent only for an ACL that is to name them.
+    fn identities_for(&self, requests: &[Vec<ZnodeOp>]) -> Vec<Identity> {
+        let names_token = |Acl { identity, .. }: &Acl| {
+            let mut tokens = self.digests.iter().filter(|own| own.scheme == Identity::TOKEN);
+            tokens.any(|token| identity.scheme == "auth" || identity.id == token.id)
+        };
+        let needs_level = |op: &ZnodeOp| {
+            op.names_certificate()
+                || matches!(op, ZnodeOp::Create { acl, .. } | ZnodeOp::SetAcl { acl, .. } if acl.iter().any(names_token))
+        };
+        if Level::HOLDS <= self.service.raft.cluster_level() || requests.iter().flatten().any(needs_level) {
+            return self.identities();
+        }
+        self.digests.iter().map(|own| Identity::new("digest", &own.id)).collect()
     }
 
     /// Continues with another credential.
@@ -151,10 +167,7 @@ impl TreeSession {
         } else {
             self.connection
         };
-        // Below level 5 no ACL names a certificate, and sending one would raise the level.
-        let may_be_named = Level::HOLDS <= self.service.raft.cluster_level()
-            || requests.iter().flatten().any(ZnodeOp::names_certificate);
-        let identities = self.identities(may_be_named);
+        let identities = self.identities_for(&requests);
         let action = TreeAction::Write { session: self.id, connection, identities, requests };
         let outcome = self.service.write_and_apply(caller, command(&self.namespace, action)).await?.value;
         if let Success::Znodes(outcomes) = outcome {

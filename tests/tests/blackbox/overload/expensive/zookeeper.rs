@@ -38,11 +38,11 @@ pub(super) async fn send(server: &Server, request: &Request, copy: usize) -> Res
 }
 
 /// Keeps connections open that never authenticate, and replaces those that the node closes, until the result is dropped.
-pub(super) fn strangers(cluster: &Cluster) -> Result<JoinSet<()>> {
-    let mut strangers = JoinSet::new();
+pub(super) fn anonymous_clients(cluster: &Cluster) -> Result<JoinSet<()>> {
+    let mut anonymous_clients = JoinSet::new();
     for number in 0..soak::amount(30, 600) {
         let server = server(cluster, number % 3, Role::Anonymous)?;
-        strangers.spawn(async move {
+        anonymous_clients.spawn(async move {
             let mut pace = tokio::time::interval(Duration::from_secs(5));
             loop {
                 pace.tick().await;
@@ -51,7 +51,7 @@ pub(super) fn strangers(cluster: &Cluster) -> Result<JoinSet<()>> {
             }
         });
     }
-    Ok(strangers)
+    Ok(anonymous_clients)
 }
 
 async fn loiter(server: &Server, kind: usize) -> Result<()> {
