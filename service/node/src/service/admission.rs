@@ -1,6 +1,7 @@
 //! Limits on the requests that a node handles at a time. `docs/internals/architecture.md` explains them.
 
 mod account;
+mod huge;
 mod memory;
 mod permit;
 mod pool;
@@ -143,6 +144,7 @@ impl Demand {
 pub struct Admission {
     pools: Pools,
     accounts: Mutex<HashMap<String, Arc<Usage>>>,
+    huge_writes: huge::HugeWrites,
     /// Each request that only waits holds a reference.
     waiting: Arc<()>,
     rejected: [AtomicU64; Limit::ALL.len()],

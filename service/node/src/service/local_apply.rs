@@ -66,6 +66,7 @@ impl Service {
             let propose = Propose::new(command, None);
             let write = &ProposeForFollower { propose, follower: self.node_id() };
             let audited = self.authorize(caller, AccessRequest::Write(&write.propose.command)).await?;
+            let _turn = caller.permit.turn_for_write(write.propose.command.sent_bytes()).await?;
             let written = self.route(caller, write.effect(), |executor| async move {
                 match executor {
                     Executor::Local(_) => {
