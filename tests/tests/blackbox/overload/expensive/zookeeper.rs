@@ -112,7 +112,8 @@ pub(super) async fn requests(cluster: &Cluster, admin: &Api) -> Result<Vec<Expen
             Op::Exists => (Role::Reader, Request::watching(op, "/large")),
             Op::Auth => (Role::Reader, Request::digest([b"u:".to_vec(), large()].concat())),
             Op::SetWatches2 => {
-                let exist_watches = (0..soak::amount(20_000, 1_400_000)).map(|at| format!("/{at}")).collect();
+                let exist_watches =
+                    (0..soak::amount(20_000, 350_000)).map(|at| format!("/{at:042}")).collect();
                 (Role::Reader, Request { exist_watches, ..Request::new(op, "") })
             }
             // Each of these does a part of the work of one above. Expiry ends the sessions.
