@@ -233,8 +233,9 @@ impl RestoreRequest<'_> {
 
     /// Returns a revision above those of the data that is being replaced, if that is readable. Its state may lag behind its log.
     fn above_replaced(&self) -> Option<Revision> {
-        let path = Some(self.data_dir.join("state")).filter(|path| self.replace && path.is_dir())?;
-        let revision = raft::revision_of(&StateDb::open_checkpoint(&path).ok()?).ok()?;
+        let states = std::fs::read_dir(self.data_dir.join("state")).ok().filter(|_| self.replace)?;
+        let opened = states.flatten().filter_map(|entry| StateDb::open_checkpoint(&entry.path()).ok());
+        let revision = opened.filter_map(|state| raft::revision_of(&state).ok()).max()?;
         Some(Revision::new(revision.as_u64() + REVISIONS_OF_MOVE))
     }
 

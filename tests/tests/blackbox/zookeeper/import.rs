@@ -44,8 +44,13 @@ async fn import_from(source: SocketAddr) -> Result<()> {
     ensure!(connect(servers[1]).await.is_err());
     expect_unhealthy(&cluster, "an import is unfinished").await?;
     expect_logged(&cluster, 1, &["WARN", "an import is unfinished"]).await?;
+    // This client does not ping by itself, and the end of its session would change the source.
+    old.run(Request::new(Op::Ping, "")).await?;
     shell.text(&command)?;
-    ensure!(fails(&command, "already has znodes")?);
+    old.run(Request::new(Op::Ping, "")).await?;
+    let error = String::from_utf8(shell.run(&command)?.stderr)?;
+    ensure!(error.contains("already has znodes"), "{error}");
+    old.run(Request::new(Op::Ping, "")).await?;
     begin().await.expect(409);
 
     let mut new = connect(cluster.wait_zookeeper().await?[2]).await?;
