@@ -19,6 +19,20 @@ CELERY_CONFIG = """
 broker_url = "filesystem://"
 broker_transport_options = {"data_folder_in": "queue", "data_folder_out": "queue", "polling_interval": 0.05}
 worker_enable_remote_control = False
+
+# This transport can read a message before it is written, which ends the worker.
+import fcntl
+from kombu.transport.filesystem import Channel
+
+def exclusive(method):
+    def call(*args, **kwargs):
+        with open("queue.lock", "w") as file:
+            fcntl.lockf(file, fcntl.LOCK_EX)
+            return method(*args, **kwargs)
+    return call
+
+Channel._put = exclusive(Channel._put)
+Channel._get = exclusive(Channel._get)
 """
 
 
