@@ -14,7 +14,7 @@ use crate::access::records::{Origin, Policy, PolicyKind, PolicyRecord, RecordKey
 
 /// The Holdfast namespace of the pods in the cluster's own Kubernetes namespace.
 pub(super) const DEFAULT_NAMESPACE: &str = "default";
-/// Limit of the `HoldfastAccess` resources of one tenant for one cluster. The oldest ones count.
+/// Limit of the `HoldfastAccess` resources of one tenant for one cluster. Those with a certificate count first, then the oldest.
 pub(super) const TENANT_ACCESSES_MAX: usize = 64;
 /// Limit of the subjects and rule names in them, so that no tenant can fill the policy.
 pub(super) const TENANT_BYTES_MAX: usize = 32 << 10;
@@ -268,7 +268,7 @@ fn home_target(access: &HoldfastAccess) -> &str {
 }
 
 /// Returns the Holdfast namespace of a resource in another namespace, if it may grant what it asks for. `used`
-/// includes it and the older ones there.
+/// includes it and those that count before it.
 fn tenant_target<'a>(
     access: &HoldfastAccess,
     namespace: &'a str,

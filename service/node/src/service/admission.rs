@@ -34,7 +34,7 @@ pub const SMALL_BYTES_MAX: usize = 8 << 10;
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(4);
 /// How long a request with a later deadline queues.
 const QUEUE_TIMEOUT_MAX: Duration = Duration::from_secs(30);
-/// How long a request queues if its protocol has no error for an overload.
+/// The queue timeout of a request if its protocol has no error for an overload.
 const PATIENT_TIMEOUT: Duration = Duration::from_secs(3_600);
 
 /// An admission limit.

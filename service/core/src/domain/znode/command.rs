@@ -62,7 +62,7 @@ pub enum TreeAction {
     },
 }
 
-/// What the token of a session has proved. A client that reconnects takes the response to its handshake as proof that its
+/// The verified token of a session. A client that reconnects takes the response to its handshake as proof that its
 /// session lives, and presents its token only afterwards. So that renewal is authorized by this.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]

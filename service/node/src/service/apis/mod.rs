@@ -52,7 +52,7 @@ impl Api {
     }
 }
 
-/// What a node knows about the APIs of all members.
+/// A node's view of the APIs of all members.
 #[derive(Debug, Default)]
 pub(crate) struct Apis(watch::Sender<Knowledge>);
 
