@@ -104,7 +104,10 @@ async fn schemas_that_were_accepted_one_by_one_work_together_and_stay_compiled()
     let (workers, url) =
         (children(node)?, cluster.nodes()[0].api_url() + &path::namespace("default") + "/batch");
     let batch = |puts: &[Value]| cluster.http().post(&url).json(&json!({ "put": puts })).send();
-    ensure!(batch(&puts).await?.status() == 200 && children(node)? == workers);
+    for round in 0..3 {
+        ensure!(batch(&puts).await?.status() == 200);
+        ensure!(children(node)? == workers, "batch {round} replaced the worker");
+    }
     puts[1]["value"] = "no name".into();
     ensure!(batch(&puts).await?.json::<Value>().await?["violation"]["key"] == puts[1]["key"]);
     Ok(())

@@ -12,7 +12,7 @@ use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, ExitCode, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::mpsc;
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -146,29 +146,33 @@ fn command() -> Command {
 
 /// Serves requests until the socket fails, or until the process should free its memory.
 fn serve(socket: &UnixStream, is_process: bool) -> io::Result<()> {
-    let mut compiled = HashMap::new();
+    let position = Arc::new(AtomicUsize::new(0));
+    let (requests, queue) = mpsc::channel();
+    let (results, finished) = mpsc::channel();
+    // One thread executes all requests, because a regular expression keeps a cache for each thread that has used it.
+    std::thread::Builder::new().stack_size(STACK_BYTES).spawn({
+        let position = Arc::clone(&position);
+        let mut compiled = HashMap::new();
+        move || queue.iter().try_for_each(|request| results.send(execute(&request, &mut compiled, &position)))
+    })?;
     loop {
         socket.set_read_timeout(None)?;
         let (request, bytes_max): (Request, u64) = receive(socket)?;
         let bytes_max = bytes_max.min(memory() + WORKER_BYTES_MAX);
-        let (started, position) = (cpu_time(), AtomicUsize::new(0));
-        let response = std::thread::scope(|scope| {
-            let ((sender, finished), request, compiled, position) =
-                (mpsc::channel(), &request, &mut compiled, &position);
-            let thread = std::thread::Builder::new().stack_size(STACK_BYTES);
-            thread.spawn_scoped(scope, move || drop(sender.send(execute(request, compiled, position))))?;
-            loop {
-                match finished.recv_timeout(CHECK_PERIOD) {
-                    Err(mpsc::RecvTimeoutError::Timeout) => {}
-                    response => return response.map_err(io::Error::other),
-                }
-                if is_process && let Some(limit) = exceeded(started, bytes_max) {
-                    let value = position.load(Ordering::Relaxed);
-                    let sent = send(socket, &Response::Stopped { limit, value });
-                    std::process::exit(i32::from(sent.is_err()));
-                }
+        let started = cpu_time();
+        position.store(0, Ordering::Relaxed);
+        requests.send(request).map_err(io::Error::other)?;
+        let response = loop {
+            match finished.recv_timeout(CHECK_PERIOD) {
+                Err(mpsc::RecvTimeoutError::Timeout) => {}
+                response => break response.map_err(io::Error::other)?,
             }
-        })?;
+            if is_process && let Some(limit) = exceeded(started, bytes_max) {
+                let value = position.load(Ordering::Relaxed);
+                let sent = send(socket, &Response::Stopped { limit, value });
+                std::process::exit(i32::from(sent.is_err()));
+            }
+        };
         send(socket, &response.map_or_else(Response::Invalid, Response::Checked))?;
         if is_process && (bytes_max < memory() || stays_idle(socket)?) {
             return Ok(());
