@@ -445,6 +445,7 @@ fn start_background_tasks(service: &Arc<Service>, loops: &mut JoinSet<()>) {
 
     let silence_max = silence_max(settings.election_ms_max);
     loops.spawn(handle.clone().watch_quorum(silence_max));
+    loops.spawn(handle.clone().check_quorum());
     loops.spawn(handle.clone().replace_silent_leaders());
     loops.spawn(handle.clone().monitor_health());
     loops.spawn(handle.clone().finish_joint_changes());

@@ -225,6 +225,8 @@ pub(super) struct Inner {
     read_index: ReadIndexBatcher<ConfirmedReadIndex>,
     /// Whether this node leads without a quorum; maintained by `quorum`.
     pub(super) quorum_lost: watch::Sender<bool>,
+    /// Whether appends and heartbeats are held back; maintained by `check_quorum`.
+    pub(super) is_quiet: watch::Sender<bool>,
     /// Whether this node was removed from its cluster; maintained by `removal`.
     pub(super) removed: watch::Sender<bool>,
     pub(super) leader_contact: LeaderContact,
@@ -250,6 +252,7 @@ pub(super) struct HandleParts {
     pub(super) policy: watch::Receiver<Arc<Policy>>,
     pub(super) read_index: ReadIndexBatcher<ConfirmedReadIndex>,
     pub(super) quorum_lost: watch::Sender<bool>,
+    pub(super) is_quiet: watch::Sender<bool>,
     pub(super) leader_contact: LeaderContact,
     pub(super) urgent_commit: watch::Sender<UrgentCommits>,
 }
@@ -279,6 +282,7 @@ impl Handle {
             policy,
             read_index,
             quorum_lost,
+            is_quiet,
             leader_contact,
             urgent_commit,
         } = parts;
@@ -305,6 +309,7 @@ impl Handle {
                 proposer: Arc::default(),
                 read_index,
                 quorum_lost,
+                is_quiet,
                 removed: watch::Sender::default(),
                 leader_contact,
                 urgent_commit,

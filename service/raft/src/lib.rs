@@ -13,6 +13,7 @@
 mod addresses;
 mod applied;
 mod catch_up_tracker;
+mod check_quorum;
 mod codec;
 mod commit_notice;
 mod config;

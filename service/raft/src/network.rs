@@ -57,6 +57,7 @@ pub(crate) struct ConnectionFactory {
     node: NodeId,
     catch_up_tracker: Arc<CatchUpTracker>,
     urgent_commit: watch::Receiver<UrgentCommits>,
+    is_quiet: watch::Receiver<bool>,
 }
 
 impl ConnectionFactory {
@@ -66,8 +67,9 @@ impl ConnectionFactory {
         node: NodeId,
         catch_up_tracker: Arc<CatchUpTracker>,
         urgent_commit: watch::Receiver<UrgentCommits>,
+        is_quiet: watch::Receiver<bool>,
     ) -> Self {
-        Self { pool, node, catch_up_tracker, urgent_commit }
+        Self { pool, node, catch_up_tracker, urgent_commit, is_quiet }
     }
 
     fn connection(&self, target: NodeId, member: &Member, appends: CallChannel) -> RaftConnection {
@@ -80,6 +82,7 @@ impl ConnectionFactory {
             appends,
             catch_up_tracker,
             urgent_commit: self.urgent_commit.clone(),
+            is_quiet: self.is_quiet.clone(),
             has_offered_snapshot: false,
             acknowledged: None,
         }
@@ -107,6 +110,7 @@ pub(crate) struct RaftConnection {
     appends: CallChannel,
     catch_up_tracker: Arc<CatchUpTracker>,
     urgent_commit: watch::Receiver<UrgentCommits>,
+    is_quiet: watch::Receiver<bool>,
     /// Whether a snapshot was offered on it.
     has_offered_snapshot: bool,
     /// The last entry that the peer has acknowledged on it.
@@ -165,6 +169,8 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
         request: AppendEntriesRequest,
         option: RPCOption,
     ) -> Result<AppendResult, RPCError<TypeConfig>> {
+        // Each message renews the lease at its receiver. This fails only during shutdown.
+        drop(self.is_quiet.wait_for(|is_quiet| !is_quiet).await);
         let timeout = match self.appends {
             CallChannel::Append => APPEND_TIMEOUT,
             CallChannel::Control => HEARTBEAT_TIMEOUT.max(option.hard_ttl()),
@@ -255,6 +261,7 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
         cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse, StreamingError<TypeConfig>> {
+        drop(self.is_quiet.wait_for(|is_quiet| !is_quiet).await);
         // Only on the first attempt, so that retries to an absent member do not keep the log for it.
         let is_first = !std::mem::replace(&mut self.has_offered_snapshot, true);
         if is_first && self.catch_up_tracker.register(self.target, Instant::now()).await {

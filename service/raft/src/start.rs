@@ -133,9 +133,8 @@ fn consensus_config(settings: &RaftConfig) -> Config {
         replication_lag_threshold: settings.keep_entries.max(1_000),
         max_payload_entries: PAYLOAD_ENTRIES,
         enable_pre_vote: Some(true),
-        // A leader without a quorum gives up its term, so that a partial partition cannot leave the cluster without a
-        // usable leader forever. The interval must be at least twice the lease.
-        quorum_loss_probe_interval: Some(3 * settings.election_ms_max),
+        // `check_quorum` takes its place.
+        quorum_loss_probe_interval: None,
         // A restarted leader starts as a follower, because its lease state is lost.
         enable_leader_restore: Some(false),
         allow_log_reversion: Some(false),
@@ -201,7 +200,14 @@ pub async fn start(
         log.save_vote(voted.insert(Vote::new(leader.term.0, leader.node))).await.map_err(StartError::Load)?;
     }
     let (urgent_commit, urgent_commit_watch) = watch::channel(UrgentCommits::default());
-    let network = ConnectionFactory::new(pool.clone(), node, catch_up_tracker, urgent_commit_watch);
+    let is_quiet = watch::Sender::new(false);
+    let network = ConnectionFactory::new(
+        pool.clone(),
+        node,
+        catch_up_tracker,
+        urgent_commit_watch,
+        is_quiet.subscribe(),
+    );
     let starting = HoldfastRaft::new(node, Arc::new(config), network, log.clone(), state_machine);
     let raft = discard_notices_during(Box::pin(starting), &mut notice_receiver)
         .await
@@ -243,6 +249,7 @@ pub async fn start(
         policy: policy_watch,
         read_index,
         quorum_lost,
+        is_quiet,
         leader_contact: LeaderContact::new(settings),
         urgent_commit,
     });

@@ -155,3 +155,8 @@ pub(super) fn log_membership(before: &Status, now: &Status) {
     };
     tracing::info!(voters = listed(true), non_voters = listed(false), "membership committed");
 }
+
+/// Returns whether the nodes that `contains` accepts are a majority of each set of voters.
+pub(crate) fn is_quorum(voter_sets: &[BTreeSet<NodeId>], contains: impl Fn(&NodeId) -> bool) -> bool {
+    voter_sets.iter().all(|voters| voters.len() < 2 * voters.iter().filter(|voter| contains(voter)).count())
+}

@@ -10,6 +10,7 @@ use std::collections::BTreeSet;
 use holdfast_core::{LeaderId, NodeId, Term};
 
 use crate::handle::READ_TIMEOUT;
+use crate::status::is_quorum;
 use crate::types::Vote;
 use crate::{Handle, ReadError};
 
@@ -19,9 +20,7 @@ fn candidate_of(vote: &Vote) -> LeaderId {
 
 /// Returns whether two nodes are a majority of each set of voters.
 fn are_quorum(nodes: [NodeId; 2], voter_sets: &[BTreeSet<NodeId>]) -> bool {
-    voter_sets
-        .iter()
-        .all(|voters| voters.len() < 2 * voters.iter().filter(|voter| nodes.contains(voter)).count())
+    is_quorum(voter_sets, |voter| nodes.contains(voter))
 }
 
 impl Handle {

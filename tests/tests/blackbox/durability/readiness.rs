@@ -155,6 +155,22 @@ async fn pause_leader(cluster: &mut Cluster) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stall_of_all_nodes_that_outlasts_the_lease_causes_no_election() -> Result<()> {
+    // Long timeouts leave a second between the end of the leader's lease and the first campaign.
+    let args = ["--raft-election-ms-min=2000", "--raft-election-ms-max=2100"].map(String::from).into();
+    let options = NodeOptions { args, env: Vec::new() };
+    let mut cluster = Cluster::start_with(3, &options).await?;
+    let leader = cluster.wait_leader().await?;
+    let term = cluster.status(leader).await?.term;
+    (0..3).try_for_each(|node| cluster.node_mut(node).pause())?;
+    tokio::time::sleep(Duration::from_millis(2_500)).await;
+    (0..3).try_for_each(|node| cluster.node_mut(node).resume())?;
+    serves(&cluster, leader, "after the stall").await?;
+    ensure!(cluster.status(leader).await?.term == term, "there was an election");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_draining_node_is_live_and_not_ready_until_it_exits() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
     let result = drain(&mut cluster).await;

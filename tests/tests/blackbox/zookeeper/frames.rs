@@ -17,6 +17,8 @@ const AT_ONCE: Duration = Duration::from_secs(5);
 
 #[tokio::test]
 async fn requests_work_up_to_each_limit() -> Result<()> {
+    // Three nodes apply the largest requests at the same time.
+    let _cpu = holdfast_tests::harness::cpu::half().await;
     let cluster = Cluster::start_with(3, &super::largest_requests()).await?;
     let servers = cluster.wait_zookeeper().await?;
     let mut client = connect(servers[(cluster.wait_leader().await? + 1) % 3]).await?;
