@@ -1,6 +1,7 @@
 package holdfast
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -8,10 +9,15 @@ import (
 	"net/http"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
-const reportPeriod = 10 * time.Second
+const (
+	reportPeriod = 10 * time.Second
+	// leaveTime is for a last report during a rollout, where its loss counts as a death. It outlasts an election.
+	leaveTime = 5 * time.Second
+)
 
 // report tells the cluster what a consumer has received and applied.
 type report struct {
@@ -30,19 +36,38 @@ type report struct {
 	WaitMs   int64             `json:"wait_ms"`
 }
 
+func (r report) isInEffect() bool { return r.Received != 0 && r.Applied == r.Received && !r.Failed }
+
+// assignment is the response to a report.
+type assignment struct {
+	Revision    uint64
+	Release     *layers
+	Provisional bool
+}
+
 // follower receives config and sends reports. Both run in the background, so a busy consumer is still listed.
 type follower struct {
 	*Client
-	newest   chan *Snapshot
-	failures chan error
+	options   LiveOptions
+	source    string // identifies the config in the cache
+	newest    chan *Snapshot
+	failures  chan error
+	probation atomic.Pointer[probation] // exists while the assigned release is provisional
 
 	mutex   sync.Mutex
 	report  report
 	outdate context.CancelFunc
+
+	saving    sync.Mutex
+	unsaved   *Snapshot
+	confirmed uint64 // the revision of the last assigned release that was not provisional
 }
 
-func (c *Client) follow(ctx context.Context, first report) *follower {
-	f := &follower{Client: c, newest: make(chan *Snapshot, 1), failures: make(chan error, 1), report: first, outdate: func() {}}
+func (c *Client) follow(ctx context.Context, first report, options LiveOptions) *follower {
+	f := &follower{
+		Client: c, options: options, source: fmt.Sprintf("%s %q %t", c.namespace, first.Prefixes, first.Released),
+		newest: make(chan *Snapshot, 1), failures: make(chan error, 1), report: first, outdate: func() {},
+	}
 	receive := f.followReleases
 	if !first.Released {
 		receive = f.followKeys
@@ -87,38 +112,102 @@ func (f *follower) latest(ctx context.Context) (report, context.Context) {
 	return f.report, ctx
 }
 
-func (f *follower) send(ctx context.Context, r report, wait time.Duration) (*response, error) {
+func (f *follower) send(ctx context.Context, r report, wait time.Duration) (assigned assignment, err error) {
 	r.WaitMs = wait.Milliseconds()
 	body, _ := json.Marshal(r) // plain data, which cannot fail
-	return f.call(ctx, request{
+	call := request{
 		method: http.MethodPost, path: f.path("consumers"), header: jsonHeader(), body: body,
 		timeout: f.timeout + wait, attemptTimeout: f.attemptTimeout + wait,
+	}
+	if r.Leaving { // it has no time to wait for a frozen node
+		call.hedge = f.hedgeAfter(overdueAfter)
+	}
+	reply, err := f.call(ctx, call)
+	if err == nil {
+		err = reply.decode(&assigned)
+	}
+	if err == nil && !assigned.Provisional {
+		f.saveIfGood(func() { f.confirmed = assigned.Revision })
+	}
+	return assigned, err
+}
+
+// saveIfGood makes the applied config the last good copy; a release only when its rollout has ended.
+func (f *follower) saveIfGood(change func()) {
+	f.saving.Lock()
+	defer f.saving.Unlock()
+	change()
+	if f.unsaved == nil || f.options.CacheFile == "" || f.options.Released && f.unsaved.Revision != f.confirmed {
+		return
+	}
+	if err := f.unsaved.save(f.options.CacheFile, f.source); err != nil {
+		f.note(err, false)
+	}
+	f.unsaved = nil
+}
+
+func (f *follower) note(err error, isFailure bool) report {
+	return f.update(false, func(r *report) {
+		r.Error = fmt.Sprintf("%.250s", err)
+		r.Failed = r.Failed || isFailure
 	})
 }
 
+// check changes a report so that it says that a provisional release runs only if a health check has just passed.
+func (f *follower) check(ctx context.Context, r report) report {
+	p := f.probation.Load()
+	if p == nil || f.options.Health == nil || !r.isInEffect() {
+		return r
+	}
+	if err := p.check(ctx, f.options.Health); err != nil && ctx.Err() == nil {
+		f.warn("the health check failed", "error", err)
+		r = f.note(err, p.failures >= max(1, cmp.Or(f.options.HealthFailures, healthFailuresDefault)))
+		if !r.Failed {
+			r.Applied = 0
+		}
+	}
+	return r
+}
+
 func (f *follower) leave() {
-	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+	timeout := time.Second
+	if f.probation.Load() != nil {
+		timeout = leaveTime
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	// After an error, the cluster forgets the consumer later.
 	_, _ = f.send(ctx, f.update(false, func(r *report) { r.Leaving = !r.Failed }), 0)
 }
 
 func (f *follower) deliver(received layers) {
-	f.update(false, func(r *report) { r.Received, r.Failed = received.Revision, false })
+	f.update(false, func(r *report) {
+		if r.Released && r.Received != 0 && r.Applied == received.Revision {
+			r.Applied = 0 // the program may be stuck in the release that came in between
+		}
+		r.Received = received.Revision
+		r.Failed = false
+	})
 	replace(f.newest, received.merge())
+}
+
+func (f *follower) period() time.Duration {
+	if f.probation.Load() != nil && (f.options.Health != nil || f.options.CacheFile != "") {
+		return healthPeriod
+	}
+	return reportPeriod
 }
 
 // followReleases sends reports that each wait for another release.
 func (f *follower) followReleases(ctx context.Context, prefixes []string) error {
-	for wait := time.Duration(0); ctx.Err() == nil; wait = reportPeriod {
-		var assigned struct {
-			Revision uint64
-			Release  *layers
-		}
+	for wait := time.Duration(0); ctx.Err() == nil; wait = f.period() {
 		r, current := f.latest(ctx)
-		reply, err := f.send(current, r, wait)
-		if err == nil {
-			err = reply.decode(&assigned)
+		assigned, err := f.send(current, f.check(ctx, r), wait)
+		if err == nil && !assigned.Provisional {
+			f.probation.Store(nil)
+		} else if err == nil && (f.probation.Load() == nil || assigned.Release != nil) {
+			f.probation.Store(&probation{})
+			f.check(ctx, r) // this shows whether the program was well before the release
 		}
 		switch {
 		case current.Err() != nil:

@@ -24,6 +24,11 @@ type LiveOptions struct {
 	Released bool
 	// OnChange gets each config, also the first, before it takes effect. An error rejects it, and aborts its rollout.
 	OnChange func(*Snapshot) error
+	// Health judges the running program once a second while a rollout tests its release. It has 5 s, and each failure starts the
+	// pause again.
+	Health func(context.Context) error
+	// HealthFailures is the number of failed checks, after the first that passed, that withdraw the release. The default is 5.
+	HealthFailures int
 	// CacheFile keeps the last good config, which is used if the cluster does not respond within 2 s.
 	CacheFile string
 	// Name is shown in `config release status`. The default has the host and the program.
@@ -40,7 +45,6 @@ type LiveOptions struct {
 type LiveConfig struct {
 	follower *follower
 	options  LiveOptions
-	source   string // identifies the config in the cache
 	current  atomic.Pointer[Snapshot]
 	close    func()
 }
@@ -56,10 +60,10 @@ func (c *Client) Live(ctx context.Context, prefixes []string, options LiveOption
 		}
 	}
 	following, stop := context.WithCancel(c.open)
-	l := &LiveConfig{options: options, source: fmt.Sprintf("%s %q %t", c.namespace, prefixes, options.Released)}
+	l := &LiveConfig{options: options}
 	l.follower = c.follow(following, report{
 		ID: randomID(), Name: cmp.Or(options.Name, clientName()), Labels: maps.Clone(options.Labels), Prefixes: prefixes, Released: options.Released,
-	})
+	}, options)
 	l.close = sync.OnceFunc(func() { stop(); l.follower.leave() })
 	c.atClose(following, l.close)
 	if err := l.applyFirst(ctx); err != nil {
@@ -84,12 +88,18 @@ func (c *Client) Live(ctx context.Context, prefixes []string, options LiveOption
 // Current returns the config in effect, without a request. Read values that belong together from one snapshot.
 func (l *LiveConfig) Current() *Snapshot { return l.current.Load() }
 
-// Close stops following. The last config can still be read.
-func (l *LiveConfig) Close() { l.close() }
+// Close stops following. The last config can still be read. Call it, or [Client.Close], also after SIGTERM: during a rollout, an
+// exit without it counts as a death.
+func (l *LiveConfig) Close() {
+	if isPanicking() && l.follower.probation.Load() != nil {
+		l.follower.note(errors.New("the program panicked"), true)
+	}
+	l.close()
+}
 
 func (l *LiveConfig) applyFirst(ctx context.Context) error {
 	var late <-chan time.Time
-	cached := loadSnapshot(l.options.CacheFile, l.source)
+	cached := loadSnapshot(l.options.CacheFile, l.follower.source)
 	if cached != nil {
 		late = time.After(cacheDelay)
 	}
@@ -121,20 +131,17 @@ func (l *LiveConfig) apply(config *Snapshot) (err error) {
 	} else if l.options.OnChange != nil {
 		err = l.options.OnChange(config)
 	}
-	reported := err
 	if err == nil {
-		if l.current.Store(config); l.options.CacheFile != "" {
-			reported = config.save(l.options.CacheFile, l.source)
-		}
+		l.current.Store(config)
+		l.follower.saveIfGood(func() { l.follower.unsaved = config })
 	}
 	l.follower.update(true, func(r *report) {
 		if r.Received == config.Revision {
 			r.Failed = err != nil
 		}
-		if reported != nil {
-			r.Error = fmt.Sprintf("%.250s", reported)
-		}
-		if err == nil {
+		if err != nil {
+			r.Error = fmt.Sprintf("%.250s", err)
+		} else {
 			r.Applied, r.Keys = config.Revision, 0
 			for _, count := range config.counts {
 				r.Keys += count

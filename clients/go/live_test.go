@@ -1,10 +1,12 @@
 package holdfast
 
 import (
+	"context"
 	"net/http"
 	"path/filepath"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 )
@@ -34,7 +36,7 @@ func TestARejectedReleaseIsWithdrawnAndTheCopyStaysGood(t *testing.T) {
 	release := func(port string) string {
 		must(client.Put(ctx, "app/port", []byte(port)))
 		must(client.call(ctx, write(http.MethodPost, client.path("releases"), []byte(`{"prefixes":["app/"]}`), nil)))
-		must(client.call(ctx, write(http.MethodPost, client.path("rollout"), []byte(`{"prefix":"app/"}`), nil)))
+		must(client.call(ctx, write(http.MethodPost, client.path("rollout"), []byte(`{"prefix":"app/","pause_ms":0}`), nil)))
 		status := read(client.path("rollout"), nil)
 		status.query.Set("prefix", "app/")
 		for {
@@ -45,13 +47,31 @@ func TestARejectedReleaseIsWithdrawnAndTheCopyStaysGood(t *testing.T) {
 	}
 	prefixes, options := []string{"app/"}, LiveOptions{Released: true, CacheFile: filepath.Join(t.TempDir(), "copy")}
 	options.OnChange = func(config *Snapshot) error { return errorOf(strconv.Atoi(config.Text("port"))) }
+	var running atomic.Pointer[LiveConfig]
+	options.HealthFailures = 2
+	options.Health = func(context.Context) error {
+		return errorOf(strconv.ParseUint(running.Load().Current().Text("port"), 10, 16))
+	}
 	wantError(t, errorOf(client.Live(ctx, prefixes, options)), ErrNoConfig)
 	release("80")
 	config := must(client.Live(ctx, prefixes, options))
+	running.Store(config)
 	wantText(t, strings.Contains(release("eighty"), `"withdrawn":"v2"`), "true")
 	wantText(t, config.Current().Text("port"), "80")
+	release("82")
+	wantText(t, strings.Contains(release("-1"), "failed while it ran the release: unhealthy (2x)"), "true")
+	wantText(t, loadSnapshot(options.CacheFile, config.follower.source).Text("port") == "-1", "false")
 	release("81")
 	config.Close()
 	down := connect(t, Config{Endpoints: []string{serve(t, dropConnection)}, Namespace: client.namespace, Timeout: 100 * time.Millisecond})
 	wantText(t, must(down.Live(ctx, prefixes, options)).Current().Text("port"), "81")
+}
+
+func TestADeferredCloseKnowsOfAPanic(t *testing.T) {
+	wantText(t, isPanicking(), "false")
+	defer func() {
+		wantText(t, isPanicking(), "true")
+		wantText(t, recover(), "crash")
+	}()
+	panic("crash")
 }

@@ -1,6 +1,8 @@
 """The live config on a real node."""
 
 import asyncio
+import subprocess
+import sys
 
 import pytest
 from fake import DROP
@@ -31,7 +33,7 @@ def test_a_rejected_release_is_withdrawn_and_the_copy_stays_good(client, http, c
     def release(port):
         client.put("live/port", port)
         http.post("/namespaces/default/releases", json={"prefixes": ["live/"]}).raise_for_status()
-        http.post("/namespaces/default/rollout", json={"prefix": "live/"}).raise_for_status()
+        http.post("/namespaces/default/rollout", json={"prefix": "live/", "pause_ms": 0}).raise_for_status()
         eventually(lambda: not status(http, "live/").get("rollout"))
 
     options = {"released": True, "cache": tmp_path / "copy", "on_change": lambda new: int(new["port"])}
@@ -53,3 +55,59 @@ def test_an_async_callback_gets_each_config(node):
             return [await seen.get(), await seen.get(), config.get("a")]
 
     assert asyncio.run(asyncio.wait_for(follow(), TIMEOUT)) == [{}, {"a": "1"}, "1"]
+
+
+def roll_out(client, http, prefix, value):
+    client.put(prefix + "mode", value)
+    http.post("/namespaces/default/releases", json={"prefixes": [prefix]}).raise_for_status()
+    http.post("/namespaces/default/rollout", json={"prefix": prefix, "pause_ms": 600_000}).raise_for_status()
+
+
+def test_a_release_that_makes_the_program_unhealthy_is_withdrawn_and_never_saved(client, http, tmp_path):
+    def health():
+        copies.append((tmp_path / "copy").read_text())
+        return config["mode"] == "good"
+
+    copies = []
+    roll_out(client, http, "ill/", "good")
+    with client.config("ill/", released=True, cache=tmp_path / "copy", health=health, health_failures=2) as config:
+        roll_out(client, http, "ill/", "fatal")
+        eventually(lambda: "unhealthy (2x)" in status(http, "ill/").get("withdrawn_because", ""))
+        eventually(lambda: config["mode"] == "good")
+    assert copies == [copies[0]] * 3
+
+
+@pytest.mark.parametrize(
+    ("name", "end", "code", "has_left"),
+    [
+        ("exit", "pass", 0, True),
+        ("term", "import signal, sys; signal.signal(15, lambda *_: sys.exit()); os.kill(os.getpid(), 15)", 0, True),
+        ("crash", "1 / 0", 1, False),
+        ("failure", "import sys; sys.exit(3)", 3, False),
+        ("fork", "import multiprocessing as m; m.context.ForkProcess(None, config.get, args='a').start()", 0, True),
+    ],
+)
+def test_only_a_program_that_stops_in_order_says_so(client, http, node, name, end, code, has_left):
+    roll_out(client, http, f"{name}/", "good")
+    program = f"import holdfast, os; config = holdfast.Client({node!r}).config({name!r}, released=True); {end}"
+    assert subprocess.run([sys.executable, "-c", program], check=False, timeout=TIMEOUT).returncode == code
+    assert (status(http, f"{name}/")["consumers"] == []) == has_left
+
+
+@pytest.mark.parametrize("closed", ["config", "client"])
+def test_a_close_during_an_exception_withdraws_the_release(client, http, connect, node, closed):
+    roll_out(client, http, f"{closed}/", "good")
+    own = connect(node)
+    config = own.config(closed, released=True)
+    roll_out(client, http, f"{closed}/", "fatal")
+    eventually(lambda: config["mode"] == "fatal")
+    with pytest.raises(KeyError), {"config": config, "client": own}[closed]:
+        config["missing"]
+    eventually(lambda: "KeyError" in status(http, f"{closed}/").get("withdrawn_because", ""))
+
+
+def test_an_exit_in_the_callback_rejects_the_release(client, http):
+    roll_out(client, http, "exits/", "good")
+    with client.config("exits/", released=True, on_change=lambda new: new["mode"] == "good" or sys.exit(1)):
+        roll_out(client, http, "exits/", "fatal")
+        eventually(lambda: "SystemExit" in status(http, "exits/").get("withdrawn_because", ""))

@@ -11,6 +11,7 @@ from typing import Any, TypedDict
 from . import _snapshot
 from ._compat import timeout
 from ._errors import ClosedError, ConfigError, HoldfastError, ProblemError, decoding
+from ._health import Probation
 from ._pool import cancel
 from ._settings import client_name
 from ._snapshot import ConfigSnapshot
@@ -23,6 +24,10 @@ from ._wire import Call, integer
 _REPORT_PERIOD = 10
 _PAUSE = 1.0
 """The pause after an error, and the time that a last report may take."""
+_LEAVE_TIME = 5.0
+"""The time for a last report during a rollout, where its loss counts as a death. It outlasts an election."""
+_HEALTH_PERIOD = 1
+_HEALTH_FAILURES_DEFAULT = 5
 _CACHE_DELAY = 2.0
 
 
@@ -33,6 +38,13 @@ class ConfigOptions(TypedDict, total=False):
     """Follows the releases of the last prefix instead of the keys."""
     on_change: Callable[[ConfigSnapshot], object]
     """Gets each config, also the first, before it takes effect. An exception rejects it, and aborts its rollout."""
+    health: Callable[[], object]
+    """Judges the running program once a second while a rollout tests its release.
+
+    It fails by an exception, by a false result other than None, or after 5 s. Each failure starts the pause again.
+    """
+    health_failures: int
+    """The failed health checks, after the first that passed, that withdraw the release. The default is 5."""
     cache: str | os.PathLike[str]
     """A file for the last good config, which is used if the cluster does not respond within 2 s."""
     name: str
@@ -47,25 +59,31 @@ class Follower:
     def __init__(self, transport: Transport, prefixes: Sequence[str], options: ConfigOptions) -> None:
         if unknown := options.keys() - ConfigOptions.__optional_keys__:
             raise TypeError(f"unexpected keyword arguments {sorted(unknown)}")
-        self._transport, self._options, self._is_released = transport, options, options.get("released", False)
+        self._transport, self._options, self.is_released = transport, options, options.get("released", False)
         self._prefixes = [prefix and prefix.removesuffix("/") + "/" for prefix in prefixes] or [""]
-        self._source = f"{transport.settings.namespace} {self._prefixes} {self._is_released}"
+        self._source = f"{transport.settings.namespace} {self._prefixes} {self.is_released}"
         self._report: dict[str, Any] = {
-            "id": secrets.token_hex(16), "sequence": 0, "prefixes": self._prefixes, "released": self._is_released,
+            "id": secrets.token_hex(16), "sequence": 0, "prefixes": self._prefixes, "released": self.is_released,
             "name": options.get("name") or client_name(), "labels": dict(options.get("labels", {})),
-            "received": 0, "failed": False,
+            "received": 0, "applied": 0, "failed": False,
         }  # fmt: skip
         self._newest: ConfigSnapshot | None = None
         self._error: HoldfastError | None = None
         self._arrived, self._updated = asyncio.Event(), asyncio.Event()
         self._tasks: list[asyncio.Task[None]] = []
         self._is_closed = False
+        self._probation: Probation | None = None
+        """Exists while the assigned release is provisional."""
+        self._confirmed = 0
+        """The revision of the assigned release, unless that is provisional."""
+        self._unsaved: ConfigSnapshot | None = None
+        self._saving = asyncio.Lock()
 
     async def start(self, fallback: ConfigSnapshot | None = None) -> list[ConfigSnapshot]:
         """Returns the configs to start with, the best first."""
         pool = self._transport.pool
         pool.on_close[self] = self.close
-        self._tasks = [pool.spawn(self._receive()), *([] if self._is_released else [pool.spawn(self._report_keys())])]
+        self._tasks = [pool.spawn(self._receive()), *([] if self.is_released else [pool.spawn(self._report_keys())])]
         if fallback is None and (cache := self._options.get("cache")):
             fallback = await asyncio.to_thread(_snapshot.load, Path(cache), self._source)
         if fallback is None:
@@ -97,35 +115,72 @@ class Follower:
         if error:
             log.warning("rejected the config of revision %d: %r", config.revision, error)
             return self._fail(config, error)
-        if cache := self._options.get("cache"):
-            try:
-                await asyncio.to_thread(_snapshot.save, Path(cache), self._source, config)
-            except OSError as cause:
-                log.warning("cannot save the last good config: %s", cause)
-                self._update(error=f"cannot save the last good copy: {cause.strerror}")
+        self._unsaved = config
+        await self._save_if_good()
         failed = self._report["failed"] and self._report["received"] != config.revision
         return self._update(
             applied=config.revision, keys=sum(map(config._counts.__getitem__, config.prefixes)), failed=failed
         )
 
-    async def close(self) -> None:
+    async def close(self, crash: BaseException | None = None) -> None:
         self._is_closed = True
         self._arrived.set()
         if self._transport.pool.on_close.pop(self, None):
             await cancel(*self._tasks)
+            crash = crash or self._transport.crash
+            if crash and self._probation:
+                self._note(f"ended with {crash!r}", is_failure=True)
             self._update(leaving=not self._report["failed"])
             with suppress(HoldfastError):
-                await self._send(deadline=_PAUSE)
+                await self._confirm(await self._send(self._report, deadline=_LEAVE_TIME if self._probation else _PAUSE))
+
+    async def _confirm(self, assigned: Any) -> None:
+        with decoding():
+            self._confirmed = 0 if assigned.get("provisional") else integer(assigned["revision"])
+        await self._save_if_good()
+
+    async def _save_if_good(self) -> None:
+        """A release becomes the last good copy only when its rollout has ended."""
+        async with self._saving:
+            config = self._unsaved
+            cache = self._options.get("cache")
+            if config is None or not cache or (self.is_released and config.revision != self._confirmed):
+                return
+            try:
+                await asyncio.to_thread(_snapshot.save, Path(cache), self._source, config)
+            except OSError as cause:
+                log.warning("cannot save the last good config: %s", cause)
+                self._update(error=f"cannot save the last good copy: {cause.strerror}")
+            if self._unsaved is config:
+                self._unsaved = None
+
+    def _is_in_effect(self) -> bool:
+        return bool(self._report["applied"] == self._report["received"] != 0 and not self._report["failed"])
+
+    async def _checked_report(self) -> dict[str, Any]:
+        """Returns the report. It says that a provisional release runs only if a health check has just passed."""
+        health = self._options.get("health")
+        if health and self._probation and self._is_in_effect() and (error := await self._probation.check(health)):
+            log.warning("%s", error)
+            limit = max(1, self._options.get("health_failures", _HEALTH_FAILURES_DEFAULT))
+            self._note(error, is_failure=limit <= self._probation.failures)
+            if self._is_in_effect():
+                return self._report | {"applied": 0}
+        return self._report
 
     def _update(self, **fields: object) -> None:
         self._report = self._report | fields | {"sequence": self._report["sequence"] + 1}
         self._updated.set()
 
     def _fail(self, config: ConfigSnapshot, error: Exception) -> None:
-        text = f"{type(error).__name__}: {error}"[:250].encode(errors="replace").decode()
-        self._update(failed=self._report["failed"] or self._report["received"] == config.revision, error=text)
+        self._note(f"{type(error).__name__}: {error}", is_failure=self._report["received"] == config.revision)
+
+    def _note(self, error: str, *, is_failure: bool) -> None:
+        self._update(failed=self._report["failed"] or is_failure, error=error[:250].encode(errors="replace").decode())
 
     def _deliver(self, config: ConfigSnapshot) -> None:
+        if self.is_released and self._report["received"] and self._report["applied"] == config.revision:
+            self._update(applied=0)  # The program may be stuck in the release that came in between.
         self._update(received=config.revision, failed=False)
         empty = [prefix for prefix, count in config._counts.items() if not count]
         if empty and not self._options.get("allow_empty"):
@@ -135,8 +190,10 @@ class Follower:
             self._newest, self._error = config, None
         self._arrived.set()
 
-    async def _send(self, wait: int = 0, deadline: float | None = None) -> Any:
-        call = Call("POST", self._transport.path("consumers"), body=self._report, wait=wait, deadline=deadline)
+    async def _send(self, report: dict[str, Any], wait: int = 0, deadline: float | None = None) -> Any:
+        call = Call("POST", self._transport.path("consumers"), body=report, wait=wait, deadline=deadline)
+        if report.get("leaving"):
+            call.hedge = _PAUSE  # It has no time to wait for a frozen node.
         reply = await self._transport.send(call)
         with decoding():
             return reply.json()
@@ -149,7 +206,7 @@ class Follower:
     async def _receive(self) -> None:
         while True:
             try:
-                await (self._follow_releases() if self._is_released else self._follow_keys())
+                await (self._follow_releases() if self.is_released else self._follow_keys())
             except HoldfastError as error:
                 self._error = error
                 self._arrived.set()
@@ -159,9 +216,10 @@ class Follower:
         """Each report waits for another release, unless it is outdated first."""
         spawn, wait = self._transport.pool.spawn, 0
         while True:
+            report = await self._checked_report()
             self._updated.clear()
             sent, outdated = (
-                spawn(self._send(wait, wait + self._transport.settings.deadline)),
+                spawn(self._send(report, wait, wait + self._transport.settings.deadline)),
                 spawn(self._updated.wait()),
             )
             try:
@@ -170,7 +228,15 @@ class Follower:
                 await cancel(sent, outdated)
             if sent.cancelled():
                 continue
-            assigned, wait = sent.result(), _REPORT_PERIOD
+            assigned = sent.result()
+            await self._confirm(assigned)
+            if not assigned.get("provisional"):
+                self._probation = None
+            elif not self._probation or assigned.get("release"):
+                self._probation = Probation()
+                await self._checked_report()  # This shows whether the program was well before the release.
+            is_watchful = self._probation and (self._options.get("health") or self._options.get("cache"))
+            wait = _HEALTH_PERIOD if is_watchful else _REPORT_PERIOD
             with decoding():
                 if release := assigned.get("release"):
                     items = map(Item.from_json, release["items"])
@@ -199,5 +265,5 @@ class Follower:
             await asyncio.sleep(0.05)
             self._updated.clear()
             with suppress(HoldfastError):
-                await self._send()
+                await self._send(self._report)
             await self._until_updated(_REPORT_PERIOD)

@@ -10,6 +10,7 @@ from typing import Any, TypeVar, overload
 
 from ._compat import Self
 from ._errors import ClosedError, ConfigError, HoldfastError, InvalidRequestError
+from ._exit import ON_EXIT, crash, watch_exit, watch_forked_exit
 from ._follower import ConfigOptions, Follower
 from ._snapshot import ConfigSnapshot
 from ._transport import Transport, log
@@ -79,7 +80,7 @@ class AsyncLiveConfig(_Live):
 
     async def close(self) -> None:
         """Stops following. The last config can still be read."""
-        await self._follower.close()
+        await self._follower.close(crash())
 
 
 class LiveConfig(_Live):
@@ -94,6 +95,9 @@ class LiveConfig(_Live):
         except BaseException:
             self.close()
             raise
+        if self._follower.is_released:
+            ON_EXIT[self] = self.close
+            watch_exit()
         threading.Thread(target=self._follow, name="holdfast-config", daemon=True).start()
         return self
 
@@ -104,6 +108,7 @@ class LiveConfig(_Live):
             follower = self._new_follower()
             if self._followers.setdefault(os.getpid(), follower) is follower:
                 self._follower = follower
+                watch_forked_exit()
                 with suppress(HoldfastError):
                     self._apply_first(self._current)
                 threading.Thread(target=self._follow, name="holdfast-config", daemon=True).start()
@@ -127,8 +132,13 @@ class LiveConfig(_Live):
     def _follow(self) -> None:
         while True:
             try:
-                self._apply(self._run(self._follower.next))
+                config = self._run(self._follower.next)
+                try:
+                    self._apply(config)
+                except SystemExit as error:  # It would end only this thread, and without a word.
+                    self._run(partial(self._follower.settle, config, ConfigError(f"on_change raised {error!r}")))
             except ClosedError:
+                ON_EXIT.pop(self, None)
                 return
             except HoldfastError as error:
                 log.warning("keeping the current config: %s", error)
@@ -136,9 +146,10 @@ class LiveConfig(_Live):
     def close(self) -> None:
         """Stops following. The last config can still be read."""
         self._is_closed = True
+        ON_EXIT.pop(self, None)
         if follower := self._followers.get(os.getpid()):
             with suppress(ClosedError):
-                self._run(follower.close)
+                self._run(partial(follower.close, crash()))
 
     def __enter__(self) -> Self:
         return self

@@ -14,6 +14,7 @@ from typing import Any, TypeVar
 from . import _threads
 from ._async import AsyncClient
 from ._errors import ClosedError
+from ._exit import crash
 from ._pool import cancel
 
 T = TypeVar("T")
@@ -169,6 +170,7 @@ class Runner:
         return tasks.pop().result()
 
     def close(self, *, keep_sessions: bool) -> None:
+        self._client._transport.crash = crash()
         try:
             if os.getpid() in self._loops:
                 self.run(partial(self._client.close, keep_sessions=keep_sessions))
