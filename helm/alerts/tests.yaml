@@ -226,3 +226,12 @@ tests:
       - expr: ALERTS{alertname="HoldfastOperatorAway"}
         eval_time: 30m
         exp_samples: [{value: 1, labels: 'ALERTS{alertname="HoldfastOperatorAway",alertstate="firing",severity="warning"}'}]
+  - interval: 1m
+    input_series:
+      - {series: 'holdfast_rollouts_withdrawn_total{namespace="a",job="x",pod="x-0",cause="death"}', values: '0x9 1x29'}
+      - {series: 'holdfast_rollouts_withdrawn_total{namespace="a",job="x",pod="x-0",cause="failure"}', values: '3x39'}
+    alert_rule_test: [{alertname: HoldfastReleaseWithdrawn, eval_time: 9m}, {alertname: HoldfastReleaseWithdrawn, eval_time: 26m}]
+    promql_expr_test:
+      - expr: ALERTS{alertname="HoldfastReleaseWithdrawn"}
+        eval_time: 10m
+        exp_samples: [{value: 1, labels: 'ALERTS{alertname="HoldfastReleaseWithdrawn",alertstate="firing",severity="warning",namespace="a",job="x",cause="death"}'}]

@@ -80,7 +80,8 @@ class Cluster:
         return "".join(texts)
 
 
-ENFORCED, OPEN = Cluster(SETUP["enforced"]), Cluster(SETUP["open"])
+ENFORCED = Cluster(SETUP["enforced"])
+OPEN = Cluster(SETUP["open"]) if "open" in SETUP else None
 
 
 class BrowserTest(unittest.TestCase):

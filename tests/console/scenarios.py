@@ -364,7 +364,7 @@ class Console(BrowserTest):
         self.shows("tbody", "v2: step 1")
         self.assert_accessible()
         self.follow("web/")
-        expect(self.page.locator("#consumers .badge")).to_have_text(["pending", "up to date"])
+        expect(self.page.locator("#consumers .badge")).to_have_text(["pending", "not reached"])
         self.assertEqual(self.page.locator("main").text_content().count(MARKUP), 3)
         self.assert_accessible("light")
         self.press("Abort")

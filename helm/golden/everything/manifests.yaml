@@ -904,6 +904,17 @@ spec:
       expr: increase(holdfast_audit_lines_dropped_total[10m]) > 0
       labels:
         severity: warning
+    - alert: HoldfastReleaseWithdrawn
+      annotations:
+        description: Its consumers return to the current release. The leader's log names
+          the prefix, and `holdfast config release history` has the reason.
+        runbook_url: https://docs.example.com/holdfast/runbooks.md#holdfastreleasewithdrawn
+        summary: '{{ $labels.namespace }}/{{ $labels.job }} has withdrawn a config release
+          because of a {{ $labels.cause }}.'
+      expr: sum by (namespace, job, cause) (increase(holdfast_rollouts_withdrawn_total[15m]))
+        > 0
+      labels:
+        severity: warning
     - alert: HoldfastMemberDown
       annotations:
         description: The member is down or unreachable. `kubectl holdfast status` shows

@@ -50,6 +50,13 @@ groups:
         annotations:
           summary: "{{ $labels.namespace }}/{{ $labels.pod }} has dropped audit lines."
           description: "The audit log is written faster than it is collected, and is incomplete. Check the log pipeline of the Kubernetes node."
+      - alert: HoldfastReleaseWithdrawn
+        expr: sum by (namespace, job, cause) (increase(holdfast_rollouts_withdrawn_total[15m])) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.namespace }}/{{ $labels.job }} has withdrawn a config release because of a {{ $labels.cause }}."
+          description: "Its consumers return to the current release. The leader's log names the prefix, and `holdfast config release history` has the reason."
       - alert: HoldfastMemberDown
         # Applies to the jobs that have scraped a Holdfast node.
         expr: up == 0 and on (namespace, job) last_over_time(holdfast_build_info[1d])

@@ -101,9 +101,36 @@ pub struct RolloutRequest {
     /// For `start`: the steps before the last one, which reaches all consumers.
     #[serde(default)]
     pub steps: Vec<RolloutStep>,
-    /// For `start`: time between the end of a step and the next one. The default is one minute.
+    /// For `start`: time for which the consumers of each step must run the release. The default is one minute with `steps`, and
+    /// 5 s without.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pause_ms: Option<u64>,
+    /// For `start`: time after which a step that has not passed withdraws the release. It must exceed the pause, and needs cluster
+    /// level 5. The default is three pauses and ten minutes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub deadline_ms: Option<u64>,
+}
+
+/// The start or the end of a rollout, or a rollback.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub struct RolloutEvent {
+    /// Name of the release.
+    pub release: String,
+    /// `started`, `completed`, `promoted`, `withdrawn`, or `restored` for a rollback to this release.
+    pub event: String,
+    /// Time since the event.
+    pub age_ms: u64,
+    /// Subject that caused it. Absent for a decision of the leader.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub caller: Option<String>,
+    /// Name of that person at the identity provider.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub caller_name: Option<String>,
+    /// Reason for a withdrawal.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
 }
 
 /// A rollout in progress.
@@ -117,8 +144,11 @@ pub struct Rollout {
     pub steps: Vec<String>,
     /// Number of steps that have begun.
     pub begun: usize,
-    /// Time between the end of a step and the next one.
+    /// Time for which the consumers of each step must run the release.
     pub pause_ms: u64,
+    /// Time until the release is withdrawn, unless this step passes. Absent in a list.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub deadline_in_ms: Option<u64>,
     /// Human-readable description of what it waits for. Absent in a list.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub waiting_for: Option<String>,
@@ -149,6 +179,9 @@ pub struct ReleaseStatus {
     pub consumers: Vec<Consumer>,
     /// False while consumers may be missing, as in a list or shortly after a change of leader.
     pub complete: bool,
+    /// The last rollouts and rollbacks, the newest event first. It is kept from cluster level 5 on, and absent in a list.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub history: Vec<RolloutEvent>,
 }
 
 /// The prefixes of a namespace that have releases.
@@ -180,6 +213,9 @@ pub struct Consumer {
     pub failed: bool,
     /// Whether it has read the config only once, so that nothing waits for it.
     pub once: bool,
+    /// Whether it follows the keys instead of releases.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub follows_keys: bool,
     /// Its last error, which may be an earlier one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
@@ -212,7 +248,7 @@ pub struct ConsumerReport {
     /// Revision of the release or the keys that it received last, or 0.
     #[serde(default)]
     pub received: u64,
-    /// Revision that it has applied, or 0.
+    /// Revision that it has applied, or 0. It is also 0 after a health check that has failed.
     #[serde(default)]
     pub applied: u64,
     /// Without `released`: the number of keys under each prefix at that revision, added up.
@@ -221,16 +257,16 @@ pub struct ConsumerReport {
     /// Whether it could not apply `received`. That aborts a rollout of that release.
     #[serde(default)]
     pub failed: bool,
-    /// Its last error.
+    /// Its last error. Each new one starts the pause of a rollout again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
-    /// Whether it stops.
+    /// Whether it stops in order. One that has the release of a rollout and goes silent instead withdraws it.
     #[serde(default)]
     pub leaving: bool,
     /// Returns the release from the state of this node, which needs no quorum, and records nothing.
     #[serde(default)]
     pub stale: bool,
-    /// With `released`: how long to wait for another release than `received`.
+    /// With `released`: the longest wait for another release than `received`.
     #[serde(default)]
     pub wait_ms: u64,
 }
@@ -245,9 +281,56 @@ pub struct Assignment {
     /// The release with its keys, unless the consumer has received it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub release: Option<Release>,
+    /// Whether the release is still being rolled out. Until that ends, each report is evidence of health, and the release is no
+    /// last good copy.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub provisional: bool,
+}
+
+impl std::str::FromStr for RolloutStep {
+    type Err = String;
+
+    /// Parses a share such as `20%`, or labels such as `zone=a,canary=true`.
+    fn from_str(text: &str) -> Result<Self, String> {
+        let label = |pair: &str| {
+            let (key, value) = pair.split_once('=').filter(|(key, _)| !key.is_empty())?;
+            Some((key.to_owned(), value.to_owned()))
+        };
+        let percent = text.strip_suffix('%').and_then(|number| number.parse().ok());
+        let step = Self {
+            percent: percent.filter(|percent| (1..=100).contains(percent)),
+            labels: text.split(',').map(label).collect(),
+        };
+        if step == Self::default() {
+            return Err("expected a share from 1% to 100%, or labels such as canary=true".to_owned());
+        }
+        Ok(step)
+    }
 }
 
 impl ReleaseStatus {
+    /// Says how many consumers have arrived, for people.
+    #[must_use]
+    pub fn summary(&self) -> String {
+        let Some(Rollout { release, .. }) = &self.rollout else {
+            let done = self.consumers.iter().filter(|it| it.up_to_date).count();
+            return format!("{done} of {} up to date", self.consumers.len());
+        };
+        let done = self.consumers.iter().filter(|it| it.release.as_ref() == Some(release)).count();
+        format!("{done} of {} run {release}", self.consumers.iter().filter(|it| !it.follows_keys).count())
+    }
+
+    /// Returns the state of a consumer as words for people. Unlike [`Consumer::state`], it takes the rollout into account.
+    #[must_use]
+    pub fn state_of_consumer(&self, consumer: &Consumer) -> &'static str {
+        let is_on_current = consumer.up_to_date && !consumer.follows_keys && consumer.release == self.current;
+        if self.rollout.is_some() && is_on_current && !consumer.failed {
+            "not reached"
+        } else {
+            consumer.state()
+        }
+    }
+
     /// Returns the use of a release as a word for people, if it has one.
     #[must_use]
     pub fn state_of(&self, name: &str) -> Option<&'static str> {

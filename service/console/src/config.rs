@@ -3,9 +3,9 @@
 pub(crate) mod edit;
 pub(crate) mod history;
 pub(crate) mod prefix;
-mod secret;
+pub(crate) mod secret;
 mod tree;
-mod value;
+pub(crate) mod value;
 mod znode;
 
 use askama::Template;
@@ -22,12 +22,13 @@ use crate::context::{Context, PAGE_ROWS, WithContext};
 use crate::error::{ConsoleError, Result};
 use crate::format::{Link, pager, size, url};
 use crate::frame::Screen;
+use crate::rollouts::unreleased::Marks;
 
 /// Reads that one search makes, each of a bounded number of keys.
 const SEARCH_READS_MAX: usize = 5;
 
 /// Returns the URL of a key, or of a folder. The key of an etcd client can have the name of a folder.
-fn href(context: &Context, name: &str, is_folder: bool) -> String {
+pub(crate) fn href(context: &Context, name: &str, is_folder: bool) -> String {
     context.url("config", &[(if is_folder { "prefix" } else { "key" }, name)])
 }
 
@@ -48,7 +49,7 @@ fn last_segment(name: &str) -> &str {
 }
 
 /// Writes the bytes of a name that are not text, and its control characters, as `\xNN`.
-fn visible(name: &str) -> String {
+pub(crate) fn visible(name: &str) -> String {
     let shown = |c: char| match c {
         ConfigKey::ESCAPE => "\\x".to_owned(),
         _ if c.is_control() => format!("\\x{:02x}", u32::from(c)),
@@ -75,6 +76,7 @@ async fn browse(
 
 struct EntryRow {
     link: Link,
+    is_unreleased: bool,
     /// `None` if it is masked.
     value: Option<String>,
     /// Empty for a folder, as are the other fields.
@@ -95,7 +97,7 @@ struct FolderPanel {
     pager: Vec<Link>,
 }
 
-async fn folder(context: &Context, prefix: &str, search: &str) -> Result<FolderPanel> {
+async fn folder(context: &Context, prefix: &str, search: &str, marks: &Marks) -> Result<FolderPanel> {
     let (mut found, mut after, mut is_restricted) = (Vec::new(), context.get("after").to_owned(), false);
     for _ in 0..SEARCH_READS_MAX {
         let (cursor, limit) =
@@ -114,6 +116,7 @@ async fn folder(context: &Context, prefix: &str, search: &str) -> Result<FolderP
     }
     let masked = Masked::read(context).await?;
     let entries = found.iter().map(|(name, entry)| EntryRow {
+        is_unreleased: marks.cover(name, entry.is_none()),
         value: masked.reveal_href(context, name).is_none().then(|| {
             value::excerpt(entry.as_ref().and_then(|entry| entry.value.as_deref()).unwrap_or_default())
         }),
@@ -136,7 +139,7 @@ async fn folder(context: &Context, prefix: &str, search: &str) -> Result<FolderP
             ("", _) => visible(last_segment(prefix)),
             _ => format!("Keys that contain “{search}”"),
         },
-        related: [("History", "prefix-history"), ("Consumers", "rollout")]
+        related: [("History", "prefix-history"), ("Releases", "rollout")]
             .map(|(text, page)| Link::new(text, context.url(page, &[("prefix", prefix)]), false)),
         entries: entries.collect(),
         is_search: !search.is_empty(),
@@ -151,6 +154,7 @@ async fn folder(context: &Context, prefix: &str, search: &str) -> Result<FolderP
 #[template(path = "key.html")]
 struct KeyPanel {
     name: String,
+    is_unreleased: bool,
     /// `None` if the key is deleted.
     item: Option<ConfigItem>,
     size: String,
@@ -167,12 +171,13 @@ struct KeyPanel {
     pager: Vec<Link>,
 }
 
-async fn key_panel(context: &Context, key: &ConfigKey) -> Result<KeyPanel> {
+async fn key_panel(context: &Context, key: &ConfigKey, marks: &Marks) -> Result<KeyPanel> {
     let item = read_item(context, key, None).await?;
     let (versions, pager) = history::list(context, key, item.as_ref()).await?;
     let bytes = item.as_ref().map_or(&[][..], |item| &item.value[..]);
     let session = item.as_ref().and_then(|item| item.session.as_ref());
     Ok(KeyPanel {
+        is_unreleased: marks.cover(key.as_str(), false),
         znode: if key.has_prefix("/") { znode::fields(context, key).await? } else { Vec::new() },
         name: visible(last_segment(key.as_str())),
         size: size(bytes.len() as u64),
@@ -201,6 +206,7 @@ struct ConfigPage<'a> {
     /// Empty if the caller may not create a key here.
     new_href: String,
     panel: String,
+    marks: Marks,
 }
 
 pub(crate) async fn show(Extension(context): WithContext) -> Result<Screen> {
@@ -211,12 +217,13 @@ pub(crate) async fn show(Extension(context): WithContext) -> Result<Screen> {
         return Err(ConsoleError::invalid("No key is that long."));
     }
     let (tree, search_prefix) = tree::read(&context, name, key.is_some()).await?;
+    let marks = Marks::read(&context, name).await.unwrap_or_default();
     let (panel, directory) = match &key {
         Some(key) => {
-            let panel = Screen::new("", &key_panel(&context, key).await?);
+            let panel = Screen::new("", &key_panel(&context, key, &marks).await?);
             (panel, &name[..name.len() - last_segment(name).len()])
         }
-        None => (Screen::new("", &folder(&context, name, search).await?), name),
+        None => (Screen::new("", &folder(&context, name, search, &marks).await?), name),
     };
     let may_create = context.may(Need::prefix(&namespace, Verb::Write, Resource::Keys, directory)).await;
     let page = ConfigPage {
@@ -227,6 +234,7 @@ pub(crate) async fn show(Extension(context): WithContext) -> Result<Screen> {
         ancestors: ancestors(&context, name)?,
         new_href: if may_create { context.url("edit", &[("prefix", directory)]) } else { String::new() },
         panel: panel.html,
+        marks,
     };
     // A search reads too many keys to repeat it every second.
     Ok(Screen {

@@ -1,6 +1,6 @@
-//! The sign-in cookie: a bearer token and an expiry, encrypted under a key that is derived from the peer key.
+//! The cookies of a sign-in: a text and an expiry, encrypted under a key that is derived from the peer key.
 //!
-//! Every member can open it. The token is authenticated again for each request, so the cookie ends with the token.
+//! Every member can open them. A token is authenticated again for each request, so its cookie ends with it.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -15,59 +15,88 @@ use holdfast_node::service::Service;
 use holdfast_runtime::keys::{KeyRing, SecretKey};
 use sha2::Sha256;
 
-const NAME: &str = "__Host-holdfast-console";
 /// The longest time for which a sign-in lasts.
 const SIGN_IN_TIMEOUT: Duration = Duration::from_secs(28_800);
 /// The longest token whose cookie stays below the 4,096 bytes that browsers keep.
 pub(crate) const SIGN_IN_TOKEN_BYTES_MAX: usize = 2_900;
 const NONCE_BYTES: usize = 24;
 
-fn cipher(key: &SecretKey) -> XChaCha20Poly1305 {
-    let mac = Hmac::<Sha256>::new_from_slice(key.bytes()).expect("HMAC accepts a key of any length");
-    <XChaCha20Poly1305 as KeyInit>::new(&mac.chain_update(NAME).finalize().into_bytes())
+/// The time that a user has at the identity provider.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(900);
+
+pub(crate) struct Cookie {
+    name: &'static str,
+    lifetime: Duration,
+    same_site: &'static str,
 }
+
+/// Has the bearer token.
+pub(crate) const SIGN_IN: Cookie =
+    Cookie { name: "__Host-holdfast-console", lifetime: SIGN_IN_TIMEOUT, same_site: "Strict" };
+/// Has the secrets of a sign-in at an identity provider. The browser must send it on its way back from there.
+pub(crate) const ATTEMPT: Cookie =
+    Cookie { name: "__Host-holdfast-attempt", lifetime: ATTEMPT_TIMEOUT, same_site: "Lax" };
 
 fn unix_seconds(time: SystemTime) -> u64 {
     time.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
 }
 
-fn set_cookie(value: &str, seconds: u64) -> String {
-    format!("{NAME}={value}; Max-Age={seconds}; Path=/; Secure; HttpOnly; SameSite=Strict")
-}
+impl Cookie {
+    fn cipher(&self, key: &SecretKey) -> XChaCha20Poly1305 {
+        let mac = Hmac::<Sha256>::new_from_slice(key.bytes()).expect("HMAC accepts a key of any length");
+        <XChaCha20Poly1305 as KeyInit>::new(&mac.chain_update(self.name).finalize().into_bytes())
+    }
 
-/// Returns the `Set-Cookie` header that signs in.
-pub(crate) fn issue(keys: &KeyRing, token: &str, now: SystemTime) -> String {
-    let plain = [&unix_seconds(now + SIGN_IN_TIMEOUT).to_be_bytes()[..], token.as_bytes()].concat();
-    let nonce: [u8; NONCE_BYTES] = rand::random();
-    let sealed = cipher(keys.first()).encrypt(&XNonce::from(nonce), &plain[..]).expect("a token is short");
-    set_cookie(&URL_SAFE_NO_PAD.encode([&nonce[..], &sealed].concat()), SIGN_IN_TIMEOUT.as_secs())
-}
+    fn header(&self, value: &str, seconds: u64) -> String {
+        format!(
+            "{}={value}; Max-Age={seconds}; Path=/; Secure; HttpOnly; SameSite={}",
+            self.name, self.same_site
+        )
+    }
 
-/// Returns the `Set-Cookie` header that signs out.
-pub(crate) fn remove() -> String {
-    set_cookie("", 0)
+    /// Returns the `Set-Cookie` header that stores a text.
+    pub(crate) fn issue(&self, keys: &KeyRing, text: &str, now: SystemTime) -> String {
+        let plain = [&unix_seconds(now + self.lifetime).to_be_bytes()[..], text.as_bytes()].concat();
+        let nonce: [u8; NONCE_BYTES] = rand::random();
+        let sealed =
+            self.cipher(keys.first()).encrypt(&XNonce::from(nonce), &plain[..]).expect("a cookie is short");
+        self.header(&URL_SAFE_NO_PAD.encode([&nonce[..], &sealed].concat()), self.lifetime.as_secs())
+    }
+
+    /// Returns the `Set-Cookie` header that removes it.
+    pub(crate) fn remove(&self) -> String {
+        self.header("", 0)
+    }
+
+    pub(crate) fn read(&self, service: &Service, headers: &HeaderMap) -> Option<Vec<u8>> {
+        let keys = service.peer_keys()?;
+        headers
+            .get_all(COOKIE)
+            .iter()
+            .find_map(|cookies| self.open(&keys, cookies.as_bytes(), SystemTime::now()))
+    }
+
+    fn open(&self, keys: &KeyRing, cookies: &[u8], now: SystemTime) -> Option<Vec<u8>> {
+        let mut cookies = cookies.split(|byte| *byte == b';');
+        let value = cookies
+            .find_map(|cookie| cookie.trim_ascii().strip_prefix(self.name.as_bytes())?.strip_prefix(b"="))?;
+        let bytes = URL_SAFE_NO_PAD.decode(value).ok()?;
+        let (nonce, sealed) = bytes.split_first_chunk::<NONCE_BYTES>()?;
+        let plain =
+            keys.all().iter().find_map(|key| self.cipher(key).decrypt(&XNonce::from(*nonce), sealed).ok())?;
+        let (expiry, text) = plain.split_first_chunk()?;
+        (unix_seconds(now) < u64::from_be_bytes(*expiry)).then(|| text.to_vec())
+    }
 }
 
 /// Returns the bearer token in a request's cookie, unless the cookie is absent, expired or from another cluster.
 pub fn token(service: &Service, headers: &HeaderMap) -> Option<Vec<u8>> {
-    let keys = service.peer_keys()?;
-    headers.get_all(COOKIE).iter().find_map(|cookies| open(&keys, cookies.as_bytes(), SystemTime::now()))
-}
-
-fn open(keys: &KeyRing, cookies: &[u8], now: SystemTime) -> Option<Vec<u8>> {
-    let mut cookies = cookies.split(|byte| *byte == b';');
-    let value =
-        cookies.find_map(|cookie| cookie.trim_ascii().strip_prefix(NAME.as_bytes())?.strip_prefix(b"="))?;
-    let bytes = URL_SAFE_NO_PAD.decode(value).ok()?;
-    let (nonce, sealed) = bytes.split_first_chunk::<NONCE_BYTES>()?;
-    let plain = keys.all().iter().find_map(|key| cipher(key).decrypt(&XNonce::from(*nonce), sealed).ok())?;
-    let (expiry, token) = plain.split_first_chunk()?;
-    (unix_seconds(now) < u64::from_be_bytes(*expiry)).then(|| token.to_vec())
+    SIGN_IN.read(service, headers)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{KeyRing, SIGN_IN_TIMEOUT, SIGN_IN_TOKEN_BYTES_MAX, SystemTime, issue, open};
+    use super::{KeyRing, SIGN_IN, SIGN_IN_TIMEOUT, SIGN_IN_TOKEN_BYTES_MAX, SystemTime};
 
     fn keys(letters: &str) -> KeyRing {
         letters
@@ -81,12 +110,15 @@ mod tests {
     #[test]
     fn a_cookie_opens_under_any_current_peer_key_until_it_expires() {
         let (now, token) = (SystemTime::now(), "t".repeat(SIGN_IN_TOKEN_BYTES_MAX));
-        let cookie = issue(&keys("a"), &token, now);
+        let cookie = SIGN_IN.issue(&keys("a"), &token, now);
         assert!(cookie.len() < 4_096 && !cookie.contains("tttttttt"));
         let sent = format!("theme=dunkelgrün; {cookie}");
-        assert_eq!(open(&keys("ba"), sent.as_bytes(), now + SIGN_IN_TIMEOUT / 2), Some(token.into_bytes()));
-        assert_eq!(open(&keys("a"), sent.as_bytes(), now + SIGN_IN_TIMEOUT), None);
-        assert_eq!(open(&keys("b"), sent.as_bytes(), now), None);
-        assert_eq!(open(&keys("a"), cookie.replacen('=', "=AAAA", 1).as_bytes(), now), None);
+        assert_eq!(
+            SIGN_IN.open(&keys("ba"), sent.as_bytes(), now + SIGN_IN_TIMEOUT / 2),
+            Some(token.into_bytes())
+        );
+        assert_eq!(SIGN_IN.open(&keys("a"), sent.as_bytes(), now + SIGN_IN_TIMEOUT), None);
+        assert_eq!(SIGN_IN.open(&keys("b"), sent.as_bytes(), now), None);
+        assert_eq!(SIGN_IN.open(&keys("a"), cookie.replacen('=', "=AAAA", 1).as_bytes(), now), None);
     }
 }

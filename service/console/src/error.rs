@@ -119,6 +119,9 @@ impl From<Rejection> for ConsoleError {
             Rejection::RevisionMismatch { .. } => Self::conflict(
                 "The key changed at the same moment, so nothing was written. Submit again to see the change.",
             ),
+            Rejection::PrefixChanged { .. } => {
+                Self::conflict("A key changed at the same moment, so nothing was written.")
+            }
             Rejection::TokenMismatch { .. } => {
                 Self::conflict("The lock is no longer held with this token. Nothing was released.")
             }

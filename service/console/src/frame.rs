@@ -6,7 +6,7 @@ use askama::Template;
 use axum::Extension;
 use axum::body::Body;
 use axum::extract::{Request, State};
-use axum::http::header::{CONTENT_SECURITY_POLICY, REFERRER_POLICY, WWW_AUTHENTICATE};
+use axum::http::header::{CONTENT_LENGTH, CONTENT_SECURITY_POLICY, REFERRER_POLICY, WWW_AUTHENTICATE};
 use axum::http::{HeaderValue, StatusCode};
 use axum::middleware::Next;
 use axum::response::{Html, IntoResponse, Response};
@@ -28,7 +28,7 @@ const SECTIONS: [(&str, &str, &[&str]); 6] = [
         "config",
         &["edit", "version", "rollback", "delete", "prefix-history", "prefix-diff", "prefix-rollback"],
     ),
-    ("Releases", "releases", &["rollout"]),
+    ("Releases", "releases", &["rollout", "unreleased", "publish", "merged"]),
     ("Sessions", "sessions", &["session"]),
     ("Cluster", "cluster", &[]),
 ];
@@ -99,7 +99,10 @@ pub(crate) async fn render(
     let authenticated = context.caller.authenticated();
     let is_locked_out =
         authenticated.requester.is_enforced && authenticated.requester.actor == Actor::Anonymous;
-    let ready = if matches!(parts.uri.path(), "/console/sign-in" | "/console/sign-out") {
+    let ready = if matches!(
+        parts.uri.path(),
+        "/console/sign-in" | "/console/sign-out" | "/console/authorize" | "/console/callback"
+    ) {
         Ok(())
     } else if is_locked_out {
         Err(ConsoleError::unauthenticated("Your sign-in has ended. Sign in again in another tab, and retry."))
@@ -115,9 +118,11 @@ pub(crate) async fn render(
         };
         let Some(mut screen) = response.extensions_mut().remove::<Screen>() else { return response };
         if screen.status == StatusCode::UNAUTHORIZED && !context.is_post {
-            screen = sign_in::screen(&context, &context.page).with_status(screen.status);
+            screen = sign_in::screen(&context, &context.page, "").with_status(screen.status);
         }
-        page(&context, &screen, is_locked_out)
+        // That length is of the handler's empty body.
+        response.headers_mut().remove(CONTENT_LENGTH);
+        (std::mem::take(response.headers_mut()), page(&context, &screen, is_locked_out)).into_response()
     };
     offload(&permit, rendering).await.map_err(stopping)
 }
@@ -148,7 +153,9 @@ fn page(context: &Context, screen: &Screen, is_locked_out: bool) -> Response {
         user: match &context.caller.requester().actor {
             Actor::Anonymous => "",
             Actor::AdminToken => "admin",
-            Actor::Principal(principal) => principal.subject.as_str(),
+            Actor::Principal(principal) => {
+                context.caller.authenticated().name.as_deref().unwrap_or(principal.subject.as_str())
+            }
         },
         has_sign_in: context.has_sign_in() && !is_locked_out,
         is_stale: context.is_stale,

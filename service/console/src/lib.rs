@@ -17,6 +17,7 @@ mod frame;
 mod locks;
 mod offload;
 mod overview;
+mod provider;
 mod release;
 mod rollouts;
 mod sessions;
@@ -48,11 +49,16 @@ pub fn routes(service: Arc<Service>) -> Router {
         .route("/console/prefix-diff", get(config::prefix::diff))
         .route("/console/prefix-rollback", get(config::prefix::rollback).post(config::prefix::rollback))
         .route("/console/releases", get(rollouts::list))
-        .route("/console/rollout", get(rollouts::show).post(rollouts::abort))
+        .route("/console/rollout", get(rollouts::show).post(rollouts::end))
+        .route("/console/unreleased", get(rollouts::unreleased::show).post(rollouts::unreleased::submit))
+        .route("/console/publish", get(rollouts::publish::show).post(rollouts::publish::submit))
+        .route("/console/merged", get(rollouts::merged::show))
         .route("/console/sessions", get(sessions::list))
         .route("/console/session", get(sessions::show))
         .route("/console/cluster", get(cluster::show))
         .route("/console/sign-in", get(sign_in::show).post(sign_in::submit))
+        .route("/console/authorize", get(provider::authorize))
+        .route("/console/callback", get(provider::callback))
         .route("/console/sign-out", axum::routing::post(sign_in::sign_out))
         .route(
             "/console/{*unknown}",

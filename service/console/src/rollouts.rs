@@ -1,15 +1,20 @@
-//! The prefixes that have releases, and the rollout of one with its consumers.
+//! Releases: their list, and for one prefix its rollout, consumers and history.
+
+mod changes;
+pub(crate) mod merged;
+pub(crate) mod publish;
+pub(crate) mod unreleased;
 
 use askama::Template;
 use axum::Extension;
 use axum::response::Redirect;
-use holdfast_api::releases::ReleaseStatus;
+use holdfast_api::releases::{Release, ReleaseStatus};
 use holdfast_core::access::{Need, Resource, Verb};
 use holdfast_core::domain::{ReleaseAction, ReleaseCommand, RolloutAction};
 use holdfast_node::service::{GetReleaseStatus, ListReleases};
 
 use crate::context::{Context, PAGE_ROWS, WithContext};
-use crate::error::Result;
+use crate::error::{ConsoleError, Result};
 use crate::format::{Link, pager};
 use crate::frame::Screen;
 
@@ -21,50 +26,117 @@ struct ListPage {
 
 #[derive(Template)]
 #[template(path = "rollout.html")]
-struct RolloutPage {
+struct RolloutPage<'a> {
+    context: &'a Context,
     /// It has one page of the consumers.
     status: ReleaseStatus,
-    consumers: usize,
-    up_to_date: usize,
-    keys_href: String,
+    summary: String,
+    unreleased: usize,
     may_publish: bool,
     pager: Vec<Link>,
 }
 
-fn href(context: &Context, prefix: &str, skipped: &str) -> String {
-    context.url("rollout", &[("prefix", prefix), ("skip", skipped)])
+impl RolloutPage<'_> {
+    fn href(&self, page: &str, release: &str) -> String {
+        self.context.url(page, &[("prefix", &self.status.prefix), ("release", release)])
+    }
+
+    /// Returns the person behind a subject, if the history knows it.
+    fn person<'s>(&'s self, subject: &'s str) -> &'s str {
+        let mut events = self.status.history.iter().filter(|event| event.caller.as_deref() == Some(subject));
+        events.find_map(|event| event.caller_name.as_deref()).unwrap_or(subject)
+    }
+}
+
+/// Returns whether a release is older than the current one, and not known to be bad.
+fn is_earlier(status: &ReleaseStatus, name: &str) -> bool {
+    let mut older =
+        status.releases.iter().skip_while(|release| Some(&release.name) != status.current.as_ref()).skip(1);
+    older.any(|release| release.name == name) && withdrawal(status, name).is_none()
+}
+
+/// Returns the reason if the last rollout of a release was withdrawn.
+fn withdrawal<'s>(status: &'s ReleaseStatus, name: &str) -> Option<&'s str> {
+    status.history.iter().find(|event| event.release == name)?.reason.as_deref()
+}
+
+fn href(context: &Context, prefix: &str) -> String {
+    context.url("rollout", &[("prefix", prefix)])
+}
+
+/// Returns the link from another page of a prefix to its rollout.
+fn back(context: &Context, prefix: &str) -> Link {
+    Link::new(
+        if prefix.is_empty() { "All keys" } else { prefix.trim_end_matches('/') },
+        href(context, prefix),
+        false,
+    )
+}
+
+async fn read_status(context: &Context) -> Result<ReleaseStatus> {
+    Ok(context.read(GetReleaseStatus(context.namespace()?, context.prefix()?.to_owned())).await?.0)
+}
+
+fn named_release<'s>(context: &Context, status: &'s ReleaseStatus) -> Result<&'s Release> {
+    let found = status.releases.iter().find(|release| release.name == context.get("release"));
+    found.ok_or_else(|| ConsoleError::not_found("The prefix has no such release."))
+}
+
+async fn may(context: &Context, verb: Verb) -> Result<bool> {
+    Ok(context.may(Need::prefix(&context.namespace()?, verb, Resource::Keys, context.prefix()?)).await)
+}
+
+async fn change(context: &Context, action: ReleaseAction, deadline_ms: Option<u64>) -> Result<Release> {
+    let command =
+        ReleaseCommand { namespace: context.namespace()?, prefix: context.prefix()?.to_owned(), action };
+    Ok(Box::pin(context.service.change_releases(&context.caller, command, deadline_ms, None)).await?.value)
+}
+
+/// Keeps the rows of the page that the parameter `skip` selects, and returns the links to other pages.
+fn paginate<T>(context: &Context, page: &str, rows: &mut Vec<T>, page_rows: usize) -> Vec<Link> {
+    let skipped = context.get("skip").parse().unwrap_or(0).min(rows.len());
+    let next = (skipped + page_rows < rows.len()).then(|| (skipped + page_rows).to_string());
+    rows.truncate(skipped + page_rows);
+    rows.drain(..skipped);
+    let kept = ["prefix", "release", "layers"].map(|name| (name, context.get(name)));
+    pager(context.get("skip"), next.as_deref(), |skipped| {
+        context.url(page, &[&kept[..], &[("skip", skipped)]].concat())
+    })
 }
 
 pub(crate) async fn list(Extension(context): WithContext) -> Result<Screen> {
     let found = context.read(ListReleases(context.namespace()?)).await?.0;
-    let prefixes = found.into_iter().map(|status| (href(&context, &status.prefix, ""), status)).collect();
+    let prefixes = found.into_iter().map(|status| (href(&context, &status.prefix), status)).collect();
     Ok(Screen::live("Releases", &ListPage { prefixes }))
 }
 
 pub(crate) async fn show(Extension(context): WithContext) -> Result<Screen> {
-    let (namespace, prefix) = (context.namespace()?, context.prefix()?);
-    let may_publish = context.may(Need::prefix(&namespace, Verb::Publish, Resource::Keys, prefix)).await;
-    let mut status = context.read(GetReleaseStatus(namespace, prefix.to_owned())).await?.0;
-    let (consumers, up_to_date) =
-        (status.consumers.len(), status.consumers.iter().filter(|it| it.up_to_date).count());
-    let skipped = context.get("skip").parse().unwrap_or(0).min(consumers);
-    status.consumers = status.consumers.drain(skipped..).take(PAGE_ROWS).collect();
-    let next = (skipped + PAGE_ROWS < consumers).then(|| (skipped + PAGE_ROWS).to_string());
-    let pager = pager(context.get("skip"), next.as_deref(), |skipped| href(&context, prefix, skipped));
-    let keys_href = context.url("config", &[("prefix", prefix)]);
-    Ok(Screen::live("Rollout", &RolloutPage { status, consumers, up_to_date, keys_href, may_publish, pager }))
+    let may_publish = may(&context, Verb::Publish).await?;
+    let mut status = read_status(&context).await?;
+    let summary = status.summary();
+    let pager = paginate(&context, "rollout", &mut status.consumers, PAGE_ROWS);
+    let unreleased = unreleased::keys(&context, &status).await.len();
+    Ok(Screen::live(
+        "Rollout",
+        &RolloutPage { context: &context, status, summary, unreleased, may_publish, pager },
+    ))
 }
 
-pub(crate) async fn abort(Extension(context): WithContext) -> Result<Redirect> {
-    let abort =
-        RolloutAction::Abort { seen: None, reason: format!("aborted by {}", context.caller.requester()) };
-    let (namespace, prefix, action) =
-        (context.namespace()?, context.prefix()?.to_owned(), ReleaseAction::Rollout(abort));
-    Box::pin(context.service.change_releases(
-        &context.caller,
-        ReleaseCommand { namespace, prefix, action },
-        None,
-    ))
-    .await?;
-    Ok(Redirect::to(&href(&context, context.prefix()?, "")))
+/// Promotes or aborts the rollout.
+pub(crate) async fn end(Extension(context): WithContext) -> Result<Redirect> {
+    let action = match context.get("promote") {
+        "" => {
+            RolloutAction::Abort { seen: None, reason: format!("aborted by {}", context.caller.requester()) }
+        }
+        name if read_status(&context).await?.rollout.is_some_and(|rollout| rollout.release == name) => {
+            RolloutAction::Promote
+        }
+        name => {
+            return Err(ConsoleError::conflict(format!(
+                "{name} is no longer being rolled out. Nothing was changed."
+            )));
+        }
+    };
+    change(&context, ReleaseAction::Rollout(action), None).await?;
+    Ok(Redirect::to(&href(&context, context.prefix()?)))
 }

@@ -7,6 +7,7 @@ mod force_release;
 mod output;
 mod policy_change;
 mod queue;
+mod releases;
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -225,6 +226,8 @@ struct Entry {
     resource: String,
     #[serde(flatten)]
     change: Option<PolicyChange>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    release: Option<String>,
     outcome: &'static str,
     #[serde(skip_serializing_if = "Option::is_none")]
     revision: Option<u64>,

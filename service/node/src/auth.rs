@@ -12,6 +12,7 @@ mod jwt;
 mod key_sync;
 mod rounds;
 mod session_password;
+mod sign_in;
 mod verify;
 
 use std::collections::BTreeMap;
@@ -36,6 +37,8 @@ pub use self::key_sync::KubernetesKeys;
 use self::key_sync::SourceState;
 use self::rounds::Rounds;
 pub use self::session_password::SessionPassword;
+pub use self::sign_in::SignInAttempt;
+use self::sign_in::SignIns;
 use self::verify::JwtCache;
 
 /// What a request presents.
@@ -68,6 +71,9 @@ pub struct Authenticated {
     pub expires_at: Option<SystemTime>,
     /// The pod that its ServiceAccount token was issued to.
     pub pod: Option<String>,
+    /// The name of the person in its OIDC token. It is for display only: people can often choose it.
+    #[serde(skip)]
+    pub name: Option<Arc<str>>,
     /// The binding without which its certificate is invalid.
     pub binding: Option<Arc<str>>,
     pub address: Option<SocketAddr>,
@@ -85,6 +91,7 @@ impl Authenticated {
             identity: Identity::Anonymous,
             expires_at: None,
             pod: None,
+            name: None,
             binding: None,
             address: None,
             is_tls: false,
@@ -105,6 +112,7 @@ pub(crate) struct AuthCounters {
 pub(crate) struct Authenticator {
     admin_tokens: Option<Secret<AdminTokens>>,
     jwts: JwtCache,
+    sign_ins: SignIns,
     /// Brings this node's policy up to date. The result is whether that succeeded.
     catch_up: Rounds<bool>,
     sources: Mutex<BTreeMap<KeySource, Arc<SourceState>>>,
@@ -123,6 +131,7 @@ impl Authenticator {
         Self {
             admin_tokens,
             jwts: JwtCache::default(),
+            sign_ins: SignIns::default(),
             catch_up: Rounds::default(),
             sources: Mutex::default(),
             sources_changed: Notify::new(),

@@ -7,6 +7,7 @@ mod clients;
 mod cluster;
 mod etcd;
 mod process;
+mod rollouts;
 mod sample;
 mod store;
 mod tls;
@@ -193,6 +194,7 @@ impl Metrics {
         cluster::gossip(registry, service, &self.gossip);
         store::observe(registry, service, &self.counters);
         clients::observe(registry, service, connections);
+        rollouts::observe(registry, service);
         self.activity.observe(registry);
         register! { registry,
             /// Number of log lines dropped since process start because standard error was blocked, closed or failing

@@ -217,6 +217,7 @@ pub(super) struct Inner {
     pub(super) scrubbed: AtomicU64,
     status: watch::Receiver<Arc<Status>>,
     applied: watch::Receiver<AppliedPosition>,
+    releases_changed: watch::Receiver<()>,
     policy: watch::Receiver<Arc<Policy>>,
     pub(super) in_flight: Semaphore,
     reserve: Semaphore,
@@ -249,6 +250,7 @@ pub(super) struct HandleParts {
     pub(super) levels: Arc<Levels>,
     pub(super) status: watch::Receiver<Arc<Status>>,
     pub(super) applied: watch::Receiver<AppliedPosition>,
+    pub(super) releases_changed: watch::Receiver<()>,
     pub(super) policy: watch::Receiver<Arc<Policy>>,
     pub(super) read_index: ReadIndexBatcher<ConfirmedReadIndex>,
     pub(super) quorum_lost: watch::Sender<bool>,
@@ -279,6 +281,7 @@ impl Handle {
             levels,
             status,
             applied,
+            releases_changed,
             policy,
             read_index,
             quorum_lost,
@@ -302,6 +305,7 @@ impl Handle {
                 scrubbed: AtomicU64::new(0),
                 status,
                 applied,
+                releases_changed,
                 policy,
                 in_flight,
                 reserve,
@@ -358,6 +362,11 @@ impl Handle {
     pub fn policy_of(&self, view: &View<'_, StateReader<'_>>) -> Result<Arc<Policy>, Fault> {
         let latest = self.policy();
         if latest.revision() == view.policy_revision()? { Ok(latest) } else { view.policy().map(Arc::new) }
+    }
+
+    /// Returns a channel that changes after this node has applied a command on releases, or has replaced its state.
+    pub fn watch_releases(&self) -> watch::Receiver<()> {
+        self.inner.releases_changed.clone()
     }
 
     /// Waits, without a timeout, until this node has applied the entry at `index`.

@@ -175,7 +175,9 @@ pub async fn start(
     };
     let consistency = ConsistencyCheck::new(Arc::clone(&hash_tracker), Rebuilds::new(source));
     let withdrawn = hash_tracker.watch_withdrawn();
+    let (releases_changed, releases_watch) = watch::channel(());
     let parts = StateMachineParts {
+        releases_changed,
         state: state.clone(),
         hash_tracker,
         data: Arc::clone(&data),
@@ -247,6 +249,7 @@ pub async fn start(
         status: status_watch,
         applied: applied_watch,
         policy: policy_watch,
+        releases_changed: releases_watch,
         read_index,
         quorum_lost,
         is_quiet,

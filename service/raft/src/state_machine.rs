@@ -89,6 +89,7 @@ pub(crate) struct StateMachine {
     counters: Arc<RaftCounters>,
     applied: watch::Sender<AppliedPosition>,
     policy: watch::Sender<Arc<Policy>>,
+    releases_changed: watch::Sender<()>,
     notices: mpsc::Sender<Notice>,
 }
 
@@ -103,6 +104,7 @@ pub(super) struct StateMachineParts {
     pub(super) counters: Arc<RaftCounters>,
     pub(super) applied: watch::Sender<AppliedPosition>,
     pub(super) policy: watch::Sender<Arc<Policy>>,
+    pub(super) releases_changed: watch::Sender<()>,
     pub(super) notices: mpsc::Sender<Notice>,
 }
 
@@ -119,6 +121,7 @@ impl StateMachine {
             counters,
             applied,
             policy,
+            releases_changed,
             notices,
         } = parts;
         let machine = load_machine(&state.current())?;
@@ -137,6 +140,7 @@ impl StateMachine {
             counters,
             applied,
             policy,
+            releases_changed,
             notices,
         };
         loaded.publish_policy();
@@ -154,6 +158,7 @@ impl StateMachine {
         self.hash = StoredHash::load(&state, index)?;
         self.hash_tracker.load(&state, index, self.hash)?;
         self.publish();
+        self.releases_changed.send_replace(());
         Ok(())
     }
 
@@ -283,6 +288,7 @@ impl StateMachine {
             counters: Arc::clone(&self.counters),
             applied: self.applied.clone(),
             policy: self.policy.clone(),
+            releases_changed: self.releases_changed.clone(),
             notices: self.notices.clone(),
         }
     }
@@ -304,6 +310,7 @@ impl StateMachine {
         let mut events: Vec<Event> = Vec::new();
         let mut load = ApplyLoad::default();
         let mut background_since = None;
+        let mut changes_releases = false;
         while batch.bytes() < APPLY_BYTES_MAX
             && (commands.is_empty()
                 || entries.as_slice().first().is_none_or(|next| !next.trims_recent(before)))
@@ -331,6 +338,8 @@ impl StateMachine {
                         proposal: &proposal,
                         result: &applied,
                     });
+                    changes_releases |=
+                        matches!(applied.outcome, Ok(holdfast_core::domain::Success::Release(_)));
                     time = time.max(proposal.time);
                     commands.push(AppliedEntry {
                         events: applied.events.len(),
@@ -375,6 +384,9 @@ impl StateMachine {
             self.hash_tracker.record(last.index(), self.hash);
         }
         self.publish();
+        if changes_releases {
+            self.releases_changed.send_replace(());
+        }
         // A revision need not have an event, and keepalives and watches wait for it all the same.
         let revision = self.machine.meta().revision;
         let is_new = before < revision && !active(SeededBug::RevisionWithoutNotice);

@@ -13,7 +13,7 @@ use holdfast_core::domain::{
 };
 use holdfast_core::{ClaimId, Revision, limits};
 use holdfast_node::service::{
-    AsJson, GetRelease, GetReleaseStatus, ListReleases, REPORT_WAIT_MS_MAX, Revised,
+    AsJson, GetRelease, GetReleaseStatus, ListReleases, REPORT_WAIT_MS_MAX, Revised, default_pause_ms,
 };
 use http::StatusCode;
 use serde::Deserialize;
@@ -23,8 +23,6 @@ use crate::error::ApiError;
 use crate::request::{self, Context, in_range, invalid_field, short_text};
 use crate::sessions::checked_labels;
 use crate::{App, item, read, respond};
-
-const PAUSE_MS_DEFAULT: u64 = 60_000;
 
 #[derive(Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
@@ -72,11 +70,13 @@ async fn change(
     app: &App,
     context: &Context,
     command: ReleaseCommand,
+    deadline_ms: Option<u64>,
     body: &[u8],
     status: StatusCode,
 ) -> Result<Response, ApiError> {
     let replay = context.replay_key(command.namespace.as_str(), body)?;
-    let Revised { value, revision } = app.service.change_releases(&context.caller, command, replay).await?;
+    let Revised { value, revision } =
+        app.service.change_releases(&context.caller, command, deadline_ms, replay).await?;
     Ok(if status == StatusCode::NO_CONTENT {
         respond::no_content(revision)
     } else {
@@ -109,7 +109,8 @@ pub(crate) async fn create(
     let keep = keep.map(|keep| in_range("/keep", keep, 1, limits::RELEASES_KEPT_MAX)).transpose()?;
     let prefix = base.pop().unwrap_or_default();
     let action = ReleaseAction::Create(NewRelease { base, name, message, caller: None, keep });
-    change(&app, &context, ReleaseCommand { namespace, prefix, action }, &body, StatusCode::CREATED).await
+    change(&app, &context, ReleaseCommand { namespace, prefix, action }, None, &body, StatusCode::CREATED)
+        .await
 }
 
 /// `GET …/releases`.
@@ -148,7 +149,8 @@ pub(crate) async fn delete(
     let ((context, _), namespace) = (Context::split(request), request::namespace(namespace)?);
     let ReleaseQuery { prefix, name, .. } = ReleaseQuery::of(&context, true)?;
     let action = ReleaseAction::Delete(name.filter(|name| name != "*"));
-    change(&app, &context, ReleaseCommand { namespace, prefix, action }, b"", StatusCode::NO_CONTENT).await
+    change(&app, &context, ReleaseCommand { namespace, prefix, action }, None, b"", StatusCode::NO_CONTENT)
+        .await
 }
 
 /// `GET …/rollout`.
@@ -181,19 +183,21 @@ pub(crate) async fn roll_out(
     request: Request,
 ) -> Result<Response, ApiError> {
     let ((context, body), namespace) = (Context::without_query(request)?, request::namespace(namespace)?);
-    let (RolloutRequest { prefix, action, release, steps, pause_ms, .. }, body) =
+    let (RolloutRequest { prefix, action, release, steps, pause_ms, deadline_ms, .. }, body) =
         request::json(&context, body).await?;
-    let action = match (action, release, steps.len(), pause_ms) {
-        (api::RolloutAction::Start, release, ..=limits::ROLLOUT_STEPS_MAX, _) => RolloutAction::Start {
-            release,
-            steps: steps.into_iter().map(step).collect::<Result<_, _>>()?,
-            pause_ms: in_range(
-                "/pause_ms",
-                pause_ms.unwrap_or(PAUSE_MS_DEFAULT),
-                0,
-                limits::ROLLOUT_PAUSE_MS_MAX,
-            )?,
-        },
+    let action = match (action, release, steps.len(), pause_ms.or(deadline_ms)) {
+        (api::RolloutAction::Start, release, count @ ..=limits::ROLLOUT_STEPS_MAX, _) => {
+            RolloutAction::Start {
+                release,
+                steps: steps.into_iter().map(step).collect::<Result<_, _>>()?,
+                pause_ms: in_range(
+                    "/pause_ms",
+                    pause_ms.unwrap_or(default_pause_ms(0 < count)),
+                    0,
+                    limits::ROLLOUT_PAUSE_MS_MAX,
+                )?,
+            }
+        }
         (api::RolloutAction::Start, ..) => {
             return Err(invalid_field(
                 "/steps",
@@ -208,13 +212,16 @@ pub(crate) async fn roll_out(
         _ => {
             return Err(invalid_field(
                 "/action",
-                "only start takes steps and pause_ms, and only start and rollback take release",
+                "only start takes steps, pause_ms and deadline_ms, and only start and rollback take release",
             ));
         }
     };
+    if let (RolloutAction::Start { pause_ms, .. }, Some(deadline_ms)) = (&action, deadline_ms) {
+        in_range("/deadline_ms", deadline_ms, pause_ms + 1, limits::ROLLOUT_DEADLINE_MS_MAX)?;
+    }
     let command =
         ReleaseCommand { namespace, prefix: read::prefix(prefix)?, action: ReleaseAction::Rollout(action) };
-    change(&app, &context, command, &body, StatusCode::OK).await
+    change(&app, &context, command, deadline_ms, &body, StatusCode::OK).await
 }
 
 /// `POST …/consumers`.
@@ -238,8 +245,10 @@ pub(crate) async fn report(
             .map(|(_, c)| if c.is_control() { ' ' } else { c })
             .collect()
     });
-    let (Revised { value, revision }, mut assignment) =
-        (app.service.report_consumer(&context.caller, namespace, report).await?, Assignment::default());
-    (assignment.revision, assignment.release) = (value.0, value.1.map(with_items));
+    let Revised { value, revision } = app.service.report_consumer(&context.caller, namespace, report).await?;
+    let mut assignment = Assignment::default();
+    assignment.revision = value.revision;
+    assignment.release = value.contents.map(with_items);
+    assignment.provisional = value.is_provisional;
     respond::page(&context, assignment, revision).await
 }

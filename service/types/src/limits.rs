@@ -215,6 +215,10 @@ pub const RELEASED_BYTES_MAX: u64 = 256 << 20;
 pub const ROLLOUT_STEPS_MAX: usize = 16;
 /// The longest pause between two of them: 30 days.
 pub const ROLLOUT_PAUSE_MS_MAX: u64 = 2_592_000_000;
+/// The longest deadline of a step: 100 days.
+pub const ROLLOUT_DEADLINE_MS_MAX: u64 = 8_640_000_000;
+/// Events in the history of one prefix's rollouts.
+pub const ROLLOUT_EVENTS_MAX: usize = 100;
 /// Secret prefixes of one namespace.
 pub const SECRET_PREFIXES_MAX: usize = 256;
 

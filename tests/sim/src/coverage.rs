@@ -84,6 +84,8 @@ pub enum Goal {
     ZnodeWatchFired,
     WatchCompacted,
     ReleaseReceived,
+    GoodReleaseCompleted,
+    BadReleaseWithdrawn,
     BackupTaken,
     HistoryChecked,
 }

@@ -3,7 +3,9 @@
 use anyhow::{Result, ensure};
 use holdfast_api::access::{Resource, Role, Rule, Verb};
 use holdfast_runtime::tls::AccessMode;
-use holdfast_tests::harness::{Cluster, cpu, in_checkout, soak};
+use holdfast_tests::harness::{
+    Binary, Cluster, NodeOptions, Scratch, Security, TestCa, cpu, in_checkout, soak,
+};
 use serde_json::{Value, json};
 use tokio::process::Command;
 
@@ -44,11 +46,43 @@ async fn the_console_works_in_chromium() -> Result<()> {
         "keys": soak::amount(2_000, 100_000),
         "is_full": soak::amount(false, true),
     });
+    run_scenarios("scenarios.py", 16, &setup).await
+}
+
+#[tokio::test]
+async fn people_sign_in_at_a_provider_and_publish_in_chromium() -> Result<()> {
+    const SECRET: &str = "a secret+with/odd:characters%";
+    let _share = cpu::half().await;
+    let secrets = Scratch::new()?;
+    std::fs::write(secrets.path().join("partner"), format!("{SECRET}\r\n"))?;
+    let args = vec![
+        "--console-issuers=corp,partner".to_owned(),
+        format!("--console-secrets-dir={}", secrets.path().display()),
+    ];
+    let options = NodeOptions { args, env: Vec::new() };
+    let binary = Binary::locate()?;
+    let cluster =
+        Cluster::start_secured(&binary, 3, AccessMode::Enforced, &Security::generate()?, &options).await?;
+    cluster.bind("group:corp/publishers", "owner", Some("default")).await?;
+    cluster.bind("group:partner/editors", "user", Some("default")).await?;
+    let ca = TestCa::generate("provider")?;
+    let server = ca.issue("provider", &["127.0.0.2"])?;
+    let setup = json!({
+        "enforced": describe(&cluster),
+        "tokens": {},
+        "binary": binary.path(),
+        "provider": {"ca": ca.pem(), "cert": server.cert_pem, "key": server.key_pem, "secret": SECRET},
+        "is_full": soak::amount(false, true),
+    });
+    run_scenarios("publishing.py", 4, &setup).await
+}
+
+async fn run_scenarios(file: &str, count: usize, setup: &Value) -> Result<()> {
     let mut command = Command::new(in_checkout(".ci/tools/get-browser"));
-    command.arg(in_checkout("tests/console/scenarios.py")).env("CONSOLE_SETUP", setup.to_string());
+    command.arg(in_checkout("tests/console").join(file)).env("CONSOLE_SETUP", setup.to_string());
     let output = command.kill_on_drop(true).output().await?;
     let report = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success() && report.contains("Ran 16 tests"), "{report}");
+    ensure!(output.status.success() && report.contains(&format!("Ran {count} tests")), "{report}");
     Ok(())
 }
 

@@ -236,7 +236,7 @@ async fn lifecycle(suite: &Suite, nodes: Option<&NodeControl>) -> Result<()> {
     let backup = resources::run_steps(suite, &first).await?;
     suite
         .step(
-            "a broken release is withdrawn, and a good one outlasts the leader",
+            "bad releases are withdrawn, and a good one outlasts the leader and all pods",
             releases::roll_out(&suite.kube, &first, nodes),
         )
         .await?;

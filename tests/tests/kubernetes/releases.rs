@@ -12,7 +12,7 @@ use crate::sidecar::serves;
 
 pub(crate) async fn roll_out(kube: &Kube, cluster: &KubeCluster, nodes: Option<&NodeControl>) -> Result<()> {
     let (shell, scripts) = (UserShell::open(kube).await?, examples::RELEASES.scripts()?);
-    let [manifest, function, first, broken, good, wait] = &scripts[..] else {
+    let [manifest, function, first, broken, fatal, good, wait] = &scripts[..] else {
         bail!("the guide has other steps")
     };
     let run = async |script: &str| shell.run(&format!("{function}\n{script}")).await;
@@ -23,9 +23,26 @@ pub(crate) async fn roll_out(kube: &Kube, cluster: &KubeCluster, nodes: Option<&
     let site: Vec<Pod> = kube.list("pods", "app=site").await?;
     let printed = run(broken).await?;
     ensure!(printed.contains("withdrawn:  v2") && printed.contains("The rollout failed"), "{printed}");
+    let printed = run(fatal).await?;
+    ensure!(
+        printed.contains("withdrawn:  v3") && printed.contains("failed while it ran the release"),
+        "{printed}"
+    );
+    let mut rejections = 0;
+    let mut victims = 0;
     for pod in &site {
         serves(kube, pods::name(pod), "green").await?;
+        let log = kube.kubectl(&["logs", pods::name(pod), "-c", "sync"]).await?;
+        ensure!(!log.contains("synced release v2"), "{log}");
+        rejections += usize::from(log.contains("retrun"));
+        victims += usize::from(log.contains("synced release v3"));
     }
+    ensure!(
+        (site.len(), rejections, victims) == (10, 2, 2),
+        "of {} pods, {rejections} saw the broken release and {victims} the fatal one",
+        site.len()
+    );
+    ensure!(pods::runs(&site) == pods::runs(&kube.list("pods", "app=site").await?), "a pod restarted");
 
     let before = cluster.view().await?;
     run(good).await?;
@@ -33,21 +50,14 @@ pub(crate) async fn roll_out(kube: &Kube, cluster: &KubeCluster, nodes: Option<&
         Some(nodes) => nodes.pod_processes(kube.namespace(), leader(&before)).await?.kill(),
         None => kube.delete(&format!("pod/{}", leader(&before))).await?,
     }
-    let mut rejections = 0;
-    for pod in &site {
-        serves(kube, pods::name(pod), "blue").await?;
-        let log = kube.kubectl(&["logs", pods::name(pod), "-c", "sync"]).await?;
-        ensure!(!log.contains("synced release v2"), "{log}");
-        rejections += usize::from(log.contains("retrun"));
-    }
-    ensure!(
-        (site.len(), rejections) == (10, 2),
-        "{rejections} of {} pods saw the broken release",
-        site.len()
-    );
-    ensure!(before.term < cluster.settled().await?.term, "there was no election");
     let printed = run(wait).await?;
-    ensure!(printed.contains("current:    v3") && printed.contains("10 of 10 up to date"), "{printed}");
-    ensure!(pods::runs(&site) == pods::runs(&kube.list("pods", "app=site").await?), "a pod restarted");
+    ensure!(printed.contains("current:    v4"), "{printed}");
+    ensure!(before.term < cluster.settled().await?.term, "there was no election");
+    let mut replaced: Vec<Pod> = kube.list("pods", "app=site").await?;
+    replaced.retain(|pod| site.iter().all(|old| pods::name(old) != pods::name(pod)));
+    ensure!(replaced.len() == 10, "{} pods were replaced", replaced.len());
+    for pod in &replaced {
+        serves(kube, pods::name(pod), "blue").await?;
+    }
     kube.delete("deployment/site").await
 }

@@ -103,6 +103,8 @@ impl Client {
         report: &ConsumerReport,
     ) -> Result<Answer<Assignment>, ClientError> {
         let call = Call::new(Method::POST, target(namespace, "consumers", None, None), Replay::Read);
+        // A last report has no time to wait for a frozen node.
+        let call = Call { is_hedged: report.leaving, ..call };
         self.json(call.with_json(report).with_wait(Duration::from_millis(report.wait_ms))).await
     }
 
@@ -112,6 +114,22 @@ impl Client {
     /// Any [`ClientError`].
     pub async fn secret_prefixes(&self, namespace: &str) -> Result<Answer<SecretPrefixes>, ClientError> {
         self.json(Call::get(target(namespace, "secrets", None, None))).await
+    }
+
+    /// Like [`Self::secret_prefixes`], from the local state of a node, which works without a quorum.
+    ///
+    /// # Errors
+    /// Any [`ClientError`].
+    pub async fn stale_secret_prefixes(
+        &self,
+        namespace: &str,
+    ) -> Result<Answer<SecretPrefixes>, ClientError> {
+        self.json(Call::get(with_parameter(
+            target(namespace, "secrets", None, None),
+            "consistency",
+            Some("stale"),
+        )))
+        .await
     }
 
     /// Marks a prefix as secret, or removes the mark.

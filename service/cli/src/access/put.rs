@@ -26,7 +26,7 @@ pub(super) trait RecordArgs {
 ///
 /// A rule is VERB:KIND/NAME. KIND is keys, locks or elections, and NAME is an exact name or
 /// a prefix followed by *. Each verb includes those before it: read and write for keys;
-/// read, acquire and break for locks and elections.
+/// read, acquire and break for locks and elections. The verb publish, for releases of keys, includes only read.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:
   holdfast access role put deployer --rule 'write:keys/app/*' --rule acquire:locks/deploy")]

@@ -51,10 +51,11 @@ pub(super) async fn exec(args: ExecArgs, target: &ClientTarget) -> Result<ExitCo
     let ExecArgs { prefixes, source, keep_case, command } = args;
     let (program, arguments) = command.split_first().expect("a command is required");
     let cannot_run = |cause: &str| printable(&format!("cannot run {program}: {cause}"));
-    let mut follower = source.follow(target, &prefixes, program, true);
+    let mut follower = source.consumer(target, &prefixes, program, true).follow();
     let snapshot = follower.next().await.map_err(|error| source::failed(target, &error))?;
     source::warn_if_cached(&follower, &snapshot);
-    let variables = variables(source::files(&snapshot), keep_case);
+    source::warnings(&prefixes, &snapshot).iter().for_each(|warning| output::warning(warning));
+    let variables = variables(source::files(&snapshot), |_| keep_case);
     match &variables {
         Ok(_) => {
             follower.applied(&snapshot).await.unwrap_or_else(|error| output::warning(&error.to_string()))
@@ -99,11 +100,11 @@ async fn report_for(parent: u32, mut report: ConsumerReport, target: &ClientTarg
 }
 
 /// Returns the values by the names of their variables.
-pub(super) fn variables(values: Files, keep_case: bool) -> Result<Files, String> {
+pub(super) fn variables(values: Files, keeps_case: impl Fn(&str) -> bool) -> Result<Files, String> {
     let (mut variables, mut keys) = (Files::new(), BTreeMap::new());
     for (key, value) in values {
         let name = key.replace(|c: char| !c.is_alphanumeric(), "_");
-        let name = if keep_case { name } else { name.to_uppercase() };
+        let name = if keeps_case(&key) { name } else { name.to_uppercase() };
         if value.contains(&0) {
             return Err(format!("the value of {key:?} contains a NUL byte; use `holdfast config sync`"));
         }

@@ -89,11 +89,16 @@ pub(super) async fn export(args: ExportArgs, target: &ClientTarget) -> Result<()
         Some(release) => super::release::read(target, last, &release).await?.into(),
         None => source::read(target, &prefixes, at).await?,
     };
+    source::warnings(&prefixes, &snapshot).iter().for_each(|warning| output::warning(warning));
     let items = source::items(&snapshot);
     let written = match format {
         ExportFormat::Ndjson => unreachable!("it has returned above"),
         ExportFormat::Directory => {
-            directory::export(&to.unwrap_or_default(), &source::files(&snapshot)).map(|()| String::new())
+            let secrets = super::secret::list(target).await?;
+            let mode_of =
+                |name: &str| secrets.cover(&snapshot.items[name].key).then_some(directory::PRIVATE_MODE);
+            directory::export(&to.unwrap_or_default(), &source::files(&snapshot), mode_of)
+                .map(|()| String::new())
         }
         ExportFormat::Json => write::json(&items),
         ExportFormat::Yaml => write::yaml(&items),

@@ -16,6 +16,7 @@ use holdfast_runtime::exit::{ExitReason, Fatal};
 use holdfast_types::{ConfigKey, limits};
 use serde::Serialize;
 
+use crate::config::formats::leaf;
 use crate::config::prefix::{self, PrefixWriteArgs, Selection, SelectionArgs};
 use crate::config::{AnyKeyArg, MessageArg, any_key, value};
 use crate::output::{self, Format};
@@ -44,8 +45,8 @@ pub(super) struct PutArgs {
     key: String,
     #[command(flatten)]
     value: ValueArgs,
-    /// Media type of the value [default: inferred from the extension of FILE or KEY, otherwise
-    /// plain text or binary]
+    /// Media type of the value [default: an imported setting keeps its type; otherwise inferred from the extension of FILE or
+    /// KEY, or plain text or binary]
     #[arg(long, value_name = "TYPE")]
     content_type: Option<String>,
     /// Write only if the key exists and was last modified at this revision
@@ -244,23 +245,26 @@ pub(super) async fn put(args: PutArgs, target: &ClientTarget) -> Result<(), Fata
         (None, false) => WriteCondition::None,
     };
     let file = value.file.as_deref().and_then(Path::to_str);
-    let content_type = content_type
-        .unwrap_or_else(|| value::media_type(file.into_iter().chain([key.as_str()]), &bytes).to_owned());
-    let old = async {
-        Some(
-            target
-                .client()
-                .get_config(&target.namespace, &key, &ReadQuery::default())
-                .await
-                .ok()?
-                .value
-                .bytes
-                .to_vec(),
-        )
-    };
-    syntax.check(&key, &content_type, &bytes, old).await?;
-    let client = message.client(target.client());
     let failed = |error| target.failed(&format!("write {}", describe_key(target, &key)), &error);
+    let old = match target
+        .client()
+        .get_config(&target.namespace, &key, &ReadQuery::default())
+        .await
+        .map_err(failed)
+    {
+        Ok(old) => {
+            Some(value::new_item(key.clone(), old.value.bytes.to_vec(), old.value.content_type.as_deref()))
+        }
+        Err(fatal) if fatal.exit == ExitReason::Unavailable => return Err(fatal),
+        // The key is new, or the write will fail with a better reason.
+        Err(_) => None,
+    };
+    let content_type = content_type.unwrap_or_else(|| {
+        let inferred = value::media_type(file.into_iter().chain([key.as_str()]), &bytes);
+        old.as_ref().map_or_else(|| inferred.to_owned(), |old| leaf::edited_media_type(old, &bytes, inferred))
+    });
+    syntax.check(&key, &content_type, &bytes, async { old?.value }).await?;
+    let client = message.client(target.client());
     if ttl.is_some() {
         // Nobody renews this session, so the key expires with it.
         let name = Some("config put --ttl".to_owned());

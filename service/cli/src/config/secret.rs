@@ -2,6 +2,7 @@
 
 use clap::{Args, Subcommand};
 use holdfast_api::config::{ConfigItem, KeyChange, SecretPrefixes};
+use holdfast_api::query::ListQuery;
 use holdfast_runtime::exit::Fatal;
 
 use crate::config::prefix::describe_prefix;
@@ -35,7 +36,7 @@ pub(super) async fn run(command: Command, target: &ClientTarget) -> Result<(), F
         Command::Add { prefix } => (prefix, true),
         Command::Rm { prefix } => (prefix, false),
         Command::List => {
-            let list = ShowSecrets { show_secrets: false }.masked(target).await?;
+            let list = list(target).await?;
             return output::result(target.output, &list, |list| {
                 output::table(&["PREFIX"], &Vec::from_iter(list.prefixes.iter().map(|it| vec![it.clone()])))
             });
@@ -47,7 +48,43 @@ pub(super) async fn run(command: Command, target: &ClientTarget) -> Result<(), F
         .mark_secret(&target.namespace, &prefix, is_secret)
         .await
         .map_err(|error| target.failed(&format!("mark {shown}"), &error))?;
+    let first = ListQuery { prefix: Some(prefix.clone()), limit: Some(1), ..ListQuery::default() };
+    if is_secret
+        && target
+            .client()
+            .list_config(&target.namespace, &first)
+            .await
+            .is_ok_and(|found| found.value.items.is_empty())
+    {
+        output::warning(&format!(
+            "no key starts with {prefix:?} yet; a mark is compared with the start of the whole key"
+        ));
+    }
     output::done(target.output, &format!("{shown} is {}marked secret", if is_secret { "" } else { "not " }))
+}
+
+pub(super) async fn list(target: &ClientTarget) -> Result<SecretPrefixes, Fatal> {
+    match target.client().secret_prefixes(&target.namespace).await {
+        Err(error) if error.is_unsupported() => Ok(SecretPrefixes::default()),
+        listed => Ok(listed.map_err(|error| target.failed("list the secret prefixes", &error))?.value),
+    }
+}
+
+/// Gives a prefix the marks of the one whose keys are copied to it.
+pub(super) async fn copy_marks(target: &ClientTarget, from: &str, to: &str) -> Result<(), Fatal> {
+    let secrets = list(target).await?;
+    let below = secrets.prefixes.iter().filter_map(|mark| mark.strip_prefix(from));
+    let names: Vec<_> = if secrets.cover(from) { vec![""] } else { below.collect() };
+    for mark in names.into_iter().map(|name| format!("{to}{name}")).filter(|mark| !secrets.cover(mark)) {
+        match target.client().mark_secret(&target.namespace, &mark, true).await {
+            Ok(_) => output::notice(&format!("marked {mark:?} as secret, like its source")),
+            Err(error) => output::warning(&format!(
+                "{mark:?} gets secret values, but cannot be marked: {error}; have an owner run `holdfast config secret add {}`",
+                crate::names::shell_word(&mark)
+            )),
+        }
+    }
+    Ok(())
 }
 
 /// A flag of the commands that print diffs or histories.
@@ -64,10 +101,7 @@ impl ShowSecrets {
         if self.show_secrets {
             return Ok(SecretPrefixes::default());
         }
-        match target.client().secret_prefixes(&target.namespace).await {
-            Err(error) if error.is_unsupported() => Ok(SecretPrefixes::default()),
-            listed => Ok(listed.map_err(|error| target.failed("list the secret prefixes", &error))?.value),
-        }
+        list(target).await
     }
 
     /// Removes both values of each change that involves a secret key.

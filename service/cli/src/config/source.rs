@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use holdfast_api::client::{ConfigError, ConfigFollower, ConfigSnapshot};
+use holdfast_api::client::{ConfigError, ConfigFollower, ConfigSnapshot, ConfigSource};
 use holdfast_api::config::ConfigItem;
 use holdfast_runtime::exit::{ExitReason, Fatal};
 use holdfast_types::limits;
@@ -31,7 +31,7 @@ pub(super) struct SourceArgs {
     stale: bool,
     /// Keep the last good config in this file, and start from it if the cluster does not respond within 2s
     #[arg(long, value_name = "FILE")]
-    cache: Option<PathBuf>,
+    pub(super) cache: Option<PathBuf>,
     /// Accept a prefix that has no keys
     #[arg(long)]
     allow_empty: bool,
@@ -44,20 +44,20 @@ fn short(text: &str) -> Result<String, String> {
         .ok_or_else(|| format!("expected one line of at most {} bytes", limits::LABEL_BYTES_MAX))
 }
 
-pub(super) fn label(text: &str) -> Result<(String, String), String> {
+fn label(text: &str) -> Result<(String, String), String> {
     let (key, value) = text.split_once('=').filter(|(key, _)| !key.is_empty()).ok_or("expected KEY=VALUE")?;
     Ok((short(key)?, short(value)?))
 }
 
 impl SourceArgs {
-    /// Starts a consumer. `what` tells it from others on this host.
-    pub(super) fn follow(
+    /// Describes a consumer. `what` tells it from others on this host.
+    pub(super) fn consumer(
         &self,
         target: &ClientTarget,
         prefixes: &[String],
         what: &str,
         once: bool,
-    ) -> ConfigFollower {
+    ) -> ConfigSource {
         let own = format!("{}:{what}", rustix::system::uname().nodename().to_string_lossy());
         let own = own
             .char_indices()
@@ -70,7 +70,7 @@ impl SourceArgs {
         let source =
             source.released(self.released).stale(self.stale).allow_empty(self.allow_empty).once(once);
         let source = self.label.iter().fold(source, |source, (key, value)| source.label(key, value));
-        self.cache.iter().fold(source, |source, path| source.cache(path)).follow()
+        self.cache.iter().fold(source, |source, path| source.cache(path))
     }
 }
 
@@ -81,6 +81,22 @@ pub(super) fn warn_if_cached(follower: &ConfigFollower, snapshot: &ConfigSnapsho
             version(snapshot)
         ));
     }
+}
+
+/// Returns the reasons why a config may not mean what its layers seem to say.
+pub(super) fn warnings(prefixes: &[String], snapshot: &ConfigSnapshot) -> Vec<String> {
+    let mut warnings = snapshot.conflicts();
+    if let (Some(release), [bases @ .., last]) = (&snapshot.release, prefixes) {
+        let unused =
+            bases.iter().filter(|base| !snapshot.items.values().any(|item| item.key.starts_with(*base)));
+        warnings.extend(unused.map(|base| {
+            format!(
+                "nothing comes from {base:?}: release {release} of {last:?} has only the layers that `holdfast config release \
+                 create` was given"
+            )
+        }));
+    }
+    warnings
 }
 
 /// Names the release or the revision, for messages.

@@ -8,10 +8,10 @@ use crate::context::Context;
 use crate::error::Result;
 
 /// The prefixes that this page masks.
-pub(super) struct Masked(Vec<String>);
+pub(crate) struct Masked(Vec<String>);
 
 impl Masked {
-    pub(super) async fn read(context: &Context) -> Result<Self> {
+    pub(crate) async fn read(context: &Context) -> Result<Self> {
         if context.get("reveal") == "1" {
             return Ok(Self(Vec::new()));
         }
@@ -26,7 +26,7 @@ impl Masked {
     }
 
     /// Returns the URL of this page with its secrets, if it masks this key.
-    pub(super) fn reveal_href(&self, context: &Context, key: &str) -> Option<String> {
+    pub(crate) fn reveal_href(&self, context: &Context, key: &str) -> Option<String> {
         let separator = if context.page.contains('?') { '&' } else { '?' };
         self.0
             .iter()
@@ -34,7 +34,7 @@ impl Masked {
             .then(|| format!("{}{separator}reveal=1", context.page))
     }
 
-    pub(super) async fn diff(
+    pub(crate) async fn diff(
         &self,
         context: &Context,
         key: &ConfigKey,

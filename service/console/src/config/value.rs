@@ -11,7 +11,7 @@ use crate::error::Result;
 use crate::format::{shorten, size};
 
 /// The largest value that is edited, compared line by line, or shown in full.
-pub(super) const EDITED_BYTES_MAX: usize = 256 << 10;
+pub(crate) const EDITED_BYTES_MAX: usize = 256 << 10;
 /// Bytes of a binary value that are shown.
 const HEX_BYTES_MAX: usize = 512;
 /// Lines of a diff that are shown.
@@ -25,17 +25,17 @@ fn text(value: &[u8]) -> Option<&str> {
 }
 
 /// Returns the start of a text value, on one line.
-pub(super) fn excerpt(value: &[u8]) -> String {
+pub(crate) fn excerpt(value: &[u8]) -> String {
     shorten(&text(value).unwrap_or_default().split_whitespace().take(40).collect::<Vec<_>>().join(" "), 60)
 }
 
-pub(super) struct Preview {
-    pub(super) text: String,
-    pub(super) is_binary: bool,
-    pub(super) is_cut: bool,
+pub(crate) struct Preview {
+    pub(crate) text: String,
+    pub(crate) is_binary: bool,
+    pub(crate) is_cut: bool,
 }
 
-pub(super) fn preview(value: &[u8]) -> Preview {
+pub(crate) fn preview(value: &[u8]) -> Preview {
     if let Some(text) = text(value) {
         let end =
             (0..=text.len().min(EDITED_BYTES_MAX)).rfind(|end| text.is_char_boundary(*end)).unwrap_or(0);
@@ -48,14 +48,14 @@ pub(super) fn preview(value: &[u8]) -> Preview {
 }
 
 /// Returns a value as text, and whether its lines end with CRLF, if it comes back from a browser's editor unchanged.
-pub(super) fn editable(value: &[u8]) -> Option<(&str, bool)> {
+pub(crate) fn editable(value: &[u8]) -> Option<(&str, bool)> {
     let text = text(value).filter(|text| text.len() <= EDITED_BYTES_MAX)?;
     let is_crlf = text.contains('\r');
     (from_editor(text, is_crlf) == text).then_some((text, is_crlf))
 }
 
 /// Gives the text from an editor its line endings. Browsers turn every CR, LF and CRLF into one kind.
-pub(super) fn from_editor(text: &str, is_crlf: bool) -> String {
+pub(crate) fn from_editor(text: &str, is_crlf: bool) -> String {
     let text = text.replace("\r\n", "\n").replace('\r', "\n");
     if is_crlf { text.replace('\n', "\r\n") } else { text }
 }
@@ -70,22 +70,22 @@ struct DiffRow {
 
 #[derive(Template)]
 #[template(path = "diff.html")]
-pub(super) struct Diff {
+pub(crate) struct Diff {
     rows: Vec<DiffRow>,
     /// The URL that shows a masked diff.
     reveal_href: Option<String>,
 }
 
 /// A value and its content type, or `None` if the key does not exist.
-pub(super) type Contents<'a> = Option<(&'a [u8], &'a str)>;
+pub(crate) type Contents<'a> = Option<(&'a [u8], &'a str)>;
 
-pub(super) fn contents(item: Option<&ConfigItem>) -> Contents<'_> {
+pub(crate) fn contents(item: Option<&ConfigItem>) -> Contents<'_> {
     item.map(|item| (&item.value[..], item.content_type.as_str()))
 }
 
 impl Diff {
     /// Compares two values under the node's scan permit, because that can occupy a CPU.
-    pub(super) async fn of(context: &Context, old: Contents<'_>, new: Contents<'_>) -> Result<Self> {
+    pub(crate) async fn of(context: &Context, old: Contents<'_>, new: Contents<'_>) -> Result<Self> {
         let sides = [old, new].map(|side| side.map(|(value, kind)| (value.to_vec(), kind.to_owned())));
         let compare = move || {
             let [old, new] =
@@ -98,7 +98,7 @@ impl Diff {
     }
 
     /// Tells only the kind of a change.
-    pub(super) fn masked(old: Contents<'_>, new: Contents<'_>, reveal_href: String) -> Self {
+    pub(crate) fn masked(old: Contents<'_>, new: Contents<'_>, reveal_href: String) -> Self {
         let text = match (old, new) {
             _ if old == new => "No differences",
             (None, _) => "The key is created",

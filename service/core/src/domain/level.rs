@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::LockName;
 use crate::access::{AccessChange, InvalidAccess, Record, Rule, Spec};
-use crate::domain::{Command, Compare, DeleteConfig, Fault, PutConfig, RollbackConfig};
+use crate::domain::{Command, Compare, DeleteConfig, Fault, HistoryCommand, PutConfig, RollbackConfig};
 
 /// A cluster level. A node that meets data of a higher level than it supports stops before it decodes that data.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -29,7 +29,8 @@ impl Level {
     /// and the ZooKeeper API.
     pub const HISTORY: Self = Self(4);
     /// The level of holds, downgrades, sessions that end as lost, and lock names that are not paths. In the ZooKeeper
-    /// API, that of tokens as passwords, the scheme `x509`, and requests of over 4 MB.
+    /// API, that of tokens as passwords, the scheme `x509`, and requests of over 4 MB. Also that of the cohorts,
+    /// deadlines and history of rollouts.
     pub const HOLDS: Self = Self(5);
 
     /// Checks that a build that supports levels up to `supported` can use data of this level.
@@ -89,6 +90,7 @@ impl Command {
             | Self::RollbackPrefix(_)
             | Self::SetSchema(_) => (Level::ACCESS, true),
             Self::Etcd(_) => (Level::ETCD, true),
+            Self::History(HistoryCommand::Release(release)) => (release.action.level(), true),
             Self::History(_) | Self::HoldLock { .. } => (Level::HISTORY, true),
             Self::Tree(tree) => (tree.level(), true),
             Self::Lock(_) => (Level::HOLDS, true),

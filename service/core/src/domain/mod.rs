@@ -53,9 +53,9 @@ pub use etcd::{
 };
 pub use event::{Change, Event};
 pub use history::{
-    Compactor, DueVersions, Erase, EraseCursor, Erased, HistoryCommand, NewRelease, Release, ReleaseAction,
-    ReleaseCommand, ReleaseRejection, Releases, Retention, RetentionRules, Rollout, RolloutAction,
-    RolloutStep, Trim, Withdrawal,
+    Author, Cohort, Compactor, DueVersions, Erase, EraseCursor, Erased, HistoryCommand, NewRelease, Release,
+    ReleaseAction, ReleaseCommand, ReleaseRejection, Releases, Retention, RetentionRules, Rollout,
+    RolloutAction, RolloutEvent, RolloutEventKind, RolloutProgress, RolloutStep, Trim, Withdrawal,
 };
 pub use key_write::WriteCost;
 pub use keys::note::ChangeNote;

@@ -57,6 +57,7 @@ impl<T: Tables> Batch<'_, T> {
         self.meta.compacted_revision = lineage.revision;
         let more = self.entry().end_all()?;
         if !more {
+            self.entry().withdraw_restored_rollouts()?;
             self.entry().advertise(lineage.member, None);
             self.note_membership(&BTreeSet::from([lineage.member]))?;
         }

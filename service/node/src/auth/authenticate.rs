@@ -60,11 +60,12 @@ impl Service {
             result => result.map_err(|error| Rejected { error, is_certain: true }),
         };
         let Rejected { error, is_certain } = match result {
-            Ok(Verified { principal, expires_ms, pod, binding }) => {
+            Ok(Verified { principal, expires_ms, pod, name, binding }) => {
                 caller.requester.actor = Actor::Principal(principal);
                 return Ok(Authenticated {
                     expires_at: expires_ms.and_then(system_time),
                     pod,
+                    name,
                     binding,
                     ..caller
                 });

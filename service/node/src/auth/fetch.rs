@@ -1,4 +1,4 @@
-//! Fetches signing keys over HTTPS, from the Kubernetes API server or from an OIDC issuer. Redirects and proxies are not used.
+//! Fetches documents over HTTPS, from the Kubernetes API server or from an OIDC issuer. Redirects and proxies are not used.
 
 use std::collections::BTreeSet;
 use std::error::Error;
@@ -36,8 +36,8 @@ pub(super) struct Fetched {
     pub(super) is_down: bool,
 }
 
-struct FetchError {
-    message: String,
+pub(super) struct FetchError {
+    pub(super) message: String,
     is_down: bool,
 }
 
@@ -143,9 +143,13 @@ async fn unlisted_keys(
 
 /// Fetches the keys of an OIDC issuer.
 pub(super) async fn oidc(issuer: &Issuer) -> Fetched {
-    let ca_pem = issuer.ca_pem.clone();
-    let keys = discover(&issuer.url, move || ca_pem.as_deref().map_or_else(system_roots, roots_of)).await;
+    let keys = discover(&issuer.url, issuer_roots(issuer)).await;
     Fetched { keys: keys.map_err(|error| error.message), is_down: false }
+}
+
+pub(super) fn issuer_roots(issuer: &Issuer) -> impl FnOnce() -> Result<RootCertStore, String> + use<> {
+    let ca_pem = issuer.ca_pem.clone();
+    move || ca_pem.as_deref().map_or_else(system_roots, roots_of)
 }
 
 /// Fetches the keys of an issuer through its discovery document, without a credential.
@@ -153,6 +157,15 @@ async fn discover(
     issuer: &str,
     roots: impl FnOnce() -> Result<RootCertStore, String> + Send + 'static,
 ) -> Result<KeySet, FetchError> {
+    let (client, discovery) = discovery(issuer, roots).await?;
+    get_keys(&client, issuer, endpoint(&discovery, "jwks_uri")?.as_str()).await
+}
+
+/// Returns a client for an issuer, and its discovery document.
+pub(super) async fn discovery(
+    issuer: &str,
+    roots: impl FnOnce() -> Result<RootCertStore, String> + Send + 'static,
+) -> Result<(Client, Value), FetchError> {
     let client = blocking(move || client(roots()?, HeaderMap::new())).await?;
     let discovery = get_json(&client, &format!("{}{DISCOVERY_PATH}", issuer.trim_end_matches('/'))).await?;
     if discovery["issuer"] != issuer {
@@ -161,11 +174,14 @@ async fn discover(
             format!("the discovery document names the issuer {named}; the URL must match exactly").into()
         );
     }
-    let url = discovery["jwks_uri"].as_str().and_then(|url| Url::parse(url).ok());
+    Ok((client, discovery))
+}
+
+pub(super) fn endpoint(discovery: &Value, name: &str) -> Result<Url, String> {
+    let url = discovery[name].as_str().and_then(|url| Url::parse(url).ok());
     let url =
         url.filter(|url| url.scheme() == "https" && url.username().is_empty() && url.password().is_none());
-    let url = url.ok_or_else(|| "the discovery document has no https `jwks_uri`".to_owned())?;
-    get_keys(&client, issuer, url.as_str()).await
+    url.ok_or_else(|| format!("the discovery document has no https `{name}`"))
 }
 
 async fn blocking(build: impl FnOnce() -> Result<Client, String> + Send + 'static) -> Result<Client, String> {
@@ -233,22 +249,36 @@ async fn get_keys(client: &Client, issuer: &str, url: &str) -> Result<KeySet, Fe
 }
 
 async fn get_json(client: &Client, url: &str) -> Result<Value, FetchError> {
-    let mut response = get(client, url).await?;
+    read_json(get(client, url).await?, &format!("GET {url}")).await
+}
+
+/// Returns the response to a POST, whatever its status is.
+pub(super) async fn post(request: reqwest::RequestBuilder, url: &str) -> Result<Value, FetchError> {
+    let what = format!("POST {url}");
+    let response = request.send().await.map_err(|error| unreachable(&what, error))?;
+    let what = format!("{what}: {}", response.status());
+    read_json(response, &what).await
+}
+
+async fn read_json(mut response: Response, what: &str) -> Result<Value, FetchError> {
     let mut body = Vec::new();
-    while let Some(chunk) = response.chunk().await.map_err(|error| unreachable(url, error))? {
+    while let Some(chunk) = response.chunk().await.map_err(|error| unreachable(what, error))? {
         if DOCUMENT_BYTES_MAX < body.len() + chunk.len() {
-            return Err(format!("GET {url}: the response is larger than {DOCUMENT_BYTES_MAX} bytes").into());
+            return Err(format!("{what}: the response is larger than {DOCUMENT_BYTES_MAX} bytes").into());
         }
         body.extend_from_slice(&chunk);
     }
-    serde_json::from_slice(&body)
-        .map_err(|error| format!("GET {url}: the response is not JSON: {error}").into())
+    serde_json::from_slice(&body).map_err(|error| format!("{what}: the response is not JSON: {error}").into())
 }
 
 async fn get(client: &Client, url: &str) -> Result<Response, FetchError> {
     // The API server serves its keys only as `application/jwk-set+json`.
-    let response =
-        client.get(url).header(ACCEPT, "*/*").send().await.map_err(|error| unreachable(url, error))?;
+    let response = client
+        .get(url)
+        .header(ACCEPT, "*/*")
+        .send()
+        .await
+        .map_err(|error| unreachable(&format!("GET {url}"), error))?;
     let status = response.status();
     if status.is_success() {
         return Ok(response);
@@ -258,8 +288,8 @@ async fn get(client: &Client, url: &str) -> Result<Response, FetchError> {
     Err(FetchError { message: format!("GET {url}: {status}{hint}"), is_down })
 }
 
-fn unreachable(url: &str, error: reqwest::Error) -> FetchError {
+fn unreachable(what: &str, error: reqwest::Error) -> FetchError {
     let error = error.without_url();
     let cause = std::iter::successors(Some(&error as &dyn Error), |error| (*error).source()).last();
-    FetchError { message: format!("GET {url}: {}", cause.unwrap_or(&error)), is_down: true }
+    FetchError { message: format!("{what}: {}", cause.unwrap_or(&error)), is_down: true }
 }

@@ -80,6 +80,15 @@ impl<'a> Jwt<'a> {
             .ok_or(InvalidClaim(name))
     }
 
+    /// Returns the name of the person that it was issued to.
+    pub(super) fn person(&self) -> Option<&str> {
+        let mut names =
+            ["name", "preferred_username", "email"].into_iter().filter_map(|claim| self.text(claim).ok());
+        names.find(|name| {
+            name.len() <= holdfast_core::limits::LABEL_BYTES_MAX && !name.contains(char::is_control)
+        })
+    }
+
     /// Returns the strings of a claim that is one string or a list. Dots in the name may lead into nested objects.
     pub(super) fn texts(&self, name: &str) -> impl Iterator<Item = &str> {
         let claim = find_claim(&self.claims, name);

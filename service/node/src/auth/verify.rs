@@ -30,6 +30,7 @@ pub(super) struct Verified {
     /// When it stops being accepted.
     pub(super) expires_ms: Option<u64>,
     pub(super) pod: Option<String>,
+    pub(super) name: Option<Arc<str>>,
     pub(super) binding: Option<Arc<str>>,
 }
 
@@ -47,6 +48,7 @@ struct SignedJwt {
     source: KeySource,
     principal: Principal,
     pod: Option<String>,
+    name: Option<Arc<str>>,
     not_before_ms: u64,
     expires_ms: u64,
     key_retired_ms: Option<u64>,
@@ -109,6 +111,7 @@ impl Verifier<'_> {
                 principal,
                 expires_ms: record.expires_ms,
                 pod: None,
+                name: None,
                 binding: None,
             });
         }
@@ -138,6 +141,7 @@ impl Verifier<'_> {
             principal: jwt.principal.clone(),
             expires_ms: Some(expires_ms),
             pod: jwt.pod.clone(),
+            name: jwt.name.clone(),
         })
     }
 
@@ -171,6 +175,7 @@ impl Verifier<'_> {
             principal,
             expires_ms: Some(expires_ms),
             pod: None,
+            name: None,
             binding: binding.map(Arc::from),
         })
     }
@@ -221,7 +226,15 @@ impl Verifier<'_> {
         let subject =
             Subject::new(subject).map_err(|_| InvalidJwt("its `sub` claim cannot be used as a subject"))?;
         let principal = Principal { groups, issued_ms, ..Principal::new(subject) };
-        Ok(SignedJwt { source, principal, pod, not_before_ms, expires_ms, key_retired_ms })
+        Ok(SignedJwt {
+            source,
+            principal,
+            pod,
+            name: jwt.person().map(Arc::from),
+            not_before_ms,
+            expires_ms,
+            key_retired_ms,
+        })
     }
 
     /// Returns the trusted issuer that has the token's `iss` and one of its audiences, and that issuer's groups claim.
@@ -351,6 +364,7 @@ mod tests {
             source: source.clone(),
             principal: Principal::new(Subject::new("sa:billing/worker").unwrap()),
             pod: None,
+            name: None,
             not_before_ms: 0,
             expires_ms: 100 * MINUTE,
             key_retired_ms,

@@ -37,10 +37,22 @@ pub struct AccessConfig {
     pub kubernetes: Option<KubernetesConfig>,
     /// The rules for the JWTs of all issuers.
     pub jwt: JwtConfig,
+    pub sign_in: SignInConfig,
     /// `None` if there is no audit log.
     pub audit_level: Option<AuditLevel>,
     /// `None` for standard output.
     pub audit_file: Option<PathBuf>,
+}
+
+/// The console's sign-in at identity providers.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct SignInConfig {
+    /// Names of OIDC issuers.
+    pub issuers: Vec<String>,
+    /// The scopes, separated by spaces.
+    pub scope: String,
+    pub secrets_dir: Option<PathBuf>,
 }
 
 /// The rules for JWTs that are not part of the policy.
@@ -79,6 +91,23 @@ pub struct KubernetesConfig {
 }
 
 impl AccessArgs {
+    fn sign_in(&self) -> Result<SignInConfig, ConfigError> {
+        let issuers: Vec<_> = entries(self.console_issuers.as_deref()).map(str::to_owned).collect();
+        if let Some(url) = issuers.iter().find(|name| name.contains('/')) {
+            return Err(ConfigError::invalid(
+                "console-issuers",
+                url,
+                "it must be the issuer's name in the policy",
+            ));
+        }
+        let scopes = match &self.console_scopes {
+            Some(scopes) => entries(Some(scopes)).filter(|scope| *scope != "openid").collect(),
+            None => vec!["profile", "email"],
+        };
+        let scope = [vec!["openid"], scopes].concat().join(" ");
+        Ok(SignInConfig { issuers, scope, secrets_dir: self.console_secrets_dir.clone() })
+    }
+
     /// Merges the flags with the file, applies the defaults and validates the result.
     pub(super) fn resolve(self, file: Self, mode: AccessMode) -> Result<AccessConfig, ConfigError> {
         let merged = Self {
@@ -92,6 +121,9 @@ impl AccessArgs {
                 .or(file.kubernetes_issuer_discovery),
             jwt_lifetime_hours: self.jwt_lifetime_hours.or(file.jwt_lifetime_hours),
             oidc_clients: self.oidc_clients.or(file.oidc_clients),
+            console_issuers: self.console_issuers.or(file.console_issuers),
+            console_scopes: self.console_scopes.or(file.console_scopes),
+            console_secrets_dir: self.console_secrets_dir.or(file.console_secrets_dir),
             outage_grace_hours: self.outage_grace_hours.or(file.outage_grace_hours),
             audit_file: self.audit_file.or(file.audit_file),
             audit_level: self.audit_level.or(file.audit_level),
@@ -100,6 +132,7 @@ impl AccessArgs {
         Ok(AccessConfig {
             audit_level: merged.audit_level.or(is_audited.then_some(AuditLevel::Admin)),
             audit_file: merged.audit_file.clone(),
+            sign_in: merged.sign_in()?,
             jwt: merged.jwt()?,
             kubernetes: merged.kubernetes(mode)?,
         })

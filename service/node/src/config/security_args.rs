@@ -80,6 +80,17 @@ pub struct AccessArgs {
         value_delimiter = ','
     )]
     pub oidc_clients: Option<Vec<String>>,
+    /// OIDC issuers at which users of the console can sign in, by their names in the policy. The audience of
+    /// each is the console's client id there
+    #[arg(long, env = "HOLDFAST_CONSOLE_ISSUERS", value_name = "ISSUER[,ISSUER]", value_delimiter = ',')]
+    pub console_issuers: Option<Vec<String>>,
+    /// Scopes that such a sign-in asks for, besides `openid` [default: profile,email]
+    #[arg(long, env = "HOLDFAST_CONSOLE_SCOPES", value_name = "SCOPE[,SCOPE]", value_delimiter = ',')]
+    pub console_scopes: Option<Vec<String>>,
+    /// Directory with the console's client secrets, each in a file that is named after its issuer. Without
+    /// one, the console is a public client
+    #[arg(long, env = "HOLDFAST_CONSOLE_SECRETS_DIR", value_name = "PATH")]
+    pub console_secrets_dir: Option<PathBuf>,
     /// How long after its expiry a ServiceAccount token is still accepted while the API server
     /// is down and cannot renew it, in hours (0 to 168). 0 turns this off [default: 24]
     #[arg(long, env = "HOLDFAST_OUTAGE_GRACE_HOURS", value_name = "HOURS")]

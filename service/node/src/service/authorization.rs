@@ -13,6 +13,7 @@
 use std::fmt::Display;
 use std::sync::Arc;
 
+use holdfast_api::releases::Release;
 use holdfast_core::Revision;
 use holdfast_core::access::{Actor, Denial, Need, Policy, Requester, authorize};
 use holdfast_core::domain::{Command, Rejection, TreeAction, TreeCommand};
@@ -228,6 +229,14 @@ impl AuditedRequest<'_> {
             Ok(value) => self.record(Outcome::Ok(revision(value))),
             Err(error) => self.service.record_error(self.caller, &self.request, error),
         }
+        result
+    }
+
+    /// Records the result of a command on releases, with the name of the release.
+    pub(super) fn finish_release(mut self, result: Result<Revised<Release>>) -> Result<Revised<Release>> {
+        let Ok(Revised { value, revision }) = &result else { return self.finish(result) };
+        self.is_finished = true;
+        self.service.audit.record_release(&event(self.caller, &self.request), value.name.clone(), *revision);
         result
     }
 

@@ -66,7 +66,7 @@ impl Service {
     }
 
     /// Reads the state on a blocking thread.
-    async fn scan_state<T: Send + 'static>(
+    pub(super) async fn scan_state<T: Send + 'static>(
         &self,
         caller: &Caller,
         read: impl FnOnce(&StateAt<'_>) -> Result<T> + Send + 'static,

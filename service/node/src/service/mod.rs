@@ -87,7 +87,10 @@ pub use self::namespaces::{GetNamespace, ListNamespaces};
 pub use self::policy::{AccessAdmin, RecordChange, SelfInfo};
 pub use self::prefix::{DiffPrefix, GetPrefixHistory};
 pub use self::read::{PageRequest, Query, ReadMode};
-pub use self::releases::{GetRelease, GetReleaseStatus, ListReleases, REPORT_WAIT_MS_MAX};
+pub use self::releases::{
+    ConfigState, Delivery, GetRelease, GetReleaseStatus, ListReleases, REPORT_WAIT_MS_MAX, default_pause_ms,
+    merge_layers,
+};
 pub(crate) use self::report::DenialLog;
 pub use self::report::{Report, ReportRow};
 pub use self::revocation::record_time_now_ms;

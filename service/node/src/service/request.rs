@@ -157,10 +157,16 @@ fn command_action(command: &Command) -> (&'static str, AuditLevel) {
         Command::History(HistoryCommand::Release(release)) => match release.action {
             ReleaseAction::Create(_) => ("create-release", admin),
             ReleaseAction::Delete(_) => ("delete-release", admin),
-            ReleaseAction::Rollout(RolloutAction::Abort { .. } | RolloutAction::Rollback { .. }) => {
+            _ if matches!(
+                release.action.rollout(),
+                Some(RolloutAction::Abort { .. } | RolloutAction::Rollback { .. })
+            ) =>
+            {
                 ("withdraw-release", admin)
             }
-            ReleaseAction::Rollout(_) => ("roll-out-release", admin),
+            ReleaseAction::Rollout(_) | ReleaseAction::Recorded { .. } | ReleaseAction::SetCohort { .. } => {
+                ("roll-out-release", admin)
+            }
         },
         Command::Tree(tree) => match tree.action {
             TreeAction::Connect { .. } | TreeAction::Open { .. } => ("create-session", write),

@@ -3,6 +3,7 @@
 mod cost;
 mod documents;
 mod pool;
+mod trees;
 mod validator;
 mod worker;
 

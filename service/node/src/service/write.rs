@@ -6,8 +6,8 @@ use futures_util::future::BoxFuture;
 use holdfast_core::Revision;
 use holdfast_core::access::{Actor, Requester};
 use holdfast_core::domain::{
-    Command, DeleteConfig, EtcdCommand, Guard, Level, LockCommand, LockRef, Precondition, PutConfig,
-    Rejection, ReplayKey, RollbackConfig, Success, TxnOp,
+    Command, DeleteConfig, EtcdCommand, Guard, HistoryCommand, Level, LockCommand, LockRef, Precondition,
+    PutConfig, Rejection, ReplayKey, RollbackConfig, Success, TxnOp,
 };
 use holdfast_runtime::seeded_bugs::{self, SeededBug};
 use serde::{Deserialize, Serialize};
@@ -41,6 +41,9 @@ impl Propose {
         leader.date_record(&mut command);
         if let Command::Tree(tree) = &mut command {
             Box::pin(leader.prepare_tree_command(tree)).await;
+        }
+        if let Command::History(HistoryCommand::Release(release)) = &command {
+            Box::pin(leader.check_trees(release, self.replay)).await?;
         }
         if !self.one_of.is_empty() {
             Box::pin(leader.select_precondition(command.inner_mut(), &self.one_of)).await?;
@@ -96,7 +99,9 @@ impl Operation for Propose {
     }
 
     fn needs_preparation(&self, node: &Service) -> bool {
-        node.raft.cluster_level() < self.command.level() || node.may_have_schema(&self.command) != Ok(false)
+        node.raft.cluster_level() < self.command.level()
+            || matches!(self.command, Command::History(HistoryCommand::Release(_)))
+            || node.may_have_schema(&self.command) != Ok(false)
     }
 
     async fn execute(&self, leader: &Service, requester: &Requester) -> Result<Revised<Success>> {

@@ -23,6 +23,7 @@ impl StateMachine {
         let state = StateHandle::new(state);
         let (notices, _) = mpsc::channel(1);
         let shadow = Self::load(StateMachineParts {
+            releases_changed: self.releases_changed.clone(),
             state: state.clone(),
             hash_tracker: Arc::new(HashTracker::new(state.clone())),
             data: Arc::clone(&self.data),

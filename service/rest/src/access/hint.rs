@@ -28,7 +28,8 @@ pub(crate) async fn add(service: &Service, subject: &Subject, response: Response
 
 /// Returns a `HoldfastAccess` for a ServiceAccount of a cluster that the operator runs, and a command otherwise.
 pub(super) fn text(service: &Service, subject: &Subject, right: &Right) -> String {
-    let keys = service.kubernetes_keys();
+    // A `HoldfastAccess` has no rule with that verb.
+    let keys = service.kubernetes_keys().filter(|_| right.verb.as_str() != "publish");
     let manifest = keys.and_then(|keys| manifest(&keys.audience, subject.as_str(), right));
     manifest.unwrap_or_else(|| command(subject.as_str(), right))
 }
@@ -38,19 +39,32 @@ fn role(right: &Right) -> &str {
     match right.verb.as_str() {
         "read" => "viewer",
         "write" | "acquire" => "user",
-        "break" | "publish" => "owner",
+        "break" => "owner",
         role => role,
     }
 }
 
+fn shell_word(text: &str) -> String {
+    let is_plain = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b":/._@-".contains(&byte));
+    if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
+}
+
 fn command(subject: &str, right: &Right) -> String {
-    let is_plain = subject.bytes().all(|byte| byte.is_ascii_alphanumeric() || b":/._@-".contains(&byte));
-    let subject = if is_plain { subject.to_owned() } else { format!("'{}'", subject.replace('\'', r"'\''")) };
+    let subject = shell_word(subject);
     let scope = match &right.namespace {
         Some(namespace) => format!(" -n {namespace}"),
         None if right.resource == Resource::Cluster => " --all-namespaces".to_owned(),
         None => String::new(),
     };
+    if right.verb.as_str() == "publish" {
+        // The only built-in role with this verb is `owner`, which allows far more.
+        let name = right.name.as_deref().and_then(|name| name.split_inclusive('*').next()).unwrap_or("*");
+        let role = format!("publisher-{}", hex(&digest(&[name.as_bytes()])[..4]));
+        let rule = shell_word(&format!("publish:keys/{name}"));
+        return format!(
+            "holdfast access role put {role} --rule {rule} && holdfast access grant {subject} {role}{scope}"
+        );
+    }
     format!("holdfast access grant {subject} {}{scope}", role(right))
 }
 
@@ -64,12 +78,7 @@ fn manifest(audience: &str, subject: &str, right: &Right) -> Option<String> {
     }
     let Right { verb, resource, name, .. } = right;
     // A key may contain `*`, but a rule can have it only at its end.
-    // A `HoldfastAccess` has no rule with this verb.
-    match name
-        .as_deref()
-        .filter(|_| verb.as_str() != "publish")
-        .and_then(|name| name.split_inclusive('*').next())
-    {
+    match name.as_deref().and_then(|name| name.split_inclusive('*').next()) {
         Some(name) => {
             writeln!(spec, "  rules: [{{verb: {verb}, resource: {resource}, name: {}}}]", quoted(name))
         }
@@ -109,6 +118,11 @@ mod tests {
     #[test]
     fn a_subject_is_one_word_of_the_command() {
         assert_eq!(command("token:ci", &write("a")), "holdfast access grant token:ci user -n billing");
+        let publish = command("token:ci", &Right { verb: Verb::Publish, ..write("a/*") });
+        assert!(
+            publish.contains("--rule 'publish:keys/a/*' && holdfast access grant token:ci publisher-"),
+            "{publish}"
+        );
         let backup = Right { verb: Verb::Backup, resource: Resource::Cluster, ..Right::default() };
         assert_eq!(
             command("cn:O'Neil $HOME", &backup),

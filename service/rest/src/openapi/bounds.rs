@@ -86,6 +86,7 @@ fn field_limits() -> Vec<(&'static str, &'static str, Value)> {
         ("ReleaseRequest", "keep", number(1, limits::RELEASES_KEPT_MAX)),
         ("RolloutRequest", "steps", list(limits::ROLLOUT_STEPS_MAX)),
         ("RolloutRequest", "pause_ms", number(0, limits::ROLLOUT_PAUSE_MS_MAX)),
+        ("RolloutRequest", "deadline_ms", number(1, limits::ROLLOUT_DEADLINE_MS_MAX)),
         ("RolloutStep", "percent", number(1, 100)),
         ("RolloutStep", "labels", labels()),
         ("ConsumerReport", "labels", labels()),

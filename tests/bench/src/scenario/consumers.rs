@@ -27,6 +27,7 @@ pub(super) async fn measure(system: &System) -> Result<Vec<Measurement>> {
         RolloutRequest::default(),
     );
     (release.prefixes, rollout.prefix) = (vec![PREFIX.to_owned()], PREFIX.to_owned());
+    rollout.pause_ms = Some(0);
     let (mut consumers, mut worst) = (Vec::new(), [Duration::ZERO; 3]);
     for _ in 0..=RELEASES {
         load(system, KEYS, 1).await?;

@@ -85,6 +85,14 @@ async fn run_rounds(settings: Settings) {
     stop.cancel();
     futures_util::future::join_all(history).await;
     liveness::check_all_expires().await;
+    if cluster.settings.has(Feature::Releases) {
+        Expectation::Leases.begin();
+        let change_leader = async {
+            sleep(random_ms(2_000..20_000)).await;
+            members::transfer_and_back(cluster).await;
+        };
+        tokio::join!(workloads::check_rollouts_end(cluster), change_leader);
+    }
 }
 
 async fn recover(cluster: &Cluster) {

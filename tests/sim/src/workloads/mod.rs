@@ -9,6 +9,7 @@ mod holds;
 mod keys;
 mod locks;
 mod releases;
+mod rollouts;
 mod single_attempts;
 mod watches;
 mod zookeeper;
@@ -26,6 +27,7 @@ use tokio::time::sleep;
 
 pub use self::history::record_history;
 pub use self::keys::check_list;
+pub use self::rollouts::check_rollouts_end;
 use crate::cluster::Cluster;
 use crate::coverage::Goal;
 use crate::expectation::Expectation;
@@ -88,7 +90,9 @@ pub async fn start(cluster: &'static Cluster) -> JoinSet<()> {
                 1 * watches::watch_without_library,
                 1 * watches::watch_lock
             ),
-            Feature::Releases => repeat!(1 * releases::publish, 3 * releases::consume),
+            Feature::Releases => {
+                repeat!(1 * releases::publish, 3 * releases::consume, 1 * rollouts::roll_out)
+            }
             Feature::Etcd => repeat!(1 * etcd::use_keys, 2 * etcd::use_lease, 1 * etcd::watch),
             Feature::Zookeeper => {
                 zookeeper::prepare(&Actor::new(cluster)).await;

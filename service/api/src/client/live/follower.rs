@@ -8,16 +8,19 @@ use tokio::sync::{Notify, watch};
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
+use super::health::Probation;
 use super::{ConfigError, ConfigSnapshot, ConfigSource};
 use crate::client::{ClientError, WatchError, WatchItem, millis};
 use crate::query::{Initial, WatchQuery};
-use crate::releases::ConsumerReport;
+use crate::releases::{Assignment, ConsumerReport};
 use crate::watch::Change;
 
 /// The time between two equal reports.
 const REPORT_PERIOD: Duration = Duration::from_secs(10);
-/// The pause after an error, and the time that a last report may take.
+/// The pause after an error, the time between two health checks, and the time that a last report may take.
 const PAUSE: Duration = Duration::from_secs(1);
+/// The time for a last report during a rollout, where its loss counts as a death. It outlasts an election.
+const LEAVE_TIME: Duration = Duration::from_secs(5);
 /// The time after which the last good copy is used.
 const CACHE_DELAY: Duration = Duration::from_secs(2);
 /// The time for which further revisions are collected, so that a backlog is one change.
@@ -42,13 +45,28 @@ struct Shared {
     /// The newest config and the error after it, until they are taken.
     inbox: Mutex<(Option<ConfigSnapshot>, Option<ConfigError>)>,
     arrived: Notify,
+    last_good: tokio::sync::Mutex<LastGood>,
+}
+
+/// Decides when an applied config becomes the copy on disk.
+#[derive(Debug, Default)]
+struct LastGood {
+    unsaved: Option<Arc<ConfigSnapshot>>,
+    /// The revision of the assigned release, unless that is provisional.
+    confirmed: Option<u64>,
 }
 
 impl ConfigFollower {
     pub(super) fn start(source: ConfigSource) -> Self {
         let report = watch::Sender::new(source.report.clone());
         let (shared, mut tasks) = (
-            Arc::new(Shared { source, report, inbox: Mutex::default(), arrived: Notify::new() }),
+            Arc::new(Shared {
+                source,
+                report,
+                inbox: Mutex::default(),
+                arrived: Notify::new(),
+                last_good: Default::default(),
+            }),
             JoinSet::new(),
         );
         tasks.spawn(Arc::clone(&shared).receive());
@@ -104,23 +122,19 @@ impl ConfigFollower {
         self.applied(&snapshot).await.map(|()| value)
     }
 
-    /// Reports that a config is in effect, and saves it as the last good copy.
+    /// Reports that a config is in effect, and saves it as the last good copy. A release is saved when its rollout has ended.
     ///
     /// # Errors
     /// [`ConfigError::Cache`].
     pub async fn applied(&self, snapshot: &Arc<ConfigSnapshot>) -> Result<(), ConfigError> {
         let mut saved = Ok(());
-        if let Some(path) = self.shared.source.cache.clone().filter(|_| !self.is_cached) {
-            let (snapshot, source) = (Arc::clone(snapshot), self.shared.cache_id());
-            saved = spawn_blocking(move || snapshot.save(&path, &source))
-                .await
-                .unwrap_or(Ok(()))
-                .map_err(ConfigError::Cache);
+        if self.shared.source.cache.is_some() && !self.is_cached {
+            saved =
+                self.shared.save_if_good(|last_good| last_good.unsaved = Some(Arc::clone(snapshot))).await;
         }
         self.shared.update(|report| {
             (report.applied, report.keys) = (snapshot.revision, snapshot.keys);
             report.failed &= report.received != snapshot.revision;
-            report.error = saved.as_ref().err().map(ToString::to_string).or_else(|| report.error.take());
         });
         saved
     }
@@ -130,14 +144,26 @@ impl ConfigFollower {
         self.shared.fail(snapshot.revision, error);
     }
 
-    /// Stops following, sends a last report, and returns that. A consumer that is only dropped stays listed for 20 s.
+    /// Waits until another config than this one has arrived, as after a withdrawal.
+    pub async fn outdated(&self, snapshot: &ConfigSnapshot) {
+        let is_other = |report: &ConsumerReport| ![0, snapshot.revision].contains(&report.received);
+        drop(self.shared.report.subscribe().wait_for(is_other).await);
+    }
+
+    /// Stops following, sends a last report, and returns that. A consumer that is only dropped stays listed for 20 s, and
+    /// counts as dead in a rollout.
     pub async fn finish(mut self) -> ConsumerReport {
         self.tasks.shutdown().await;
         self.shared.update(|report| report.leaving = !report.once && !report.failed);
         let (report, ConfigSource { client, namespace, .. }) =
             (self.shared.report.borrow().clone(), &self.shared.source);
-        if report.received != 0 || report.released {
-            let _ = client.with_deadline(PAUSE).report_consumer(namespace, &report).await;
+        let is_confirmed = self.shared.last_good.lock().await.confirmed.is_some();
+        let is_tested = report.released && report.leaving && report.received != 0 && !is_confirmed;
+        let client = client.with_deadline(if is_tested { LEAVE_TIME } else { PAUSE });
+        if (report.received != 0 || report.released)
+            && let Ok(assigned) = client.report_consumer(namespace, &report).await
+        {
+            self.shared.confirm(&assigned.value).await;
         }
         report
     }
@@ -152,6 +178,26 @@ impl Shared {
         format!("{} {:?} {}", self.source.namespace, self.source.report.prefixes, self.source.report.released)
     }
 
+    async fn save_if_good(&self, change: impl FnOnce(&mut LastGood)) -> Result<(), ConfigError> {
+        let mut last_good = self.last_good.lock().await;
+        change(&mut last_good);
+        let LastGood { unsaved, confirmed } = &mut *last_good;
+        let good =
+            unsaved.clone().filter(|it| !self.source.report.released || Some(it.revision) == *confirmed);
+        let Some((snapshot, path)) = good.zip(self.source.cache.clone()) else { return Ok(()) };
+        let source = self.cache_id();
+        let saved = spawn_blocking(move || snapshot.save(&path, &source)).await.unwrap_or(Ok(()));
+        // Only now, so that `finish` repeats a save that it has interrupted.
+        *unsaved = None;
+        saved.map_err(ConfigError::Cache).inspect_err(|error| self.note(&error.to_string(), |_| false))
+    }
+
+    async fn confirm(&self, assigned: &Assignment) {
+        let confirmed = (!assigned.provisional).then_some(assigned.revision);
+        // The report has the error.
+        let _ = self.save_if_good(|last_good| last_good.confirmed = confirmed).await;
+    }
+
     fn update(&self, change: impl FnOnce(&mut ConsumerReport)) {
         self.report.send_modify(|report| {
             change(report);
@@ -160,8 +206,12 @@ impl Shared {
     }
 
     fn fail(&self, revision: u64, error: &str) {
+        self.note(error, |report| report.received == revision);
+    }
+
+    fn note(&self, error: &str, is_failure: impl FnOnce(&ConsumerReport) -> bool) {
         self.update(|report| {
-            report.failed |= report.received == revision;
+            report.failed |= is_failure(report);
             report.error = Some(error.chars().take(ERROR_CHARS_MAX).collect());
         });
     }
@@ -183,7 +233,14 @@ impl Shared {
     }
 
     fn deliver(&self, snapshot: ConfigSnapshot) {
-        self.update(|report| (report.received, report.failed) = (snapshot.revision, false));
+        self.update(|report| {
+            // The program may be stuck in the release that came in between.
+            if report.released && report.received != 0 && report.applied == snapshot.revision {
+                report.applied = 0;
+            }
+            report.received = snapshot.revision;
+            report.failed = false;
+        });
         if let Some(prefix) = snapshot.empty_prefixes.first().filter(|_| !self.source.allows_empty) {
             let error = ConfigError::Empty(prefix.clone());
             self.fail(snapshot.revision, &error.to_string());
@@ -199,9 +256,10 @@ impl Shared {
     }
 
     async fn receive(self: Arc<Self>) {
+        let mut probation = None;
         loop {
             let ended = if self.source.report.released {
-                Box::pin(self.follow_releases()).await
+                Box::pin(self.follow_releases(&mut probation)).await
             } else {
                 Box::pin(self.follow_keys()).await
             };
@@ -211,16 +269,39 @@ impl Shared {
         }
     }
 
-    /// Each report waits for another release.
-    async fn follow_releases(&self) -> Result<(), ClientError> {
-        let (mut reports, mut wait_ms) = (self.report.subscribe(), 0);
+    /// Returns whether the next report may say that the program runs a provisional release.
+    async fn is_healthy(&self, probation: Option<&mut Probation>) -> bool {
+        let Some((check, probation)) = self.source.health.as_ref().zip(probation) else { return true };
+        if !is_in_effect(&self.report.borrow()) {
+            return false;
+        }
+        let Err(error) = probation.check(check).await else { return true };
+        self.note(&error, |_| self.source.health_failures <= probation.failures);
+        false
+    }
+
+    /// Each report waits for another release. While it has a provisional one, each follows a health check.
+    async fn follow_releases(&self, probation: &mut Option<Probation>) -> Result<(), ClientError> {
+        let mut reports = self.report.subscribe();
+        let mut wait_ms = 0;
         loop {
+            let is_healthy = self.is_healthy(probation.as_mut()).await;
             let mut report = ConsumerReport { wait_ms, ..reports.borrow_and_update().clone() };
+            if !is_healthy && is_in_effect(&report) {
+                report.applied = 0;
+            }
             report.stale = self.source.is_stale && report.sequence == 0;
             let assigned = tokio::select! {
                 assigned = self.source.client.report_consumer(&self.source.namespace, &report) => assigned?.value,
                 _ = reports.changed() => continue,
             };
+            self.confirm(&assigned).await;
+            if !assigned.provisional {
+                *probation = None;
+            } else if probation.is_none() || assigned.release.is_some() {
+                // This shows whether the program was well before the release.
+                self.is_healthy(Some(probation.insert(Probation::default()))).await;
+            }
             if let Some(release) = assigned.release {
                 self.deliver(release.into());
                 if report.once {
@@ -233,7 +314,9 @@ impl Shared {
                 self.update(|report| (report.received, report.failed) = (0, false));
                 self.deliver_error(ConfigError::NoRelease(report.prefixes.pop().unwrap_or_default()));
             }
-            wait_ms = millis(REPORT_PERIOD);
+            let is_watchful =
+                probation.is_some() && (self.source.health.is_some() || self.source.cache.is_some());
+            wait_ms = millis(if is_watchful { PAUSE } else { REPORT_PERIOD });
         }
     }
 
@@ -299,4 +382,8 @@ impl Shared {
             let _ = self.source.client.report_consumer(&self.source.namespace, &report).await;
         }
     }
+}
+
+const fn is_in_effect(report: &ConsumerReport) -> bool {
+    report.received != 0 && report.applied == report.received && !report.failed
 }

@@ -1,15 +1,17 @@
 //! Config for applications: layered prefixes or their releases, read once or kept up to date in memory.
 
 mod follower;
+mod health;
 mod snapshot;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use tokio::sync::{oneshot, watch};
+use tokio::sync::{Notify, oneshot, watch};
 
 pub use self::follower::ConfigFollower;
+use self::health::{HEALTH_FAILURES_DEFAULT, HealthCheck};
 pub use self::snapshot::ConfigSnapshot;
 use crate::client::{Client, ClientError, client_name, random_id};
 use crate::query::{Consistency, ListQuery};
@@ -57,6 +59,8 @@ pub struct ConfigSource {
     is_stale: bool,
     allows_empty: bool,
     cache: Option<PathBuf>,
+    health: Option<HealthCheck>,
+    health_failures: u32,
 }
 
 impl Client {
@@ -78,6 +82,8 @@ impl Client {
             is_stale: false,
             allows_empty: false,
             cache: None,
+            health: None,
+            health_failures: HEALTH_FAILURES_DEFAULT,
         }
     }
 }
@@ -122,6 +128,26 @@ impl ConfigSource {
     /// Keeps the last good config in a file, and starts from it if the cluster does not respond within 2 s.
     pub fn cache(mut self, path: impl Into<PathBuf>) -> Self {
         self.cache = Some(path.into());
+        self
+    }
+
+    /// Judges the running program once a second while a rollout tests its release. A check has 5 s. Each failure starts the
+    /// pause again, and five withdraw the release. They are counted from the first pass on.
+    pub fn health<F, E>(mut self, check: impl Fn() -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = Result<(), E>> + Send + 'static,
+        E: std::fmt::Display,
+    {
+        self.health = Some(HealthCheck(Arc::new(move || {
+            let checking = check();
+            Box::pin(async move { checking.await.map_err(|error| error.to_string()) })
+        })));
+        self
+    }
+
+    /// Changes the number of failed [health checks](Self::health) that withdraw a release.
+    pub fn health_failures(mut self, count: u32) -> Self {
+        self.health_failures = count.max(1);
         self
     }
 
@@ -185,11 +211,13 @@ impl ConfigSource {
                     return drop(sender.send(Err(error)));
                 }
             };
-            drop(sender.send(Ok(LiveConfig(value.subscribe()))));
+            let closing = Arc::new(Notify::new());
+            drop(sender.send(Ok(LiveConfig(value.subscribe(), Arc::clone(&closing)))));
             loop {
                 let next = tokio::select! {
                     next = follower.next() => next,
                     () = value.closed() => return follower.close().await,
+                    () = closing.notified() => return follower.close().await,
                 };
                 let Ok(snapshot) = next else { continue };
                 match load(&snapshot) {
@@ -204,11 +232,11 @@ impl ConfigSource {
 
 /// Config that is replaced as a whole when it changes. It stops following when its last clone is dropped.
 #[derive(Debug)]
-pub struct LiveConfig<T>(watch::Receiver<Arc<T>>);
+pub struct LiveConfig<T>(watch::Receiver<Arc<T>>, Arc<Notify>);
 
 impl<T> Clone for LiveConfig<T> {
     fn clone(&self) -> Self {
-        Self(self.0.clone())
+        Self(self.0.clone(), Arc::clone(&self.1))
     }
 }
 
@@ -217,6 +245,13 @@ impl<T> LiveConfig<T> {
     #[must_use]
     pub fn get(&self) -> Arc<T> {
         Arc::clone(&self.0.borrow())
+    }
+
+    /// Stops following, for all clones, and tells the cluster that this consumer stops in order. Call it before the program
+    /// exits: during a rollout, an exit without it counts as a death.
+    pub async fn close(mut self) {
+        self.1.notify_one();
+        while self.0.changed().await.is_ok() {}
     }
 
     /// Waits for a value that this method has not returned yet, other than the first.

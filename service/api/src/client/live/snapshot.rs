@@ -67,6 +67,34 @@ impl ConfigSnapshot {
         Self { revision, release: None, items, empty_prefixes, keys: counts.iter().sum() }
     }
 
+    /// Describes the keys of different layers that programs such as Spring take for one setting, though none replaces the other:
+    /// other spellings of one name, and the items of one list.
+    #[must_use]
+    pub fn conflicts(&self) -> Vec<String> {
+        let mut first_of_setting = BTreeMap::new();
+        let mut conflicts = BTreeMap::new();
+        for (name, item) in &self.items {
+            let index = name
+                .match_indices('[')
+                .find(|(at, _)| name[at + 1..].starts_with(|c: char| c.is_ascii_digit()));
+            let setting = name[..index.map_or(name.len(), |(at, _)| at)]
+                .replace(['/', '.', '-', '_'], "")
+                .to_lowercase();
+            let layer = item.key.strip_suffix(name);
+            let (first_layer, first) = *first_of_setting.entry(setting).or_insert((layer, &item.key));
+            if first_layer != layer {
+                conflicts.entry(first).or_insert(&item.key);
+            }
+        }
+        let describe = |(first, other)| {
+            format!(
+                "{first:?} and {other:?} look like one setting in two layers, but both are delivered; spell them alike, and \
+                 store a list as one value"
+            )
+        };
+        conflicts.into_iter().map(describe).collect()
+    }
+
     /// Returns a value by its key without the prefix.
     #[must_use]
     pub fn get(&self, name: &str) -> Option<&[u8]> {

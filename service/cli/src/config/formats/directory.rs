@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
+use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
 use holdfast_api::terminal::printable;
@@ -12,6 +13,8 @@ use crate::config::formats::{Entries, InputError, KEYS_MAX};
 
 /// The link to the current files, in a Kubernetes volume and in a synced directory.
 pub(in crate::config) const DATA_LINK: &str = "..data";
+/// The permissions of a file with a secret value.
+pub(in crate::config) const PRIVATE_MODE: u32 = 0o600;
 /// The longest file name of Linux file systems.
 const FILE_NAME_BYTES_MAX: usize = 255;
 /// The names that version control uses.
@@ -104,7 +107,11 @@ pub(in crate::config) fn obstacle(name: &str, files: &Files) -> Option<&'static 
 }
 
 /// Writes files into a directory that is missing or empty.
-pub(in crate::config) fn export(root: &Path, files: &Files) -> Result<(), String> {
+pub(in crate::config) fn export(
+    root: &Path,
+    files: &Files,
+    mode_of: impl Fn(&str) -> Option<u32>,
+) -> Result<(), String> {
     for name in files.keys() {
         let is_ignored = name.split('/').any(|segment| IGNORED.contains(&segment));
         if let Some(cause) = obstacle(name, files).or(is_ignored.then_some("version control uses this name"))
@@ -117,16 +124,17 @@ pub(in crate::config) fn export(root: &Path, files: &Files) -> Result<(), String
         if fs::read_dir(root)?.next().is_some() {
             return Err(io::ErrorKind::DirectoryNotEmpty.into());
         }
-        populate(root, files.iter(), |_, _, _| false)
+        populate(root, files.iter(), mode_of, |_, _, _| false)
     };
     write().map_err(|error| format!("{}: {error}", root.display()))
 }
 
 /// Creates files in an empty directory, and flushes them to disk. `reuse` gets each name, value and path, and
-/// returns whether it has put a durable file there.
+/// returns whether it has put a durable file there. Without a mode, the umask applies.
 pub(in crate::config) fn populate<'a>(
     root: &Path,
     files: impl Iterator<Item = (&'a String, &'a Vec<u8>)>,
+    mode_of: impl Fn(&str) -> Option<u32>,
     reuse: impl Fn(&str, &[u8], &Path) -> bool,
 ) -> io::Result<()> {
     let (mut folders, mut written) = (BTreeSet::from([""]), Vec::new());
@@ -138,7 +146,13 @@ pub(in crate::config) fn populate<'a>(
         }
         let path = root.join(name);
         if !reuse(name, value, &path) {
-            File::create_new(path)?.write_all(value)?;
+            let mode = mode_of(name);
+            let mut file =
+                File::options().write(true).create_new(true).mode(mode.unwrap_or(0o666)).open(path)?;
+            if let Some(mode) = mode {
+                file.set_permissions(fs::Permissions::from_mode(mode))?;
+            }
+            file.write_all(value)?;
             written.push(name.as_str());
         }
     }

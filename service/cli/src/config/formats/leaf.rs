@@ -40,6 +40,12 @@ fn flatten_map(
         members.iter().filter(|it| children(&it.value).is_some()).map(|it| &*it.name).collect();
     let escapes: HashSet<String> =
         members.iter().filter_map(|it| Some(escaped(&it.name)).filter(|text| **text != *it.name)).collect();
+    let pattern = members.iter().find(|it| it.name.contains(['*', '^']) || it.name.starts_with('/'));
+    if let Some(Member { line, name, .. }) = pattern.filter(|_| !members.is_sorted_by_key(|it| &it.name)) {
+        entries.notices.push(format!(
+            "line {line}: the map with {name:?} will be delivered sorted by name; if its order matters, store the file as one value"
+        ));
+    }
     for Member { line, name, is_plain, value } in members {
         if limits::ANY_KEY_BYTES_MAX < parent.len() + name.len() {
             return Err(InputError::at(
@@ -206,6 +212,34 @@ fn literal(text: &str) -> Option<Node> {
         if kind == Scalar::Literal { text.to_owned() } else { quote(text) }
     });
     (written.ok()? == text).then_some(node)
+}
+
+/// Returns whether a text is a JSON number, boolean, null or list, in any form.
+pub(super) fn is_literal(text: &str) -> bool {
+    serde_json::from_str::<serde_json::Value>(text)
+        .is_ok_and(|value| !value.is_object() && !value.is_string())
+}
+
+/// Returns the media type with which a new value keeps the type of a setting and its place in the document. It warns if the
+/// value has no such type.
+pub(in crate::config) fn edited_media_type(old: &ConfigItem, value: &[u8], inferred: &str) -> String {
+    let names =
+        parameter(&old.content_type, "names").map(|marks| format!("; names={marks}")).unwrap_or_default();
+    let is_typed = |item: &ConfigItem| matches!(write(item, Syntax::Json, &mut |_| {}), Ok(Some(_)));
+    if inferred != TEXT || !is_typed(old) {
+        return format!("{inferred}{names}");
+    }
+    let unquoted = parameter(&old.content_type, "scalar").filter(|syntax| Syntax::of(syntax).is_some());
+    let candidates = [Some(JSON.to_owned()), unquoted.map(|syntax| format!("{TEXT}; scalar={syntax}"))];
+    let fits = |media: &String| is_typed(&value::new_item(String::new(), value.to_vec(), Some(media)));
+    let media = candidates.into_iter().flatten().find(fits).unwrap_or_else(|| {
+        crate::output::warning(&format!(
+            "{:?} becomes a string; write a number, a boolean or a list as JSON, without spaces or a final newline",
+            old.key
+        ));
+        TEXT.to_owned()
+    });
+    media + &names
 }
 
 /// Returns whether an item stands for an empty map, which is neither a file nor a variable.

@@ -1,6 +1,6 @@
 //! The documents of a Spring file that are active only in some profiles.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::iter::Peekable;
 use std::str::SplitWhitespace;
 
@@ -75,6 +75,12 @@ fn holds(tokens: &mut Peekable<SplitWhitespace<'_>>, level: usize, active: &[&st
     result
 }
 
+/// Returns `hosts` for `hosts[0]`.
+fn list_of(name: &str) -> Option<&str> {
+    let (list, index) = name.split_once('[')?;
+    index.starts_with(|c: char| c.is_ascii_digit()).then_some(list)
+}
+
 /// Combines the documents by the selected profiles. Returns `None` if neither the file nor the command has a profile.
 pub(super) fn combine<'a>(
     mut documents: Vec<Entries<'a>>,
@@ -116,6 +122,18 @@ pub(super) fn combine<'a>(
             });
         }
         all.notices.append(&mut document.notices);
+        // Spring replaces a list whole.
+        let lists: BTreeSet<_> =
+            document.items.keys().filter_map(|key| list_of(&key[options.prefix.len()..])).collect();
+        if !lists.is_empty() {
+            let is_replaced = |key: &str| {
+                prefixes
+                    .iter()
+                    .filter_map(|prefix| list_of(key.strip_prefix(prefix)?))
+                    .any(|list| lists.contains(list))
+            };
+            all.items.retain(|key, _| !is_replaced(key));
+        }
         for (key, (line, item)) in document.items {
             // Spring takes `a.b` and a nested `b` for one property, so a later one must have the key of the first.
             let name = &key[options.prefix.len()..];

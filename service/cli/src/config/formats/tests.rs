@@ -255,7 +255,9 @@ fn an_import_of_an_export_gives_equal_keys_unless_the_export_is_refused() {
             *count += 1;
         }
         let scratch = tempfile::tempdir().unwrap();
-        if seed < 40 && directory::export(scratch.path(), &pairs(&items).into_iter().collect()).is_ok() {
+        if seed < 40
+            && directory::export(scratch.path(), &pairs(&items).into_iter().collect(), |_| None).is_ok()
+        {
             assert_eq!(pairs(&read(scratch.path(), ReadOptions::default()).unwrap().items), pairs(&items));
             held[4] += 1;
         }

@@ -38,6 +38,14 @@ fn typed(item: &ConfigItem, to: Syntax) -> Result<Option<String>, String> {
             item.key
         ));
     }
+    let is_setting =
+        Syntax::of(&item.content_type) == Some(Syntax::Json) && !item.key.to_lowercase().ends_with(".json");
+    if is_setting && written == Ok(None) && text(item).is_some_and(leaf::is_literal) {
+        crate::output::warning(&format!(
+            "{:?} becomes a string; a number, a boolean or a list must be JSON without spaces or a final newline",
+            item.key
+        ));
+    }
     written
 }
 

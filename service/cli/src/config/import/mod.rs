@@ -219,6 +219,9 @@ async fn transfer(
             output::line(&(describe(&plan, is_secret) + &summary(report)))
         });
     }
+    if let Some(origin) = origin {
+        super::secret::copy_marks(target, origin, scope).await?;
+    }
     let writer = ImportWriter {
         target,
         message: args.message.message.as_deref().unwrap_or_default(),

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use holdfast_api::client::ClientError;
+use holdfast_api::client::{ClientError, ConfigSnapshot};
 use holdfast_api::releases::{Release, ReleaseRequest, RolloutAction, RolloutRequest, RolloutStep};
 use holdfast_api::terminal::printable;
 use holdfast_api::{ErrorCode, Problem, duration};
@@ -68,8 +68,8 @@ pub(super) enum Command {
     },
     /// Give a release to the consumers, step by step
     ///
-    /// A step ends when all its consumers have applied the release, and the last step reaches all consumers. If one reports a
-    /// failure, all return to the current release.
+    /// A step passes when its consumers have run the release for the whole pause, and the last step reaches all consumers. If one
+    /// fails or dies, or a step misses its deadline, all return to the current release.
     #[command(
         after_help = "Examples:\n  holdfast config release rollout app/ --wait\n  holdfast config release rollout app/ v7 --step canary=true --step 20% --pause 5m"
     )]
@@ -79,11 +79,14 @@ pub(super) enum Command {
         /// Release [default: the newest]
         name: Option<String>,
         /// Consumers of a step: a share such as 20%, or labels such as zone=a,canary=true. Can be repeated
-        #[arg(long, value_parser = step)]
+        #[arg(long)]
         step: Vec<RolloutStep>,
-        /// Time between the end of a step and the next one
-        #[arg(long, value_name = "TIME", default_value = "1m", value_parser = duration::parse)]
-        pause: Duration,
+        /// Time for which the consumers of each step must run the release [default: 1m, or 5s without --step]
+        #[arg(long, value_name = "TIME", value_parser = duration::parse)]
+        pause: Option<Duration>,
+        /// Time after which a step that has not passed withdraws the release [default: three pauses and 10m]
+        #[arg(long, value_name = "TIME", value_parser = duration::parse)]
+        deadline: Option<Duration>,
         #[command(flatten)]
         wait: WaitArgs,
     },
@@ -109,6 +112,9 @@ pub(super) enum Command {
         #[command(flatten)]
         wait: WaitArgs,
     },
+    /// Show who rolled out which release, and why it was withdrawn
+    #[command(after_help = "Example:\n  holdfast config release history app/")]
+    History(PrefixArg),
     /// Delete releases that are not in use
     #[command(after_help = "Example:\n  holdfast config release rm app/ v1 v2")]
     Rm {
@@ -170,19 +176,15 @@ async fn remove(
     Ok(())
 }
 
-fn step(text: &str) -> Result<RolloutStep, String> {
-    let mut step = RolloutStep::default();
-    if text.contains('=') {
-        step.labels = Some(text.split(',').map(source::label).collect::<Result<_, _>>()?);
-    } else {
-        let percent = text
-            .strip_suffix('%')
-            .and_then(|number| number.parse().ok())
-            .filter(|percent| (1..=100).contains(percent));
-        step.percent =
-            Some(percent.ok_or("expected a share from 1% to 100%, or labels such as canary=true")?);
+/// Warns of keys that will not act in a release as they do now.
+async fn warn_of_contents(target: &ClientTarget, prefix: &str, name: &str) {
+    // The release exists, whether or not it can be read.
+    let Ok(release) = read(target, prefix, name).await else { return };
+    let merged = ConfigSnapshot::from(release);
+    merged.conflicts().iter().for_each(|conflict| output::warning(conflict));
+    for item in merged.items.values().filter(|item| item.session.is_some()) {
+        output::warning(&format!("{:?} has a TTL or a session, but never expires in the release", item.key));
     }
-    Ok(step)
 }
 
 /// The usual advice for these codes is about keys.
@@ -229,16 +231,25 @@ pub(super) async fn run(command: Command, target: &ClientTarget) -> Result<ExitC
             (request.prefixes, request.name, request.message, request.keep) =
                 (prefixes, name, message.unwrap_or_default(), keep);
             let release = target.client().create_release(&target.namespace, &request).await;
-            (
-                release.map_err(|error| failed(target, "create a release", &prefix, &error))?.value,
-                "is created; `holdfast config release rollout` delivers it",
-            )
+            let release = release.map_err(|error| failed(target, "create a release", &prefix, &error))?.value;
+            warn_of_contents(target, &prefix, &release.name).await;
+            (release, "is created; `holdfast config release rollout` delivers it")
         }
-        Command::Rollout { of, name, step, pause, wait } => {
+        Command::Rollout { of, name, step, pause, deadline, wait } => {
+            let millis = |time: Duration| time.as_millis().try_into().unwrap_or(u64::MAX);
             let mut request = request(of, RolloutAction::Start, name);
-            (request.steps, request.pause_ms) =
-                (step, Some(pause.as_millis().try_into().unwrap_or(u64::MAX)));
-            let release = change(target, &request).await?;
+            request.steps = step;
+            request.pause_ms = pause.map(millis);
+            request.deadline_ms = deadline.map(millis);
+            let time =
+                request.release.as_ref().filter(|name| wait.wait.is_some() && duration::parse(name).is_ok());
+            let release = change(target, &request).await.map_err(|fatal| match time {
+                Some(time) if fatal.exit == ExitReason::NotFound => Fatal::new(
+                    fatal.exit,
+                    format!("no release is named {time}; to limit the wait, write --wait={time}"),
+                ),
+                _ => fatal,
+            })?;
             if wait.wait.is_some() {
                 return status::show(target, &request.prefix, &wait, Some(&release.name)).await;
             }
@@ -254,6 +265,7 @@ pub(super) async fn run(command: Command, target: &ClientTarget) -> Result<ExitC
             (change(target, &request(of, RolloutAction::Rollback, name)).await?, "is current")
         }
         Command::Status { of, wait } => return status::show(target, &of.prefix, &wait, None).await,
+        Command::History(of) => return status::history(target, &of.prefix).await.map(|()| ExitCode::SUCCESS),
         Command::List { prefix } => return status::list(target, prefix).await.map(|()| ExitCode::SUCCESS),
         Command::Diff { of: PrefixArg { prefix }, from, to, secrets } => {
             let from = if from.is_some() { from } else { status::read(target, &prefix).await?.current };

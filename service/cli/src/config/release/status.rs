@@ -1,4 +1,4 @@
-//! `holdfast config release list` and `status`.
+//! `holdfast config release list`, `history` and `status`.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::Args;
 use holdfast_api::config::ChangeNote;
 use holdfast_api::duration;
-use holdfast_api::releases::{Consumer, Release, ReleaseStatus};
+use holdfast_api::releases::{Consumer, Release, ReleaseStatus, RolloutEvent};
 use holdfast_api::terminal::printable;
 use holdfast_runtime::exit::{ExitReason, Fatal};
 use tokio::time::{Instant, sleep};
@@ -62,24 +62,39 @@ pub(super) async fn list(target: &ClientTarget, prefix: Option<String>) -> Resul
     })
 }
 
+pub(super) async fn history(target: &ClientTarget, prefix: &str) -> Result<(), Fatal> {
+    let events = read(target, prefix).await?.history;
+    let row = |RolloutEvent { release, event, age_ms, caller, caller_name, reason, .. }| {
+        let caller = caller.unwrap_or_else(|| "-".to_owned());
+        let caller = caller_name.map(|name| format!("{name} ({caller})")).unwrap_or(caller);
+        vec![duration::brief(age_ms), release, event, caller, reason.unwrap_or_default()]
+    };
+    let rows: Vec<_> = events.iter().cloned().map(row).collect();
+    output::result(target.output, &serde_json::json!({ "items": events }), |_| {
+        output::table(&["AGE", "RELEASE", "EVENT", "CALLER", "REASON"], &rows)
+    })
+}
+
 /// Returns what is still to come, or the failure. `release` is the one that must become current.
 fn progress(
     status: &ReleaseStatus,
     wait: &WaitArgs,
     release: Option<&str>,
 ) -> Result<Option<String>, String> {
-    let done = status.consumers.iter().filter(|it| it.up_to_date).count();
-    let wanted = wait
-        .consumers
-        .unwrap_or(0)
-        .max(done + status.consumers.iter().filter(|it| !it.up_to_date && !it.once).count());
+    // A program that follows the keys says nothing about a release.
+    let is_unrelated =
+        |it: &Consumer| it.follows_keys && (release.is_some() || (it.once && status.current.is_some()));
+    let consumers = || status.consumers.iter().filter(|it| !is_unrelated(it));
+    let done = consumers().filter(|it| it.up_to_date).count();
+    let wanted =
+        wait.consumers.unwrap_or(0).max(done + consumers().filter(|it| !it.up_to_date && !it.once).count());
     if let Some(rollout) = &status.rollout {
         Ok(Some(format!("step {} of {}", rollout.begun.max(1), rollout.steps.len())))
     } else if let Some((name, why)) = status.withdrawn.as_ref().zip(status.withdrawn_because.as_ref()) {
         Err(format!("release {name} was withdrawn: {why}"))
     } else if let Some(name) = release.filter(|name| status.current.as_deref() != Some(name)) {
         Err(format!("release {name} is no longer rolled out"))
-    } else if let Some(failed) = status.consumers.iter().find(|it| it.failed) {
+    } else if let Some(failed) = consumers().find(|it| it.failed) {
         Err(format!("{} failed: {}", failed.name, failed.error.as_deref().unwrap_or_default()))
     } else if done < wanted {
         Ok(Some(format!("{} of {wanted} consumers", wanted - done)))
@@ -133,6 +148,7 @@ fn print(status: &ReleaseStatus) -> Result<(), Fatal> {
             rollout.steps.join(", ")
         ));
         lines.extend(rollout.waiting_for.iter().map(|what| format!("waits for:  {what}")));
+        lines.extend(rollout.deadline_in_ms.map(|ms| format!("deadline:   in {}", duration::brief(ms))));
     }
     lines.extend(
         status
@@ -141,18 +157,15 @@ fn print(status: &ReleaseStatus) -> Result<(), Fatal> {
             .zip(&status.withdrawn_because)
             .map(|(name, why)| format!("withdrawn:  {name}: {why}")),
     );
-    let (done, more) = (
-        status.consumers.iter().filter(|it| it.up_to_date).count(),
-        if status.complete { "" } else { "; others may not have reported to this leader yet" },
-    );
-    lines.push(format!("consumers:  {done} of {} up to date{more}", status.consumers.len()));
+    let more = if status.complete { "" } else { "; others may not have reported to this leader yet" };
+    lines.push(format!("consumers:  {}{more}", status.summary()));
     lines.iter().try_for_each(|line| output::line(&printable(line)))?;
     let row = |it: &Consumer| {
         let labels: Vec<_> = it.labels.iter().map(|(name, value)| format!("{name}={value}")).collect();
         vec![
             it.name.clone(),
             it.applied(),
-            it.state().to_owned(),
+            status.state_of_consumer(it).to_owned(),
             labels.join(","),
             it.error.clone().unwrap_or_default(),
         ]

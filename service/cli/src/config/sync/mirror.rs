@@ -12,7 +12,7 @@
 use std::collections::BTreeSet;
 use std::fs::{self, File, TryLockError};
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::symlink;
+use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::{Path, PathBuf};
 
 use crate::config::formats::directory::{self, DATA_LINK, Files};
@@ -64,6 +64,7 @@ impl Mirror {
         &self,
         revision: u64,
         files: &Files,
+        mode_of: impl Fn(&str) -> Option<u32>,
         check: impl AsyncFnOnce(&Path) -> io::Result<()>,
     ) -> io::Result<Published> {
         let (mut published, mut wanted) = (Published::default(), Vec::new());
@@ -77,7 +78,8 @@ impl Mirror {
         let unchanged = |name: &str, value: &[u8]| {
             let path = old.as_ref()?.join(name);
             let file = fs::symlink_metadata(&path).ok()?;
-            (file.is_file() && file.len() == value.len() as u64 && fs::read(&path).ok()? == value)
+            let has_mode = mode_of(name).is_none_or(|mode| file.permissions().mode() & 0o777 == mode);
+            (file.is_file() && has_mode && file.len() == value.len() as u64 && fs::read(&path).ok()? == value)
                 .then_some(path)
         };
         published.is_changed = old.as_deref().and_then(|old| count_files(old).ok()) != Some(wanted.len())
@@ -87,13 +89,19 @@ impl Mirror {
             let name = format!("{OWN_PREFIX}{revision}-{:08x}", rand::random::<u32>());
             let (new, link) = (self.root.join(&name), self.root.join(format!("{name}.link")));
             fs::create_dir(&new)?;
-            directory::populate(&new, wanted.iter().copied(), |name, value, path| {
+            directory::populate(&new, wanted.iter().copied(), &mode_of, |name, value, path| {
                 unchanged(name, value).is_some_and(|old| fs::hard_link(old, path).is_ok())
             })?;
             check(&new).await.inspect_err(|_| drop(fs::remove_dir_all(&new)))?;
             symlink(&name, &link)?;
             self.handle.sync_all()?;
             fs::rename(link, self.root.join(DATA_LINK))?;
+        }
+        // The previous snapshot stays, and may have a value that has only now become secret.
+        for (name, _) in wanted.iter().filter(|(name, _)| mode_of(name) == Some(directory::PRIVATE_MODE)) {
+            if let Some(path) = old.as_ref().map(|old| old.join(name)).filter(|path| path.is_file()) {
+                fs::set_permissions(path, fs::Permissions::from_mode(directory::PRIVATE_MODE))?;
+            }
         }
         let names = wanted.iter().filter_map(|(name, _)| name.split('/').next());
         published.is_changed |= self.update_links(&names.collect(), &mut published.warnings)?;
@@ -155,7 +163,8 @@ mod tests {
 
     impl Mirror {
         fn write(&self, revision: u64, files: &Files) -> io::Result<Published> {
-            futures_util::FutureExt::now_or_never(self.publish(revision, files, async |_| Ok(()))).unwrap()
+            futures_util::FutureExt::now_or_never(self.publish(revision, files, |_| None, async |_| Ok(())))
+                .unwrap()
         }
     }
 

@@ -10,6 +10,7 @@ mod preview;
 mod release;
 mod retention;
 mod rollout;
+mod rollout_record;
 mod secret;
 mod trim;
 
@@ -22,6 +23,7 @@ pub use self::release::{NewRelease, Release, ReleaseAction, ReleaseCommand, Rele
 pub(crate) use self::retention::ClusterHistory;
 pub use self::retention::{Retention, RetentionRules};
 pub use self::rollout::{Rollout, RolloutAction, RolloutStep, Withdrawal};
+pub use self::rollout_record::{Author, Cohort, RolloutEvent, RolloutEventKind, RolloutProgress};
 pub use self::trim::Trim;
 use crate::NamespaceName;
 use crate::domain::entry::Entry;

@@ -7,12 +7,13 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::rollout::{Rollout, RolloutAction, Withdrawal};
+use super::rollout_record::{Author, Cohort};
 use crate::domain::entry::Entry;
 use crate::domain::keys::config::ConfigHead;
-use crate::domain::keys::prefix::PlanError;
+use crate::domain::keys::prefix::{PlanError, split_fault};
 use crate::domain::tables::key::{self, KeyRange, KeyReader};
 use crate::domain::tables::record;
-use crate::domain::{ConfigItem, Fault, KeySpan, Rejection, Success, Table, Tables, View};
+use crate::domain::{ConfigItem, Fault, KeySpan, Level, Rejection, Success, Table, Tables, View};
 use crate::limits::{
     RELEASE_BYTES_MAX, RELEASE_KEYS_MAX, RELEASED_BYTES_MAX, RELEASED_PREFIXES_MAX, RELEASES_KEPT_DEFAULT,
 };
@@ -36,6 +37,35 @@ pub enum ReleaseAction {
     /// Deletes one release that is not in use, or else all.
     Delete(Option<String>),
     Rollout(RolloutAction),
+    /// The same with its author, and for a start with the deadline of each step.
+    Recorded {
+        action: RolloutAction,
+        author: Option<Author>,
+        deadline_ms: Option<u64>,
+    },
+    /// Replaces the cohort of the rollout, if nothing changed after `seen`.
+    SetCohort {
+        seen: Revision,
+        cohort: Cohort,
+    },
+}
+
+impl ReleaseAction {
+    /// Returns how it starts, advances or ends a rollout.
+    #[must_use]
+    pub const fn rollout(&self) -> Option<&RolloutAction> {
+        match self {
+            Self::Rollout(action) | Self::Recorded { action, .. } => Some(action),
+            Self::Create(_) | Self::Delete(_) | Self::SetCohort { .. } => None,
+        }
+    }
+
+    pub(crate) const fn level(&self) -> Level {
+        match self {
+            Self::Create(_) | Self::Delete(_) | Self::Rollout(_) => Level::HISTORY,
+            Self::Recorded { .. } | Self::SetCohort { .. } => Level::HOLDS,
+        }
+    }
 }
 
 /// The parameters of a release of the current keys.
@@ -217,6 +247,36 @@ impl<T: Tables> View<'_, T> {
         Ok(Ok(()))
     }
 
+    /// Returns the items that a release of these prefixes would have now. Unlike there, a prefix may be empty.
+    pub fn layer_items(
+        &self,
+        namespace: &NamespaceName,
+        prefixes: &[String],
+    ) -> Result<Result<Vec<ConfigItem>, Rejection>, Fault> {
+        let mut used = Vec::new();
+        for prefix in prefixes {
+            let range = KeyRange::prefix(key::config_prefix(namespace, prefix.as_bytes()));
+            if !record::rows(self.tables(), Table::ConfigHead, &range, 1)?.is_empty() {
+                used.push(prefix);
+            }
+        }
+        split_fault(self.copy_layers(namespace, used.into_iter()).map(|(items, _)| items))
+    }
+
+    /// Returns the items of a new release, and their size.
+    fn copy_layers<'p>(
+        &self,
+        namespace: &NamespaceName,
+        prefixes: impl Iterator<Item = &'p String>,
+    ) -> Result<(Vec<ConfigItem>, u64), PlanError> {
+        let (versions, bytes) = self.plan_release(namespace, prefixes)?;
+        let mut items = Vec::new();
+        for (key, revision) in versions {
+            items.extend(self.config_version(namespace, &key, revision)?);
+        }
+        Ok((items, bytes))
+    }
+
     /// Returns the versions that a release would copy, and their size.
     pub(crate) fn plan_release<'p>(
         &self,
@@ -268,7 +328,14 @@ impl<T: Tables> Entry<'_, '_, T> {
                 new.kept.retain(|release| release != deleted);
                 deleted.clone()
             }
-            ReleaseAction::Rollout(action) => {
+            ReleaseAction::SetCohort { seen, .. } => {
+                let rollout = old.rollout.as_ref().filter(|_| *seen == old.revision);
+                rollout
+                    .and_then(|rollout| old.get(rollout.release))
+                    .ok_or(ReleaseRejection::NoRollout)?
+                    .clone()
+            }
+            ReleaseAction::Rollout(action) | ReleaseAction::Recorded { action, .. } => {
                 old.get(new.change_rollout(action)?).ok_or(ReleaseRejection::NotFound)?.clone()
             }
         };
@@ -277,17 +344,14 @@ impl<T: Tables> Entry<'_, '_, T> {
         if RELEASED_PREFIXES_MAX < sizes.len() || RELEASED_BYTES_MAX < sizes.values().sum() {
             return Err(ReleaseRejection::NamespaceFull.into());
         }
-        if new != old {
+        if new != old || matches!(action, ReleaseAction::SetCohort { .. }) {
             new.revision = self.take_revision();
-            let row = key::text_prefix(namespace, prefix);
-            self.set_row(Table::Releases, row.clone(), (!new.kept.is_empty()).then_some(&new))?;
-            self.set_row(Table::Rollout, row, new.rollout.as_ref().map(|_| (namespace, prefix)))?;
+            self.store_releases(command, &subject.name, &new)?;
             self.set_row(
                 Table::ReleasedPrefixes,
                 key::namespace(namespace),
                 (!sizes.is_empty()).then_some(&sizes),
             )?;
-            self.set_row(Table::ReleasedPrefixes, key::CLUSTER_HISTORY.to_vec(), Some(new.revision))?;
             self.set_row(
                 Table::ReleaseItems,
                 key::revision_prefix(new.revision),
@@ -298,6 +362,38 @@ impl<T: Tables> Entry<'_, '_, T> {
             }
         }
         Ok(Success::Release(Box::new(subject)))
+    }
+
+    /// Writes the rows of a prefix after a command on the named release.
+    fn store_releases(
+        &mut self,
+        command: &ReleaseCommand,
+        release: &str,
+        new: &Releases,
+    ) -> Result<(), Fault> {
+        let ReleaseCommand { namespace, prefix, .. } = command;
+        let row = key::text_prefix(namespace, prefix);
+        self.set_row(Table::Releases, row.clone(), (!new.kept.is_empty()).then_some(new))?;
+        self.set_row(Table::Rollout, row, new.rollout.as_ref().map(|_| (namespace, prefix)))?;
+        self.set_row(Table::ReleasedPrefixes, key::CLUSTER_HISTORY.to_vec(), Some(new.revision))?;
+        self.record_rollout(command, release, new)
+    }
+
+    /// Withdraws the rollouts of a backup, because they may have been aborted since.
+    pub(crate) fn withdraw_restored_rollouts(&mut self) -> Result<(), Fault> {
+        for (namespace, prefix) in self.view().rollouts()? {
+            let mut releases = self.view().releases(&namespace, &prefix)?;
+            let reason = "the cluster was restored from a backup that was made during the rollout".to_owned();
+            let abort = RolloutAction::Abort { seen: None, reason };
+            if releases.change_rollout(&abort).is_ok()
+                && let Some(withdrawal) = &releases.withdrawal
+            {
+                releases.revision = self.meta.revision;
+                let command = ReleaseCommand { namespace, prefix, action: ReleaseAction::Rollout(abort) };
+                self.store_releases(&command, &withdrawal.release, &releases)?;
+            }
+        }
+        Ok(())
     }
 
     /// Adds a release of the next revision, drops the oldest ones, and returns its items.
@@ -318,11 +414,7 @@ impl<T: Tables> Entry<'_, '_, T> {
                 Err(_) => break candidate,
             }
         };
-        let ((versions, bytes), mut items) =
-            (self.view().plan_release(&command.namespace, prefixes.iter())?, Vec::new());
-        for (key, revision) in versions {
-            items.extend(self.view().config_version(&command.namespace, &key, revision)?);
-        }
+        let (items, bytes) = self.view().copy_layers(&command.namespace, prefixes.iter())?;
         let (revision, time, keys) = (self.meta.revision.next(), self.meta.time, items.len() as u64);
         releases.keep = keep.or(releases.keep);
         let needed: Vec<_> = releases.in_use().chain(releases.previous()).collect();

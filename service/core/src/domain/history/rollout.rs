@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::release::{ReleaseRejection, Releases};
+use super::rollout_record::Cohort;
 use crate::Revision;
 
 /// The consumers that a step adds.
@@ -22,7 +23,7 @@ pub struct Rollout {
     pub release: Revision,
     /// The last one is 100 percent.
     pub steps: Vec<RolloutStep>,
-    /// The time between the end of a step and the next one.
+    /// The time for which the consumers of each step must run the release.
     pub pause_ms: u64,
     /// The number of steps that have begun.
     pub begun: usize,
@@ -55,21 +56,53 @@ pub enum RolloutAction {
 impl Rollout {
     /// Returns whether it has reached a consumer. The rank is a hash of the consumer's name.
     #[must_use]
-    pub fn includes(&self, rank: u64, labels: &BTreeMap<String, String>) -> bool {
-        self.steps.iter().take(self.begun).any(|step| match step {
-            RolloutStep::Percent(percent) => 100 <= *percent || Some(rank) <= self.rank,
+    pub fn includes(&self, cohort: &Cohort, rank: u64, labels: &BTreeMap<String, String>) -> bool {
+        self.steps.iter().take(self.begun).any(|step| self.selects(step, cohort, rank, labels))
+    }
+
+    /// Returns whether one of its steps selects a consumer.
+    #[must_use]
+    pub fn selects(
+        &self,
+        step: &RolloutStep,
+        cohort: &Cohort,
+        rank: u64,
+        labels: &BTreeMap<String, String>,
+    ) -> bool {
+        match step {
+            RolloutStep::Percent(100..) => true,
+            RolloutStep::Percent(_) => {
+                Some(rank) <= self.rank.max(cohort.rank_max) || cohort.ranks.contains(&rank)
+            }
             RolloutStep::Labels(wanted) => wanted.iter().all(|(name, value)| labels.get(name) == Some(value)),
-        })
+        }
+    }
+}
+
+impl std::fmt::Display for RolloutStep {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Percent(percent) => write!(f, "{percent}%"),
+            Self::Labels(labels) => {
+                let pairs: Vec<_> = labels.iter().map(|(name, value)| format!("{name}={value}")).collect();
+                f.write_str(&pairs.join(","))
+            }
+        }
     }
 }
 
 impl Releases {
     /// Returns the release that a consumer should have.
     #[must_use]
-    pub fn assigned(&self, rank: u64, labels: &BTreeMap<String, String>) -> Option<Revision> {
+    pub fn assigned(
+        &self,
+        cohort: &Cohort,
+        rank: u64,
+        labels: &BTreeMap<String, String>,
+    ) -> Option<Revision> {
         self.rollout
             .as_ref()
-            .filter(|rollout| rollout.includes(rank, labels))
+            .filter(|rollout| rollout.includes(cohort, rank, labels))
             .map(|rollout| rollout.release)
             .or(self.current)
     }

@@ -63,6 +63,8 @@ const fn lifecycle(table: Table) -> RowLifecycle {
         | Table::ReleaseItems
         | Table::ReleasedPrefixes
         | Table::Rollout
+        | Table::RolloutProgress
+        | Table::RolloutHistory
         | Table::SecretPrefixes
         | Table::Tree
         | Table::Znode

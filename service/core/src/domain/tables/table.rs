@@ -111,11 +111,15 @@ pub enum Table {
     QueuedHold = 0x32,
     /// The id of a ZooKeeper session → what its token has proved.
     TreeCredential = 0x33,
+    /// (namespace, prefix) → the deadline and the consumers of the rollout in progress.
+    RolloutProgress = 0x34,
+    /// (namespace, prefix) → the starts and ends of its last rollouts.
+    RolloutHistory = 0x35,
 }
 
 impl Table {
     /// All tables, in the order of their numbers.
-    pub const ALL: [Self; 51] = [
+    pub const ALL: [Self; 53] = [
         Self::Meta,
         Self::Namespace,
         Self::Session,
@@ -167,6 +171,8 @@ impl Table {
         Self::Hold,
         Self::QueuedHold,
         Self::TreeCredential,
+        Self::RolloutProgress,
+        Self::RolloutHistory,
     ];
 
     /// The table's number on disk.

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use super::retention::delete;
 use super::{CheckedStore, default_ns, put, rev};
 use crate::domain::{
-    Command, Erase, HistoryCommand, KeySpan, NewRelease, Rejection, ReleaseAction, ReleaseCommand,
-    ReleaseRejection, Releases, RolloutAction, RolloutStep,
+    Author, Cohort, Command, Erase, HistoryCommand, KeySpan, NewRelease, Rejection, ReleaseAction,
+    ReleaseCommand, ReleaseRejection, Releases, RolloutAction, RolloutStep,
 };
 
 pub(super) fn command(action: ReleaseAction) -> HistoryCommand {
@@ -43,7 +43,9 @@ fn a_rollout_only_widens_and_a_late_decision_of_a_leader_is_void() {
     let (mut store, canary) =
         (CheckedStore::founded(), BTreeMap::from([("canary".to_owned(), "yes".to_owned())]));
     let assigned = |state: &Releases| {
-        let name = |(rank, labels)| state.get(state.assigned(rank, labels).unwrap()).unwrap().name.clone();
+        let name = |(rank, labels)| {
+            state.get(state.assigned(&Cohort::default(), rank, labels).unwrap()).unwrap().name.clone()
+        };
         [(9, &canary), (1, &BTreeMap::new()), (5, &BTreeMap::new())].map(name).join(" ")
     };
     store.publish("1");
@@ -111,4 +113,32 @@ fn only_the_versions_under_a_prefix_decide_whether_its_history_is_complete() {
         page.items.iter().map(|item| (item.revision, item.created)).collect::<Vec<_>>(),
         [(rev(5), 0), (rev(2), 1)]
     );
+}
+
+#[test]
+fn every_format_of_rollouts_at_level_5_is_as_it_is_pinned() {
+    let mut store = CheckedStore::founded();
+    store.publish("1");
+    let revision = store.publish("2").revision;
+    let recorded = |action| {
+        let author = Some(Author { subject: "s".to_owned(), name: Some("n".to_owned()) });
+        ReleaseAction::Recorded { action, author, deadline_ms: Some(7) }
+    };
+    let cohort = Cohort { ranks: [1].into(), rank_max: Some(2), witnesses: [3].into(), has_delivered: true };
+    let actions = [
+        recorded(start(vec![RolloutStep::Percent(5)])),
+        ReleaseAction::SetCohort { seen: revision.next(), cohort: cohort.clone() },
+        // This one is late.
+        ReleaseAction::SetCohort { seen: revision.next(), cohort: cohort.clone() },
+        recorded(RolloutAction::Abort { seen: None, reason: "r".to_owned() }),
+        recorded(start(Vec::new())),
+        recorded(RolloutAction::Rollback { release: Some("v1".to_owned()) }),
+        recorded(start(Vec::new())),
+        recorded(RolloutAction::Promote),
+        ReleaseAction::Create(NewRelease::default()),
+        recorded(start(Vec::new())),
+        ReleaseAction::SetCohort { seen: rev(revision.as_u64() + 9), cohort },
+    ];
+    let commands = actions.into_iter().map(|action| Command::History(command(action)));
+    super::golden_level_4::assert_pinned(store, commands, include_str!("rollouts_level_5.txt"));
 }

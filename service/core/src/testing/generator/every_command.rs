@@ -4,8 +4,8 @@
 
 use super::KEYS;
 use crate::ConfigKey;
+use crate::domain::{Cohort, NewRelease, ReleaseAction, ReleaseCommand, RolloutAction, RolloutStep};
 use crate::domain::{Erase, HistoryCommand, KeySpan, LockCommand, Maintenance, Retention, Trim};
-use crate::domain::{NewRelease, ReleaseAction, ReleaseCommand, RolloutAction, RolloutStep};
 use std::ops::Range;
 
 use super::{Generator, LARGE_TEXT_BYTES, Profile, node};
@@ -283,7 +283,7 @@ impl Generator {
 
     fn config_release(&mut self) -> Command {
         let release = self.random.percent(50).then(|| format!("v{}", 1 + self.random.below(3)));
-        let action = match self.random.below(11) {
+        let action = match self.random.below(13) {
             0..4 => ReleaseAction::Create(NewRelease {
                 name: release,
                 keep: Some(1 + self.random.below(2)),
@@ -296,6 +296,15 @@ impl Generator {
             8 => {
                 ReleaseAction::Rollout(RolloutAction::Advance { seen: self.recent_revision(), rank: Some(1) })
             }
+            9 => ReleaseAction::SetCohort {
+                seen: self.recent_revision(),
+                cohort: Cohort { ranks: [1].into(), ..Cohort::default() },
+            },
+            10 => ReleaseAction::Recorded {
+                action: RolloutAction::Start { release, steps: vec![RolloutStep::Percent(50)], pause_ms: 0 },
+                author: None,
+                deadline_ms: Some(1),
+            },
             _ => ReleaseAction::Rollout(RolloutAction::Start {
                 release,
                 steps: vec![RolloutStep::Percent(50); self.random.index(2)],

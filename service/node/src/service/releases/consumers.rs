@@ -9,40 +9,35 @@ use holdfast_core::access::Requester;
 use holdfast_core::{LeaderId, NamespaceName, Revision};
 use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
-use sha2::{Digest, Sha256};
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::PrefixId;
-use super::driver::StepProgress;
+use super::consumer::{CONSUMER_TTL, Consumer};
+use super::driver::{DrivenRollout, RolloutCounters};
 use crate::service::cluster::AsJson;
 use crate::service::forward::{Lane, Operation};
 use crate::service::route::Effect;
 use crate::service::{Result, Service, ServiceError};
 
-/// The time after which a silent consumer is forgotten: its longest wait, and a failover of its request.
-const CONSUMER_TTL: Duration = Duration::from_secs(20);
+/// The time for which a rollout remembers a consumer that has stopped in order, to notice that it keeps restarting.
+const DEPARTED_TTL: Duration = Duration::from_secs(300);
 /// The memory of all reports, and of those of one namespace.
 const REPORTS_BYTES_MAX: usize = 96 << 20;
 const NAMESPACE_REPORTS_BYTES_MAX: usize = 24 << 20;
 
-pub(super) struct Consumer {
-    pub(super) report: ConsumerReport,
-    pub(super) rank: u64,
-    bytes: usize,
-    expires: Instant,
+#[derive(Default)]
+pub(crate) struct Consumers {
+    registry: Mutex<Registry>,
+    /// Wakes the driver after a report that it must see.
+    pub(super) reported: Notify,
+    pub(crate) counters: RolloutCounters,
 }
 
-/// Returns the position of a consumer in every rollout by percentage.
-pub(super) fn rank(name: &str) -> u64 {
-    Sha256::digest(name)[..8].iter().fold(0, |rank, byte| rank << 8 | u64::from(*byte))
-}
-
-#[derive(Default)]
-pub(crate) struct Consumers(Mutex<Registry>);
-
-#[derive(Default)]
 pub(super) struct Registry {
-    leadership: Option<LeaderId>,
+    pub(super) leadership: Option<LeaderId>,
+    /// The time from which this leader has been able to record reports. Earlier silence means nothing.
+    pub(super) listens_since: Instant,
     /// The time by which every consumer has reported to this leader.
     known_at: Option<Instant>,
     /// The same for a namespace, after a report of it did not fit.
@@ -50,78 +45,130 @@ pub(super) struct Registry {
     by_prefix: BTreeMap<PrefixId, BTreeMap<String, Arc<Consumer>>>,
     bytes: BTreeMap<NamespaceName, usize>,
     total_bytes: usize,
-    pub(super) steps: BTreeMap<PrefixId, StepProgress>,
+    pub(super) rollouts: BTreeMap<PrefixId, DrivenRollout>,
+    /// The last withdrawal of each prefix that has consumers, if an error caused it: its reason, and that consumer.
+    pub(super) failures: BTreeMap<PrefixId, (String, Arc<Consumer>)>,
+}
+
+impl Default for Registry {
+    fn default() -> Self {
+        Self {
+            leadership: None,
+            listens_since: Instant::now(),
+            known_at: None,
+            overflows: BTreeMap::new(),
+            by_prefix: BTreeMap::new(),
+            bytes: BTreeMap::new(),
+            total_bytes: 0,
+            rollouts: BTreeMap::new(),
+            failures: BTreeMap::new(),
+        }
+    }
 }
 
 impl Consumers {
     /// Records that a leadership begins the store, so that no consumer can have reported to another.
     pub(crate) fn founded_by(&self, leadership: Option<LeaderId>) {
-        *self.0.lock() = Registry { leadership, ..Registry::default() };
+        *self.registry.lock() = Registry { leadership, ..Registry::default() };
     }
 }
 
 impl Service {
     /// Returns the consumers that have reported during this node's current leadership.
     pub(super) fn registry(&self) -> MutexGuard<'_, Registry> {
-        let (mut registry, leadership) = (self.consumers.0.lock(), self.raft.status().leading);
+        let mut registry = self.consumers.registry.lock();
+        let leadership = self.raft.status().leading;
         if registry.leadership != leadership {
-            *registry =
-                Registry { leadership, known_at: Some(Instant::now() + CONSUMER_TTL), ..Registry::default() };
+            *registry = Registry { leadership, ..Registry::default() };
+            registry.listen_anew();
         }
         registry
+    }
+
+    /// Returns the number of rollouts that this node drives.
+    pub(crate) fn rollout_count(&self) -> usize {
+        self.registry().rollouts.len()
+    }
+
+    /// Returns the number of consumers that report to this node.
+    pub(crate) fn consumer_count(&self) -> usize {
+        self.registry().by_prefix.values().flat_map(BTreeMap::values).filter(|it| !it.report.leaving).count()
     }
 }
 
 impl Registry {
-    /// Returns the consumers of a prefix, and whether those are all.
-    pub(super) fn of(&self, id: &PrefixId) -> (Vec<Arc<Consumer>>, bool) {
-        let consumers =
-            self.by_prefix.get(id).into_iter().flat_map(BTreeMap::values).filter(|it| !it.report.leaving);
-        let is_complete = self.leadership.is_some()
-            && self.known_at <= Some(Instant::now())
-            && !self.overflows.contains_key(&id.0);
-        (consumers.cloned().collect(), is_complete)
+    /// Gives all consumers their full time to report.
+    pub(super) fn listen_anew(&mut self) {
+        self.listens_since = Instant::now();
+        self.known_at = Some(self.listens_since + CONSUMER_TTL);
     }
 
-    fn record(&mut self, namespace: &NamespaceName, report: &ConsumerReport) {
+    /// Returns the consumers of a prefix, with those that have left recently.
+    pub(super) fn of(&self, id: &PrefixId) -> Vec<Arc<Consumer>> {
+        self.by_prefix.get(id).into_iter().flat_map(BTreeMap::values).cloned().collect()
+    }
+
+    /// Returns whether all consumers of a namespace are listed.
+    pub(super) fn is_complete(&self, namespace: &NamespaceName) -> bool {
+        self.leadership.is_some()
+            && self.known_at <= Some(Instant::now())
+            && !self.overflows.contains_key(namespace)
+    }
+
+    /// Returns whether nothing here changes with time.
+    pub(super) fn is_idle(&self) -> bool {
+        self.by_prefix.is_empty() && self.rollouts.is_empty() && self.overflows.is_empty()
+    }
+
+    /// Records a report, and returns whether the driver must look at it.
+    fn record(&mut self, namespace: &NamespaceName, report: &ConsumerReport) -> bool {
         let id = (namespace.clone(), report.prefixes.last().cloned().unwrap_or_default());
+        let is_awaited = self.is_idle() || self.rollouts.contains_key(&id);
         let old = self.by_prefix.get(&id).and_then(|consumers| consumers.get(&report.id));
-        if old.is_some_and(|old| report.sequence < old.report.sequence) {
-            return;
+        // A node may deliver a release to a request that its consumer has abandoned.
+        let order = |report: &ConsumerReport| (report.sequence, report.leaving);
+        if old.is_some_and(|old| order(report) < order(&old.report)) {
+            return false;
         }
-        let texts = report
-            .prefixes
-            .iter()
-            .chain(report.labels.keys())
-            .chain(report.labels.values())
-            .chain(&report.error);
-        let bytes = 512 + texts.chain([&report.name, &report.id]).map(|text| 64 + text.len()).sum::<usize>();
-        let (freed, expires) = (old.map_or(0, |old| old.bytes), Instant::now() + CONSUMER_TTL);
+        let consumer = Consumer::new(report.clone(), old.map(Arc::as_ref), Instant::now());
+        let freed = old.map_or(0, |old| old.bytes());
         let used = self.bytes.entry(namespace.clone()).or_default();
-        if NAMESPACE_REPORTS_BYTES_MAX < *used + bytes - freed
-            || REPORTS_BYTES_MAX < self.total_bytes + bytes - freed
-        {
-            if self.overflows.insert(id.0, expires).is_none() {
+        let namespace_bytes = *used + consumer.bytes() - freed;
+        let total_bytes = self.total_bytes + consumer.bytes() - freed;
+        if NAMESPACE_REPORTS_BYTES_MAX < namespace_bytes || REPORTS_BYTES_MAX < total_bytes {
+            if self.overflows.insert(id.0, consumer.seen_at + CONSUMER_TTL).is_none() {
                 tracing::warn!(%namespace, "too many consumers of config to list; the rollouts of the namespace wait");
             }
-            return;
+            return false;
         }
-        (*used, self.total_bytes) = (*used + bytes - freed, self.total_bytes + bytes - freed);
-        let consumer = Consumer { rank: rank(&report.name), report: report.clone(), bytes, expires };
+        *used = namespace_bytes;
+        self.total_bytes = total_bytes;
         self.by_prefix.entry(id).or_default().insert(report.id.clone(), Arc::new(consumer));
+        is_awaited
     }
 
     pub(super) fn forget_silent(&mut self) {
         let now = Instant::now();
         self.overflows.retain(|_, until| now < *until);
         self.bytes.clear();
-        self.by_prefix.retain(|(namespace, _), consumers| {
-            consumers.retain(|_, consumer| now < consumer.expires);
-            *self.bytes.entry(namespace.clone()).or_default() +=
-                consumers.values().map(|it| it.bytes).sum::<usize>();
+        self.by_prefix.retain(|id, consumers| {
+            let tested = self.rollouts.get(id).map(|rollout| rollout.release.as_u64());
+            consumers.retain(|_, consumer| {
+                let ConsumerReport { released, once, received, leaving, .. } = consumer.report;
+                let silence = consumer.silence(self.listens_since, now);
+                if released && !once && Some(received) == tested {
+                    // A dead one stays until its release is withdrawn.
+                    !leaving || silence < DEPARTED_TTL
+                } else {
+                    silence < CONSUMER_TTL
+                }
+            });
+            *self.bytes.entry(id.0.clone()).or_default() +=
+                consumers.values().map(|it| it.bytes()).sum::<usize>();
             !consumers.is_empty()
         });
         self.total_bytes = self.bytes.values().sum();
+        self.failures.retain(|id, _| self.by_prefix.contains_key(id));
     }
 }
 
@@ -146,7 +193,9 @@ impl Operation for RecordReport {
         let (found, changed) =
             leader.raft.read(|view| Ok((view.namespace(namespace)?, view.releases_changed()?)))?;
         found.ok_or_else(|| ServiceError::from(holdfast_core::domain::Rejection::NamespaceNotFound))?;
-        leader.registry().record(namespace, report);
+        if leader.registry().record(namespace, report) {
+            leader.consumers.reported.notify_one();
+        }
         Ok(changed)
     }
 }

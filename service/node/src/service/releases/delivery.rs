@@ -1,41 +1,77 @@
 //! Holds the report of a consumer until it should have another release. A release is sent whole, in one response.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_api::releases::ConsumerReport;
 use holdfast_core::access::Resource;
+use holdfast_core::domain::Level;
 use holdfast_core::{NamespaceName, Revision};
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout};
 
-use super::consumers::{RecordReport, rank};
+use super::consumer::{UNREADABLE, hash};
+use super::consumers::RecordReport;
+use super::decision::COHORT_MAX;
 use super::queries::ReleaseContents;
 use super::{GetRelease, PrefixId};
 use crate::service::cluster::AsJson;
 use crate::service::request::AccessRequest;
-use crate::service::{Caller, ReadMode, Result, Revised, Service};
+use crate::service::{Caller, ReadMode, Result, Revised, Service, ServiceError};
 
 /// The longest wait of a report.
 pub const REPORT_WAIT_MS_MAX: u64 = 10_000;
+/// The shortest time after which a consumer that tests a release is made to report again.
+const EVIDENCE_PERIOD_MS_MIN: u64 = 1_000;
+/// The time for which a report waits until the cohort has gained or lost its consumer.
+const COHORT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// For each prefix on which reports wait, the revision of the last change to its releases.
 #[derive(Default)]
 pub(crate) struct ReleaseWaiters(Mutex<BTreeMap<PrefixId, watch::Sender<Revision>>>);
 
+/// The response to a report.
+#[derive(Default)]
+#[non_exhaustive]
+pub struct Delivery {
+    /// The revision of the release that the consumer should have, or 0.
+    pub revision: u64,
+    /// That release, unless the consumer has received it.
+    pub contents: Option<ReleaseContents>,
+    /// Whether it is still being rolled out.
+    pub is_provisional: bool,
+}
+
+/// The place of a consumer in this node's state.
+struct Assigned {
+    revision: u64,
+    name: String,
+    /// The pause of the rollout, if that has reached the consumer.
+    pause_ms: Option<u64>,
+    is_witness: bool,
+    /// Whether it is no witness, and would become one by receiving the release.
+    may_witness: bool,
+}
+
+impl Assigned {
+    const fn delivery(&self, contents: Option<ReleaseContents>) -> Delivery {
+        Delivery { revision: self.revision, contents, is_provisional: self.pause_ms.is_some() }
+    }
+}
+
 impl Service {
-    /// Records the report of a consumer. Returns the revision of the release that it should have, or 0, and that release unless
-    /// it has received it.
+    /// Records the report of a consumer, and waits until there is news for it.
     pub async fn report_consumer(
         &self,
         caller: &Caller,
         namespace: NamespaceName,
         report: ConsumerReport,
-    ) -> Result<Revised<(u64, Option<ReleaseContents>)>> {
-        let until = Instant::now() + Duration::from_millis(report.wait_ms);
+    ) -> Result<Revised<Delivery>> {
         let record = RecordReport(namespace, AsJson(report));
         let RecordReport(namespace, AsJson(report)) = &record;
+        let began = Instant::now();
         for prefix in &report.prefixes {
             self.require(caller, AccessRequest::Prefix(namespace, Resource::Keys, prefix)).await?;
         }
@@ -44,43 +80,54 @@ impl Service {
         } else {
             self.on_leader(caller, &record).await
         }?;
-        let Some(prefix) = report.prefixes.last().filter(|_| report.released && !report.leaving) else {
-            return Ok(self.revised((0, None)));
+        let Some(prefix) = report.prefixes.last().filter(|_| report.released) else {
+            return Ok(self.revised(Delivery::default()));
         };
         self.reach(changed).await?;
         let id = (namespace.clone(), prefix.clone());
-        let mut changes = self
-            .release_waiters
-            .0
-            .lock()
-            .entry(id)
-            .or_insert_with(|| watch::Sender::new(Revision::MAX))
-            .subscribe();
+        let waiters = &self.release_waiters.0;
+        let changes =
+            waiters.lock().entry(id.clone()).or_insert_with(|| watch::Sender::new(Revision::MAX)).subscribe();
+        let mut changes = scopeguard::guard(changes, |changes| {
+            let mut waiters = waiters.lock();
+            drop(changes);
+            if waiters.get(&id).is_some_and(watch::Sender::is_closed) {
+                waiters.remove(&id);
+            }
+        });
+        let mut was_provisional = false;
         loop {
-            let assigned = self.raft.read(|view| {
-                let releases = view.releases(namespace, prefix)?;
-                Ok(releases
-                    .assigned(rank(&report.name), &report.labels)
-                    .and_then(|revision| Some((revision.as_u64(), releases.get(revision)?.name.clone()))))
-            })?;
-            let (revision, name) = assigned.unwrap_or_default();
-            if revision != report.received && revision != 0 {
-                let query = GetRelease { namespace: namespace.clone(), prefix: prefix.clone(), name };
-                let contents = self.read(caller, ReadMode::Stale, query).await?.value;
-                // The name may belong to another release by now.
-                if contents.0.0.revision == revision {
-                    return Ok(self.revised((revision, Some(contents))));
+            let assigned = self.assigned(&id, report)?;
+            let is_other = assigned.revision != report.received;
+            let wait = if report.leaving {
+                // The leader's memory may be lost, and its successor would take a witness for dead.
+                if assigned.is_witness { COHORT_TIMEOUT } else { Duration::ZERO }
+            } else if is_other && assigned.revision != 0 {
+                match Box::pin(self.deliver(caller, &id, report, &assigned, &mut changes)).await? {
+                    Some(contents) => return Ok(self.revised(assigned.delivery(Some(contents)))),
+                    None => continue,
                 }
-                caller.permit.end_scan();
-                continue;
+            } else if is_other || (was_provisional && assigned.pause_ms.is_none()) {
+                Duration::ZERO
+            } else {
+                // The end of the pause needs another report.
+                let period_ms =
+                    assigned.pause_ms.map_or(u64::MAX, |pause_ms| EVIDENCE_PERIOD_MS_MIN.max(pause_ms / 20));
+                Duration::from_millis(report.wait_ms.min(period_ms))
+            };
+            if wait <= began.elapsed() {
+                if report.leaving && assigned.is_witness {
+                    return Err(ServiceError::no_leader(
+                        "the leader has not recorded that the consumer stops",
+                    ));
+                }
+                return Ok(self.revised(assigned.delivery(None)));
             }
-            if revision != report.received || until <= Instant::now() {
-                return Ok(self.revised((revision, None)));
-            }
+            was_provisional = assigned.pause_ms.is_some();
             let waiting = async {
                 tokio::select! {
                     _ = changes.changed() => {}
-                    () = sleep_until(until) => {}
+                    () = sleep_until(began + wait) => {}
                     () = self.drain.closing() => {}
                 }
             };
@@ -90,18 +137,88 @@ impl Service {
         }
     }
 
-    /// Wakes the reports whose releases have changed, if any have since `seen`.
-    pub(super) fn wake_consumers(&self, seen: &mut Revision) -> Result<()> {
-        let mut waiters = self.release_waiters.0.lock();
-        waiters.retain(|_, sender| !sender.is_closed());
+    fn assigned(&self, (namespace, prefix): &PrefixId, report: &ConsumerReport) -> Result<Assigned> {
         Ok(self.raft.read(|view| {
-            if std::mem::replace(seen, view.releases_changed()?) != *seen {
-                for ((namespace, prefix), sender) in &*waiters {
-                    let revision = view.releases(namespace, prefix)?.revision;
-                    sender.send_if_modified(|known| std::mem::replace(known, revision) != revision);
-                }
-            }
-            Ok(())
+            let releases = view.releases(namespace, prefix)?;
+            let cohort = view.rollout_progress(namespace, prefix)?.unwrap_or_default().cohort;
+            let revision = releases.assigned(&cohort, hash(&report.name), &report.labels).unwrap_or_default();
+            let is_witness = cohort.witnesses.contains(&hash(&report.id));
+            let has_room = Level::HOLDS <= self.raft.cluster_level() && cohort.witnesses.len() < COHORT_MAX;
+            Ok(Assigned {
+                revision: revision.as_u64(),
+                name: releases.get(revision).map(|release| release.name.clone()).unwrap_or_default(),
+                pause_ms: releases
+                    .rollout
+                    .filter(|rollout| rollout.release == revision)
+                    .map(|rollout| rollout.pause_ms),
+                is_witness,
+                may_witness: !is_witness && !report.once && has_room,
+            })
         })?)
+    }
+
+    /// Reads a release for a consumer. Returns `None` if the consumer should have another one by now.
+    async fn deliver(
+        &self,
+        caller: &Caller,
+        id @ (namespace, prefix): &PrefixId,
+        report: &ConsumerReport,
+        assigned: &Assigned,
+        changes: &mut watch::Receiver<Revision>,
+    ) -> Result<Option<ReleaseContents>> {
+        // The consumer cannot tell the leader of a release that it is denied, or that kills it at once.
+        let tell_leader = async |is_denied: bool| {
+            let mut report = report.clone();
+            report.received = assigned.revision;
+            report.failed = is_denied;
+            report.error = is_denied.then(|| UNREADABLE.to_owned()).or(report.error);
+            self.on_leader(caller, &RecordReport(namespace.clone(), AsJson(report))).await
+        };
+        if assigned.pause_ms.is_some() && !report.stale {
+            tell_leader(false).await?;
+            // The next leader must know of it too.
+            let is_unrecorded = |_: &Revision| {
+                self.assigned(id, report).is_ok_and(|now| now.may_witness && now.pause_ms.is_some())
+            };
+            let recorded = async { drop(changes.wait_for(|revision| !is_unrecorded(revision)).await) };
+            if caller.permit.while_waiting(timeout(COHORT_TIMEOUT, recorded)).await?.is_err() {
+                // The leader is slow, has no room for the report, or has changed.
+                tell_leader(false).await?;
+            }
+            if self.assigned(id, report)?.revision != assigned.revision {
+                return Ok(None);
+            }
+        }
+        let query =
+            GetRelease { namespace: namespace.clone(), prefix: prefix.clone(), name: assigned.name.clone() };
+        match self.read(caller, ReadMode::Stale, query).await {
+            Ok(contents) if contents.value.0.0.revision == assigned.revision => Ok(Some(contents.value)),
+            other => {
+                caller.permit.end_scan();
+                if other.as_ref().is_err_and(|error| error.denial_reason().is_some()) && !report.stale {
+                    tell_leader(true).await?;
+                }
+                other.map(|_| None)
+            }
+        }
+    }
+
+    /// Wakes the reports whose releases have changed. Runs for the life of the node.
+    pub(crate) async fn wake_consumers(self: Arc<Self>) {
+        let mut changes = self.raft.watch_releases();
+        while changes.changed().await.is_ok() {
+            let ids: Vec<_> = self.release_waiters.0.lock().keys().cloned().collect();
+            for id in ids {
+                // A failed read stops the node.
+                if let Ok(releases) = self.raft.read(|view| view.releases(&id.0, &id.1))
+                    && let Some(sender) = self.release_waiters.0.lock().get(&id)
+                {
+                    sender.send_if_modified(|known| {
+                        std::mem::replace(known, releases.revision) != releases.revision
+                    });
+                }
+                tokio::task::consume_budget().await;
+            }
+        }
     }
 }

@@ -3,146 +3,212 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_api::duration;
-use holdfast_core::Revision;
 use holdfast_core::access::Requester;
 use holdfast_core::domain::{
-    Command, HistoryCommand, Level, ReleaseAction, ReleaseCommand, Rollout, RolloutAction, RolloutStep,
+    Command, HistoryCommand, Level, ReleaseAction, ReleaseCommand, Releases, Rollout, RolloutAction,
+    RolloutProgress,
 };
+use holdfast_core::{LogTime, Revision};
+use prometheus_client::metrics::counter::Counter;
 use tokio::time::{Instant, sleep};
 
 use super::PrefixId;
-use super::consumers::Registry;
+use super::decision::{Cause, Decision, Situation, decide};
+use crate::service::request::AccessRequest;
 use crate::service::route::Effect;
 use crate::service::{Result, Service};
 
-/// The interval at which a node looks at releases and rollouts.
-const CHECK_PERIOD: Duration = Duration::from_millis(100);
-/// The interval at which the leader forgets silent consumers.
+/// The least time between two rounds of decisions, so that many reports share one.
+const ROUND_PAUSE: Duration = Duration::from_millis(50);
+/// The interval at which a leader that has consumers or rollouts looks for silence and deadlines.
 const SWEEP_PERIOD: Duration = Duration::from_secs(1);
+/// A longer time between two confirmations of the leadership shows that consumers could not report either.
+const DEAF_TIME: Duration = Duration::from_secs(4);
+/// The default deadline of a step is this, and three pauses. A new leader or a new pod starts the pause again.
+const DEADLINE_MARGIN_MS: u64 = 600_000;
 
-/// The leader's knowledge of the current step of a rollout.
+/// The leader's knowledge of a rollout.
 #[derive(Default)]
-pub(super) struct StepProgress {
-    /// The revision of the prefix's releases that this is about.
-    seen: Revision,
-    had_consumers: bool,
-    /// The time at which all its consumers had first applied the release.
-    applied_at: Option<Instant>,
+pub(super) struct DrivenRollout {
+    pub(super) release: Revision,
+    /// The number of its step, and when this leader first saw that. Below level 5, no other start is known.
+    step: Option<(usize, LogTime)>,
+    pub(super) deadline: LogTime,
     pub(super) waiting_for: Option<String>,
 }
 
-impl Registry {
-    /// Returns the next action of a rollout, or what it waits for.
-    fn decide(
-        &mut self,
-        id: &PrefixId,
-        seen: Revision,
-        rollout: &Rollout,
-    ) -> std::result::Result<RolloutAction, String> {
-        let ((mut consumers, is_complete), release) = (self.of(id), rollout.release.as_u64());
-        consumers.retain(|it| it.report.released);
-        if let Some(failed) = consumers.iter().find(|it| {
-            it.report.failed && it.report.received == release && rollout.includes(it.rank, &it.report.labels)
-        }) {
-            let reason = format!(
-                "{} failed: {}",
-                failed.report.name,
-                failed.report.error.as_deref().unwrap_or("no reason given")
-            );
-            return Ok(RolloutAction::Abort { seen: Some(seen), reason });
-        }
-        consumers.retain(|it| !it.report.once);
-        let progress = self.steps.entry(id.clone()).or_default();
-        if progress.seen != seen {
-            *progress = StepProgress { seen, ..StepProgress::default() };
-        }
-        progress.had_consumers |= !consumers.is_empty();
-        let reached = || consumers.iter().filter(|it| rollout.includes(it.rank, &it.report.labels));
-        let pending = reached().filter(|it| it.report.applied != release).count();
-        let next = rollout.steps.get(rollout.begun);
-        if 0 < pending {
-            return Err(format!("{pending} of {} consumers to apply the release", reached().count()));
-        } else if !is_complete {
-            return Err("all consumers to report to the leader".to_owned());
-        } else if 0 < rollout.begun {
-            // A step that no consumer has tested, or that all have died of, proves nothing.
-            if progress.had_consumers && reached().next().is_none() {
-                return Err("a consumer that this step selects".to_owned());
-            }
-            let paused = progress.applied_at.get_or_insert_with(Instant::now).elapsed().as_millis();
-            if let Some(left @ 1..) =
-                next.map(|_| rollout.pause_ms.saturating_sub(paused.try_into().unwrap_or(u64::MAX)))
-            {
-                return Err(format!("the pause to end in {}", duration::brief(left.next_multiple_of(1_000))));
-            }
-        }
-        let Some(RolloutStep::Percent(percent)) = next else {
-            return Ok(RolloutAction::Advance { seen, rank: None });
-        };
-        consumers.sort_by_key(|it| it.rank);
-        let last = consumers.iter().take((consumers.len() * usize::from(*percent)).div_ceil(100)).next_back();
-        Ok(RolloutAction::Advance {
-            seen,
-            rank: Some(last.map_or((u64::MAX / 100).saturating_mul(u64::from(*percent)), |it| it.rank)),
-        })
-    }
+/// The rollouts that this node has ended.
+#[derive(Default)]
+pub(crate) struct RolloutCounters {
+    pub(crate) completed: Counter,
+    pub(crate) failures: Counter,
+    pub(crate) deaths: Counter,
+    pub(crate) deadlines: Counter,
 }
 
 impl Service {
-    /// Delivers releases, and drives rollouts while this node leads. Runs for the life of the node.
-    pub(crate) async fn run_releases(self: Arc<Self>) {
-        let has_releases = || Level::HISTORY <= self.raft.cluster_level();
-        let delivering = async {
-            let (mut seen, mut swept) = (Revision::ZERO, Instant::now());
-            loop {
-                sleep(CHECK_PERIOD).await;
-                if SWEEP_PERIOD <= swept.elapsed() {
-                    swept = Instant::now();
-                    self.registry().forget_silent();
-                } else if !has_releases() {
-                    continue;
-                }
-                // A failed read stops the node.
-                let _ = self.wake_consumers(&mut seen);
+    /// Drives rollouts while this node leads. Runs for the life of the node.
+    pub(crate) async fn drive_rollouts(self: Arc<Self>) {
+        let mut status = self.raft.watch_status();
+        while let Ok(leadership) = status.wait_for(|now| now.leading.is_some()).await.map(|now| now.leading) {
+            tokio::select! {
+                biased;
+                () = async { drop(status.wait_for(|now| now.leading != leadership).await) } => {}
+                () = self.drive_as_leader() => return,
             }
-        };
-        let driving = async {
-            loop {
-                sleep(CHECK_PERIOD).await;
-                if has_releases()
-                    && self.raft.status().leading.is_some()
-                    && let Err(error) = self.drive_rollouts().await
-                {
-                    tracing::debug!(?error, "failed to advance a rollout; retrying");
-                }
-            }
-        };
-        tokio::join!(delivering, driving);
+            // This frees the reports.
+            drop(self.registry());
+        }
     }
 
-    async fn drive_rollouts(&self) -> Result<()> {
-        let ids = self.raft.read(|view| view.rollouts())?;
-        self.registry().steps.retain(|id, _| ids.binary_search(id).is_ok());
-        for id in ids {
-            let releases = self.raft.read(|view| view.releases(&id.0, &id.1))?;
-            let Some(rollout) = &releases.rollout else { continue };
-            let decision = self.registry().decide(&id, releases.revision, rollout);
-            let Ok(action) = decision else {
-                self.registry().steps.entry(id).or_default().waiting_for = decision.err();
-                tokio::task::yield_now().await;
-                continue;
-            };
-            let (namespace, prefix) = id;
-            if let RolloutAction::Abort { reason, .. } = &action {
-                tracing::warn!(%namespace, ?prefix, ?reason, "withdrawing a release");
+    async fn drive_as_leader(&self) {
+        let mut changes = self.raft.watch_releases();
+        changes.mark_changed();
+        let mut ids = Vec::new();
+        let mut heard_at = Instant::now();
+        let mut swept_at = Instant::now();
+        loop {
+            let is_idle = self.registry().is_idle() && ids.is_empty();
+            tokio::select! {
+                biased;
+                changed = changes.changed() => {
+                    let Ok(()) = changed else { return };
+                    // A failed read stops the node.
+                    ids = self.raft.read(|view| view.rollouts()).unwrap_or_default();
+                    self.registry().rollouts.retain(|id, _| ids.binary_search(id).is_ok());
+                }
+                () = self.consumers.reported.notified() => {}
+                () = sleep(SWEEP_PERIOD), if !is_idle => {}
             }
-            let command = HistoryCommand::Release(ReleaseCommand {
-                namespace,
-                prefix,
-                action: ReleaseAction::Rollout(action),
-            });
-            self.propose(&Requester::ANONYMOUS, Command::History(command), None, Effect::Once).await?;
+            if is_idle {
+                heard_at = Instant::now();
+            }
+            // Recording a report needs the same confirmation.
+            if self.raft.confirm_leadership().await.is_ok() {
+                if DEAF_TIME < heard_at.elapsed() {
+                    self.registry().listen_anew();
+                }
+                heard_at = Instant::now();
+                if SWEEP_PERIOD <= swept_at.elapsed() {
+                    swept_at = heard_at;
+                    self.registry().forget_silent();
+                }
+                self.drive_all(&ids).await;
+            }
+            sleep(ROUND_PAUSE).await;
+        }
+    }
+
+    async fn drive_all(&self, ids: &[PrefixId]) {
+        // Silence is judged as of the confirmation, however long the round takes.
+        let now = Instant::now();
+        let mut proposals = Vec::new();
+        for id in ids {
+            let read = self
+                .raft
+                .read(|view| Ok((view.releases(&id.0, &id.1)?, view.rollout_progress(&id.0, &id.1)?)));
+            let Ok((releases, progress)) = read else { return };
+            if let Some(rollout) = &releases.rollout {
+                let decision = self.decide_rollout(id, &releases, rollout, progress, now);
+                let name =
+                    releases.get(rollout.release).map(|release| release.name.clone()).unwrap_or_default();
+                let is_last = rollout.begun == rollout.steps.len();
+                proposals.push(self.carry_out(id, releases.revision, name, is_last, decision));
+            }
+            tokio::task::yield_now().await;
+        }
+        for error in futures_util::future::join_all(proposals).await.into_iter().filter_map(Result::err) {
+            tracing::debug!(?error, "failed to change a rollout; retrying");
+        }
+    }
+
+    fn decide_rollout(
+        &self,
+        id: &PrefixId,
+        releases: &Releases,
+        rollout: &Rollout,
+        progress: Option<RolloutProgress>,
+        now: Instant,
+    ) -> Decision {
+        let time = self.raft.log_time();
+        let mut registry = self.registry();
+        let driven = registry.rollouts.entry(id.clone()).or_default();
+        driven.step.take_if(|(step, _)| *step != rollout.begun || driven.release != rollout.release);
+        driven.release = rollout.release;
+        let (_, step_began) = *driven.step.get_or_insert((rollout.begun, time));
+        let progress =
+            progress.unwrap_or_else(|| RolloutProgress { step_began, ..RolloutProgress::default() });
+        let deadline_ms = progress.deadline_ms.unwrap_or(3 * rollout.pause_ms + DEADLINE_MARGIN_MS);
+        driven.deadline = progress.step_began.after_ms(deadline_ms);
+        let step_age = Duration::from_millis(time.ms_since(progress.step_began));
+        let mut consumers = registry.of(id);
+        consumers.retain(|it| it.report.released);
+        let situation = Situation {
+            rollout,
+            cohort: (Level::HOLDS <= self.raft.cluster_level()).then_some(&progress.cohort),
+            has_current: releases.current.is_some(),
+            consumers: &consumers,
+            is_complete: registry.is_complete(&id.0),
+            listens_since: registry.listens_since,
+            step_began: Instant::now().checked_sub(step_age).unwrap_or(now),
+            deadline: Duration::from_millis(deadline_ms),
+            now,
+        };
+        drop(registry);
+        decide(&situation)
+    }
+
+    async fn carry_out(
+        &self,
+        id: &PrefixId,
+        seen: Revision,
+        release: String,
+        is_last_step: bool,
+        decision: Decision,
+    ) -> Result<()> {
+        let (namespace, prefix) = id;
+        let propose = async |action| {
+            let command = ReleaseCommand { namespace: namespace.clone(), prefix: prefix.clone(), action };
+            let command = Command::History(HistoryCommand::Release(command));
+            Box::pin(self.propose(&Requester::ANONYMOUS, command, None, Effect::Once))
+                .await
+                .map(|done| done.revision)
+        };
+        let resource = AccessRequest::Prefix(namespace, holdfast_core::access::Resource::Keys, prefix);
+        let counters = &self.consumers.counters;
+        match decision {
+            Decision::Wait(what) => {
+                self.registry()
+                    .rollouts
+                    .entry(id.clone())
+                    .and_modify(|driven| driven.waiting_for = Some(what));
+            }
+            Decision::SetCohort(cohort) => {
+                propose(ReleaseAction::SetCohort { seen, cohort }).await?;
+            }
+            Decision::Advance(rank) => {
+                let revision = propose(ReleaseAction::Rollout(RolloutAction::Advance { seen, rank })).await?;
+                if is_last_step {
+                    counters.completed.inc();
+                    self.audit.record_rollout_end(&resource, release, revision, None);
+                }
+            }
+            Decision::Withdraw(cause, reason) => {
+                let counter = match cause {
+                    Cause::Failure(consumer) => {
+                        // Before the proposal, so that no status has the reason without the error.
+                        self.registry().failures.insert(id.clone(), (reason.clone(), consumer));
+                        &counters.failures
+                    }
+                    Cause::Death => &counters.deaths,
+                    Cause::Deadline => &counters.deadlines,
+                };
+                let abort = RolloutAction::Abort { seen: Some(seen), reason: reason.clone() };
+                let revision = propose(ReleaseAction::Rollout(abort)).await?;
+                counter.inc();
+                tracing::warn!(%namespace, ?prefix, release, ?reason, "withdrew a release");
+                self.audit.record_rollout_end(&resource, release, revision, Some(reason));
+            }
         }
         Ok(())
     }

@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use holdfast_core::NamespaceName;
 use holdfast_core::domain::WrittenValue;
+use holdfast_core::{ConfigKey, NamespaceName};
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, oneshot};
 
@@ -72,7 +72,16 @@ pub(super) struct Workers([Mutex<Option<Worker>>; WORKERS_MAX]);
 impl Workers {
     /// Checks that a schema compiles.
     pub(super) fn compile(&self, schema: Document) -> Result<()> {
-        self.call(&Request { schema, values: Vec::new(), violations_max: 0 }).map(drop)
+        self.call(&Request { schema, values: Vec::new(), violations_max: 0, are_trees: false }).map(drop)
+    }
+
+    /// Returns a member that the schema requires, and that its tree lacks.
+    pub(super) fn check_tree(&self, schema: Document, tree: &serde_json::Value) -> Result<Option<Violation>> {
+        let key = ConfigKey::from_text(format!("{}*", schema.prefix))
+            .map_err(|why| ServiceError::InvalidSchema(why.to_string()))?;
+        let values = vec![(key, tree.to_string().into(), String::new())];
+        let mut found = self.call(&Request { schema, values, violations_max: 1, are_trees: true })?;
+        Ok(found.pop().map(|(_, violation)| violation))
     }
 
     /// Returns the first values that do not fit one of the schemas of their key.
@@ -98,7 +107,9 @@ impl Workers {
                 ));
             }
             if !values.is_empty() {
-                for (index, violation) in self.call(&Request { schema, values, violations_max })? {
+                for (index, violation) in
+                    self.call(&Request { schema, values, violations_max, are_trees: false })?
+                {
                     found.entry(indexes[index]).or_insert(violation);
                 }
             }

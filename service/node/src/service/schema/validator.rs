@@ -35,6 +35,18 @@ impl Validator {
         Ok(Self { prefix, schema, largest_union, parsing })
     }
 
+    /// Finds a required member that a whole tree lacks. Its leaves were validated when they were written.
+    pub(super) fn missing_member(&self, key: &ConfigKey, tree: &[u8]) -> Option<Violation> {
+        let tree = serde_json::from_slice(tree).ok()?;
+        let error = self.schema.iter_errors(&tree).find(|error| error.kind().keyword() == "required")?;
+        Some(Violation {
+            key: key.clone(),
+            prefix: self.prefix.clone(),
+            pointer: printable(error.instance_path().as_str()),
+            message: printable(&error.masked().to_string()),
+        })
+    }
+
     /// Validates a value as JSON if it is JSON, and else as a string. Unless its media type is JSON, a value such as `8080`
     /// is also accepted as a string where the schema does not want a number.
     pub(super) fn validate(

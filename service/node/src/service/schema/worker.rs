@@ -59,6 +59,8 @@ pub(super) struct Request {
     /// Each with its key and its media type.
     pub(super) values: Vec<(ConfigKey, Bytes, String)>,
     pub(super) violations_max: usize,
+    /// Whether each value is a whole tree, of which only the required members are checked.
+    pub(super) are_trees: bool,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -197,7 +199,12 @@ fn execute(
     };
     let violations = request.values.iter().enumerate().filter_map(|(index, (key, value, content_type))| {
         position.store(index, Ordering::Relaxed);
-        Some((index, validator.validate(key, value, content_type).err()?))
+        let violation = if request.are_trees {
+            validator.missing_member(key, value)
+        } else {
+            validator.validate(key, value, content_type).err()
+        };
+        Some((index, violation?))
     });
     Ok(violations.take(request.violations_max).collect())
 }

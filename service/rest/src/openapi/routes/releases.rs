@@ -22,7 +22,7 @@ pub(super) fn routes() -> Vec<Route> {
     let names = |route: Route| route.queries::<ReleaseQuery>(&["consistency", "min_revision"]);
     vec![
         publishes(Route::post(RELEASES, "createRelease", "Create a release"))
-            .about("Copies the current keys. No consumer gets the release before a rollout.")
+            .about("Copies the current keys, unless they lack one that a tree schema requires. No consumer gets the release before a rollout.")
             .takes::<ReleaseRequest>(json!({ "prefixes": ["app/"], "message": "Raise the timeout" }))
             .errors(&[OutOfRange])
             .adds_data()
@@ -42,7 +42,7 @@ pub(super) fn routes() -> Vec<Route> {
             )
             .empty_response(204, "The release is deleted."),
         publishes(Route::post(ROLLOUT, "changeRollout", "Start or end a rollout"))
-            .about("The leader aborts a rollout when a consumer reports that it failed to apply the release.")
+            .about("The leader aborts a rollout when a consumer of its release fails or dies, or a step misses its deadline.")
             .takes::<RolloutRequest>(json!({ "prefix": "app/", "steps": [{ "percent": 20 }] }))
             .errors(&[OutOfRange])
             .response::<Release>(200, "The release that the change concerns.", &[golden!("release")]),
@@ -57,7 +57,7 @@ pub(super) fn routes() -> Vec<Route> {
             "Report a consumer, and wait for its release",
         )
         .needs("read keys")
-        .about("A report adds no log entry, and is safe to repeat.")
+        .about("A report is safe to repeat. Outside a rollout, it adds no log entry.")
         .takes::<ConsumerReport>(
             json!({ "id": "5f0c1a2b", "name": "web-1", "prefixes": ["app/"], "released": true }),
         )

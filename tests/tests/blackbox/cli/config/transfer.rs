@@ -2,7 +2,9 @@
 
 mod formats;
 mod layers;
+mod meaning;
 mod releases;
+mod rollouts;
 mod sync;
 
 use std::path::PathBuf;

@@ -272,7 +272,8 @@ fn pages(stored: &Stored) -> impl Iterator<Item = Expensive> {
     let console = format!(
         "?ns=default locks?q=absent lock?name=busy config?prefix=large/a/ config?q=absent config?key=text edit?key=text \
          version?key=text&revision={revision} rollback?key=text&revision={revision} sessions session?id=crowded \
-         prefix-history?prefix=many/ prefix-rollback?prefix=large/&revision={revision} releases rollout?prefix=released/"
+         prefix-history?prefix=many/ prefix-rollback?prefix=large/&revision={revision} releases rollout?prefix=released/ \
+         unreleased?prefix=released/ publish?prefix=released/&release=v1 merged?prefix=released/"
     );
     let console: Vec<_> =
         console.split(' ').map(|page| (Writer, Port::Api, format!("/console/{page}"))).collect();

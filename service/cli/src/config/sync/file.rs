@@ -1,0 +1,45 @@
+//! The formats of `--file`.
+
+use clap::ValueEnum;
+use holdfast_api::client::ConfigSnapshot;
+
+use crate::config::formats::write;
+use crate::config::{exec, source, value};
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+pub(super) enum FileFormat {
+    #[value(alias = "yml")]
+    Yaml,
+    Json,
+    Toml,
+    #[value(alias = "dotenv")]
+    Env,
+    Properties,
+}
+
+impl FileFormat {
+    pub(super) fn write(self, snapshot: &ConfigSnapshot) -> Result<String, String> {
+        match self {
+            Self::Yaml => write::yaml(&source::items(snapshot)),
+            Self::Json => write::json(&source::items(snapshot)),
+            Self::Toml => write::toml(&source::items(snapshot)),
+            Self::Properties => write::properties(&source::items(snapshot)),
+            Self::Env => env(snapshot),
+        }
+    }
+}
+
+fn env(snapshot: &ConfigSnapshot) -> Result<String, String> {
+    // Names that came from a `.env` file keep their case.
+    let is_flat = |name: &str| !name.contains('/');
+    let mut variables = exec::variables(source::files(snapshot), is_flat)?;
+    if !snapshot.items.keys().all(|name| is_flat(name)) {
+        // Programs that were written for version 0.2.0 expect all names of such a file in upper case.
+        for (name, value) in variables.clone() {
+            variables.entry(name.to_uppercase()).or_insert(value);
+        }
+    }
+    let items: Vec<_> =
+        variables.into_iter().map(|(name, value)| value::new_item(name, value, None)).collect();
+    write::env(&items, &[])
+}

@@ -1,0 +1,94 @@
+//! Judges the running program: by the command or URL of `--health`, and by the process of `--process`.
+
+use std::path::PathBuf;
+use std::process::Stdio;
+
+use parking_lot::Mutex;
+use rustix::process::{Pid, Signal};
+use tokio_rustls::rustls::{ClientConfig, RootCertStore};
+
+use super::check;
+use crate::descendants;
+
+/// The value of `--health`.
+#[derive(Debug, Clone)]
+pub(super) enum Probe {
+    Command(String),
+    Url(reqwest::Url),
+}
+
+pub(super) fn probe(text: &str) -> Result<Probe, String> {
+    let scheme =
+        text.split_once("://").map(|(scheme, _)| scheme).filter(|it| it.chars().all(char::is_alphanumeric));
+    match scheme {
+        None if text.trim().is_empty() => Err("expected a command or an http:// URL".to_owned()),
+        None => Ok(Probe::Command(text.to_owned())),
+        Some("http") => text.parse().map(Probe::Url).map_err(|error| format!("invalid URL: {error}")),
+        Some(_) => {
+            Err("a URL must start with http://; for other protocols, give a command such as `curl -f URL`"
+                .to_owned())
+        }
+    }
+}
+
+pub(super) struct Health {
+    pub(super) probe: Option<Probe>,
+    /// The value of `{}` in a command.
+    pub(super) path: PathBuf,
+    /// The name of a process that must keep running.
+    pub(super) process: Option<String>,
+    /// Those that had this name at the last check.
+    pub(super) running: Mutex<Vec<Pid>>,
+}
+
+impl Health {
+    pub(super) async fn check(&self) -> Result<(), String> {
+        self.check_process()?;
+        match &self.probe {
+            None => Ok(()),
+            Some(Probe::Command(text)) => {
+                check::run(check::command(text, &self.path).stdin(Stdio::null()), || Signal::KILL).await
+            }
+            Some(Probe::Url(url)) => get(url.clone()).await,
+        }
+    }
+
+    fn check_process(&self) -> Result<(), String> {
+        let Some(name) = &self.process else { return Ok(()) };
+        let found = descendants::named(name).unwrap_or_default();
+        let before = std::mem::replace(&mut *self.running.lock(), found.clone());
+        if found.is_empty() {
+            Err(format!("no process is named {name:?}"))
+        } else if !before.iter().all(|id| found.contains(id)) {
+            Err(format!("a process named {name:?} has ended"))
+        } else {
+            Ok(())
+        }
+    }
+}
+
+/// Each check has a new connection, so that it fails when the program no longer listens.
+async fn get(url: reqwest::Url) -> Result<(), String> {
+    // The builder needs a TLS config even for plaintext.
+    let tls = ClientConfig::builder_with_provider(holdfast_runtime::pki::provider())
+        .with_safe_default_protocol_versions()
+        .map_err(|error| error.to_string())?
+        .with_root_certificates(RootCertStore::empty())
+        .with_no_client_auth();
+    let builder = reqwest::Client::builder()
+        .tls_backend_preconfigured(tls)
+        .no_proxy()
+        .redirect(reqwest::redirect::Policy::none());
+    let path = url.path().to_owned();
+    match builder.build().map_err(|error| error.to_string())?.get(url).send().await {
+        Ok(response) if response.status().as_u16() < 400 => Ok(()),
+        Ok(response) => Err(format!("GET {path}: {}", response.status())),
+        Err(error) => {
+            let error = error.without_url();
+            let cause =
+                std::iter::successors(Some(&error as &dyn std::error::Error), |error| (*error).source())
+                    .last();
+            Err(format!("GET {path}: {}", cause.unwrap_or(&error)))
+        }
+    }
+}

@@ -1,0 +1,173 @@
+//! The status of a prefix: its releases, its history, and its consumers, which only the leader knows.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use holdfast_api::releases as api;
+use holdfast_core::access::Resource;
+use holdfast_core::domain::{Cohort, Releases, RolloutEvent, RolloutEventKind};
+use holdfast_core::{LogTime, NamespaceName, Revision};
+use serde::{Deserialize, Serialize};
+
+use super::consumer::{Consumer, UNREADABLE};
+use crate::service::cluster::AsJson;
+use crate::service::read::StateAt;
+use crate::service::request::AccessRequest;
+use crate::service::{Query, Result};
+
+/// Reads the status of a prefix.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct GetReleaseStatus(pub NamespaceName, pub String);
+
+impl Query for GetReleaseStatus {
+    type Output = AsJson<api::ReleaseStatus>;
+    const IS_SCAN: bool = true;
+    const NEEDS_DEADLINES: bool = true;
+
+    fn request(&self) -> AccessRequest<'_> {
+        AccessRequest::Prefix(&self.0, Resource::Keys, &self.1)
+    }
+
+    fn run(&self, state: &StateAt<'_>) -> Result<AsJson<api::ReleaseStatus>> {
+        let Self(namespace, prefix) = self;
+        state.check_namespace(namespace)?;
+        let mut viewer = ConsumerViewer {
+            state,
+            namespace,
+            releases: state.view.releases(namespace, prefix)?,
+            cohort: state.view.rollout_progress(namespace, prefix)?.unwrap_or_default().cohort,
+            secrets: state.view.secret_prefixes(namespace)?,
+            compacted: state.view.compacted_revision(namespace)?,
+            extents: BTreeMap::new(),
+        };
+        let mut status = state.status(prefix, &viewer.releases, usize::MAX);
+        let history = state.view.rollout_history(namespace, prefix)?;
+        status.history = history.into_iter().rev().map(|event| event_view(event, state.now)).collect();
+
+        let id = (namespace.clone(), prefix.clone());
+        let registry = state.service.registry();
+        let mut consumers = registry.of(&id);
+        let failure = registry.failures.get(&id).cloned();
+        status.complete = registry.is_complete(namespace);
+        if let Some((rollout, driven)) = status.rollout.as_mut().zip(registry.rollouts.get(&id)) {
+            rollout.waiting_for.clone_from(&driven.waiting_for);
+            rollout.deadline_in_ms = Some(driven.deadline.ms_since(state.now));
+        }
+        drop(registry);
+
+        if let Some((reason, consumer)) = failure
+            && status.withdrawn_because.as_ref() == Some(&reason)
+            && let Some(error) = viewer.error(&consumer).filter(|error| error != UNREADABLE)
+        {
+            status.withdrawn_because = Some(format!("{reason}: {error}"));
+        }
+        consumers.retain(|it| !it.report.leaving);
+        // A sidecar continues what the init container of its name has begun.
+        let following: BTreeSet<_> =
+            consumers.iter().filter(|it| !it.report.once).map(|it| it.rank).collect();
+        consumers.retain(|it| !(it.report.once && following.contains(&it.rank)));
+        status.consumers = consumers.iter().map(|it| viewer.view(it)).collect::<Result<_>>()?;
+        status
+            .consumers
+            .sort_by(|a, b| (!a.failed, a.up_to_date, &a.name).cmp(&(!b.failed, b.up_to_date, &b.name)));
+        Ok(AsJson(status))
+    }
+}
+
+fn event_view(event: RolloutEvent, now: LogTime) -> api::RolloutEvent {
+    let mut view = api::RolloutEvent::default();
+    view.release = event.release;
+    view.age_ms = now.ms_since(event.time);
+    view.event = String::from(match event.kind {
+        RolloutEventKind::Started => "started",
+        RolloutEventKind::Completed => "completed",
+        RolloutEventKind::Promoted => "promoted",
+        RolloutEventKind::RolledBack => "restored",
+        RolloutEventKind::Withdrawn(reason) => {
+            view.reason = Some(reason);
+            "withdrawn"
+        }
+    });
+    if let Some(author) = event.author {
+        view.caller = Some(author.subject);
+        view.caller_name = author.name;
+    }
+    view
+}
+
+/// Describes the consumers of one prefix to one reader.
+struct ConsumerViewer<'a> {
+    state: &'a StateAt<'a>,
+    namespace: &'a NamespaceName,
+    releases: Releases,
+    cohort: Cohort,
+    secrets: BTreeSet<String>,
+    compacted: Revision,
+    /// The number of keys under each prefix that was looked up, and the newest revision of them.
+    extents: BTreeMap<String, (u64, Revision)>,
+}
+
+impl ConsumerViewer<'_> {
+    fn view(&mut self, consumer: &Consumer) -> Result<api::Consumer> {
+        let report = &consumer.report;
+        let mut view = api::Consumer::default();
+        view.name.clone_from(&report.name);
+        view.labels.clone_from(&report.labels);
+        view.error = self.error(consumer);
+        view.revision = report.applied;
+        view.once = report.once;
+        view.follows_keys = !report.released;
+        if report.released {
+            let assigned =
+                self.releases.assigned(&self.cohort, consumer.rank, &report.labels).map(Revision::as_u64);
+            view.release =
+                self.releases.get(Revision::new(report.applied)).map(|release| release.name.clone());
+            view.failed = report.failed && assigned == Some(report.received);
+            view.up_to_date = assigned == Some(report.applied) && report.received == report.applied;
+            return Ok(view);
+        }
+        // Without a later write, only deletes can have changed the keys, and they lower the count.
+        let mut keys = 0;
+        let mut newest = 0;
+        for prefix in &report.prefixes {
+            if !self.extents.contains_key(prefix) {
+                self.extents.insert(prefix.clone(), self.state.view.prefix_extent(self.namespace, prefix)?);
+            }
+            let (count, revision) = self.extents[prefix];
+            keys += count;
+            newest = revision.as_u64().max(newest);
+        }
+        view.failed = report.failed && newest <= report.received;
+        view.up_to_date = keys == report.keys && newest.max(1) <= report.applied;
+        Ok(view)
+    }
+
+    /// Returns a consumer's error. It may quote any value of its config, so it is shown only where those could be.
+    fn error(&self, consumer: &Consumer) -> Option<String> {
+        let error = consumer.report.error.as_deref()?;
+        let revision = consumer.error_revision;
+        let kept = || self.releases.kept.iter();
+        // An erasure needs the release to be deleted, and compacts the namespace.
+        let layers: BTreeSet<_> = if error == UNREADABLE {
+            BTreeSet::new()
+        } else if consumer.report.released && revision != 0 {
+            kept().find(|release| release.revision.as_u64() == revision)?.prefixes.iter().collect()
+        } else if revision < self.compacted.as_u64() {
+            return None;
+        } else {
+            let released = kept().filter(|_| consumer.report.released).flat_map(|release| &release.prefixes);
+            released.chain(&consumer.report.prefixes).collect()
+        };
+        let has_secrets = |layer: &str| {
+            self.secrets.iter().any(|secret| secret.starts_with(layer) || layer.starts_with(secret))
+        };
+        Some(String::from(
+            if layers.iter().any(|layer| self.state.check_reads(self.namespace, layer).is_err()) {
+                "see its log; the error may quote a prefix that you may not read"
+            } else if layers.iter().any(|layer| has_secrets(layer)) {
+                "see its log; the error may quote a secret value"
+            } else {
+                error
+            },
+        ))
+    }
+}
