@@ -91,7 +91,8 @@ impl<'a> Syncer<'a> {
 
     /// Applies each config. Before the first sync, it gives up on a request that is rejected, and on a directory that it cannot write.
     pub(super) async fn run(&mut self, follower: &mut ConfigFollower) -> Result<(), Fatal> {
-        let (mut retry, mut pause) = (None, RETRY_PAUSE);
+        let mut retry = None;
+        let mut pause = RETRY_PAUSE;
         loop {
             let next = match retry.clone() {
                 Some((at, snapshot)) => timeout_at(at, follower.next()).await.unwrap_or(Ok(snapshot)),
