@@ -27,6 +27,7 @@ type report struct {
 	Name     string            `json:"name"`
 	Labels   map[string]string `json:"labels,omitempty"`
 	Released bool              `json:"released"`
+	Once     bool              `json:"once"`
 	Received uint64            `json:"received"`
 	Applied  uint64            `json:"applied"`
 	Keys     int               `json:"keys"`
@@ -42,7 +43,7 @@ func (r report) isInEffect() bool { return r.Received != 0 && r.Applied == r.Rec
 type assignment struct {
 	Revision    uint64
 	Release     *layers
-	Provisional bool
+	Provisional *bool // a node of 0.2.0 omits it, and send fills it in
 }
 
 // follower receives config and sends reports. Both run in the background, so a busy consumer is still listed.
@@ -60,7 +61,7 @@ type follower struct {
 
 	saving    sync.Mutex
 	unsaved   *Snapshot
-	confirmed uint64 // the revision of the last assigned release that was not provisional
+	confirmed uint64 // the revision of the assigned release, unless that is provisional
 }
 
 func (c *Client) follow(ctx context.Context, first report, options LiveOptions) *follower {
@@ -126,10 +127,43 @@ func (f *follower) send(ctx context.Context, r report, wait time.Duration) (assi
 	if err == nil {
 		err = reply.decode(&assigned)
 	}
-	if err == nil && !assigned.Provisional {
-		f.saveIfGood(func() { f.confirmed = assigned.Revision })
+	if err != nil {
+		return assigned, err
 	}
-	return assigned, err
+	if assigned.Provisional == nil {
+		isProvisional := !f.isCurrent(ctx, r.Prefixes[len(r.Prefixes)-1], assigned.Revision)
+		assigned.Provisional = &isProvisional
+	}
+	f.saveIfGood(func() {
+		f.confirmed = assigned.Revision
+		if *assigned.Provisional {
+			f.confirmed = 0
+		}
+	})
+	return assigned, nil
+}
+
+// isCurrent reads from the status what a node of 0.2.0 leaves out of its response. In doubt, a release is not current.
+func (f *follower) isCurrent(ctx context.Context, prefix string, revision uint64) bool {
+	f.saving.Lock()
+	isKnown := revision == 0 || revision == f.confirmed
+	f.saving.Unlock()
+	if isKnown || f.options.Health == nil && f.options.CacheFile == "" {
+		return true
+	}
+	type release struct {
+		Name     string
+		Revision uint64
+	}
+	var status struct {
+		Current  string
+		Releases []release
+	}
+	call := read(f.path("rollout"), nil)
+	call.query.Set("prefix", prefix)
+	call.timeout = time.Second
+	reply, err := f.call(ctx, call)
+	return err == nil && reply.decode(&status) == nil && slices.Contains(status.Releases, release{status.Current, revision})
 }
 
 // saveIfGood makes the applied config the last good copy; a release only when its rollout has ended.
@@ -203,7 +237,7 @@ func (f *follower) followReleases(ctx context.Context, prefixes []string) error 
 	for wait := time.Duration(0); ctx.Err() == nil; wait = f.period() {
 		r, current := f.latest(ctx)
 		assigned, err := f.send(current, f.check(ctx, r), wait)
-		if err == nil && !assigned.Provisional {
+		if err == nil && !*assigned.Provisional {
 			f.probation.Store(nil)
 		} else if err == nil && (f.probation.Load() == nil || assigned.Release != nil) {
 			f.probation.Store(&probation{})

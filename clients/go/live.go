@@ -37,6 +37,8 @@ type LiveOptions struct {
 	Labels map[string]string
 	// AllowEmpty accepts a prefix without keys.
 	AllowEmpty bool
+	// Once keeps the first config, as a short job should. No rollout waits for it, and its end is no death.
+	Once bool
 
 	_ struct{}
 }
@@ -61,14 +63,24 @@ func (c *Client) Live(ctx context.Context, prefixes []string, options LiveOption
 	}
 	following, stop := context.WithCancel(c.open)
 	l := &LiveConfig{options: options}
-	l.follower = c.follow(following, report{
-		ID: randomID(), Name: cmp.Or(options.Name, clientName()), Labels: maps.Clone(options.Labels), Prefixes: prefixes, Released: options.Released,
+	receiving, stopReceiving := context.WithCancel(following)
+	l.follower = c.follow(receiving, report{
+		ID: randomID(), Name: cmp.Or(options.Name, clientName()), Labels: maps.Clone(options.Labels),
+		Prefixes: prefixes, Released: options.Released, Once: options.Once,
 	}, options)
-	l.close = sync.OnceFunc(func() { stop(); l.follower.leave() })
+	l.close = sync.OnceFunc(func() {
+		stopReceiving()
+		stop()
+		l.follower.leave()
+	})
 	c.atClose(following, l.close)
 	if err := l.applyFirst(ctx); err != nil {
 		l.close()
 		return nil, err
+	}
+	if options.Once {
+		stopReceiving()
+		return l, nil
 	}
 	go func() {
 		for {

@@ -2,7 +2,9 @@ package holdfast
 
 import (
 	"context"
+	"io"
 	"net/http"
+	"path"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -33,6 +35,22 @@ func TestLiveMergesLayers(t *testing.T) {
 
 func TestARejectedReleaseIsWithdrawnAndTheCopyStaysGood(t *testing.T) {
 	ctx, client := onNode(t)
+	rejectReleases(ctx, t, client, client)
+}
+
+func TestHealthIsCheckedIfTheNodeDoesNotSayWhatIsProvisional(t *testing.T) {
+	ctx, client := onNode(t)
+	oldNode := serve(t, func(w http.ResponseWriter, r *http.Request) {
+		sent, _ := io.ReadAll(r.Body)
+		call := request{method: r.Method, path: client.path(path.Base(r.URL.Path)), query: r.URL.Query(), header: jsonHeader(), body: sent}
+		if reply, err := client.call(r.Context(), call); err == nil {
+			body(strings.ReplaceAll(string(reply.body), `"provisional"`, `"unknown"`))(w, r)
+		}
+	})
+	rejectReleases(ctx, t, client, connect(t, Config{Endpoints: []string{oldNode}, Namespace: client.namespace}))
+}
+
+func rejectReleases(ctx context.Context, t *testing.T, client, consumer *Client) {
 	release := func(port string) string {
 		must(client.Put(ctx, "app/port", []byte(port)))
 		must(client.call(ctx, write(http.MethodPost, client.path("releases"), []byte(`{"prefixes":["app/"]}`), nil)))
@@ -54,7 +72,8 @@ func TestARejectedReleaseIsWithdrawnAndTheCopyStaysGood(t *testing.T) {
 	}
 	wantError(t, errorOf(client.Live(ctx, prefixes, options)), ErrNoConfig)
 	release("80")
-	config := must(client.Live(ctx, prefixes, options))
+	job := must(client.Live(ctx, prefixes, LiveOptions{Released: true, Once: true}))
+	config := must(consumer.Live(ctx, prefixes, options))
 	running.Store(config)
 	wantText(t, strings.Contains(release("eighty"), `"withdrawn":"v2"`), "true")
 	wantText(t, config.Current().Text("port"), "80")
@@ -63,6 +82,7 @@ func TestARejectedReleaseIsWithdrawnAndTheCopyStaysGood(t *testing.T) {
 	wantText(t, loadSnapshot(options.CacheFile, config.follower.source).Text("port") == "-1", "false")
 	release("81")
 	config.Close()
+	wantText(t, job.Current().Text("port"), "80")
 	down := connect(t, Config{Endpoints: []string{serve(t, dropConnection)}, Namespace: client.namespace, Timeout: 100 * time.Millisecond})
 	wantText(t, must(down.Live(ctx, prefixes, options)).Current().Text("port"), "81")
 }

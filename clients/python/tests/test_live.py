@@ -63,16 +63,39 @@ def roll_out(client, http, prefix, value):
     http.post("/namespaces/default/rollout", json={"prefix": prefix, "pause_ms": 600_000}).raise_for_status()
 
 
-def test_a_release_that_makes_the_program_unhealthy_is_withdrawn_and_never_saved(client, http, tmp_path):
+@pytest.fixture(params=["0.3.0", "0.2.0"])
+def consumer(request, client, connect, fake, forward):
+    """A client whose node says which release is provisional, or does not."""
+
+    def respond(sent):
+        code, body, headers = forward(sent)
+        return code, body.replace(b'"provisional"', b'"unknown"'), headers
+
+    return client if request.param == "0.3.0" else connect(fake(respond).url)
+
+
+def test_a_job_that_reads_once_withdraws_no_release(client, http):
+    roll_out(client, http, "job/", "old")
+    with client.config("job/", released=True, name="server"), client.config("job/", released=True, once=True) as first:
+        roll_out(client, http, "job/", "new")
+        for _ in range(4):
+            with client.config("job/", released=True, once=True) as config:
+                assert config["mode"] == "new"
+        assert first["mode"] == "old"
+        assert "rollout" in status(http, "job/")
+
+
+def test_a_release_that_makes_the_program_unhealthy_is_withdrawn_and_never_saved(consumer, http, tmp_path, name):
     def health():
         copies.append((tmp_path / "copy").read_text())
         return config["mode"] == "good"
 
     copies = []
-    roll_out(client, http, "ill/", "good")
-    with client.config("ill/", released=True, cache=tmp_path / "copy", health=health, health_failures=2) as config:
-        roll_out(client, http, "ill/", "fatal")
-        eventually(lambda: "unhealthy (2x)" in status(http, "ill/").get("withdrawn_because", ""))
+    prefix = f"{name}/"
+    roll_out(consumer, http, prefix, "good")
+    with consumer.config(prefix, released=True, cache=tmp_path / "copy", health=health, health_failures=2) as config:
+        roll_out(consumer, http, prefix, "fatal")
+        eventually(lambda: "unhealthy (2x)" in status(http, prefix).get("withdrawn_because", ""))
         eventually(lambda: config["mode"] == "good")
     assert copies == [copies[0]] * 3
 

@@ -282,9 +282,9 @@ pub struct Assignment {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub release: Option<Release>,
     /// Whether the release is still being rolled out. Until that ends, each report is evidence of health, and the release is no
-    /// last good copy.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub provisional: bool,
+    /// last good copy. A node of 0.2.0 omits it; then every release but the current one of the status is provisional.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub provisional: Option<bool>,
 }
 
 impl std::str::FromStr for RolloutStep {

@@ -19,7 +19,7 @@ from ._stream import Stream
 from ._transport import Transport, log
 from ._values import Item
 from ._watch import config_events
-from ._wire import Call, integer
+from ._wire import Call, integer, query
 
 _REPORT_PERIOD = 10
 _PAUSE = 1.0
@@ -53,6 +53,8 @@ class ConfigOptions(TypedDict, total=False):
     """Labels by which a rollout can select this consumer."""
     allow_empty: bool
     """Accepts a prefix without keys."""
+    once: bool
+    """Keeps the first config, as a short job should. No rollout waits for it, and its end is no death."""
 
 
 class Follower:
@@ -65,7 +67,7 @@ class Follower:
         self._report: dict[str, Any] = {
             "id": secrets.token_hex(16), "sequence": 0, "prefixes": self._prefixes, "released": self.is_released,
             "name": options.get("name") or client_name(), "labels": dict(options.get("labels", {})),
-            "received": 0, "applied": 0, "failed": False,
+            "received": 0, "applied": 0, "failed": False, "once": options.get("once", False),
         }  # fmt: skip
         self._newest: ConfigSnapshot | None = None
         self._error: HoldfastError | None = None
@@ -134,10 +136,26 @@ class Follower:
             with suppress(HoldfastError):
                 await self._confirm(await self._send(self._report, deadline=_LEAVE_TIME if self._probation else _PAUSE))
 
-    async def _confirm(self, assigned: Any) -> None:
+    async def _confirm(self, assigned: Any) -> bool:
+        """Saves the assigned release if it is applied and no longer provisional. Returns whether it is provisional."""
         with decoding():
-            self._confirmed = 0 if assigned.get("provisional") else integer(assigned["revision"])
+            revision = integer(assigned["revision"])
+            is_provisional = assigned.get("provisional")
+        if is_provisional is None:
+            is_provisional = not await self._is_current(revision)
+        self._confirmed = 0 if is_provisional else revision
         await self._save_if_good()
+        return bool(is_provisional)
+
+    async def _is_current(self, revision: int) -> bool:
+        """Reads from the status what a node of 0.2.0 leaves out of its response. In doubt, a release is not current."""
+        if revision in (0, self._confirmed) or not (self._options.get("health") or self._options.get("cache")):
+            return True
+        call = Call("GET", self._transport.path("rollout") + query(prefix=self._prefixes[-1]), deadline=_PAUSE)
+        with suppress(HoldfastError), decoding():
+            status = (await self._transport.send(call)).json()
+            return any(it["revision"] == revision and it["name"] == status.get("current") for it in status["releases"])
+        return False
 
     async def _save_if_good(self) -> None:
         """A release becomes the last good copy only when its rollout has ended."""
@@ -179,6 +197,9 @@ class Follower:
         self._update(failed=self._report["failed"] or is_failure, error=error[:250].encode(errors="replace").decode())
 
     def _deliver(self, config: ConfigSnapshot) -> None:
+        if self._report["once"] and self._report["applied"]:
+            self._update(received=self._report["applied"])  # It has started from its last good copy.
+            return
         if self.is_released and self._report["received"] and self._report["applied"] == config.revision:
             self._update(applied=0)  # The program may be stuck in the release that came in between.
         self._update(received=config.revision, failed=False)
@@ -203,8 +224,11 @@ class Follower:
             async with timeout(seconds):
                 await self._updated.wait()
 
+    def _wants_config(self) -> bool:
+        return not (self._report["once"] and self._report["received"])
+
     async def _receive(self) -> None:
-        while True:
+        while self._wants_config():
             try:
                 await (self._follow_releases() if self.is_released else self._follow_keys())
             except HoldfastError as error:
@@ -215,7 +239,7 @@ class Follower:
     async def _follow_releases(self) -> None:
         """Each report waits for another release, unless it is outdated first."""
         spawn, wait = self._transport.pool.spawn, 0
-        while True:
+        while self._wants_config():
             report = await self._checked_report()
             self._updated.clear()
             sent, outdated = (
@@ -229,8 +253,8 @@ class Follower:
             if sent.cancelled():
                 continue
             assigned = sent.result()
-            await self._confirm(assigned)
-            if not assigned.get("provisional"):
+            is_provisional = await self._confirm(assigned)
+            if not is_provisional:
                 self._probation = None
             elif not self._probation or assigned.get("release"):
                 self._probation = Probation()
@@ -257,6 +281,8 @@ class Follower:
                 for event in events:
                     items = {key: it for key, it in items.items() if it} | {it.key: it.item for it in event.changes}
                     self._deliver(ConfigSnapshot(self._prefixes, event.revision, filter(None, items.values()), None))
+                    if not self._wants_config():
+                        return
                     await asyncio.sleep(0)  # A backlog must not delay keepalives.
 
     async def _report_keys(self) -> None:

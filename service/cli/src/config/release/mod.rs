@@ -187,6 +187,22 @@ async fn warn_of_contents(target: &ClientTarget, prefix: &str, name: &str) {
     }
 }
 
+/// Warns if a rollout that has just begun tests its release less than the caller expects.
+async fn warn_of_weak_rollout(target: &ClientTarget, request: &RolloutRequest) {
+    let Ok(status) = status::read(target, &request.prefix).await else { return };
+    let expects_test = request.pause_ms.is_some_and(|ms| ms > 0) || !status.consumers.is_empty();
+    match &status.history[..] {
+        [] => output::warning(
+            "a member is older or down, so this rollout may miss a death, and keeps no history; do not replace the consumers \
+             during a step with a share",
+        ),
+        [_] if status.rollout.is_none() && expects_test => output::warning(
+            "a first release is current at once, without a pause or a health check, unless its rollout has a --step",
+        ),
+        _ => {}
+    }
+}
+
 /// The usual advice for these codes is about keys.
 fn failed(target: &ClientTarget, verb: &str, prefix: &str, error: &ClientError) -> Fatal {
     let what = format!("{verb} of {}", describe_prefix(target, prefix));
@@ -250,6 +266,7 @@ pub(super) async fn run(command: Command, target: &ClientTarget) -> Result<ExitC
                 ),
                 _ => fatal,
             })?;
+            warn_of_weak_rollout(target, &request).await;
             if wait.wait.is_some() {
                 return status::show(target, &request.prefix, &wait, Some(&release.name)).await;
             }
