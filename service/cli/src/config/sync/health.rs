@@ -2,13 +2,13 @@
 
 use std::path::PathBuf;
 use std::process::Stdio;
+use std::sync::Arc;
 
-use parking_lot::Mutex;
-use rustix::process::{Pid, Signal};
+use rustix::process::Signal;
 use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
 use super::check;
-use crate::descendants;
+use super::process::Program;
 
 /// The value of `--health`.
 #[derive(Debug, Clone)]
@@ -35,34 +35,18 @@ pub(super) struct Health {
     pub(super) probe: Option<Probe>,
     /// The value of `{}` in a command.
     pub(super) path: PathBuf,
-    /// The name of a process that must keep running.
-    pub(super) process: Option<String>,
-    /// Those that had this name at the last check.
-    pub(super) running: Mutex<Vec<Pid>>,
+    pub(super) program: Option<Arc<Program>>,
 }
 
 impl Health {
     pub(super) async fn check(&self) -> Result<(), String> {
-        self.check_process()?;
+        self.program.as_deref().map_or(Ok(()), Program::check)?;
         match &self.probe {
             None => Ok(()),
             Some(Probe::Command(text)) => {
                 check::run(check::command(text, &self.path).stdin(Stdio::null()), || Signal::KILL).await
             }
             Some(Probe::Url(url)) => get(url.clone()).await,
-        }
-    }
-
-    fn check_process(&self) -> Result<(), String> {
-        let Some(name) = &self.process else { return Ok(()) };
-        let found = descendants::named(name).unwrap_or_default();
-        let before = std::mem::replace(&mut *self.running.lock(), found.clone());
-        if found.is_empty() {
-            Err(format!("no process is named {name:?}"))
-        } else if !before.iter().all(|id| found.contains(id)) {
-            Err(format!("a process named {name:?} has ended"))
-        } else {
-            Ok(())
         }
     }
 }

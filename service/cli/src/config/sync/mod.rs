@@ -8,6 +8,7 @@ mod check;
 mod file;
 mod health;
 mod mirror;
+mod process;
 mod secrets;
 mod syncer;
 
@@ -21,9 +22,11 @@ use clap::{Args, ValueEnum};
 use holdfast_api::client::ConfigSource;
 use holdfast_api::duration;
 use holdfast_runtime::exit::{ExitReason, Fatal};
+use rustix::process::Signal;
 
 use self::file::FileFormat;
 use self::health::{Health, Probe};
+use self::process::Program;
 use self::syncer::Syncer;
 use crate::config::formats::directory::{self, Files};
 use crate::config::source::{self, SourceArgs};
@@ -110,14 +113,26 @@ impl SyncArgs {
         )
     }
 
-    fn with_health(&self, source: ConfigSource, path: PathBuf) -> ConfigSource {
-        // SIGTERM is meant to end the process.
-        let process = self.process.clone().filter(|_| !matches!(self.signal, Some(ReloadSignal::Term)));
-        if self.once || (process.is_none() && self.health.is_none()) {
+    fn program(&self) -> Option<Arc<Program>> {
+        let signal = match self.signal.unwrap_or(ReloadSignal::Hup) {
+            ReloadSignal::Hup => Signal::HUP,
+            ReloadSignal::Usr1 => Signal::USR1,
+            ReloadSignal::Usr2 => Signal::USR2,
+            ReloadSignal::Term => Signal::TERM,
+        };
+        Some(Arc::new(Program::new(self.process.clone()?, signal)))
+    }
+
+    fn with_health(
+        &self,
+        source: ConfigSource,
+        path: PathBuf,
+        program: Option<Arc<Program>>,
+    ) -> ConfigSource {
+        if self.once || (program.is_none() && self.health.is_none()) {
             return source;
         }
-        let health =
-            Arc::new(Health { probe: self.health.clone(), path, process, running: Default::default() });
+        let health = Arc::new(Health { probe: self.health.clone(), path, program });
         source.health_failures(self.health_failures).health(move || {
             let health = Arc::clone(&health);
             async move {
@@ -157,7 +172,9 @@ pub(super) async fn sync(mut args: SyncArgs, target: &ClientTarget) -> Result<Ex
     let mut syncer =
         Syncer::open(&args, &prefixes, directory.clone(), target, descendants.as_ref()).map_err(unusable)?;
     let source = args.source.consumer(target, &prefixes, &directory.to_string_lossy(), args.once);
-    let mut follower = args.with_health(source, args.checked_path(&directory).map_err(unusable)?).follow();
+    let mut follower = args
+        .with_health(source, args.checked_path(&directory).map_err(unusable)?, syncer.program.clone())
+        .follow();
     let outcome = tokio::select! {
         outcome = Box::pin(syncer.run(&mut follower)) => outcome,
         () = stop.received() => {

@@ -10,16 +10,17 @@ use std::time::Duration;
 use holdfast_api::client::{ConfigError, ConfigFollower, ConfigSnapshot};
 use holdfast_api::terminal::printable;
 use holdfast_runtime::exit::{ExitReason, Fatal};
-use rustix::process::{Signal, kill_process};
+use rustix::process::{Pid, Signal};
 use tokio::process::Command;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::mirror::Mirror;
+use super::process::Program;
 use super::secrets::KnownSecrets;
-use super::{ReloadSignal, SyncArgs, cannot_write, check};
+use super::{SyncArgs, cannot_write, check};
 use crate::config::formats::directory::{self, DATA_LINK, Files, PRIVATE_MODE};
 use crate::config::source;
-use crate::descendants::{self, Descendants};
+use crate::descendants::Descendants;
 use crate::output;
 use crate::target::ClientTarget;
 
@@ -38,6 +39,9 @@ pub(super) struct Syncer<'a> {
     directory: PathBuf,
     target: &'a ClientTarget,
     mirror: Mirror,
+    pub(super) program: Option<Arc<Program>>,
+    /// Its processes that `--signal term` has told to end.
+    ending: Vec<Pid>,
     descendants: Option<&'a Descendants>,
     has_synced: bool,
     /// Whether the command has succeeded for the present files. An earlier run may have ended between its swap and its command.
@@ -59,6 +63,8 @@ impl<'a> Syncer<'a> {
             prefixes,
             secrets: KnownSecrets::load(args.source.cache.as_deref()),
             mirror: Mirror::open(&directory)?,
+            program: args.program(),
+            ending: Vec::new(),
             directory,
             target,
             descendants,
@@ -182,8 +188,10 @@ impl<'a> Syncer<'a> {
             output::notice(&format!("synced {} to {}", source::version(snapshot), self.directory.display()));
             self.is_reloaded = false;
         }
-        if published.is_changed {
-            self.signal(is_first);
+        match &self.program {
+            Some(program) if published.is_changed => self.ending = program.signal(is_first),
+            Some(program) => drop(program.watch_anew()),
+            None => {}
         }
         Ok(())
     }
@@ -216,28 +224,26 @@ impl<'a> Syncer<'a> {
         self.warnings = warnings;
     }
 
-    fn signal(&self, is_first: bool) {
-        let Some(name) = &self.args.process else { return };
-        let signal = match self.args.signal.unwrap_or(ReloadSignal::Hup) {
-            ReloadSignal::Hup => Signal::HUP,
-            ReloadSignal::Usr1 => Signal::USR1,
-            ReloadSignal::Usr2 => Signal::USR2,
-            ReloadSignal::Term => Signal::TERM,
+    async fn reload(&mut self, follower: &ConfigFollower, snapshot: &ConfigSnapshot) -> Result<(), String> {
+        self.exec(follower, snapshot).await?;
+        let Some(program) = self.program.as_ref().filter(|_| snapshot.release.is_some() && !self.args.once)
+        else {
+            return Ok(());
         };
-        let found = descendants::named(name).unwrap_or_default();
-        if found.is_empty() && !is_first {
-            output::warning(&format!(
-                "no process is named {name:?}; a pod needs shareProcessNamespace: true"
-            ));
-        }
-        for id in found {
-            if let Err(error) = kill_process(id, signal) {
-                output::warning(&format!("cannot signal {name:?}: {error}; it must run as the same user"));
+        if !self.ending.is_empty() {
+            // The release is in effect only when the program is back. Until then, no health check counts against it.
+            tokio::select! {
+                () = program.restarted(&self.ending) => self.ending.clear(),
+                () = follower.outdated(snapshot) => {}
             }
+        } else if self.args.exec {
+            // The command may have restarted it.
+            program.watch_anew();
         }
+        Ok(())
     }
 
-    async fn reload(&mut self, follower: &ConfigFollower, snapshot: &ConfigSnapshot) -> Result<(), String> {
+    async fn exec(&mut self, follower: &ConfigFollower, snapshot: &ConfigSnapshot) -> Result<(), String> {
         let Some((program, arguments)) = self.args.command.split_first().filter(|_| !self.is_reloaded) else {
             return Ok(());
         };

@@ -1,12 +1,13 @@
 //! Rollouts whose consumers fall ill, and rollouts together with secrets, rights, the audit log and a restore.
 
 use std::fs;
+use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use holdfast_api::access::{Resource, Role, Rule, Verb};
 use holdfast_tests::harness::{
-    AccessMode, Binary, Cluster, Metrics, Node, NodeOptions, Polled, Scratch, Shell, poll,
+    AccessMode, Binary, Cluster, Metrics, Node, NodeOptions, Polled, Scratch, Shell, poll, write_program,
 };
 
 use super::layers::config;
@@ -74,6 +75,65 @@ async fn illness_and_a_deadline_withdraw_a_release_and_only_a_current_one_is_sav
     let history = shell.text(&config("release history app/"))?;
     let events: Vec<_> = history.lines().skip(1).filter_map(|line| line.split_whitespace().nth(2)).collect();
     assert_eq!(events, ["promoted", "started", "withdrawn", "started", "withdrawn", "started", "completed"]);
+    Ok(())
+}
+
+#[tokio::test]
+async fn one_crash_of_a_process_withdraws_a_release_and_a_requested_restart_does_not() -> Result<()> {
+    for signal in ["hup", "term"] {
+        let (_cluster, shell) = node().await?;
+        let scratch = Scratch::new()?;
+        // Only this test's own program has this name.
+        let name = format!("hf{:08x}", rand::random::<u32>());
+        let [folder, log, starts, program] =
+            ["conf", "log", "starts", &name].map(|name| scratch.path().join(name));
+        write_program(
+            &program,
+            "trap : HUP; echo started >>starts\n\
+             while kill -0 $PPID 2>&-; do\n\
+               sleep 0.1; grep -qs crash conf/mode && mkdir crashed 2>&- && sleep 1 && exit 1\n\
+             done\n",
+        )?;
+        release_first(&shell)?;
+        // A withdrawal does not wait for changes to settle.
+        let flags =
+            ["--released", "--process", &name, "--signal", signal, "--health-failures=3", "--settle=1h"];
+        let _sync = Running::sync(&shell, &folder, &log, &flags)?;
+        status_shows(&shell, "1 of 1 up to date").await?;
+        let supervise = format!("while :; do ./{name}; done 2>&-");
+        let _supervisor =
+            Running(Command::new("sh").args(["-c", &supervise]).current_dir(scratch.path()).spawn()?);
+        contains(&starts, "started").await?;
+
+        release(&shell, "better")?;
+        shell.text(&config("release rollout app/ --pause 0 --wait=1m"))?;
+        release(&shell, "crash")?;
+        let printed = withdrawn(&shell, "--pause 10s")?;
+        ensure!(printed.contains("has ended"), "{signal}: {printed}");
+        contains(&folder.join("mode"), "better").await?;
+    }
+    Ok(())
+}
+
+/// The node is the release in `HOLDFAST_RELEASE_DIR`, or else this build.
+#[tokio::test]
+async fn health_is_checked_on_a_node_of_any_version() -> Result<()> {
+    let binary = match std::env::var_os("HOLDFAST_RELEASE_DIR") {
+        Some(dir) => Binary::at(std::path::Path::new(&dir).join("debug/holdfast"))?,
+        None => Binary::locate()?,
+    };
+    let cluster = Cluster::start_binary(&binary, 1, &NodeOptions::default()).await?;
+    let shell = Shell::at(&cluster.endpoints())?;
+    let scratch = Scratch::new()?;
+    let [folder, log, cache] = ["conf", "log", "cache"].map(|name| scratch.path().join(name));
+    release_first(&shell)?;
+    let flags =
+        ["--released", "--health", "grep -v ill {}/mode", "--health-failures=1", "--cache", text(&cache)?];
+    let _sync = Running::sync(&shell, &folder, &log, &flags)?;
+    contains(&cache, "good").await?;
+    release(&shell, "ill")?;
+    ensure!(withdrawn(&shell, "--pause 0")?.contains("unhealthy"));
+    ensure!(fs::read_to_string(cache)?.contains("good"));
     Ok(())
 }
 

@@ -21,7 +21,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 const UNAVAILABLE: i32 = 5;
 
 /// A process that is killed when the test ends.
-pub(super) struct Running(Child);
+pub(super) struct Running(pub(super) Child);
 
 impl Running {
     pub(super) fn sync(shell: &Shell, folder: &Path, log: &Path, more: &[&str]) -> Result<Self> {
