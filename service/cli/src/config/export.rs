@@ -95,8 +95,9 @@ pub(super) async fn export(args: ExportArgs, target: &ClientTarget) -> Result<()
         ExportFormat::Ndjson => unreachable!("it has returned above"),
         ExportFormat::Directory => {
             let secrets = super::secret::list(target).await?;
-            let mode_of =
-                |name: &str| secrets.cover(&snapshot.items[name].key).then_some(directory::PRIVATE_MODE);
+            let mode_of = |name: &str| {
+                snapshot.origins(name).any(|key| secrets.cover(key)).then_some(directory::PRIVATE_MODE)
+            };
             directory::export(&to.unwrap_or_default(), &source::files(&snapshot), mode_of)
                 .map(|()| String::new())
         }

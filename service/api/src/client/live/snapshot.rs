@@ -24,6 +24,9 @@ pub struct ConfigSnapshot {
     pub empty_prefixes: Vec<String>,
     /// See [`ConsumerReport::keys`](crate::releases::ConsumerReport::keys).
     pub(super) keys: u64,
+    /// By name, the keys of earlier layers that it has replaced, each with whether that made a string of a typed value.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    replaced: BTreeMap<String, BTreeMap<String, bool>>,
 }
 
 impl ConfigSnapshot {
@@ -41,6 +44,7 @@ impl ConfigSnapshot {
             }
         }
         let mut items: BTreeMap<String, ConfigItem> = BTreeMap::new();
+        let mut replaced: BTreeMap<String, BTreeMap<String, bool>> = BTreeMap::new();
         for mut layer in layers {
             layer.retain(|name, item| {
                 // `0` is the character after `/`.
@@ -48,13 +52,19 @@ impl ConfigSnapshot {
                     .range(format!("{name}/")..format!("{name}0"))
                     .map(|(name, _)| name.clone())
                     .collect();
-                let counts = below.is_empty() || item.value.as_deref() != Some(b"{}");
+                if !below.is_empty() && item.value.as_deref() == Some(b"{}") {
+                    return false;
+                }
                 let above = name.match_indices('/').map(|(at, _)| &name[..at]);
-                above
-                    .chain(below.iter().map(String::as_str))
-                    .filter(|_| counts)
-                    .for_each(|name| drop(items.remove(name)));
-                counts
+                for other in above.chain(below.iter().map(String::as_str)).chain([name.as_str()]) {
+                    let Some(old) = items.remove(other) else { continue };
+                    let mut keys = replaced.remove(other).unwrap_or_default();
+                    let was_typed = is_typed(&old) || keys.values().any(|is_retyped| *is_retyped);
+                    keys.values_mut().for_each(|is_retyped| *is_retyped = false);
+                    keys.insert(old.key, other == name && was_typed && is_plain_text(item));
+                    replaced.entry(name.clone()).or_default().append(&mut keys);
+                }
+                true
             });
             items.append(&mut layer);
         }
@@ -64,11 +74,19 @@ impl ConfigSnapshot {
             .filter(|(_, count)| **count == 0)
             .map(|(prefix, _)| prefix.clone())
             .collect();
-        Self { revision, release: None, items, empty_prefixes, keys: counts.iter().sum() }
+        Self { revision, release: None, items, empty_prefixes, keys: counts.iter().sum(), replaced }
+    }
+
+    /// Returns the key that a name has its value from, and those of earlier layers that this has replaced. If one of them is
+    /// secret, treat the value as secret.
+    pub fn origins<'a>(&'a self, name: &str) -> impl Iterator<Item = &'a str> + use<'a> {
+        let own = self.items.get(name).map(|item| &item.key);
+        let replaced = self.replaced.get(name).into_iter().flat_map(BTreeMap::keys);
+        own.into_iter().chain(replaced).map(String::as_str)
     }
 
     /// Describes the keys of different layers that programs such as Spring take for one setting, though none replaces the other:
-    /// other spellings of one name, and the items of one list.
+    /// other spellings of one name, and the items of one list. Also describes the strings that replace a number, a boolean or a list.
     #[must_use]
     pub fn conflicts(&self) -> Vec<String> {
         let mut first_of_setting = BTreeMap::new();
@@ -92,7 +110,15 @@ impl ConfigSnapshot {
                  store a list as one value"
             )
         };
-        conflicts.into_iter().map(describe).collect()
+        let is_retyped = |name: &str| self.replaced.get(name).is_some_and(|keys| keys.values().any(|it| *it));
+        let retyped = self.items.iter().filter(|(name, _)| is_retyped(name)).map(|(_, item)| {
+            format!(
+                "{:?} is a string, but replaces a number, a boolean or a list; to keep the type, put it with the content type \
+                 application/json",
+                item.key
+            )
+        });
+        conflicts.into_iter().map(describe).chain(retyped).collect()
     }
 
     /// Returns a value by its key without the prefix.
@@ -123,6 +149,21 @@ impl ConfigSnapshot {
         let written = file.write_all(&serde_json::to_vec(&(source, self))?).and_then(|()| file.sync_all());
         written.and_then(|()| fs::rename(&temporary, path)).inspect_err(|_| drop(fs::remove_file(&temporary)))
     }
+}
+
+/// An import gives a setting that is no string the media type of its file. A whole document is a map.
+fn is_typed(item: &ConfigItem) -> bool {
+    let has_syntax = ["json", "yaml", "toml"]
+        .iter()
+        .any(|syntax| item.content_type.starts_with(&format!("application/{syntax}")));
+    let value = item.value.as_deref().unwrap_or_default();
+    has_syntax
+        && serde_json::from_slice::<serde_json::Value>(value)
+            .is_ok_and(|it| !it.is_string() && !it.is_object() && !it.is_null())
+}
+
+fn is_plain_text(item: &ConfigItem) -> bool {
+    ["text/plain", "application/octet-stream"].iter().any(|plain| item.content_type.starts_with(plain))
 }
 
 impl From<Release> for ConfigSnapshot {

@@ -27,6 +27,19 @@ impl FileFormat {
             Self::Env => env(snapshot),
         }
     }
+
+    /// Returns a warning if the file has variables that it would lose with its last nested key.
+    pub(super) fn deprecation(self, snapshot: &ConfigSnapshot) -> Option<String> {
+        let has_aliases = matches!(self, Self::Env) && snapshot.items.keys().any(|name| name.contains('/'));
+        let name = snapshot
+            .items
+            .keys()
+            .find(|name| has_aliases && !name.contains('/') && name.to_uppercase() != **name)?;
+        Some(format!(
+            "keys such as {name:?} are also written in upper case, but only while another key has a `/`; this is deprecated, so \
+             name them as the program reads them"
+        ))
+    }
 }
 
 fn env(snapshot: &ConfigSnapshot) -> Result<String, String> {

@@ -172,16 +172,18 @@ impl<'a> Syncer<'a> {
         if self.args.mode.is_none() && !is_cached {
             self.secrets.refresh(self.target).await.map_err(io::Error::other)?;
         }
+        let has_secret = |name: &str| snapshot.origins(name).any(|key| self.secrets.prefixes.cover(key));
         let mode_of = |name: &str| {
             let is_secret = match self.args.file {
-                Some(_) => snapshot.items.values().any(|item| self.secrets.prefixes.cover(&item.key)),
-                None => self.secrets.prefixes.cover(&snapshot.items[name].key),
+                Some(_) => snapshot.items.keys().any(|name| has_secret(name)),
+                None => has_secret(name),
             };
             self.args.mode.or(is_secret.then_some(PRIVATE_MODE))
         };
         let check = async |new: &Path| self.check(new, snapshot).await;
         let mut published = self.mirror.publish(snapshot.revision, &files, mode_of, check).await?;
         published.warnings.extend(source::warnings(self.prefixes, snapshot));
+        published.warnings.extend(self.args.format.and_then(|format| format.deprecation(snapshot)));
         self.warn(published.warnings);
         let is_first = !std::mem::replace(&mut self.has_synced, true);
         if published.is_changed || is_first {

@@ -38,6 +38,9 @@ async fn an_edit_or_a_layer_keeps_the_meaning_or_causes_a_warning() -> Result<()
         ("put c/M.x-y z --ttl 1h", "", ""),
         ("release create a/ c/", "", "one setting in two layers"),
         ("release create a/ c/", "", "never expires"),
+        ("release rollout c/ --pause 1m", "", "current at once"),
+        ("put e/on true", "", ""),
+        ("export a/ e/ --format yaml", "", "\"e/on\" is a string"),
         ("export b/ c/ --release v1 --format yaml", "", "nothing comes from \"b/\""),
         ("import --prefix d/", r#"{"routes": {"/api": 1, "/*": 2}}"#, "sorted by name"),
         ("secret add routes", "", "no key starts with"),
@@ -69,6 +72,13 @@ async fn secret_files_are_private_and_a_new_key_renames_no_variable() -> Result<
     assert_eq!([mode("files/http_proxy")?, mode("files/db/password")?], [mode("plain")?, 0o600]);
     sync("files --mode 460")?;
     assert_eq!([mode("files/http_proxy")?, mode("files/db/password")?], [0o460; 2]);
+    put(&shell, "prod/db/password", "t")?;
+    shell.text(&config(&format!("sync app/ prod/ {root}/layers --once")))?;
+    shell.text(&config(&format!("export app/ prod/ --format dir --to {root}/export")))?;
+    assert_eq!([mode("layers/db/password")?, mode("export/db/password")?], [0o600; 2]);
+    ensure!(
+        warnings(&shell, &format!("sync app/ {root}/env --once --file .env"), "")?.contains("deprecated")
+    );
     cluster.node_mut(0).stop().await?;
     sync("one --file a.env")?;
     assert_eq!(mode("one/a.env")?, 0o600);
