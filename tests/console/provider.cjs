@@ -9,6 +9,11 @@ const { Provider } = require("oidc-provider");
 const { cert, key, secret, callbacks } = JSON.parse(process.env.PROVIDER_SETUP);
 const PEOPLE = { u1: { name: "Publisher <b>One</b>", groups: ["publishers"] }, u2: { name: "Editor Two", groups: ["editors"] } };
 
+// Only the userinfo endpoint has the name of u1.
+function claims(sub, use) {
+  return sub === "u1" && use === "id_token" ? { sub, groups: PEOPLE.u1.groups } : { sub, ...PEOPLE[sub] };
+}
+
 const configuration = {
   clients: [
     { client_id: "public", token_endpoint_auth_method: "none", redirect_uris: callbacks },
@@ -18,7 +23,7 @@ const configuration = {
   conformIdTokenClaims: false,
   cookies: { keys: [randomUUID()] },
   features: { devInteractions: { enabled: false } },
-  findAccount: (_, sub) => ({ accountId: sub, claims: () => ({ sub, ...PEOPLE[sub] }) }),
+  findAccount: (_, sub) => ({ accountId: sub, claims: (use) => claims(sub, use) }),
   jwks: { keys: [generateKeyPairSync("rsa", { modulusLength: 2048 }).privateKey.export({ format: "jwk" })] },
   pkce: { required: () => true },
 };

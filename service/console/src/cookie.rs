@@ -90,6 +90,7 @@ impl Cookie {
 }
 
 /// Returns the bearer token in a request's cookie, unless the cookie is absent, expired or from another cluster.
+/// A second line has the name of the person, if the token lacks it.
 pub fn token(service: &Service, headers: &HeaderMap) -> Option<Vec<u8>> {
     SIGN_IN.read(service, headers)
 }

@@ -90,11 +90,12 @@ async fn redeem(context: &Context, attempt: &SignInAttempt) -> std::result::Resu
         return Err(format!("the provider has refused it: {}", shorten(&reason, 300)));
     }
     let responder = Some(context.get("iss")).filter(|url| !url.is_empty());
-    let token = Box::pin(context.service.redeem_code(attempt, context.get("code"), responder)).await?;
+    let (token, name) =
+        Box::pin(context.service.redeem_code(attempt, context.get("code"), responder)).await?;
     if SIGN_IN_TOKEN_BYTES_MAX < token.len() {
         return Err(format!(
             "the ID token has more than {SIGN_IN_TOKEN_BYTES_MAX} bytes; have the provider include fewer groups or claims"
         ));
     }
-    sign_in::cookie_for(context, &token).await.map_err(|error| error.detail)
+    sign_in::cookie_for(context, &token, &name.unwrap_or_default()).await.map_err(|error| error.detail)
 }

@@ -51,12 +51,14 @@ pub(crate) async fn authenticate(context: &Context, token: &str) -> Result<Authe
 }
 
 /// Returns the `Set-Cookie` header that signs in with a token, if that is valid.
-pub(crate) async fn cookie_for(context: &Context, token: &str) -> Result<String> {
+pub(crate) async fn cookie_for(context: &Context, token: &str, name: &str) -> Result<String> {
     let authenticated = authenticate(context, token).await?;
     let keys = context.service.peer_keys().filter(|_| authenticated.requester.actor != Actor::Anonymous);
     let keys =
         keys.ok_or_else(|| ConsoleError::unauthenticated(authenticated.ignored.unwrap_or_default()))?;
-    Ok(SIGN_IN.issue(&keys, token, SystemTime::now()))
+    let named = format!("{token}\n{name}");
+    let text = if name.is_empty() || named.len() > SIGN_IN_TOKEN_BYTES_MAX { token } else { &named };
+    Ok(SIGN_IN.issue(&keys, text, SystemTime::now()))
 }
 
 /// Returns the URL of a page that a request has named. With this start, it has neither a scheme nor a host.
@@ -66,7 +68,7 @@ pub(crate) fn local_url(page: &str) -> String {
 
 pub(crate) async fn submit(Extension(context): WithContext) -> Result<Response> {
     check_available(&context)?;
-    let cookie = cookie_for(&context, &context.line("token", SIGN_IN_TOKEN_BYTES_MAX)?).await?;
+    let cookie = cookie_for(&context, &context.line("token", SIGN_IN_TOKEN_BYTES_MAX)?, "").await?;
     Ok(([(SET_COOKIE, cookie)], Redirect::to(&local_url(context.get("next")))).into_response())
 }
 

@@ -37,7 +37,7 @@ const PUBLIC_ROUTE: &str = "/docs";
 pub struct Console {
     /// Its routes, at and below `/console`. Each request gets an `Arc<Caller>` as an extension.
     pub routes: Router,
-    /// Returns the bearer token in a request's cookie.
+    /// Returns the bearer token in a request's cookie. A second line has the name of the person, if the token lacks it.
     pub token: fn(&Service, &HeaderMap) -> Option<Vec<u8>>,
 }
 
@@ -96,9 +96,12 @@ async fn identify(
     route: &str,
 ) -> Result<Identified, ApiError> {
     let service = &app.service;
-    if connection.is_tls()
-        && let Some(token) = (console.token)(service, headers)
-        && let Ok(bearer) = HeaderValue::from_bytes(&[b"Bearer ", &token[..]].concat())
+    let cookie = connection.is_tls().then(|| (console.token)(service, headers)).flatten();
+    let mut lines = cookie.iter().flat_map(|text| text.split(|byte| *byte == b'\n'));
+    let token = lines.next();
+    let name = lines.next().map(|name| String::from_utf8_lossy(name).into());
+    if let Some(token) = token
+        && let Ok(bearer) = HeaderValue::from_bytes(&[b"Bearer ", token].concat())
     {
         headers.insert(AUTHORIZATION, bearer);
     }
@@ -109,7 +112,11 @@ async fn identify(
     if !is_enforced || (has_credential && !route.starts_with("/console/assets/")) {
         match authentication::identify(service, headers, connection, route).await {
             Err(error) if error.code() == ErrorCode::Unauthenticated => ignored = Some(error.0.detail),
-            identified => return identified,
+            identified => {
+                let mut identified = identified?;
+                identified.caller.name = identified.caller.name.or(name);
+                return Ok(identified);
+            }
         }
     }
     let public = authentication::identify(service, headers, connection, PUBLIC_ROUTE).await?;

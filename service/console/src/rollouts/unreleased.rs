@@ -126,8 +126,9 @@ fn fingerprint(edits: &[KeyDiff]) -> String {
 }
 
 /// The keys of other layers may be in use elsewhere, so they are discarded only one by one.
-fn is_own(change: &KeyDiff, prefix: &str) -> bool {
-    change.key.has_prefix(prefix) && !changes::is_owned(change)
+fn is_own(change: &KeyDiff, layers: &[String]) -> bool {
+    let layer = layers.iter().filter(|layer| change.key.has_prefix(layer)).max_by_key(|layer| layer.len());
+    layer == layers.last() && !changes::is_owned(change)
 }
 
 /// With other layers than the baseline's, a key that is new to the release is no edit.
@@ -143,7 +144,7 @@ pub(crate) async fn show(Extension(context): WithContext) -> Result<Screen> {
     let layers = layers(&context, &status)?;
     let edits = edits(&context, &status, layers.clone()).await?.value;
     let count = edits.len();
-    let own_count = edits.iter().filter(|change| is_own(change, &status.prefix)).count();
+    let own_count = edits.iter().filter(|change| is_own(change, &layers)).count();
     let reviewed = fingerprint(&edits);
     let (rows, pager) = changes::rows(&context, "unreleased", edits).await?;
     let page = UnreleasedPage {
@@ -181,7 +182,7 @@ pub(crate) async fn submit(Extension(context): WithContext) -> Result<Redirect> 
     if !has_same_layers(&status, &layers) {
         return Err(ConsoleError::conflict("Edits can be discarded only with the layers of the release."));
     }
-    discard(&context, edits, baseline(&status).unwrap_or_default()).await
+    discard(&context, edits, &layers, baseline(&status).unwrap_or_default()).await
 }
 
 async fn create(context: &Context, mut base: Vec<String>) -> Result<Redirect> {
@@ -199,12 +200,17 @@ async fn create(context: &Context, mut base: Vec<String>) -> Result<Redirect> {
 }
 
 /// Gives one key, or all of the prefix, the values that they have in a release.
-async fn discard(context: &Context, edits: Revised<Vec<KeyDiff>>, release: &str) -> Result<Redirect> {
+async fn discard(
+    context: &Context,
+    edits: Revised<Vec<KeyDiff>>,
+    layers: &[String],
+    release: &str,
+) -> Result<Redirect> {
     let prefix = context.prefix()?;
     let key = context.get("discard").strip_prefix("key:");
     let is_meant = |change: &KeyDiff| match key {
         Some(key) => change.key.as_str() == key && !changes::is_owned(change),
-        None => is_own(change, prefix),
+        None => is_own(change, layers),
     };
     let changes = edits.value.into_iter().filter(is_meant).map(|KeyDiff { key, from, .. }| {
         (

@@ -82,11 +82,7 @@ impl<'a> Jwt<'a> {
 
     /// Returns the name of the person that it was issued to.
     pub(super) fn person(&self) -> Option<&str> {
-        let mut names =
-            ["name", "preferred_username", "email"].into_iter().filter_map(|claim| self.text(claim).ok());
-        names.find(|name| {
-            name.len() <= holdfast_core::limits::LABEL_BYTES_MAX && !name.contains(char::is_control)
-        })
+        person(|claim| self.text(claim).ok())
     }
 
     /// Returns the strings of a claim that is one string or a list. Dots in the name may lead into nested objects.
@@ -103,6 +99,14 @@ impl<'a> Jwt<'a> {
             seconds.filter(|seconds| (0.0..=UNIX_SECONDS_MAX).contains(seconds)).ok_or(InvalidClaim(name))?;
         Ok(crate::auth::millis(std::time::Duration::from_secs_f64(seconds)))
     }
+}
+
+/// Returns the best name for a person among some claims.
+pub(super) fn person<'a>(claim: impl Fn(&'static str) -> Option<&'a str>) -> Option<&'a str> {
+    let mut names = ["name", "preferred_username", "email"].into_iter().filter_map(claim);
+    names.find(|name| {
+        (1..=holdfast_core::limits::LABEL_BYTES_MAX).contains(&name.len()) && !name.contains(char::is_control)
+    })
 }
 
 /// Finds a claim by its path. A name may itself contain dots, as a URL does.

@@ -21,7 +21,7 @@ use tokio::sync::{OnceCell, Semaphore};
 use tokio::time::Instant;
 
 use super::fetch::{self, FetchError};
-use super::jwt::Jwt;
+use super::jwt::{self, Jwt};
 use crate::service::Service;
 
 /// The time for which the result of a discovery is used. Any client can begin a sign-in, so failures are kept too.
@@ -55,6 +55,7 @@ struct Provider {
     client: Client,
     authorization: Url,
     token: Url,
+    userinfo: Option<Url>,
     /// Whether it takes a client secret in a header, which is the default, or only in the form.
     has_basic: bool,
 }
@@ -97,7 +98,7 @@ impl Service {
     }
 
     /// Exchanges a code for an ID token, whose signature the caller must still check. `responder` is the issuer that the code
-    /// says it is from (RFC 9207).
+    /// says it is from (RFC 9207). Also returns the person's name if only the userinfo endpoint has it.
     ///
     /// # Errors
     /// The cause, for the person who signs in.
@@ -106,14 +107,15 @@ impl Service {
         attempt: &SignInAttempt,
         code: &str,
         responder: Option<&str>,
-    ) -> Result<String, String> {
+    ) -> Result<(String, Option<String>), String> {
         let _permit = self
             .auth
             .sign_ins
             .redemptions
             .try_acquire()
             .map_err(|_| "too many are in progress; try again")?;
-        let Provider { issuer, client, token: url, has_basic, .. } = self.provider(&attempt.issuer).await?;
+        let Provider { issuer, client, token: url, userinfo, has_basic, .. } =
+            self.provider(&attempt.issuer).await?;
         if responder.is_some_and(|responder| responder != issuer.url) {
             return Err("the response is from another issuer".to_owned());
         }
@@ -149,7 +151,13 @@ impl Service {
         if !is_for_client || jwt.text("iss") != Ok(&issuer.url) || jwt.text("nonce") != Ok(&attempt.nonce) {
             return Err("the ID token has another issuer, audience or nonce than this sign-in".to_owned());
         }
-        Ok(token.to_owned())
+        let name = match userinfo.zip(response["access_token"].as_str()) {
+            Some((url, access_token)) if jwt.person().is_none() => {
+                ask_name(&client, url, access_token, &jwt).await
+            }
+            _ => None,
+        };
+        Ok((token.to_owned(), name))
     }
 
     async fn provider(&self, name: &str) -> Result<Provider, String> {
@@ -200,8 +208,20 @@ async fn discover(issuer: &Issuer) -> Result<Provider, FetchError> {
         client,
         authorization: fetch::endpoint(&document, "authorization_endpoint")?,
         token: fetch::endpoint(&document, "token_endpoint")?,
+        userinfo: fetch::endpoint(&document, "userinfo_endpoint").ok(),
         has_basic: methods.is_none_or(|methods| methods.iter().any(|method| method == "client_secret_basic")),
     })
+}
+
+/// The name is only for display, so a sign-in goes on without it.
+async fn ask_name(client: &Client, userinfo: Url, access_token: &str, id_token: &Jwt<'_>) -> Option<String> {
+    let request =
+        client.post(userinfo.clone()).bearer_auth(access_token).header(reqwest::header::CONTENT_LENGTH, 0);
+    let claims = fetch::post(request, userinfo.as_str()).await.ok()?;
+    if claims["sub"] != id_token.text("sub").ok()? {
+        return None;
+    }
+    jwt::person(|claim| claims[claim].as_str()).map(str::to_owned)
 }
 
 fn encoded(text: &str) -> String {
