@@ -46,6 +46,9 @@ impl ConfigSnapshot {
         let mut items: BTreeMap<String, ConfigItem> = BTreeMap::new();
         let mut replaced: BTreeMap<String, BTreeMap<String, bool>> = BTreeMap::new();
         for mut layer in layers {
+            // Several keys can replace one, so nothing is removed before the whole layer is known.
+            let mut gone = Vec::new();
+            let mut replaced_now: BTreeMap<String, BTreeMap<String, bool>> = BTreeMap::new();
             layer.retain(|name, item| {
                 // `0` is the character after `/`.
                 let below: Vec<_> = items
@@ -57,15 +60,21 @@ impl ConfigSnapshot {
                 }
                 let above = name.match_indices('/').map(|(at, _)| &name[..at]);
                 for other in above.chain(below.iter().map(String::as_str)).chain([name.as_str()]) {
-                    let Some(old) = items.remove(other) else { continue };
-                    let mut keys = replaced.remove(other).unwrap_or_default();
-                    let was_typed = is_typed(&old) || keys.values().any(|is_retyped| *is_retyped);
+                    let Some(old) = items.get(other) else { continue };
+                    let mut keys = replaced.get(other).cloned().unwrap_or_default();
+                    let was_typed = is_typed(old) || keys.values().any(|is_retyped| *is_retyped);
                     keys.values_mut().for_each(|is_retyped| *is_retyped = false);
-                    keys.insert(old.key, other == name && was_typed && is_plain_text(item));
-                    replaced.entry(name.clone()).or_default().append(&mut keys);
+                    keys.insert(old.key.clone(), other == name && was_typed && is_plain_text(item));
+                    replaced_now.entry(name.clone()).or_default().append(&mut keys);
+                    gone.push(other.to_owned());
                 }
                 true
             });
+            for name in gone {
+                items.remove(&name);
+                replaced.remove(&name);
+            }
+            replaced.append(&mut replaced_now);
             items.append(&mut layer);
         }
         let empty_prefixes = prefixes
