@@ -135,7 +135,8 @@ pub async fn service_client(
     kube: &kube::Client,
     cluster: &HoldfastCluster,
 ) -> Result<Client, ServiceClientError> {
-    let (name, namespace) = (cluster.name_any(), cluster.namespace().unwrap_or_default());
+    let name = cluster.name_any();
+    let namespace = cluster.namespace().unwrap_or_default();
     let secrets: Api<Secret> = Api::namespaced(kube.clone(), &namespace);
     let keys = secrets.get_opt(&names::keys_secret(&name)).await.map_err(failed("read the admin token"))?;
     let urls = Box::pin(cluster_urls(kube, cluster)).await?;
@@ -173,7 +174,8 @@ pub(crate) async fn cluster_urls(
     kube: &kube::Client,
     cluster: &HoldfastCluster,
 ) -> Result<Vec<String>, CallError> {
-    let (name, namespace) = (cluster.name_any(), cluster.namespace().unwrap_or_default());
+    let name = cluster.name_any();
+    let namespace = cluster.namespace().unwrap_or_default();
     let security = security_status(cluster);
     // The status may be lost, or older than the spec.
     if serves_tls(cluster) || (security.is_none() && cluster.spec.security.is_none()) {

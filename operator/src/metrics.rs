@@ -203,7 +203,8 @@ impl OperatorMetrics {
     /// Records that a guard keeps the operator from managing a cluster, and drops the cluster's other
     /// metrics.
     pub(crate) fn record_unmanaged(&self, namespace: &str, cluster: &str, guard: Guard) {
-        let (guard, since) = (guard.name().to_owned(), Time(Timestamp::now()));
+        let guard = guard.name().to_owned();
+        let since = Time(Timestamp::now());
         let blocked_by = vec![BlockedBy { guard, reason: String::new(), since }];
         let plan = PlanStatus { next_step: String::new(), blocked_by };
         self.record_status(

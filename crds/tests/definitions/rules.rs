@@ -255,7 +255,8 @@ fn of_buckets() -> Vec<RuleCase> {
         valid,
         invalid,
     };
-    let (s3, keep) = (json!({"url": "s3://b/one"}), json!({"keep": 1}));
+    let s3 = json!({"url": "s3://b/one"});
+    let keep = json!({"keep": 1});
     let named = |name: &str, mut spec: Value| {
         spec["clusterRef"] = json!("prod");
         json!({"metadata": {"name": name}, "spec": spec})
@@ -308,7 +309,8 @@ fn of_buckets() -> Vec<RuleCase> {
 
 fn of_access() -> Vec<RuleCase> {
     let access = |cluster: &str, mut spec: Value| {
-        (spec["clusterRef"], spec["subjects"]) = (json!(cluster), json!(["sa:shop/reports"]));
+        spec["clusterRef"] = json!(cluster);
+        spec["subjects"] = json!(["sa:shop/reports"]);
         json!({"metadata": {"name": "reports"}, "spec": spec})
     };
     let role = |cluster: &str, role: &str| access(cluster, json!({"role": role}));

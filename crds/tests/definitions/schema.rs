@@ -68,7 +68,8 @@ fn every_schema_is_structural() {
 #[test]
 fn every_list_and_map_has_a_bound_and_no_rule_costs_too_much() {
     for definition in yaml::all() {
-        let (kind, schema) = (&definition.spec.names.kind, schema_of(&definition));
+        let kind = &definition.spec.names.kind;
+        let schema = schema_of(&definition);
         for (path, node) in nodes(&schema) {
             assert!(node["type"] != "array" || node["maxItems"].is_u64(), "{kind}{path} may be endless");
             let is_map = node["additionalProperties"].is_object();

@@ -140,7 +140,8 @@ async fn write_group(
         match current.get(&key) {
             Some(existing) if existing == record => {}
             Some(existing) if existing.origin().is_none() => {
-                let (kind, name) = (format!("{:?}", key.0).to_lowercase(), key.1);
+                let kind = format!("{:?}", key.0).to_lowercase();
+                let name = key.1;
                 return Err(WriteError::Rejected(format!(
                     "the {kind} {name} exists, and the operator did not write it; to have it replaced, run \
                      `holdfast access {kind} delete {name}`"

@@ -203,7 +203,8 @@ fn user_binding(name: &str, kube_namespace: &str, namespace: &str, origin: &Orig
 }
 
 fn home_group(home: &str) -> RecordGroup {
-    let (name, origin) = ("k8s-default", Origin::Cluster);
+    let name = "k8s-default";
+    let origin = Origin::Cluster;
     let quota = Quota {
         name: name.to_owned(),
         account: Some(service_accounts(home)),
@@ -241,7 +242,8 @@ fn account_quota(account: String, security: &SecuritySpec, origin: &Origin) -> Q
 
 /// The quota comes first: a namespace that exists without it would never be given to its tenant.
 fn tenant_group(tenant: &str, uid: Option<String>, security: &SecuritySpec) -> RecordGroup {
-    let (name, origin) = (tenant_record(tenant), Origin::Tenant(tenant.to_owned()));
+    let name = tenant_record(tenant);
+    let origin = Origin::Tenant(tenant.to_owned());
     let limits = security.tenant_quota.clone().unwrap_or_default();
     let binding = user_binding(&name, tenant, tenant, &origin);
     let quota = Quota {

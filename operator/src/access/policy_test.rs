@@ -92,13 +92,14 @@ impl TestCluster {
             self.accesses.items.extract_if(.., |other| other.metadata.name.as_deref() == Some(uid)).next();
         access.metadata.generation =
             Some(earlier.and_then(|earlier| earlier.metadata.generation).unwrap_or(0) + 1);
-        (access.metadata.namespace, access.metadata.uid) = (Some(namespace.to_owned()), Some(uid.to_owned()));
+        access.metadata.namespace = Some(namespace.to_owned());
+        access.metadata.uid = Some(uid.to_owned());
         self.accesses.items.push(access);
     }
 
     async fn try_reconcile(&mut self) -> Result<(PolicyPlan, Vec<Option<String>>), WriteError> {
-        let (Self { security, api_namespaces, namespaces, accesses, .. }, current) =
-            (&*self, self.policy.clone());
+        let Self { security, api_namespaces, namespaces, accesses, .. } = &*self;
+        let current = self.policy.clone();
         let plan = plan(&PlanInputs {
             home: "data",
             security,
@@ -231,7 +232,8 @@ async fn foreign_records_are_never_changed() {
     let mut cluster = TestCluster::new(&["shop"]);
     for (name, managed_by) in [("by-hand", None), ("k8s-tenant-shop", Some("holdfast-operators".to_owned()))]
     {
-        let (role, namespace) = ("viewer".to_owned(), "*".to_owned());
+        let role = "viewer".to_owned();
+        let namespace = "*".to_owned();
         let subjects = vec![format!("token:{name}")];
         cluster.insert(PolicyRecord::Binding(Binding {
             name: name.to_owned(),
@@ -265,7 +267,8 @@ async fn a_rejected_edit_grants_nothing_and_issuers_follow_the_spec() {
 #[tokio::test]
 async fn an_interrupted_reconcile_mixes_no_generations_and_is_completed_by_the_next() {
     let rules = |verb: &str, subject: &str| json!({ "rules": [{ "verb": verb, "resource": "keys", "name": "*" }], "subjects": [subject] });
-    let (old, new) = ("read:* default token:old", "write:* default token:new");
+    let old = "read:* default token:old";
+    let new = "write:* default token:new";
     for writes in 0..=6 {
         let mut cluster = TestCluster::new(&["*"]);
         cluster.grant("data", "a", rules("read", "token:old"));

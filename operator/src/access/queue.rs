@@ -106,7 +106,8 @@ impl Schedule {
 
 /// Runs reconciles as they become due. Never returns.
 pub(super) async fn run(reconciler: &AccessReconciler) {
-    let (mut schedule, mut running) = (Schedule::default(), FuturesUnordered::new());
+    let mut schedule = Schedule::default();
+    let mut running = FuturesUnordered::new();
     let mut triggers = stream::select_all(triggers(&reconciler.context));
     loop {
         let next = schedule.next();
@@ -132,7 +133,8 @@ async fn reconcile(reconciler: &AccessReconciler, key: ClusterKey) -> (ClusterKe
 }
 
 fn triggers(context: &ControllerContext) -> Vec<BoxStream<'static, Trigger>> {
-    let (kube, all) = (&context.kube, watcher::Config::default);
+    let kube = &context.kube;
+    let all = watcher::Config::default;
     let mut streams = Vec::new();
     for scope in context.scopes() {
         streams.push(watch(
@@ -207,7 +209,8 @@ mod tests {
     fn a_change_during_a_reconcile_causes_another_one_after_it() {
         let key = || ClusterKey { namespace: "data".to_owned(), name: "prod".to_owned() };
         let changed = |summary: &str| Trigger::Cluster(key(), Some(summary.to_owned()));
-        let (mut schedule, now) = (Schedule::default(), Instant::now());
+        let mut schedule = Schedule::default();
+        let now = Instant::now();
         schedule.trigger(changed("1"), now);
         schedule.start(&key());
         schedule.trigger(Trigger::Namespace, now);

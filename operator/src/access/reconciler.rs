@@ -66,7 +66,8 @@ struct WrittenPolicy {
 
 impl AccessReconciler {
     pub(super) async fn reconcile(&self, key: &ClusterKey) -> Result<Requeue, CallError> {
-        let (context, mut problems) = (&self.context, Vec::new());
+        let context = &self.context;
+        let mut problems = Vec::new();
         let ClusterKey { namespace, name } = key;
         let mut cluster = None;
         if context.watches(namespace) {
@@ -93,7 +94,8 @@ impl AccessReconciler {
         };
         let requeue = Box::pin(self.reconcile_secured(key, &cluster, &accesses, &mut problems)).await?;
         if !problems.is_empty() {
-            let (about, note) = (cluster.object_ref(&()), problems.join("; "));
+            let about = cluster.object_ref(&());
+            let note = problems.join("; ");
             publish_event(&self.recorder, &about, EventType::Warning, INCOMPLETE, &note).await;
         }
         Ok(requeue)
@@ -321,8 +323,8 @@ impl AccessReconciler {
         reason: &'static str,
         message: String,
     ) -> Result<(), String> {
-        let (mut status, generation) =
-            (access.status.clone().unwrap_or_default(), access.metadata.generation);
+        let mut status = access.status.clone().unwrap_or_default();
+        let generation = access.metadata.generation;
         let is_ready = if reason == GRANTED { ConditionStatus::True } else { ConditionStatus::False };
         let value = ConditionValue { status: is_ready, reason: reason.into(), message };
         let stalled = [NOT_A_TENANT, NOT_ALLOWED, REJECTED, CERTIFICATE_UNAVAILABLE]

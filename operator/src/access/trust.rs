@@ -203,7 +203,8 @@ mod tests {
 
     #[tokio::test]
     async fn the_config_map_is_written_once_and_ends_the_wait_of_its_generation_only() {
-        let (server, mut cluster) = (ApiServer::with([]), secured(false));
+        let server = ApiServer::with([]);
+        let mut cluster = secured(false);
         let context = context(&server);
         assert!(pending(&context.kube, &cluster).await.is_some());
         for _ in 0..2 {

@@ -84,7 +84,8 @@ fn pod(backup: &HoldfastBackup, uid: &str, image: &ImageSpec, urls: &[String]) -
         None => mount_pvc(&mut pod, &backup.spec.claim_name),
     }
     if urls.iter().any(|url| is_tls(url)) {
-        let (cluster, container) = (&backup.spec.cluster_ref, &mut pod.containers[0]);
+        let cluster = &backup.spec.cluster_ref;
+        let container = &mut pod.containers[0];
         container.env.get_or_insert_default().extend([
             variable("HOLDFAST_CA_FILE", format!("{TLS_PATH}/{}", names::SECRET_CA)),
             variable(
@@ -221,8 +222,8 @@ mod tests {
     #[test]
     fn the_pod_has_no_cluster_label_and_is_unprivileged() {
         let job = made();
-        let (labels, pod) =
-            (&job["spec"]["template"]["metadata"]["labels"], &job["spec"]["template"]["spec"]);
+        let labels = &job["spec"]["template"]["metadata"]["labels"];
+        let pod = &job["spec"]["template"]["spec"];
         assert_eq!(labels[LABEL_BACKUP], "0f8b7a52");
         assert_eq!(labels[holdfast_crds::names::LABEL_CLUSTER], Value::Null);
         assert_eq!(pod["automountServiceAccountToken"], false);

@@ -49,7 +49,8 @@ pub async fn run(context: ControllerContext, stop: CancellationToken) {
 
 /// Runs the controller for one namespace, or for all. Never returns.
 async fn run_controller(context: ControllerContext, scope: Option<String>) {
-    let (kube, scope) = (&context.kube, scope.as_deref());
+    let kube = &context.kube;
+    let scope = scope.as_deref();
     let jobs = watcher::Config::default().labels(job::LABEL_BACKUP);
     // One at a time: two concurrent reconciles could both find the same PVC free.
     let config = Config::default().concurrency(1);

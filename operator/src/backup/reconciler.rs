@@ -77,7 +77,8 @@ impl BackupReconciler {
 
     /// Observes the backup and executes one action.
     async fn step(&self, backup: &HoldfastBackup) -> Result<Action, CallError> {
-        let (stage, job) = (self.stage(backup).await?, self.job(backup).await?);
+        let stage = self.stage(backup).await?;
+        let job = self.job(backup).await?;
         let now = Timestamp::now();
         match decide(&stage, job.as_ref()) {
             BackupAction::None => return Ok(Action::await_change()),
@@ -189,7 +190,8 @@ impl BackupReconciler {
     }
 
     async fn create_job(&self, backup: &HoldfastBackup) -> Result<(), CallError> {
-        let (name, clusters) = (&backup.spec.cluster_ref, self.api_for::<HoldfastCluster>(backup));
+        let name = &backup.spec.cluster_ref;
+        let clusters = self.api_for::<HoldfastCluster>(backup);
         let cluster = clusters.get_opt(name).await.map_err(failed("read the HoldfastCluster"))?;
         let urls = match &cluster {
             Some(cluster) => match backup.spec.stale_slot {
@@ -208,7 +210,8 @@ impl BackupReconciler {
             Err(kube::Error::Api(status)) if status.is_already_exists() => Ok(()),
             Err(error) => {
                 let error = failed("create the backup Job")(error);
-                let (reason, message) = ("JobRefused".to_owned(), error.to_string());
+                let reason = "JobRefused".to_owned();
+                let message = error.to_string();
                 self.publish_event(backup, EventType::Warning, &reason, &message).await;
                 let obstacle = Obstacle { reason, message, may_clear: !error.is_rejected() };
                 self.write(backup, status::blocked(backup, obstacle, Timestamp::now())).await?;

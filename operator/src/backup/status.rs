@@ -121,7 +121,8 @@ mod tests {
     }
 
     fn backup() -> HoldfastBackup {
-        let (cluster_ref, claim_name) = ("prod".to_owned(), "nightly".to_owned());
+        let cluster_ref = "prod".to_owned();
+        let claim_name = "nightly".to_owned();
         HoldfastBackup::new(
             "monday",
             HoldfastBackupSpec {

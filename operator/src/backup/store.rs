@@ -36,7 +36,8 @@ pub(crate) fn connect(pod: &mut PodSpec, s3: &S3Location) {
 
 /// Mounts one key of a Secret in the pod's first container, and returns the path of its file.
 pub(crate) fn mount_secret(pod: &mut PodSpec, purpose: &str, secret: &KeyRef) -> String {
-    let (volume, folder) = (format!("holdfast-{purpose}"), format!("/etc/holdfast/{purpose}"));
+    let volume = format!("holdfast-{purpose}");
+    let folder = format!("/etc/holdfast/{purpose}");
     pod.volumes.get_or_insert_default().push(secret_entry(&volume, secret.name.clone(), &secret.key));
     pod.containers[0].volume_mounts.get_or_insert_default().push(mount(&volume, &folder, true));
     format!("{folder}/{}", secret.key)

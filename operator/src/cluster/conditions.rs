@@ -167,7 +167,8 @@ impl<'a> ConditionInputs<'a> {
         if available.status != ConditionStatus::True {
             return value(ConditionStatus::False, available.reason.clone(), available.message.clone());
         }
-        let (voters, wanted) = (self.quorum.map_or(0, |quorum| quorum.voters), self.desired.size.voters());
+        let voters = self.quorum.map_or(0, |quorum| quorum.voters);
+        let wanted = self.desired.size.voters();
         if i64::from(voters) != i64::from(wanted) {
             return value(
                 ConditionStatus::False,
@@ -295,8 +296,9 @@ impl<'a> ConditionInputs<'a> {
         if self.desired.is_hibernating {
             return value(ConditionStatus::False, "Hibernated", "spec.hibernate is set");
         }
-        let (lost, down, suspect) =
-            (voters_in(MemberState::DataLost), voters_in(MemberState::Down), voters_in(MemberState::Suspect));
+        let lost = voters_in(MemberState::DataLost);
+        let down = voters_in(MemberState::Down);
+        let suspect = voters_in(MemberState::Suspect);
         if 1 < lost.len() + down.len() {
             return degraded_by("MultipleMembersDown", &[lost, down].concat());
         }
@@ -504,7 +506,8 @@ fn disk_shortage(seen: &ObservedSlot) -> Option<&'static str> {
 
 /// Returns the Kubernetes node that hosts a quorum of the voters, if any. A single voter does not count.
 fn kube_node_with_quorum<'a>(voters: impl Iterator<Item = &'a MemberStatus>) -> Option<&'a str> {
-    let (mut count, mut kube_nodes): (usize, BTreeMap<&str, usize>) = (0, BTreeMap::new());
+    let mut count: usize = 0;
+    let mut kube_nodes: BTreeMap<&str, usize> = BTreeMap::new();
     for voter in voters {
         count += 1;
         if let Some(kube_node) = &voter.node {

@@ -42,7 +42,8 @@ pub(crate) async fn run(context: Arc<ClusterContext>, namespaces: &[String], sto
 }
 
 async fn watch(context: Arc<ClusterContext>, scope: Option<String>) {
-    let (kube, scope) = (context.kube.clone(), scope.as_deref());
+    let kube = context.kube.clone();
+    let scope = scope.as_deref();
     let of_clusters = || watcher::Config::default().labels(LABEL_CLUSTER);
     let config = controller::Config::default().concurrency(CONCURRENCY);
     let shared = Arc::clone(&context);
@@ -81,7 +82,8 @@ async fn reconcile_with_timeout(
     cluster: Arc<GuardedCluster>,
     context: Arc<ClusterContext>,
 ) -> Result<Action, ReconcileError> {
-    let (namespace, name) = (cluster.namespace().unwrap_or_default(), cluster.name_any());
+    let namespace = cluster.namespace().unwrap_or_default();
+    let name = cluster.name_any();
     let reference = cluster.object_ref(&());
     let began = Instant::now();
     let result =
@@ -114,7 +116,8 @@ fn error_policy(
         return Action::requeue(STALE_RETRY);
     }
     let failures = context.memories.failed(&cluster.object_ref(&()));
-    let (name, namespace) = (cluster.name_any(), cluster.namespace());
+    let name = cluster.name_any();
+    let namespace = cluster.namespace();
     if failures == 2 {
         warn!(cluster = name, namespace, %error, "reconcile failed; retrying with backoff");
     } else {

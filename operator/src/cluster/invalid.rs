@@ -28,7 +28,8 @@ pub(crate) async fn report(
     cluster: &HoldfastCluster,
     faults: &[InvalidSpec],
 ) -> Result<(), CallError> {
-    let (name, namespace) = (cluster.name_any(), cluster.namespace().unwrap_or_default());
+    let name = cluster.name_any();
+    let namespace = cluster.namespace().unwrap_or_default();
     context.metrics.record_unmanaged(&namespace, &name, Guard::InvalidSpec);
     let message = describe(faults);
     let earlier = cluster.status.clone().unwrap_or_default();

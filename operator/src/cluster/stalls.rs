@@ -68,7 +68,8 @@ pub(crate) fn unfinished_resize<'a>(
 ) -> Option<(String, Option<&'a Obstacle>)> {
     let unfinished = observed.slots.iter().filter_map(|(slot, seen)| {
         let pvc = seen.claim.as_ref().filter(|pvc| !pvc.is_deleting)?;
-        let (capacity, requested) = (pvc.capacity.as_ref()?, pvc.requested.as_ref()?);
+        let capacity = pvc.capacity.as_ref()?;
+        let requested = pvc.requested.as_ref()?;
         let is_below = |size: &Quantity| Amount::of(capacity) < Amount::of(size);
         (is_below(requested) && is_below(&desired.storage.size)).then(|| {
             let name = names::claim(&desired.identity.name, slot.0);
@@ -197,7 +198,9 @@ mod tests {
         let desired = desired(|_| {});
         let mut observed = observed(&desired, 3);
         let pod = observed.slots.get_mut(&Slot(2)).unwrap().pod.as_mut().unwrap();
-        (pod.is_ready, pod.is_pending, pod.obstacle) = (false, true, Some(obstacle("Unschedulable", true)));
+        pod.is_ready = false;
+        pod.is_pending = true;
+        pod.obstacle = Some(obstacle("Unschedulable", true));
         for (seconds, stalled) in
             [(0, "False NotStalled"), (599, "False NotStalled"), (600, "True PodBlocked")]
         {

@@ -240,7 +240,8 @@ pub(super) enum RequestFailure {
 
 impl RequestFailure {
     pub(super) fn of(error: &ClientError) -> Self {
-        let (why, code) = (error.to_string(), error.code());
+        let why = error.to_string();
+        let code = error.code();
         if code == Some(ErrorCode::NamespaceNotFound) {
             return Self::NoNamespace;
         }
@@ -294,7 +295,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_connection_is_kept_until_the_clusters_security_changes() {
-        let (kube, connections) = (ApiServer::with([]).client(), StoreConnections::default());
+        let kube = ApiServer::with([]).client();
+        let connections = StoreConnections::default();
         let mut cluster = cluster(|_| {});
         let first = connections.get(&kube, &cluster).await.unwrap();
         assert!(Arc::ptr_eq(&first, &connections.get(&kube, &cluster).await.unwrap()));

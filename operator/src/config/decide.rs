@@ -361,7 +361,8 @@ fn decide_sync(input: &ConfigInput, wanted: &TypedValue, observed: &KeyObservati
     };
     if found.value.bytes == wanted.bytes {
         if found.value.content_type == wanted.content_type {
-            let (history, revision) = (observed.history.clone(), found.revision);
+            let history = observed.history.clone();
+            let revision = found.revision;
             return ConfigAction::Report(SyncState::Synced(SyncedVersion { history, revision }));
         }
         // Correcting the media type loses no value, so no policy applies.

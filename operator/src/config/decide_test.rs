@@ -91,11 +91,14 @@ fn equal_bytes_are_in_sync_regardless_of_writer_and_status() {
 
 #[test]
 fn a_different_value_is_overwritten_according_to_its_owner_and_the_policies() {
-    let (correct, report) = (DriftPolicy::Correct, DriftPolicy::Report);
-    let (fail, overwrite) = (ConflictPolicy::Fail, ConflictPolicy::Overwrite);
+    let correct = DriftPolicy::Correct;
+    let report = DriftPolicy::Report;
+    let fail = ConflictPolicy::Fail;
+    let overwrite = ConflictPolicy::Overwrite;
     let ours = Ok(write(Some(7), WriteCause::Updated));
     let corrected = Ok(write(Some(7), WriteCause::Corrected));
-    let (drifted, conflict) = (Err(SyncReason::Drifted), Err(SyncReason::Conflict));
+    let drifted = Err(SyncReason::Drifted);
+    let conflict = Err(SyncReason::Conflict);
     let table = [
         // The status has the stored revision, so the resource was edited.
         ("edited", last_synced("now", 7), None, report, fail, &ours),
@@ -253,7 +256,8 @@ fn deleting_a_resource_deletes_only_its_own_value() {
 fn the_owner_tag_fits_its_limit_for_any_name() {
     let uid = "0f8b7a52-6f0e-4f0a-9a4b-1c2d3e4f5a6b";
     assert_eq!(tag(uid, "apps", "color"), format!("holdfast.dev/{uid}/apps/color"));
-    let (long, other) = ("a".repeat(253), "a".repeat(252));
+    let long = "a".repeat(253);
+    let other = "a".repeat(252);
     assert!(tag(uid, &"n".repeat(63), &long).len() <= 256);
     assert_ne!(tag(uid, "apps", &long), tag(uid, "apps", &other));
 }

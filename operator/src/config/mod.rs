@@ -64,7 +64,8 @@ pub async fn run(context: ControllerContext, stop: CancellationToken) {
 
 /// Runs the controller for one namespace, or for all. Never returns.
 async fn run_controller(context: ControllerContext, scope: Option<String>) {
-    let (kube, scope) = (&context.kube, scope.as_deref());
+    let kube = &context.kube;
+    let scope = scope.as_deref();
     let (objects, writer) = reflector::store::<GuardedConfig>();
     let watched = watcher(scoped_api::<GuardedConfig>(kube, scope), watcher::Config::default());
     let watched = watched.default_backoff().reflect(writer).applied_objects();

@@ -67,7 +67,8 @@ struct ModelKey {
 impl ModelStore {
     fn set(&mut self, value: Option<u8>, managed_by: Option<&str>) {
         self.revision += 1;
-        let (revision, managed_by) = (self.revision, managed_by.map(ToOwned::to_owned));
+        let revision = self.revision;
+        let managed_by = managed_by.map(ToOwned::to_owned);
         self.item = value.map(|value| ModelKey { value, revision, managed_by });
     }
 }
@@ -95,7 +96,8 @@ struct ConfigModel {
 
 impl ConfigModel {
     fn new() -> Self {
-        let (store, backup) = (ModelStore::default(), ModelStore::default());
+        let store = ModelStore::default();
+        let backup = ModelStore::default();
         let mut model = Self { is_up: true, history: 0, store, backup, resource: None, uids: 0 };
         model.create(0);
         model
@@ -222,7 +224,8 @@ impl ConfigModel {
                     self.change(crash, format!("PUT {key}"), over, Some(resource.wanted));
                 }
                 ConfigAction::Delete { revision } => {
-                    let (uid, over) = (resource.uid.to_string(), Some(revision));
+                    let uid = resource.uid.to_string();
+                    let over = Some(revision);
                     let key = idempotency_key(&uid, resource.generation, over, revision);
                     self.change(crash, format!("DELETE {key}"), over, None);
                 }

@@ -76,7 +76,8 @@ mod tests {
 
     #[test]
     fn a_cluster_gets_a_burst_and_then_a_steady_rate() {
-        let (mut limiter, mut now) = (WriteLimiter::default(), Instant::now());
+        let mut limiter = WriteLimiter::default();
+        let mut now = Instant::now();
         let mut write = |value: u32, now| limiter.try_acquire("prod", &value.to_string(), now);
         for value in 0..BURST {
             assert_eq!(write(value, now), Ok(()), "{value}");
@@ -90,7 +91,8 @@ mod tests {
 
     #[test]
     fn repeated_corrections_back_off_exponentially() {
-        let (mut limiter, mut now) = (WriteLimiter::default(), Instant::now());
+        let mut limiter = WriteLimiter::default();
+        let mut now = Instant::now();
         let mut pauses = Vec::new();
         for _ in 0..14 {
             let pause = limiter.try_acquire("prod", "color", now).err().unwrap_or_default();

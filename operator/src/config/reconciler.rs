@@ -62,7 +62,8 @@ pub(super) async fn reconcile(
     object: Arc<GuardedConfig>,
     reconciler: Arc<ConfigReconciler>,
 ) -> Result<Action, CallError> {
-    let (name, namespace) = (object.name_any(), object.namespace().unwrap_or_default());
+    let name = object.name_any();
+    let namespace = object.namespace().unwrap_or_default();
     let objects: Api<GuardedConfig> = Api::namespaced(reconciler.kube.clone(), &namespace);
     let object = objects.get_opt(&name).await.map_err(failed("read the HoldfastConfig"))?;
     let Some(object) = object else { return Ok(Action::await_change()) };
@@ -133,7 +134,8 @@ impl ConfigReconciler {
                     return self.wait(&config, pause).await;
                 }
                 let options = options(&config, over, seen_at, Some(input.owner));
-                let (namespace, key) = (&config.spec.namespace, &config.spec.key);
+                let namespace = &config.spec.namespace;
+                let key = &config.spec.key;
                 let written =
                     connection.client.put_config(namespace, key, value.bytes, &value.content_type, &options);
                 match written.await {
@@ -165,8 +167,10 @@ impl ConfigReconciler {
 
     /// Reads all inputs of a decision.
     async fn observe(&self, config: &HoldfastConfig) -> Result<ConfigObservation, CallError> {
-        let (name, namespace) = (config.name_any(), config.namespace().unwrap_or_default());
-        let (spec, target) = (&config.spec, status::target(config));
+        let name = config.name_any();
+        let namespace = config.namespace().unwrap_or_default();
+        let spec = &config.spec;
+        let target = status::target(config);
         let clusters: Api<HoldfastCluster> = Api::namespaced(self.kube.clone(), &namespace);
         let cluster =
             clusters.get_opt(&target.cluster_ref).await.map_err(failed("read the HoldfastCluster"))?;
@@ -269,7 +273,8 @@ impl ConfigReconciler {
         {
             self.publish_event(config, EventType::Warning, problem.reason.name(), &problem.message).await;
         }
-        let (objects, name) = (self.api(config), config.name_any());
+        let objects = self.api(config);
+        let name = config.name_any();
         let updated = HoldfastConfig { status: Some(status), ..config.clone() };
         objects.replace_status(&name, &post_params(), &updated).await.map_err(failed("update the status"))?;
         Ok(requeue)
@@ -330,8 +335,8 @@ fn synced_reason(config: &HoldfastConfig) -> Option<&str> {
 
 /// Builds the options of a write. It requires the observed revision, or that the key is still absent.
 fn options(config: &HoldfastConfig, over: Option<u64>, seen_at: u64, owner: Option<String>) -> WriteOptions {
-    let (uid, generation) =
-        (config.uid().unwrap_or_default(), config.metadata.generation.unwrap_or_default());
+    let uid = config.uid().unwrap_or_default();
+    let generation = config.metadata.generation.unwrap_or_default();
     WriteOptions {
         condition: over.map_or(WriteCondition::Absent, |revision| WriteCondition::Revision(ETag(revision))),
         managed_by: owner,
@@ -363,7 +368,9 @@ mod tests {
                 writer.apply_watcher_event(&watcher::Event::Apply(DeserializeGuard(Ok(config.clone()))));
                 config
             });
-        let (old_name, one_name, other_name) = ("old".to_owned(), "one".to_owned(), "other".to_owned());
+        let old_name = "old".to_owned();
+        let one_name = "one".to_owned();
+        let other_name = "other".to_owned();
         assert_eq!(duplicates(&objects, &old), (None, vec![one_name, other_name.clone()]));
         assert_eq!(duplicates(&objects, &one), (Some(old_name.clone()), vec![other_name]));
         assert_eq!(duplicates(&objects, &other), (Some(old_name), Vec::new()));

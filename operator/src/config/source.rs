@@ -164,7 +164,8 @@ fn users(
     source: &impl Resource,
     refers: fn(&ValueSource) -> Option<&KeyRef>,
 ) -> Vec<ObjectRef<GuardedConfig>> {
-    let (name, namespace) = (source.name_any(), source.namespace());
+    let name = source.name_any();
+    let namespace = source.namespace();
     let uses = |object: &GuardedConfig| {
         let spec = object.0.as_ref().ok().map(|config| &config.spec);
         let at = spec.and_then(|spec| spec.value_from.as_ref()).and_then(refers);

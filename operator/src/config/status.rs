@@ -39,7 +39,8 @@ pub(super) fn is_moved(config: &HoldfastConfig) -> bool {
 }
 
 fn wanted_target(spec: &HoldfastConfigSpec) -> ValueTarget {
-    let (cluster_ref, namespace) = (spec.cluster_ref.clone(), spec.namespace.clone());
+    let cluster_ref = spec.cluster_ref.clone();
+    let namespace = spec.namespace.clone();
     ValueTarget { cluster_ref, namespace, key: spec.key.clone() }
 }
 

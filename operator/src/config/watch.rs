@@ -84,7 +84,8 @@ pub(super) async fn watch_keys(
         }
         open.retain(|_, task| !task.is_finished());
         for scope in scopes(&reconciler.objects) {
-            let (reconciler, triggers) = (Arc::clone(&reconciler), triggers.clone());
+            let reconciler = Arc::clone(&reconciler);
+            let triggers = triggers.clone();
             open.entry(scope.clone())
                 .or_insert_with(|| tasks.spawn(watch_or_poll(reconciler, scope, triggers)));
         }
@@ -116,7 +117,8 @@ async fn watch_scope(
     let cluster = clusters.get_opt(&scope.cluster).await.map_err(failed("read the HoldfastCluster"))?;
     let Some(cluster) = cluster else { return Ok(()) };
     let connection = reconciler.connections.get(&reconciler.kube, &cluster).await?;
-    let (mut watched, mut position): (WatchedKeys, Option<EventId>) = (WatchedKeys::new(), None);
+    let mut watched: WatchedKeys = WatchedKeys::new();
+    let mut position: Option<EventId> = None;
     loop {
         let wanted = keys(&reconciler.objects, scope);
         if wanted.is_empty() {
@@ -163,7 +165,8 @@ async fn watch_scope(
 impl WatchScope {
     fn of(object: &GuardedConfig) -> Option<Self> {
         let spec = &object.0.as_ref().ok()?.spec;
-        let (cluster, namespace) = (spec.cluster_ref.clone(), spec.namespace.clone());
+        let cluster = spec.cluster_ref.clone();
+        let namespace = spec.namespace.clone();
         Some(Self { kube_namespace: object.namespace()?, cluster, namespace })
     }
 

@@ -87,7 +87,8 @@ async fn into_file(
     let query = SnapshotQuery { consistency: is_stale.then_some(Consistency::Stale) };
     let answer = members.client.back_up(&query).await.map_err(|error| members.failed(&what, &error))?;
     let mut backup: Backup = answer.value;
-    let (mut bytes, mut hash) = (0_u64, Sha256::new());
+    let mut bytes = 0_u64;
+    let mut hash = Sha256::new();
     loop {
         let chunk = backup.chunk().await.map_err(|error| {
             let why = format!("the download failed after {bytes} bytes: {error}");
@@ -135,7 +136,8 @@ async fn into_volume(
     output::note(&format!(
         "holdfastbackup.holdfast.dev/{name} created; the backup continues if you interrupt this command"
     ));
-    let (started, mut printed) = (Instant::now(), String::new());
+    let started = Instant::now();
+    let mut printed = String::new();
     loop {
         let backup = backups.get(&name).await.map_err(failed)?;
         match progress(&backup) {

@@ -568,7 +568,8 @@ prod-1 is Down: CrashLoopBackOff
         let mut cluster = cluster();
         let status = cluster.status.as_mut().unwrap();
         status.level = Some(1);
-        (status.members[0].version, status.members[0].supported_level) = (Some("0.2.0".to_owned()), Some(2));
+        status.members[0].version = Some("0.2.0".to_owned());
+        status.members[0].supported_level = Some(2);
         let report = StatusReport::of_status(&cluster);
 
         let text = report.text(now());

@@ -80,7 +80,8 @@ impl KubeTarget {
     /// # Errors
     /// [`PluginError`] if the cluster does not exist, or if there are several and none was named.
     pub(super) async fn cluster_name(&self, named: Option<&str>) -> Result<String, PluginError> {
-        let (clusters, namespace) = (self.clusters(), &self.namespace);
+        let clusters = self.clusters();
+        let namespace = &self.namespace;
         if let Some(name) = named {
             let found = self.first_request(Box::pin(clusters.get_metadata(name))).await;
             return found.map(|_| name.to_owned()).map_err(|error| self.no_cluster(name, &error));

@@ -119,7 +119,8 @@ impl Candidate {
     /// Waits until this replica holds the Lease. Returns the start of the successful attempt, from which the
     /// Lease's time runs.
     async fn acquire(&self) -> Instant {
-        let (mut observed, mut was_logged) = (ObservedLease::default(), false);
+        let mut observed = ObservedLease::default();
+        let mut was_logged = false;
         loop {
             let began = Instant::now();
             let error = match timeout(ATTEMPT_TIMEOUT, self.try_acquire_or_renew(&mut observed)).await {
@@ -232,7 +233,8 @@ mod tests {
 
     #[test]
     fn a_lease_is_acquired_once_it_has_expired() {
-        let (began, mut observed) = (Instant::now(), ObservedLease::default());
+        let began = Instant::now();
+        let mut observed = ObservedLease::default();
         let after = |seconds| began + Duration::from_secs(seconds);
         // The holder's clock is far off, which must not matter.
         let theirs = renewed(LeaseSpec::default(), "other", Timestamp::UNIX_EPOCH);

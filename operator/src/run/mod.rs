@@ -56,8 +56,10 @@ async fn run(args: &RunArgs) -> Result<(), FatalError> {
     let addr = args.addr;
     let listener =
         holdfast_runtime::socket::listen(addr).map_err(|source| FatalError::Address { addr, source })?;
-    let (namespace, identity) = (args.namespace(kube.default_namespace()), args.name());
-    let (metrics, is_ready) = (Arc::new(OperatorMetrics::new()), Arc::new(AtomicBool::new(false)));
+    let namespace = args.namespace(kube.default_namespace());
+    let identity = args.name();
+    let metrics = Arc::new(OperatorMetrics::new());
+    let is_ready = Arc::new(AtomicBool::new(false));
     let candidate = Candidate {
         leases: Api::namespaced(kube.clone(), &namespace),
         lease: args.lease.clone(),

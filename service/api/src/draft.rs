@@ -187,7 +187,8 @@ mod tests {
     #[test]
     fn nothing_is_written_through_a_link() {
         let dir = tempfile::tempdir().unwrap();
-        let (path, other) = (dir.path().join("backup"), dir.path().join("other"));
+        let path = dir.path().join("backup");
+        let other = dir.path().join("other");
         fs::write(&other, "somebody else's").unwrap();
         symlink(&other, dir.path().join("backup.partial")).unwrap();
         assert!(Draft::begin(&path, false).is_err());

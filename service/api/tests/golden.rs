@@ -298,8 +298,8 @@ fn locks_match_the_golden_files() {
         session: format!("c-etcd-{lease:016x}"),
         create_revision,
     };
-    let (holder, queue) =
-        (Some(contender(0x694d_9a1c_07e2_5b03, 790)), vec![contender(0x2f61_c0de_44a8_1d77, 812)]);
+    let holder = Some(contender(0x694d_9a1c_07e2_5b03, 790));
+    let queue = vec![contender(0x2f61_c0de_44a8_1d77, 812)];
     let items = vec![EtcdLockView { name: text("jobs/nightly"), holder, queue }];
     check("etcd_lock_list", &EtcdLockList { items, revision: 812, next_cursor: None });
     let reason = text("the holder hangs");
@@ -374,7 +374,10 @@ fn batch() -> BatchRequest {
 #[test]
 fn prefixes_and_notes_match_the_golden_files() {
     check("batch_request", &batch());
-    let (revision, created, updated, deleted) = (12, 1, 1, 2);
+    let revision = 12;
+    let created = 1;
+    let updated = 1;
+    let deleted = 2;
     check("batch_result", &BatchResult { revision, created, updated, deleted, unchanged: 40, skipped: 0 });
     let changes = vec![KeyChange { key: text("app/settings"), from: None, to: Some(text_item()) }];
     let next_cursor = Some(text("12.app/settings"));
@@ -412,19 +415,24 @@ fn schemas_match_the_golden_files() {
         ConfigSchema { prefix: text("app/"), revision: 12, schema: serde_json::json!({ "type": "object" }) };
     check("config_schema", &schema);
     check("schema_list", &SchemaList { items: vec![schema], revision: 12 });
-    let (key, pointer, message) = (text("app/db"), text("/port"), text("the value is not an integer"));
+    let key = text("app/db");
+    let pointer = text("/port");
+    let message = text("the value is not an integer");
     let violations = vec![SchemaViolation { key, prefix: text("app/"), pointer, message }];
     check("schema_report", &SchemaReport { prefix: text("app/"), revision: 12, violations, complete: true });
 }
 
 #[test]
 fn retention_and_erasing_match_the_golden_files() {
-    let (mut retention, mut result) =
-        (holdfast_api::config::Retention::default(), holdfast_api::config::EraseResult::default());
-    (retention.versions, retention.age_ms, retention.bytes) = (200, 604_800_000, 1 << 30);
+    let mut retention = holdfast_api::config::Retention::default();
+    let mut result = holdfast_api::config::EraseResult::default();
+    retention.versions = 200;
+    retention.age_ms = 604_800_000;
+    retention.bytes = 1 << 30;
     retention.inherited = ["age_ms", "bytes", "etcd_compact_frees"].map(text).into();
     check("retention", &retention);
-    (result.erased, result.existing) = (3, 1);
+    result.erased = 3;
+    result.existing = 1;
     check("erase_result", &result);
 }
 
@@ -535,7 +543,8 @@ fn config_events_match_the_golden_files() {
 
 #[test]
 fn lock_events_match_the_golden_files() {
-    let (claim, session) = (|| text("worker-1"), || text("c-812"));
+    let claim = || text("worker-1");
+    let session = || text("c-812");
     let changes = vec![
         LockChange::Queued { claim: claim(), session: session(), mode: ClaimMode::Permits, permits: Some(2) },
         LockChange::Granted {
@@ -570,7 +579,8 @@ fn lock_events_match_the_golden_files() {
 
 #[test]
 fn session_events_match_the_golden_files() {
-    let (namespace, claim) = (|| text("default"), || text("worker-1"));
+    let namespace = || text("default");
+    let claim = || text("worker-1");
     let lock = || ContestName::Lock(text("jobs/nightly"));
     let changes = vec![
         SessionChange::Created { session: text("s-1"), ttl_ms: 15_000 },
@@ -609,8 +619,10 @@ fn lock_sets_match_the_golden_files() {
         lock("b", Some(ClaimMode::Shared), None, None),
         lock("c", Some(ClaimMode::Permits), Some(2), Some(3)),
     ];
-    let (session, label) = (text("s-1"), Some(text("host-a")));
-    let (wait_ms, keep_waiting) = (30_000, true);
+    let session = text("s-1");
+    let label = Some(text("host-a"));
+    let wait_ms = 30_000;
+    let keep_waiting = true;
     check("lock_set_request", &LockSetRequest { session, locks, wait_ms, keep_waiting, label });
     let held = HeldSet {
         claim: text("move-7"),

@@ -85,7 +85,8 @@ fn usage(why: String) -> Fatal {
 fn variables() -> Result<BTreeMap<String, String>, String> {
     let mut variables = BTreeMap::new();
     for (name, value) in std::env::vars_os() {
-        let (name, value) = (name.to_string_lossy(), value.to_string_lossy());
+        let name = name.to_string_lossy();
+        let value = value.to_string_lossy();
         let value = value.trim_matches(|c: char| c.is_whitespace() || c == '\u{feff}');
         if !name.starts_with("AWS_") || value.is_empty() {
             continue;

@@ -206,7 +206,8 @@ mod tests {
 
     #[test]
     fn an_identity_file_from_windows_with_a_post_quantum_key_decrypts() {
-        let (old, key) = (x25519::Identity::generate().to_string(), pq::Identity::generate());
+        let old = x25519::Identity::generate().to_string();
+        let key = pq::Identity::generate();
         let text = format!(
             "\u{feff}# old\r\n{}\r\n\r\n{}  \r\n",
             old.expose_secret(),

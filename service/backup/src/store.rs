@@ -58,7 +58,8 @@ impl Store {
 
     /// Returns the backups in the folder and its subfolders, the oldest first.
     pub async fn list(&self) -> Result<Vec<StoredBackup>, Fatal> {
-        let (mut objects, mut backups) = (self.client.list(Some(&self.location.path)), Vec::new());
+        let mut objects = self.client.list(Some(&self.location.path));
+        let mut backups = Vec::new();
         while let Some(object) = objects.next().await {
             let object = object.map_err(|error| store_error(&error))?;
             if let Some(name) = name_of(&object) {

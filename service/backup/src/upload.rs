@@ -111,7 +111,8 @@ impl Upload {
     pub async fn verify(&self, written: &Checksum) -> Result<(), Fatal> {
         let Store { client, location, .. } = &self.store;
         let object = client.get(&location.path).await.map_err(|error| store_error(&error))?;
-        let (mut chunks, mut stored) = (object.into_stream(), Checksum::default());
+        let mut chunks = object.into_stream();
+        let mut stored = Checksum::default();
         while let Some(chunk) = chunks.next().await {
             stored.update(&chunk.map_err(|error| store_error(&error))?);
         }
@@ -174,7 +175,8 @@ impl Upload {
             && let Some(client) = self.store.with_checksums.take()
         {
             self.buffer = BytesMut::from(&[&part[..], &self.buffer].concat()[..]);
-            (self.store.client, self.must_restart) = (client, true);
+            self.store.client = client;
+            self.must_restart = true;
             return Ok(());
         }
         sent.map_err(|error| store_error(&error))

@@ -176,7 +176,8 @@ pub async fn run(args: ClusterArgs, target: ClientTarget) -> Result<(), Fatal> {
             "`cluster bootstrap` takes exactly one --endpoint; add the other nodes with `cluster add`",
         ));
     }
-    let (output, retries) = (target.output, target.retries());
+    let output = target.output;
+    let retries = target.retries();
     let cluster = ClusterClient::new(target.into_endpoints());
     match command {
         Command::Bootstrap { cluster_id } => bootstrap(&cluster, cluster_id, output).await,

@@ -166,7 +166,8 @@ impl Descendants {
     /// The descendants, parents before their children.
     fn scan(&self) -> io::Result<Vec<Process>> {
         let mut last = self.last_scan.lock();
-        let (mut others, mut unrelated) = (Vec::new(), HashMap::new());
+        let mut others = Vec::new();
+        let mut unrelated = HashMap::new();
         for (id, inode) in listed()? {
             if last.unrelated.get(&id) == Some(&inode) {
                 unrelated.insert(id, inode);
@@ -215,7 +216,8 @@ impl Process {
 
     fn parse(stat: &str) -> Option<Self> {
         // The name, in parentheses, may itself contain spaces and parentheses.
-        let (id, rest) = (stat.split_once(' ')?.0, stat.rsplit_once(") ")?.1);
+        let id = stat.split_once(' ')?.0;
+        let rest = stat.rsplit_once(") ")?.1;
         let fields: Vec<&str> = rest.split(' ').collect();
         let [state, parent, group, session, ..] = fields[..] else { return None };
         // A process whose main thread has exited shows as a zombie while its other threads run.
@@ -298,7 +300,9 @@ mod tests {
 
     #[test]
     fn a_process_has_exited_when_all_its_threads_have() {
-        let (id, parent, group) = (Pid::from_raw(12).unwrap(), Pid::from_raw(1), Pid::from_raw(77));
+        let id = Pid::from_raw(12).unwrap();
+        let parent = Pid::from_raw(1);
+        let group = Pid::from_raw(77);
         assert_eq!(
             stat("S", 1),
             Some(Process { id, parent, group, session: None, started: 5, has_exited: false })

@@ -396,7 +396,8 @@ mod tests {
     fn an_unknown_code_exits_by_its_status_but_never_as_not_found_or_held() {
         for (status, exit_code) in [(400, 2), (403, 6), (404, 1), (409, 4), (410, 1), (423, 1), (503, 5)] {
             let mut json = serde_json::json!(Problem::new(ErrorCode::LockHeld, "x"));
-            (json["code"], json["status"]) = ("brand-new".into(), status.into());
+            json["code"] = "brand-new".into();
+            json["status"] = status.into();
             let error = serde_json::from_value::<Problem>(json).unwrap().into();
             assert_eq!(exit_reason(&error).code(), exit_code, "{status}");
             assert!(describe(&error).contains("(brand-new)"));

@@ -74,7 +74,8 @@ fn describe(health: &ClusterHealth) -> (Vec<String>, Vec<String>) {
 /// Lists the problems of a cluster that has a quorum.
 async fn problems(cluster: &ClusterClient) -> Result<Vec<String>, Fatal> {
     // A node's status can be seconds out of date, but a linearizable read needs a quorum now.
-    let (client, namespace) = (cluster.status_client(), NamespaceName::default_namespace());
+    let client = cluster.status_client();
+    let namespace = NamespaceName::default_namespace();
     let read = client.get_namespace(namespace.as_str(), &ReadQuery::default()).await;
     // The role monitor may not read a namespace, but a node confirms a missing right with a quorum too.
     let is_missing_right =
@@ -113,7 +114,8 @@ fn member_problem(member: &MemberView, gossip: &[GossipNode]) -> Option<String> 
 pub(crate) fn outage(view: &ClusterView) -> Option<String> {
     let name = printable(&view.name);
     let voters = || view.members.iter().filter(|member| member.role == MemberRole::Voter);
-    let (count, quorum) = (voters().count(), voters().count() / 2 + 1);
+    let count = voters().count();
+    let quorum = voters().count() / 2 + 1;
     // The leader marks members as unreachable before its own phase changes, and before its followers notice.
     let reachable = voters().filter(|voter| voter.health != Some(Health::Unreachable)).count();
     let cause = match view.phase {
@@ -160,7 +162,8 @@ mod tests {
 
     #[test]
     fn an_outage_is_recognized_by_the_phase_or_by_the_voters_that_the_leader_reaches() {
-        let (ok, down) = (Some("ok"), Some("unreachable"));
+        let ok = Some("ok");
+        let down = Some("unreachable");
         assert_eq!(outage(&view("serving", [ok, ok, down])), None);
         assert_eq!(outage(&view("serving", [None; 3])), None);
         for (view, start) in [

@@ -52,7 +52,8 @@ pub struct JoinProgress {
 
 impl JoinProgress {
     fn of(node: &NodeView, member: Option<&MemberView>, snapshot: Option<SnapshotProgress>) -> Self {
-        let (name, lag) = (node.name.clone(), member.and_then(|member| member.lag));
+        let name = node.name.clone();
+        let lag = member.and_then(|member| member.lag);
         Self { name, is_member: member.is_some(), snapshot, lag }
     }
 }
@@ -282,7 +283,8 @@ impl ClusterClient {
             let now = JoinProgress::of(node, member, snapshot);
             if reported.as_ref() != Some(&now) {
                 on_progress(&now);
-                (reported, reported_at) = (Some(now), Instant::now());
+                reported = Some(now);
+                reported_at = Instant::now();
             } else if JOIN_STALL_TIMEOUT <= reported_at.elapsed() {
                 let why = format!("no progress for {} s: {now}", JOIN_STALL_TIMEOUT.as_secs());
                 let advice = "check the node's log: it and the leader must be able to reach each other's \

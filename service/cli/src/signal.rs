@@ -54,7 +54,8 @@ impl StopSignal {
     /// Also catches every other signal that would end this process, which a command with children must survive to
     /// end them. A signal that is ignored, as under `nohup`, stays ignored.
     pub(crate) fn catch_all() -> Result<Self, Fatal> {
-        let (mut stop, ignored) = (Self::catch()?, IgnoredSignals::read());
+        let mut stop = Self::catch()?;
+        let ignored = IgnoredSignals::read();
         let is_listed = |number| ORDERLY.iter().chain(&UNCAUGHT).any(|raw| raw.as_raw() == number);
         let others = (1..=LAST_SIGNAL).filter(|number| !is_listed(*number) && !ignored.contains(*number));
         // This fails for the real-time signals that the C library reserves.

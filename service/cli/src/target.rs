@@ -107,7 +107,8 @@ impl Endpoints {
         }
         let base = client.build().map_err(usage)?;
         let urls: Vec<&str> = base.endpoints().collect();
-        let (count, listed) = (urls.len(), urls.join(", "));
+        let count = urls.len();
+        let listed = urls.join(", ");
         let client = limited(&base, retries.timeout.unwrap_or(CALL_DEADLINE), count);
         Ok(Self { client, base, count, listed, builder, retries })
     }

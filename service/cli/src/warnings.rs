@@ -63,7 +63,8 @@ mod tests {
 
     #[test]
     fn each_endpoint_is_reported_at_once_and_then_rarely() {
-        let (warnings, start) = (ClientWarnings::default(), Instant::now());
+        let warnings = ClientWarnings::default();
+        let start = Instant::now();
         assert!(warnings.is_due("a", start) && warnings.is_due("b", start));
         assert!(!warnings.is_due("a", start + REPEAT_AFTER / 2));
         assert!(warnings.is_due("a", start + REPEAT_AFTER));

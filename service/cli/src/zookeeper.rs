@@ -168,7 +168,8 @@ impl ImportArgs {
         };
         // The first step would raise the level of a cluster that has no tree.
         client.get_namespace(namespace, &ReadQuery::default()).await.map_err(failed)?;
-        let (mut step, mut bytes) = (ZnodeImport::default(), 0);
+        let mut step = ZnodeImport::default();
+        let mut bytes = 0;
         step.zxid = source.resume.last_zxid.unsigned_abs();
         step.import = Some(client.import_znodes(namespace, &step).await.map_err(failed)?.value.import);
         let add = async |znode: Znode, size: usize| {
@@ -197,8 +198,9 @@ impl ImportArgs {
         done: &str,
         mut visit: impl AsyncFnMut(Znode, usize) -> Result<(), Fatal>,
     ) -> Result<Summary, Fatal> {
-        let (mut summary, mut waiting, mut progress) =
-            (Summary::default(), vec!["/".to_owned()], ProgressLine::on_terminal());
+        let mut summary = Summary::default();
+        let mut waiting = vec!["/".to_owned()];
+        let mut progress = ProgressLine::on_terminal();
         self.ask(source.run(Request::new(Op::Sync, "/"))).await?;
         while !waiting.is_empty() {
             let paths = waiting.split_off(waiting.len().saturating_sub(ZNODES_PER_READ));
@@ -229,14 +231,13 @@ impl ImportArgs {
                     children.names.iter().map(|name| format!("{}/{name}", path.trim_end_matches('/')));
                 waiting.extend(children.filter(|child| child != "/zookeeper"));
                 (&path, node.stat.mzxid, node.stat.pzxid, node.stat.aversion).hash(&mut summary.hash);
-                let (bytes, acl) = (
-                    node.data.as_ref().map_or(0, |data| data.len()),
-                    if self.open_acls { Acl::world(Acl::ALL) } else { acl.acl },
-                );
+                let bytes = node.data.as_ref().map_or(0, |data| data.len());
+                let acl = if self.open_acls { Acl::world(Acl::ALL) } else { acl.acl };
                 check(&path, bytes, &acl).map_err(|why| {
                     Fatal::new(ExitReason::Refused, format!("cannot import {path:?}: {why}"))
                 })?;
-                (summary.znodes, summary.bytes) = (summary.znodes + 1, summary.bytes + bytes);
+                summary.znodes = summary.znodes + 1;
+                summary.bytes = summary.bytes + bytes;
                 let size = bytes + path.len() + Acl::bytes(&acl);
                 summary.largest_bytes = summary.largest_bytes.max(size);
                 visit(znode(path, node, &acl), size).await?;

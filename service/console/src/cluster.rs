@@ -94,7 +94,8 @@ pub(crate) struct ClusterPage {
 
 impl ClusterPage {
     pub(crate) async fn read(context: &Context) -> Result<Self> {
-        let (service, caller) = (&context.service, &context.caller);
+        let service = &context.service;
+        let caller = &context.caller;
         let mut status = Box::pin(service.cluster_status(caller)).await?.value;
         let gossip = Box::pin(service.gossip_view(caller)).await?.value.nodes;
         if context.lacks_quorum() {
@@ -113,8 +114,8 @@ impl ClusterPage {
             })
             .collect();
         let voters = || all.iter().filter(|member| member.role == MemberRole::Voter);
-        let (healthy, voters) =
-            (voters().filter(|voter| voter.health == Some(Health::Ok)).count(), voters().count());
+        let healthy = voters().filter(|voter| voter.health == Some(Health::Ok)).count();
+        let voters = voters().count();
         let (headline, tone) = if all.is_empty() {
             ("Not in a cluster", "idle")
         } else if context.lacks_quorum() {

@@ -98,10 +98,12 @@ struct FolderPanel {
 }
 
 async fn folder(context: &Context, prefix: &str, search: &str, marks: &Marks) -> Result<FolderPanel> {
-    let (mut found, mut after, mut is_restricted) = (Vec::new(), context.get("after").to_owned(), false);
+    let mut found = Vec::new();
+    let mut after = context.get("after").to_owned();
+    let mut is_restricted = false;
     for _ in 0..SEARCH_READS_MAX {
-        let (cursor, limit) =
-            (Some(std::mem::take(&mut after)).filter(|after| !after.is_empty()), PAGE_ROWS - found.len());
+        let cursor = Some(std::mem::take(&mut after)).filter(|after| !after.is_empty());
+        let limit = PAGE_ROWS - found.len();
         match browse(context, PageRequest { prefix: prefix.to_owned(), after: cursor, limit }, search).await {
             Ok(page) => {
                 found.extend(page.items);
@@ -210,7 +212,8 @@ struct ConfigPage<'a> {
 }
 
 pub(crate) async fn show(Extension(context): WithContext) -> Result<Screen> {
-    let (namespace, search) = (context.namespace()?, context.get("q").trim());
+    let namespace = context.namespace()?;
+    let search = context.get("q").trim();
     let key = context.optional_key()?;
     let name = key.as_ref().map_or(context.get("prefix"), ConfigKey::as_str);
     if key.is_none() && limits::ANY_KEY_BYTES_MAX < name.len() || limits::KEY_BYTES_MAX < search.len() {

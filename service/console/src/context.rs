@@ -51,7 +51,9 @@ impl Context {
         {
             parameters.extend(fields);
         }
-        let (namespaces, has_more_namespaces, is_stale) = (Vec::new(), false, false);
+        let namespaces = Vec::new();
+        let has_more_namespaces = false;
+        let is_stale = false;
         Self { service, caller, is_post, page, parameters, namespaces, has_more_namespaces, is_stale }
     }
 
@@ -66,7 +68,8 @@ impl Context {
         };
         let page = PageRequest { prefix: String::new(), after: None, limit: PAGE_ROWS };
         let Page { items, next } = self.read(ListNamespaces(page)).await?;
-        (self.namespaces, self.has_more_namespaces) = (items, next.is_some());
+        self.namespaces = items;
+        self.has_more_namespaces = next.is_some();
         Ok(())
     }
 

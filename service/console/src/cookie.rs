@@ -110,7 +110,8 @@ mod tests {
 
     #[test]
     fn a_cookie_opens_under_any_current_peer_key_until_it_expires() {
-        let (now, token) = (SystemTime::now(), "t".repeat(SIGN_IN_TOKEN_BYTES_MAX));
+        let now = SystemTime::now();
+        let token = "t".repeat(SIGN_IN_TOKEN_BYTES_MAX);
         let cookie = SIGN_IN.issue(&keys("a"), &token, now);
         assert!(cookie.len() < 4_096 && !cookie.contains("tttttttt"));
         let sent = format!("theme=dunkelgrün; {cookie}");

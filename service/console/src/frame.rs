@@ -92,7 +92,8 @@ pub(crate) async fn render(
     request: Request,
     next: Next,
 ) -> Result<Response, StatusCode> {
-    let (permit, stopping) = (Arc::clone(caller.permit()), |_| StatusCode::SERVICE_UNAVAILABLE);
+    let permit = Arc::clone(caller.permit());
+    let stopping = |_| StatusCode::SERVICE_UNAVAILABLE;
     let (mut parts, body) = request.into_parts();
     let parsing = Context::new(service, caller, Request::from_parts(parts.clone(), body));
     let mut context = offload(&permit, parsing).await.map_err(stopping)?;

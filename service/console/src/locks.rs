@@ -166,16 +166,22 @@ struct LockList<'a> {
 }
 
 pub(crate) async fn list(Extension(context): WithContext) -> Result<Screen> {
-    let (namespace, prefix) = (context.namespace()?, context.get("q").trim());
+    let namespace = context.namespace()?;
+    let prefix = context.get("q").trim();
     let (_, show, filter) =
         FILTERS.into_iter().find(|(_, show, _)| *show == context.get("show")).unwrap_or(FILTERS[0]);
     let href = |show: &str, prefix: &str, after: &str| {
         context.url("locks", &[("show", show), ("q", prefix), ("after", after)])
     };
     let page = PageRequest { prefix: prefix.to_owned(), after: context.optional("after")?, limit: PAGE_ROWS };
-    let (mut allowed, mut locks, mut next) = (Vec::new(), Vec::new(), None);
+    let mut allowed = Vec::new();
+    let mut locks = Vec::new();
+    let mut next = None;
     match context.read(BrowseLocks { namespace: namespace.clone(), filter, page }).await {
-        Ok(page) => (locks, next) = (page.items.iter().map(LockRow::new).collect(), page.next),
+        Ok(page) => {
+            locks = page.items.iter().map(LockRow::new).collect();
+            next = page.next;
+        }
         Err(error) if error.allowed.is_empty() => return Err(error),
         Err(error) => {
             let parameter = if filter == LockFilter::Elections { "election" } else { "name" };

@@ -20,7 +20,8 @@ pub(crate) async fn offload<T: Send + 'static>(
     permit: &Permit,
     work: impl Future<Output = T> + Send + 'static,
 ) -> Result<T, ServiceError> {
-    let (mut work, woken) = (Box::pin(work), Arc::new(Woken(Notify::new())));
+    let mut work = Box::pin(work);
+    let woken = Arc::new(Woken(Notify::new()));
     loop {
         let waker = Waker::from(Arc::clone(&woken));
         match permit.offload(move || (work.as_mut().poll(&mut Context::from_waker(&waker)), work)).await? {

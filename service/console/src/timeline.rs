@@ -108,13 +108,13 @@ pub(crate) fn spans(events: &[ClaimEvent], lock: &LockView) -> (Vec<Span>, u64) 
     // A live claim may be older than the retained events.
     for holder in &lock.holders {
         let ages = claims.entry(&holder.claim).or_default();
-        (ages.session, ages.granted) =
-            (session_name(&holder.session_name, &holder.session), Some(holder.held_ms));
+        ages.session = session_name(&holder.session_name, &holder.session);
+        ages.granted = Some(holder.held_ms);
     }
     for waiter in &lock.queue {
         let ages = claims.entry(waiter.claim.as_str()).or_default();
-        (ages.session, ages.queued) =
-            (session_name(&waiter.session_name, &waiter.session), Some(waiter.waited_ms));
+        ages.session = session_name(&waiter.session_name, &waiter.session);
+        ages.queued = Some(waiter.waited_ms);
     }
     let start = |ages: &ClaimAges| ages.queued.or(ages.granted);
     let mut claims: Vec<_> = claims.into_values().filter(|ages| start(ages).is_some()).collect();

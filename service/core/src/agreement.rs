@@ -46,7 +46,8 @@ pub fn judge(
     reports: &BTreeMap<NodeId, Testimony>,
 ) -> BTreeMap<NodeId, Standing> {
     let indexes: BTreeSet<u64> = reports.values().flat_map(|member| member.hashes.keys().copied()).collect();
-    let (mut judged, mut undecided) = (BTreeMap::new(), Vec::new());
+    let mut judged = BTreeMap::new();
+    let mut undecided = Vec::new();
     for index in indexes.into_iter().rev() {
         let hash_at = |member: &Testimony| {
             let hash = member.hashes.get(&index)?;

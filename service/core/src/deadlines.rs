@@ -112,7 +112,8 @@ impl Deadlines {
     pub fn on_event(&mut self, event: &Event, now_ms: u64) {
         match &event.change {
             Change::SessionCreated { id, ttl_ms, made_by } => {
-                let (id, create_revision) = (id.clone(), event.revision);
+                let id = id.clone();
+                let create_revision = event.revision;
                 let made_by = made_by.clone();
                 let begun = LiveSession { id, create_revision, ttl_ms: *ttl_ms, made_by, owned: 0 };
                 self.add_session(begun, now_ms);

@@ -141,7 +141,8 @@ mod tests {
 
     #[test]
     fn every_spelling_of_a_request_is_read() {
-        let (key, range_end) = (b"\xfb\xff"[..].into(), "a".into());
+        let key = b"\xfb\xff"[..].into();
+        let range_end = "a".into();
         let expected = RangeRequest { key, range_end, limit: 5, sort_order: 2, ..RangeRequest::default() };
         for sent in [
             json!({"key": "+/8=", "range_end": "YQ==", "limit": 5, "sort_order": "DESCEND"}),

@@ -51,7 +51,9 @@ impl Fields {
             self.read_text(byte);
             self.position += 1;
         } else if 0 < self.strings {
-            (self.is_huffman, self.length, self.position) = (0x80 <= *byte, usize::from(*byte & 0x7f), 0);
+            self.is_huffman = 0x80 <= *byte;
+            self.length = usize::from(*byte & 0x7f);
+            self.position = 0;
             self.integer = (self.length == 0x7f).then_some((0, true));
             self.matches &= self.strings == 1 || usize::from(*byte) == NAME.len();
         } else {
@@ -64,7 +66,8 @@ impl Fields {
             // 0 is a name that follows, and 1 is `:authority`.
             let index = *byte & mask;
             self.strings = u8::from(is_literal) << u8::from(index == 0);
-            (self.matches, self.integer) = (index <= 1, (index == mask).then_some((0, false)));
+            self.matches = index <= 1;
+            self.integer = (index == mask).then_some((0, false));
             return;
         }
         self.strings -= u8::from(self.integer.is_none() && self.position == self.length);
@@ -140,7 +143,8 @@ mod tests {
             .concat()
         };
         for size in 1..20 {
-            let (mut bytes, mut frames) = (connection(b"#a[", b"\xff\xa1\xff"), Frames::default());
+            let mut bytes = connection(b"#a[", b"\xff\xa1\xff");
+            let mut frames = Frames::default();
             assert!(bytes.chunks_mut(size).all(|part| frames.read(part)));
             assert_eq!(bytes, connection(b"XXX", b"\xff\x60\xfc"));
         }

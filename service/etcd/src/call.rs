@@ -94,7 +94,9 @@ impl Call {
         self: Arc<Self>,
         results: impl Stream<Item = Result<Vec<M>>> + Send + 'static,
     ) -> Reply {
-        let (call, format, window) = (Arc::clone(&self), self.format, Arc::new(StreamWindow::new()));
+        let call = Arc::clone(&self);
+        let format = self.format;
+        let window = Arc::new(StreamWindow::new());
         let interrupted = Box::pin(async move { call.interrupted().await });
         let results = stream::unfold(Box::pin(results).take_until(interrupted), |mut results| async move {
             Some((results.next().await.or_else(|| results.take_result().map(Err))?, results))
@@ -154,7 +156,8 @@ pub(crate) async fn handle(
         Ok(_) => return format.respond(Err(Status::new(Code::Unimplemented, "the method must be POST"))),
         Err(error) => return format.respond(Err(error)),
     };
-    let (began, metrics) = (Instant::now(), api.service.metrics());
+    let began = Instant::now();
+    let metrics = api.service.metrics();
     let _in_flight = metrics.request_began();
     let deadline = grpc_timeout(request.headers()).and_then(|timeout| began.checked_add(timeout));
     let executed = execute(&api, connection, method, format, deadline, request);
@@ -353,7 +356,8 @@ async fn identify(
     connection: &Connection,
     bearer: Option<&[u8]>,
 ) -> Result<(Authenticated, Option<Account>)> {
-    let (service, client) = (&api.service, &connection.client);
+    let service = &api.service;
+    let client = &connection.client;
     let certificate = client.certificate();
     let credentials =
         Credentials { bearer, certificate, is_tls: client.is_tls(), address: Some(client.address()) };

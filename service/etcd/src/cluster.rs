@@ -51,7 +51,8 @@ fn alarms(call: &Call, status: &EtcdStatus) -> impl Iterator<Item = (u64, u8)> {
 }
 
 pub(crate) async fn status(call: &Call, _: Empty) -> Result<StatusResponse> {
-    let (Revised { value: status, revision }, own) = (read_status(call).await?, call.service().node_id());
+    let Revised { value: status, revision } = read_status(call).await?;
+    let own = call.service().node_id();
     let alarms = alarms(call, &status)
         .map(|(member, alarm)| format!("memberID:{member} alarm:{} ", ALARMS[usize::from(alarm)]));
     let no_leader = status.leader.is_none().then(|| Status::NO_LEADER.message.into_owned());

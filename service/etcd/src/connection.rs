@@ -88,10 +88,8 @@ impl Connection {
         if let Some(result) = authenticating.as_mut().now_or_never() {
             return result;
         }
-        let (own, mut shared) = (
-            self.login.try_acquire(),
-            service.admission().allowance(Some(&Account::anonymous()), AllowanceKind::Login),
-        );
+        let own = self.login.try_acquire();
+        let mut shared = service.admission().allowance(Some(&Account::anonymous()), AllowanceKind::Login);
         if own.is_err() {
             shared.resize(usize::from(HEAD_BYTES_MAX) + WINDOW_BYTES)?;
         }

@@ -32,7 +32,8 @@ pub(crate) fn decoded_bytes(format: Format, is_txn: bool, request: &[u8]) -> Res
 
 /// Counts the punctuation, also that within strings: base64 has none.
 fn json_items(request: &[u8]) -> usize {
-    let (mut objects, mut values) = (0, 0);
+    let mut objects = 0;
+    let mut values = 0;
     for byte in request {
         objects += usize::from(*byte == b'{');
         values += usize::from(matches!(byte, b',' | b'['));
@@ -42,7 +43,8 @@ fn json_items(request: &[u8]) -> usize {
 
 /// Counts the compares and operations at every depth, until they exceed the limit.
 fn txn_items(mut txn: &[u8], depth: usize) -> Result<usize> {
-    let (depth, mut items) = (depth.checked_sub(1).ok_or(Status::TOO_MANY_OPS)?, 0);
+    let depth = depth.checked_sub(1).ok_or(Status::TOO_MANY_OPS)?;
+    let mut items = 0;
     while items <= TXN_ITEMS_MAX
         && let Some((tag, mut item)) = next_message(&mut txn)?
     {

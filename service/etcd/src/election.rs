@@ -195,7 +195,8 @@ async fn watch(
     after: Option<&ResponseHeader>,
     puts: bool,
 ) -> Result<EtcdWatchers> {
-    let (namespace, start) = (call.api.namespace.clone(), revision_of(revision(after) + 1));
+    let namespace = call.api.namespace.clone();
+    let start = revision_of(revision(after) + 1);
     let watch =
         EtcdWatch { namespace, span, start, puts, deletes: true, prev_kv: false, progress_notify: false };
     let mut watchers = call.service().etcd_watchers();

@@ -93,7 +93,8 @@ impl Pieces {
         }
         self.with_field(name, ["[", "]"], |Self { format, pieces, length }| {
             *length += items.iter().map(|item| field_length(item.encoded_len())).sum::<usize>();
-            let (format, mut items) = (*format, items.into_iter().enumerate());
+            let format = *format;
+            let mut items = items.into_iter().enumerate();
             pieces.push_back(Piece::List(Box::new(move |out| {
                 let Some((index, item)) = items.next() else { return false };
                 begin_item(format, tag, index, item.encoded_len(), out);
@@ -109,7 +110,8 @@ impl Pieces {
         }
         self.with_field(name, brackets, |Self { format, pieces, length }| {
             for (index, item) in items.into_iter().enumerate() {
-                let (item, mut start) = (item.into_pieces(*format), Vec::new());
+                let item = item.into_pieces(*format);
+                let mut start = Vec::new();
                 begin_item(*format, tag, index, item.length, &mut start);
                 *length += field_length(item.length);
                 pieces.push_back(Piece::Encoded(start));
@@ -188,7 +190,8 @@ impl Encode for TxnResponse {
 
 impl Encode for ResponseOp {
     fn into_pieces(self, format: Format) -> Pieces {
-        let (empty, single) = (Pieces::whole(format, &Empty {}), ["", ""]);
+        let empty = Pieces::whole(format, &Empty {});
+        let single = ["", ""];
         match self {
             Self { response_range: Some(range), .. } => {
                 empty.with_nested((1, "response_range"), single, vec![range])

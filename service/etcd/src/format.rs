@@ -95,7 +95,8 @@ impl Format {
             (Self::Json, Ok(Reply::One(message))) => json_response(200, Full::new(message).boxed_unsync()),
             (Self::Json, Ok(Reply::Many(messages))) => {
                 let error = |Status { code, message }| {
-                    let (number, http_code) = (code as u8, code.http());
+                    let number = code as u8;
+                    let http_code = code.http();
                     let error = json!({"grpc_code": number, "code": number, "http_code": http_code, "message": message});
                     Frame::data(format!("{}\n", json!({ "error": error })).into())
                 };

@@ -56,7 +56,8 @@ pub(crate) async fn serve(
         .max_header_list_size(HEAD_BYTES_MAX.into())
         .handshake::<_, Bytes>(Http2Socket::new(stream, &turn))
         .await?;
-    let (mut stop, mut is_stopping) = (pin!(stop), false);
+    let mut stop = pin!(stop);
+    let mut is_stopping = false;
     loop {
         let accept = poll_fn(|context| {
             let polled = calls.poll_accept(context);

@@ -193,7 +193,8 @@ fn written_keys(ops: &[EtcdOp]) -> Result<WrittenKeys<'_>> {
             EtcdOp::Put(put) => (BTreeSet::from([put.key.as_bytes()]), Vec::new()),
             EtcdOp::Delete { span, prev_kv: _ } => (BTreeSet::new(), vec![span]),
             EtcdOp::Txn(nested) => {
-                let (success, failure) = (written_keys(&nested.success)?, written_keys(&nested.failure)?);
+                let success = written_keys(&nested.success)?;
+                let failure = written_keys(&nested.failure)?;
                 (&success.0 | &failure.0, [success.1, failure.1].concat())
             }
         };
@@ -228,7 +229,8 @@ fn response(result: EtcdResult) -> ResponseOp {
     let mut op = ResponseOp::default();
     match result {
         EtcdResult::Range(revision, found) => {
-            let (kvs, count) = (key_values(found.items), signed(found.count));
+            let kvs = key_values(found.items);
+            let count = signed(found.count);
             op.response_range =
                 Some(RangeResponse { header: header(revision), kvs, more: found.more, count });
         }
@@ -237,7 +239,8 @@ fn response(result: EtcdResult) -> ResponseOp {
                 Some(PutResponse { header: header(revision), prev_kv: replaced.as_ref().map(key_value) });
         }
         EtcdResult::Delete(revision, deleted, items) => {
-            let (deleted, prev_kvs) = (signed(deleted), key_values(items));
+            let deleted = signed(deleted);
+            let prev_kvs = key_values(items);
             op.response_delete_range =
                 Some(DeleteRangeResponse { header: header(revision), deleted, prev_kvs });
         }

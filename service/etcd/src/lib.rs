@@ -51,8 +51,9 @@ pub struct EtcdApi {
 impl EtcdApi {
     /// Returns the API for the keys of one namespace. Its connections count against `connections`.
     pub fn new(service: Arc<Service>, config: EtcdConfig, connections: Arc<ConnectionLimit>) -> Arc<Self> {
-        let (namespace, txn_ops_max, write_bytes_max) =
-            (config.namespace, config.txn_ops_max, config.write_bytes_max);
+        let namespace = config.namespace;
+        let txn_ops_max = config.txn_ops_max;
+        let write_bytes_max = config.write_bytes_max;
         Arc::new(Self {
             service,
             namespace,
@@ -69,7 +70,8 @@ impl EtcdApi {
         if let Some(id) = self.cluster_id.get() {
             return Some(*id);
         }
-        let (cluster, history) = (self.service.cluster_id()?, self.service.history_id().ok()?);
+        let cluster = self.service.cluster_id()?;
+        let history = self.service.history_id().ok()?;
         let digest = Sha256::new().chain_update(cluster).chain_update(history.to_be_bytes()).finalize();
         let id = u64::from_be_bytes(*digest.first_chunk()?);
         Some(*self.cluster_id.get_or_init(|| id))

@@ -118,7 +118,8 @@ pub(crate) fn gateway_path(path: &str) -> Option<&str> {
 
 /// Returns the method with a path.
 pub(crate) fn find(format: Format, path: &str) -> Result<&'static Method> {
-    let (is_grpc, name) = (format == Format::Grpc, gateway_path(path).unwrap_or(path));
+    let is_grpc = format == Format::Grpc;
+    let name = gateway_path(path).unwrap_or(path);
     if let Some(method) =
         METHODS.iter().find(|method| name == if is_grpc { method.path } else { method.gateway_path })
     {

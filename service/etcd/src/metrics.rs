@@ -36,7 +36,8 @@ fn labels(method: &Method) -> Labels<3> {
 impl CallMetrics {
     pub(crate) fn new() -> Self {
         let buckets: fn() -> Histogram = || Histogram::new(exponential_buckets(0.000_625, 2.0, 15));
-        let (handled, durations) = (Family::<_, Counter>::default(), Family::new_with_constructor(buckets));
+        let handled = Family::<_, Counter>::default();
+        let durations = Family::new_with_constructor(buckets);
         let of = |labels| {
             (
                 handled.get_or_create_owned(&(labels, [("grpc_code", "OK".to_owned())])),
@@ -74,7 +75,8 @@ impl CallMetrics {
     }
 
     pub(crate) fn respond(&self, service: &Service) -> Response {
-        let (mut registry, mut body) = (service.etcd_metrics(), String::new());
+        let mut registry = service.etcd_metrics();
+        let mut body = String::new();
         registry.register("grpc_server_handled", "Calls by their result", self.handled.clone());
         registry.register(
             "grpc_server_handling_seconds",

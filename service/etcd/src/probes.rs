@@ -65,8 +65,8 @@ pub(crate) fn http(service: &Service, uri: &Uri) -> Option<Response> {
     let line = |(name, failure): &(&str, Option<String>)| {
         failure.as_ref().map_or_else(|| format!("[+]{name} ok\n"), |why| format!("[-]{name} failed: {why}\n"))
     };
-    let (lines, is_verbose): (String, _) =
-        (checks.iter().map(line).collect(), uri.query().is_some_and(|query| query.contains("verbose")));
+    let lines: String = checks.iter().map(line).collect();
+    let is_verbose = uri.query().is_some_and(|query| query.contains("verbose"));
     let (status, body) = match checks.iter().all(|(_, failure)| failure.is_none()) {
         true if is_verbose => (200, lines + "ok\n"),
         true => (200, "ok\n".to_owned()),
@@ -94,7 +94,8 @@ pub(crate) async fn grpc(
     if !is_watch {
         return Ok(Reply::One(response(status)));
     }
-    let (drain, counted) = (service.drain().clone(), connection.watch_health()?);
+    let drain = service.drain().clone();
+    let counted = connection.watch_health()?;
     let stopping = async move {
         let _counted = counted;
         drain.closing().await;

@@ -44,7 +44,8 @@ impl Unsent {
     /// connection is closed, which alone frees what HTTP has buffered.
     pub(crate) fn new(connection: &Arc<Connection>, charge: Charge) -> Self {
         let charge = Arc::new(charge);
-        let (watched, held) = (Arc::clone(connection), Arc::downgrade(&charge));
+        let watched = Arc::clone(connection);
+        let held = Arc::downgrade(&charge);
         let watching = tokio::spawn(async move {
             loop {
                 let sent = watched.sent.load(Ordering::Relaxed);

@@ -75,7 +75,8 @@ impl EtcdApi {
         let mut stream = BufReader::with_capacity(HTTP2_START.len(), stream);
         let start = stop.run_until_cancelled(tokio::time::timeout(IDLE_TIMEOUT, stream.fill_buf()));
         let Some(Ok(Ok(start))) = start.await else { return Ok(()) };
-        let (is_http2, node) = (start == HTTP2_START, Arc::clone(&self.service));
+        let is_http2 = start == HTTP2_START;
+        let node = Arc::clone(&self.service);
         // A gRPC client keeps using every connection that it can open, and does not repeat a write elsewhere.
         if is_http2 && !node.is_open_member() {
             return Ok(());

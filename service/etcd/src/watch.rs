@@ -193,7 +193,8 @@ impl WatchStream {
                     ..WatchResponse::default()
                 };
                 let may_split = self.fragments.get(&watch_id) == Some(&true);
-                let (mut taken, mut bytes) = (Vec::new(), 0);
+                let mut taken = Vec::new();
+                let mut bytes = 0;
                 for event in events.iter().map(event) {
                     let size = EVENT_BYTES
                         + event

@@ -70,7 +70,8 @@ pub(super) struct Difference {
 impl Table {
     /// Stores a statement if it is newer than the known one.
     pub(super) fn merge(&mut self, statement: &Arc<Statement>) -> MergeResult {
-        let (node, stamp) = (statement.node, statement.stamp);
+        let node = statement.node;
+        let stamp = statement.stamp;
         if self.is_tombstoned(node, stamp) {
             return MergeResult::Tombstoned;
         }

@@ -79,7 +79,8 @@ impl Audit {
     pub(crate) fn start(config: &NodeConfig) -> Result<Self, Fatal> {
         let counters = Arc::<AuditCounters>::default();
         let queue = Arc::new(Queue::new(Arc::clone(&counters)));
-        let (level, path) = (config.access.audit_level, config.access.audit_file.as_deref());
+        let level = config.access.audit_level;
+        let path = config.access.audit_file.as_deref();
         if level.is_some() {
             let output = Output::open(path).map_err(|error| {
                 let path = path.unwrap_or_else(|| "".as_ref()).display();

@@ -241,7 +241,8 @@ impl Leases {
             None => Current::default(),
         };
         current.pending = outdated;
-        let (leadership, revision) = (current.leadership, current.rebuilt_at);
+        let leadership = current.leadership;
+        let revision = current.rebuilt_at;
         drop(current);
         self.inner.followed.send_modify(|followed| {
             followed.leadership = leadership;
@@ -368,7 +369,8 @@ impl Leases {
     }
 
     fn next_check(&self) -> Instant {
-        let (tick, due) = (next_tick(CHECK_PERIOD), self.current().deadlines.next_due());
+        let tick = next_tick(CHECK_PERIOD);
+        let due = self.current().deadlines.next_due();
         let wait = due.map(|due_ms| Duration::from_millis(due_ms.saturating_sub(self.now_ms()).max(1)));
         wait.map_or(tick, |wait| tick.min(Instant::now() + wait.min(CHECK_PERIOD)))
     }
@@ -557,7 +559,8 @@ mod tests {
         let leases = Leases::default();
         let leader = LeaderId { term: Term(1), node: NodeId::new(1).unwrap() };
         leases.current().leadership = Some(leader);
-        let (id, revision) = (SessionId::new("a").unwrap(), Revision::new(2));
+        let id = SessionId::new("a").unwrap();
+        let revision = Revision::new(2);
         // Its time is over as soon as it begins.
         let change = Change::SessionCreated { id: id.clone(), ttl_ms: 0, made_by: None };
         leases.on_events(&[Event { revision, change }], revision);

@@ -112,7 +112,8 @@ impl Metrics {
             Unit::Seconds,
             requests.clone(),
         );
-        let (denied, compactions) = (Labeled::new("token", ["missing", "wrong"]), <[Counter; 2]>::default());
+        let denied = Labeled::new("token", ["missing", "wrong"]);
+        let compactions = <[Counter; 2]>::default();
         register! { registry,
             /// Number of REST API requests that have been received and have no response yet
             "http_requests_in_flight" => requests_in_flight.clone(),

@@ -78,7 +78,8 @@ impl Node {
         let gossip_keys =
             keys::follow("gossip-key-file", config.gossip_key_file.as_deref(), &mut loops).await?;
         let tls = Tls::follow(config.access_mode, config.tls.as_ref(), &mut loops).await?;
-        let (auth, audit) = (Authenticator::new(admin_tokens), Audit::start(&config)?);
+        let auth = Authenticator::new(admin_tokens);
+        let audit = Audit::start(&config)?;
         let data = open_data(&config).await?;
         manage_volume(&config, &data)?;
         let identity = data.identity();
@@ -102,7 +103,8 @@ impl Node {
             started.map_err(|error| start_failed(&config, &error))?;
         let (control, drain) = drain();
         let drain = drain.with_withdrawal(handle.watch_withdrawn()).with_removal(handle.watch_removed());
-        let ((isolation, isolated), (stalls, stalled)) = (watch::channel(false), watch::channel(false));
+        let (isolation, isolated) = watch::channel(false);
+        let (stalls, stalled) = watch::channel(false);
         let drain = drain.with_isolation(isolated).with_stalls(stalled);
         loops.spawn(crate::ready::detect_isolation(
             handle.clone(),
@@ -110,7 +112,8 @@ impl Node {
             isolation,
             stalls,
         ));
-        let (leases, waits) = (Leases::default(), Waits::default());
+        let leases = Leases::default();
+        let waits = Waits::default();
         // The feed begins after the applied revision. Watches read earlier changes from the state.
         let feed = Feed::new(handle.applied().revision);
         let tree_feed = TreeFeed::new(config.zookeeper.as_ref().map(|zookeeper| zookeeper.namespace.clone()));
@@ -361,7 +364,8 @@ fn manage_volume(config: &NodeConfig, data: &DataDir) -> Result<(), Fatal> {
 }
 
 async fn open_data(config: &NodeConfig) -> Result<Arc<DataDir>, Fatal> {
-    let (dir, name) = (config.data_dir.clone(), config.name.clone());
+    let dir = config.data_dir.clone();
+    let name = config.name.clone();
     let expected = ExpectedIdentity { cluster_id: config.cluster_id.clone() };
     let opened = tokio::task::spawn_blocking(move || DataDir::open(&dir, &name, &expected)).await;
     match opened {
@@ -379,7 +383,8 @@ async fn open_data(config: &NodeConfig) -> Result<Arc<DataDir>, Fatal> {
 
 /// Makes the node of a restored backup the first member of its cluster.
 async fn bootstrap_restored(config: &NodeConfig, data: &Arc<DataDir>) -> Result<(), Fatal> {
-    let (data, member) = (Arc::clone(data), config.member());
+    let data = Arc::clone(data);
+    let member = config.member();
     match tokio::task::spawn_blocking(move || raft::bootstrap_restored(&data, member)).await {
         Ok(settled) => settled.map_err(|error| start_failed(config, &error)),
         Err(error) => Err(Fatal::new(ExitReason::StorageFailed, error.to_string())),
@@ -425,7 +430,9 @@ fn start_failed(config: &NodeConfig, error: &StartError) -> Fatal {
 
 /// Starts the tasks that run for the life of the node.
 fn start_background_tasks(service: &Arc<Service>, loops: &mut JoinSet<()>) {
-    let (handle, peers, settings) = (&service.raft, &service.peers, &service.config.raft);
+    let handle = &service.raft;
+    let peers = &service.peers;
+    let settings = &service.config.raft;
     loops.spawn(service.feed.clone().wake());
     let signaller = Arc::clone(service);
     loops.spawn(async move { signaller.signal_leader_changes().await });

@@ -44,7 +44,8 @@ pub(crate) async fn detect_isolation(
         } else {
             (silence + ISOLATION_CHECK_PERIOD).min(handle.leader_silence().unwrap_or(limit))
         };
-        let (is_isolated, is_stalled) = (limit <= silence, handle.stall().is_some());
+        let is_isolated = limit <= silence;
+        let is_stalled = handle.stall().is_some();
         stalled.send_if_modified(|was| std::mem::replace(was, is_stalled) != is_stalled);
         isolated.send_if_modified(|was| std::mem::replace(was, is_isolated) != is_isolated);
         tokio::select! {

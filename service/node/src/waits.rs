@@ -184,7 +184,8 @@ mod tests {
     #[test]
     fn a_dropped_waiter_leaves_nothing() {
         let waits = Waits::default();
-        let (one, two) = (waits.register(claim("a")), waits.register(claim("a")));
+        let one = waits.register(claim("a"));
+        let two = waits.register(claim("a"));
         drop(one);
         assert_eq!(waits.waiters.lock()[&claim("a")].len(), 1);
         drop(two);

@@ -17,7 +17,8 @@ const EXPIRY_NOTICE: SignedDuration = SignedDuration::from_hours(14 * 24);
 pub(crate) async fn run(service: Arc<Service>) {
     let mut logged = BTreeSet::new();
     while let Some(tls) = service.tls() {
-        let (own, now) = (tls.certificate(), Timestamp::now());
+        let own = tls.certificate();
+        let now = Timestamp::now();
         let notice = EXPIRY_NOTICE.min(own.not_after.duration_since(own.not_before) / 4);
         let mut warnings = BTreeSet::new();
         for (flag, expiry) in [("--tls-cert-file", own.not_after), ("--tls-ca-file", tls.issuer_expiry())] {

@@ -158,8 +158,10 @@ mod tests {
 
     #[test]
     fn a_hint_is_dialed_first_and_gets_requests_only_after_a_handshake() {
-        let (node, mut address_book) = (NodeId::new(2).unwrap(), AddressBook::default());
-        let (old, new) = (at("10.0.0.1:7701"), at("10.0.0.2:7701"));
+        let node = NodeId::new(2).unwrap();
+        let mut address_book = AddressBook::default();
+        let old = at("10.0.0.1:7701");
+        let new = at("10.0.0.2:7701");
         address_book.note(node, AddressSource::Dialed, old);
         address_book.note(node, AddressSource::Reported, old);
         assert!(address_book.note(node, AddressSource::Inbound, at("10.0.0.2:40001")));
@@ -179,7 +181,8 @@ mod tests {
 
     #[test]
     fn only_an_administrator_overrides_an_ip_address() {
-        let (node, mut address_book) = (NodeId::new(2).unwrap(), AddressBook::default());
+        let node = NodeId::new(2).unwrap();
+        let mut address_book = AddressBook::default();
         for source in
             [AddressSource::Dialed, AddressSource::Gossip, AddressSource::Inbound, AddressSource::Reported]
         {

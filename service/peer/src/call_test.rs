@@ -344,7 +344,8 @@ async fn a_handler_that_panics_costs_its_connection_only() {
 
 #[tokio::test]
 async fn peers_of_one_id_share_connections_and_another_address_starts_over() {
-    let (first, second) = (TestNode::start(id(2)).await, TestNode::start(id(2)).await);
+    let first = TestNode::start(id(2)).await;
+    let second = TestNode::start(id(2)).await;
     let (pool, metrics) = pool(id(1));
     for _ in 0..3 {
         echo(&pool.peer(id(2), &first.address.to_string()), CallChannel::Control).await.unwrap();

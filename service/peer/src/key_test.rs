@@ -36,9 +36,11 @@ async fn connected(address: SocketAddr) -> FramedStream<TcpStream> {
 #[test]
 fn a_proof_is_good_for_one_side_of_one_handshake_by_one_key() {
     let said = hello(id(1), id(2), Channel::Control);
-    let (dialer_nonce, acceptor_nonce): (Nonce, Nonce) = ([3; 32], [4; 32]);
+    let dialer_nonce: Nonce = [3; 32];
+    let acceptor_nonce: Nonce = [4; 32];
     let transcript = Transcript { hello: &said, dialer_nonce, acceptor_nonce, binding: None };
-    let (own, other) = (keys(&[1]).current(), keys(&[2]).current());
+    let own = keys(&[1]).current();
+    let other = keys(&[2]).current();
     let proof = transcript.prove(HandshakeRole::Dialer, own.first());
     assert!(transcript.is_valid_proof(HandshakeRole::Dialer, own.first(), &proof));
     assert!(!transcript.is_valid_proof(HandshakeRole::Acceptor, own.first(), &proof));

@@ -304,8 +304,9 @@ impl RpcChannelTask {
 
     /// Warns once per outage, so that a peer that is down for a day does not flood the log.
     fn log_unreachable(&mut self, error: &DialError) {
-        let (peer, address, channel) =
-            (self.dialer.peer(), self.dialer.address(), Channel::from(self.channel).name());
+        let peer = self.dialer.peer();
+        let address = self.dialer.address();
+        let channel = Channel::from(self.channel).name();
         if self.unreachable {
             tracing::debug!(%peer, address, channel, %error, "peer is still unreachable");
         } else {

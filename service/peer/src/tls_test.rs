@@ -91,7 +91,8 @@ impl NodeFiles {
 /// Forwards connections to a node, and records for each whether it starts with TLS.
 async fn recording_proxy(to: SocketAddr) -> (String, Arc<Mutex<Vec<bool>>>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (address, seen) = (listener.local_addr().unwrap().to_string(), Arc::<Mutex<Vec<bool>>>::default());
+    let address = listener.local_addr().unwrap().to_string();
+    let seen = Arc::<Mutex<Vec<bool>>>::default();
     let record = Arc::clone(&seen);
     tokio::spawn(async move {
         while let Ok((mut near, _)) = listener.accept().await {
@@ -126,7 +127,8 @@ async fn adjacent_modes_connect_and_prefer_tls() {
         (Enforced, Enforced, true, &[true]),
     ];
     for (here, there, connects, attempts) in cases {
-        let (pool, (node, _)) = (files.dialer(here).await, files.acceptor(there).await);
+        let pool = files.dialer(here).await;
+        let (node, _) = files.acceptor(there).await;
         let (address, seen) = recording_proxy(node.address).await;
         let response = call(&pool, &address, ECHO).await;
         assert_eq!(response.is_ok(), connects, "{here} to {there}: {response:?}");
@@ -138,7 +140,8 @@ async fn adjacent_modes_connect_and_prefer_tls() {
 
 #[tokio::test]
 async fn both_sides_check_the_ca_and_the_name() {
-    let (ca, other) = (new_ca(), new_ca());
+    let ca = new_ca();
+    let other = new_ca();
     // In each pair, the first side accepts the second, but not the reverse.
     let pairs = [
         (NodeFiles::new(&[&other, &ca], &["db"]), NodeFiles::new(&[&ca], &["db"])),
@@ -169,14 +172,17 @@ async fn both_sides_check_the_ca_and_the_name() {
 #[tokio::test]
 async fn a_certificate_without_the_key_can_neither_join_nor_relay() {
     let ca = new_ca();
-    let (mut member, mut outsider) = (NodeFiles::new(&[&ca], &["db"]), NodeFiles::new(&[&ca], &["db"]));
+    let mut member = NodeFiles::new(&[&ca], &["db"]);
+    let mut outsider = NodeFiles::new(&[&ca], &["db"]);
     outsider.set_keys(&[2]);
     let (node, _) = member.acceptor(Enforced).await;
     assert!(is_wrong_key(&outsider.dialer(Enforced).await.verify(id(2), &node.address.to_string()).await));
 
-    let (tls, pool) = (outsider.load(Enforced).await.1.unwrap(), member.dialer(Enforced).await);
+    let tls = outsider.load(Enforced).await.1.unwrap();
+    let pool = member.dialer(Enforced).await;
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (address, to) = (listener.local_addr().unwrap().to_string(), node.address);
+    let address = listener.local_addr().unwrap().to_string();
+    let to = node.address;
     tokio::spawn(async move {
         let mut near = tls.accept_peer(listener.accept().await?.0).await?;
         let mut far = tls.connect_peer(TcpStream::connect(to).await?).await?;
@@ -189,7 +195,8 @@ async fn a_certificate_without_the_key_can_neither_join_nor_relay() {
 #[tokio::test]
 async fn tls_is_not_retried_while_an_open_node_rejects_the_dialer() {
     let mut files = NodeFiles::new(&[&new_ca()], &["db"]);
-    let (pool, (node, _)) = (files.dialer(Permissive).await, files.acceptor(Open).await);
+    let pool = files.dialer(Permissive).await;
+    let (node, _) = files.acceptor(Open).await;
     let (address, seen) = recording_proxy(node.address).await;
     *node.service.refuse.lock().unwrap() = Some(HandshakeRejection::NotAccepting);
     for _ in 0..3 {
@@ -205,10 +212,13 @@ async fn tls_is_not_retried_while_an_open_node_rejects_the_dialer() {
 #[tokio::test]
 async fn transfers_and_the_detection_of_a_stopped_peer_work_over_tls() {
     let mut files = NodeFiles::new(&[&new_ca()], &["db"]);
-    let (pool, (node, _)) = (files.dialer(Enforced).await, files.acceptor(Enforced).await);
-    let (address, contents) = (node.address.to_string(), sample());
+    let pool = files.dialer(Enforced).await;
+    let (node, _) = files.acceptor(Enforced).await;
+    let address = node.address.to_string();
+    let contents = sample();
     let (_dir, sources) = on_disk(&contents);
-    let (peer, running) = (pool.peer(id(2), &address), CancellationToken::new());
+    let peer = pool.peer(id(2), &address);
+    let running = CancellationToken::new();
     peer.send_files(&"whole".into(), &sources, &running, &|| {}).await.unwrap();
     assert_eq!(node.service.installed(), contents);
     let refused = peer.send_files(&"refuse".into(), &[], &running, &|| {}).await.unwrap_err();
@@ -228,7 +238,8 @@ async fn either_side_closes_a_connection_whose_ca_or_key_it_no_longer_trusts() {
     let cas = [new_ca(), new_ca()];
     let close = async |side: usize, removes_key: bool| {
         let mut files = [0, 1].map(|own| NodeFiles::new(&[&cas[own], &cas[1 - own]], &["db"]));
-        let (pool, (node, _)) = (files[0].dialer(Enforced).await, files[1].acceptor(Enforced).await);
+        let pool = files[0].dialer(Enforced).await;
+        let (node, _) = files[1].acceptor(Enforced).await;
         let address = node.address.to_string();
         call(&pool, &address, ECHO).await.unwrap();
         if removes_key {

@@ -131,7 +131,8 @@ async fn an_interrupted_transfer_resumes() {
     let specs: Vec<_> = files.iter().map(|(name, content)| (name.as_str(), content.len() as u64)).collect();
     let mut link = begun(&node, "kept", &specs).await;
     // The empty file already exists. Send all of the second file and the start of the third.
-    let (second, third) = (&files["000001.sst"], &files["000002.sst"]);
+    let second = &files["000001.sst"];
+    let third = &files["000002.sst"];
     send(&mut link, FrameType::TransferChunk, second).await;
     send(&mut link, FrameType::TransferFileEnd, &encode_file_end(crc32c::crc32c(second))).await;
     send(&mut link, FrameType::TransferChunk, &third[..1_000]).await;
@@ -290,7 +291,9 @@ async fn a_cancelled_transfer_ends_at_once_and_leaves_nothing() {
     let files = [SourceFile { spec: FileSpec { name: "sparse".to_owned(), bytes: 1 << 38 }, path, crc: 0 }];
     let (pool, _) = pool(id(1));
     let peer = pool.peer(id(2), &node.address.to_string());
-    let (cancel, header, on_progress) = (CancellationToken::new(), Bytes::from_static(b"large"), || {});
+    let cancel = CancellationToken::new();
+    let header = Bytes::from_static(b"large");
+    let on_progress = || {};
     let sending = peer.send_files(&header, &files, &cancel, &on_progress);
     let cancelling = async {
         node.service.until(|calls| calls.begun == 1).await;
@@ -395,7 +398,8 @@ async fn keepalives_prevent_a_timeout_during_a_slow_installation() {
         link.writer.flush().await.unwrap();
         link
     };
-    let (header, options) = (Bytes::new(), options(idle));
+    let header = Bytes::new();
+    let options = options(idle);
     let sending = transfer::send(FramedStream::new(near, idle), &header, &[], &options);
     let (sent, link) = tokio::join!(sending, receiving);
     assert_eq!(sent.unwrap(), "done");

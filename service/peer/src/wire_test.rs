@@ -97,8 +97,8 @@ async fn handshakes_by_key_have_golden_bytes() {
     let golden = "0000002e 0110 0000000000000000 f2250bcd
         202122232425262728292a2b2c2d2e2f303132333435363738393a3b3c3d3e3f";
     check(FrameType::HelloChallenge, 0, &[], &acceptor_nonce, golden).await;
-    let (transcript, keys) =
-        (Transcript { hello: &hello, dialer_nonce, acceptor_nonce, binding: None }, keys(&[1]).current());
+    let transcript = Transcript { hello: &hello, dialer_nonce, acceptor_nonce, binding: None };
+    let keys = keys(&[1]).current();
     let golden = "0000002e 0111 0000000000000000 1f9efa2b
         73efbbe8d8050600a53d2cf08dfc5ead7bd42c1bb3cdb06a28c58be9dd056a8d";
     check(FrameType::HelloProof, 0, &[], &transcript.prove(HandshakeRole::Dialer, keys.first()), golden)

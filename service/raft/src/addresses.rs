@@ -141,7 +141,8 @@ impl Handle {
     }
 
     async fn follow_membership(&self, own: &Member) {
-        let (pool, mut watch) = (&self.inner.pool, self.watch_status());
+        let pool = &self.inner.pool;
+        let mut watch = self.watch_status();
         let mut before = BTreeMap::new();
         loop {
             let changed = watch.wait_for(|now| now.membership.members != before).await.map(|now| now.clone());
@@ -170,7 +171,8 @@ fn member_of(status: &Status, id: NodeId) -> Result<&Member, StepRefusal> {
 fn warn_if_moved(own: &Member, recorded: &Member) {
     let addresses =
         |member: &Member| format!("api {}, peer {}, gossip {}", member.api, member.peer, member.gossip);
-    let (advertised, membership) = (addresses(own), addresses(recorded));
+    let advertised = addresses(own);
+    let membership = addresses(recorded);
     if advertised != membership {
         tracing::warn!(
             advertised,

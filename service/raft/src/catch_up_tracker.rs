@@ -150,7 +150,8 @@ mod tests {
 
     #[test]
     fn a_member_is_catching_up_until_it_has_all_committed_entries() {
-        let (members, now) = (CatchUpTracker::default(), Instant::now());
+        let members = CatchUpTracker::default();
+        let now = Instant::now();
         let [one, other] = [1, 2].map(|id| NodeId::new(id).unwrap());
         assert!(!members.is_any_catching_up(now));
         members.acknowledged(one, Some(3), Some(9), now);
@@ -166,7 +167,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_silent_member_times_out() {
-        let (members, begin) = (CatchUpTracker::default(), Instant::now());
+        let members = CatchUpTracker::default();
+        let begin = Instant::now();
         let member = NodeId::new(1).unwrap();
         assert!(!members.register(member, begin).await);
         assert!(!members.is_progressing(begin));
@@ -186,7 +188,9 @@ mod tests {
 
     #[tokio::test]
     async fn registering_waits_for_a_running_snapshot_build() {
-        let (members, member, now) = (CatchUpTracker::default(), NodeId::new(1).unwrap(), Instant::now());
+        let members = CatchUpTracker::default();
+        let member = NodeId::new(1).unwrap();
+        let now = Instant::now();
         let build_lock = members.build_lock().await;
         let mut waiting = std::pin::pin!(members.register(member, now));
         assert!(tokio::time::timeout(Duration::ZERO, &mut waiting).await.is_err());

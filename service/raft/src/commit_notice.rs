@@ -77,7 +77,8 @@ impl<S: Stream<Item = AppendEntriesRequest> + Unpin> Appends<S> {
         let mut request = self.requests.next().await?;
         let until = Instant::now() + self.holding.hold_max;
         while request.entries.is_empty() && self.is_dense {
-            let (announced, follower) = (self.announced, self.follower);
+            let announced = self.announced;
+            let follower = self.follower;
             tokio::select! {
                 biased;
                 next = self.requests.next() => match next {

@@ -289,7 +289,8 @@ impl Handle {
             leader_contact,
             urgent_commit,
         } = parts;
-        let (in_flight, reserve) = (Semaphore::new(IN_FLIGHT_MAX), Semaphore::new(IN_FLIGHT_RESERVE));
+        let in_flight = Semaphore::new(IN_FLIGHT_MAX);
+        let reserve = Semaphore::new(IN_FLIGHT_RESERVE);
         Self {
             raft,
             inner: Arc::new(Inner {

@@ -99,7 +99,8 @@ pub(super) fn scan_rows(
     view: &StateView<'_>,
     mut should_continue: impl FnMut() -> bool,
 ) -> Result<Option<Recount>, StorageError> {
-    let (mut recount, mut is_complete) = (Recount::default(), true);
+    let mut recount = Recount::default();
+    let mut is_complete = true;
     view.sweep(&[RAFT_ROWS], |key, value| {
         if let Some((number, key)) = key.split_first() {
             recount.add(*number, key, value);
@@ -153,7 +154,8 @@ impl Encoded for HashReport {
         let mut testimony = Testimony { is_damaged, ..Testimony::default() };
         while rest.has_remaining() {
             let mut next = || rest.try_get_u64_le().map_err(|_| Malformed);
-            let (index, hash) = (next()?, StateHash { rows: next()?, written: next()? });
+            let index = next()?;
+            let hash = StateHash { rows: next()?, written: next()? };
             testimony.hashes.insert(index, hash);
             if PERIODIC_HASHES_MAX + LATEST_HASHES_MAX < testimony.hashes.len() {
                 return Err(Malformed);

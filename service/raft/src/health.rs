@@ -189,7 +189,8 @@ impl Handle {
 
     /// Describes the slowest disk, if slow disks hold up the writes of a quorum or of the leader.
     pub fn slow_disk(&self) -> Option<String> {
-        let (health, status) = (&self.inner.health, self.status());
+        let health = &self.inner.health;
+        let status = self.status();
         let mut members = health.members.lock().conditions();
         members.insert(status.node, condition(None, self.disk_report()));
         let is_quorum_slow = !health.election_delay().is_zero();
@@ -225,8 +226,11 @@ impl Handle {
     }
 
     async fn run_checks(&self) {
-        let (mut checks, mut idle, stats) = (Checks::default(), Wait::default(), self.syncs());
-        let (mut syncs, mut polls) = (FuturesUnordered::new(), FuturesUnordered::new());
+        let mut checks = Checks::default();
+        let mut idle = Wait::default();
+        let stats = self.syncs();
+        let mut syncs = FuturesUnordered::new();
+        let mut polls = FuturesUnordered::new();
         loop {
             let due = next_tick(CHECK_PERIOD);
             loop {
@@ -254,7 +258,8 @@ impl Handle {
     }
 
     fn check(&self, checks: &mut Checks, status: &Status, is_syncing: bool) {
-        let (health, timeout) = (&self.inner.health, self.stall_timeout());
+        let health = &self.inner.health;
+        let timeout = self.stall_timeout();
         let is_recent = |silence: Option<Duration>| silence.is_some_and(|silence| silence < timeout / 2);
         let leads = status.role == Role::Leader;
         let hears_leader = !leads && is_recent(self.leader_silence());

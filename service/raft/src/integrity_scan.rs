@@ -30,7 +30,8 @@ impl Handle {
         self.wait_applied(known).await;
         loop {
             drop(self.inner.scrubbing.lock().await);
-            let (handle, stop) = (self.clone(), stop.clone());
+            let handle = self.clone();
+            let stop = stop.clone();
             let scanning = tokio::task::spawn_blocking(move || {
                 // A scan keeps deleted rows in the files, so it gives way to a scrub.
                 let is_stopped = || stop.is_cancelled() || handle.inner.scrubbing.try_lock().is_err();
@@ -55,7 +56,8 @@ fn scan(
     may_pause: impl Fn() -> bool,
 ) -> Option<()> {
     let (generation, state) = hash_tracker.current_state();
-    let (mut rows, mut began) = (0_u32, Instant::now());
+    let mut rows = 0_u32;
+    let mut began = Instant::now();
     let should_continue = || {
         rows = rows.wrapping_add(1);
         if rows.is_multiple_of(ROWS_PER_CLOCK_CHECK) && WORK_SLICE <= began.elapsed() && may_pause() {

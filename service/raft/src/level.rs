@@ -148,7 +148,8 @@ impl Levels {
             loop {
                 let is_requested =
                     tokio::time::timeout(LEVEL_POLL_PERIOD, self.requested.notified()).await.is_ok();
-                let (started, status) = (Some(Instant::now()), current.borrow().clone());
+                let started = Some(Instant::now());
+                let status = current.borrow().clone();
                 if is_requested || status.leading.is_some() {
                     let reports = poll(&pool, &status).await;
                     self.latest.send_replace(LevelPoll { started, reports });
@@ -203,7 +204,8 @@ impl Handle {
 
     /// Requests every member's level, and returns reports that were all made after this call began. Needs no leader.
     pub async fn level_reports(&self) -> Vec<LevelReport> {
-        let (since, levels) = (Some(Instant::now()), &self.inner.levels);
+        let since = Some(Instant::now());
+        let levels = &self.inner.levels;
         let mut latest = levels.latest.subscribe();
         levels.requested.notify_one();
         // One poll may be running already. The timeout expires only after Raft has stopped.
@@ -294,7 +296,8 @@ impl Handle {
         let change = Arc::clone(&self.inner.levels.change);
         let guard = tokio::time::timeout(RAISE_TIMEOUT, change.read_owned()).await;
         let guard = guard.map_err(|_| holdfast_core::membership::StepRefusal::ChangeInFlight)?;
-        let (level, pool) = (self.cluster_level(), &self.inner.pool);
+        let level = self.cluster_level();
+        let pool = &self.inner.pool;
         // Every build supports the first level, so the node need not be reachable yet.
         if level == Level::FIRST {
             return Ok(guard);

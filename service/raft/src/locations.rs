@@ -60,7 +60,8 @@ impl Handle {
     /// Calls all members whenever the membership or an address changes, and periodically while there is something to report.
     pub(super) async fn report_locations(&self) {
         let pool = &self.inner.pool;
-        let (mut watch, mut address_book) = (self.watch_status(), pool.address_book().subscribe());
+        let mut watch = self.watch_status();
+        let mut address_book = pool.address_book().subscribe();
         let mut calls = JoinSet::new();
         let mut has_changed = true;
         loop {

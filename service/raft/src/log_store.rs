@@ -105,7 +105,8 @@ impl LogStore {
         if let Err(error) = self.db.put_meta(row, &codec::encode(row.key(), &acknowledged)) {
             return error;
         }
-        let (sticky_error, reverted) = (self.sticky_error().clone(), self.reverted(acknowledged));
+        let sticky_error = self.sticky_error().clone();
+        let reverted = self.reverted(acknowledged);
         let (done, failed) = callback();
         // Fail only after the sync, because a failed log does not sync.
         self.db.sync(Box::new(move |_| done(Err(sticky_error.fail(reverted)))));
@@ -329,7 +330,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             }
             // A node that cannot apply an entry must not help to commit it.
             if let Err(fault) = codec::entry_level(&entry).check(supported_level()) {
-                let (path, detail) = (self.db.path().to_owned(), format!("{fault}; upgrade this node"));
+                let path = self.db.path().to_owned();
+                let detail = format!("{fault}; upgrade this node");
                 let error = StorageError::Failed { action: "append to the Raft log", path, detail };
                 let error = self.sticky_error().fail(error);
                 done(Err(error.clone()));

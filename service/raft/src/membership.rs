@@ -174,7 +174,8 @@ impl Handle {
         &self,
         decide: impl Fn(&Status, &Members) -> Result<T, MembershipError>,
     ) -> Result<(Arc<Status>, T), MembershipError> {
-        let (begun, committed) = (Instant::now(), self.applied().index);
+        let begun = Instant::now();
+        let committed = self.applied().index;
         let deadline = begun + LIVENESS_TIMEOUT;
         // Get acknowledgements without waiting for the next scheduled heartbeat. Fails only during shutdown.
         let _ = self.raft.trigger().heartbeat().await;
@@ -408,7 +409,9 @@ pub(super) fn log_id_text(id: &LogId) -> String {
 /// The inverse of [`log_id_text`].
 fn parse_log_id(text: &str) -> Option<LogId> {
     let mut parts = text.splitn(3, '-');
-    let (term, node, index) = (parts.next()?, parts.next()?, parts.next()?);
+    let term = parts.next()?;
+    let node = parts.next()?;
+    let index = parts.next()?;
     Some(super::types::log_id(term.parse().ok()?, node.parse().ok()?, index.parse().ok()?))
 }
 

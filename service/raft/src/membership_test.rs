@@ -17,7 +17,8 @@ async fn an_interrupted_joint_change_is_completed() {
     let dir = TempDir::new().unwrap();
     let started = single_node(&dir).await;
     let handle = started.handle.clone();
-    let (node, mut status) = (handle.status().node, handle.watch_status());
+    let node = handle.status().node;
+    let mut status = handle.watch_status();
 
     // The joint entry that a crashed leader leaves behind. The sets are equal, so that a single node can commit it.
     let voters = BTreeSet::from([node]);

@@ -73,8 +73,8 @@ impl ConnectionFactory {
     }
 
     fn connection(&self, target: NodeId, member: &Member, appends: CallChannel) -> RaftConnection {
-        let (peer, catch_up_tracker) =
-            (self.pool.peer(target, &member.peer), Arc::clone(&self.catch_up_tracker));
+        let peer = self.pool.peer(target, &member.peer);
+        let catch_up_tracker = Arc::clone(&self.catch_up_tracker);
         RaftConnection {
             node: self.node,
             target,

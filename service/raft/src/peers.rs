@@ -185,7 +185,8 @@ impl RaftPeers {
         let bypasses_raft = is_for_rebuild && self.handle.commits_soon(last).await?;
         let installed_before = self.handle.inner.counters.snapshots_installed();
         let response = if bypasses_raft {
-            let (data, store) = (Arc::clone(&self.data), Arc::clone(&self.snapshots));
+            let data = Arc::clone(&self.data);
+            let store = Arc::clone(&self.snapshots);
             Box::pin(self.handle.replace_state(data, store, last, incoming)).await?;
             SnapshotResponse::new(vote)
         } else {
@@ -241,7 +242,8 @@ impl PeerService for RaftPeers {
             return Err(HandshakeRejection::NotAccepting);
         }
         // Persist the cluster id before responding to any message, so that this disk never serves another cluster.
-        let (data, cluster_id) = (Arc::clone(&self.data), hello.cluster_id.clone());
+        let data = Arc::clone(&self.data);
+        let cluster_id = hello.cluster_id.clone();
         let adopted = tokio::task::spawn_blocking(move || data.join_cluster(&cluster_id)).await;
         match adopted {
             Ok(Ok(())) => {

@@ -133,7 +133,8 @@ impl Proposer {
 
     /// Lets requests that are ready to be read join the next group.
     async fn gather(&self) {
-        let (mut waiting, mut idle_yields) = (0, 0);
+        let mut waiting = 0;
+        let mut idle_yields = 0;
         // Each yield is a system call, which a lone writer would pay for in vain.
         let idle_yields_max = if self.queue.lock().last_group <= 2 { 0 } else { IDLE_YIELDS_MAX };
         for _ in 0..GATHER_YIELDS_MAX {
@@ -168,7 +169,8 @@ impl Proposer {
             queue.groups -= 1;
             return None;
         }
-        let (mut group, mut bytes) = (Vec::new(), 0);
+        let mut group = Vec::new();
+        let mut bytes = 0;
         while group.len() < GROUP_PROPOSALS_MAX && bytes < GROUP_BYTES_MAX {
             let Some(next) = queue.high.pop_front().or_else(|| queue.normal.pop_front()) else { break };
             bytes += next.proposal.len();

@@ -76,8 +76,10 @@ mod tests {
     #[tokio::test]
     async fn reads_that_arrive_during_a_round_share_the_next_one() {
         let (rounds, requests) = ReadIndexBatcher::new();
-        let (begun, gate) = (Arc::new(AtomicU64::new(0)), Arc::new(Semaphore::new(0)));
-        let (counted, passed) = (Arc::clone(&begun), Arc::clone(&gate));
+        let begun = Arc::new(AtomicU64::new(0));
+        let gate = Arc::new(Semaphore::new(0));
+        let counted = Arc::clone(&begun);
+        let passed = Arc::clone(&gate);
         let running = tokio::spawn(run(requests, async move || {
             let number = counted.fetch_add(1, Ordering::SeqCst);
             passed.acquire().await.unwrap().forget();

@@ -180,8 +180,10 @@ impl Handle {
         }
         let (sender, outcome) = watch::channel(None);
         in_progress.insert(id, outcome.clone());
-        let (handle, member, peers, receiver) =
-            (self.clone(), member.clone(), peers.clone(), outcome.clone());
+        let handle = self.clone();
+        let member = member.clone();
+        let peers = peers.clone();
+        let receiver = outcome.clone();
         tokio::spawn(async move {
             let result = Box::pin(handle.send_state(id, &member, &peers)).await;
             match &result {

@@ -40,7 +40,8 @@ pub fn stored_policy(state: &StateDb) -> io::Result<Arc<Policy>> {
 /// # Errors
 /// When they cannot be read or written. Then the state must not be used.
 pub fn begin_lineage(state: &StateDb, lineage: &Lineage) -> io::Result<()> {
-    let (mut machine, mut more) = (load_machine(state)?, true);
+    let mut machine = load_machine(state)?;
+    let mut more = true;
     while more {
         let reader = LiveReader::new(state);
         let mut batch = machine.batch(&reader);
@@ -70,7 +71,8 @@ impl<'a> EtcdImport<'a> {
         namespace: &'a NamespaceName,
         leases: &BTreeMap<i64, u64>,
     ) -> io::Result<Self> {
-        let (mut machine, reader) = (load_machine(state)?, LiveReader::new(state));
+        let mut machine = load_machine(state)?;
+        let reader = LiveReader::new(state);
         let mut batch = machine.batch(&reader);
         batch.begin_etcd_import(lineage, namespace, leases).map_err(io::Error::other)?;
         state.write(tables::rows(batch.finish()))?;

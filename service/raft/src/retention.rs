@@ -107,7 +107,9 @@ impl Handle {
     /// Returns `None` when Raft has stopped.
     async fn check_log(&self, settings: &RaftConfig) -> Option<()> {
         let SnapshotSource { store, catch_up_tracker, .. } = &self.consistency().rebuilds.source;
-        let (log, unit, now) = (self.inner.log.db(), settings.snapshot_bytes, Instant::now());
+        let log = self.inner.log.db();
+        let unit = settings.snapshot_bytes;
+        let now = Instant::now();
         let budget = store.newest().map_or(0, |snapshot| snapshot.size()).max(BUDGET_UNITS * unit);
         let [snapshot, purged] = {
             let metrics = self.raft.metrics();
@@ -160,7 +162,8 @@ mod tests {
 
     #[test]
     fn the_throttle_limits_the_rate_of_large_entries_only() {
-        let (admission, now) = (LogAdmission::default(), Instant::now());
+        let admission = LogAdmission::default();
+        let now = Instant::now();
         let throttle = |open_at| Some(WriteThrottle { unit: 1 << 20, open_at });
         admission.update(100, throttle(now));
         assert!(admission.is_full(100) && !admission.is_full(99));

@@ -118,7 +118,8 @@ impl SnapshotBuilder {
         let _build_lock = self.build_lock.take();
         let SnapshotSource { state: live, store: snapshots, counters, .. } = &self.source;
         let snapshot = loop {
-            let (state, store) = (live.current(), Arc::clone(snapshots));
+            let state = live.current();
+            let store = Arc::clone(snapshots);
             let source = Arc::clone(&state);
             let built = tokio::task::spawn_blocking(move || {
                 // Read the metadata from the checkpoint, because the live state keeps advancing.
@@ -141,7 +142,8 @@ impl SnapshotBuilder {
         tracing::debug!(bytes = snapshot.size(), "built snapshot");
         // This snapshot makes a partly received older one obsolete, unless that is still arriving for a rebuild.
         if counters.incoming_snapshot().is_none() {
-            let (store, last) = (Arc::clone(snapshots), meta_of(snapshot.meta())?.last_log_id);
+            let store = Arc::clone(snapshots);
+            let last = meta_of(snapshot.meta())?.last_log_id;
             tokio::task::spawn_blocking(move || remove_obsolete_incoming(&store, last))
                 .await
                 .map_err(io::Error::other)?;

@@ -78,7 +78,8 @@ impl SnapshotReceiver {
         let store = Arc::clone(&self.store);
         let received = tokio::task::spawn_blocking(move || {
             let incoming = store.receive(manifest)?;
-            let (resumed, missing) = (incoming.is_resumed(), incoming.missing_bytes());
+            let resumed = incoming.is_resumed();
+            let missing = incoming.missing_bytes();
             Ok::<_, SnapshotError>((incoming, resumed, missing))
         });
         let received = received.await.map_err(|error| error.to_string())?;
@@ -93,7 +94,8 @@ impl SnapshotReceiver {
                 "not enough free disk space for the remaining {missing} bytes of the snapshot"
             ));
         }
-        let (dir, bytes) = (incoming.files_dir(), incoming.size());
+        let dir = incoming.files_dir();
+        let bytes = incoming.size();
         tracing::info!(files = files.len(), bytes, resumed, "receiving snapshot");
         if resumed {
             self.counters.snapshot_resumed();

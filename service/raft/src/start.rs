@@ -367,7 +367,8 @@ async fn watch_status(
     status: watch::Sender<Arc<Status>>,
     counters: Arc<RaftCounters>,
 ) {
-    let (mut metrics, mut server_metrics) = (raft.metrics(), raft.server_metrics());
+    let mut metrics = raft.metrics();
+    let mut server_metrics = raft.server_metrics();
     loop {
         let published = LeadershipMetrics::of(&metrics.borrow_watched());
         let is_withdrawn = *withdrawn.borrow_and_update();
@@ -389,7 +390,8 @@ async fn watch_status(
         if stopped {
             return;
         }
-        let (mut positions_moved, mut is_changing) = (false, false);
+        let mut positions_moved = false;
+        let mut is_changing = false;
         loop {
             tokio::select! {
                 changed = metrics.changed(), if !positions_moved || is_changing => {

@@ -303,7 +303,8 @@ impl StateMachine {
         let begun = Instant::now();
         let state = self.state.current();
         let reader = LiveReader::new(&state);
-        let (mut time, before) = (self.machine.meta().time, self.machine.meta().revision);
+        let mut time = self.machine.meta().time;
+        let before = self.machine.meta().revision;
         let mut batch = self.machine.batch(&reader);
         let mut commands = Vec::with_capacity(entries.size_hint().0);
         let mut responses = Vec::with_capacity(entries.size_hint().0);
@@ -353,7 +354,8 @@ impl StateMachine {
             self.last_applied = Some(entry.log_id);
             responses.extend(responder.map(|responder| (responder, response)));
         }
-        let (own_hash, bytes) = (batch.hash(), batch.bytes());
+        let own_hash = batch.hash();
+        let bytes = batch.bytes();
         let mut changes = batch.finish();
         lose_row(SeededBug::RowLost, &self.data, &mut changes);
         let hashing = Instant::now();
@@ -489,7 +491,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, files: SnapshotFiles) -> Result<(), io::Error> {
         self.log.wait_synced().await?;
-        let (store, data) = (Arc::clone(&self.snapshots), Arc::clone(&self.data));
+        let store = Arc::clone(&self.snapshots);
+        let data = Arc::clone(&self.data);
         let (installed, snapshot) = tokio::task::spawn_blocking(move || {
             let snapshot = match files {
                 SnapshotFiles::Local(snapshot) => snapshot,

@@ -109,7 +109,8 @@ fn quotas(info: &SelfInfo, requester: &Requester) -> Vec<QuotaView> {
         view(account, "write_bytes_per_second", None, Some(limits.write_bytes_per_second)),
     ];
     for (namespace, usage) in &info.namespaces {
-        let (name, limits) = (namespace.as_str(), info.policy.namespace_limits(namespace));
+        let name = namespace.as_str();
+        let limits = info.policy.namespace_limits(namespace);
         views.extend([
             view(name, "bytes", Some(usage.bytes), limits.as_ref().map(|limits| limits.bytes)),
             view(name, "keys", Some(usage.keys), limits.as_ref().map(|limits| limits.keys)),

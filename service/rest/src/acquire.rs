@@ -28,7 +28,8 @@ pub(super) async fn acquire(
     let (Acquisition::Claim(Acquire { label, .. })
     | Acquisition::WithHold(Acquire { label, .. }, _)
     | Acquisition::Set(AcquireSet { label, .. })) = &acquisition;
-    let (claim, label) = (acquisition.claim().claim, label.clone());
+    let claim = acquisition.claim().claim;
+    let label = label.clone();
     let locks = acquisition.locks();
     let acquired = match released {
         Some(released) => Box::pin(app.service.requeue(&context.caller, released, acquisition)).await,
@@ -45,7 +46,8 @@ pub(super) async fn acquire(
             }
         }
         Acquired::Queued { session, positions, .. } => {
-            let (status, live) = (StatusCode::ACCEPTED, LiveClaim { claim, session, label });
+            let status = StatusCode::ACCEPTED;
+            let live = LiveClaim { claim, session, label };
             match positions {
                 Positions::One(position, holders) => {
                     respond::json(status, &live.queued(position, &holders), revision)
@@ -81,7 +83,8 @@ impl LiveClaim {
 
     pub(super) fn held(self, token: FencingToken, remaining_ms: Option<u64>) -> ClaimView {
         let (claim, session, label) = self.fields();
-        let (fencing_token, revision) = (token.as_u64(), token.revision().as_u64());
+        let fencing_token = token.as_u64();
+        let revision = token.revision().as_u64();
         ClaimView::Held(HeldClaim { claim, session, fencing_token, revision, remaining_ms, label })
     }
 

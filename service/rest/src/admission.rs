@@ -135,7 +135,8 @@ async fn handle(
     is_excess: bool,
     next: Next,
 ) -> Result<Response, ApiError> {
-    let (admission, body_bytes) = (app.service.admission(), body_bytes(&request, priority));
+    let admission = app.service.admission();
+    let body_bytes = body_bytes(&request, priority);
     let demand = Demand::new(priority, body_bytes.unwrap_or(0)).for_locks(is_for_locks);
     let permit = Arc::new(admission.admit_demand(account.as_ref(), demand).await?);
     // The loss of a response to keepalives is harmless too.

@@ -214,7 +214,8 @@ async fn get(
     let (context, _) = Context::split(request);
     let claim = claim_ref(kind, path)?;
     let read = app.service.read(&context.caller, read::mode(&context)?, GetClaim(claim.clone())).await?;
-    let (Revised { value: (state, remaining_ms), revision }, claim) = (read, claim.claim);
+    let Revised { value: (state, remaining_ms), revision } = read;
+    let claim = claim.claim;
     let view = match state {
         ClaimState::Held { token, session, label, .. } => {
             LiveClaim { claim, session, label }.held(token, remaining_ms)
@@ -249,7 +250,8 @@ pub(crate) async fn hold(
     Path(path): ClaimPath,
     request: Request,
 ) -> Result<Response, ApiError> {
-    let ((context, body), claim) = (Context::without_query(request)?, claim_ref(ContestKind::Lock, path)?);
+    let (context, body) = Context::without_query(request)?;
+    let claim = claim_ref(ContestKind::Lock, path)?;
     let (holdfast_api::locks::HoldRequest { min_hold_ms, .. }, _) = request::json(&context, body).await?;
     let min_hold_ms =
         request::in_range("/min_hold_ms", min_hold_ms, 0, holdfast_core::limits::LOCK_DELAY_MS_MAX)?;

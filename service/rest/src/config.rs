@@ -50,7 +50,8 @@ pub(crate) async fn put(
     let PutParameters { session, message } = read::query(&context)?;
     let session = session.map(SessionId::new).transpose()?;
     let value = request::value_body(&context, body).await?;
-    let (content_type, managed_by) = (content_type(&context)?, context.managed_by()?);
+    let content_type = content_type(&context)?;
+    let managed_by = context.managed_by()?;
     let (precondition, guard, options) = conditions::of_write(&context, &namespace, &value, message)?;
     let put = PutConfig { namespace, key, value, content_type, session, managed_by, precondition, guard };
     let Revised { value: written, revision } = app.service.put_config(&context.caller, put, options).await?;
@@ -86,7 +87,8 @@ pub(crate) async fn get(
     let mode = read::mode_of(query.consistency, query.min_revision)?;
     let at = query.at_revision.map(Revision::new);
     let condition = ReadCondition::of(&context)?;
-    let (query, permit) = (GetConfig { namespace, key, at }, context.caller.permit());
+    let query = GetConfig { namespace, key, at };
+    let permit = context.caller.permit();
     let mut read = app.service.read(&context.caller, mode, query.clone()).await?;
     let bytes = read.value.value.len();
     if SMALL_BYTES_MAX < bytes

@@ -317,7 +317,8 @@ mod tests {
     #[tokio::test]
     async fn lingering_is_bounded_in_bytes_in_time_and_by_shutdown() {
         const BUFFER: u16 = u16::MAX;
-        let (running, stopped) = (CancellationToken::new(), CancellationToken::new());
+        let running = CancellationToken::new();
+        let stopped = CancellationToken::new();
         stopped.cancel();
         let (mut client, server) = tokio::io::duplex(BUFFER.into());
         let mut endless = tokio::io::repeat(0).take(LINGER_BYTES_MAX + 2 * u64::from(BUFFER));

@@ -209,7 +209,8 @@ fn denied(denial: &access::Denial) -> ApiError {
 fn quota_exceeded(exceeded: &QuotaExceeded) -> ApiError {
     let QuotaExceeded { target, quota, limit, used } = exceeded;
     let mut error = unchanged(ErrorCode::Forbidden, &exceeded.to_string());
-    let (name, resource) = (target.clone(), quota.as_str().to_owned());
+    let name = target.clone();
+    let resource = quota.as_str().to_owned();
     error.0.quota = Some(Box::new(QuotaView { name, resource, used: Some(*used), limit: Some(*limit) }));
     error
 }

@@ -68,11 +68,13 @@ pub(crate) async fn diff(
     let (context, _) = Context::with_keys(request);
     let (namespace, key) = parse_path(&context, path)?;
     let DiffQuery { from, to, consistency, min_revision } = read::query(&context)?;
-    let (from, to) = (Revision::new(from), to.map(Revision::new));
+    let from = Revision::new(from);
+    let to = to.map(Revision::new);
     let mode = read::mode_of(consistency, min_revision)?;
     let query = ConfigVersions { namespace, key: key.clone(), from, to };
     let Revised { value: [old, new], revision } = app.service.read(&context.caller, mode, query).await?;
-    let (from, to) = (DiffSide { at: from, value: old }, DiffSide { at: to.unwrap_or(revision), value: new });
+    let from = DiffSide { at: from, value: old };
+    let to = DiffSide { at: to.unwrap_or(revision), value: new };
     // A diff of large texts would block the runtime.
     let diff = context.caller.permit().scan(move || text_diff::compare(key.into(), &from, &to)).await?;
     respond::page(&context, diff, revision).await

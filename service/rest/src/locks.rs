@@ -118,7 +118,8 @@ pub(crate) async fn list_etcd(
     request: Request,
 ) -> Result<Response, ApiError> {
     let (context, _) = Context::split(request);
-    let (namespace, params) = (request::namespace(namespace)?, PageParams::of(&context)?);
+    let namespace = request::namespace(namespace)?;
+    let params = PageParams::of(&context)?;
     let page = params.request(ConfigKey::from_text)?;
     let query = ListEtcdLocks { namespace, page, queue_max: QUEUE_SHOWN_IN_LIST_MAX };
     let Revised { value, revision } = app.service.read(&context.caller, params.mode, query).await?;

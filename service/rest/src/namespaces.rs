@@ -72,7 +72,7 @@ pub(crate) async fn list(State(app): State<Arc<App>>, request: Request) -> Resul
     let page = PageParams::of(&context)?;
     let query = ListNamespaces(page.request(NamespaceName::new)?);
     let Revised { value, revision } = app.service.read(&context.caller, page.mode, query).await?;
-    let (items, next_cursor) =
-        (value.items.into_iter().map(view).collect(), read::next_cursor(value.next, revision));
+    let items = value.items.into_iter().map(view).collect();
+    let next_cursor = read::next_cursor(value.next, revision);
     respond::page(&context, NamespaceList { items, revision: revision.as_u64(), next_cursor }, revision).await
 }

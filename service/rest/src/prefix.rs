@@ -123,7 +123,8 @@ pub(crate) async fn delete(
     let (context, _) = Context::split(request);
     let namespace = request::namespace(namespace)?;
     let (prefix, unchanged_since, message) = write_query(&context)?;
-    let (guard, options) = (context.guard()?, conditions::options(&context, &namespace, b"", message)?);
+    let guard = context.guard()?;
+    let options = conditions::options(&context, &namespace, b"", message)?;
     let batch =
         WriteBatch { namespace, changes: BTreeMap::new(), prefix, prune: true, unchanged_since, guard };
     Ok(result(app.service.write_batch(&context.caller, batch, options).await?))
@@ -139,7 +140,8 @@ pub(crate) async fn rollback(
     let namespace = request::namespace(namespace)?;
     let (prefix, unchanged_since, message) = write_query(&context)?;
     let (RollbackRequest { to_revision }, sent) = request::json(&context, body).await?;
-    let (guard, options) = (context.guard()?, conditions::options(&context, &namespace, &sent, message)?);
+    let guard = context.guard()?;
+    let options = conditions::options(&context, &namespace, &sent, message)?;
     let rollback =
         RollbackPrefix { namespace, prefix, to: Revision::new(to_revision), unchanged_since, guard };
     Ok(result(app.service.rollback_prefix(&context.caller, rollback, options).await?))
@@ -178,8 +180,8 @@ pub(crate) async fn diff(
         from: from.map(item::of_item),
         to: to.map(item::of_item),
     };
-    let (changes, next_cursor) =
-        (value.items.into_iter().map(change).collect(), read::next_cursor(value.next, to));
+    let changes = value.items.into_iter().map(change).collect();
+    let next_cursor = read::next_cursor(value.next, to);
     let diff = PrefixDiff { prefix: page.prefix, from, to: to.as_u64(), changes, next_cursor };
     respond::page(&context, diff, revision).await
 }
@@ -193,7 +195,8 @@ pub(crate) async fn history(
     let (context, _) = Context::split(request);
     let namespace = request::namespace(namespace)?;
     let PrefixHistoryQuery { prefix, limit, cursor, consistency, min_revision } = read::query(&context)?;
-    let (prefix, mode) = (read::prefix(prefix)?, read::mode_of(consistency, min_revision)?);
+    let prefix = read::prefix(prefix)?;
+    let mode = read::mode_of(consistency, min_revision)?;
     let before = cursor.map(|text| read::revision_cursor(&text)).transpose()?;
     let query =
         GetPrefixHistory { namespace, prefix: prefix.clone(), before, limit: read::row_limit(limit)? };
@@ -209,6 +212,8 @@ pub(crate) async fn history(
 
 fn revision_view(changes: domain::PrefixRevision) -> PrefixRevision {
     let domain::PrefixRevision { revision, age_ms, created, updated, deleted, first_key, note } = changes;
-    let (revision, first_key, note) = (revision.as_u64(), first_key.into(), item::of_note(note));
+    let revision = revision.as_u64();
+    let first_key = first_key.into();
+    let note = item::of_note(note);
     PrefixRevision { revision, age_ms, created, updated, deleted, first_key, note }
 }

@@ -77,7 +77,8 @@ struct Relayed {
 impl Relayed {
     /// Returns a request without a body or conditions, which this node makes on the client's behalf.
     fn on_behalf(&self, method: Method, path: &str) -> Self {
-        let (path, headers) = (Some(path.to_owned()), self.headers.clone());
+        let path = Some(path.to_owned());
+        let headers = self.headers.clone();
         Self { method, path, headers, is_own: true, ..Self::default() }
     }
 
@@ -136,7 +137,8 @@ impl HttpRelay {
     /// Relays a `POST` as a `PUT` of the id that this node chose, which is safe to retry.
     pub(crate) fn put_at(&self, path: &str) {
         let mut request = self.request.lock();
-        (request.method, request.path) = (Method::PUT, Some(path.to_owned()));
+        request.method = Method::PUT;
+        request.path = Some(path.to_owned());
     }
 
     /// Returns the leader's response, which replaces the handler's.

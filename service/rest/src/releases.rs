@@ -90,7 +90,8 @@ pub(crate) async fn create(
     Path(namespace): Path<String>,
     request: Request,
 ) -> Result<Response, ApiError> {
-    let ((context, body), namespace) = (Context::without_query(request)?, request::namespace(namespace)?);
+    let (context, body) = Context::without_query(request)?;
+    let namespace = request::namespace(namespace)?;
     let (ReleaseRequest { prefixes: mut base, name, message, keep, .. }, body) =
         request::json(&context, body).await?;
     check_prefixes(&base)?;
@@ -119,7 +120,8 @@ pub(crate) async fn list(
     Path(namespace): Path<String>,
     request: Request,
 ) -> Result<Response, ApiError> {
-    let ((context, _), mut list) = (Context::split(request), ReleaseList::default());
+    let (context, _) = Context::split(request);
+    let mut list = ReleaseList::default();
     let query = ListReleases(request::namespace(namespace)?);
     let Revised { value, revision } = app.service.read(&context.caller, read::mode(&context)?, query).await?;
     list.items = value.0;
@@ -132,7 +134,8 @@ pub(crate) async fn get(
     Path(namespace): Path<String>,
     request: Request,
 ) -> Result<Response, ApiError> {
-    let ((context, _), namespace) = (Context::split(request), request::namespace(namespace)?);
+    let (context, _) = Context::split(request);
+    let namespace = request::namespace(namespace)?;
     let ReleaseQuery { prefix, name, consistency, min_revision } = ReleaseQuery::of(&context, true)?;
     let query = GetRelease { namespace, prefix, name: name.unwrap_or_default() };
     let Revised { value, revision } =
@@ -146,7 +149,8 @@ pub(crate) async fn delete(
     Path(namespace): Path<String>,
     request: Request,
 ) -> Result<Response, ApiError> {
-    let ((context, _), namespace) = (Context::split(request), request::namespace(namespace)?);
+    let (context, _) = Context::split(request);
+    let namespace = request::namespace(namespace)?;
     let ReleaseQuery { prefix, name, .. } = ReleaseQuery::of(&context, true)?;
     let action = ReleaseAction::Delete(name.filter(|name| name != "*"));
     change(&app, &context, ReleaseCommand { namespace, prefix, action }, None, b"", StatusCode::NO_CONTENT)
@@ -159,7 +163,8 @@ pub(crate) async fn status(
     Path(namespace): Path<String>,
     request: Request,
 ) -> Result<Response, ApiError> {
-    let ((context, _), namespace) = (Context::split(request), request::namespace(namespace)?);
+    let (context, _) = Context::split(request);
+    let namespace = request::namespace(namespace)?;
     let ReleaseQuery { prefix, consistency, min_revision, .. } = ReleaseQuery::of(&context, false)?;
     let Revised { value, revision } = app
         .service
@@ -182,7 +187,8 @@ pub(crate) async fn roll_out(
     Path(namespace): Path<String>,
     request: Request,
 ) -> Result<Response, ApiError> {
-    let ((context, body), namespace) = (Context::without_query(request)?, request::namespace(namespace)?);
+    let (context, body) = Context::without_query(request)?;
+    let namespace = request::namespace(namespace)?;
     let (RolloutRequest { prefix, action, release, steps, pause_ms, deadline_ms, .. }, body) =
         request::json(&context, body).await?;
     let action = match (action, release, steps.len(), pause_ms.or(deadline_ms)) {
@@ -230,7 +236,8 @@ pub(crate) async fn report(
     Path(namespace): Path<String>,
     request: Request,
 ) -> Result<Response, ApiError> {
-    let ((context, body), namespace) = (Context::without_query(request)?, request::namespace(namespace)?);
+    let (context, body) = Context::without_query(request)?;
+    let namespace = request::namespace(namespace)?;
     let (mut report, _): (ConsumerReport, _) = request::json(&context, body).await?;
     check_prefixes(&report.prefixes)?;
     in_range("/wait_ms", report.wait_ms, 0, REPORT_WAIT_MS_MAX)?;

@@ -26,10 +26,12 @@ fn view(Revised { value, revision }: Revised<RetentionRules>) -> Response {
 }
 
 fn retention_of(value: RetentionRules) -> api::Retention {
-    let (RetentionRules { versions, age_ms, bytes, etcd_compact_frees, own }, mut view) =
-        (value, api::Retention::default());
-    (view.versions, view.age_ms, view.bytes, view.etcd_compact_frees) =
-        (versions, age_ms, bytes, etcd_compact_frees);
+    let RetentionRules { versions, age_ms, bytes, etcd_compact_frees, own } = value;
+    let mut view = api::Retention::default();
+    view.versions = versions;
+    view.age_ms = age_ms;
+    view.bytes = bytes;
+    view.etcd_compact_frees = etcd_compact_frees;
     let own = [
         ("versions", own.versions),
         ("age_ms", own.age_ms),
@@ -105,7 +107,8 @@ pub(crate) async fn erase(
     request: Request,
 ) -> Result<Response, ApiError> {
     let (context, body) = Context::with_keys(request);
-    let (namespace, EraseQuery {}) = (request::namespace(namespace)?, read::query(&context)?);
+    let namespace = request::namespace(namespace)?;
+    let EraseQuery {} = read::query(&context)?;
     let (EraseRequest { key, prefix, all, from, dry_run, .. }, _) = request::json(&context, body).await?;
     let span = match (key, prefix) {
         (Some(key), None) => KeySpan::single(named("/key", context.key(key))?.as_bytes().to_vec().into()),
@@ -131,7 +134,8 @@ pub(crate) async fn erase(
         app.service.erase(&context.caller, erase).await?
     };
     let mut result = EraseResult::default();
-    (result.erased, result.existing) = (value.versions, value.existing);
+    result.erased = value.versions;
+    result.existing = value.existing;
     result.next = value.next.map(|cursor| match cursor {
         EraseCursor::Key(key) => format!("key:{key}"),
         EraseCursor::Record(row) => format!("record:{}", percent_encode(&row, NON_ALPHANUMERIC)),

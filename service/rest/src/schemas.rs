@@ -85,7 +85,8 @@ pub(crate) async fn get(
     let (context, _) = Context::split(request);
     let namespace = request::namespace(namespace)?;
     let ReadSchemaQuery { prefix, consistency, min_revision } = read::query(&context)?;
-    let (prefix, mode) = (read::prefix(prefix)?, read::mode_of(consistency, min_revision)?);
+    let prefix = read::prefix(prefix)?;
+    let mode = read::mode_of(consistency, min_revision)?;
     let Revised { value, revision } =
         app.service.read(&context.caller, mode, GetSchema { namespace, prefix }).await?;
     Ok(respond::json(StatusCode::OK, &view(value), revision))

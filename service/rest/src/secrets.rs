@@ -17,7 +17,8 @@ pub(crate) async fn list(
     Path(namespace): Path<String>,
     request: Request,
 ) -> Result<Response, ApiError> {
-    let ((context, _), mut list) = (Context::split(request), SecretPrefixes::default());
+    let (context, _) = Context::split(request);
+    let mut list = SecretPrefixes::default();
     let query = ListSecretPrefixes(request::namespace(namespace)?);
     let Revised { value, revision } = app.service.read(&context.caller, read::mode(&context)?, query).await?;
     list.prefixes = value;
@@ -30,7 +31,8 @@ pub(crate) async fn mark(
     Path(namespace): Path<String>,
     request: Request,
 ) -> Result<Response, ApiError> {
-    let ((context, body), namespace) = (Context::without_query(request)?, request::namespace(namespace)?);
+    let (context, body) = Context::without_query(request)?;
+    let namespace = request::namespace(namespace)?;
     let (SecretMark { prefix, secret, .. }, body) = request::json(&context, body).await?;
     let replay = context.replay_key(namespace.as_str(), &body)?;
     Ok(respond::no_content(

@@ -76,7 +76,9 @@ pub(crate) async fn serve_with(
         let Some(Accepted { socket, pending, slot, .. }) = accepted else { break };
         // A socket that cannot be prepared is dead; its connection notices that.
         let _ = holdfast_runtime::socket::prepare(&socket, CLIENT_STALL_TIMEOUT);
-        let (is_overflow, activity, service) = (slot.is_overflow, slot.activity().clone(), service.clone());
+        let is_overflow = slot.is_overflow;
+        let activity = slot.activity().clone();
+        let service = service.clone();
         let regular = ConnectionTimeouts { idle: IDLE_TIMEOUT, head: HEAD_TIMEOUT };
         let timeouts = if is_overflow { ConnectionTimeouts::OVERFLOW } else { regular };
         // Boxed, because each future around it would hold another copy.

@@ -193,8 +193,8 @@ pub(crate) async fn list(State(app): State<Arc<App>>, request: Request) -> Resul
     let query = ListSessions(page.request(SessionId::new)?);
     let Revised { value, revision } = app.service.read(&context.caller, page.mode, query).await?;
     respond::rendered(&context, value.items.len(), move || {
-        let (items, next_cursor) =
-            (value.items.into_iter().map(view).collect(), read::next_cursor(value.next, revision));
+        let items = value.items.into_iter().map(view).collect();
+        let next_cursor = read::next_cursor(value.next, revision);
         respond::json(
             StatusCode::OK,
             &SessionList { items, revision: revision.as_u64(), next_cursor },

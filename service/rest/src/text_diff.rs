@@ -51,7 +51,8 @@ pub(crate) fn compare(key: String, from: &DiffSide, to: &DiffSide) -> ConfigDiff
 
 /// The difference in unified form; empty between equal texts.
 fn unified(key: &str, from: &DiffSide, to: &DiffSide) -> Option<String> {
-    let (old, new) = (from.text()?, to.text()?);
+    let old = from.text()?;
+    let new = to.text()?;
     let began = Instant::now();
     let diff = similar::TextDiff::configure().deadline(began + DIFF_TIMEOUT).diff_lines(old, new);
     if DIFF_TIMEOUT <= began.elapsed() {

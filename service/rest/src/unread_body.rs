@@ -32,7 +32,8 @@ pub(super) struct UnreadBody {
 impl UnreadBody {
     pub(super) fn track(request: &mut Request) -> Self {
         let returned = (!request.body().is_end_stream()).then(|| {
-            let ((owner, returned), body) = (oneshot::channel(), std::mem::take(request.body_mut()));
+            let (owner, returned) = oneshot::channel();
+            let body = std::mem::take(request.body_mut());
             *request.body_mut() = Body::new(BorrowedBody { body, owner: Some(owner) });
             returned
         });

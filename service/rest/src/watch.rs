@@ -137,7 +137,8 @@ async fn open(
     subject: Subject,
     query: &EventsQuery,
 ) -> Result<Response, ApiError> {
-    let (form, stale) = (subject.form(), query.consistency == Some(Consistency::Stale));
+    let form = subject.form();
+    let stale = query.consistency == Some(Consistency::Stale);
     let OpenWatch { history, after, initial, stream } =
         app.service.watch(&context.caller, subject, position(context, query)?, stale).await?;
     let permit = context.caller.permit();

@@ -21,14 +21,15 @@ pub(crate) async fn import(
     Path(namespace): Path<String>,
     request: Request,
 ) -> Result<Response, ApiError> {
-    let ((context, body), namespace) = (Context::without_query(request)?, request::namespace(namespace)?);
-    let (text, permit) =
-        (request::json_text(&context, body, request::BATCH_BODY_BYTES_MAX).await?, context.caller.permit());
+    let (context, body) = Context::without_query(request)?;
+    let namespace = request::namespace(namespace)?;
+    let text = request::json_text(&context, body, request::BATCH_BODY_BYTES_MAX).await?;
+    let permit = context.caller.permit();
     // A znode takes more memory than other JSON values.
     permit.reserve_decoded(2 * request::parsed_bytes(text.len())).await?;
     let step = permit.offload(|| step(request::parse_json(text)?.0)).await??;
-    let (done, mut id) =
-        (app.service.import_znodes(&context.caller, &namespace, step).await?, ZnodeImportId::default());
+    let done = app.service.import_znodes(&context.caller, &namespace, step).await?;
+    let mut id = ZnodeImportId::default();
     id.import = done.value.as_u64();
     Ok(respond::json(StatusCode::OK, &id, done.revision))
 }

@@ -117,8 +117,8 @@ pub fn resolve(text: &str) -> Option<String> {
         _ if !is_ambiguous(text) => return None,
         _ => {}
     }
-    let (sign, body) =
-        (if text.starts_with('-') { "-" } else { "" }, text.trim_start_matches(['+', '-']).replace('_', ""));
+    let sign = if text.starts_with('-') { "-" } else { "" };
+    let body = text.trim_start_matches(['+', '-']).replace('_', "");
     let is_integer = body.bytes().all(|byte| byte.is_ascii_digit());
     let radix =
         [("0x", 16), ("0o", 8), ("0b", 2)].into_iter().chain((is_integer && body != "0").then_some(("0", 8)));

@@ -156,7 +156,8 @@ mod tests {
 
     #[tokio::test]
     async fn withdrawal_closes_a_node_temporarily_and_removal_permanently() {
-        let (withdrawn, removed) = (watch::Sender::new(false), watch::Sender::new(false));
+        let withdrawn = watch::Sender::new(false);
+        let removed = watch::Sender::new(false);
         let (_control, drain) = drain();
         assert!(drain.closing().now_or_never().is_none(), "nobody said that it is out of service");
         let drain = drain.with_withdrawal(withdrawn.subscribe()).with_removal(removed.subscribe());

@@ -88,7 +88,8 @@ pub fn write_last_line(line: &str) {
     flush();
     IS_CLOSED.store(true, Ordering::Relaxed);
     let write = |line: &str| drop(io::stderr().write_all(format!("{line}\n").as_bytes()));
-    let ((done, written), owned) = (mpsc::channel(), line.to_owned());
+    let (done, written) = mpsc::channel();
+    let owned = line.to_owned();
     let writer = std::thread::Builder::new().spawn(move || {
         write(&owned);
         done.send(())

@@ -122,7 +122,8 @@ impl<T, const N: usize> SecretFiles<T, N> {
         let (sender, current) = watch::channel(Arc::new(loaded));
         let is_outdated = Arc::<AtomicBool>::default();
         let secret = Secret { current, is_outdated: Arc::clone(&is_outdated) };
-        let (load, last_handled) = (Box::new(load), last_polled.clone());
+        let load = Box::new(load);
+        let last_handled = last_polled.clone();
         Ok((Self { sources, bytes_max, load, sender, is_outdated, last_polled, last_handled }, secret))
     }
 

@@ -41,7 +41,8 @@ mod tests {
 
     #[test]
     fn ticks_are_multiples_of_the_period_and_lie_ahead() {
-        let (origin, ms) = (Instant::now(), Duration::from_millis);
+        let origin = Instant::now();
+        let ms = Duration::from_millis;
         for (now, tick) in [(0, 100), (1, 100), (99, 100), (100, 200), (1_234, 1_300)] {
             assert_eq!(tick_after(origin, origin + ms(now), ms(100)), origin + ms(tick));
         }

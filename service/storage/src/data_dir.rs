@@ -280,7 +280,8 @@ impl DataDir {
         let mut identity = self.identity.lock();
         if let Some(found) = &identity.cluster_id {
             if is_bootstrap_node && !identity.is_bootstrap_node {
-                let (found, expected) = (found.clone(), cluster_id.to_owned());
+                let found = found.clone();
+                let expected = cluster_id.to_owned();
                 return Err(OpenError::AnotherCluster { path: self.root.clone(), found, expected });
             }
             return check_cluster(&self.root, found, cluster_id);
@@ -500,7 +501,8 @@ fn check_name(root: &Path, identity: &NodeIdentity, name: &str) -> Result<(), Op
     if identity.name == name || identity.name.is_empty() {
         return Ok(());
     }
-    let (found, expected) = (identity.name.clone(), name.to_owned());
+    let found = identity.name.clone();
+    let expected = name.to_owned();
     Err(OpenError::AnotherNode { path: root.to_owned(), node: identity.node_id, found, expected })
 }
 
@@ -529,7 +531,8 @@ fn check_cluster(root: &Path, found: &str, expected: &str) -> Result<(), OpenErr
     if found == expected {
         return Ok(());
     }
-    let (found, expected) = (found.to_owned(), expected.to_owned());
+    let found = found.to_owned();
+    let expected = expected.to_owned();
     Err(OpenError::AnotherCluster { path: root.to_owned(), found, expected })
 }
 

@@ -351,7 +351,8 @@ impl LogDb {
         let LogBounds { purged, first, last } = &mut writer.bounds;
         *last = last.and_then(|last| if last < start { Some(last) } else { index });
         if *last < *first {
-            (*first, *last) = (None, None);
+            *first = None;
+            *last = None;
         }
         let durable_at_most = index.max(*purged);
         writer.marked = writer.marked.min(durable_at_most);
@@ -387,7 +388,8 @@ impl LogDb {
         let LogBounds { purged, first, last } = &mut writer.bounds;
         *purged = Some(index);
         if *last <= Some(index) {
-            (*first, *last) = (None, None);
+            *first = None;
+            *last = None;
         } else {
             *first = Some(index + 1);
         }

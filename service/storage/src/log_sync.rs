@@ -113,8 +113,10 @@ impl SyncStats {
         let begun = Instant::now();
         self.recent.lock().begun = Some(begun);
         let result = sync();
-        let (duration, mut recent) = (begun.elapsed(), self.recent.lock());
-        (recent.begun, recent.last_two) = (None, [duration, recent.last_two[0]]);
+        let duration = begun.elapsed();
+        let mut recent = self.recent.lock();
+        recent.begun = None;
+        recent.last_two = [duration, recent.last_two[0]];
         if has_writes {
             recent.last_with_writes = Some((duration, Instant::now()));
         }
@@ -362,7 +364,8 @@ mod tests {
         let stats = fixture.sync.stats();
         fixture.request(0);
         fixture.flushing.recv().unwrap();
-        let (long, short) = (Duration::from_secs(3_600), Duration::from_millis(1));
+        let long = Duration::from_secs(3_600);
+        let short = Duration::from_millis(1);
         std::thread::sleep(short);
         assert_eq!(stats.take_fastest(long), None, "it has not lasted for so long");
         assert!(stats.take_fastest(short).is_some_and(|lasting| short <= lasting));

@@ -84,7 +84,8 @@ pub(super) struct RecordFile<'a>(pub(super) &'a [u8]);
 impl RecordFile<'_> {
     /// Checks every record.
     pub(super) fn first_invalid(self, rules: WriterGuarantees) -> Option<InvalidRecord> {
-        let (mut offset, mut record_start) = (0, None);
+        let mut offset = 0;
+        let mut record_start = None;
         while offset < self.0.len() {
             let valid_len = record_start.unwrap_or(offset);
             let Some(fragment) = self.valid_fragment(offset) else {

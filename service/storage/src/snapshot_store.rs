@@ -137,7 +137,8 @@ impl Snapshot {
         let decoded = SnapshotManifest::decode(&record);
         let SnapshotManifest { meta, files } =
             decoded.map_err(|source| SnapshotError::Manifest { path: dir.to_owned(), source })?;
-        let (dir, verified) = (RetiredDir::new(dir), AtomicBool::new(false));
+        let dir = RetiredDir::new(dir);
+        let verified = AtomicBool::new(false);
         Ok(Self { number, dir, record, meta: meta.into(), files, verified })
     }
 
@@ -178,7 +179,8 @@ impl Snapshot {
         }
         let place = self.files.binary_search_by(|file| file.name.as_str().cmp(name)).ok()?;
         let file = &self.files[place];
-        let (own, other) = (fs::metadata(self.file_path(file)).ok()?, fs::metadata(path).ok()?);
+        let own = fs::metadata(self.file_path(file)).ok()?;
+        let other = fs::metadata(path).ok()?;
         let same = (own.dev(), own.ino(), own.len()) == (other.dev(), other.ino(), file.size);
         same.then_some((file.size, file.crc))
     }
@@ -239,7 +241,8 @@ fn checksum(path: &Path) -> Result<(u64, u32), SnapshotError> {
     let read = || {
         let mut file = File::open(path)?;
         let mut buffer = vec![0; READ_BYTES];
-        let (mut size, mut crc) = (0, 0);
+        let mut size = 0;
+        let mut crc = 0;
         loop {
             let len = file.read(&mut buffer)?;
             if len == 0 {
@@ -278,7 +281,9 @@ impl SnapshotStore {
     /// When the directory cannot be listed.
     pub fn open(root: &Path) -> Result<(Self, Vec<SnapshotError>), SnapshotError> {
         let names = durable::names_in(root).map_err(|source| io_error("list", root, source))?;
-        let (mut kept, mut errors, mut last) = (Vec::new(), Vec::new(), 0);
+        let mut kept = Vec::new();
+        let mut errors = Vec::new();
+        let mut last = 0;
         for (number, name) in names.iter().filter_map(|name| Some((durable::number_of(name)?, name))) {
             last = last.max(number);
             match Snapshot::load(&root.join(name), number) {
@@ -392,7 +397,8 @@ impl SnapshotStore {
         let unused = RetiredDir::new(&dir);
         unused.retire();
         for file in snapshot.files() {
-            let (from, to) = (snapshot.file_path(file), dir.join(&file.name));
+            let from = snapshot.file_path(file);
+            let to = dir.join(&file.name);
             copy(&from, &to).map_err(|source| io_error("copy", &from, source))?;
         }
         durable::sync_dir(&dir).map_err(|source| io_error("sync", &dir, source))?;

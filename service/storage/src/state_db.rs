@@ -669,7 +669,8 @@ mod tests {
     #[test]
     fn a_replaced_state_stays_until_its_last_reader_is_gone() {
         let dir = TempDir::new().unwrap();
-        let (old, new) = (dir.path().join("old"), dir.path().join("new"));
+        let old = dir.path().join("old");
+        let new = dir.path().join("new");
         let handle = StateHandle::new(new_state(&old));
         put(&handle.current(), "key", "old");
         let reader = handle.current();

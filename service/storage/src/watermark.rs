@@ -49,7 +49,8 @@ impl Watermark {
 
     /// Durably sets the watermark of the log in `dir` to `sequence`, whatever it was.
     pub(crate) fn create(dir: &Path, sequence: u64) -> io::Result<Self> {
-        let (path, record) = (Self::path(dir), encode(sequence));
+        let path = Self::path(dir);
+        let record = encode(sequence);
         let file =
             volume::retry(&path, || OpenOptions::new().write(true).create(true).truncate(false).open(&path))?;
         volume::retry(&path, || file.write_all_at(&record, 0))?;

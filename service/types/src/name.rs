@@ -398,7 +398,8 @@ mod tests {
 
     #[test]
     fn elections_and_locks_of_one_name_differ_and_read_back() {
-        let (lock, election) = (LockName::new("a/b").unwrap(), LockName::election("a/b").unwrap());
+        let lock = LockName::new("a/b").unwrap();
+        let election = LockName::election("a/b").unwrap();
         assert!(election < lock);
         assert_eq!((lock.as_election(), election.as_election()), (None, Some("a/b")));
         for name in [lock, election] {

@@ -126,7 +126,8 @@ mod tests {
     use super::{REVISIONS_PER_SECOND, REVISIONS_SKIPPED, Revision};
 
     fn first(backup: u64, since_2025_ms: u64, at_least: u64) -> Option<u64> {
-        let (backup, at_least) = (Revision::new(backup), Revision::new(at_least));
+        let backup = Revision::new(backup);
+        let at_least = Revision::new(at_least);
         Revision::of_restore(backup, since_2025_ms, at_least).map(Revision::as_u64)
     }
 

@@ -100,7 +100,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Client<S> {
 
     /// Like [`Self::call`], for a request that must succeed.
     pub async fn run(&mut self, request: Request) -> Result<Response> {
-        let (op, response) = (request.op, self.call(request).await?);
+        let op = request.op;
+        let response = self.call(request).await?;
         match response.error() {
             Code::OK => Ok(response),
             Code(code) => Err(Error::other(format!("{op:?} failed with ZooKeeper error {code}"))),

@@ -80,7 +80,8 @@ fields! {
     EventKind:
         |value, out| (*value as i32).put(out),
         |input| {
-            let (kinds, number) = ([Self::Created, Self::Deleted, Self::DataChanged, Self::ChildrenChanged], i32::take(input)?);
+            let kinds = [Self::Created, Self::Deleted, Self::DataChanged, Self::ChildrenChanged];
+            let number = i32::take(input)?;
             kinds.into_iter().find(|kind| *kind as i32 == number).ok_or(Code::MALFORMED)
         };
 }

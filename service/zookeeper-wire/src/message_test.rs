@@ -22,8 +22,9 @@ fn text(random: &mut Random) -> String {
 
 fn messages(random: &mut Random, op: Op) -> (Request, Response) {
     let number = random.u32_below(u32::MAX).cast_signed();
-    let (path, data, names) =
-        (text(random), random.percent(70).then(|| text(random).into()), list(random, text));
+    let path = text(random);
+    let data = random.percent(70).then(|| text(random).into());
+    let names = list(random, text);
     let acl = list(random, |random| Acl {
         permissions: number,
         identity: Identity::new(&text(random), &text(random)),

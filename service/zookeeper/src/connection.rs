@@ -248,8 +248,8 @@ async fn serve_session(
         std::future::pending().await
     };
     let result = {
-        let (mut working, drain) =
-            (pin!(Worker::new(client, &output, session, queue).run()), client.service.drain());
+        let mut working = pin!(Worker::new(client, &output, session, queue).run());
+        let drain = client.service.drain();
         let interrupted = async {
             let reason = tokio::select! {
                 biased;

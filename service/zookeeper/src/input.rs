@@ -44,8 +44,8 @@ pub(crate) async fn read(
     output: &Output<'_>,
     queue: mpsc::UnboundedSender<Box<Frame>>,
 ) -> Result<Infallible> {
-    let (mut reader, window) =
-        (BufReader::with_capacity(4 << 10, reader), Arc::new(Semaphore::new(WINDOW_BYTES_MAX as usize)));
+    let mut reader = BufReader::with_capacity(4 << 10, reader);
+    let window = Arc::new(Semaphore::new(WINDOW_BYTES_MAX as usize));
     loop {
         let length = reader.read_u32().await?;
         if client.api.config.frame_bytes_max < length as usize {
@@ -58,7 +58,8 @@ pub(crate) async fn read(
         }
         let bytes = length.checked_sub(8).ok_or("a frame has no header")? as usize;
         let header = &mut Bytes::from_owner(reader.read_u64().await?.to_be_bytes());
-        let (xid, op) = (i32::take(header)?, Op::from_repr(i32::take(header)?));
+        let xid = i32::take(header)?;
+        let op = Op::from_repr(i32::take(header)?);
         if op == Some(Op::Ping) && bytes == 0 {
             output.ping();
             continue;

@@ -73,8 +73,9 @@ impl ZookeeperApi {
         }
         let acceptor = Acceptor::new(self.service.tls().cloned());
         let serving = acceptor.serve(listener, &self.connections, &stop, |socket, pending, slot| {
-            let (api, is_overflow, close) =
-                (Arc::clone(&self), slot.is_overflow, slot.activity().close().clone());
+            let api = Arc::clone(&self);
+            let is_overflow = slot.is_overflow;
+            let close = slot.activity().close().clone();
             async move {
                 let serving = Box::pin(api.serve_connection(socket, pending, is_overflow));
                 if let Some(Err(Close(reason))) = close.run_until_cancelled(serving).await {

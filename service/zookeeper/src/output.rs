@@ -167,7 +167,8 @@ impl<'a> Output<'a> {
     pub(crate) async fn respond_to_pings(&self) -> Result<()> {
         while let Ok(ping) = self.pings.acquire().await {
             ping.forget();
-            let (mut writer, mut frame) = (self.writer.lock().await, Vec::new());
+            let mut writer = self.writer.lock().await;
+            let mut frame = Vec::new();
             Response::of(Op::Ping).encode(PING_XID, writer.1, &mut frame);
             self.write(&mut writer.0, &frame, true).await?;
         }

@@ -117,7 +117,8 @@ impl<'a> Worker<'a> {
             }
             Op::CloseSession => {
                 self.output.begin_end();
-                let (session, demand) = (&self.session, Demand::new(Priority::Exempt, 0).for_locks(true));
+                let session = &self.session;
+                let demand = Demand::new(Priority::Exempt, 0).for_locks(true);
                 let revision =
                     self.client.run(demand, |caller| async move { session.end(&caller).await }).await?;
                 self.advance(revision).await?;
@@ -187,7 +188,8 @@ impl<'a> Worker<'a> {
     }
 
     pub(crate) async fn flush(&mut self) -> Result<()> {
-        let (frames, zxid) = (std::mem::take(&mut self.unsent), self.unsent_zxid.take());
+        let frames = std::mem::take(&mut self.unsent);
+        let zxid = self.unsent_zxid.take();
         if frames.is_empty() {
             Ok(())
         } else {

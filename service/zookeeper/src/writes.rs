@@ -92,7 +92,9 @@ impl Worker<'_> {
     /// Executes a write together with those that wait directly behind it.
     pub(crate) async fn write_batch(&mut self, first: Box<Frame>, ops: Vec<ZnodeOp>) -> Result<()> {
         self.flush().await?;
-        let (mut count, mut frames, mut batch) = (ops.len(), vec![first], vec![ops]);
+        let mut count = ops.len();
+        let mut frames = vec![first];
+        let mut batch = vec![ops];
         let bytes_max = self
             .client
             .account()
@@ -132,8 +134,8 @@ impl Worker<'_> {
 
     /// Executes writes and responds to them, unless several are rejected as a whole.
     async fn write(&mut self, frames: &[Box<Frame>], batch: &[Vec<ZnodeOp>]) -> Result<Result<(), Code>> {
-        let (session, demand) =
-            (&self.session, Demand::new(Priority::Normal, 0).for_locks(is_for_locks(batch)));
+        let session = &self.session;
+        let demand = Demand::new(Priority::Normal, 0).for_locks(is_for_locks(batch));
         let outcomes = match self
             .client
             .run(demand, |caller| async move { session.write(&caller, batch.to_vec()).await })

@@ -26,9 +26,11 @@ const TITLE: &str = "Holdfast against etcd: above 1, Holdfast is better (logarit
 pub(super) fn svg(rows: &[Comparison]) -> String {
     // The axis spans whole powers of two, and at least 0.5 to 2.
     let exponents = || rows.iter().map(|row| row.ratio().log2());
-    let (low, high) = (exponents().fold(-1.0, f64::min).floor(), exponents().fold(1.0, f64::max).ceil());
+    let low = exponents().fold(-1.0, f64::min).floor();
+    let high = exponents().fold(1.0, f64::max).ceil();
     let position = |exponent: f64| LEFT + (RIGHT - LEFT) * (exponent - low) / (high - low);
-    let (equal, bottom) = (position(0.0), TOP + ROW_HEIGHT * count(rows.len()));
+    let equal = position(0.0);
+    let bottom = TOP + ROW_HEIGHT * count(rows.len());
     let height = bottom + 32.0;
     let vertical = |class: &str, x: f64| format!(r#"<path class="{class}" d="M{x:.1} {TOP}V{bottom}"/>"#);
 
@@ -47,8 +49,10 @@ pub(super) fn svg(rows: &[Comparison]) -> String {
     }
     for (index, row) in rows.iter().enumerate() {
         let y = TOP + ROW_HEIGHT * count(index) + (ROW_HEIGHT - BAR_HEIGHT) / 2.0;
-        let (end, baseline) = (position(row.ratio().log2()), y + 12.5);
-        let (x, width) = (end.min(equal), (end - equal).abs());
+        let end = position(row.ratio().log2());
+        let baseline = y + 12.5;
+        let x = end.min(equal);
+        let width = (end - equal).abs();
         let class = if row.ratio() < 1.0 { "worse" } else { "better" };
         parts.extend([
             text(LEFT - 10.0, baseline, "end", &format!("{}: {}", row.load, row.figure)),

@@ -48,7 +48,8 @@ impl EtcdCluster {
         let scratch = Scratch::durable()?;
         let ports = PortReservation::take(6).and_then(PortReservation::release).context("pick free ports")?;
         let (clients, peers) = ports.split_at(3);
-        let (security, is_secure) = (Security::generate()?, control == AccessControl::Enforced);
+        let security = Security::generate()?;
+        let is_secure = control == AccessControl::Enforced;
         let url = |address: &SocketAddr| format!("{}://{address}", if is_secure { "https" } else { "http" });
         let file = |path: PathBuf| path.display().to_string();
         let tls = [

@@ -129,7 +129,8 @@ impl EtcdClient {
         // The end of a prefix is the prefix with its last byte one higher.
         let last = range_end.last_mut().context("the prefix is empty")?;
         *last += 1;
-        let (key, range_end) = (prefix.to_owned().into(), range_end.into());
+        let key = prefix.to_owned().into();
+        let range_end = range_end.into();
         let create_request = Some(WatchCreateRequest { key, range_end, ..WatchCreateRequest::default() });
         let request = WatchRequest { create_request, ..WatchRequest::default() };
         let mut watch = EtcdWatch(self.grpc.stream("/etcdserverpb.Watch/Watch", request).await?);

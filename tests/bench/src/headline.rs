@@ -61,7 +61,8 @@ pub(super) async fn run(
         BenchOptions { systems: vec![SystemKind::HoldfastEtcd, SystemKind::Etcd], ..open.clone() };
     let mut both_apis = also_alone.clone();
     both_apis.systems.push(SystemKind::HoldfastEtcd);
-    let (mut runs, mut aged) = (Vec::new(), AgedClusters::default());
+    let mut runs = Vec::new();
+    let mut aged = AgedClusters::default();
     for (scenario, options) in [
         (Scenario::Put, &both_apis),
         (Scenario::Get, &open),

@@ -85,7 +85,8 @@ impl HoldfastCluster {
     }
 
     pub(super) async fn start_enforced(binary: &Binary, network_delay: Duration) -> Result<Self> {
-        let (security, issuer) = (Security::generate()?, MockIssuer::start().await?);
+        let security = Security::generate()?;
+        let issuer = MockIssuer::start().await?;
         let options = NodeOptions { args: issuer.node_flags(), ..NodeOptions::default() }.with_etcd();
         let (cluster, relays) = if network_delay.is_zero() {
             (

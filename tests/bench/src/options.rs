@@ -188,7 +188,8 @@ impl BenchOptions {
 
     /// Returns the arguments that repeat a selection with the same durations.
     pub(super) fn arguments(&self, selection: &str) -> String {
-        let (seconds, warmup) = (self.seconds.as_secs_f64(), self.warmup_seconds.as_secs_f64());
+        let seconds = self.seconds.as_secs_f64();
+        let warmup = self.warmup_seconds.as_secs_f64();
         format!("{selection} --seconds {seconds} --warmup-seconds {warmup} --repeats {}", self.repeats)
     }
 

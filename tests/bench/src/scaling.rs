@@ -123,7 +123,8 @@ pub(super) async fn run(
         session_ttl: SESSION_TTL_SECONDS,
         ..options.clone()
     };
-    let (arguments, machine) = (options.arguments("--scaling"), machine.line());
+    let arguments = options.arguments("--scaling");
+    let machine = machine.line();
     report::output(&format!(
         "- **Command:** `make bench BENCH=\"{arguments}\"`\n- **Machine:** {machine}\n"
     ))?;
@@ -150,7 +151,8 @@ async fn measure_growth(
     }
     let mut rows = Vec::new();
     for selector in growth.rows {
-        let (small, large) = (select(&runs[0], selector), select(&runs[1], selector));
+        let small = select(&runs[0], selector);
+        let large = select(&runs[1], selector);
         let factor = small.zip(large).map(|(small, large)| large / small);
         rows.push(vec![selector.0.to_owned(), cell(small), cell(large), cell(factor)]);
     }

@@ -43,7 +43,8 @@ pub(super) fn main(options: &BenchOptions) -> ExitCode {
 
 /// Waits for a stop signal. Dropping the measurement is enough to stop the clusters and remove their data.
 async fn stopped() -> Result<&'static str> {
-    let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let mut terminate = signal(SignalKind::terminate())?;
     tokio::select! {
         _ = interrupt.recv() => Ok("SIGINT"),
         _ = terminate.recv() => Ok("SIGTERM"),
@@ -98,7 +99,8 @@ async fn run_scenarios(
     }
     let scenarios =
         if options.scenarios.is_empty() { Scenario::value_variants() } else { &options.scenarios };
-    let (mut runs, mut aged) = (Vec::new(), AgedClusters::default());
+    let mut runs = Vec::new();
+    let mut aged = AgedClusters::default();
     for scenario in scenarios {
         runs.extend(measure(*scenario, &options, binaries, &mut aged).await?);
     }
@@ -137,7 +139,8 @@ pub(super) async fn measure(
 
 /// Returns the invalid measurement that stands for an error, after which the other scenarios still run.
 fn aborted(scenario: Scenario, system: SystemKind, error: &anyhow::Error) -> Measurement {
-    let (case, first_failure) = (format!("{scenario:?}"), Some(format!("{error:#}")));
+    let case = format!("{scenario:?}");
+    let first_failure = Some(format!("{error:#}"));
     Measurement { case, system, figures: Vec::new(), succeeded: 0, failed: 1, first_failure }
 }
 

@@ -142,7 +142,8 @@ impl System {
     /// Clients with a connection each. They are placed relative to the leader, so that both systems get the same number
     /// on it, whichever node leads.
     pub(super) async fn clients(&self, number: usize, target: TargetNodes) -> Result<Vec<BenchClient>> {
-        let (leader, nodes) = (self.leader().await?, self.data_dirs().len());
+        let leader = self.leader().await?;
+        let nodes = self.data_dirs().len();
         (0..number)
             .map(|client| match target {
                 TargetNodes::Leader => self.client(leader),

@@ -97,7 +97,9 @@ impl System {
         let mut clients =
             try_join_all(servers.map(|server| Client::connect(server, ConnectRequest::new(30_000)))).await?;
         let cpu = || self.pids.iter().copied().map(cpu_seconds).sum::<Result<f64>>();
-        let (done, cpu_before, began) = (&Cell::new(0), cpu()?, Instant::now());
+        let done = &Cell::new(0);
+        let cpu_before = cpu()?;
+        let began = Instant::now();
         let running = clients.iter_mut().enumerate().map(async |(own, client)| {
             while began.elapsed().as_secs_f64() < seconds || done.get() < operations {
                 let more = load.step(client, &format!("/{own}")).await?;

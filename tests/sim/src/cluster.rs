@@ -65,7 +65,8 @@ impl Cluster {
     /// Starts the nodes, which then wait for the bootstrap, and restarts any that exits.
     pub fn start(settings: Settings) -> &'static Self {
         os::with(|kernel| {
-            (kernel.links.latency, kernel.preemption) = (settings.latency.clone(), settings.preemption)
+            kernel.links.latency = settings.latency.clone();
+            kernel.preemption = settings.preemption;
         });
         let security = settings.has(Feature::Tenants).then(|| {
             let security = Security::generate().expect("generate certificates");
@@ -78,7 +79,8 @@ impl Cluster {
             let drift = cluster.settings.drift * rand::random_range(-1.0..1.0);
             os::with(|kernel| {
                 let host = &mut kernel.hosts[host];
-                (host.drift, host.disk.sync_time) = (drift, cluster.settings.sync_time.clone());
+                host.drift = drift;
+                host.disk.sync_time = cluster.settings.sync_time.clone();
             });
             cluster.start_node(host);
             tokio::task::spawn_local(async move {
@@ -118,9 +120,13 @@ impl Cluster {
     }
 
     fn start_node(&self, host: HostId) {
-        let (config, workers, mut node) = (self.config(host), self.settings.workers, self.node(host));
-        (node.stop, node.may_exit) = (CancellationToken::new(), Arc::new((0 < node.fatal_faults).into()));
-        let (stop, may_exit) = (node.stop.clone(), Arc::clone(&node.may_exit));
+        let config = self.config(host);
+        let workers = self.settings.workers;
+        let mut node = self.node(host);
+        node.stop = CancellationToken::new();
+        node.may_exit = Arc::new((0 < node.fatal_faults).into());
+        let stop = node.stop.clone();
+        let may_exit = Arc::clone(&node.may_exit);
         node.id = os::spawn(host, move |process| {
             tracing::info!("process started");
             let runtime =
@@ -236,10 +242,11 @@ impl Cluster {
 
 /// With the usual P-384 keys, signatures would take a fifth of a run's CPU time.
 fn use_cheap_keys(security: &Security) -> anyhow::Result<()> {
-    let (mut ca, new_key) =
-        (rcgen::CertificateParams::default(), || rcgen::KeyPair::generate_for(&rcgen::PKCS_ED25519));
+    let mut ca = rcgen::CertificateParams::default();
+    let new_key = || rcgen::KeyPair::generate_for(&rcgen::PKCS_ED25519);
     ca.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
-    let (ca, key) = (rcgen::CertifiedIssuer::self_signed(ca, new_key()?)?, new_key()?);
+    let ca = rcgen::CertifiedIssuer::self_signed(ca, new_key()?)?;
+    let key = new_key()?;
     let certificate = rcgen::CertificateParams::new([Security::TLS_NAME.to_owned()])?.signed_by(&key, &ca)?;
     security.replace_file(&security.ca_file(), &ca.pem())?;
     security.replace_file(&security.cert_file(), &certificate.pem())?;

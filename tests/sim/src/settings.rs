@@ -107,7 +107,8 @@ pub struct Settings {
 
 impl Settings {
     pub fn random(seed: u64) -> Self {
-        let (voters, drift) = (pick(&[1, 3, 3, 3, 3, 3, 3, 5]), pick(&[0.0, 0.0, 0.009, 0.009, 0.009, 0.1]));
+        let voters = pick(&[1, 3, 3, 3, 3, 3, 3, 5]);
+        let drift = pick(&[0.0, 0.0, 0.009, 0.009, 0.009, 0.1]);
         let is_complete = seed.is_multiple_of(8);
         let is_chosen = |feature: &Feature| match feature {
             // Its checkers compare TTLs with the clients' clock.
@@ -140,7 +141,8 @@ impl Settings {
     }
 
     pub fn focused(seed: u64, focus: Focus) -> Self {
-        let (voters, mut all) = (pick(&[3, 5]), std::iter::repeat_with(|| Self::random(seed)));
+        let voters = pick(&[3, 5]);
+        let mut all = std::iter::repeat_with(|| Self::random(seed));
         let joins_slowly = |settings: &Self| {
             settings.snapshot_bytes <= 16 << 10 && settings.transfer_bytes_per_second < 1 << 20
         };

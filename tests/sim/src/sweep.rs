@@ -70,7 +70,8 @@ fn run_seed(seed: u64, focus: Option<Focus>, bug: Option<&str>, log: Option<&Tar
         ("HOLDFAST_CLIENT_NAME", "simulation"),
     ]);
     command.env("CARGO_MANIFEST_DIR", holdfast_tests::harness::in_checkout("tests"));
-    let (mut child, began) = (command.spawn().context("start the run")?, Instant::now());
+    let mut child = command.spawn().context("start the run")?;
+    let began = Instant::now();
     let failure = loop {
         if let Some(status) = child.try_wait()? {
             break format!("crash: the process ended without a result ({status})");
@@ -89,7 +90,8 @@ fn run_seed(seed: u64, focus: Option<Focus>, bug: Option<&str>, log: Option<&Tar
 /// Calls `work` with 0, 1, 2 and so on until it returns `None`, on one thread for each CPU. A run inherits the one CPU of its
 /// thread, which makes its switches between threads fast, and its view of the machine always the same.
 fn on_all_cpus<T: Send>(work: impl Fn(u64) -> Option<Result<T>> + Sync) -> Result<Vec<T>> {
-    let (allowed, next) = (sched_getaffinity(None)?, AtomicU64::new(0));
+    let allowed = sched_getaffinity(None)?;
+    let next = AtomicU64::new(0);
     let cpus = (0..CpuSet::MAX_CPU)
         .filter(|cpu| allowed.is_set(*cpu))
         .take(std::thread::available_parallelism()?.get());
@@ -122,13 +124,15 @@ pub fn replay(seed: u64, focus: Option<Focus>, bug: Option<&str>, log: &Targets)
 }
 
 pub fn sweep(options: &SweepOptions, focus: Option<Focus>) -> Result<bool> {
-    let (first, began) = (options.first.unwrap_or_else(|| rand::random::<u32>().into()), Instant::now());
+    let first = options.first.unwrap_or_else(|| rand::random::<u32>().into());
+    let began = Instant::now();
     println!("Simulating seeds from {first} on.");
     let run = |number: u64| {
-        let (seed, began) = (first.wrapping_add(number), Instant::now());
+        let seed = first.wrapping_add(number);
+        let began = Instant::now();
         let mut result = run_seed(seed, focus, None, None)?;
-        let (cost, is_repeated) =
-            (began.elapsed().as_secs_f64(), (number + 1).is_multiple_of(options.repeat_every));
+        let cost = began.elapsed().as_secs_f64();
+        let is_repeated = (number + 1).is_multiple_of(options.repeat_every);
         if is_repeated && run_seed(seed, focus, None, None)?.trace_hash != result.trace_hash {
             result.failure =
                 Some(format!("determinism: a second run has another trace hash; {:?}", result.failure));

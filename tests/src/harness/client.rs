@@ -326,7 +326,8 @@ mod tests {
             outcome(&read, parsed(200, "no number"), 1),
             Err(CallError::InvalidResponse { .. })
         ));
-        let (lock, claim) = (LockName::new("l"), ClaimName::new("c"));
+        let lock = LockName::new("l");
+        let claim = ClaimName::new("c");
         let acquire = Call::Acquire { lock, claim, session: SessionName::new("s"), wait_ms: 0 };
         let queued = parsed(202, r#"{"fencing_token":4}"#);
         assert!(matches!(outcome(&acquire, queued, 1), Err(CallError::InvalidResponse { .. })));

@@ -218,7 +218,8 @@ impl Cluster {
 
     /// Waits until the node responds (true) or its process has exited (false).
     async fn wait_responding(&mut self, index: usize) -> Result<bool> {
-        let (node, http) = (&mut self.nodes[index], &self.http);
+        let node = &mut self.nodes[index];
+        let http = &self.http;
         let url = node.api_url();
         let responding =
             poll("the node to respond or exit", SETTLE_TIMEOUT, async || match node.is_running() {

@@ -23,7 +23,8 @@ pub(super) fn finish(child: Child) -> Result<Output> {
 }
 
 fn finish_within(limit: Duration, child: Child) -> Result<Output> {
-    let (pid, (sender, receiver)) = (Pid::from_child(&child), mpsc::channel());
+    let pid = Pid::from_child(&child);
+    let (sender, receiver) = mpsc::channel();
     std::thread::spawn(move || sender.send(child.wait_with_output()));
     let Ok(output) = receiver.recv_timeout(limit) else {
         kill_process(pid, Signal::KILL)?;

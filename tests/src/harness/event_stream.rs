@@ -48,7 +48,9 @@ impl SentEvent {
 
     /// Parses the lines between two empty lines. Returns `None` if they contain only settings.
     pub fn of_lines(lines: &str) -> Result<Option<Self>> {
-        let (mut id, mut kind, mut data) = (None, None, None);
+        let mut id = None;
+        let mut kind = None;
+        let mut data = None;
         for line in lines.lines() {
             let (field, value) = line.split_once(": ").with_context(|| format!("a line {line:?}"))?;
             let slot = match field {
@@ -81,7 +83,8 @@ impl EventStream {
             request = request.header("Last-Event-ID", id);
         }
         let (sent, response) = send_only(request).await.with_context(|| format!("get {url}"))?;
-        let (status, headers) = (response.status(), response.headers().clone());
+        let status = response.status();
+        let headers = response.headers().clone();
         if status != StatusCode::OK {
             let body = response.bytes().await.with_context(|| format!("{url} returned {status}"))?;
             sent.validate_response(status, &headers, Some(&body));

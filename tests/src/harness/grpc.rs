@@ -66,7 +66,8 @@ impl GrpcClient {
     }
 
     async fn prepare<T>(&self, message: T) -> Result<(Grpc<Channel>, Request<T>), Status> {
-        let (mut grpc, mut request) = (self.grpc.clone(), Request::new(message));
+        let mut grpc = self.grpc.clone();
+        let mut request = Request::new(message);
         *request.metadata_mut() = self.metadata.clone();
         in_time(grpc.ready()).await?.map_err(|error| Status::unavailable(error.to_string()))?;
         Ok((grpc, request))

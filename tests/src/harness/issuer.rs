@@ -69,7 +69,9 @@ impl TokenSigner {
             let jwk = json!({ "kty": "EC", "crv": name, "x": encode(x), "y": encode(y) });
             (SignerPair::Ecdsa(pair), jwk)
         };
-        (jwk["kid"], jwk["alg"], jwk["use"]) = (id.into(), algorithm.into(), "sig".into());
+        jwk["kid"] = id.into();
+        jwk["alg"] = algorithm.into();
+        jwk["use"] = "sig".into();
         Ok(Self { pair, jwk })
     }
 
@@ -85,8 +87,8 @@ impl TokenSigner {
 
     /// Returns a JWT with any header.
     pub fn sign_with_header(&self, header: &Value, claims: &Value) -> String {
-        let (signed, random) =
-            (format!("{}.{}", encode(header.to_string()), encode(claims.to_string())), SystemRandom::new());
+        let signed = format!("{}.{}", encode(header.to_string()), encode(claims.to_string()));
+        let random = SystemRandom::new();
         let signature = match &self.pair {
             SignerPair::Ecdsa(pair) => pair.sign(&random, signed.as_bytes()).map(encode),
             SignerPair::Rsa(pair) => {
@@ -135,7 +137,8 @@ impl MockIssuer {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let url = format!("https://{}", listener.local_addr()?);
         let state = Arc::<Mutex<IssuerState>>::default();
-        let (acceptor, shared) = (TlsAcceptor::from(Arc::new(tls)), Arc::clone(&state));
+        let acceptor = TlsAcceptor::from(Arc::new(tls));
+        let shared = Arc::clone(&state);
         let server = AbortOnDropHandle::new(tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
                 tokio::spawn(serve(acceptor.clone(), stream, Arc::clone(&shared)));

@@ -99,7 +99,9 @@ impl Node {
         let data_dir = dir.join(name);
         std::fs::create_dir_all(&data_dir).with_context(|| format!("create {}", data_dir.display()))?;
         let log = dir.join(format!("{name}.log"));
-        let (name, binary, addresses) = (name.to_owned(), binary.clone(), pick_addresses()?);
+        let name = name.to_owned();
+        let binary = binary.clone();
+        let addresses = pick_addresses()?;
         Ok(Self {
             name,
             binary,
@@ -196,7 +198,8 @@ impl Node {
 
     /// Sets the access mode, and the files that it needs. Takes effect at the next start.
     pub fn secure(&mut self, security: &Security, mode: AccessMode) {
-        (self.security, self.mode) = (Some(security.clone()), mode);
+        self.security = Some(security.clone());
+        self.mode = mode;
     }
 
     /// Replaces the extra arguments, which override the flags of [`Self::secure`]. Takes effect at the next start.
@@ -213,7 +216,8 @@ impl Node {
     /// private host, where no port can be in use.
     pub fn pick_other_addresses(&mut self) -> Result<()> {
         if self.host.is_none() {
-            (self.addresses, self.optional_ports) = (pick_addresses()?, [None; 2]);
+            self.addresses = pick_addresses()?;
+            self.optional_ports = [None; 2];
         }
         Ok(())
     }

@@ -58,7 +58,8 @@ impl Drop for Hold {
 /// Copies data in both directions until both have ended, or one fails.
 async fn forward(mut near: TcpStream, to: SocketAddr, rule: watch::Sender<Option<HoldRule>>) -> Result<()> {
     let mut far = TcpStream::connect(to).await?;
-    let ((mut from_near, mut to_near), (mut from_far, mut to_far)) = (near.split(), far.split());
+    let (mut from_near, mut to_near) = near.split();
+    let (mut from_far, mut to_far) = far.split();
     let inward = async {
         let mut buffer = vec![0; 64 << 10];
         while let length @ 1.. = from_near.read(&mut buffer).await? {

@@ -36,10 +36,8 @@ impl Zookeeper {
 
     /// Starts servers with default settings, but without a limit on connections and without deleting containers.
     pub async fn start(count: usize, is_measured: bool) -> Result<Self> {
-        let (ports, scratch) = (
-            PortReservation::take(3 * count)?.release()?,
-            if is_measured { Scratch::durable()? } else { Scratch::new()? },
-        );
+        let ports = PortReservation::take(3 * count)?.release()?;
+        let scratch = if is_measured { Scratch::durable()? } else { Scratch::new()? };
         let mut this = Self { addresses: ports[..count].to_vec(), processes: Vec::new(), scratch };
         let members = ports[count..]
             .chunks(2)
@@ -47,7 +45,9 @@ impl Zookeeper {
             .map(|(own, id)| format!("server.{id}={}:{}\n", own[0], own[1].port()));
         let members: String = members.filter(|_| 1 < count).collect();
         for (address, id) in this.addresses.iter().zip(1..) {
-            let (dir, host, port) = (this.scratch.path().join(format!("{id}")), address.ip(), address.port());
+            let dir = this.scratch.path().join(format!("{id}"));
+            let host = address.ip();
+            let port = address.port();
             let settings =
                 "initLimit=10\nsyncLimit=5\ndataDir=./.\nadmin.enableServer=false\nmaxClientCnxns=0";
             std::fs::create_dir(&dir)?;
@@ -97,7 +97,8 @@ async fn wait_for_sessions(addresses: &[SocketAddr]) -> Result<()> {
 /// Sends a four-letter word, and returns the response.
 pub async fn four_letter_word(address: SocketAddr, word: &str) -> Result<String> {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-    let (mut stream, mut text) = (tokio::net::TcpStream::connect(address).await?, String::new());
+    let mut stream = tokio::net::TcpStream::connect(address).await?;
+    let mut text = String::new();
     stream.write_all(word.as_bytes()).await?;
     stream.read_to_string(&mut text).await?;
     Ok(text)

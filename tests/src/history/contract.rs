@@ -59,7 +59,8 @@ impl<'h> ContractChecker<'h> {
     fn one_holder_at_a_time(&self, violations: &mut Vec<Violation>) {
         for (lock, grants) in self.grants_by_lock() {
             for pair in grants.windows(2) {
-                let (earlier, later) = (pair[0], pair[1]);
+                let earlier = pair[0];
+                let later = pair[1];
                 let is_over = earlier.ended.as_ref().is_some_and(|end| end.revision < later.token);
                 if !is_over {
                     violations.push(violation(

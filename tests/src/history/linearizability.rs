@@ -89,7 +89,8 @@ fn minimal_violation<M: Model>(
     let mut window = stuck;
     let mut exact = true;
     // Invariant: the prefix up to `broken` has no linearization; prefixes up to below `sound` do, or are unknown.
-    let (mut sound, mut broken) = (0, completions.len().saturating_sub(1));
+    let mut sound = 0;
+    let mut broken = completions.len().saturating_sub(1);
     while sound < broken {
         let middle = sound + (broken - sound) / 2;
         let (prefix, original) = prefix(history, completions[middle].0);

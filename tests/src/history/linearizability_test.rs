@@ -110,12 +110,13 @@ fn revisions_of(ops: &[Operation]) -> BTreeSet<u64> {
 /// Generates a run of a correct register with overlapping calls, and sometimes corrupts one result.
 fn random_key_history(rng: &mut StdRng) -> Vec<Operation> {
     let key = Key::new("k");
-    let (mut item, mut revision) = (None, 0);
+    let mut item = None;
+    let mut revision = 0;
     let mut ops = Vec::new();
     for step in 1..=rng.random_range(2..=7_u64) {
         let point = step * 10;
-        let (invoked_ns, at_ns) =
-            (point - rng.random_range(0..10.min(point)), point + rng.random_range(0..25_u64));
+        let invoked_ns = point - rng.random_range(0..10.min(point));
+        let at_ns = point + rng.random_range(0..25_u64);
         let condition = match rng.random_range(0..4) {
             0 => Condition::Absent,
             1 => Condition::Revision(rng.random_range(1..=3)),
@@ -383,10 +384,11 @@ fn the_search_agrees_with_every_order_of_a_lock() {
 /// Thirty concurrent clients on one key; one in forty responses is lost.
 fn busy_history(rng: &mut StdRng, count: u64) -> History {
     let key = Key::new("k");
-    let (mut item, mut revision) = (None, 0);
+    let mut item = None;
+    let mut revision = 0;
     let operations = (1..=count).map(|step| {
-        let (invoked_ns, at_ns) =
-            (step * 10 - rng.random_range(0..10), step * 10 + rng.random_range(0..300_u64));
+        let invoked_ns = step * 10 - rng.random_range(0..10);
+        let at_ns = step * 10 + rng.random_range(0..300_u64);
         let (call, answer) = match rng.random_range(0..4) {
             0 | 1 => {
                 let answer = item.map_or(CallResult::NoItem, |(value, mod_revision)| CallResult::Item {
@@ -470,7 +472,8 @@ fn a_lock_may_move_on_only_when_the_ttl_has_passed() {
             operation(0, call, Outcome::Ok { at_ns: MS, answer: CallResult::SessionOpen })
         };
         let acquire = |claim: &str, session: &str, invoked_ns: u64, at_ns: u64, token: u64| {
-            let (claim, session) = (ClaimName::new(claim), SessionName::new(session));
+            let claim = ClaimName::new(claim);
+            let session = SessionName::new(session);
             let call = Call::Acquire { lock: lock.clone(), claim, session, wait_ms: 0 };
             operation(invoked_ns, call, Outcome::Ok { at_ns, answer: CallResult::Held { token } })
         };

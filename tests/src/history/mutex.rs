@@ -192,7 +192,8 @@ pub(super) fn steps(history: &History, lock: &LockName) -> (MutexModel, Vec<Sear
         .enumerate()
         .filter_map(|(index, op)| {
             let event = event(op, lock, &sessions_of_claims)?;
-            let (invoked_ns, completed_ns) = (op.invoked_ns, op.completed_ns());
+            let invoked_ns = op.invoked_ns;
+            let completed_ns = op.completed_ns();
             let rank = token_of(&event);
             Some(SearchStep {
                 operation: Some(index),

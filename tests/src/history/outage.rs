@@ -15,7 +15,8 @@ fn longest_of(history: &History, client: ClientId) -> Option<Duration> {
     let own = history.operations.iter().filter(|op| op.client == client);
     let mut writes: Vec<_> = own.clone().filter(|op| matches!(op.call, Call::Write { .. })).collect();
     writes.sort_by_key(|op| op.invoked_ns);
-    let (first, last) = (writes.first()?, writes.last()?);
+    let first = writes.first()?;
+    let last = writes.last()?;
     let acknowledged = writes.iter().filter_map(|op| match op.outcome {
         Outcome::Ok { at_ns, .. } => Some(at_ns),
         Outcome::Refused { .. } | Outcome::Unknown => None,
@@ -41,7 +42,8 @@ mod tests {
     use std::time::Duration;
 
     fn write(client: u32, invoked_ns: u64, outcome: Outcome) -> Operation {
-        let (key, value) = (Key::new("k"), ValueId(invoked_ns));
+        let key = Key::new("k");
+        let value = ValueId(invoked_ns);
         let call = Call::Write { key, value, condition: Condition::Always, guard: None };
         Operation { client: ClientId(client), invoked_ns, call, outcome }
     }

@@ -34,7 +34,8 @@ pub(crate) fn tool(program: impl AsRef<OsStr>) -> Command {
 /// Runs a command that must succeed, and returns its standard output.
 pub(crate) async fn run(command: &mut Command) -> Result<String> {
     let output = command.output().await.with_context(|| format!("run {command:?}"))?;
-    let (printed, errors) = (String::from_utf8(output.stdout)?, String::from_utf8_lossy(&output.stderr));
+    let printed = String::from_utf8(output.stdout)?;
+    let errors = String::from_utf8_lossy(&output.stderr);
     ensure!(output.status.success(), "{command:?}: {}\n{printed}{errors}", output.status);
     Ok(printed)
 }

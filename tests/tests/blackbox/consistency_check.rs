@@ -86,7 +86,8 @@ async fn check_out_of_service(cluster: &Cluster, node: usize) -> Result<()> {
     let problem = send(cluster, node, &read).await?.rejected(503, "shutting-down");
     ensure!(problem["detail"].as_str().is_some_and(|why| why.contains("its state differs")), "{problem}");
     let ready = cluster.http().get(format!("{}/readyz", cluster.nodes()[node].ops_url())).send().await?;
-    let (status, reasons) = (ready.status().as_u16(), ready.text().await?);
+    let status = ready.status().as_u16();
+    let reasons = ready.text().await?;
     ensure!(status == 503 && reasons.contains("differs from that of a quorum"), "{status}: {reasons}");
     ensure!(0.5 < cluster.metric(node, "holdfast_state_differs").await?, "holdfast_state_differs is not set");
     let view = send(cluster, node, &raw_request("GET", "/v1/cluster")).await?.expect(200).value();
@@ -111,7 +112,8 @@ struct SteadyWriter {
 
 impl SteadyWriter {
     fn start(endpoints: &[String]) -> Result<Self> {
-        let (client, stop) = (Client::new(endpoints)?, CancellationToken::new());
+        let client = Client::new(endpoints)?;
+        let stop = CancellationToken::new();
         Ok(Self { writing: tokio::spawn(write(client, stop.clone())), stop })
     }
 
@@ -181,7 +183,8 @@ async fn a_row_that_is_not_on_the_disk_is_found_without_a_write() -> Result<()> 
 
 async fn lose_on_the_disk(cluster: &mut Cluster) -> Result<()> {
     let leader = cluster.wait_leader().await?;
-    let (wrong, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    let wrong = (leader + 1) % 3;
+    let other = (leader + 2) % 3;
     let lost = config(&lost_by(cluster, wrong));
     let written = send(cluster, leader, &raw_request("PUT", lost).body("x")).await?.expect(201).revision();
     // Two of three nodes committed that. Wait until the third has applied it, so that its log has it after the restart.
@@ -242,7 +245,8 @@ async fn lose_on_two_nodes(cluster: &Cluster) -> Result<()> {
             .await?
             .expect(201);
         let ready = cluster.http().get(format!("{}/readyz", cluster.nodes()[node].ops_url())).send().await?;
-        let (status, reasons) = (ready.status(), ready.text().await?);
+        let status = ready.status();
+        let reasons = ready.text().await?;
         ensure!(status.is_success(), "node {node}: {reasons}");
     }
     Ok(())

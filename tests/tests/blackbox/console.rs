@@ -20,10 +20,8 @@ fn describe(cluster: &Cluster) -> Value {
 #[tokio::test]
 async fn the_console_works_in_chromium() -> Result<()> {
     let _share = cpu::half().await;
-    let (enforced, open) = (
-        Cluster::start_secure(3, AccessMode::Enforced).await?,
-        Cluster::start_secure(1, AccessMode::Open).await?,
-    );
+    let enforced = Cluster::start_secure(3, AccessMode::Enforced).await?;
+    let open = Cluster::start_secure(1, AccessMode::Open).await?;
     let rule = |verb, resource| Rule { verb, resource, name: "team/*".to_owned() };
     let rules = vec![rule(Verb::Write, Resource::Keys), rule(Verb::Acquire, Resource::Locks)];
     enforced.put_record(&Role { name: "team".to_owned(), rules, managed_by: None }).await?;
@@ -89,7 +87,8 @@ async fn run_scenarios(file: &str, count: usize, setup: &Value) -> Result<()> {
 #[tokio::test]
 async fn only_browsers_are_led_to_the_console_and_a_flag_turns_it_off() -> Result<()> {
     let mut cluster = Cluster::start(1).await?;
-    let (http, url) = (cluster.http().clone(), cluster.nodes()[0].api_url());
+    let http = cluster.http().clone();
+    let url = cluster.nodes()[0].api_url();
     let html = |path: &str| http.get(format!("{url}{path}")).header("Accept", "text/html, */*");
     let browser = |path: &str| html(path).header("Upgrade-Insecure-Requests", "1").send();
     for path in ["/", "/console"] {

@@ -16,7 +16,8 @@ async fn consume(script: &str, args: &[&str]) -> Result<String> {
 
 #[tokio::test]
 async fn a_generated_client_works_and_prometheus_parses_the_metrics() -> Result<()> {
-    let (cluster, scratch) = (Cluster::start(2).await?, Scratch::new()?);
+    let cluster = Cluster::start(2).await?;
+    let scratch = Scratch::new()?;
     let directory = scratch.path().to_str().context("a path in UTF-8")?;
     consume("generated_client.py", &[&cluster.nodes()[0].api_url(), directory]).await?;
     for node in cluster.nodes() {

@@ -60,7 +60,8 @@ async fn start(nodes: usize) -> Result<Cluster> {
 /// Starts one node in mode `enforced`.
 async fn start_enforced(args: &[&str]) -> Result<Cluster> {
     let options = NodeOptions { args: args.iter().map(|arg| (*arg).to_owned()).collect(), env: Vec::new() };
-    let (binary, security) = (Binary::locate()?, Security::generate()?);
+    let binary = Binary::locate()?;
+    let security = Security::generate()?;
     let cluster =
         Cluster::start_secured(&binary, 1, AccessMode::Enforced, &security, &options.with_etcd()).await?;
     cluster.wait_etcd().await?;

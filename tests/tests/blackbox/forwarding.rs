@@ -116,7 +116,8 @@ async fn a_follower_and_an_observer_use_the_peer_port_and_read_their_own_state()
 
 async fn check_no_http_connection(cluster: &Cluster, leader: usize, node: usize) -> Result<()> {
     let connections = async || cluster.metric(leader, "holdfast_http_connections").await;
-    let (api, before) = (&NodeApi::of(cluster, node), connections().await?);
+    let api = &NodeApi::of(cluster, node);
+    let before = connections().await?;
     try_join_all((0..16).map(|client| async move {
         let key = format!("client-{node}-{client}");
         api.write(&key, "x").await?;
@@ -132,7 +133,8 @@ async fn check_no_http_connection(cluster: &Cluster, leader: usize, node: usize)
 async fn check_local_reads(cluster: &Cluster, leader: usize, node: usize) -> Result<()> {
     const VALUE_BYTES: u32 = 256 << 10;
 
-    let (writer, reader) = (NodeApi::of(cluster, leader), NodeApi::of(cluster, node));
+    let writer = NodeApi::of(cluster, leader);
+    let reader = NodeApi::of(cluster, node);
     for round in 0..30 {
         let value = format!("{node}-{round}");
         writer.write("counter", &value).await?;
@@ -140,7 +142,8 @@ async fn check_local_reads(cluster: &Cluster, leader: usize, node: usize) -> Res
         ensure!(read == value, "read {read} after {value} was acknowledged");
     }
 
-    let (key, value) = (format!("large-{node}"), "x".repeat(VALUE_BYTES.try_into()?));
+    let key = format!("large-{node}");
+    let value = "x".repeat(VALUE_BYTES.try_into()?);
     writer.write(&key, &value).await?;
     wait_for_value(&reader, &format!("{key}?consistency=stale"), &value).await?;
     let before = peer_bytes_received(cluster, node).await?;
@@ -158,7 +161,8 @@ async fn check_large_result(cluster: &Cluster, leader: usize, node: usize) -> Re
     const SESSIONS: usize = 540;
 
     let labels: BTreeMap<_, _> = (0..32).map(|label| (format!("{label:0256}"), "v".repeat(256))).collect();
-    let (writer, body) = (NodeApi::of(cluster, leader), json!({ "ttl_ms": LONG_MS, "labels": labels }));
+    let writer = NodeApi::of(cluster, leader);
+    let body = json!({ "ttl_ms": LONG_MS, "labels": labels });
     let ids: Vec<_> = (0..SESSIONS).map(|session| format!("large-{session:03}")).collect();
     for ids in ids.chunks(60) {
         try_join_all(ids.iter().map(|id| writer.create_session(id, &body))).await?;
@@ -198,11 +202,13 @@ async fn a_member_that_receives_no_log_reads_the_newest_value_and_gets_a_grant()
     let result = async {
         let args = ["--advertise-host", RELAY_HOST].map(str::to_owned).to_vec();
         let node = cluster.start_another(&NodeOptions { args, env: vec![] }).await?;
-        let (peer, endpoints) = (cluster.nodes()[node].addresses().peer, cluster.endpoints());
+        let peer = cluster.nodes()[node].addresses().peer;
+        let endpoints = cluster.endpoints();
         let relay = Relay::start(SocketAddr::new(RELAY_HOST.parse()?, peer.port()), peer).await?;
         Shell::at(&endpoints[..1])?.text(&["cluster", "add", "--observer", &endpoints[node]])?;
         cluster.wait_node_serving(node).await?;
-        let (leader, member) = (NodeApi::of(&cluster, 0), NodeApi::of(&cluster, node));
+        let leader = NodeApi::of(&cluster, 0);
+        let member = NodeApi::of(&cluster, node);
         leader.write("key", "old").await?;
         wait_for_value(&member, "key?consistency=stale", "old").await?;
 
@@ -261,7 +267,8 @@ async fn keepalive_after_early_grant(cluster: &mut Cluster) -> Result<()> {
     cluster.node_mut(slow).set_env("HOLDFAST_SEEDED_BUG", "slow-disk");
     cluster.node_mut(slow).restart()?;
     cluster.wait_serving().await?;
-    let (leader, follower) = (NodeApi::of(cluster, slow), NodeApi::of(cluster, fast));
+    let leader = NodeApi::of(cluster, slow);
+    let follower = NodeApi::of(cluster, fast);
     let target = json!({ "to": cluster.status(slow).await?.this.id });
     let transferred = poll("the slow node to lead", TIMEOUT, async || {
         let transfer = follower.http.post(format!("{}/v1/cluster/transfer-leader", follower.url));
@@ -279,7 +286,8 @@ async fn keepalive_after_early_grant(cluster: &mut Cluster) -> Result<()> {
         wait_for_waiting_requests(cluster, slow, 1.0).await?;
         // The two followers commit the release without the leader, which responds only after its own sync.
         let release = tokio::spawn({
-            let (leader, lock) = (leader.clone(), lock.clone());
+            let leader = leader.clone();
+            let lock = lock.clone();
             async move { leader.release(&lock).await }
         });
         let grant = wait.await??;
@@ -310,7 +318,8 @@ async fn locks_and_plain_writes_do_not_wait_for_writes_that_the_leader_holds_bac
     let (rejected, mut rejections) = tokio::sync::mpsc::unbounded_channel();
     let mut writers = tokio::task::JoinSet::new();
     for number in 0..3 {
-        let (api, rejected) = (follower.clone(), rejected.clone());
+        let api = follower.clone();
+        let rejected = rejected.clone();
         writers.spawn(async move {
             for _ in 0..ROUNDS {
                 let put = api.http.put(format!("{}{CONFIG}/annotated?message=why", api.url)).body("1");

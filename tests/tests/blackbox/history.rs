@@ -74,7 +74,8 @@ async fn run(cluster: &mut Cluster, seed: u64) -> Result<(History, Nemesis)> {
     let workload = Workload::new(options, cluster.endpoints());
     let schedule = schedule(seed, cluster.nodes().len());
     let mut nemesis = Nemesis::default();
-    let (clients, faults) = (CancellationToken::new(), CancellationToken::new());
+    let clients = CancellationToken::new();
+    let faults = CancellationToken::new();
     let leader = cluster.wait_leader().await?;
     let first_term = cluster.status(leader).await?.term.context("a leader has a term")?;
     let injecting = async {
@@ -104,7 +105,8 @@ async fn run(cluster: &mut Cluster, seed: u64) -> Result<(History, Nemesis)> {
 
 fn check_history(recording: &Recording, nemesis: &Nemesis) -> Result<()> {
     let history = &recording.history;
-    let (kills, pauses) = (nemesis.leader_kills(), nemesis.leader_pauses());
+    let kills = nemesis.leader_kills();
+    let pauses = nemesis.leader_pauses();
     let counts = CountsByKind::of(history);
     // Not through `println!`, which the test runner captures.
     writeln!(

@@ -130,7 +130,8 @@ impl LevelCluster {
     /// Sends the command of level 6 to the leader `n0`, which must reject it. Returns the detail.
     async fn rejected_command(&self) -> String {
         // The OpenAPI document does not describe a command that only the test program has.
-        let (leader, put) = (self.cluster.nodes()[0].addresses().api, raw_request("PUT", NEXT_LEVEL_KEY));
+        let leader = self.cluster.nodes()[0].addresses().api;
+        let put = raw_request("PUT", NEXT_LEVEL_KEY);
         let problem = unchecked(leader, &put.body("x")).await.rejected(409, "not-caught-up");
         self.send(0, raw_request("GET", NEXT_LEVEL_KEY)).await.rejected(404, "key-not-found");
         problem["detail"].as_str().expect("a detail").to_owned()
@@ -268,8 +269,10 @@ async fn a_raised_level_keeps_old_builds_from_joining_snapshots_and_backups() ->
     ensure!(message.starts_with("cannot start") && message.contains("load the state"), "{message}");
 
     let scratch = Scratch::durable()?;
-    let (backup, restored) = (scratch.path().join("backup"), scratch.path().join("restored"));
-    let (backup, restored) = (backup.to_str().context("a path")?, restored.to_str().context("a path")?);
+    let backup = scratch.path().join("backup");
+    let restored = scratch.path().join("restored");
+    let backup = backup.to_str().context("a path")?;
+    let restored = restored.to_str().context("a path")?;
     let new_build = |args: &[&str]| {
         let mut command = std::process::Command::new(nodes.new.path());
         command.args(args).env("HOLDFAST_SEEDED_BUG", "next-level").env("HOLDFAST_ENDPOINT", nodes.url(0));

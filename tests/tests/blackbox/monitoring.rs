@@ -13,7 +13,8 @@ const NAMESPACE: &str = "/v1/namespaces/default";
 
 /// Returns a command for a program that `.ci/tools/get-prometheus` provides.
 fn prometheus_tool(name: &str) -> Result<Command> {
-    let (path, home) = (std::env::var("PATH")?, std::env::var("HOME")?);
+    let path = std::env::var("PATH")?;
+    let home = std::env::var("HOME")?;
     let mut command = Command::new(name);
     command.env("PATH", format!("{path}:{home}/.cache/holdfast/prometheus")).kill_on_drop(true);
     Ok(command)
@@ -27,7 +28,8 @@ async fn send(cluster: &Cluster, request: &str, body: Value, status: u16) -> Res
     let builder =
         cluster.http().request(method.parse()?, format!("{}{base}{path}", cluster.nodes()[1].api_url()));
     let response = if body.is_null() { builder } else { builder.json(&body) }.send().await?;
-    let (found, text) = (response.status(), response.text().await?);
+    let found = response.status();
+    let text = response.text().await?;
     ensure!(found == status, "{request}: {found} {text}");
     Ok(serde_json::from_str(&text).unwrap_or_default())
 }

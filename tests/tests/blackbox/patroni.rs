@@ -29,7 +29,8 @@ struct Member {
 impl Member {
     fn start(name: &str, store: &Store, programs: &str, dir: &Path) -> Result<Self> {
         let ports = PortReservation::take(2)?.release()?;
-        let (api, postgres) = (ports[0], ports[1]);
+        let api = ports[0];
+        let postgres = ports[1];
         let config = json!({
             "scope": "db",
             "name": name,
@@ -45,7 +46,8 @@ impl Member {
                 "parameters": {"unix_socket_directories": "", "dynamic_shared_memory_type": "mmap"},
             },
         });
-        let (file, log) = (dir.join(format!("{name}.yaml")), dir.join(format!("{name}.log")));
+        let file = dir.join(format!("{name}.yaml"));
+        let log = dir.join(format!("{name}.log"));
         std::fs::write(&file, config.to_string())?;
         // PostgreSQL does not run as root.
         let mut command = Command::new("unshare");
@@ -106,18 +108,16 @@ struct Store {
 async fn etcd_is_replaced() -> Result<()> {
     let cluster = Cluster::start_with(3, &NodeOptions::default().with_etcd()).await?;
     cluster.wait_etcd().await?;
-    let (hosts, shell) =
-        (cluster.nodes().iter().map(Node::etcd_address).collect(), Shell::at(&cluster.endpoints())?);
+    let hosts = cluster.nodes().iter().map(Node::etcd_address).collect();
+    let shell = Shell::at(&cluster.endpoints())?;
     check(cluster, &Store { name: "etcd3", hosts, shell }).await
 }
 
 #[tokio::test]
 async fn zookeeper_is_replaced() -> Result<()> {
     let cluster = Cluster::start_with(3, &NodeOptions::default().with_zookeeper()).await?;
-    let (hosts, shell) = (
-        cluster.wait_zookeeper().await?,
-        Shell::at(&cluster.endpoints())?.with_env("HOLDFAST_NAMESPACE", "zookeeper"),
-    );
+    let hosts = cluster.wait_zookeeper().await?;
+    let shell = Shell::at(&cluster.endpoints())?.with_env("HOLDFAST_NAMESPACE", "zookeeper");
     let parents =
         ["/service", "/service/other", "/service/other/config"].map(|path| Request::create(path, "", 0));
     Client::connect(hosts[0], ConnectRequest::new(10_000)).await?.run(Request::multi(parents)).await?;
@@ -127,8 +127,8 @@ async fn zookeeper_is_replaced() -> Result<()> {
 async fn check(mut cluster: Cluster, store: &Store) -> Result<()> {
     let programs = installed(".ci/tools/get-patroni", &[]).await?.display().to_string();
     store.shell.text(&["config", "put", "--any-key", "/service/other/config", r#"{"ttl": 77}"#])?;
-    let (mut patronictl, url) =
-        (tokio::process::Command::new("patronictl"), format!("{}://{}", store.name, store.hosts[1]));
+    let mut patronictl = tokio::process::Command::new("patronictl");
+    let url = format!("{}://{}", store.name, store.hosts[1]);
     let shown = patronictl
         .env_clear()
         .env("PATH", &programs)

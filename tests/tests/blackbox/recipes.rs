@@ -56,7 +56,9 @@ fn sqlite(statements: &[(&str, Option<u64>)]) -> Result<(Vec<Value>, Value)> {
 
 #[test]
 fn a_row_accepts_the_newest_token_and_rejects_older_ones() -> Result<()> {
-    let (setup, write, upsert) = (block("sql row-setup")?, block("sql row-write")?, block("sql row-upsert")?);
+    let setup = block("sql row-setup")?;
+    let write = block("sql row-write")?;
+    let upsert = block("sql row-upsert")?;
     let (results, rows) = sqlite(&[
         (&setup, None),
         (&write, Some(40)),
@@ -79,12 +81,14 @@ fn a_row_accepts_the_newest_token_and_rejects_older_ones() -> Result<()> {
 
 #[test]
 fn a_high_water_mark_aborts_the_transaction_of_an_older_token() -> Result<()> {
-    let (setup, raise) = (block("sql mark-setup-sqlite")?, block("sql mark-raise")?);
+    let setup = block("sql mark-setup-sqlite")?;
+    let raise = block("sql mark-raise")?;
     // A driver's `execute` takes one statement at a time.
     let (table, trigger) = setup.split_once(";\n").context("a table and a trigger")?;
     let report = block("sql row-setup")?;
     let work = |total: u64| format!("INSERT INTO report (id, total, fence) VALUES ({total}, {total}, 0)");
-    let (first, second) = (work(1), work(2));
+    let first = work(1);
+    let second = work(2);
     let (results, rows) = sqlite(&[
         (&report, None),
         (table, None),

@@ -142,7 +142,8 @@ async fn reopen(release: &str) -> Result<()> {
     }
 
     // The queue continues where it was, with a larger token than any before the kill.
-    let (shell, revision) = (Shell::at(&cluster.endpoints())?, last_revision(&exchanges)?);
+    let shell = Shell::at(&cluster.endpoints())?;
+    let revision = last_revision(&exchanges)?;
     for part in ["snapshot", "log"] {
         shell.text(&["session", "end", &format!("{part}-one")])?;
         let holder = &shell.json(&["lock", "get", &format!("{part}-exclusive")])?["holders"][0];
@@ -189,9 +190,11 @@ async fn a_backup_is_restored_with_its_keys_and_their_history() -> Result<()> {
 }
 
 async fn restore(release: &str) -> Result<()> {
-    let (scratch, backup) = (Scratch::durable()?, fixture(release, "cluster.backup")?);
+    let scratch = Scratch::durable()?;
+    let backup = fixture(release, "cluster.backup")?;
     let node = Node::new(&Binary::locate()?, scratch.path(), "restored", NodeOptions::default())?;
-    let (backup, data_dir) = (backup.to_string_lossy(), node.data_dir().to_string_lossy().into_owned());
+    let backup = backup.to_string_lossy();
+    let data_dir = node.data_dir().to_string_lossy().into_owned();
     Shell::without_endpoint()?.text(&["backup", "verify", &backup])?;
     Shell::without_endpoint()?.text(&["restore", &backup, "--data-dir", &data_dir])?;
     let cluster = Cluster::resume(vec![node], scratch).await?;
@@ -226,7 +229,8 @@ async fn an_export_is_imported_with_all_its_values() -> Result<()> {
 
 async fn import(release: &str) -> Result<()> {
     let cluster = Cluster::start(1).await?;
-    let (shell, export) = (Shell::at(&cluster.endpoints())?, fixture(release, "export.ndjson")?);
+    let shell = Shell::at(&cluster.endpoints())?;
+    let export = fixture(release, "export.ndjson")?;
     shell.text(&["config", "import", &export.to_string_lossy()])?;
     let values = |export: &str| -> Result<Vec<[Value; 4]>> {
         let lines: Vec<Value> = export.lines().map(serde_json::from_str).collect::<Result<_, _>>()?;

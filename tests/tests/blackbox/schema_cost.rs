@@ -77,7 +77,8 @@ async fn a_validation_that_would_take_minutes_is_stopped() -> Result<()> {
     let url = cluster.nodes()[0].api_url() + &path::config_key("default", "a/slow");
     let response = cluster.http().put(url).body(text).timeout(TIMEOUT).send().await?;
     // On a busy machine, the request times out before the worker has had its CPU time.
-    let (status, problem) = (response.status().as_u16(), response.text().await?);
+    let status = response.status().as_u16();
+    let problem = response.text().await?;
     ensure!(status == 429 || status == 400 && problem.contains("5 s of CPU time"), "{problem}");
     ensure!(put(&cluster, "config/a/next", &json!(1)).await?.0 == 201, "the namespace is blocked");
     Ok(())
@@ -101,8 +102,8 @@ async fn schemas_that_were_accepted_one_by_one_work_together_and_stay_compiled()
         );
         puts.insert(0, json!({ "key": format!("{prefix}/name"), "value": "Zoë" }));
     }
-    let (workers, url) =
-        (children(node)?, cluster.nodes()[0].api_url() + &path::namespace("default") + "/batch");
+    let workers = children(node)?;
+    let url = cluster.nodes()[0].api_url() + &path::namespace("default") + "/batch";
     let batch = |puts: &[Value]| cluster.http().post(&url).json(&json!({ "put": puts })).send();
     for round in 0..3 {
         ensure!(batch(&puts).await?.status() == 200);

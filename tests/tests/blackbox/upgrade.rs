@@ -52,7 +52,8 @@ const SNAPSHOTS_INSTALLED: &str = "holdfast_raft_snapshots_installed";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_under_load_rolls_between_the_release_and_this_build() -> Result<()> {
-    let (versions, seed) = (versions()?, soak::seed(SEED_DEFAULT)?);
+    let versions = versions()?;
+    let seed = soak::seed(SEED_DEFAULT)?;
     let scratch = Scratch::durable()?;
     let secret = |name: &str, text: &str| {
         let path = scratch.path().join(name);
@@ -114,7 +115,8 @@ struct Rollout {
 
 impl Rollout {
     async fn run(&mut self, versions: &[Binary], workload: &Workload) -> Result<()> {
-        let (endpoints, stop) = (self.cluster.endpoints(), CancellationToken::new());
+        let endpoints = self.cluster.endpoints();
+        let stop = CancellationToken::new();
         let end = NodeApi::new(&endpoints[0], "default")?;
         let mut locks = Vec::new();
         for index in 0..3 {
@@ -146,7 +148,8 @@ impl Rollout {
             report.explain(&recording.history.operations)
         );
         watchers::verify(&watched, &recording.history)?;
-        let (counts, states) = (OperationCounts::of(&recording.history), self.mixed_states);
+        let counts = OperationCounts::of(&recording.history);
+        let states = self.mixed_states;
         // Not through `println!`, which the test runner captures.
         writeln!(std::io::stdout(), "upgrade: {states} mixed states, {counts:?}")?;
         ensure!(20 * states <= counts.writes && 2 * states <= counts.grants, "too little load: {counts:?}");
@@ -202,7 +205,8 @@ impl Rollout {
 
     /// Returns a follower, of another version than the leader's if there is one.
     fn follower_of(&self, leader: usize) -> usize {
-        let (nodes, next) = (self.cluster.nodes(), (leader + 1) % 3);
+        let nodes = self.cluster.nodes();
+        let next = (leader + 1) % 3;
         if nodes[next].binary() == nodes[leader].binary() { (leader + 2) % 3 } else { next }
     }
 
@@ -257,7 +261,8 @@ impl Rollout {
                 self.cluster.nodes()[follower].binary() == other,
                 "n{follower} runs the leader's version"
             );
-            let (api, dir) = (self.api(follower, "default")?, self.scratch.path());
+            let api = self.api(follower, "default")?;
+            let dir = self.scratch.path();
             let versions = [other, self.cluster.nodes()[leader].binary()];
             requests::back_up(&api, &dir.join(format!("{state}.backup")), versions).await?;
             let joiner = Node::new(other, dir, &format!("joiner-{state}"), self.options.clone())?;

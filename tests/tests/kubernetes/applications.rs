@@ -133,7 +133,8 @@ impl Application {
     /// Writes and reads a key and acquires a lock, again and again, until `change` ends. Every call must succeed.
     /// Returns the number of calls.
     pub(crate) async fn calls_during(&self, change: impl Future<Output = Result<()>>) -> Result<u64> {
-        let (mut rounds, key) = (0_u64, format!("calls/{}", self.name));
+        let mut rounds = 0_u64;
+        let key = format!("calls/{}", self.name);
         let calls = async {
             loop {
                 let value = rounds.to_string();

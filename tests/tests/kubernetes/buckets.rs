@@ -21,7 +21,8 @@ const SECRET: &str = "the-secret-of-the-tests";
 const LOCK: &str = "nightly";
 
 pub(crate) async fn run_steps(suite: &Suite) -> Result<()> {
-    let (kube, shell) = (&suite.kube, UserShell::open(&suite.kube).await?);
+    let kube = &suite.kube;
+    let shell = UserShell::open(&suite.kube).await?;
     let installed = async {
         start_store(kube).await?;
         kube.delete(CRD).await?;
@@ -142,7 +143,8 @@ async fn schedule(kube: &Kube, shell: &UserShell) -> Result<()> {
         Ok(())
     })
     .await?;
-    let (kept, stored) = (suspend(kube).await?, list(kube).await?);
+    let kept = suspend(kube).await?;
+    let stored = list(kube).await?;
     ensure!(
         stored == kept && written.first() < stored.first(),
         "of {written:?}, the bucket has {stored:?}, not {kept:?}"
@@ -199,7 +201,8 @@ async fn restore(cluster: &KubeCluster, shell: &UserShell, release: &HelmRelease
     });
     let last = last.await?;
     // A token that is issued after the backup must not be reissued either.
-    let (keys_before, token_before) = (keys(cluster).await?, cluster.token(LOCK).await?);
+    let keys_before = keys(cluster).await?;
+    let token_before = cluster.token(LOCK).await?;
     kube.delete(SCHEDULE).await?;
     cluster.delete().await?;
     kube.kubectl(&["delete", "persistentvolumeclaims", "--all"]).await?;
@@ -215,7 +218,8 @@ async fn restore(cluster: &KubeCluster, shell: &UserShell, release: &HelmRelease
     .await?;
     let restored = KubeCluster::named(kube, "recovered");
     restored.settled().await?;
-    let (keys_after, token_after) = (keys(&restored).await?, restored.token(LOCK).await?);
+    let keys_after = keys(&restored).await?;
+    let token_after = restored.token(LOCK).await?;
     ensure!(
         keys_after == keys_before && keys_after.as_array().map(Vec::len) == Some(2),
         "{keys_before} became {keys_after}"

@@ -81,7 +81,8 @@ async fn shrink_and_kill_operator(
     let operators = release.operators("Running").await?;
     let operator = pods::name(operators.first().context("no operator runs")?);
     let operator = nodes.pod_processes(release.kube.namespace(), operator).await?;
-    let (mut steps, began) = (StepWatch::follow(&cluster.kube)?, Timestamp::now());
+    let mut steps = StepWatch::follow(&cluster.kube)?;
+    let began = Timestamp::now();
     let stopped = async {
         loop {
             let event = steps.next().await?;

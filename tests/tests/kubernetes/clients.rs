@@ -65,7 +65,8 @@ impl LoadPod {
         let pod = format!("clients-{scope}");
         let service = names::client_service(&cluster.name);
         let endpoint = format!("http://{service}.{}.svc:7700", kube.namespace());
-        let (seed, timeout) = (seed()?.to_string(), seconds.to_string());
+        let seed = seed()?.to_string();
+        let timeout = seconds.to_string();
         let mut container = json!({
             "name": "clients",
             "image": IMAGE,

@@ -75,7 +75,8 @@ struct Example<'a> {
 /// The shell blocks of a page, its manifests, and the complete kubectl and helm commands in its text. A manifest is saved
 /// if the text says so, and applied otherwise.
 fn examples(page: &str) -> Vec<Example<'_>> {
-    let (mut found, mut heading) = (Vec::new(), "");
+    let mut found = Vec::new();
+    let mut heading = "";
     let mut parts = page.split("```");
     while let Some(text) = parts.next() {
         for line in text.lines() {

@@ -38,7 +38,8 @@ pub(crate) async fn undisturbed(cluster: &KubeCluster, grace_seconds: u32, runs:
 
 async fn adopted(cluster: &KubeCluster, release: &HelmRelease) -> Result<()> {
     let runs = cluster.runs().await?;
-    let (kube, config) = (&cluster.kube, "holdfastconfigs/color");
+    let kube = &cluster.kube;
+    let config = "holdfastconfigs/color";
     follow(kube, examples::CONFIG).await?;
     kube.wait(config, "condition=Synced", TIMEOUT).await?;
     follow(kube, examples::UNINSTALL).await?;
@@ -100,7 +101,8 @@ fn copy_older(from: &Path, to: &Path) -> Result<bool> {
     let mut is_older = false;
     for entry in fs::read_dir(from).with_context(|| format!("read {}", from.display()))? {
         let entry = entry?;
-        let (path, copy) = (entry.path(), to.join(entry.file_name()));
+        let path = entry.path();
+        let copy = to.join(entry.file_name());
         if path.is_dir() {
             fs::create_dir(&copy)?;
             is_older |= copy_older(&path, &copy)?;

@@ -215,7 +215,8 @@ async fn install_crds(kube: &Kube) -> Result<()> {
 }
 
 async fn lifecycle(suite: &Suite, nodes: Option<&NodeControl>) -> Result<()> {
-    let (chart, alone) = (chart(), values_within(suite.kube.namespace()));
+    let chart = chart();
+    let alone = values_within(suite.kube.namespace());
     let mut values = alone.clone();
     let spec = json!({ "replicas": 1, "storage": { "size": "1Gi" } });
     values["cluster"] = json!({ "enabled": true, "name": tour::CLUSTER, "spec": spec });

@@ -91,8 +91,10 @@ impl<'a> NodeLayout<'a> {
     /// Measures how long the member on the first expendable node stays in the Service after `loss`. Then starts the
     /// node, and waits until the Service has all members again.
     async fn silence(&self, suite: &Suite, role: &str, loss: impl Future<Output = Result<()>>) -> Result<()> {
-        let (Self { cluster, .. }, lost) = (self, &self.expendable[..1]);
-        let (began, member) = (Instant::now(), &lost[0].1);
+        let Self { cluster, .. } = self;
+        let lost = &self.expendable[..1];
+        let began = Instant::now();
+        let member = &lost[0].1;
         let left = eventually("the member to leave the Service", TIMEOUT, async || {
             let serving = cluster.in_service().await?;
             ensure!(serving.len() == 2 && !serving.contains(member), "{serving:?} are in it");
@@ -168,7 +170,8 @@ async fn api_server_outage(
 
 async fn partitioned(suite: &Suite, layout: &NodeLayout<'_>) -> Result<()> {
     let NodeLayout { cluster, nodes, .. } = layout;
-    let (runs, pvcs) = (cluster.runs().await?, cluster.pvcs().await?);
+    let runs = cluster.runs().await?;
+    let pvcs = cluster.pvcs().await?;
     let clients = LoadPod::start(cluster, "parted", Some(&layout.home)).await?;
     let view = cluster.settled().await?;
     let leading = cluster.pod(leader(&view)).await?;
@@ -195,7 +198,8 @@ async fn partitioned(suite: &Suite, layout: &NodeLayout<'_>) -> Result<()> {
 
 async fn leader_power_loss(suite: &Suite, layout: &NodeLayout<'_>) -> Result<()> {
     let NodeLayout { cluster, nodes, .. } = layout;
-    let (before, pvcs) = (ids(&cluster.settled().await?), cluster.pvcs().await?);
+    let before = ids(&cluster.settled().await?);
+    let pvcs = cluster.pvcs().await?;
     let (node, member) = &layout.expendable[0];
     layout.lead(member).await?;
     let clients = LoadPod::start_for_silence(cluster, "power", &layout.home).await?;
@@ -209,7 +213,8 @@ async fn leader_power_loss(suite: &Suite, layout: &NodeLayout<'_>) -> Result<()>
 
 async fn wiped(suite: &Suite, layout: &NodeLayout<'_>) -> Result<()> {
     let NodeLayout { cluster, nodes, .. } = layout;
-    let (before, pvcs) = (ids(&cluster.settled().await?), cluster.pvcs().await?);
+    let before = ids(&cluster.settled().await?);
+    let pvcs = cluster.pvcs().await?;
     let (node, member) = &layout.expendable[0];
     layout.lead(&layout.expendable[1].1).await?;
     let clients = LoadPod::start_for_silence(cluster, "wiped", &layout.home).await?;
@@ -228,7 +233,8 @@ async fn wiped(suite: &Suite, layout: &NodeLayout<'_>) -> Result<()> {
 
 async fn quorum_loss(layout: &NodeLayout<'_>) -> Result<()> {
     let NodeLayout { cluster, nodes, expendable, .. } = layout;
-    let (before, pvcs) = (ids(&cluster.settled().await?), cluster.pvcs().await?);
+    let before = ids(&cluster.settled().await?);
+    let pvcs = cluster.pvcs().await?;
     for (node, _) in expendable {
         nodes.kill(node).await?;
     }

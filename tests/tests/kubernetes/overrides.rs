@@ -45,7 +45,8 @@ async fn overrides(cluster: &KubeCluster) -> Result<()> {
     ensure!(unlabelled.is_empty() && 10 < objects(cluster, "").await?.len(), "{unlabelled:?} lack the label");
     for pod in cluster.pods().await?.into_iter().chain([cluster.backup_pod("overridden").await?]) {
         let pod = json!(pod);
-        let (spec, container) = (&pod["spec"], &pod["spec"]["containers"][0]);
+        let spec = &pod["spec"];
+        let container = &pod["spec"]["containers"][0];
         let has =
             |list: &Value, name: &str| list.as_array().into_iter().flatten().any(|item| item["name"] == name);
         let is_overridden = spec["serviceAccountName"] == "holdfast"

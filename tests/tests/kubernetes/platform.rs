@@ -61,8 +61,8 @@ async fn assign_users(kube: &Kube) -> Result<()> {
             "applyConfiguration": { "expression": format!("Object{{spec: Object.spec{{securityContext: {assigned}}}}}") },
         }],
     });
-    let (crd, admission) =
-        ("securitycontextconstraints.security.openshift.io", "admissionregistration.k8s.io/v1beta1");
+    let crd = "securitycontextconstraints.security.openshift.io";
+    let admission = "admissionregistration.k8s.io/v1beta1";
     for (version, kind, name, spec) in [
         (admission, "MutatingAdmissionPolicy", "users", policy),
         (admission, "MutatingAdmissionPolicyBinding", "users", json!({ "policyName": "users" })),

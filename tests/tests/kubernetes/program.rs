@@ -67,7 +67,8 @@ async fn run_to_exit(program: &str, args: &[&str], input: &str, limit: Duration)
     let output = ended.with_context(|| format!("`{command_line}` took longer than {limit:?}"))?;
     let output = output.with_context(|| format!("wait for `{command_line}`"))?;
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    let (text, stderr) = (text(&output.stdout), text(&output.stderr));
+    let stderr = text(&output.stderr);
+    let text = text(&output.stdout);
     Ok(CommandOutput { command_line, code: output.status.code(), text, stderr })
 }
 

@@ -100,9 +100,10 @@ pub(crate) async fn replaced(cluster: &KubeCluster, name: &str, before: &Members
 
 async fn lost_log(cluster: &KubeCluster, nodes: &NodeControl) -> Result<()> {
     let before = ids(&cluster.settled().await?);
-    let (namespace, pod) = (cluster.kube.namespace(), names::pod(&cluster.name, 2));
-    let (root, processes) =
-        (nodes.pod_root(namespace, &pod).await?, nodes.pod_processes(namespace, &pod).await?);
+    let namespace = cluster.kube.namespace();
+    let pod = names::pod(&cluster.name, 2);
+    let root = nodes.pod_root(namespace, &pod).await?;
+    let processes = nodes.pod_processes(namespace, &pod).await?;
     // A running node would notice, and save the content from its memory.
     processes.stop()?;
     for file in std::fs::read_dir(root.join("var/lib/holdfast/data/log"))? {
@@ -156,7 +157,8 @@ async fn erased(cluster: &KubeCluster, release: &HelmRelease) -> Result<()> {
     let before = ids(&cluster.settled().await?);
     let cluster_id = cluster.view().await?.cluster_id;
     release.stop().await?;
-    let (object, nothing) = (cluster.object(), r#"[{"op":"remove","path":"/status"}]"#);
+    let object = cluster.object();
+    let nothing = r#"[{"op":"remove","path":"/status"}]"#;
     let erase = ["patch", &object, "--subresource=status", "--type=json", "--patch", nothing];
     cluster.kube.kubectl(&erase).await?;
     ensure!(cluster.read().await?.status.is_none_or(|status| status.cluster_id.is_none()), "it has a status");

@@ -11,7 +11,8 @@ use crate::pods;
 use crate::sidecar::serves;
 
 pub(crate) async fn roll_out(kube: &Kube, cluster: &KubeCluster, nodes: Option<&NodeControl>) -> Result<()> {
-    let (shell, scripts) = (UserShell::open(kube).await?, examples::RELEASES.scripts()?);
+    let shell = UserShell::open(kube).await?;
+    let scripts = examples::RELEASES.scripts()?;
     let [manifest, function, first, broken, fatal, good, wait] = &scripts[..] else {
         bail!("the guide has other steps")
     };

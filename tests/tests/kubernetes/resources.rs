@@ -48,7 +48,9 @@ impl BackupFile {
 }
 
 async fn value(cluster: &KubeCluster) -> Result<()> {
-    let (kube, key, object) = (&cluster.kube, "app/color", "holdfastconfigs/color");
+    let kube = &cluster.kube;
+    let key = "app/color";
+    let object = "holdfastconfigs/color";
     follow(kube, examples::CONFIG).await?;
     kube.wait(object, "condition=Synced", TIMEOUT).await?;
     becomes(cluster, key, Some("green")).await?;
@@ -87,7 +89,8 @@ async fn backup(cluster: &KubeCluster) -> Result<BackupFile> {
     let kube = &cluster.kube;
     cluster.put(KEY, "yes").await?;
     let before = cluster.token(LOCK).await?;
-    let (terminal, scripts) = (UserShell::open(kube).await?, examples::BACKUP.scripts()?);
+    let terminal = UserShell::open(kube).await?;
+    let scripts = examples::BACKUP.scripts()?;
     let at = scripts.iter().position(|script| script.contains(FILE)).context("no example restores")?;
     let (take, restore) = scripts.split_at(at);
     terminal.run(&take.join("\n")).await?;
@@ -101,7 +104,8 @@ async fn backup(cluster: &KubeCluster) -> Result<BackupFile> {
     for script in restore {
         terminal.run(&script.replace(FILE, &file)).await?;
     }
-    let (backup, restored) = (BackupFile { file, last_token }, KubeCluster::named(kube, "again"));
+    let backup = BackupFile { file, last_token };
+    let restored = KubeCluster::named(kube, "again");
     restored.settled().await?;
     backup.is_in(&restored).await?;
     restored.delete().await?;

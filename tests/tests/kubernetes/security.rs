@@ -52,7 +52,8 @@ pub(crate) async fn run_steps(suite: &Suite, nodes: Option<&NodeControl>) -> Res
 }
 
 async fn own_certificate(kube: &Kube) -> Result<()> {
-    let (ca, name) = (TestCa::generate("company")?, format!("own.{}.svc", kube.namespace()));
+    let ca = TestCa::generate("company")?;
+    let name = format!("own.{}.svc", kube.namespace());
     let issued = ca.issue(&name, &[&name])?;
     let files = json!({ "tls.crt": issued.cert_pem, "tls.key": issued.key_pem, "ca.crt": ca.pem() });
     let secret =
@@ -75,7 +76,8 @@ async fn own_certificate(kube: &Kube) -> Result<()> {
 }
 
 async fn chart_values(cluster: &KubeCluster) -> Result<()> {
-    let (kube, system) = (&cluster.kube, cluster.kube.within(SYSTEM));
+    let kube = &cluster.kube;
+    let system = cluster.kube.within(SYSTEM);
     let trust = format!("configmaps/{}", trust_config_map(&cluster.name, kube.namespace()));
     cluster.edit(&json!({ "security": { "tenants": [tenants::SHOP] } })).await?;
     system.wait(&trust, "delete", TIMEOUT).await?;

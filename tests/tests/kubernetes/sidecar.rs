@@ -10,7 +10,8 @@ use crate::retry::{TIMEOUT, eventually};
 const IMAGES: (&str, &str) = ("image: nginx:stable", "image: local/nginx:dev");
 
 pub(crate) async fn reloads(kube: &Kube) -> Result<()> {
-    let (shell, scripts) = (UserShell::open(kube).await?, examples::SIDECAR.scripts()?);
+    let shell = UserShell::open(kube).await?;
+    let scripts = examples::SIDECAR.scripts()?;
     let (change, setup) = scripts.split_last().context("the section has examples")?;
     shell.run(&setup.join("\n").replace(IMAGES.0, IMAGES.1)).await?;
     serves(kube, "web", "green").await?;

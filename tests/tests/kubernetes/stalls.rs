@@ -44,7 +44,9 @@ async fn reported(kube: &Kube, object: &str, condition: &str, text: &str) -> Res
 }
 
 async fn quota(cluster: &KubeCluster) -> Result<()> {
-    let (kube, quota, backup) = (&cluster.kube, "resourcequotas/full", "holdfastbackups/forbidden");
+    let kube = &cluster.kube;
+    let quota = "resourcequotas/full";
+    let backup = "holdfastbackups/forbidden";
     let pvc = json!({ "accessModes": ["ReadWriteOnce"], "resources": { "requests": { "storage": "1Gi" } } });
     kube.make("PersistentVolumeClaim", "backups", &pvc).await?;
     kube.make("ResourceQuota", "full", &json!({ "hard": { "pods": 0 } })).await?;
@@ -61,7 +63,8 @@ async fn quota(cluster: &KubeCluster) -> Result<()> {
 }
 
 async fn resize(cluster: &KubeCluster) -> Result<()> {
-    let (kube, object) = (&cluster.kube, cluster.object());
+    let kube = &cluster.kube;
+    let object = cluster.object();
     let pvc = format!("persistentvolumeclaims/{}", names::claim(&cluster.name, 1));
     kube.kubectl(&["annotate", &pvc, &format!("{POOL_FULL}=true")]).await?;
     cluster.edit(&json!({ "storage": { "size": "20Gi" } })).await?;

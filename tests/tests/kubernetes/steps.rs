@@ -114,7 +114,8 @@ mod tests {
 
     #[test]
     fn only_step_events_of_clusters_are_parsed() {
-        let (first, again) = ("2026-01-01T00:00:00.000001Z", "2026-01-01T00:01:00.000001Z");
+        let first = "2026-01-01T00:00:00.000001Z";
+        let again = "2026-01-01T00:01:00.000001Z";
         for (line, at) in [
             (format!("{first};;HoldfastCluster;AddMember"), first),
             (format!("{first};{again};HoldfastCluster;AddMember"), again),

@@ -20,7 +20,8 @@ const RELEASES: [&str; 3] = ["first-release", "second-release", "third-release"]
 
 /// The store suite.
 pub(crate) async fn run_steps(suite: &Suite, nodes: Option<&NodeControl>) -> Result<()> {
-    let (kube, nodes) = (&suite.kube, nodes.context("only the local Kubernetes can run on Holdfast")?);
+    let kube = &suite.kube;
+    let nodes = nodes.context("only the local Kubernetes can run on Holdfast")?;
     let created = async {
         let labels = json!({"app": "web"});
         let restricted = json!({
@@ -103,7 +104,8 @@ async fn spec_etcd(kube: &Kube) -> Result<()> {
     cluster.settled().await?;
     let address = kube.kubectl(&["get", "service/inner", "-o", "jsonpath={.spec.clusterIP}"]).await?;
     let etcd = run(&repository(".ci/tools/get-etcd").to_string_lossy(), &[], "").await?.text()?;
-    let (program, endpoint) = (format!("{}ctl", etcd.trim()), format!("--endpoints={address}:2379"));
+    let program = format!("{}ctl", etcd.trim());
+    let endpoint = format!("--endpoints={address}:2379");
     let etcdctl = async |args: &[&str]| run(&program, &[args, &[&endpoint]].concat(), "").await?.text();
     eventually("the Service to route", TIMEOUT, async || etcdctl(&["put", "/a", "1"]).await).await?;
     ensure!(etcdctl(&["get", "/a"]).await?.trim() == "/a\n1");

@@ -137,19 +137,22 @@ pub(crate) async fn to_etcd(kube: &Kube, nodes: &NodeControl) -> Result<()> {
 
 /// The operator, which must be installed, restores the first snapshot into a namespace of its own.
 pub(crate) async fn from_backup(kube: &Kube) -> Result<()> {
-    let (path, size) = (shell("chmod a+r from-etcd.db; pwd").await?, json!({"storage": "1Gi"}));
+    let path = shell("chmod a+r from-etcd.db; pwd").await?;
+    let size = json!({"storage": "1Gi"});
     for (kind, mut spec) in [
         ("PersistentVolume", json!({"capacity": size, "hostPath": {"path": path.trim()}})),
         ("PersistentVolumeClaim", json!({"resources": {"requests": size}, "volumeName": "snapshots"})),
     ] {
-        (spec["accessModes"], spec["storageClassName"]) = (json!(["ReadWriteOnce"]), json!(""));
+        spec["accessModes"] = json!(["ReadWriteOnce"]);
+        spec["storageClassName"] = json!("");
         kube.apply(
             &json!({"apiVersion": "v1", "kind": kind, "metadata": {"name": "snapshots"}, "spec": spec})
                 .to_string(),
         )
         .await?;
     }
-    let (cluster, mut spec) = (KubeCluster::named(kube, "copy"), images::spec(1));
+    let cluster = KubeCluster::named(kube, "copy");
+    let mut spec = images::spec(1);
     spec["bootstrap"] = json!({"fromBackup": {"claimName": "snapshots", "file": "from-etcd.db"}});
     spec["etcd"] = json!({"enabled": true, "namespace": "kubernetes"});
     kube.make("HoldfastCluster", &cluster.name, &spec).await?;

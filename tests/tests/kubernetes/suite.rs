@@ -35,7 +35,8 @@ impl Suite {
 
     /// Returns a suite with a namespace of another name.
     pub(crate) fn within(name: &'static str, namespace: &str, kube: &Kube) -> Self {
-        let (kube, began) = (kube.within(namespace), Instant::now());
+        let kube = kube.within(namespace);
+        let began = Instant::now();
         Self { name, kube, began, has_steps: Cell::default(), exceeded: RefCell::default() }
     }
 

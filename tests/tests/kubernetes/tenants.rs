@@ -20,7 +20,8 @@ const VALUE: &str = "only-for-billing";
 const READ: [&str; 5] = ["--namespace", BILLING, "config", "get", KEY];
 
 pub(crate) async fn run_steps(suite: &Suite, cluster: &KubeCluster) -> Result<()> {
-    let (billing, shop) = (suite.kube.within(BILLING), suite.kube.within(SHOP));
+    let billing = suite.kube.within(BILLING);
+    let shop = suite.kube.within(SHOP);
     let started = async {
         let runs = cluster.runs().await?;
         tokio::try_join!(billing.create_namespace(), shop.create_namespace())?;
@@ -85,7 +86,8 @@ fn access(cluster: &KubeCluster, role: &str, subject: &str) -> Value {
 }
 
 async fn grants(cluster: &KubeCluster, other: &Application) -> Result<()> {
-    let (billing, shop) = (cluster.kube.within(BILLING), cluster.kube.within(SHOP));
+    let billing = cluster.kube.within(BILLING);
+    let shop = cluster.kube.within(SHOP);
     let mut into_billing = access(cluster, "viewer", "sa:shop/*");
     into_billing["namespace"] = json!(BILLING);
     let mut missing = access(cluster, "viewer", "sa:shop/*");
@@ -112,7 +114,8 @@ async fn grants(cluster: &KubeCluster, other: &Application) -> Result<()> {
 }
 
 async fn recreation(cluster: &KubeCluster) -> Result<()> {
-    let (home, billing) = (&cluster.kube, cluster.kube.within(BILLING));
+    let home = &cluster.kube;
+    let billing = cluster.kube.within(BILLING);
     let trust = format!("configmaps/{}", trust_config_map(&cluster.name, home.namespace()));
     cluster.edit(&json!({ "security": { "tenants": ["*"] } })).await?;
     home.delete(&format!("namespaces/{BILLING}")).await?;

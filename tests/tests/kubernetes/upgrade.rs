@@ -85,7 +85,8 @@ async fn upgrade(suite: &Suite) -> Result<()> {
     suite
         .stage("the new operator works with the CRDs and permissions of the last release", unprepared)
         .await?;
-    let (mut operator_tag, mut members_tag) = (OLD, OLD);
+    let mut operator_tag = OLD;
+    let mut members_tag = OLD;
     for (grace_seconds, (component, tag)) in (601..).zip(CHANGES) {
         let title = format!("{component:?} to image {tag}");
         let changed = async {
@@ -141,7 +142,8 @@ async fn status_shows_versions(cluster: &KubeCluster) -> Result<()> {
         let status = serde_json::to_value(cluster.read().await?.status)?;
         ensure!(status["level"] == OLD_LEVEL, "{status}");
         for slot in 0..3 {
-            let (name, shown) = (names::pod(&cluster.name, u32::try_from(slot)?), &status["members"][slot]);
+            let name = names::pod(&cluster.name, u32::try_from(slot)?);
+            let shown = &status["members"][slot];
             let version = cluster.view_of(&name).await?.version.context("a member reports its version")?;
             ensure!(shown["name"] == name && shown["version"] == version, "{name} runs {version}: {status}");
             ensure!(Some(OLD_LEVEL) <= shown["supportedLevel"].as_u64(), "{name} shows no level: {status}");

@@ -11,6 +11,7 @@ mod naming;
 mod packages;
 mod references;
 mod repository;
+mod statements;
 mod tokens;
 mod type_names;
 mod vocabulary;
@@ -61,6 +62,11 @@ fn every_rust_file_has_module_docs() {
 #[test]
 fn no_file_or_module_has_a_meaningless_name() {
     assert_none(&naming::violations(&Repository::open().files));
+}
+
+#[test]
+fn each_value_has_its_own_statement() {
+    assert_none(&statements::violations(&Repository::open().files));
 }
 
 #[test]

@@ -51,7 +51,8 @@ struct LocalTime(Zoned);
 
 impl CronDateTime for LocalTime {
     fn to_civil(&self) -> CivilDateTime {
-        let (time, wide) = (&self.0, |part: i8| u32::from(part.unsigned_abs()));
+        let time = &self.0;
+        let wide = |part: i8| u32::from(part.unsigned_abs());
         CivilDateTime::new(
             CivilDate::from_parts_unchecked(time.year().into(), wide(time.month()), wide(time.day())),
             CivilTime::from_parts_unchecked(wide(time.hour()), wide(time.minute()), wide(time.second())),

@@ -47,7 +47,8 @@ pub(crate) async fn run(context: ControllerContext, metrics: Arc<OperatorMetrics
 
 /// Runs the controller for one namespace, or for all. Never returns.
 async fn run_controller(context: Arc<ScheduleContext>, scope: Option<String>) {
-    let (kube, scope) = (&context.kube, scope.as_deref());
+    let kube = &context.kube;
+    let scope = scope.as_deref();
     let results = Controller::<GuardedSchedule>::new(scoped_api(kube, scope), watcher::Config::default())
         .owns(scoped_api::<GuardedBackup>(kube, scope), watcher::Config::default().labels(LABEL_SCHEDULE))
         .run(reconcile, |_, error, _| requeue_after_error(error), Arc::clone(&context));
@@ -62,7 +63,8 @@ async fn run_controller(context: Arc<ScheduleContext>, scope: Option<String>) {
 }
 
 async fn reconcile(object: Arc<GuardedSchedule>, context: Arc<ScheduleContext>) -> Result<Action, CallError> {
-    let (name, namespace) = (object.name_any(), object.namespace().unwrap_or_default());
+    let name = object.name_any();
+    let namespace = object.namespace().unwrap_or_default();
     let schedules: Api<GuardedSchedule> = Api::namespaced(context.kube.clone(), &namespace);
     let found = schedules.get_opt(&name).await.map_err(failed("read the HoldfastBackupSchedule"))?;
     match found
@@ -79,7 +81,9 @@ async fn reconcile(object: Arc<GuardedSchedule>, context: Arc<ScheduleContext>) 
 
 /// Observes the schedule's backups, and executes the plan.
 async fn step(context: &ScheduleContext, mut schedule: HoldfastBackupSchedule) -> Result<Action, CallError> {
-    let (name, namespace, now) = (schedule.name_any(), schedule.namespace().unwrap_or_default(), now());
+    let name = schedule.name_any();
+    let namespace = schedule.namespace().unwrap_or_default();
+    let now = now();
     let backups: Api<HoldfastBackup> = Api::namespaced(context.kube.clone(), &namespace);
     let labelled = ListParams::default().labels(&format!("{LABEL_SCHEDULE}={name}"));
     let mut own = backups.list(&labelled).await.map_err(failed("list the HoldfastBackups"))?.items;

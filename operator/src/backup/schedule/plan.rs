@@ -43,12 +43,15 @@ pub(super) fn plan(
     mut backups: Vec<HoldfastBackup>,
     now: Timestamp,
 ) -> SchedulePlan {
-    let (spec, generation, wanted) = (&schedule.spec, schedule.metadata.generation, backup_spec(schedule));
+    let spec = &schedule.spec;
+    let generation = schedule.metadata.generation;
+    let wanted = backup_spec(schedule);
     backups.sort_by_key(|backup| std::cmp::Reverse((backup.creation_timestamp(), backup.name_any())));
     let mut status = schedule.status.clone().unwrap_or_default();
     let successes = status.last_backup.take().into_iter().chain(backups.iter().filter_map(success));
     status.last_backup = successes.max_by_key(|backup| backup.started.0);
-    (status.observed_generation, status.next_schedule_time) = (generation, None);
+    status.observed_generation = generation;
+    status.next_schedule_time = None;
     let mut plan =
         SchedulePlan { status, overdue_since: None, delete: history_excess(&backups, &wanted), create: None };
 

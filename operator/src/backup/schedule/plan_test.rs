@@ -55,8 +55,8 @@ impl Simulation {
         let report = json!({
             "file": "s3://b/x", "revision": 1, "bytes": 1, "cluster_id": "c", "sha256": "ab", "retention_error": retention_error,
         });
-        let (report, last): (BackupReport, _) =
-            (from_value(report).unwrap(), self.backups.last_mut().unwrap());
+        let report: BackupReport = from_value(report).unwrap();
+        let last = self.backups.last_mut().unwrap();
         last.status = Some(status::completed(last, report, self.now));
     }
 
@@ -178,8 +178,8 @@ fn a_corrected_spec_replaces_a_blocked_backup_but_not_a_running_one() {
     run.after(30);
     run.schedule.spec.deadline_seconds = 60;
     assert_eq!(run.after(1), NONE);
-    let (why, blocked) =
-        (BackupReason { reason: "ClusterNotFound", message: "why".to_owned() }, &mut run.backups[0]);
+    let why = BackupReason { reason: "ClusterNotFound", message: "why".to_owned() };
+    let blocked = &mut run.backups[0];
     blocked.status = None;
     blocked.status = Some(status::waiting(blocked, why, run.now));
     run.schedule.spec.cluster_ref = "prod".to_owned();

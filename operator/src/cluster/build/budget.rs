@@ -34,7 +34,8 @@ impl Headcount {
     /// a learner, and the operator may stop right after adding it. A pod that does not run cannot be added.
     #[must_use]
     pub fn of(desired: &Desired, observed: &Observed) -> Option<Self> {
-        let (cluster, members) = (&desired.identity.name, &observed.led()?.members);
+        let cluster = &desired.identity.name;
+        let members = &observed.led()?.members;
         let observing = members.iter().filter(|member| member.role == MemberRole::Observer);
         let observing = observing.filter_map(|member| names::slot_of_pod(cluster, &member.name));
         let mut observers: BTreeSet<String> =

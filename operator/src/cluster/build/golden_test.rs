@@ -106,7 +106,8 @@ fn observers_restart_no_pod() {
 #[test]
 fn tenants_and_certificates_restart_no_pod_and_an_opened_cluster_gets_its_old_template() {
     let mut desired = desired("secured");
-    let (hash, security) = (desired.spec_hash.clone(), desired.security.as_mut().unwrap());
+    let hash = desired.spec_hash.clone();
+    let security = desired.security.as_mut().unwrap();
     (security.tenants, security.tls) = Default::default();
     let mode = security.mode;
     desired.set_mode(Some(mode));

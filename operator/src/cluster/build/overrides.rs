@@ -66,7 +66,9 @@ impl Overrides {
 
     fn customize(&self, pod: &mut PodSpec, patch: Option<&Value>) {
         if let Some(context) = pod.security_context.as_mut().filter(|_| self.is_user_assigned) {
-            (context.run_as_user, context.run_as_group, context.fs_group) = (None, None, None);
+            context.run_as_user = None;
+            context.run_as_group = None;
+            context.fs_group = None;
         }
         if let Some(patch) = patch {
             let mut merged = json!(pod);

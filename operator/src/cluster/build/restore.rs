@@ -34,7 +34,8 @@ pub fn restore_job(desired: &Desired, backup: &FromBackup) -> Job {
         volumes: Some(vec![pvc_volume(DATA_VOLUME, names::claim(&identity.name, 0))]),
         ..pod(&desired.pods)
     };
-    let (source, node) = (add_source(&mut pod, backup), names::pod(&identity.name, 0));
+    let source = add_source(&mut pod, backup);
+    let node = names::pod(&identity.name, 0);
     let mut command =
         ["holdfast", "restore", &source, "--data-dir", DATA_DIR, "--name", &node].map(str::to_owned).to_vec();
     if let Some(secret) = &backup.identity_secret_ref {

@@ -110,7 +110,8 @@ pub(super) fn secure(pod: &mut PodSpec, identity: &Identity, security: &MemberSe
 /// Returns the names of the members' certificate, with the one that members check first.
 pub(crate) fn certificate_names(identity: &Identity, extra: &[String]) -> Vec<String> {
     let Identity { name, namespace, .. } = identity;
-    let (service, qualified) = (names::client_service(name), names::tls_name(name, namespace));
+    let service = names::client_service(name);
+    let qualified = names::tls_name(name, namespace);
     let pods = format!("*.{}.{namespace}.svc", names::nodes_service(name));
     let mut all = vec![
         qualified.clone(),

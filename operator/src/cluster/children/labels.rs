@@ -50,7 +50,8 @@ pub(crate) async fn label_pods(
 }
 
 async fn write(pods: &Api<Pod>, pod: &Pod, desired: PodLabels, now: Timestamp) -> Result<(), CallError> {
-    let (name, mut version) = (pod.name_any(), pod.resource_version());
+    let name = pod.name_any();
+    let mut version = pod.resource_version();
     if pod.labels().get(names::LABEL_ROLE).map(String::as_str) != Some(desired.role) {
         let labels = BTreeMap::from([(names::LABEL_ROLE, desired.role)]);
         let patch = json!({"metadata": {"resourceVersion": version, "labels": labels}});

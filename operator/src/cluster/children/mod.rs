@@ -78,8 +78,8 @@ pub(crate) async fn apply(
     headcount: Option<Headcount>,
 ) -> Vec<ChildError> {
     let services: Api<Service> = Api::namespaced(kube.clone(), &desired.identity.namespace);
-    let (nodes, clients) =
-        (to_json(&build::nodes_service(desired)), to_json(&build::client_service(desired)));
+    let nodes = to_json(&build::nodes_service(desired));
+    let clients = to_json(&build::client_service(desired));
     let (nodes, clients, budget, monitor) = tokio::join!(
         apply_owned(&services, desired, &nodes, "apply the headless Service"),
         apply_owned(&services, desired, &clients, "apply the client Service"),

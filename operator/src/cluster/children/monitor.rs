@@ -48,7 +48,8 @@ struct PolledCluster {
 impl Monitor {
     /// Replaces the polled state of a cluster with the observation of a reconcile.
     pub(crate) fn update(&self, desired: &Desired, observation: &Observation) {
-        let (namespace, name) = (&desired.identity.namespace, &desired.identity.name);
+        let namespace = &desired.identity.namespace;
+        let name = &desired.identity.name;
         if desired.is_paused || desired.is_deleting || observation.pods.len() < 2 {
             return self.forget(namespace, name);
         }

@@ -111,7 +111,8 @@ fn a_member_whose_pod_runs_another_member_has_lost_its_data() {
     let members = assess(&model.desired, &model.observe(), model.now);
     let states: Vec<_> =
         members.iter().map(|member| (member.slot, member.role.is_some(), member.state)).collect();
-    let (alive, lost) = (MemberState::Alive, MemberState::DataLost);
+    let alive = MemberState::Alive;
+    let lost = MemberState::DataLost;
     let expected = [
         (Some(Slot(0)), true, alive),
         (Some(Slot(1)), false, alive),

@@ -109,7 +109,8 @@ pub(super) async fn restore(context: StepContext<'_>) -> Result<StepOutcome, Ste
     let Some(backup) = &context.desired.from_backup else {
         return Err(StepError::Stale("spec.bootstrap.fromBackup is no longer set"));
     };
-    let (pvcs, jobs): (Api<PersistentVolumeClaim>, Api<Job>) = (context.api(), context.api());
+    let pvcs: Api<PersistentVolumeClaim> = context.api();
+    let jobs: Api<Job> = context.api();
     create_if_missing(&pvcs, &build::first_claim(context.desired), "create the first PVC").await?;
     let created = jobs.create(&post_params(), &build::restore_job(context.desired, backup)).await;
     match created.map_err(failed("create the restore Job")) {
@@ -128,7 +129,8 @@ pub(super) async fn delete_restore_job(
     context: StepContext<'_>,
     uid: &str,
 ) -> Result<StepOutcome, StepError> {
-    let (jobs, name): (Api<Job>, _) = (context.api(), names::restore_job(&context.desired.identity.name));
+    let jobs: Api<Job> = context.api();
+    let name = names::restore_job(&context.desired.identity.name);
     delete(&jobs, &name, uid, DeleteParams::background(), "delete the restore Job").await
 }
 

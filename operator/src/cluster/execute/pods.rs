@@ -26,7 +26,8 @@ pub(super) async fn delete(
     if pod.is_deleting {
         return Ok(StepOutcome::InProgress);
     }
-    let (pods, name): (Api<Pod>, _) = (context.api(), names::pod(&context.desired.identity.name, slot.0));
+    let pods: Api<Pod> = context.api();
+    let name = names::pod(&context.desired.identity.name, slot.0);
     match way {
         DeletionWay::Evict => evict(&pods, &name, uid).await,
         // Never force the deletion: until the kubelet confirms it, the process may still run.

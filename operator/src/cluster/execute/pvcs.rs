@@ -20,7 +20,8 @@ pub(super) async fn grow(
     uid: &str,
     size: &Quantity,
 ) -> Result<StepOutcome, StepError> {
-    let (pvcs, name): (Api<PersistentVolumeClaim>, _) = (context.api(), pvc(context, slot));
+    let pvcs: Api<PersistentVolumeClaim> = context.api();
+    let name = pvc(context, slot);
     let pvc = read(&pvcs, &name, uid, "read the PVC").await?;
     let patch = json!({"spec": {"resources": {"requests": {"storage": size}}}});
     match patch_observed(&pvcs, &pvc, patch, "expand the PVC").await {
@@ -47,7 +48,8 @@ pub(super) async fn delete(
     if seen.is_deleting {
         return Ok(StepOutcome::InProgress);
     }
-    let (pvcs, name): (Api<PersistentVolumeClaim>, _) = (context.api(), pvc(context, slot));
+    let pvcs: Api<PersistentVolumeClaim> = context.api();
+    let name = pvc(context, slot);
     if keeps_volume {
         let pvc = read(&pvcs, &name, uid, "read the PVC").await?;
         retain_volume(context.kube, &pvc).await?;

@@ -182,8 +182,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_volume_is_kept_if_a_node_matches_or_if_it_is_not_local() {
-        let (gone, empty_zone) =
-            (on("kubernetes.io/hostname", "m2"), on("topology.ebs.csi.aws.com/zone", "b"));
+        let gone = on("kubernetes.io/hostname", "m2");
+        let empty_zone = on("topology.ebs.csi.aws.com/zone", "b");
         for terms in [
             json!([]),
             json!([gone, on("topology.topolvm.io/node", "m1")]),

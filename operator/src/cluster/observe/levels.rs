@@ -143,7 +143,8 @@ mod tests {
 
     #[test]
     fn old_new_and_unresponsive_members_are_distinguished() {
-        let (mut observed, mut levels) = (observed(&desired(|_| {}), 3), ClusterLevels::default());
+        let mut observed = observed(&desired(|_| {}), 3);
+        let mut levels = ClusterLevels::default();
         levels.record(&mut observed, Slot(0), Some((status(0), LevelResponse::RouteMissing)));
         levels.record(&mut observed, Slot(1), Some((status(1), own_view(1, 1))));
         levels.record(&mut observed, Slot(2), None);
@@ -156,7 +157,8 @@ mod tests {
 
     #[test]
     fn neither_a_lagging_member_nor_another_cluster_changes_the_level() {
-        let (mut observed, mut levels) = (observed(&desired(|_| {}), 3), ClusterLevels::default());
+        let mut observed = observed(&desired(|_| {}), 3);
+        let mut levels = ClusterLevels::default();
         let mut foreign = status(2);
         foreign.cluster.cluster_id = Some("another".to_owned());
         levels.record(&mut observed, Slot(0), Some((status(0), own_view(0, 2))));

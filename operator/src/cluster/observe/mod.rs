@@ -88,7 +88,8 @@ fn clients(observation: &Observation, cluster: &HoldfastCluster) -> MemberClient
 
 /// Reads a cluster's objects from the API server, without querying its members.
 pub async fn objects(kube: &kube::Client, cluster: &HoldfastCluster) -> Result<Observation, CallError> {
-    let (name, namespace) = (cluster.name_any(), cluster.namespace().unwrap_or_default());
+    let name = cluster.name_any();
+    let namespace = cluster.namespace().unwrap_or_default();
     let sets: Api<StatefulSet> = Api::namespaced(kube.clone(), &namespace);
     let pods: Api<Pod> = Api::namespaced(kube.clone(), &namespace);
     let pvcs: Api<PersistentVolumeClaim> = Api::namespaced(kube.clone(), &namespace);

@@ -72,7 +72,8 @@ impl MemberClients {
         let pod = names::pod(&self.cluster, slot.0);
         let (response, problems) = query_health(self.client(slot)?, &pod).await?;
         let host = format!("{pod}.{}.{}.", names::nodes_service(&self.cluster), self.namespace);
-        let (name, api) = (&response.cluster.name, &response.cluster.this_node.api);
+        let name = &response.cluster.name;
+        let api = &response.cluster.this_node.api;
         if *name != pod || !api.starts_with(&host) {
             debug!(pod, name, api, "a different member responded at the pod's address");
             return None;

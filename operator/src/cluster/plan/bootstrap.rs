@@ -130,7 +130,8 @@ fn restore(situation: &Situation<'_>) -> Option<ProposedAction> {
     let Some(restore) = &situation.observed.restore else {
         return Some(ProposedAction::step(Activity::Restoring, Step::Restore));
     };
-    let (cluster, job) = (situation.cluster(), names::restore_job(situation.cluster()));
+    let cluster = situation.cluster();
+    let job = names::restore_job(situation.cluster());
     let (guard, reason) = match &restore.state {
         JobState::Running => {
             let reason = format!("Job {job} is restoring {backup}; if it does not finish, check its pod");

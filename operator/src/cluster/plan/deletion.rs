@@ -30,7 +30,8 @@ pub(super) fn delete_cluster(situation: &Situation<'_>) -> Option<ProposedAction
         if pod.owner_uid.is_some() {
             return Some(await_termination(situation, Activity::Deleting, "delete the PVCs"));
         }
-        let (way, reason) = (DeletionWay::Delete, PodReason::Replaced);
+        let way = DeletionWay::Delete;
+        let reason = PodReason::Replaced;
         return step(Step::DeletePod { slot, pod_uid: pod.uid.clone(), way, reason });
     }
     // Kubernetes keeps each PVC until its pod has terminated.

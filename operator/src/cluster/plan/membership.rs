@@ -38,7 +38,9 @@ fn without_leader(situation: &Situation<'_>) -> (Guard, String) {
         voters.iter().copied().partition(|voter| voter.sources.node != SelfReport::Nothing);
     let (lost, away): (Vec<&MemberEvidence>, Vec<&MemberEvidence>) =
         silent.into_iter().partition(|voter| voter.state == MemberState::DataLost);
-    let (count, responding, needed) = (voters.len(), responding.len(), voters.len() / 2 + 1);
+    let count = voters.len();
+    let responding = responding.len();
+    let needed = voters.len() / 2 + 1;
     // The status records no time for a voter that never ran in a pod of this cluster.
     let has_age = |voter: &MemberEvidence| voter.slot.is_some() || voter.state == MemberState::DataLost;
     let is_new = voters.is_empty() || voters.iter().any(|voter| has_age(voter) && situation.is_recent(voter));

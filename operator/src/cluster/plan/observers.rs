@@ -58,7 +58,8 @@ pub(super) fn add(situation: &Situation<'_>) -> Option<ProposedAction> {
 
 /// Adds the pods of all missing observers.
 pub(super) fn grow(situation: &Situation<'_>) -> Option<ProposedAction> {
-    let (set, to) = (situation.observed.stateful_set.as_ref()?, situation.wanted_pods());
+    let set = situation.observed.stateful_set.as_ref()?;
+    let to = situation.wanted_pods();
     let step = Step::SetReplicas { stateful_set_uid: set.uid.clone(), from: set.replicas, to };
     (set.replicas < to).then(|| ProposedAction::step(Activity::ScalingOut, step))
 }

@@ -37,7 +37,8 @@ pub(super) fn grow(situation: &Situation<'_>) -> Option<ProposedAction> {
     let set = situation.observed.stateful_set.as_ref()?;
     let made: Vec<Slot> = open.into_iter().filter(|slot| slot.0 < set.replicas).collect();
     if made.len() < situation.joining_max() && set.replicas < situation.wanted() {
-        let (from, to) = (set.replicas, set.replicas + 1);
+        let from = set.replicas;
+        let to = set.replicas + 1;
         let step = Step::SetReplicas { stateful_set_uid: set.uid.clone(), from, to };
         return Some(ProposedAction::step(Activity::ScalingOut, step));
     }

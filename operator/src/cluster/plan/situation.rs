@@ -266,7 +266,8 @@ impl<'a> Situation<'a> {
     fn remedy(&self, member: &MemberEvidence) -> Option<String> {
         if member.sources.raft == RaftEvidence::Differs {
             // The command runs on the leader, because the member itself serves no requests.
-            let (leader, namespace) = (&self.leader_view?.name, &self.desired.identity.namespace);
+            let leader = &self.leader_view?.name;
+            let namespace = &self.desired.identity.namespace;
             return Some(format!(
                 "rebuild it from the leader's state: kubectl -n {namespace} exec {leader} -c {} -- holdfast \
                  cluster rebuild {} --token-file {KEYS_PATH}/{}",

@@ -33,8 +33,8 @@ pub(super) fn try_to_grow(situation: &Situation<'_>) -> Option<ProposedAction> {
 /// existing PVCs are expanded, because whatever rejects their size would reject new PVCs too.
 pub(super) fn update_pvc_template(situation: &Situation<'_>) -> Option<ProposedAction> {
     let set = situation.observed.stateful_set.as_ref()?;
-    let (made, wanted) =
-        (Amount::of(set.claim_size.as_ref()?)?, Amount::of(&situation.desired.storage.size)?);
+    let made = Amount::of(set.claim_size.as_ref()?)?;
+    let wanted = Amount::of(&situation.desired.storage.size)?;
     if made == wanted || situation.pvcs().any(|(_, pvc)| needs_expansion(situation, pvc)) {
         return None;
     }

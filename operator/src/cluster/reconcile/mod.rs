@@ -345,7 +345,8 @@ impl<'a> ClusterReconciler<'a> {
             if has_levels {
                 self.set_levels_pruned(!written.status.as_ref().is_some_and(status::has_levels));
             }
-            (self.cluster.metadata, self.cluster.status) = (written.metadata, written.status);
+            self.cluster.metadata = written.metadata;
+            self.cluster.status = written.status;
         }
         self.report_new_guards(&earlier, &reported).await;
         Ok(())
@@ -448,7 +449,8 @@ impl<'a> ClusterReconciler<'a> {
             Ok(StepOutcome::Done | StepOutcome::InProgress) | Err(_) => None,
         };
         memories.with(&self.reference, |memory| memory.rejected = rejected);
-        let (name, cluster) = (step.name(), &self.desired.identity.name);
+        let name = step.name();
+        let cluster = &self.desired.identity.name;
         match outcome {
             Ok(StepOutcome::Done) => {
                 metrics.record_step(name, ReconcileResult::Ok);

@@ -307,7 +307,8 @@ async fn a_running_open_cluster_gets_one_warning() {
 async fn write_healthy_status(server: &ApiServer, context: &ClusterContext) -> Value {
     let cluster: HoldfastCluster = serde_json::from_value(server.object(CLUSTER).unwrap()).unwrap();
     let desired = desired(|_| {});
-    let (mut observed, mut levels) = (observed(&desired, 3), ClusterLevels::default());
+    let mut observed = observed(&desired, 3);
+    let mut levels = ClusterLevels::default();
     observed.status = cluster.status.clone().unwrap_or(observed.status);
     for slot in 0..3 {
         let status = MemberResponse { cluster: view(slot, 3), gossip: None };

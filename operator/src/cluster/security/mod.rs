@@ -155,10 +155,11 @@ struct SecurityPass<'a> {
 
 impl SecurityPass<'_> {
     async fn run(&mut self, levels: &ClusterLevels) -> (SecurityStatus, Option<TlsState>, Option<Duration>) {
-        let (desired, observed) = (self.desired, &self.observation.observed);
+        let desired = self.desired;
+        let observed = &self.observation.observed;
         let earlier = observed.status.security.clone().unwrap_or_default();
-        let (goal, is_exposed) =
-            (desired.security.as_ref().map(|spec| spec.mode), self.modes.contains(&None));
+        let goal = desired.security.as_ref().map(|spec| spec.mode);
+        let is_exposed = self.modes.contains(&None);
         let began_open =
             is_exposed || earlier.began_open || self.tls.as_ref().is_some_and(certificates::began_open);
         let mut accepted = Vec::new();

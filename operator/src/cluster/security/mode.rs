@@ -23,7 +23,9 @@ pub(super) struct ModeInputs<'a> {
 pub(super) fn next(inputs: ModeInputs<'_>) -> Option<SecurityMode> {
     let ModeInputs { goal, existing, may_secure, may_enforce } = inputs;
     let has = |mode| existing.contains(&mode);
-    let (has_open, has_permissive, has_enforced) = (has(None), has(Some(Permissive)), has(Some(Enforced)));
+    let has_open = has(None);
+    let has_permissive = has(Some(Permissive));
+    let has_enforced = has(Some(Enforced));
     match goal {
         None => has_enforced.then_some(Permissive),
         Some(_) if has_open && !has_permissive && !has_enforced && !may_secure => None,

@@ -161,7 +161,8 @@ mod tests {
 
     #[test]
     fn a_new_ca_takes_three_steps_and_each_waits_for_every_member() {
-        let (old, new) = (authority(None, START), authority(None, START).set);
+        let old = authority(None, START);
+        let new = authority(None, START).set;
         let all = |state: &TlsState| vec![Some(report(&state.set)); 3];
         let assert_waits = |before: &TlsState, state: &TlsState, now| {
             for third in [None, Some(report(&before.set))] {
@@ -205,7 +206,8 @@ mod tests {
 
     #[test]
     fn an_expired_certificate_is_replaced_without_confirmation() {
-        let (old, new) = (authority(None, START), authority(None, days(200)).set);
+        let old = authority(None, START);
+        let new = authority(None, days(200)).set;
         let state = step(&settled(&old), &new, &[None, None, None], days(200));
         assert_eq!((state.set.pair, state.rotation), (new.pair, Some(Rotation::ServeNew)));
     }
@@ -220,7 +222,9 @@ mod tests {
         };
         let mut random = StdRng::seed_from_u64(21);
         let mut state = TlsState { set: offers[0].clone(), rotation: None };
-        let (mut loaded, mut offered, mut drops) = (vec![state.set.clone(); 3], &offers[0], 0);
+        let mut loaded = vec![state.set.clone(); 3];
+        let mut offered = &offers[0];
+        let mut drops = 0;
         for round in 0..400 {
             let is_calm = 390 <= round;
             if !is_calm && random.random_ratio(1, 12) {

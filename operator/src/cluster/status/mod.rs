@@ -173,7 +173,8 @@ fn quorum(membership: &MembershipStatus, observed: &Observed) -> QuorumStatus {
             membership.voters.iter().filter(|voter| nodes.contains(*voter)).count()
         }
     };
-    let (voters, healthy_voters) = (count(membership.voters.len()), count(healthy));
+    let voters = count(membership.voters.len());
+    let healthy_voters = count(healthy);
     let size = voters / 2 + 1;
     QuorumStatus { voters, size, healthy_voters, margin: healthy_voters - size }
 }
@@ -184,7 +185,8 @@ fn versions(observed: &Observed) -> Option<VersionRange> {
     let mut versions: Vec<&str> =
         responses.filter_map(|response| response.cluster.version.as_deref()).collect();
     versions.sort_by_key(|&version| version_order(version));
-    let (lowest, highest) = (versions.first()?, versions.last()?);
+    let lowest = versions.first()?;
+    let highest = versions.last()?;
     Some(VersionRange { lowest: (*lowest).to_owned(), highest: (*highest).to_owned() })
 }
 
@@ -270,7 +272,8 @@ pub(crate) fn begin(
 ) {
     let intent = step.intent(now, why);
     let is_same = |earlier: &Intent| {
-        let (since, reason) = (earlier.since.clone(), earlier.reason.clone());
+        let since = earlier.since.clone();
+        let reason = earlier.reason.clone();
         Intent { since, reason, ..intent.clone() } == *earlier
     };
     if status.intent.as_ref().is_some_and(is_same) {
@@ -291,7 +294,8 @@ fn end(status: &mut HoldfastClusterStatus, cluster: &str, outcome: Outcome, now:
             member.map(|member| member.name.clone()).or(about).unwrap_or_default()
         }
     };
-    let (step, reason) = (intent.step, intent.reason);
+    let step = intent.step;
+    let reason = intent.reason;
     remember(&mut status.past_steps, PastStep { step, ended: Time(now), about, outcome, reason });
 }
 

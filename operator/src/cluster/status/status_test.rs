@@ -178,7 +178,8 @@ fn a_hibernated_cluster_reports_no_quorum_loss() {
     let mut observed = observed(&desired, 3);
     observed.status = status(&observed, &done(), 10);
     for seen in observed.slots.values_mut() {
-        (seen.pod, seen.answer) = (None, None);
+        seen.pod = None;
+        seen.answer = None;
     }
     let asleep = next(&desired, &observed, &assess(&desired, &observed, at(20)), &done(), at(20));
     assert_eq!((asleep.phase.as_deref(), asleep.quorum), (Some("Hibernated"), None));

@@ -257,7 +257,8 @@ fn resolve_image(own: &ImageSpec, inherited: &ImageSpec, faults: &mut SpecErrors
 /// Resolves a request above its limit in favour of the side that differs from the default. The API server fills in
 /// defaults before the operator reads the spec, so a map that equals its default counts as omitted.
 fn with_defaults_adjusted(resources: &ResourcesSpec) -> ResourcesSpec {
-    let (defaults, mut adjusted) = (ResourcesSpec::default(), resources.clone());
+    let defaults = ResourcesSpec::default();
+    let mut adjusted = resources.clone();
     for (name, limit) in &resources.limits {
         let Some(request) = resources.requests.get(name) else { continue };
         if Amount::of(request).zip(Amount::of(limit)).is_none_or(|(request, limit)| request <= limit) {

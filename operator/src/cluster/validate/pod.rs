@@ -67,7 +67,8 @@ pub(crate) fn pod_errors(patch: &Value) -> Vec<InvalidSpec> {
     };
     // Parsing field by field locates a type error.
     for (name, value) in fields {
-        let (field, part) = (format!("{FIELD}.{name}"), json!({name: value}));
+        let field = format!("{FIELD}.{name}");
+        let part = json!({name: value});
         match PodSpec::deserialize(&part) {
             Ok(_) if RESERVED_POD_FIELDS.contains(&name.as_str()) => faults.add(field, RESERVED),
             Ok(parsed) => check_known(FIELD, &part, &json!(parsed), &mut faults),
@@ -142,8 +143,8 @@ fn check_member(
         }
     }
     for mount in container.volume_mounts.iter().flatten() {
-        let (field, path) =
-            (format!("{field}.volumeMounts[{}]", mount.mount_path), Path::new(&mount.mount_path));
+        let field = format!("{field}.volumeMounts[{}]", mount.mount_path);
+        let path = Path::new(&mount.mount_path);
         if !path.is_absolute() || path.components().any(|part| part == Component::ParentDir) {
             faults.add(field, "mountPath must be an absolute path without `..`");
         } else if MOUNT_PATHS.iter().any(|own| path.starts_with(own) || Path::new(own).starts_with(path)) {

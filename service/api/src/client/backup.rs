@@ -55,7 +55,9 @@ impl Client {
             body: None,
         };
         let deadline = CallDeadline::after(self.timeouts.overall);
-        let (mut endpoint, mut attempts, mut tls_faults) = (self.transport.current(), 0, 0);
+        let mut endpoint = self.transport.current();
+        let mut attempts = 0;
+        let mut tls_faults = 0;
         loop {
             attempts += 1;
             let timeout = deadline.remaining().min(self.timeouts.attempt);

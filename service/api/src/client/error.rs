@@ -175,7 +175,8 @@ impl ClientError {
     #[must_use]
     pub fn is_unsupported(&self) -> bool {
         let Self::Problem(problem) = self else { return false };
-        let (code, detail) = (problem.code(), &problem.detail);
+        let code = problem.code();
+        let detail = &problem.detail;
         // No code identifies an unknown parameter, so these are the texts that released nodes send.
         let is_unknown_parameter = (detail.starts_with("query: ") && detail.contains("unknown field"))
             || detail.starts_with("this request takes no query parameters");

@@ -63,7 +63,9 @@ impl Transport {
             Box::pin(async move { (sent.await, endpoint, fresh) })
         };
         let mut in_flight = vec![start(first, None)];
-        let (mut attempts, mut uncertain, mut newest) = (1, false, first);
+        let mut attempts = 1;
+        let mut uncertain = false;
+        let mut newest = first;
         let mut due = hedge.due();
         loop {
             let (result, endpoint, fresh) = tokio::select! {

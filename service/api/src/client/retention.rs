@@ -46,7 +46,8 @@ impl Client {
         namespace: &str,
         request: &EraseRequest,
     ) -> Result<Answer<EraseResult>, ClientError> {
-        let (mut request, mut total) = (request.clone(), EraseResult::default());
+        let mut request = request.clone();
+        let mut total = EraseResult::default();
         loop {
             let call =
                 Call::new(Method::POST, self.for_keys(path::erase(namespace), &request.key), Replay::ById);

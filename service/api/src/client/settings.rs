@@ -121,7 +121,8 @@ impl ClientSettings {
         } else if let (Some(pod), Some(path), None) = (&pod, in_pod("token"), &self.cert_file) {
             // Not with a client certificate, because a token would take precedence over it.
             let mut token = BearerToken::from_file(path)?;
-            (token.needs_tls, token.only_to) = (true, Some(parse_endpoint(&pod.endpoint, true)?));
+            token.only_to = Some(parse_endpoint(&pod.endpoint, true)?);
+            token.needs_tls = true;
             builder.token = Some(Some(token));
         }
         Ok(builder)

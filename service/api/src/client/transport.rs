@@ -152,7 +152,8 @@ impl Transport {
         };
         let mut next = self.current();
         let mut state = CallState { replay: call.replay, attempts: 0, uncertain: false };
-        let (mut failures, mut last) = (0, AttemptError::NoTime);
+        let mut failures = 0;
+        let mut last = AttemptError::NoTime;
         let mut tls_faults = 0;
         while !deadline.remaining().is_zero() {
             let Round { result, endpoint, attempts, uncertain } = self.round(next, hedge, send).await;

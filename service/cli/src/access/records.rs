@@ -106,7 +106,8 @@ impl RecordRow for Token {
     const HEADINGS: &[&str] = &["ID", "SUBJECT", "CREATED", "EXPIRES"];
 
     fn row(&self) -> Vec<String> {
-        let (created, expires) = (or_dash(self.issued_at.map(date)), or_dash(self.expires_at.map(date)));
+        let created = or_dash(self.issued_at.map(date));
+        let expires = or_dash(self.expires_at.map(date));
         vec![self.name.clone(), or_dash(self.subject.as_ref()), created, expires]
     }
 }
@@ -116,7 +117,8 @@ impl RecordRow for Issuer {
     const HEADINGS: &[&str] = &["NAME", "URL", "AUDIENCE", "GROUPS CLAIM", "MANAGED BY"];
 
     fn row(&self) -> Vec<String> {
-        let (groups, managed_by) = (or_dash(self.groups_claim.as_ref()), or_dash(self.managed_by.as_ref()));
+        let groups = or_dash(self.groups_claim.as_ref());
+        let managed_by = or_dash(self.managed_by.as_ref());
         vec![self.name.clone(), self.url.clone(), self.audience.clone(), groups, managed_by]
     }
 }
@@ -158,7 +160,8 @@ impl RecordRow for Quota {
             [] => "defaults".to_owned(),
             set => set.join(" "),
         };
-        let (namespace, account) = (or_dash(self.namespace.as_ref()), or_dash(self.account.as_ref()));
+        let namespace = or_dash(self.namespace.as_ref());
+        let account = or_dash(self.account.as_ref());
         vec![self.name.clone(), namespace, account, or_dash(self.managed_by.as_ref()), limits]
     }
 }

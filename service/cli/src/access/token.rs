@@ -104,7 +104,8 @@ async fn create(args: CreateArgs, target: &ClientTarget) -> Result<(), Fatal> {
     };
     let token = format!("{TOKEN_PREFIX}{}", BASE64_URL_SAFE_NO_PAD.encode(rand::random::<[u8; 32]>()));
     let sha256 = hex::encode(Sha256::digest(&token));
-    let (id, expires_at) = (format!("{name}.{sha256:.8}"), unix_now().saturating_add(ttl.as_secs()));
+    let id = format!("{name}.{sha256:.8}");
+    let expires_at = unix_now().saturating_add(ttl.as_secs());
     let record = Token {
         name: id.clone(),
         subject: Some(subject.clone()),

@@ -86,7 +86,8 @@ pub(super) async fn exec(args: ExecArgs, target: &ClientTarget) -> Result<ExitCo
 
 /// Repeats a report for as long as the parent process runs.
 async fn report_for(parent: u32, mut report: ConsumerReport, target: &ClientTarget) {
-    let (client, mut due) = (target.client().with_deadline(REPORT_PERIOD), Instant::now() + REPORT_PERIOD);
+    let client = target.client().with_deadline(REPORT_PERIOD);
+    let mut due = Instant::now() + REPORT_PERIOD;
     while !report.leaving {
         tokio::time::sleep(Duration::from_millis(200)).await;
         report.leaving = std::os::unix::process::parent_id() != parent;
@@ -101,7 +102,8 @@ async fn report_for(parent: u32, mut report: ConsumerReport, target: &ClientTarg
 
 /// Returns the values by the names of their variables.
 pub(super) fn variables(values: Files, keeps_case: impl Fn(&str) -> bool) -> Result<Files, String> {
-    let (mut variables, mut keys) = (Files::new(), BTreeMap::new());
+    let mut variables = Files::new();
+    let mut keys = BTreeMap::new();
     for (key, value) in values {
         let name = key.replace(|c: char| !c.is_alphanumeric(), "_");
         let name = if keeps_case(&key) { name } else { name.to_uppercase() };

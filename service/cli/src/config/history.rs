@@ -183,8 +183,9 @@ async fn diff_key(
     let what = format!("compare versions of {}", describe_key(target, &key));
     let mut diff = diff.map_err(|error| target.failed(&what, &error))?.value;
     if secrets.masked(target).await?.cover(&key) {
-        (diff.unified, diff.from_sha256, diff.to_sha256) =
-            ((!diff.equal).then(|| format!("{MASK}\n")), None, None);
+        diff.unified = (!diff.equal).then(|| format!("{MASK}\n"));
+        diff.from_sha256 = None;
+        diff.to_sha256 = None;
     }
     output::result(target.output, &diff, |diff: &ConfigDiff| output::bytes(diff_text(diff).as_bytes()))?;
     Ok(diff.equal)

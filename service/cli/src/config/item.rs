@@ -77,7 +77,8 @@ pub(super) struct PutArgs {
 /// Parses the TTL of a key, which is that of a session, to milliseconds.
 fn ttl_ms(text: &str) -> Result<u64, String> {
     let ttl: Duration = duration::parse(text).map_err(|error| error.to_string())?;
-    let (min, max) = (limits::TTL_MS_MIN, limits::TTL_MS_MAX);
+    let min = limits::TTL_MS_MIN;
+    let max = limits::TTL_MS_MAX;
     let ttl_ms = u64::try_from(ttl.as_millis()).ok().filter(|ttl_ms| (min..=max).contains(ttl_ms));
     ttl_ms
         .ok_or_else(|| format!("a TTL must be between {} and {}", duration::brief(min), duration::brief(max)))
@@ -195,7 +196,8 @@ pub(super) async fn find(
         if found.is_some() || limit.is_some() || list.next_cursor.is_none() {
             return Ok(found);
         }
-        (query.cursor, query.at_revision) = (list.next_cursor, None);
+        query.cursor = list.next_cursor;
+        query.at_revision = None;
     }
 }
 
@@ -350,7 +352,8 @@ async fn prefix_advice(target: &ClientTarget, key: &str) -> Option<String> {
     let prefix = format!("{key}/");
     let query = ListQuery { prefix: Some(prefix.clone()), limit: Some(1), ..ListQuery::default() };
     let list = target.client().list_config(&target.namespace, &query).await.ok()?.value;
-    let (example, prefix) = (printable(&list.items.first()?.key), names::shell_word(&prefix));
+    let example = printable(&list.items.first()?.key);
+    let prefix = names::shell_word(&prefix);
     Some(format!(
         "\n  next:  keys such as {example} start with {prefix}; list them with `holdfast config list {prefix} -n {namespace}`, \
          or delete them with `holdfast config rm --prefix {prefix} -n {namespace}`",

@@ -184,7 +184,8 @@ pub(super) async fn rollback(
 /// Returns a revision, or if that is compacted, the oldest one that is not, provided that the history of the prefix shows no change
 /// in between. The request that uses the result reports any error.
 async fn complete_revision(prefix: &str, wanted: u64, target: &ClientTarget) -> u64 {
-    let (client, namespace) = (target.client(), &target.namespace);
+    let client = target.client();
+    let namespace = &target.namespace;
     let list = ListQuery {
         prefix: Some(prefix.to_owned()),
         limit: Some(1),

@@ -110,9 +110,12 @@ fn describe_loss(preview: &Retention, scope: &str) -> Option<String> {
 
 pub(super) async fn retention(args: RetentionArgs, target: &ClientTarget) -> Result<(), Fatal> {
     let RetentionArgs { cluster, versions, age, bytes, etcd_compact, reset, confirm } = args;
-    let (client, namespace, mut change) =
-        (target.client(), (!cluster).then_some(&*target.namespace), RetentionChange::default());
-    (change.versions, change.age_ms, change.bytes) = (versions, age, bytes);
+    let client = target.client();
+    let namespace = (!cluster).then_some(&*target.namespace);
+    let mut change = RetentionChange::default();
+    change.versions = versions;
+    change.age_ms = age;
+    change.bytes = bytes;
     change.etcd_compact_frees = etcd_compact.map(|mode| mode == "free");
     let scope = namespace.map_or_else(|| "the cluster".to_owned(), |name| format!("namespace {name}"));
     let failed = |verb: &str, error| target.failed(&format!("{verb} the retention of {scope}"), &error);

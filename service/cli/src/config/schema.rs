@@ -79,7 +79,8 @@ struct SetArgs {
 
 /// Runs the command.
 pub(super) async fn run(args: SchemaArgs, target: &ClientTarget) -> Result<(), Fatal> {
-    let (client, namespace) = (target.client(), &target.namespace);
+    let client = target.client();
+    let namespace = &target.namespace;
     let failed = |verb: &str, prefix: &str, error| {
         target.failed(&format!("{verb} the schema of {}", describe_prefix(target, prefix)), &error)
     };

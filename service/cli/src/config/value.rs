@@ -41,7 +41,11 @@ pub(super) fn media_type<'a>(names: impl IntoIterator<Item = &'a str>, value: &[
 /// Creates an item that is not stored yet. The media type is inferred unless it is given.
 pub(super) fn new_item(key: String, value: Vec<u8>, media: Option<&str>) -> ConfigItem {
     let content_type = media.unwrap_or_else(|| media_type([key.as_str()], &value)).to_owned();
-    let (create_revision, mod_revision, version, session, managed_by) = (0, 0, 0, None, None);
+    let create_revision = 0;
+    let mod_revision = 0;
+    let version = 0;
+    let session = None;
+    let managed_by = None;
     ConfigItem {
         key,
         value: Some(value),

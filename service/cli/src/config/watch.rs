@@ -64,7 +64,8 @@ pub(super) async fn watch(args: WatchArgs, target: &ClientTarget) -> Result<Exit
         super::any_key::warn_about_prefix(prefix, target).await;
     }
     let initial = initial.then_some(Initial::State);
-    let (client, namespace) = (target.client(), &target.namespace);
+    let client = target.client();
+    let namespace = &target.namespace;
     let mut watch = match key {
         Some(key) => client.watch_key(
             namespace,

@@ -54,7 +54,8 @@ pub(super) fn draw(title: &str, lines: &[ChartSeries]) -> String {
             .iter()
             .enumerate()
             .map(|(round, share)| format!("{:.1},{:.1}", across(round, rounds), up(*share)));
-        let (class, points) = (at % COLOURS.len(), points.collect::<Vec<_>>().join(" "));
+        let class = at % COLOURS.len();
+        let points = points.collect::<Vec<_>>().join(" ");
         push(&mut svg, format_args!("<polyline class=\"line c{class}\" points=\"{points}\"/>\n"));
         legend(&mut svg, at, &line.label);
     }
@@ -101,8 +102,10 @@ fn axes(svg: &mut String, rounds: usize) {
 }
 
 fn legend(svg: &mut String, at: usize, label: &str) {
-    let (x, y) = (LEFT + PLOT_WIDTH + 24.0, TOP + 10.0 + LEGEND_STEP * at as f64);
-    let (class, end) = (at % COLOURS.len(), x + 34.0);
+    let x = LEFT + PLOT_WIDTH + 24.0;
+    let y = TOP + 10.0 + LEGEND_STEP * at as f64;
+    let class = at % COLOURS.len();
+    let end = x + 34.0;
     push(
         svg,
         format_args!("<line class=\"line c{class}\" x1=\"{x}\" y1=\"{y}\" x2=\"{end}\" y2=\"{y}\"/>\n"),

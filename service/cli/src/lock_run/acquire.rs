@@ -190,7 +190,8 @@ impl Contender<'_> {
     }
 
     fn request(&self) -> LockRequest {
-        let (namespace, name) = (&self.run.target.namespace, &self.run.name);
+        let namespace = &self.run.target.namespace;
+        let name = &self.run.name;
         let request = match self.run.kind {
             ContestKind::Lock => self.client.lock(namespace, name),
             ContestKind::Election => self.client.campaign(namespace, name),
@@ -274,7 +275,8 @@ impl Contender<'_> {
             of: self.run.share.of,
             ..ClaimRequest::default()
         };
-        let (namespace, name) = (&self.run.target.namespace, &self.run.name);
+        let namespace = &self.run.target.namespace;
+        let name = &self.run.name;
         let response = match self.run.kind {
             ContestKind::Lock => {
                 self.client
@@ -289,7 +291,8 @@ impl Contender<'_> {
     /// Polls and displays the queue position. Never returns.
     async fn show_position(&self, progress: &mut WaitProgress) -> Infallible {
         let stale = ReadQuery { consistency: Some(Consistency::Stale), ..ReadQuery::default() };
-        let (namespace, name) = (&self.run.target.namespace, &self.run.name);
+        let namespace = &self.run.target.namespace;
+        let name = &self.run.name;
         loop {
             tokio::time::sleep(POSITION_POLL_INTERVAL).await;
             let read = match self.run.kind {

@@ -47,7 +47,8 @@ use crate::lock_run::timing::{Countdown, DueAction, boot_ms};
 /// # Errors
 /// Any I/O error. The main process then sees the socket close.
 pub(super) fn run(mut args: impl Iterator<Item = OsString>) -> io::Result<ExitCode> {
-    let (kill_after_ms, margin_ms) = (reexec::argument(&mut args)?, reexec::argument(&mut args)?);
+    let kill_after_ms = reexec::argument(&mut args)?;
+    let margin_ms = reexec::argument(&mut args)?;
     let countdown = Countdown::start(kill_after_ms, margin_ms, reexec::argument(&mut args)?);
     let leftovers =
         Leftovers { grace: Duration::from_millis(kill_after_ms), keep_daemons: reexec::argument(&mut args)? };

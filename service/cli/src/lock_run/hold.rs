@@ -281,7 +281,8 @@ mod tests {
 
     #[test]
     fn a_command_killed_after_a_loss_counts_as_lost_whichever_process_killed_it() {
-        let (lost, all_gone) = (Some(Lost::ClaimEnded), true);
+        let lost = Some(Lost::ClaimEnded);
+        let all_gone = true;
         let forced = RunOutcome::Forced { lost, all_gone };
         assert_eq!(RunOutcome::from_guard(KILLED, true, all_gone, lost), forced);
         assert_eq!(RunOutcome::from_guard(KILLED, false, all_gone, lost), forced);

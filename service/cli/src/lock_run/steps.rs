@@ -89,7 +89,9 @@ fn handle(text: &str) -> Result<LockHandle, &'static str> {
 pub(crate) async fn acquire(args: AcquireArgs, target: &ClientTarget) -> Result<ExitCode, Fatal> {
     let AcquireArgs { name, ttl, wait, label, share } = args;
     let timing = Timing::new(ttl, None).map_err(|error| Fatal::new(ExitReason::Usage, error.to_string()))?;
-    let (kind, command, lock_delay) = (ContestKind::Lock, Vec::new(), Duration::ZERO);
+    let kind = ContestKind::Lock;
+    let command = Vec::new();
+    let lock_delay = Duration::ZERO;
     let run = LockRun {
         target,
         kind,

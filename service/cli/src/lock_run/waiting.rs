@@ -82,7 +82,8 @@ pub(super) fn obstacles(
 /// Describes the holders, with their holding times and tokens.
 fn held_by(holders: &[HolderView], delay_remaining_ms: Option<u64>) -> String {
     let each = holders.iter().map(|holder| {
-        let (who, held) = (printable(holder.known_as()), duration::brief(holder.held_ms));
+        let who = printable(holder.known_as());
+        let held = duration::brief(holder.held_ms);
         format!("{who} for {held} (token {})", holder.fencing_token)
     });
     let each: Vec<String> = each.collect();

@@ -92,7 +92,8 @@ pub(crate) async fn submit(Extension(context): WithContext) -> Result<Response> 
     }
     let message = context.line("message", limits::MESSAGE_BYTES_MAX)?;
     let current = read_item(&context, &key, None).await?;
-    let (opened_at, (base, precondition)) = (context.revision("base")?, base_of(current.as_ref()));
+    let opened_at = context.revision("base")?;
+    let (base, precondition) = base_of(current.as_ref());
     let managed_by = current.as_ref().map_or("", |item| &item.managed_by);
     let reviewed = digest(&[key.as_str(), &base.to_string(), content_type, &value]);
     if context.get("save") == reviewed {
@@ -111,7 +112,8 @@ pub(crate) async fn submit(Extension(context): WithContext) -> Result<Response> 
         Box::pin(context.service.put_config(&context.caller, put, options)).await?;
         return Ok(target.into_response());
     }
-    let (mut conflict, masked) = (None, Masked::read(&context).await?);
+    let mut conflict = None;
+    let masked = Masked::read(&context).await?;
     if opened_at != base && !(is_new && current.is_none()) {
         // A version that is compacted by now counts as absent.
         let opened = read_item(&context, &key, Some(opened_at)).await.unwrap_or_default();

@@ -88,7 +88,8 @@ struct ChangePage<'a> {
 }
 
 pub(crate) async fn version(Extension(context): WithContext) -> Result<Screen> {
-    let (key, revision) = (context.key()?, context.revision("revision")?);
+    let key = context.key()?;
+    let revision = context.revision("revision")?;
     let new = read_item(&context, &key, Some(revision)).await?;
     let mut heading = format!("Changes in revision {revision}");
     let old = match read_item(&context, &key, Some(Revision::new(revision.as_u64().saturating_sub(1)))).await
@@ -136,7 +137,8 @@ pub(super) fn base_of(current: Option<&ConfigItem>) -> (Revision, Precondition) 
 
 /// Shows the effect of a rollback or a delete. A POST applies it, if the key is still as it was shown.
 async fn replace(context: &Context, to: Option<Revision>) -> Result<Response> {
-    let (namespace, key) = (context.namespace()?, context.key()?);
+    let namespace = context.namespace()?;
+    let key = context.key()?;
     let link = Link::new(&super::visible(key.as_str()), href(context, key.as_str(), false), false);
     let current = read_item(context, &key, None).await?;
     let restored = if to.is_some() { read_item(context, &key, to).await? } else { None };
@@ -148,7 +150,9 @@ async fn replace(context: &Context, to: Option<Revision>) -> Result<Response> {
     if context.is_post && context.revision("base")? == base {
         let message = context.line("message", limits::MESSAGE_BYTES_MAX)?;
         let options = WriteOptions { message, ..WriteOptions::default() };
-        let (service, caller, guard) = (&context.service, &context.caller, None);
+        let service = &context.service;
+        let caller = &context.caller;
+        let guard = None;
         if let Some(to) = to {
             let rollback =
                 RollbackConfig { namespace, key, to, managed_by: managed_by.to_owned(), precondition, guard };

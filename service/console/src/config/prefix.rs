@@ -51,7 +51,8 @@ fn folder(prefix: &str, href: String) -> Link {
 }
 
 pub(crate) async fn history(Extension(context): WithContext) -> Result<Screen> {
-    let (namespace, prefix) = (context.namespace()?, context.prefix()?);
+    let namespace = context.namespace()?;
+    let prefix = context.prefix()?;
     let before = (!context.get("before").is_empty()).then(|| context.revision("before")).transpose()?;
     let may_write = context.may(Need::prefix(&namespace, Verb::Write, Resource::Keys, prefix)).await;
     let found = context
@@ -69,10 +70,12 @@ pub(crate) async fn history(Extension(context): WithContext) -> Result<Screen> {
             0 | 1 => visible(change.first_key.as_str()),
             keys => format!("{} and {} more", visible(change.first_key.as_str()), keys - 1),
         };
-        let (href, rollback_href, is_current) =
-            (link("prefix-diff"), link("prefix-rollback"), row == 0 && before.is_none());
-        let (ago, caller, message) =
-            (ago(change.age_ms), change.note.caller.unwrap_or_default(), change.note.message);
+        let href = link("prefix-diff");
+        let rollback_href = link("prefix-rollback");
+        let is_current = row == 0 && before.is_none();
+        let ago = ago(change.age_ms);
+        let caller = change.note.caller.unwrap_or_default();
+        let message = change.note.message;
         (
             VersionRow { revision, action, tone, ago, caller, message, href, is_current, rollback_href },
             summary,
@@ -90,8 +93,9 @@ pub(crate) async fn diff(Extension(context): WithContext) -> Result<Screen> {
 
 /// Shows the effect of a rollback. A POST applies it, if the prefix is still as it was shown.
 pub(crate) async fn rollback(Extension(context): WithContext) -> Result<Response> {
-    let (namespace, prefix, to) =
-        (context.namespace()?, context.prefix()?.to_owned(), context.revision("revision")?);
+    let namespace = context.namespace()?;
+    let prefix = context.prefix()?.to_owned();
+    let to = context.revision("revision")?;
     if context.get("base").is_empty() {
         let newest = context.read(GetPrefixHistory { namespace, prefix, before: None, limit: 1 }).await?;
         return Ok(changes(&context, Some(newest.items.first().map_or(to, |change| change.revision)))
@@ -120,16 +124,16 @@ pub(crate) async fn rollback(Extension(context): WithContext) -> Result<Response
 
 /// Shows the changes that lead to a revision: from `base` for a rollback, or else from the revision before it.
 async fn changes(context: &Context, base: Option<Revision>) -> Result<Screen> {
-    let (prefix, to, masked) =
-        (context.prefix()?, context.revision("revision")?, Masked::read(context).await?);
+    let prefix = context.prefix()?;
+    let to = context.revision("revision")?;
+    let masked = Masked::read(context).await?;
     let after =
         (!context.get("after").is_empty()).then(|| ConfigKey::from_text(context.get("after"))).transpose()?;
     let page = PageRequest { prefix: prefix.to_owned(), after, limit: DIFF_KEYS };
     let from = base.unwrap_or(Revision::new(to.as_u64().saturating_sub(1)));
-    let (found, mut changes) = (
-        context.read(DiffPrefix { namespace: context.namespace()?, page, from, to: Some(to) }).await?,
-        Vec::new(),
-    );
+    let found =
+        context.read(DiffPrefix { namespace: context.namespace()?, page, from, to: Some(to) }).await?;
+    let mut changes = Vec::new();
     for KeyDiff { key, from, to } in found.items {
         let is_skipped = base.is_some()
             && from.iter().chain(&to).any(|item| item.session.is_some() || !item.managed_by.is_empty());

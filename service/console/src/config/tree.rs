@@ -28,7 +28,10 @@ fn child<'a>(folder: &str, name: &'a str) -> Option<&'a str> {
 
 /// Returns the rows of the tree, and the outermost prefix on the path that the caller may list.
 pub(super) async fn read(context: &Context, selected: &str, is_key: bool) -> Result<(Vec<TreeRow>, String)> {
-    let (mut rows, mut at, mut folder, mut listable) = (Vec::new(), 0, "", None);
+    let mut rows = Vec::new();
+    let mut at = 0;
+    let mut folder = "";
+    let mut listable = None;
     for depth in 0..TREE_DEPTH_MAX {
         let page = PageRequest { prefix: folder.to_owned(), after: None, limit: LEVEL_ROWS };
         // Each name, and whether it is a prefix.
@@ -70,7 +73,10 @@ pub(super) async fn read(context: &Context, selected: &str, is_key: bool) -> Res
         });
         rows.splice(at..at, level.chain(more));
         match open {
-            Some(name) if name.ends_with('/') => (at, folder) = (at + below, name),
+            Some(name) if name.ends_with('/') => {
+                at = at + below;
+                folder = name;
+            }
             Some(_) | None => break,
         }
     }

@@ -13,7 +13,8 @@ pub(super) async fn fields(context: &Context, key: &ConfigKey) -> Result<Vec<(&'
     let read =
         context.service.read(&context.caller, ReadMode::Stale, GetZnode(context.namespace()?, key.clone()));
     let Some(znode) = read.await?.value else { return Ok(Vec::new()) };
-    let (stat, hex) = (znode.stat, |number: i64| format!("{number:#x}"));
+    let stat = znode.stat;
+    let hex = |number: i64| format!("{number:#x}");
     let time = |ms| jiff::Timestamp::from_millisecond(ms).map(|time| time.to_string()).unwrap_or_default();
     let letters =
         [(Acl::CREATE, 'c'), (Acl::DELETE, 'd'), (Acl::READ, 'r'), (Acl::WRITE, 'w'), (Acl::ADMIN, 'a')];

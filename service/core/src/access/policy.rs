@@ -155,7 +155,8 @@ impl Policy {
         let subjects = std::iter::once(&principal.subject).chain(&principal.groups);
         subjects.flat_map(|subject| self.bindings_of(subject)).filter_map(|record| {
             let Spec::Binding(binding) = &record.spec else { return None };
-            let (role, namespace) = (binding.role.as_str(), binding.namespace.as_ref());
+            let role = binding.role.as_str();
+            let namespace = binding.namespace.as_ref();
             Some(Grant { binding: &record.name, role, namespace, rules: self.rules_of(role)? })
         })
     }
@@ -239,7 +240,8 @@ impl Policy {
     /// bounds, so that bindings cannot use up the capacity for a revocation.
     pub(crate) fn check_put(&self, record: &Record) -> Result<(), InvalidAccess> {
         record.validate()?;
-        let (kind, name) = (record.kind(), record.name.as_str());
+        let kind = record.kind();
+        let name = record.name.as_str();
         let duplicate = match &record.spec {
             Spec::Binding(binding) => {
                 let role = &binding.role;
@@ -296,7 +298,8 @@ impl Policy {
     /// Adds or replaces a record.
     pub(crate) fn insert(&mut self, stored: StoredRecord) {
         let stored = Arc::new(stored);
-        let (kind, name) = (stored.record.kind(), &stored.record.name);
+        let kind = stored.record.kind();
+        let name = &stored.record.name;
         self.remove(kind, name);
         self.bytes[kind as usize] += size_of(&stored.record);
         self.each_index(&stored.record, |index, key| index.insert(key, &stored));

@@ -25,7 +25,9 @@ fn quota(account: &str, limits: QuotaLimits) -> Spec {
 }
 
 fn issuer(url: &str, ca_bytes: usize) -> Spec {
-    let (url, audience, ca_pem) = (url.to_owned(), "holdfast".to_owned(), Some("x".repeat(ca_bytes)));
+    let url = url.to_owned();
+    let audience = "holdfast".to_owned();
+    let ca_pem = Some("x".repeat(ca_bytes));
     Spec::Issuer(Issuer { url, audience, groups_claim: None, ca_pem })
 }
 

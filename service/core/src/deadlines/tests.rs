@@ -40,7 +40,8 @@ fn created(session: &str, revision: u64) -> Event {
 }
 
 fn queued(name: &str, session: &str, revision: u64, keep_waiting: bool) -> Event {
-    let (claim, session) = (claim(name), id(session));
+    let claim = claim(name);
+    let session = id(session);
     event(
         revision,
         Change::ClaimQueued { claim, session, mode: LockMode::Exclusive, wait_ms: WAIT, keep_waiting },
@@ -334,7 +335,8 @@ impl CheckedLeader {
 
     fn acquire(&mut self, claim_number: usize, owner: ClaimOwner) {
         let if_held = IfHeld::Queue { wait_ms: WAIT, keep_waiting: claim_number.is_multiple_of(3) };
-        let (claim, mode) = (claim(&format!("x{claim_number}")), LockMode::Exclusive);
+        let claim = claim(&format!("x{claim_number}"));
+        let mode = LockMode::Exclusive;
         // The deadlines must follow whether the claim is accepted or rejected.
         let _ = self.apply(Command::Acquire(Acquire { claim, owner, mode, if_held, label: String::new() }));
     }
@@ -344,7 +346,8 @@ impl CheckedLeader {
             DeadlineOp::Create(slot) => {
                 self.sessions += 1;
                 let id = id(&format!("s{slot}-{}", self.sessions));
-                let (name, labels) = (String::new(), BTreeMap::new());
+                let name = String::new();
+                let labels = BTreeMap::new();
                 let spec = SessionSpec { ttl_ms: TTL, name, labels, lock_delay_ms: 0 };
                 self.apply(Command::CreateSession { id, spec }).outcome.unwrap();
             }

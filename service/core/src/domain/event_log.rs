@@ -74,7 +74,8 @@ impl<T: Tables> Entry<'_, '_, T> {
     }
 
     fn is_event_droppable(&self, time: LogTime, kept: u64) -> bool {
-        let (settings, counters) = (&self.meta.settings, &self.meta.counters);
+        let settings = &self.meta.settings;
+        let counters = &self.meta.counters;
         let too_many = kept < counters.events;
         0 < counters.events && (too_many || settings.events_ms <= self.meta.time.ms_since(time))
     }

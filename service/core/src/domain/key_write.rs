@@ -184,7 +184,8 @@ impl<T: Tables> View<'_, T> {
         let mut plan =
             WritePlan { write, changes, rejection, restored, rows_scanned, counts, branches, deleted };
         if let Err(rejection) = split_fault(self.plan_changes(&mut plan))? {
-            (plan.changes, plan.rejection) = (Vec::new(), Some(rejection));
+            plan.changes = Vec::new();
+            plan.rejection = Some(rejection);
         }
         Ok(Some(plan))
     }
@@ -212,7 +213,8 @@ impl<T: Tables> View<'_, T> {
     }
 
     fn restored_value(&self, rollback: &RollbackConfig) -> Result<WrittenValue, PlanError> {
-        let (RollbackConfig { namespace, key, to, .. }, meta) = (rollback, self.current_meta()?);
+        let RollbackConfig { namespace, key, to, .. } = rollback;
+        let meta = self.current_meta()?;
         if meta.revision < *to {
             return Err(Rejection::FutureRevision { revision: meta.revision }.into());
         }

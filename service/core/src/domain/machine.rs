@@ -124,7 +124,9 @@ impl Machine {
     /// Begins a batch over `base`, which must hold exactly the writes of the finished batches. The
     /// machine advances only when the batch is finished; a dropped batch has no effect.
     pub fn batch<'a, T: Tables>(&'a mut self, base: &'a T) -> Batch<'a, T> {
-        let (meta, policy, oldest) = (self.meta.clone(), Arc::clone(&self.policy), self.oldest);
+        let meta = self.meta.clone();
+        let policy = Arc::clone(&self.policy);
+        let oldest = self.oldest;
         let rows = Overlay::new(base, self.low_water_marks.clone());
         Batch { shortcuts: std::mem::take(&mut self.shortcuts), machine: self, rows, meta, policy, oldest }
     }

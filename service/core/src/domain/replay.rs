@@ -74,7 +74,8 @@ impl<T: Tables> Entry<'_, '_, T> {
         self.forget(&replay.scope)?;
         let answer = postcard::to_stdvec(outcome).expect("an outcome holds only plain data");
         let kept = answer.len() <= REPLAY_ANSWER_BYTES_MAX;
-        let (time, sequence) = (self.meta.time, self.meta.counters.replay_next);
+        let time = self.meta.time;
+        let sequence = self.meta.counters.replay_next;
         let stored =
             Replay { fingerprint: replay.fingerprint, time, sequence, answer: kept.then_some(answer) };
         let counters = &mut self.meta.counters;
@@ -125,7 +126,8 @@ impl<T: Tables> Entry<'_, '_, T> {
     }
 
     fn is_replay_droppable(&self, time: LogTime) -> bool {
-        let (settings, counters) = (&self.meta.settings, &self.meta.counters);
+        let settings = &self.meta.settings;
+        let counters = &self.meta.counters;
         let too_many = settings.replay_records_max < counters.replay_records
             || settings.replay_bytes_max < counters.replay_bytes;
         0 < counters.replay_records && (too_many || settings.replay_ms <= self.meta.time.ms_since(time))

@@ -287,7 +287,8 @@ impl<'a, T: Tables> View<'a, T> {
     pub fn queued_waits(&self) -> Result<Vec<QueuedWait>, Fault> {
         let of_rows = self.collect_all(Table::Queue, |key, value| {
             let mut reader = KeyReader::new(Table::Queue, key);
-            let (lock, enqueued) = (reader.lock()?, reader.revision()?);
+            let lock = reader.lock()?;
+            let enqueued = reader.revision()?;
             reader.end()?;
             let PositionRow { claim } = record::open(Table::Queue, key, value)?;
             let claim_ref = ClaimRef { lock, claim };
@@ -339,7 +340,8 @@ impl<'a, T: Tables> View<'a, T> {
         table: Table,
         mut item: impl FnMut(&[u8], &[u8]) -> Result<I, Fault>,
     ) -> Result<Vec<I>, Fault> {
-        let (mut items, mut range) = (Vec::new(), KeyRange::all());
+        let mut items = Vec::new();
+        let mut range = KeyRange::all();
         loop {
             let rows = record::rows(self.0, table, &range, PAGE_ROWS_MAX)?;
             for (key, value) in &rows {

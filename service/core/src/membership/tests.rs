@@ -199,7 +199,9 @@ fn set_state(members: &mut Members, node: NodeId, state: usize) {
         members.removed.extend((state == 1).then_some(node));
         return;
     }
-    let (part, live, caught_up) = ((state - 2) / 4, state & 1 != 0, state & 2 != 0);
+    let part = (state - 2) / 4;
+    let live = state & 1 != 0;
+    let caught_up = state & 2 != 0;
     members.nodes.insert(node);
     match part {
         0 => {}
@@ -212,7 +214,8 @@ fn set_state(members: &mut Members, node: NodeId, state: usize) {
 
 #[test]
 fn every_step_of_every_small_cluster_is_judged_as_a_naive_model_judges_it() {
-    let (mut permitted, mut refused) = (0, 0);
+    let mut permitted = 0;
+    let mut refused = 0;
     for number in 0..NODE_STATES.pow(3) {
         let mut members = cluster(1, 0);
         for (node, place) in [(2, 1), (3, NODE_STATES), (4, NODE_STATES * NODE_STATES)] {

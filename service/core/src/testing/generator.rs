@@ -317,7 +317,8 @@ impl Generator {
                 locks.pop_first();
             }
             let ClaimRef { lock: LockRef { namespace, .. }, claim } = live.claim;
-            let (session, if_held) = (live.session, live.if_held);
+            let session = live.session;
+            let if_held = live.if_held;
             return AcquireSet { namespace, claim, session, locks, if_held, label: String::new() };
         }
         let ClaimRef { lock: LockRef { namespace, .. }, claim } = self.any_set();
@@ -327,7 +328,8 @@ impl Generator {
             let mode = self.mode(&lock);
             locks.insert(lock.lock, mode);
         }
-        let (session, if_held) = (self.explicit_session(), self.if_held());
+        let session = self.explicit_session();
+        let if_held = self.if_held();
         let label = format!("label {}", self.random.below(3));
         AcquireSet { namespace, claim, session, locks, if_held, label }
     }
@@ -549,7 +551,8 @@ impl Generator {
     fn put_config(&mut self) -> Command {
         let (namespace, key, precondition, guard) = self.write();
         let (value, content_type) = self.value();
-        let (session, managed_by) = (self.key_owner(), self.manager());
+        let session = self.key_owner();
+        let managed_by = self.manager();
         Command::PutConfig(PutConfig {
             namespace,
             key,
@@ -631,7 +634,8 @@ impl Generator {
             ops.push(match self.random.below(4) {
                 0 | 1 => {
                     let (value, content_type) = self.value();
-                    let (session, managed_by) = (self.key_owner(), self.manager());
+                    let session = self.key_owner();
+                    let managed_by = self.manager();
                     TxnOp::Put { key, value, content_type, session, managed_by }
                 }
                 2 => TxnOp::Delete { key },
@@ -647,7 +651,8 @@ impl Generator {
             None => (self.namespace(), None),
         };
         let compare = (0..self.random.below(3)).map(|_| self.compare(&namespace)).collect();
-        let (success, failure) = (self.ops(), self.ops());
+        let success = self.ops();
+        let failure = self.ops();
         Command::Txn(Txn { namespace, guard, compare, success, failure })
     }
 

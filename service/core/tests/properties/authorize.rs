@@ -42,13 +42,15 @@ fn namespace(random: &mut Random) -> NamespaceName {
 }
 
 fn rule(random: &mut Random) -> Rule {
-    let ((resource, verb, _), text) = (pick(random, &VERBS), pick(random, &NAMES).to_owned());
+    let (resource, verb, _) = pick(random, &VERBS);
+    let text = pick(random, &NAMES).to_owned();
     let is_exact = !text.is_empty() && !text.ends_with('/') && random.percent(50);
     Rule { verb, resource, name: if is_exact { NamePattern::Exact(text) } else { NamePattern::Prefix(text) } }
 }
 
 fn change(random: &mut Random) -> AccessChange {
-    let (name, managed_by) = (format!("r{}", random.below(3)), String::new());
+    let name = format!("r{}", random.below(3));
+    let managed_by = String::new();
     let binding_name = format!("b{}", random.below(6));
     match random.below(10) {
         0 => AccessChange::Delete { kind: Kind::Role, name },
@@ -62,8 +64,8 @@ fn change(random: &mut Random) -> AccessChange {
             let subjects = (0..=random.below(3))
                 .map(|_| SubjectPattern::new(pick(random, &texts)).expect("it is valid"))
                 .collect();
-            let (role, namespace) =
-                (pick(random, &ROLES).to_owned(), random.percent(60).then(|| namespace(random)));
+            let role = pick(random, &ROLES).to_owned();
+            let namespace = random.percent(60).then(|| namespace(random));
             AccessChange::Put(Record {
                 name: binding_name,
                 managed_by,
@@ -99,7 +101,8 @@ type Permission = (Option<NamespaceName>, Resource, Verb, String);
 
 /// Returns the roles of a principal, and everything that they permit.
 fn model(records: &BTreeMap<(Kind, String), Spec>, principal: &Principal) -> (Vec<String>, Vec<Permission>) {
-    let (mut roles, mut permissions) = (Vec::new(), Vec::new());
+    let mut roles = Vec::new();
+    let mut permissions = Vec::new();
     let names: Vec<&str> = principal.groups.iter().chain([&principal.subject]).map(Subject::as_str).collect();
     let matches = |pattern: &SubjectPattern| match pattern.as_str().strip_suffix('*') {
         Some(prefix) => names.iter().any(|name| name.starts_with(prefix)),
@@ -165,7 +168,8 @@ fn model_allows(roles: &[String], permissions: &[Permission], need: &Need) -> bo
 fn authorize_equals_the_model_on_random_policies_and_ranges() {
     let policies = if std::env::var_os("HOLDFAST_SOAK").is_some() { 100_000 } else { 2_000 };
     let seed = std::env::var("HOLDFAST_SEED").map_or(1, |seed| seed.parse().unwrap());
-    let (random, mut replica) = (&mut Random::new(seed), Replica::new());
+    let random = &mut Random::new(seed);
+    let mut replica = Replica::new();
     let apply = |replica: &mut Replica, command: Command| {
         let leader = LeaderId { term: Term(1), node: NodeId::new(1).unwrap() };
         let proposal = Proposal { level: command.level(), time: LogTime::ZERO, replay: None, command };
@@ -175,7 +179,8 @@ fn authorize_equals_the_model_on_random_policies_and_ranges() {
         &mut replica,
         Command::Found { cluster_id: "c".to_owned(), history_id: 1, settings: Settings::default() },
     );
-    let (mut records, mut allowed) = (BTreeMap::new(), 0);
+    let mut records = BTreeMap::new();
+    let mut allowed = 0;
     for number in 0..policies {
         for change in [change(random), change(random), change(random)] {
             match change.clone() {

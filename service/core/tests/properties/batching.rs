@@ -37,7 +37,8 @@ fn first_difference(one: &MemoryTables, other: &MemoryTables) -> String {
         };
         tables.rows().map(show).collect()
     };
-    let (one, other) = (rows(one), rows(other));
+    let one = rows(one);
+    let other = rows(other);
     let only_one: Vec<_> = one.iter().filter(|row| !other.contains(row)).take(4).collect();
     let only_other: Vec<_> = other.iter().filter(|row| !one.contains(row)).take(4).collect();
     format!("rows of the first only: {only_one:#?}; of the second only: {only_other:#?}")
@@ -49,7 +50,8 @@ fn equal(
     (other, other_answers): (&Replica, &[Applied]),
 ) -> Result<(), String> {
     if let Some(at) = (0..one_answers.len()).find(|at| one_answers.get(*at) != other_answers.get(*at)) {
-        let (one, other) = (one_answers.get(at), other_answers.get(at));
+        let one = one_answers.get(at);
+        let other = other_answers.get(at);
         return Err(format!("{what}: entry {at} answers {one:?} and {other:?}"));
     }
     if one.tables != other.tables {

@@ -39,7 +39,8 @@ fn difference(real: &Applied, model: &Applied) -> String {
         return format!("is at revision {}, the model at {}", real.revision, model.revision);
     }
     let at = (0..).find(|at| real.events.get(*at) != model.events.get(*at)).unwrap_or_default();
-    let (real, model) = (real.events.get(at), model.events.get(at));
+    let real = real.events.get(at);
+    let model = model.events.get(at);
     format!("event {at} is {real:?}, the model's {model:?}")
 }
 

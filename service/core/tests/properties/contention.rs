@@ -44,7 +44,8 @@ fn crowd(seed: u64) -> History {
     let found = Command::Found { cluster_id: "crowd".to_owned(), history_id: 1, settings };
     let mut commands = vec![found];
     commands.extend((0..SESSIONS).map(create_session));
-    let (mut live, mut sessions) = (Vec::new(), SESSIONS);
+    let mut live = Vec::new();
+    let mut sessions = SESSIONS;
     for at in 0..LENGTH {
         let gathers = (at / PHASE_ENTRIES).is_multiple_of(2);
         let claim = ClaimId::new(format!("c{at}")).expect("a valid id");
@@ -72,7 +73,8 @@ fn crowd(seed: u64) -> History {
             let mode = if crowded { mode(&mut random, seed) } else { LockMode::Shared };
             let claim = ClaimRef { lock, claim };
             live.push(claim.clone());
-            let (owner, if_held) = (ClaimOwner::Session(session), if_held(&mut random));
+            let owner = ClaimOwner::Session(session);
+            let if_held = if_held(&mut random);
             commands.push(Command::Acquire(Acquire { claim, owner, mode, if_held, label: String::new() }));
         }
     }
@@ -93,7 +95,8 @@ fn session(number: u64) -> SessionId {
 }
 
 fn create_session(number: u64) -> Command {
-    let (name, labels) = (String::new(), BTreeMap::new());
+    let name = String::new();
+    let labels = BTreeMap::new();
     let spec = SessionSpec { ttl_ms: 1_000, name, labels, lock_delay_ms: 0 };
     Command::CreateSession { id: session(number), spec }
 }
@@ -115,7 +118,9 @@ fn contended_histories_match_the_model_for_any_batch_boundaries() {
 /// The histories must reach more holders, waiters and claims per session than fit inline.
 #[test]
 fn contended_histories_exceed_the_inline_capacity() {
-    let (mut holders, mut queued, mut owned) = (0, 0, 0);
+    let mut holders = 0;
+    let mut queued = 0;
+    let mut owned = 0;
     for seed in 0..3 {
         let mut replica = Replica::new();
         for (leader, proposal) in crowd(seed) {

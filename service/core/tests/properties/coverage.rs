@@ -215,7 +215,9 @@ fn the_histories_reach_every_outcome() {
 #[test]
 fn the_histories_grant_from_queues_for_every_reason() {
     let mut reasons: BTreeMap<EndReason, u64> = BTreeMap::new();
-    let (mut from_queue, mut by_delay, mut several) = (0, 0, 0);
+    let mut from_queue = 0;
+    let mut by_delay = 0;
+    let mut several = 0;
     for seed in 0..SEEDS {
         let mut model = Model::default();
         for (leader, proposal) in history(seed, HISTORY_LENGTH) {
@@ -225,7 +227,8 @@ fn the_histories_grant_from_queues_for_every_reason() {
                 Ok(Success::Held { granted: true, token, .. }) => Some(token),
                 _ => None,
             };
-            let (mut grants, mut ends) = (0, 0);
+            let mut grants = 0;
+            let mut ends = 0;
             for event in &applied.events {
                 match &event.change {
                     Change::ClaimGranted { token, .. } => grants += u64::from(Some(*token) != own),

@@ -91,7 +91,9 @@ impl RandomLeader {
             }
             Change::ClaimQueued { claim, wait_ms, keep_waiting, .. }
             | Change::SetQueued { claim, wait_ms, keep_waiting, .. } => {
-                let (enqueued, wait_ms, keep_waiting) = (event.revision, *wait_ms, *keep_waiting);
+                let enqueued = event.revision;
+                let wait_ms = *wait_ms;
+                let keep_waiting = *keep_waiting;
                 let known = KnownWait { enqueued, wait_ms, keep_waiting, requests: 0, alone_ms: now_ms };
                 self.waits.insert(claim.clone(), known);
             }

@@ -142,7 +142,8 @@ impl CostStore {
             costs.push(self.cost);
         }
         let quarter = costs.len() / 4;
-        let (early, late) = (&costs[quarter..2 * quarter], &costs[3 * quarter..]);
+        let early = &costs[quarter..2 * quarter];
+        let late = &costs[3 * quarter..];
         let sums = (early.iter().sum::<u64>(), late.iter().sum::<u64>());
         let most = (early.iter().max(), late.iter().max());
         assert!(

@@ -54,7 +54,8 @@ impl LockOracle {
         self.0[at].parts.iter().all(|(lock, mode)| {
             let others = self.0.iter().enumerate().filter(|(other, _)| *other != at);
             let of_lock = others.filter_map(|(other, want)| Some((other, want, *want.parts.get(lock)?)));
-            let (mut together, mut first) = (Vec::new(), true);
+            let mut together = Vec::new();
+            let mut first = true;
             for (other, want, held) in of_lock {
                 if want.held {
                     together.push(held);
@@ -95,7 +96,8 @@ impl LockOracle {
     /// Returns whether a claim is granted in some continuation in which waiting sessions do nothing
     /// and the others release their claims one by one.
     fn can_end(&self, id: u64) -> bool {
-        let (mut seen, mut next) = (BTreeSet::new(), vec![self.clone()]);
+        let mut seen = BTreeSet::new();
+        let mut next = vec![self.clone()];
         while let Some(oracle) = next.pop() {
             let Some(wanted) = oracle.0.iter().find(|want| want.id == id) else { continue };
             if wanted.held {
@@ -229,7 +231,8 @@ impl CheckedMachine {
         let found = Command::Found { cluster_id: "worlds".to_owned(), history_id: 1, settings };
         pair.apply(found).expect("a store is founded once");
         for session in 0..sessions {
-            let (name, labels) = (String::new(), BTreeMap::new());
+            let name = String::new();
+            let labels = BTreeMap::new();
             let spec = SessionSpec { ttl_ms: 5_000, name, labels, lock_delay_ms: 0 };
             let created = pair.apply(Command::CreateSession { id: session_id(session), spec });
             created.expect("there is room for the sessions");
@@ -307,7 +310,9 @@ fn request(
     if_held: IfHeld,
     id: u64,
 ) -> Command {
-    let (claim, session, label) = (claim_id(id), session_id(session), String::new());
+    let claim = claim_id(id);
+    let session = session_id(session);
+    let label = String::new();
     match parts.iter().next() {
         Some((lock, mode)) if !as_set => Command::Acquire(Acquire {
             claim: ClaimRef { lock: lock_ref(*lock), claim },
@@ -392,7 +397,8 @@ fn random_states_match_the_oracle() {
     let mut answers: BTreeMap<ExpectedOutcome, u64> = BTreeMap::new();
     for seed in 0..crate::cases::cases() {
         let mut random = Random::new(seed);
-        let (sessions, locks) = (2 + random.index(5), 1 + random.index(4));
+        let sessions = 2 + random.index(5);
+        let locks = 1 + random.index(4);
         let mut pair = CheckedMachine::founded(sessions);
         for _ in 0..60 {
             pair.steps += 1;

@@ -43,7 +43,8 @@ impl Hashed {
 }
 
 pub(crate) fn the_kept_hash_is_that_of_the_rows(seed: u64, log: &History) -> Result<(), String> {
-    let (mut singly, mut batched) = (Hashed::new()?, Hashed::new()?);
+    let mut singly = Hashed::new()?;
+    let mut batched = Hashed::new()?;
     let mut random = Random::new(seed);
     let mut at = 0;
     while at < log.len() {
@@ -53,7 +54,8 @@ pub(crate) fn the_kept_hash_is_that_of_the_rows(seed: u64, log: &History) -> Res
             singly.batch(seed, one, &log[one..=one])?;
         }
         if singly.hash != batched.hash {
-            let (singly, batched) = (singly.hash, batched.hash);
+            let singly = singly.hash;
+            let batched = batched.hash;
             return Err(format!("after entry {end}: {singly:?} entry by entry, {batched:?} in batches"));
         }
         at = end;

@@ -25,7 +25,8 @@ fn subject(number: u64) -> Subject {
 }
 
 fn policy_change(random: &mut Random) -> Command {
-    let (subject, default) = (subject(random.below(2)), NamespaceName::default_namespace());
+    let subject = subject(random.below(2));
+    let default = NamespaceName::default_namespace();
     let spec = if random.percent(75) {
         let role = ROLES[[0, USER, OWNER, OWNER][random.index(4)]].to_owned();
         Spec::Binding(Binding {
@@ -48,7 +49,8 @@ fn policy_change(random: &mut Random) -> Command {
 
 /// A history that starts at level 1, and in which clients have identities from some entry on.
 fn secured_history(seed: u64) -> History {
-    let (random, mut log) = (&mut Random::new(seed), History::new());
+    let random = &mut Random::new(seed);
+    let mut log = History::new();
     let open_entries = 5 + random.index(40);
     for (at, (leader, proposal)) in history(seed, HISTORY_LENGTH).into_iter().enumerate() {
         let Proposal { time, replay, mut command, .. } = proposal;
@@ -129,11 +131,14 @@ impl Tenancy {
 
 /// Returns the numbers of enforced effects, denials and exceeded quotas.
 fn check_isolation(bugs: SeededBugs, log: &History) -> Result<[usize; 3], String> {
-    let (mut replica, mut tenancy, mut counts) = (Replica::with_bugs(bugs), Tenancy::default(), [0; 3]);
+    let mut replica = Replica::with_bugs(bugs);
+    let mut tenancy = Tenancy::default();
+    let mut counts = [0; 3];
     let mut waiting = Vec::new();
     for (at, (leader, proposal)) in log.iter().enumerate() {
         let applied = replica.apply(*leader, proposal).map_err(|fault| fault.to_string())?;
-        let (requester, command) = (proposal.command.requester(), proposal.command.inner());
+        let requester = proposal.command.requester();
+        let command = proposal.command.inner();
         let sender = requester.and_then(Requester::subject);
         if let (
             Command::Access(AccessChange::Put(Record { name, spec: Spec::Binding(binding), .. })),

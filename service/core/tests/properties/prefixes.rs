@@ -61,7 +61,8 @@ fn the_histories_reach_every_result_of_a_batch() {
 
 /// Compares the history of the prefix with the events, and its diffs with the model. Every page has one item.
 fn reads_agree(log: &History) -> Result<(), Box<dyn std::error::Error>> {
-    let (mut replica, mut model) = (Replica::new(), Model::default());
+    let mut replica = Replica::new();
+    let mut model = Model::default();
     let namespace = NamespaceName::default_namespace();
     let mut expected: BTreeMap<Revision, ([u64; 3], String)> = BTreeMap::new();
     for (leader, proposal) in log {
@@ -80,7 +81,9 @@ fn reads_agree(log: &History) -> Result<(), Box<dyn std::error::Error>> {
             }
         }
     }
-    let (view, mut listed, mut before) = (replica.view(), Vec::new(), None);
+    let view = replica.view();
+    let mut listed = Vec::new();
+    let mut before = None;
     loop {
         let page = view.prefix_history(&namespace, PREFIX, before, 1)?;
         let items = page.items.into_iter();
@@ -102,7 +105,8 @@ fn reads_agree(log: &History) -> Result<(), Box<dyn std::error::Error>> {
         .collect::<Result<_, _>>()?;
     let revisions = || expected.iter().map(|(revision, _)| *revision).take(6).chain([model.compacted]);
     for pair in revisions().flat_map(|from| revisions().map(move |to| [from, to])) {
-        let (mut listed, mut after) = (Vec::new(), None);
+        let mut listed = Vec::new();
+        let mut after = None;
         loop {
             let page = view.config_diff(&namespace, PREFIX, pair, after.as_ref(), 1)?;
             let diffs = page.items.into_iter();

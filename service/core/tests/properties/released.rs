@@ -18,7 +18,9 @@ fn fixture(release: &str, name: &str) -> Vec<u8> {
 
 /// The state hash after `log`, and a checksum of the results of all its entries.
 fn digest(log: &[Entry]) -> Result<String, Box<dyn std::error::Error>> {
-    let (mut tables, mut hash, mut results) = (MemoryTables::default(), StateHash::default(), 0);
+    let mut tables = MemoryTables::default();
+    let mut hash = StateHash::default();
+    let mut results = 0;
     let mut machine = Machine::load(&tables)?;
     for (leader, proposal, members) in log {
         let mut batch = machine.batch(&tables);
@@ -27,7 +29,8 @@ fn digest(log: &[Entry]) -> Result<String, Box<dyn std::error::Error>> {
         if let Some(members) = members {
             batch.note_membership(members)?;
         }
-        let (overwritten, changes) = (batch.hash(), batch.finish());
+        let overwritten = batch.hash();
+        let changes = batch.finish();
         hash.follow(&tables, overwritten, &changes)?;
         tables.write(changes);
     }

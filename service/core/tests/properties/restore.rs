@@ -31,7 +31,8 @@ fn is_sound(replica: &Replica, model: &Model) -> Result<(), String> {
 
 fn a_restored_store_goes_on_as_the_model(seed: u64, log: &History) -> Result<(), String> {
     let (before, after) = log.split_at(Random::new(seed).index(log.len() + 1));
-    let (mut replica, mut model) = (Replica::new(), Model::default());
+    let mut replica = Replica::new();
+    let mut model = Model::default();
     for (leader, proposal) in before {
         let _ = replica.apply(*leader, proposal).map_err(|fault| fault.to_string())?;
         let _ = model.apply(*leader, proposal);

@@ -38,7 +38,8 @@ fn a_restore_leaves_a_whole_tree_without_sessions() {
                 .map(|(table, ..)| table)
                 .filter(|table| (Table::Tree..Table::Hold).contains(table)),
         );
-        let (revision, member) = (replica.machine.meta().revision.next(), NodeId::new(5).unwrap());
+        let revision = replica.machine.meta().revision.next();
+        let member = NodeId::new(5).unwrap();
         crate::restore::restore(
             &mut replica,
             &Lineage { cluster_id: "new".to_owned(), history_id: 7, revision, member },

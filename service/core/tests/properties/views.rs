@@ -34,7 +34,8 @@ fn same<T: PartialEq + Debug>(what: impl Fn() -> String, real: Result<T, Fault>,
 
 /// All items of a list that is read page by page.
 fn all<I, K>(mut page: impl FnMut(Option<&K>) -> Result<Page<I, K>, Fault>) -> Result<Vec<I>, Fault> {
-    let (mut items, mut after) = (Vec::new(), None);
+    let mut items = Vec::new();
+    let mut after = None;
     loop {
         let Page { items: more, next } = page(after.as_ref())?;
         items.extend(more);
@@ -123,7 +124,8 @@ fn equal_versions(
     namespace: &NamespaceName,
     key: &ConfigKey,
 ) -> CheckResult {
-    let (mut real, mut before) = (Vec::new(), None);
+    let mut real = Vec::new();
+    let mut before = None;
     loop {
         let page = view.config_history(namespace, key, before, PAGE).map_err(|fault| fault.to_string())?;
         let ConfigHistory { versions, next } = page;
@@ -142,7 +144,8 @@ fn watched(
     after: Revision,
     end: Revision,
 ) -> Result<Vec<Event>, Fault> {
-    let (mut events, mut seen) = (Vec::new(), after);
+    let mut events = Vec::new();
+    let mut seen = after;
     while seen < end {
         let page = page(seen)?;
         assert!(seen < page.seen, "a page that goes nowhere");
@@ -342,7 +345,9 @@ fn equal_claim(view: &View<'_, MemoryTables>, model: &Model, claim: &ClaimRef) -
 }
 
 fn claim_sight(model: &Model, live: &ModelClaim) -> ClaimState {
-    let (session, mode, label) = (live.session.clone(), live.mode, live.label.clone());
+    let session = live.session.clone();
+    let mode = live.mode;
+    let label = live.label.clone();
     match live.state {
         ModelClaimState::Held { token, .. } => {
             ClaimState::Held { session, mode, label, token, held_ms: since_ms(model, live) }
@@ -396,7 +401,8 @@ fn equal_sets_and_values(view: &View<'_, MemoryTables>, model: &Model) -> CheckR
             let set_ref = ClaimRef::lock_set(namespace.clone(), claim.clone());
             let ended = || model.claim_tombstone(&set_ref).map(|t| LockSetState::Ended { reason: t.reason });
             let expected = model.set(&set_ref).map_or_else(ended, |set| {
-                let (session, label) = (set.session.clone(), set.label.clone());
+                let session = set.session.clone();
+                let label = set.label.clone();
                 let locks = set.locks.clone();
                 #[expect(clippy::wildcard_enum_match_arm, reason = "a set stands in no other way")]
                 Some(match model.set_state_now(set) {
@@ -448,7 +454,8 @@ fn equal_waits(view: &View<'_, MemoryTables>, model: &Model) -> CheckResult {
         });
         if let Some(ModelSet { if_held: IfHeld::Queue { wait_ms, keep_waiting }, session, .. }) = set {
             let wait = WaitRef { claim: set_ref, enqueued };
-            let (wait_ms, keep_waiting) = (*wait_ms, *keep_waiting);
+            let wait_ms = *wait_ms;
+            let keep_waiting = *keep_waiting;
             waits.push(QueuedWait { wait, session: session.clone(), wait_ms, keep_waiting });
         }
         let (wait_ms, keep_waiting) = c.waits().expect("a queued claim asked to wait");
@@ -464,7 +471,8 @@ fn equal_lock_lists(view: &View<'_, MemoryTables>, model: &Model, namespace: &Na
         let locks = model.known_locks().into_iter().filter(|l| l.lock.as_election().is_none());
         for lock in locks.filter(|l| l.namespace == *namespace) {
             let Some(sight) = model.lock(&lock) else { continue };
-            let (holders, queued) = (sight.holders.len() as u64, sight.queue.len() as u64);
+            let holders = sight.holders.len() as u64;
+            let queued = sight.queue.len() as u64;
             let forgotten = sight.last_token == FencingToken::default();
             if !lock.lock.as_str().starts_with(prefix) || (holders == 0 && queued == 0 && forgotten) {
                 continue;

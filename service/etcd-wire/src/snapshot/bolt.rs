@@ -128,7 +128,8 @@ impl Reader {
         let kind = number(page, 8, 2)?;
         for at in (1..=number(page, 10, 2)?).rev().map(|index| index * HEADER_BYTES) {
             let goes_on = if kind == usize::from(LEAF) {
-                let (start, key_bytes) = (at + number(page, at + 4, 4)?, number(page, at + 8, 4)?);
+                let start = at + number(page, at + 4, 4)?;
+                let key_bytes = number(page, at + 8, 4)?;
                 visit(
                     slice(page, start, key_bytes)?,
                     slice(page, start + key_bytes, number(page, at + 12, 4)?)?,
@@ -188,8 +189,10 @@ impl<'o> Writer<'o> {
 
     /// Writes one level of a tree, and returns the rows of the level above.
     fn level(&mut self, kind: u16, rows: impl Iterator<Item = io::Result<Row>>) -> io::Result<Vec<Row>> {
-        let (mut above, mut page, mut bytes, mut rows) =
-            (Vec::new(), Vec::new(), HEADER_BYTES, rows.peekable());
+        let mut above = Vec::new();
+        let mut page = Vec::new();
+        let mut bytes = HEADER_BYTES;
+        let mut rows = rows.peekable();
         while let Some(row) = rows.next().transpose()? {
             let size = HEADER_BYTES + row.0.len() + row.1.len();
             // bbolt relies on two rows in each page, the last one included.
@@ -206,7 +209,8 @@ impl<'o> Writer<'o> {
 
     /// Writes a page, and returns its first key and its id.
     fn page(&mut self, kind: u16, flags: usize, rows: &[Row]) -> io::Result<Row> {
-        let (mut elements, mut data) = (Vec::new(), Vec::new());
+        let mut elements = Vec::new();
+        let mut data = Vec::new();
         for (index, (key, value)) in rows.iter().enumerate() {
             let fields = [flags, (rows.len() - index) * HEADER_BYTES + data.len(), key.len(), value.len()];
             fields[if kind == LEAF { 0..4 } else { 1..3 }]
@@ -215,8 +219,8 @@ impl<'o> Writer<'o> {
             data.put_slice(key);
             (if kind == LEAF { &mut data } else { &mut elements }).put_slice(value);
         }
-        let (id, page) =
-            (self.next_page, encode_page(self.next_page, kind, rows.len(), &[elements, data].concat()));
+        let id = self.next_page;
+        let page = encode_page(self.next_page, kind, rows.len(), &[elements, data].concat());
         (self.out)(&page)?;
         self.next_page += (page.len() / PAGE_BYTES) as u64;
         Ok((rows.first().map(|(key, _)| key.clone()).unwrap_or_default(), id.to_le_bytes().into()))

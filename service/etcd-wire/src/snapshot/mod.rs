@@ -45,7 +45,9 @@ pub fn copy_verified(
     mut to: impl Write,
     mut progress: impl FnMut(u64),
 ) -> io::Result<[u8; HASH_BYTES]> {
-    let (mut hash, mut buffer, mut total) = (Sha256::new(), Vec::new(), 0);
+    let mut hash = Sha256::new();
+    let mut buffer = Vec::new();
+    let mut total = 0;
     while let read @ 1.. = from.by_ref().take(1 << 20).read_to_end(&mut buffer)? {
         let content = buffer.drain(..buffer.len().saturating_sub(HASH_BYTES));
         hash.update(content.as_slice());
@@ -195,7 +197,8 @@ fn write_buckets(
         .map(|(id, ttl)| (id.to_be_bytes().to_vec(), Lease { id: *id, ttl: *ttl }.encode_to_vec()));
     writer.bucket("lease", leases.collect::<BTreeMap<_, _>>().into_iter().map(Ok))?;
     // etcd lets clients watch from its compacted revision, so that must be one without changes.
-    let (compacted, one) = (revision_key(revision + 1, 0), 1_u64.to_be_bytes());
+    let compacted = revision_key(revision + 1, 0);
+    let one = 1_u64.to_be_bytes();
     let meta: [(&str, &[u8]); 5] = [
         ("confState", br#"{"voters":[1],"auto_leave":false}"#),
         ("consistent_index", &one),

@@ -74,8 +74,10 @@ proptest! {
             now_ms += interval;
             detector.record_heartbeat(now_ms);
         }
-        let (short, long) = (silences.0.min(silences.1), silences.0.max(silences.1));
-        let (less, more) = (detector.phi(now_ms + short), detector.phi(now_ms + long));
+        let short = silences.0.min(silences.1);
+        let long = silences.0.max(silences.1);
+        let less = detector.phi(now_ms + short);
+        let more = detector.phi(now_ms + long);
         prop_assert!(0.0 <= less && less <= more && more <= 100.0, "{less} {more}");
     }
 }

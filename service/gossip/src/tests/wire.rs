@@ -87,7 +87,8 @@ fn the_longest_statement_reads_back_and_a_table_of_them_fits_a_stream() {
     let text = || "x".repeat(TEXT_BYTES_MAX);
     let record =
         Record { name: text(), api: text(), peer: text(), gossip: text(), software: text(), ..record(1) };
-    let (dead, later) = (vec![node(9); DEAD_TOLD_MAX], vec![0; LATER_BYTES_MAX]);
+    let dead = vec![node(9); DEAD_TOLD_MAX];
+    let later = vec![0; LATER_BYTES_MAX];
     let longest = Arc::new(Statement { record, dead, later, ..Statement::clone(&statement(1, 1, 1)) });
     let table = Message { from: node(2), to: Some(node(1)), body: Body::Rumors(vec![longest; NODES_MAX]) };
     let bytes = table.encode(tour());

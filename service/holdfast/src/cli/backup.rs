@@ -111,7 +111,8 @@ pub(super) async fn run(args: BackupArgs, target: &ClientTarget) -> Result<(), F
     let BackupArgs { file, force, stale, recipient, keep, command: _ } = args;
     let file = file.expect("it is required where no command is given");
     let encoder = Encoder::new(Recipients::parse(&recipient)?);
-    let (location, is_encrypted) = (source::location(&file)?, encoder.encrypts());
+    let location = source::location(&file)?;
+    let is_encrypted = encoder.encrypts();
     if keep.is_some() && !location.as_ref().is_some_and(Location::is_folder) {
         return Err(Fatal::new(ExitReason::Usage, "--keep requires an s3:// URL that ends with a slash"));
     }
@@ -161,8 +162,11 @@ async fn download(
     let query = SnapshotQuery { consistency: stale.then_some(Consistency::Stale) };
     let mut backup =
         target.client().back_up(&query).await.map_err(|error| target.failed(OPERATION, &error))?.value;
-    let (mut progress, mut stored) = (ByteProgress::start(), Checksum::default());
-    let (mut unpacker, mut bytes, mut rows_left) = (Unpacker::default(), 0, None);
+    let mut progress = ByteProgress::start();
+    let mut stored = Checksum::default();
+    let mut unpacker = Unpacker::default();
+    let mut bytes = 0;
+    let mut rows_left = None;
     let advice = "retry; the data received so far is not a usable backup";
     let broken = |why: &str| target.refused(ExitReason::Unavailable, OPERATION, why, advice);
     loop {
@@ -223,7 +227,8 @@ fn verify(args: &VerifyArgs) -> Result<(), Fatal> {
     let VerifyArgs { file, source } = args;
     let unusable = |error: RestoreError| restore::unusable("verify", file, &error);
     let unreadable = |error: std::io::Error| unusable(error.into());
-    let (identities, location) = (source.identities()?, source::location(file)?);
+    let identities = source.identities()?;
+    let location = source::location(file)?;
     let origin =
         if is_standard(file) { Source::Input } else { Source::open(file, location).map_err(unreadable)? };
     let (stored, size) = origin.read().map_err(unreadable)?;

@@ -108,7 +108,8 @@ struct ExampleRequest {
 fn requests(nodes: &[BannerNode]) -> Vec<ExampleRequest> {
     let at = |index: usize| nodes[index % nodes.len()].api.as_str();
     let elsewhere = if nodes.len() == 1 { "" } else { " through another node" };
-    let (lock, key) = (path::lock(NAMESPACE, LOCK), path::config_key(NAMESPACE, KEY));
+    let lock = path::lock(NAMESPACE, LOCK);
+    let key = path::config_key(NAMESPACE, KEY);
     let claim = format!(r#"--json '{{"ttl_ms":{}}}'"#, TTL_SECONDS * 1_000);
     let request = |why: String, line: String| ExampleRequest { why, line: format!("{CURL} {line}") };
     let holder = format!(r#"$(curl -sS {}{lock} | sed -n 's/.*"claim":"\([^"]*\).*/\1/p')"#, at(0));
@@ -137,7 +138,9 @@ fn requests(nodes: &[BannerNode]) -> Vec<ExampleRequest> {
 /// Returns the commands that create an identity with a role and use it.
 fn secure_requests(nodes: &[BannerNode], files: &SecureFiles) -> Vec<ExampleRequest> {
     let word = |path: &Path| shell_word(&path.to_string_lossy());
-    let (ca, admin, token) = (word(&files.ca()), word(&files.admin_token()), word(&files.path("ci.token")));
+    let ca = word(&files.ca());
+    let admin = word(&files.admin_token());
+    let token = word(&files.path("ci.token"));
     let endpoints = nodes.iter().map(|node| node.api.as_str()).collect::<Vec<_>>().join(",");
     // A program that was not found through PATH here is not found that way in another terminal either.
     let invoked = std::env::args_os().next().map(PathBuf::from).unwrap_or_else(|| "holdfast".into());

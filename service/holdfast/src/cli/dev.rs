@@ -246,10 +246,9 @@ async fn start_all(configs: &[NodeConfig], files: Option<&SecureFiles>) -> Resul
 
 fn port_taken(config: &NodeConfig, error: &ListenError) -> Fatal {
     let ListenError { field, address, source } = error;
-    let (port, flag) = (
-        address.port(),
-        field.strip_suffix("-listen").map_or_else(|| "--base-port".to_owned(), |api| format!("--{api}=PORT")),
-    );
+    let port = address.port();
+    let flag =
+        field.strip_suffix("-listen").map_or_else(|| "--base-port".to_owned(), |api| format!("--{api}=PORT"));
     let advice = if source.kind() == std::io::ErrorKind::AddrInUse {
         format!("stop the process that uses it (see `ss -ltunp 'sport = :{port}'`) or set {flag}")
     } else {

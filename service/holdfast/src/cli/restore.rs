@@ -78,7 +78,8 @@ pub(super) fn run(args: RestoreArgs) -> Result<(), Fatal> {
         check_name(name).map_err(|error| Fatal::new(ExitReason::Usage, error.to_string()))?;
     }
     let revision_min = Revision::new(min_revision.unwrap_or(0));
-    let (identities, location) = (source.identities()?, source::location(&file)?);
+    let identities = source.identities()?;
+    let location = source::location(&file)?;
     let origin = Source::open_rereadable(&file, location)
         .map_err(|error| unusable("restore", &file, &error.into()))?;
     let size = Cell::new(None);
@@ -172,7 +173,8 @@ fn directory_in_use(data_dir: &Path, occupant: &Occupant) -> Fatal {
 /// Describes the restored cluster and the next steps.
 fn describe(restored: &Restoration, request: &RestoreRequest<'_>) -> String {
     let Restoration { backup, etcd, node_id, cluster_id, revision, kept, earlier, policy } = restored;
-    let (dir, namespace) = (request.data_dir.display(), &request.etcd_namespace);
+    let dir = request.data_dir.display();
+    let namespace = &request.etcd_namespace;
     let mut text = match (backup.as_ref().map(|backup| &backup.manifest), etcd) {
         (Some(of), _) if !earlier => format!(
             "restored revision {} of cluster {}, taken at {}\n",

@@ -43,7 +43,8 @@ pub(super) async fn run(args: ServeArgs) -> Result<(), Fatal> {
     let config =
         NodeConfig::resolve(args).map_err(|error| Fatal::new(ExitReason::Usage, error.to_string()))?;
     telemetry::start(&config.log_level, config.log_format);
-    let (name, api) = (config.name.clone(), config.api_advertised.clone());
+    let name = config.name.clone();
+    let api = config.api_advertised.clone();
     let mut stop = StopSignal::catch()?;
     if let Ok(mut hangups) = signal(SignalKind::hangup()) {
         tokio::spawn(async move {

@@ -45,7 +45,8 @@ fn describe(record: &Record) -> Value {
         Spec::Quota(Quota { namespace, account, unlimited, limits, .. }) => {
             let mut fields = json!(limits);
             fields["namespace"] = json!(namespace.as_ref().map(|name| name.as_str()));
-            (fields["account"], fields["unlimited"]) = (json!(account), json!(unlimited));
+            fields["account"] = json!(account);
+            fields["unlimited"] = json!(unlimited);
             fields
         }
     };

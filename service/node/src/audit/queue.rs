@@ -146,7 +146,8 @@ impl Queue {
                 }
             }
             let admin = std::mem::take(&mut state.admin);
-            let (text, lines) = (std::mem::take(&mut state.text), std::mem::take(&mut state.lines));
+            let text = std::mem::take(&mut state.text);
+            let lines = std::mem::take(&mut state.lines);
             state.writing_since = Some(Instant::now());
             drop(state);
 

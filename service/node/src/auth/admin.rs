@@ -81,7 +81,8 @@ impl FromStr for AdminTokens {
     type Err = SecretError;
 
     fn from_str(text: &str) -> Result<Self, SecretError> {
-        let (min, max) = (TOKEN_BYTES_MIN, TOKEN_BYTES_MAX);
+        let min = TOKEN_BYTES_MIN;
+        let max = TOKEN_BYTES_MAX;
         let token = |(line, text): (usize, &str)| {
             let usable =
                 (min..=max).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_graphic());
@@ -131,7 +132,8 @@ mod tests {
 
     #[test]
     fn a_token_has_16_to_256_visible_characters_and_is_never_shown() {
-        let (shortest, longest) = ("x".repeat(16), "x".repeat(256));
+        let shortest = "x".repeat(16);
+        let longest = "x".repeat(256);
         assert!(format!("{shortest}\n\n {longest}\r\n").parse::<AdminTokens>().is_ok());
         assert_eq!("\n \n".parse::<AdminTokens>().unwrap_err(), SecretError::Empty);
         for bad in [&shortest[1..], &format!("{longest}x"), "two words in a line", "sixteen-and-an-ü"] {

@@ -147,7 +147,8 @@ impl Service {
         if !self.try_catch_up().await {
             return Err(Rejected { error: first_error, is_certain: false });
         }
-        let (mut result, mut is_certain) = (self.verify(credentials, identity), true);
+        let mut result = self.verify(credentials, identity);
+        let mut is_certain = true;
         if let Some(source) = result.as_ref().err().and_then(CredentialError::stale_keys) {
             let round = self.try_sync(Some(source.clone()), REFRESH_TIMEOUT);
             is_certain = self.auth.source(source).refresh.join(round).await;

@@ -33,7 +33,8 @@ fn parse_key(jwk: &Value) -> Option<SigningKey> {
     let integer = |name| Some(bytes(name)?.into_iter().skip_while(|byte| *byte == 0).collect::<Vec<_>>());
     // An uncompressed point (SEC 1).
     let point = |length| {
-        let (x, y) = (bytes("x")?, bytes("y")?);
+        let x = bytes("x")?;
+        let y = bytes("y")?;
         (x.len() == length && y.len() == length).then(|| [vec![4], x, y].concat())
     };
     let key = match (jwk["kty"].as_str()?, jwk["crv"].as_str()) {
@@ -177,8 +178,8 @@ mod tests {
         fn keys<'a>(set: &'a KeySet, issuer: &str) -> Vec<(&'a str, Option<u64>)> {
             keys_of(set, issuer, false).map(|(id, key)| (id, key.retired_ms)).collect()
         }
-        let (first, moved) =
-            (listed(&["a"]), KeySet { issuer: "https://other.test".to_owned(), ..listed(&["b"]) });
+        let first = listed(&["a"]);
+        let moved = KeySet { issuer: "https://other.test".to_owned(), ..listed(&["b"]) };
         let changed = merge(Some(&first), moved.clone(), 5);
         assert_eq!(keys(&changed, &first.issuer), [("a", Some(5))]);
         assert_eq!(keys(&changed, &moved.issuer), [("b", None)]);
@@ -195,7 +196,8 @@ mod tests {
     #[test]
     fn an_outage_keeps_its_start_until_the_kubelets_have_recovered() {
         let outage = |since_ms, until_ms| Some(Outage { since_ms, until_ms });
-        let (open, ended) = (outage(1, None), outage(1, Some(9)));
+        let open = outage(1, None);
+        let ended = outage(1, Some(9));
         for (stored, down_since, now, expected) in [
             (None, None, 2, None),
             (None, Some(1), 2, open.as_ref()),

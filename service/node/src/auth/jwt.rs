@@ -58,7 +58,8 @@ impl<'a> Jwt<'a> {
     }
 
     pub(super) fn is_signed_by(&self, key: &PublicKey) -> bool {
-        let (signed, signature) = (self.signed, &self.signature);
+        let signed = self.signed;
+        let signature = &self.signature;
         let verify_ecdsa =
             |curve, point| UnparsedPublicKey::new(curve, point).verify(signed, signature).is_ok();
         self.algorithm == algorithm_of(key)

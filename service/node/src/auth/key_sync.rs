@@ -156,7 +156,8 @@ impl Service {
                 }
                 KeyServer::Oidc(issuer) => Box::pin(fetch::oidc(issuer)).await,
             };
-            let (is_down, fetch_error) = (fetched.is_down, fetched.keys.as_ref().err().cloned());
+            let is_down = fetched.is_down;
+            let fetch_error = fetched.keys.as_ref().err().cloned();
             self.auth.counters.fetch_failures.inc_by(u64::from(fetch_error.is_some()));
             let error = fetch_error.or(self.store_keys(&source, fetched).await.err());
             let pause = if error.is_some() || is_down { retry_pause } else { FETCH_PERIOD };
@@ -182,7 +183,8 @@ impl Service {
     async fn store_keys(&self, source: &KeySource, fetched: Fetched) -> Result<(), String> {
         // A new leader must have applied what its predecessor recorded.
         self.raft.confirm_leadership().await.map_err(|error| error.to_string())?;
-        let (policy, now) = (self.policy(), now_ms());
+        let policy = self.policy();
+        let now = now_ms();
         let stored = policy.keys(source);
         let merged = fetched.keys.ok().map(|keys| jwks::merge(stored, keys, now));
         let Some(mut keys) = merged.or_else(|| stored.cloned()) else { return Ok(()) };

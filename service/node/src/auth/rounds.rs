@@ -45,7 +45,8 @@ mod tests {
 
     #[tokio::test]
     async fn callers_share_a_round_but_never_one_that_began_before_them() {
-        let (rounds, count) = (Rounds::default(), AtomicU32::new(0));
+        let rounds = Rounds::default();
+        let count = AtomicU32::new(0);
         let round = || async {
             tokio::task::yield_now().await;
             count.fetch_add(1, Ordering::Relaxed) + 1

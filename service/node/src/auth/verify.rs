@@ -196,7 +196,8 @@ impl Verifier<'_> {
             self.config.kubernetes.iter().flat_map(|it| &it.other_issuers).any(|other| other == url);
         let keys: Vec<_> = keys_of(keys, url, is_listed).collect();
         let key_retired_ms = check_signature(jwt, &keys, &source)?;
-        let (issued_ms, expires_ms) = (jwt.time_ms("iat")?, jwt.time_ms("exp")?);
+        let issued_ms = jwt.time_ms("iat")?;
+        let expires_ms = jwt.time_ms("exp")?;
         if expires_ms < issued_ms {
             return Err(InvalidJwt("it expires before it was issued"));
         }
@@ -244,7 +245,8 @@ impl Verifier<'_> {
             return Err(InvalidClaim("aud"));
         }
         let is_for = |audience: &str| jwt.texts("aud").any(|given| given == audience);
-        let (config, keys) = (self.config.kubernetes.as_ref(), self.policy.keys(&KeySource::Kubernetes));
+        let config = self.config.kubernetes.as_ref();
+        let keys = self.policy.keys(&KeySource::Kubernetes);
         let kubernetes = config.filter(|config| {
             let is_listed = config.other_issuers.iter().any(|other| other == url);
             keys.is_some_and(|keys| keys_of(keys, url, is_listed).next().is_some())
@@ -359,7 +361,9 @@ mod tests {
     #[test]
     fn a_cached_jwt_ends_with_its_expiry_its_key_or_the_policy() {
         let Identity::Bearer(digest) = Identity::bearer(b"cached") else { unreachable!() };
-        let (policy, cache, source) = (Arc::<Policy>::default(), JwtCache::default(), KeySource::Kubernetes);
+        let policy = Arc::<Policy>::default();
+        let cache = JwtCache::default();
+        let source = KeySource::Kubernetes;
         let jwt = |key_retired_ms| SignedJwt {
             source: source.clone(),
             principal: Principal::new(Subject::new("sa:billing/worker").unwrap()),

@@ -115,8 +115,8 @@ pub(super) fn read_keys(
         if VALUE_BYTES_MAX < value.len() {
             return Err(refused(format!("has a value of more than {VALUE_BYTES_MAX} bytes")));
         }
-        let (has_lease, count) =
-            (lease != 0 && leases.contains_key(&lease), attached.entry(lease).or_default());
+        let has_lease = lease != 0 && leases.contains_key(&lease);
+        let count = attached.entry(lease).or_default();
         *count += u64::from(has_lease);
         if LEASE_KEYS_MAX < *count {
             return Err(refused(format!("is one of more than {LEASE_KEYS_MAX} keys of lease {lease:x}")));
@@ -149,7 +149,8 @@ pub(crate) fn export(
     out: impl FnMut(&[u8], u64) -> io::Result<()>,
 ) -> io::Result<()> {
     // etcd orders by revision, so all keys are in memory: their bytes in one buffer, and the rest beside it.
-    let (mut names, mut keys) = (Vec::new(), Vec::new());
+    let mut names = Vec::new();
+    let mut keys = Vec::new();
     let listed = view.each_key(namespace, |entry| {
         if let Some(lease) = entry.session.as_ref().map_or(Some(0), SessionId::as_lease) {
             let numbers = [entry.mod_revision.as_u64(), entry.create_revision.as_u64(), entry.version]
@@ -171,10 +172,8 @@ pub(crate) fn export(
             move |([mod_revision, create_revision, version], lease, value_bytes, name)| {
                 let key = names.slice(name);
                 let value = if with_values {
-                    let (key, revision) = (
-                        ConfigKey::from_bytes(&key).map_err(io::Error::other)?,
-                        Revision::new(mod_revision.cast_unsigned()),
-                    );
+                    let key = ConfigKey::from_bytes(&key).map_err(io::Error::other)?;
+                    let revision = Revision::new(mod_revision.cast_unsigned());
                     view.config_version(namespace, &key, revision)
                         .map_err(io::Error::other)?
                         .map(|item| item.value)

@@ -46,7 +46,8 @@ fn pack<'a>(rows: impl IntoIterator<Item = (&'a [u8], &'a [u8])>) -> Vec<u8> {
 
 /// Decodes `backup` in chunks of `step` bytes, and returns its summary and rows.
 fn unpack(backup: &[u8], step: usize) -> Result<(BackupSummary, Rows), BackupError> {
-    let (mut unpacker, mut all) = (Unpacker::default(), Vec::new());
+    let mut unpacker = Unpacker::default();
+    let mut all = Vec::new();
     for bytes in backup.chunks(step) {
         unpacker.push(bytes, |piece| {
             match piece {
@@ -158,7 +159,8 @@ fn a_fault_names_the_part_and_the_byte() {
 
 #[test]
 fn intact_parts_that_do_not_belong_are_detected() {
-    let (one, other) = (pack([ROWS[0]]), pack([(ROWS[0].0, &sealed(ROWS[0].0, b"other")[..])]));
+    let one = pack([ROWS[0]]);
+    let other = pack([(ROWS[0].0, &sealed(ROWS[0].0, b"other")[..])]);
     let end = one.len() - 110;
     let mixed = [&one[..end], &other[end..]].concat();
     let fault = unpack(&mixed, usize::MAX).unwrap_err().to_string();

@@ -66,14 +66,16 @@ struct RestorePaths {
 impl RestorePaths {
     fn with_backup_of(tables: &MemoryTables) -> Self {
         let dir = TempDir::new().unwrap();
-        let (file, data_dir) = (dir.path().join("backup"), dir.path().join("data"));
+        let file = dir.path().join("backup");
+        let data_dir = dir.path().join("data");
         back_up(tables, &file);
         let path = file.clone();
         Self { _dir: dir, file, open: Box::new(move || Ok(Box::new(File::open(&path)?))), data_dir }
     }
 
     fn request(&self) -> RestoreRequest<'_> {
-        let (open, data_dir) = (&*self.open, self.data_dir.as_path());
+        let open = &*self.open;
+        let data_dir = self.data_dir.as_path();
         RestoreRequest {
             is_move: false,
             open,

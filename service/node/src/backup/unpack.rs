@@ -316,7 +316,8 @@ impl Unpacker {
 
 /// Splits a body into rows, or returns `None` if it ends within one.
 fn rows_of(body: &[u8]) -> Option<Vec<(&[u8], &[u8])>> {
-    let (mut rows, mut rest) = (Vec::new(), body);
+    let mut rows = Vec::new();
+    let mut rest = body;
     while !rest.is_empty() {
         let (key_bytes, after) = rest.split_first_chunk::<4>()?;
         let (value_bytes, after) = after.split_first_chunk::<4>()?;
@@ -337,7 +338,9 @@ pub fn read<E: From<BackupError> + From<io::Error>>(
     mut progress: impl FnMut(u64),
     mut take: impl FnMut(BackupItem<'_>) -> Result<(), E>,
 ) -> Result<BackupSummary, E> {
-    let (mut unpacker, mut chunk, mut total) = (Unpacker::default(), vec![0; CHUNK_BYTES], 0);
+    let mut unpacker = Unpacker::default();
+    let mut chunk = vec![0; CHUNK_BYTES];
+    let mut total = 0;
     loop {
         let count = match from.read(&mut chunk) {
             Ok(0) => return Ok(unpacker.finish()?),

@@ -139,7 +139,8 @@ mod tests {
     use super::{AccessMode, EtcdArgs};
 
     fn url(listen: Option<&str>, url: Option<&str>, host: Option<&str>) -> Result<Option<String>, String> {
-        let (etcd_listen, etcd_advertise_url) = (listen.map(str::to_owned), url.map(str::to_owned));
+        let etcd_listen = listen.map(str::to_owned);
+        let etcd_advertise_url = url.map(str::to_owned);
         let args = EtcdArgs { etcd_listen, etcd_advertise_url, ..EtcdArgs::default() };
         let config = args.resolve(EtcdArgs::default(), host, AccessMode::Enforced);
         config.map(|config| config.map(|config| config.url)).map_err(|error| error.to_string())

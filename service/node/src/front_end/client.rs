@@ -70,7 +70,8 @@ impl ClientConnection {
     pub async fn close_if_anonymous<T>(&self, serving: impl Future<Output = T>) -> T {
         let watching = async {
             while self.0.unidentified.as_ref().is_some_and(|slot| slot.is_held.load(Ordering::Relaxed)) {
-                let (activity, now) = (self.activity(), Instant::now());
+                let activity = self.activity();
+                let now = Instant::now();
                 let until = activity.idle_since().unwrap_or(now) + UNIDENTIFIED_IDLE_TIMEOUT;
                 if until <= now {
                     activity.close().cancel();
@@ -166,7 +167,8 @@ impl PendingConnection {
         let Some(tls) = tls else { return Some((Stream::plain(socket), ClientConnection(Arc::new(client)))) };
         match Box::pin(negotiate(&tls, socket, idle, offers_http2)).await {
             Ok((stream, certificate)) => {
-                (client.is_tls, client.certificate) = (stream.is_tls(), certificate);
+                client.is_tls = stream.is_tls();
+                client.certificate = certificate;
                 Some((stream, ClientConnection(Arc::new(client))))
             }
             Err(error) => {

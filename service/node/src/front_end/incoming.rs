@@ -34,7 +34,8 @@ impl Acceptor {
         stop: &CancellationToken,
         serve: impl Fn(TcpStream, PendingConnection, &ConnectionSlot) -> F,
     ) {
-        let (mut incoming, mut connections) = (self.incoming(listener, limit, stop), JoinSet::new());
+        let mut incoming = self.incoming(listener, limit, stop);
+        let mut connections = JoinSet::new();
         loop {
             let accepted = tokio::select! {
                 accepted = incoming.next() => accepted,

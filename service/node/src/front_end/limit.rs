@@ -155,7 +155,8 @@ impl ConnectionLimit {
             return None;
         }
         open.last_id += 1;
-        let (id, activity) = (open.last_id, Activity::new(stop));
+        let id = open.last_id;
+        let activity = Activity::new(stop);
         open.of_kind(is_overflow).insert(id, activity.clone());
         Some(ConnectionSlot { connections: Arc::clone(self), id, activity, is_overflow })
     }
@@ -236,7 +237,8 @@ mod tests {
 
     #[test]
     fn an_overflow_connection_is_replaced_after_its_response_or_its_time_and_a_keepalive_last() {
-        let (connections, stop) = (ConnectionLimit::for_api(64), CancellationToken::new());
+        let connections = ConnectionLimit::for_api(64);
+        let stop = CancellationToken::new();
         let [renewing, silent, done] = [(); 3].map(|()| connections.try_admit(true, &stop).unwrap());
         renewing.activity.protect();
         let _exchange = renewing.activity.begin_exchange();

@@ -33,7 +33,8 @@ pub fn paced<F: Future + Unpin>(mut task: F) -> impl Future<Output = F::Output> 
             USED.take();
         }
         let began = Instant::now();
-        let (polled, elapsed) = (task.poll_unpin(context), began.elapsed());
+        let polled = task.poll_unpin(context);
+        let elapsed = began.elapsed();
         if SLOW_POLL <= elapsed {
             USED.set(USED.get() + elapsed);
             if TIME_SLICE <= USED.get() {
@@ -67,9 +68,11 @@ mod tests {
 
     /// Returns the order of the polls of clients that each use three whole slices, and of a task (`None`) that waits for a timer.
     async fn order_of_polls(clients: usize) -> Vec<Option<usize>> {
-        let (order, mut tasks) = (Arc::new(Mutex::new(Vec::new())), tokio::task::JoinSet::new());
+        let order = Arc::new(Mutex::new(Vec::new()));
+        let mut tasks = tokio::task::JoinSet::new();
         for client in 0..clients {
-            let (order, mut left) = (Arc::clone(&order), 3);
+            let order = Arc::clone(&order);
+            let mut left = 3;
             tasks.spawn(paced(std::future::poll_fn(move |context| {
                 order.lock().push(Some(client));
                 std::thread::sleep(TIME_SLICE);

@@ -92,7 +92,8 @@ impl ReplayWindow {
             for number in sequence.number - skipped + 1..=sequence.number {
                 *self.received(number) = false;
             }
-            (self.newest, self.at) = (sequence, now);
+            self.newest = sequence;
+            self.at = now;
         } else if *self.received(sequence.number) {
             return Err(DropReason::Replay);
         } else if REORDER_DELAY_MAX < now.saturating_duration_since(self.at) {
@@ -124,7 +125,8 @@ mod tests {
 
     #[test]
     fn each_number_is_accepted_once_in_any_order() {
-        let (mut replay_filter, now) = (ReplayFilter::default(), Instant::now());
+        let mut replay_filter = ReplayFilter::default();
+        let now = Instant::now();
         let numbers = WINDOW_SIZE as u64;
         for number in [5, 7, 6, 3, 5 + numbers, 6 + numbers, 8] {
             assert_eq!(replay_filter.check(node(1), sequence(1, number), now), Ok(()), "{number}");
@@ -144,7 +146,8 @@ mod tests {
 
     #[test]
     fn a_new_generation_resets_the_window_and_rejects_older_ones() {
-        let (mut replay_filter, now) = (ReplayFilter::default(), Instant::now());
+        let mut replay_filter = ReplayFilter::default();
+        let now = Instant::now();
         for (generation, number, expected) in [
             (1, 900, Ok(())),
             (2, 1, Ok(())),
@@ -162,7 +165,8 @@ mod tests {
 
     #[test]
     fn a_reordered_message_is_rejected_after_the_maximum_delay() {
-        let (mut replay_filter, now) = (ReplayFilter::default(), Instant::now());
+        let mut replay_filter = ReplayFilter::default();
+        let now = Instant::now();
         assert_eq!(replay_filter.check(node(1), sequence(1, 4), now), Ok(()));
         assert_eq!(replay_filter.check(node(1), sequence(1, 3), now + REORDER_DELAY_MAX), Ok(()));
         let late = now + REORDER_DELAY_MAX + Duration::from_millis(1);
@@ -172,7 +176,8 @@ mod tests {
 
     #[test]
     fn a_new_sender_evicts_the_least_recently_seen_one() {
-        let (mut replay_filter, now) = (ReplayFilter::default(), Instant::now());
+        let mut replay_filter = ReplayFilter::default();
+        let now = Instant::now();
         for id in 1..=NODES_MAX as u64 + 1 {
             let at = now + Duration::from_millis(id);
             assert_eq!(replay_filter.check(node(id), sequence(1, 1), at), Ok(()));

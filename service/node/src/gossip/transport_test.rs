@@ -64,7 +64,8 @@ async fn messages_without_a_shared_key_are_dropped_and_counted() {
     let mut sender = GossipEndpoint::new(2, 10, Some(ONES));
     for (outsider, dropped) in [(Some("AwMDAwMDAwMDAwMDAwMDAwMDAwMDAwMDAwMDAwMDAwM="), 1), (None, 2)] {
         let mut outsider = GossipEndpoint::new(3, 10, outsider);
-        let (rejected, accepted) = (outsider.probe(3), sender.probe(2));
+        let rejected = outsider.probe(3);
+        let accepted = sender.probe(2);
         outsider.send(receiver.address, &rejected).await;
         sender.send(receiver.address, &accepted).await;
         assert_eq!(receiver.receive().await, (accepted, Some(sender.address)));
@@ -73,7 +74,8 @@ async fn messages_without_a_shared_key_are_dropped_and_counted() {
     // A node without keys drops encrypted messages.
     let mut open = GossipEndpoint::new(4, 10, None);
     let mut other = GossipEndpoint::new(5, 10, None);
-    let (rejected, accepted) = (sender.probe(2), other.probe(5));
+    let rejected = sender.probe(2);
+    let accepted = other.probe(5);
     sender.send(open.address, &rejected).await;
     other.send(open.address, &accepted).await;
     assert_eq!(open.receive().await, (accepted, Some(other.address)));
@@ -85,7 +87,8 @@ async fn replayed_messages_are_dropped() {
     let mut receiver = GossipEndpoint::new(1, 10, Some(ONES));
     let mut sender = GossipEndpoint::new(2, 10, Some(ONES));
     let eavesdropper = UdpSocket::bind("127.0.0.1:0").await.unwrap();
-    let (first, second) = (sender.probe(1), sender.probe(2));
+    let first = sender.probe(1);
+    let second = sender.probe(2);
     sender.send(eavesdropper.local_addr().unwrap(), &first).await;
     let mut packet = [0; 2_048];
     let length = eavesdropper.recv(&mut packet).await.unwrap();
@@ -124,8 +127,8 @@ async fn messages_for_another_node_are_dropped() {
         let mut receiver = GossipEndpoint::new(1, 10, keys);
         let mut sender = GossipEndpoint::new(2, 10, keys);
         let to = |id| Some(NodeId::new(id).unwrap());
-        let (other, own) =
-            (Message { to: to(3), ..sender.probe(1) }, Message { to: to(1), ..sender.probe(1) });
+        let other = Message { to: to(3), ..sender.probe(1) };
+        let own = Message { to: to(1), ..sender.probe(1) };
         sender.send(receiver.address, &other).await;
         sender.send(receiver.address, &own).await;
         assert_eq!(receiver.receive().await, (own, Some(sender.address)));

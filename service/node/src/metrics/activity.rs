@@ -126,7 +126,9 @@ impl ActivityMetrics {
     pub(crate) fn reload(self: &Arc<Self>) {
         let mut tracked = self.tracked.lock();
         tracked.loads += 1;
-        let (metrics, load, empty) = (Arc::clone(self), tracked.loads, tracked.claims.begin_load());
+        let metrics = Arc::clone(self);
+        let load = tracked.loads;
+        let empty = tracked.claims.begin_load();
         tokio::task::spawn_blocking(move || {
             let loaded = metrics.raft.read(|view| empty.load(view));
             let mut tracked = metrics.tracked.lock();
@@ -141,7 +143,8 @@ impl ActivityMetrics {
 
     /// Counts the events of a batch of entries.
     pub(crate) fn on_applied(&self, entries: &[AppliedEntry], events: &[Event]) {
-        let (mut tracked, mut events) = (self.tracked.lock(), events.iter());
+        let mut tracked = self.tracked.lock();
+        let mut events = events.iter();
         for entry in entries {
             for event in events.by_ref().take(entry.events) {
                 self.on_change(&mut tracked, entry, &event.change);

@@ -7,7 +7,8 @@ use crate::service::{Limit, Service};
 use crate::watch::{EndKind, FrameKind};
 
 pub(super) fn observe(registry: &mut Registry, service: &Service, connections: usize) {
-    let (admission, watches) = (&service.admission, service.feed.counters());
+    let admission = &service.admission;
+    let watches = service.feed.counters();
     register! { registry,
         /// Number of open REST API connections
         "http_connections" => gauge(connections),

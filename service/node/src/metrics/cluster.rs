@@ -14,7 +14,8 @@ use crate::gossip::{DropReason, GossipCounters};
 use crate::service::Service;
 
 pub(super) fn raft(registry: &mut Registry, Service { raft, node_id, .. }: &Service, counted: &RaftCounters) {
-    let (status, incoming) = (raft.status(), counted.incoming_snapshot());
+    let status = raft.status();
+    let incoming = counted.incoming_snapshot();
     let ack_age = Duration::from_millis(status.quorum_ack_ms().unwrap_or(0));
     let levels = raft.latest_level_reports().into_iter().filter(|_| status.leading.is_some()).map(|report| {
         // The encoder does not escape label values, and this one comes from a peer.

@@ -13,8 +13,10 @@ impl Service {
     /// Returns this node's current metrics for the etcd port.
     #[must_use]
     pub fn etcd_metrics(&self) -> Registry {
-        let (Self { raft, metrics, .. }, mut root) = (self, Registry::default());
-        let (status, bytes) = (raft.status(), raft.databases().1.size());
+        let Self { raft, metrics, .. } = self;
+        let mut root = Registry::default();
+        let status = raft.status();
+        let bytes = raft.databases().1.size();
         let namespace = self
             .config
             .etcd

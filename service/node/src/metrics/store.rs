@@ -11,7 +11,8 @@ use super::sample::{gauge, register};
 use crate::service::Service;
 
 pub(super) fn observe(registry: &mut Registry, service: &Service, counted: &RaftCounters) {
-    let (raft, space) = (&service.raft, service.data.space());
+    let raft = &service.raft;
+    let space = service.data.space();
     register! { registry,
         /// Size in bytes of the entries in this node's Raft log
         "disk_log_bytes" => gauge(raft.log_bytes()),
@@ -78,7 +79,8 @@ pub(super) fn observe(registry: &mut Registry, service: &Service, counted: &Raft
 
 /// Sums the key counts that the namespaces store. It reads no key.
 fn count_keys(view: &View<'_, impl Tables>) -> Result<u64, Fault> {
-    let (mut keys, mut after) = (0, None);
+    let mut keys = 0;
+    let mut after = None;
     loop {
         let page = view.namespaces(after.as_ref(), PAGE_ROWS_MAX)?;
         keys += page.items.iter().map(|namespace| namespace.keys).sum::<u64>();

@@ -194,7 +194,8 @@ impl Service {
         released: ClaimRef,
         acquisition: Acquisition,
     ) -> Result<Revised<Acquired>> {
-        let (release, acquire) = (Command::Release { claim: released.clone() }, acquisition.command());
+        let release = Command::Release { claim: released.clone() };
+        let acquire = acquisition.command();
         let release = self.authorize(caller, AccessRequest::Write(&release)).await?;
         let acquire = self.authorize(caller, AccessRequest::Write(&acquire)).await?;
         let acquired = acquire.finish(self.acquire_authorized(caller, acquisition, Some(&released)).await)?;
@@ -242,7 +243,8 @@ impl Service {
         }
         // Once its claim is queued, the request cannot be rejected.
         caller.permit.reserve_wait()?;
-        let (until, acquisition) = (Instant::now() + wait, &acquisition);
+        let until = Instant::now() + wait;
+        let acquisition = &acquisition;
         let attempt = |executor| self.acquire_and_wait(caller, executor, acquisition, released, until);
         let waited: BoxFuture<'_, _> = Box::pin(self.route(caller, Effect::WaitsUntil(until), attempt));
         tokio::select! {
@@ -273,7 +275,9 @@ impl Service {
         released: Option<&ClaimRef>,
         until: Instant,
     ) -> Result<Revised<Acquired>> {
-        let (claim, id, asked_at) = (acquisition.claim(), rand::random(), Instant::now());
+        let claim = acquisition.claim();
+        let id = rand::random();
+        let asked_at = Instant::now();
         let waiter = self.waits.register(claim.clone());
         let mut policy = self.raft.watch_policy();
         policy.mark_unchanged();

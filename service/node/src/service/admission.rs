@@ -175,7 +175,8 @@ impl Admission {
     }
 
     fn permit(self: &Arc<Self>, account: Option<&Account>, demand: Demand) -> Permit {
-        let (admission, usage) = (Arc::clone(self), self.usage(account, demand.priority));
+        let admission = Arc::clone(self);
+        let usage = self.usage(account, demand.priority);
         let deadline = Instant::now() + demand.timeout;
         Permit { admission, account: account.cloned(), usage, demand, deadline, held: Mutex::default() }
     }

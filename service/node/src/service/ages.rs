@@ -16,7 +16,8 @@ impl StateAt<'_> {
 
     /// Reads a lock with at most `queue_max` of its waiters.
     pub(super) fn lock(&self, lock: &LockRef, queue_max: usize) -> Result<LockView> {
-        let (mut lock, idle_ms) = (self.view.lock(lock, queue_max)?, self.idle_ms()?);
+        let mut lock = self.view.lock(lock, queue_max)?;
+        let idle_ms = self.idle_ms()?;
         lock.holders.iter_mut().for_each(|holder| holder.held_ms += idle_ms);
         lock.queue.iter_mut().for_each(|waiter| waiter.waited_ms += idle_ms);
         if lock.delay_remaining_ms != 0 {

@@ -248,7 +248,8 @@ impl AuditedRequest<'_> {
     }
 
     fn record(&self, outcome: Outcome<'_>) {
-        let (class, event) = (self.request.action().1, event(self.caller, &self.request));
+        let class = self.request.action().1;
+        let event = event(self.caller, &self.request);
         self.service.audit.record_change(class, &event, self.change.as_deref(), outcome);
     }
 }

@@ -150,7 +150,8 @@ impl BackupReader<'_> {
             let _permit = permit;
             pack(&this, stale, begin, &parts, encode)
         });
-        let (this, reader) = (service.shared()?, caller.authenticated.clone());
+        let this = service.shared()?;
+        let reader = caller.authenticated.clone();
         let check = move || {
             this.recheck(&reader)?;
             if reader.requester.is_enforced {

@@ -57,10 +57,12 @@ impl StateAt<'_> {
             None => true,
         };
         if !is_readable {
-            (spec.labels, owned) = (BTreeMap::new(), 0);
+            spec.labels = BTreeMap::new();
+            owned = 0;
         }
         let age_ms = age_ms + self.now.ms_since(self.view.meta()?.time);
-        let (owner, remaining_ms) = (self.view.session_owner(&id)?, self.remaining_ms(&id));
+        let owner = self.view.session_owner(&id)?;
+        let remaining_ms = self.remaining_ms(&id);
         Ok(SessionSummary { id, spec, owner, remaining_ms, age_ms, owned, is_readable })
     }
 
@@ -186,7 +188,8 @@ impl Query for ContendedLocks {
     }
 
     fn run(&self, state: &StateAt<'_>) -> Result<Vec<LockDetails>> {
-        let (mut found, mut left) = (Vec::new(), self.examined_max);
+        let mut found = Vec::new();
+        let mut left = self.examined_max;
         for namespace in &self.namespaces {
             let names = state.view.claimed_locks(namespace, ("", false), true, None, left)?.items;
             left -= names.len();
@@ -325,7 +328,8 @@ impl Query for BrowseSessions {
     }
 
     fn run(&self, state: &StateAt<'_>) -> Result<(Page<SessionSummary, SessionId>, u64)> {
-        let (view, after) = (state.view, self.after.as_ref());
+        let view = state.view;
+        let after = self.after.as_ref();
         let (Page { items, next }, count) =
             match state.restricted_reader().map(|(_, reader)| reader.subject()) {
                 None => (view.sessions(after, self.limit)?, view.meta()?.counters.sessions),
@@ -356,8 +360,8 @@ impl Query for InspectSession {
             SessionState::Live(session) => state.summary(session)?,
             SessionState::Ended { reason, .. } => return Err(Rejection::SessionExpired { reason }.into()),
         };
-        let (mut claims, idle_ms) =
-            (state.view.session_claims(&self.0)?, state.now.ms_since(state.view.meta()?.time));
+        let mut claims = state.view.session_claims(&self.0)?;
+        let idle_ms = state.now.ms_since(state.view.meta()?.time);
         claims.iter_mut().for_each(|claim| claim.since_ms += idle_ms);
         Ok((session, claims))
     }

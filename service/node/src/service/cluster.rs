@@ -108,7 +108,8 @@ impl ClusterAdmin<'_> {
             (None, Some(known)) => return Err(already_bootstrapped(&known)),
             (None, None) => format!("{:032x}", rand::random::<u128>()),
         };
-        let (data, id) = (Arc::clone(data), cluster_id.clone());
+        let data = Arc::clone(data);
+        let id = cluster_id.clone();
         match tokio::task::spawn_blocking(move || data.bootstrap_cluster(&id)).await {
             Ok(Ok(())) => {}
             Ok(Err(OpenError::AnotherCluster { found, .. })) => return Err(already_bootstrapped(&found)),
@@ -289,7 +290,8 @@ impl Operation for ChangeMembers {
     }
 
     async fn execute(&self, leader: &Service, requester: &Requester) -> Result<Self::Output> {
-        let (Self { identity, id, change, expected }, raft) = (self, &leader.raft);
+        let Self { identity, id, change, expected } = self;
+        let raft = &leader.raft;
         leader.check_privilege(identity, requester, Need::Admin)?;
         let changed = match change {
             MemberChange::Add(member) => raft.add_learner(*id, member.clone(), expected).await,

@@ -56,7 +56,8 @@ impl Service {
     }
 
     async fn compact(&self, compactor: Compactor) -> Result<Compactor> {
-        let (now, mut total) = (self.raft.log_time(), 0);
+        let now = self.raft.log_time();
+        let mut total = 0;
         let mut due = self.raft.read(|view| view.compaction_due(now))?;
         let mut pacer = Pacer::new(&self.raft);
         while let Some(compact) = due {

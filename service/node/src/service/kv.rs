@@ -109,7 +109,8 @@ impl Service {
 
     /// Estimates the values that operations will return. Writes in flight may enlarge them first.
     fn bytes_of_gets(&self, caller: &Caller, namespace: &NamespaceName, ops: &[TxnOp]) -> Result<usize> {
-        let (in_flight, mut bytes) = (caller.permit.account_body_bytes().min(VALUE_BYTES_MAX), 0);
+        let in_flight = caller.permit.account_body_bytes().min(VALUE_BYTES_MAX);
+        let mut bytes = 0;
         for op in ops {
             let TxnOp::Get { key } = op else { continue };
             let stored = self
@@ -198,7 +199,9 @@ impl Query for ListConfig {
         let meta = check_readable(state, namespace, *at)?;
         let at = at.unwrap_or(meta.revision);
         state.view.check_complete_under(namespace, prefix, at)??;
-        let (after, limit, with_values) = (after.as_ref(), *limit, *with_values);
+        let after = after.as_ref();
+        let limit = *limit;
+        let with_values = *with_values;
         Ok(state.view.config_list(&ConfigQuery {
             namespace,
             prefix,

@@ -218,7 +218,8 @@ impl Query for ListLocks {
             return Ok(Page { items: Vec::new(), next: None });
         }
         let Page { items, next } = state.view.locks(namespace, prefix, after.as_ref(), *limit)?;
-        let (mut listed, mut holders) = (Vec::<LockInfo>::new(), 0);
+        let mut listed = Vec::<LockInfo>::new();
+        let mut holders = 0;
         for summary in items {
             if LISTED_HOLDERS_MAX <= holders {
                 return Ok(Page { next: listed.last().map(|last| last.lock.lock.clone()), items: listed });

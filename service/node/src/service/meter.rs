@@ -267,7 +267,8 @@ mod tests {
 
     #[test]
     fn a_burst_uses_up_the_share_for_a_short_time() {
-        let (start, ms) = (Instant::now(), Duration::from_millis);
+        let start = Instant::now();
+        let ms = Duration::from_millis;
         let one = Share(None).after_read(start, ms(15));
         assert!(!one.is_used_up(start + ms(15)));
         assert!(one.after_read(start + ms(15), ms(15)).is_used_up(start + ms(30)));
@@ -276,10 +277,12 @@ mod tests {
 
     #[test]
     fn fast_reads_and_occasional_slow_ones_do_not_use_up_the_share() {
-        let (mut share, mut now) = (Share(None), Instant::now());
+        let mut share = Share(None);
+        let mut now = Instant::now();
         for read in 0..10_000 {
             let elapsed = Duration::from_micros(if read % 100 == 0 { 1_000 } else { 50 });
-            (share, now) = (share.after_read(now, elapsed), now + elapsed);
+            share = share.after_read(now, elapsed);
+            now = now + elapsed;
             assert!(!share.is_used_up(now), "read {read}");
         }
     }

@@ -74,7 +74,8 @@ impl Query for ListNamespaces {
             return Ok(page);
         };
         // A page ends at a visible namespace, because its cursor is a name.
-        let (mut items, mut after) = (Vec::<NamespaceView>::new(), after.clone());
+        let mut items = Vec::<NamespaceView>::new();
+        let mut after = after.clone();
         loop {
             let page = state.view.namespaces(after.as_ref(), limits::PAGE_ROWS_MAX)?;
             for namespace in page.items.into_iter().filter(has_prefix) {

@@ -62,8 +62,8 @@ impl Query for GetPrefixHistory {
     fn run(&self, state: &StateAt<'_>) -> Result<Page<PrefixRevision, Revision>> {
         let Self { namespace, prefix, before, limit } = self;
         state.check_namespace(namespace)?;
-        let (mut page, idle_ms) =
-            (state.view.prefix_history(namespace, prefix, *before, *limit)?, state.idle_ms()?);
+        let mut page = state.view.prefix_history(namespace, prefix, *before, *limit)?;
+        let idle_ms = state.idle_ms()?;
         state.view.add_older_history(namespace, prefix, *before, *limit, &mut page)?;
         page.items.iter_mut().for_each(|item| item.age_ms += idle_ms);
         Ok(page)

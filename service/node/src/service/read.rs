@@ -319,7 +319,9 @@ impl Service {
         now: Option<LogTime>,
         query: &Q,
     ) -> impl FnOnce(&CancellationToken) -> Result<Revised<Q::Output>> + use<Q> {
-        let (service, requester, query) = (self.this.clone(), requester.clone(), query.clone());
+        let service = self.this.clone();
+        let requester = requester.clone();
+        let query = query.clone();
         move |cancelled| {
             let service = service.upgrade().ok_or_else(ServiceError::shutting_down)?;
             let meter = Meter::new(usize::MAX, Q::READ_BYTES_MAX).until(cancelled);
@@ -455,7 +457,8 @@ impl Service {
         &self,
         operation: &impl Operation<Output = LogPosition>,
     ) -> Result<LogPosition> {
-        let (status, requester) = (self.raft.status(), Requester::ANONYMOUS);
+        let status = self.raft.status();
+        let requester = Requester::ANONYMOUS;
         if status.leading.is_some() {
             return operation.execute(self, &requester).await;
         }

@@ -66,7 +66,8 @@ impl ReportRows {
         };
         known.count += row.count;
         if known.last_unix_ms <= row.last_unix_ms {
-            (known.last_unix_ms, known.address) = (row.last_unix_ms, row.address);
+            known.last_unix_ms = row.last_unix_ms;
+            known.address = row.address;
         }
         None
     }
@@ -138,7 +139,8 @@ impl AccessAdmin<'_> {
     /// The policy cannot be read. A member that does not respond is named in the report instead.
     pub async fn report(self) -> Result<Revised<Report>> {
         let Revised { value: policy, revision } = self.read_policy("report").await?;
-        let (service, status) = (self.service, self.service.raft.status());
+        let service = self.service;
+        let status = self.service.raft.status();
         let responses = status.membership.members.iter().map(|(node, member)| async move {
             if *node == service.node_id {
                 return Ok(service.denials.rows());
@@ -147,7 +149,8 @@ impl AccessAdmin<'_> {
                 tokio::time::timeout(REPORT_TIMEOUT, service.call_member(*node, &ListDenials)).await;
             response.ok().and_then(Result::ok).ok_or_else(|| member.name.clone())
         });
-        let (mut merged, mut silent_members) = (ReportRows::default(), Vec::new());
+        let mut merged = ReportRows::default();
+        let mut silent_members = Vec::new();
         for response in join_all(responses).await {
             match response {
                 Ok(rows) => rows.into_iter().for_each(|row| drop(merged.merge(row))),

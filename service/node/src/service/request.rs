@@ -119,7 +119,8 @@ impl AccessRequest<'_> {
 }
 
 fn command_action(command: &Command) -> (&'static str, AuditLevel) {
-    let (admin, write) = (AuditLevel::Admin, AuditLevel::Writes);
+    let admin = AuditLevel::Admin;
+    let write = AuditLevel::Writes;
     match command {
         Command::As { command, .. } | Command::Annotated { command, .. } => command_action(command),
         Command::CreateNamespace { .. } => ("create-namespace", admin),

@@ -249,7 +249,8 @@ impl Service {
         attempt: &impl Fn(Executor) -> Fut,
     ) -> Result<T> {
         let (node, gossiped_term) = self.find_leader(status, may_use_gossip).await?;
-        let (term, replicates) = (gossiped_term.unwrap_or(status.term), gossiped_term.is_none());
+        let term = gossiped_term.unwrap_or(status.term);
+        let replicates = gossiped_term.is_none();
         let until = if let Effect::WaitsUntil(until) = effect { Some(until) } else { None };
         let attempt = pin!(async {
             match attempt(Executor::Remote { node, term, replicates }).await {

@@ -141,9 +141,13 @@ impl Service {
     ) -> Result<bool> {
         let mut after = None;
         for _ in 0..CHECKED_PAGES_MAX {
-            let (raft, name, schema) = (self.raft.clone(), namespace.clone(), schema.clone());
+            let raft = self.raft.clone();
+            let name = namespace.clone();
+            let schema = schema.clone();
             let checked = self.validators.run(namespace, move |workers| {
-                let (namespace, prefix, after) = (&name, schema.prefix.as_str(), after.as_ref());
+                let namespace = &name;
+                let prefix = schema.prefix.as_str();
+                let after = after.as_ref();
                 let query = ConfigQuery {
                     namespace,
                     prefix,
@@ -230,10 +234,12 @@ impl Service {
     }
 
     async fn validate(&self, namespace: &NamespaceName, command: Command) -> Result<Validation> {
-        let (raft, name) = (self.raft.clone(), namespace.clone());
+        let raft = self.raft.clone();
+        let name = namespace.clone();
         let validation = self.validators.run(namespace, move |workers| {
             let (revision, schemas, mut applying, values) = raft.read(|view| {
-                let (schemas, values) = (view.schema_revisions(&name)?, view.written_values(&command)?);
+                let schemas = view.schema_revisions(&name)?;
+                let values = view.written_values(&command)?;
                 let mut applying = Vec::new();
                 for prefix in schemas.keys() {
                     if values.iter().any(|value| value.key.has_prefix(prefix)) {

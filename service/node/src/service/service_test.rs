@@ -69,7 +69,8 @@ async fn start(dir: &tempfile::TempDir) -> Node {
 async fn a_lock_is_acquired_and_guards_a_write_without_a_front_end() {
     let dir = tempfile::tempdir().unwrap();
     let node = start(&dir).await;
-    let (service, admin) = (node.service(), caller(node.service()).await);
+    let service = node.service();
+    let admin = caller(node.service()).await;
     assert_eq!(acquire(service, "early", IfHeld::Refuse).await, Err(ServiceError::NotBootstrapped));
     service.cluster_admin(&admin).await.unwrap().bootstrap(service.node_id(), None).await.unwrap();
 
@@ -88,7 +89,8 @@ async fn a_lock_is_acquired_and_guards_a_write_without_a_front_end() {
     );
     assert_eq!(put(service, "by the second", second).await, Ok(2));
 
-    let (namespace, key) = (NamespaceName::default_namespace(), ConfigKey::new("report").unwrap());
+    let namespace = NamespaceName::default_namespace();
+    let key = ConfigKey::new("report").unwrap();
     let read =
         service.read(&admin, ReadMode::Linearizable, GetConfig { namespace, key, at: None }).await.unwrap();
     assert_eq!(read.value.value, "by the second");
@@ -100,7 +102,8 @@ async fn a_lock_is_acquired_and_guards_a_write_without_a_front_end() {
 async fn no_write_that_races_with_a_schema_is_stored_unvalidated() {
     let dir = tempfile::tempdir().unwrap();
     let node = start(&dir).await;
-    let (service, admin) = (node.service(), caller(node.service()).await);
+    let service = node.service();
+    let admin = caller(node.service()).await;
     service.cluster_admin(&admin).await.unwrap().bootstrap(service.node_id(), None).await.unwrap();
     let namespace = NamespaceName::default_namespace;
     let put = async |key: String, value: &'static str, replay| {

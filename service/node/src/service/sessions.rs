@@ -64,7 +64,9 @@ impl Service {
             return read(self, requester, id);
         }
         let permit = Box::new(self.admission.forwarded(self.account(requester).as_ref()));
-        let (service, requester, id) = (self.shared()?, requester.clone(), id.clone());
+        let service = self.shared()?;
+        let requester = requester.clone();
+        let id = id.clone();
         Box::pin(permit.offload(move || read(&service, &requester, &id))).await?
     }
 
@@ -135,7 +137,8 @@ impl Service {
         let routed: BoxFuture<'_, _> = Box::pin(self.route(caller, Effect::Idempotent, attempt));
         let results = routed.await?;
         let renewed = keepalives.iter().zip(results).filter_map(|(Keepalive { id, .. }, result)| {
-            let (result, audited) = (result.transpose()?, self.begin(caller, AccessRequest::Renew(id)));
+            let result = result.transpose()?;
+            let audited = self.begin(caller, AccessRequest::Renew(id));
             Some((id.clone(), audited.finish_with(result, |renewed| Some(renewed.revision)).ok()?))
         });
         Ok(renewed.collect())
@@ -171,7 +174,8 @@ impl Operation for CreateSession {
     }
 
     async fn execute(&self, leader: &Service, requester: &Requester) -> Result<Self::Output> {
-        let (id, received_at_ms) = (self.id.clone(), leader.leases.now_ms());
+        let id = self.id.clone();
+        let received_at_ms = leader.leases.now_ms();
         let command = Command::CreateSession { id: id.clone(), spec: self.spec.clone() };
         let Revised { value, revision } = leader.propose(requester, command, None, self.effect()).await?;
         let Success::Session { create_revision, spec, created } = value else {
@@ -258,13 +262,16 @@ impl Query for ListSessions {
     }
 
     fn run(&self, state: &StateAt<'_>) -> Result<Page<SessionInfo, SessionId>> {
-        let (after, limit) = (self.0.after.as_ref(), self.0.limit);
+        let after = self.0.after.as_ref();
+        let limit = self.0.limit;
         let found = match state.restricted_reader().map(|(_, requester)| requester.subject()) {
             None => state.view.sessions(after, limit)?,
             Some(Some(owner)) => state.view.sessions_of(owner, after, limit)?,
             Some(None) => Page { items: Vec::new(), next: None },
         };
-        let (mut items, mut owned, mut last) = (Vec::new(), 0, None);
+        let mut items = Vec::new();
+        let mut owned = 0;
+        let mut last = None;
         for session in found.items {
             owned += session.owned;
             if LISTED_OWNED_MAX < owned && last.is_some() {

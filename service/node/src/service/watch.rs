@@ -121,7 +121,8 @@ impl Service {
         }
         let check = requester.is_enforced.then(|| self.frame_check(caller, subject.clone(), &state, share));
         let start = start(subject, from, confirmed, &state)?;
-        let (history, after) = (start.target.history, start.after);
+        let history = start.target.history;
+        let after = start.after;
         let stream = WatchStream::new(&self.feed, permit, self.raft.clone(), self.drain.clone(), start);
         let stream = stream.with_memory(self.admission.forwarded(self.account(requester).as_ref()));
         Ok(OpenWatch { history, after, initial: state.initial, stream: stream.with_check(check) })
@@ -146,7 +147,8 @@ impl Service {
         state: &SubjectState,
         share: Option<Share>,
     ) -> FrameCheck {
-        let (service, caller) = (Arc::clone(self), caller.authenticated.clone());
+        let service = Arc::clone(self);
+        let caller = caller.authenticated.clone();
         // Before this revision, the retained events of a session may be those of another owner's session with the same id.
         let owned_since = match &state.session {
             Some(SessionState::Live(session)) => session.create_revision,
@@ -160,7 +162,8 @@ impl Service {
             if seeded_bugs::active(SeededBug::WatchNotRechecked) {
                 return Ok(());
             }
-            let (policy, requester) = (service.policy(), &caller.requester);
+            let policy = service.policy();
+            let requester = &caller.requester;
             service.recheck(&caller)?;
             if checked_at.replace(policy.revision()) != Some(policy.revision()) {
                 service.decide(requester, &AccessRequest::Watch(&subject))??;
@@ -194,7 +197,9 @@ impl Service {
         if let Some(state) = inline {
             return state;
         }
-        let (service, requester, subject) = (Arc::clone(self), caller.requester().clone(), subject.clone());
+        let service = Arc::clone(self);
+        let requester = caller.requester().clone();
+        let subject = subject.clone();
         let scanned = caller.permit.scan_until_cancelled(move |cancelled| {
             service.read_subject(&Meter::unlimited().until(cancelled), &requester, &subject, from)
         });

@@ -152,7 +152,8 @@ impl Service {
 
     /// Proposes a command of this node itself, once.
     pub(super) async fn propose_own(&self, write: &Propose) -> Result<Revised<Success>> {
-        let (status, requester) = (self.raft.status(), Requester::ANONYMOUS);
+        let status = self.raft.status();
+        let requester = Requester::ANONYMOUS;
         if status.leading.is_some() {
             return Box::pin(write.execute(self, &requester)).await;
         }

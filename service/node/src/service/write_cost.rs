@@ -40,7 +40,8 @@ impl Service {
 
     async fn checked_cost(&self, caller: &Caller, command: &Command) -> Result<WriteCost> {
         let cost = if command.has_long_apply() {
-            let (raft, command) = (self.raft.clone(), command.clone());
+            let raft = self.raft.clone();
+            let command = command.clone();
             let cost = caller.permit.scan(move || raft.read(|view| view.write_cost(&command))).await;
             caller.permit.end_scan();
             cost???

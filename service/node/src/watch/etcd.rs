@@ -228,7 +228,8 @@ impl EtcdWatcher {
         if batch.is_gone && batch.events.is_empty() {
             return Err(Rejection::NamespaceNotFound.into());
         }
-        (self.cursor, self.replaced) = (self.cursor.max(batch.up_to), replaced);
+        self.cursor = self.cursor.max(batch.up_to);
+        self.replaced = replaced;
         Ok((batch.events, has_more))
     }
 
@@ -242,7 +243,9 @@ impl EtcdWatcher {
         bytes_max: usize,
         examined: &mut usize,
     ) -> Result<Option<(EventBatch, bool, u64)>> {
-        let (watch, cursor, created) = (Arc::clone(&self.watch), self.cursor, self.created);
+        let watch = Arc::clone(&self.watch);
+        let cursor = self.cursor;
+        let created = self.created;
         let (commits, up_to, at_head) = match feed.after(cursor, self.replaced) {
             // The ring does not learn of a revision without events, so only the state can lead up to such a limit.
             RingRead::Commits { commits, up_to, at_head } if limit.is_none() || cursor < up_to => {
@@ -314,7 +317,8 @@ impl EtcdWatcher {
         read: impl FnOnce(&View<'_, Metered<'_>>) -> Result<EventBatch> + Send + 'static,
     ) -> Result<Option<EventBatch>> {
         let permits = (self.permit.take_thread(Lane::Watch).await, feed.reads().acquire_owned().await);
-        let (raft, meter) = (raft.clone(), Meter::new(usize::MAX, bytes_max));
+        let raft = raft.clone();
+        let meter = Meter::new(usize::MAX, bytes_max);
         let reading = run_holding(permits, move || {
             let batch = raft.read(|view| Ok(meter.read(view, |view| read(view))))?;
             if meter.is_exceeded() { Ok(None) } else { batch.map(Some) }
@@ -364,7 +368,8 @@ fn add_previous(
     watch: &EtcdWatch,
     mut batch: EventBatch,
 ) -> Result<EventBatch> {
-    let (mut bytes, mut last) = (0, Revision::ZERO);
+    let mut bytes = 0;
+    let mut last = Revision::ZERO;
     for at in 0..batch.events.len() {
         let event = &mut batch.events[at];
         if UPDATE_BYTES <= bytes && last < event.revision {

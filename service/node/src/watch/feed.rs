@@ -179,7 +179,8 @@ impl Feed {
 
     /// Wakes the parked watchers that the new revisions concern, and returns their number.
     pub(super) fn wake_concerned(&self) -> usize {
-        let (mut index, mut woken) = (self.inner.index.lock(), 0);
+        let mut index = self.inner.index.lock();
+        let mut woken = 0;
         let end = self.ring().head;
         loop {
             let (read, base) = {
@@ -196,7 +197,8 @@ impl Feed {
                 }
                 RingRead::Behind { replaced } => {
                     woken += index.wake_all();
-                    (index.examined, index.replaced) = (base, replaced);
+                    index.examined = base;
+                    index.replaced = replaced;
                 }
             }
         }
@@ -381,7 +383,8 @@ mod tests {
     fn a_long_backlog_is_read_in_batches() {
         let feed = feed(0, 1_000);
         push(&feed, 1..=600);
-        let (mut cursor, mut seen) = (0, Vec::new());
+        let mut cursor = 0;
+        let mut seen = Vec::new();
         while let Some((revisions, up_to)) = after(&feed, cursor).filter(|(some, _)| !some.is_empty()) {
             assert!(revisions.len() <= super::READ_BATCH_MAX);
             seen.extend(revisions);

@@ -176,8 +176,8 @@ impl WatchIndex {
 impl Subscription {
     /// Adds a watcher that is not parked.
     pub(super) fn new(shared: &Arc<Mutex<WatchIndex>>, interest: Interest) -> Self {
-        let (watcher, mut index) =
-            (Arc::new(Watcher { interest, clear_to: Mutex::new(Some(Revision::ZERO)) }), shared.lock());
+        let watcher = Arc::new(Watcher { interest, clear_to: Mutex::new(Some(Revision::ZERO)) });
+        let mut index = shared.lock();
         index.serial += 1;
         let serial = index.serial;
         for Topic(name) in &watcher.interest.topics {
@@ -241,8 +241,9 @@ mod tests {
 
     #[test]
     fn a_change_wakes_only_its_watchers_and_the_others_skip_it() {
-        let (feed, stream, namespace) =
-            (Feed::new(Revision::ZERO), Arc::<Wakeups>::default(), NamespaceName::default_namespace());
+        let feed = Feed::new(Revision::ZERO);
+        let stream = Arc::<Wakeups>::default();
+        let namespace = NamespaceName::default_namespace();
         let subscribe = |(id, prefix): (i64, &str)| {
             let topics = vec![Topic::keys(&namespace, prefix.as_bytes())];
             feed.subscribe(Interest { topics, matches: Box::new(|_| true), stream: Arc::clone(&stream), id })

@@ -202,7 +202,8 @@ impl<P: HistorySource> WatchStream<P> {
             InitialFrame::Listing(listing) => (true, Some(listing)),
             InitialFrame::Changes => (true, None),
         };
-        let (now, wakeups) = (Instant::now(), Arc::default());
+        let now = Instant::now();
+        let wakeups = Arc::default();
         Self {
             subscription: feed.subscribe(target.subject.interest(Arc::clone(&wakeups))),
             wakeups,
@@ -487,7 +488,8 @@ impl<P: HistorySource> WatchStream<P> {
     ) -> Result<T, HistoryError> {
         let closed = |_| HistoryError::Failed { reason: "the node is shutting down".to_owned() };
         let permit = self.feed.reads().acquire_owned().await.map_err(closed)?;
-        let (source, target) = (self.source.clone(), self.target.clone());
+        let source = self.source.clone();
+        let target = self.target.clone();
         let reading = tokio::task::spawn_blocking(move || {
             let read = read(&source, &target);
             drop(permit);

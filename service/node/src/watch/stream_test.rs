@@ -258,7 +258,8 @@ impl Simulation {
         if reader.is_over || !reader.is_listed || ended {
             return;
         }
-        let (subject, last) = (reader.subject.clone(), reader.last);
+        let subject = reader.subject.clone();
+        let last = reader.last;
         self.reopen(at, subject, last);
     }
 

@@ -78,8 +78,9 @@ impl TreeFeed {
 
     /// Delivers the changes of trees, and removes them from `events`. The state must already contain them.
     pub(crate) fn push(&self, events: &mut Vec<Event>, revision: Revision) {
-        let (mut all, mut batch, delivered) =
-            (self.subscribers.lock(), Batch::new(), *self.delivered.borrow());
+        let mut all = self.subscribers.lock();
+        let mut batch = Batch::new();
+        let delivered = *self.delivered.borrow();
         for Event { revision, change } in
             events.extract_if(.., |event| matches!(event.change, Change::Tree { .. }))
         {

@@ -56,7 +56,8 @@ mod tests {
 
     #[test]
     fn a_sender_that_is_always_ready_gets_the_whole_rate_and_no_more() {
-        let (rate_limiter, begin) = (rate_limiter(), Instant::now());
+        let rate_limiter = rate_limiter();
+        let begin = Instant::now();
         let mut now = begin;
         for chunk in 0..100 {
             now = rate_limiter.reserve(100, now);
@@ -66,7 +67,8 @@ mod tests {
 
     #[test]
     fn several_senders_share_the_rate_in_equal_parts() {
-        let (rate_limiter, begin) = (rate_limiter(), Instant::now());
+        let rate_limiter = rate_limiter();
+        let begin = Instant::now();
         // For each sender, the time at which it is ready and the number of chunks sent. The third
         // joins later.
         let mut senders = [(begin, 0_u32), (begin, 0), (begin + 5 * SECOND, 0)];
@@ -86,7 +88,8 @@ mod tests {
 
     #[test]
     fn idle_time_does_not_allow_a_burst() {
-        let (rate_limiter, begin) = (rate_limiter(), Instant::now());
+        let rate_limiter = rate_limiter();
+        let begin = Instant::now();
         assert_eq!(rate_limiter.reserve(500, begin), begin);
         let later = begin + 60 * SECOND;
         assert_eq!(rate_limiter.reserve(1_000, later), later);
@@ -95,7 +98,8 @@ mod tests {
 
     #[test]
     fn the_highest_rate_and_the_largest_chunk_do_not_overflow() {
-        let (rate_limiter, now) = (RateLimiter::new(NonZeroU64::MAX), Instant::now());
+        let rate_limiter = RateLimiter::new(NonZeroU64::MAX);
+        let now = Instant::now();
         assert_eq!(
             (rate_limiter.reserve(usize::MAX, now), rate_limiter.reserve(1, now)),
             (now, now + Duration::from_nanos(1))

@@ -135,7 +135,8 @@ where
     P: PeerService,
     S: AsyncRead + AsyncWrite,
 {
-    let (path, announced) = (dir.to_owned(), files.to_owned());
+    let path = dir.to_owned();
+    let announced = files.to_owned();
     let offsets = tokio::task::spawn_blocking(move || resume_offsets(&path, &announced)).await;
     let offsets =
         offsets.unwrap_or_else(|error| Err(io::Error::other(error))).map_err(ReceiveError::ReadDir)?;
@@ -218,7 +219,8 @@ impl<P: PeerService, R: AsyncRead + Unpin> FileReceiver<'_, P, R> {
         let name = || file.name.clone();
         let failed = |cause| ReceiveError::WriteFile { name: name(), cause };
         let mut missing = file.bytes - offset;
-        let (mut found, mut unsynced) = (0, 0);
+        let mut found = 0;
+        let mut unsynced = 0;
         loop {
             let frame = self.next().await?;
             if frame.kind == FrameType::TransferFileEnd {

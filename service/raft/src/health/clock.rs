@@ -62,13 +62,15 @@ impl ClockComparison {
 
     /// Returns the percentage by which the member's monotonic clock is faster, if that is too much in either direction.
     fn drift_percent(&self) -> Option<f64> {
-        let (first, last) = (self.0.front()?, self.0.back()?);
+        let first = self.0.front()?;
+        let last = self.0.back()?;
         let between = |from: ClockReading, to: ClockReading| {
             to.monotonic.checked_sub(from.monotonic).filter(|time| !time.is_zero())
         };
         let remote = between(first.remote, last.remote)?;
         let faster_than = |own: Duration| 100.0 * (remote.div_duration_f64(own) - 1.0);
-        let (longest, shortest) = (between(first.sent, last.received)?, between(first.received, last.sent)?);
+        let longest = between(first.sent, last.received)?;
+        let shortest = between(first.received, last.sent)?;
         beyond(DRIFT_PERCENT_MAX, faster_than(longest), faster_than(shortest))
     }
 
@@ -113,7 +115,8 @@ mod tests {
             wall: Duration::from_secs_f64(1e9 + wall),
         };
         for second in seconds {
-            let (sent, received) = (f64::from(second), f64::from(second) + round_trip);
+            let sent = f64::from(second);
+            let received = f64::from(second) + round_trip;
             let read = if second % 2 == 0 { sent } else { received };
             clocks.record(ClockSample {
                 sent: reading(0, sent, sent),

@@ -72,16 +72,21 @@ impl Handle {
     }
 
     pub(super) async fn transfer_on_bad_disk(&self) {
-        let (health, syncs, mut window) = (&self.inner.health, self.syncs(), LatencyWindow::default());
+        let health = &self.inner.health;
+        let syncs = self.syncs();
+        let mut window = LatencyWindow::default();
         let slow = Duration::from_millis(self.raft.config().election_timeout_min / 2);
-        let (mut leadership, mut since, mut has_tried) = (None, Instant::now(), false);
+        let mut leadership = None;
+        let mut since = Instant::now();
+        let mut has_tried = false;
         let mut was_exhausted = false;
         loop {
             tokio::time::sleep_until(next_tick(PERIOD)).await;
             *health.slow_syncs.lock() =
                 window.record(syncs.take_fastest(PERIOD)).filter(|fastest| slow < *fastest);
             if std::mem::replace(&mut leadership, self.status().leading) != leadership {
-                (since, has_tried) = (Instant::now(), false);
+                since = Instant::now();
+                has_tried = false;
             }
             // If the same has struck the others, they cannot save a vote. They need a period to measure and report that.
             let is_exhausted = self.inner.data.space().fullness == Fullness::Exhausted;
@@ -110,7 +115,8 @@ impl Handle {
             if let Err(error) = self.transfer_to_one_of(&successors).await {
                 tracing::warn!(%error, "leadership transfer failed");
             }
-            (since, has_tried) = (Instant::now(), true);
+            since = Instant::now();
+            has_tried = true;
         }
     }
 }
@@ -121,7 +127,8 @@ mod tests {
 
     #[test]
     fn a_disk_is_slow_only_when_no_fsync_in_the_window_was_fast() {
-        let (mut window, ms) = (LatencyWindow::default(), |ms| Some(Duration::from_millis(ms)));
+        let mut window = LatencyWindow::default();
+        let ms = |ms| Some(Duration::from_millis(ms));
         let latency = [900, 800, 700, 900, 900, 5].map(|sync| window.record(ms(sync)));
         assert_eq!(latency, [None, None, None, None, ms(700), ms(5)]);
         for _ in 0..4 {

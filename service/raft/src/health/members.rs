@@ -69,7 +69,8 @@ impl Encoded for HealthReport {
 
     fn read(input: &mut PayloadReader) -> Result<Self, Malformed> {
         let process = input.u64()?;
-        let (monotonic, wall) = (Duration::from_nanos(input.u64()?), Duration::from_nanos(input.u64()?));
+        let monotonic = Duration::from_nanos(input.u64()?);
+        let wall = Duration::from_nanos(input.u64()?);
         let stall = if input.bool()? { Some((input.text()?, input.text()?)) } else { None };
         Ok(Self { clock: ClockReading { process, monotonic, wall }, stall })
     }
@@ -119,7 +120,9 @@ impl MemberReports {
             polled.since_poll += CHECK_PERIOD;
             let period = if status.leader == Some(*node) { POLL_PERIOD / 2 } else { POLL_PERIOD };
             if period <= polled.since_poll && !polled.is_polling {
-                (polled.since_poll, polled.is_polling, polled.is_response_due) = (Duration::ZERO, true, true);
+                polled.since_poll = Duration::ZERO;
+                polled.is_polling = true;
+                polled.is_response_due = true;
                 due.push((*node, member.peer.clone()));
             }
         }
@@ -192,7 +195,8 @@ impl Handle {
     }
 
     pub(super) async fn poll_member(&self, node: NodeId, address: String) {
-        let (pool, health) = (&self.inner.pool, &self.inner.health);
+        let pool = &self.inner.pool;
+        let health = &self.inner.health;
         // The pool may know a newer address than the membership does.
         let peer = pool.latest(node).unwrap_or_else(|| pool.peer(node, &address));
         let sent = health.clock.read();

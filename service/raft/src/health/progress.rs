@@ -104,7 +104,8 @@ impl Progress {
         let known = log.committed.max(log.applied);
         self.replication.count(known < log.leader_commit, (known, log.last));
         self.apply.count(log.applied < log.committed.min(log.flushed) && !log.awaits_snapshot, log.applied);
-        (self.is_full, self.usual_sync) = (log.is_full, log.usual_sync);
+        self.is_full = log.is_full;
+        self.usual_sync = log.usual_sync;
     }
 
     /// Whether this node has waited for its own disk or state machine for half of the timeout.
@@ -145,7 +146,8 @@ mod tests {
 
     /// For each stall, a log in which entries wait for that stage.
     fn backlogs(index: u64) -> [(Stall, LogPositions); 6] {
-        let (log, ahead) = (idle(index), Some(index + 5_000));
+        let log = idle(index);
+        let ahead = Some(index + 5_000);
         [
             (Stall::Sync, LogPositions { is_syncing: true, ..log }),
             (Stall::Sync, LogPositions { last: ahead, leads_quorum: true, ..log }),

@@ -9,7 +9,8 @@ use crate::Status;
 
 pub(super) fn distort(members: &mut Conditions, status: &Status) {
     for (node, member) in members {
-        let (leads, is_this) = (status.leader == Some(*node), status.node == *node);
+        let leads = status.leader == Some(*node);
+        let is_this = status.node == *node;
         member.impairment.take_if(|impairment| match impairment {
             Impairment::Stalled if leads => active(SeededBug::HungLeaderStays),
             Impairment::Starved if leads => active(SeededBug::StarvedLeaderStays),

@@ -162,7 +162,8 @@ mod tests {
         {
             let disks: Vec<_> =
                 (0..size).map(|at| [Fast, Slow, Hung, Full, Absent][number / 5_usize.pow(at) % 5]).collect();
-            let (size, members) = (disks.len(), conditions(&disks));
+            let size = disks.len();
+            let members = conditions(&disks);
             let having =
                 |wanted: &[Disk]| (0..size).filter(|at| wanted.contains(&disks[*at])).collect::<Vec<_>>();
             let can_elect = size / 2 < having(&[Fast, Full]).len();

@@ -87,7 +87,8 @@ async fn many_concurrent_appenders_share_few_syncs() {
         let mut appenders = Vec::new();
         let (appended, mut all_appended) = tokio::sync::mpsc::channel::<()>(1);
         for _ in 0..APPENDERS {
-            let (next, appended) = (Arc::clone(&next), appended.clone());
+            let next = Arc::clone(&next);
+            let appended = appended.clone();
             appenders.push(tokio::spawn(async move {
                 let (callback, done) = flushed();
                 let mut guard = next.lock().await;

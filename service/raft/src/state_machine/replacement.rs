@@ -77,8 +77,9 @@ impl StateMachine {
             state.retire();
             return Err(error);
         }
-        let (data, snapshots, next) =
-            (Arc::clone(&self.data), Arc::clone(&self.snapshots), Arc::clone(&state));
+        let data = Arc::clone(&self.data);
+        let snapshots = Arc::clone(&self.snapshots);
+        let next = Arc::clone(&state);
         let switched = tokio::task::spawn_blocking({
             let snapshot = Arc::clone(&snapshot);
             move || {
@@ -114,7 +115,8 @@ impl StateMachine {
     /// that the data directory points to.
     fn fail(&self, error: &io::Error) -> io::Error {
         let state = self.state.current();
-        let (path, detail) = (state.path().to_owned(), error.to_string());
+        let path = state.path().to_owned();
+        let detail = error.to_string();
         state.sticky_error().fail(StorageError::Failed { action: "replace the state", path, detail }).into()
     }
 }

@@ -41,7 +41,9 @@ pub(crate) async fn single_node(dir: &TempDir) -> StartedRaft {
 async fn every_command_notifies_of_its_revision_without_a_later_entry() {
     let dir = TempDir::new().unwrap();
     let StartedRaft { handle, mut notices, .. } = single_node(&dir).await;
-    let (mut notified, mut kinds, mut without_events) = (Revision::ZERO, Vec::new(), 0);
+    let mut notified = Revision::ZERO;
+    let mut kinds = Vec::new();
+    let mut without_events = 0;
     for (_, proposal) in history_with_every_command(1, 2_400) {
         let kind = command_kind(&proposal.command);
         let applied = handle.propose(proposal.command, None).await.unwrap();
@@ -64,7 +66,8 @@ async fn small_entries_that_copy_large_values_are_not_applied_in_one_batch() {
     let StartedRaft { handle, mut notices, .. } = single_node(&dir).await;
     let put = |value| {
         let put = EtcdPut { key: ConfigKey::new("key").unwrap(), value, lease: Some(0), prev_kv: false };
-        let (namespace, txn) = (NamespaceName::default_namespace(), EtcdTxn::of(EtcdOp::Put(put)));
+        let namespace = NamespaceName::default_namespace();
+        let txn = EtcdTxn::of(EtcdOp::Put(put));
         handle.propose(Command::Etcd(EtcdCommand::Txn { namespace, txn }), None)
     };
     let writes = async {

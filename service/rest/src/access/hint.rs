@@ -111,7 +111,8 @@ mod tests {
     use super::{Resource, Right, command, manifest};
 
     fn write(name: &str) -> Right {
-        let (namespace, name) = (Some("billing".to_owned()), Some(name.to_owned()));
+        let namespace = Some("billing".to_owned());
+        let name = Some(name.to_owned());
         Right { verb: Verb::Write, resource: Resource::Keys, namespace, name }
     }
 

@@ -30,7 +30,8 @@ pub(super) fn rule_view(rule: &Rule) -> api::Rule {
 /// Parses the rule whose fields are below `pointer`.
 pub(super) fn rule(pointer: &str, json: &api::Rule) -> Result<Rule, ApiError> {
     let invalid = |field: &str, why: String| invalid_field(&format!("{pointer}/{field}"), why);
-    let (verb, resource) = (json.verb.as_str(), json.resource.as_str());
+    let verb = json.verb.as_str();
+    let resource = json.resource.as_str();
     let Ok(resource) = resource.parse::<Resource>() else {
         return Err(invalid(
             "resource",

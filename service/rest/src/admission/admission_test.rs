@@ -66,7 +66,8 @@ fn chunked(sizes: &[usize]) -> Body {
 #[test]
 fn a_body_is_charged_in_advance_if_its_length_is_known_and_it_will_be_read() {
     let bytes = |route, body| body_bytes(&Request::new(body), priority(&Method::POST, route));
-    let (txn, keepalive) = ("/v1/namespaces/{namespace}/txn", "/v1/sessions/{session}/keepalive");
+    let txn = "/v1/namespaces/{namespace}/txn";
+    let keepalive = "/v1/sessions/{session}/keepalive";
     assert_eq!(bytes(txn, vec![0; 70_000].into()), Some(70_000));
     assert_eq!(bytes(txn, vec![0; TXN_BODY_BYTES_MAX + 1].into()), Some(0), "too large, and never buffered");
     let batch = Request::post("/v1/namespaces/a/batch").body(vec![0; TXN_BODY_BYTES_MAX + 1].into()).unwrap();
@@ -120,7 +121,8 @@ async fn without_capacity_for_responses_reads_are_rejected_and_writes_respond() 
 async fn the_result_of_a_scan_waits_for_capacity_and_that_of_a_write_keeps_its_reservation() {
     let admission = Arc::new(Admission::default());
     let admit = async || admission.admit(Priority::Normal, 0).await.unwrap();
-    let (list, write) = (admit().await, admit().await);
+    let list = admit().await;
+    let write = admit().await;
     write.reserve_response(1 << 20).await.unwrap();
     let mut others: Vec<_> = std::iter::from_fn(|| list.charge_response(1 << 20)).collect();
     let large = |bytes| Response::new(vec![1; bytes].into());

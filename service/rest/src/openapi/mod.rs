@@ -178,8 +178,8 @@ pub(crate) fn has_operation(method: &http::Method, path: &str) -> bool {
             .map(|route| (route.method, route.path))
             .collect()
     });
-    let (method, path) =
-        (if method == http::Method::HEAD { "GET" } else { method.as_str() }, path.replace("{*", "{"));
+    let method = if method == http::Method::HEAD { "GET" } else { method.as_str() };
+    let path = path.replace("{*", "{");
     ALL.iter().any(|known| known.1 == path && known.0.to_ascii_uppercase() == method)
 }
 

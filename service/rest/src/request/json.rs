@@ -79,8 +79,11 @@ pub(crate) fn parse_json<T: DeserializeOwned>(bytes: Bytes) -> Result<(T, Bytes)
 /// It works on the text, because `serde_json::Value` would hide duplicate fields and the positions of errors. Returns
 /// `None` if the text has too many values to be parsed.
 fn with_plain_integers(text: Bytes) -> Option<Bytes> {
-    let (mut rewritten, mut values) = (Vec::new(), 0);
-    let (mut at, mut copied, mut in_string) = (0, 0, false);
+    let mut rewritten = Vec::new();
+    let mut values = 0;
+    let mut at = 0;
+    let mut copied = 0;
+    let mut in_string = false;
     while let Some(byte) = text.get(at) {
         let mut length = 1;
         match byte {

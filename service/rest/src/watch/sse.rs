@@ -93,7 +93,9 @@ fn change(delivery: Delivery, history_id: u64, form: EventForm) -> impl Iterator
     let mut text = Vec::with_capacity(512);
     head(&mut text, Some(EventId { history_id, revision: revision.as_u64() }), EventKind::Change);
     text.extend_from_slice(format!("{{\"revision\":{revision},\"changes\":[").as_bytes());
-    let (mut next, mut large, mut is_done) = (0, None, false);
+    let mut next = 0;
+    let mut large = None;
+    let mut is_done = false;
     std::iter::from_fn(move || {
         if is_done || large.is_some() {
             return large.take();
@@ -157,12 +159,14 @@ fn lock_change(change: &Change, revision: Revision) -> Option<LockChange> {
     match change {
         Change::ClaimQueued { claim, session, mode, .. } => {
             let (mode, permits) = api_mode(*mode);
-            let (claim, session) = (id(claim), session.as_str().to_owned());
+            let claim = id(claim);
+            let session = session.as_str().to_owned();
             Some(LockChange::Queued { claim, session, mode, permits })
         }
         Change::ClaimGranted { claim, session, mode, token } => {
             let (mode, permits) = api_mode(*mode);
-            let (claim, session) = (id(claim), session.as_str().to_owned());
+            let claim = id(claim);
+            let session = session.as_str().to_owned();
             Some(LockChange::Granted { claim, session, mode, permits, fencing_token: token.as_u64() })
         }
         // Every client knows this event, and its view of the holders stays right.

@@ -41,7 +41,8 @@ impl CertificateInfo {
     /// Parses a certificate, without verifying it.
     pub(crate) fn of(der: &CertificateDer<'_>) -> Result<Self, PkiError> {
         let (_, certificate) = x509_parser::parse_x509_certificate(der).map_err(|_| malformed())?;
-        let (mut names, mut uris) = (Vec::new(), Vec::new());
+        let mut names = Vec::new();
+        let mut uris = Vec::new();
         let alternatives = certificate.subject_alternative_name().map_err(|_| malformed())?;
         for name in alternatives.iter().flat_map(|extension| &extension.value.general_names) {
             if let GeneralName::DNSName(name) = name {

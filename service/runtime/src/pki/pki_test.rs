@@ -38,7 +38,8 @@ fn an_issued_certificate_has_what_was_asked_for() {
 
 #[test]
 fn verification_names_the_cause() {
-    let ((ca, node), (other_ca, other)) = (ca_and_node(), ca_and_node());
+    let (ca, node) = ca_and_node();
+    let (other_ca, other) = ca_and_node();
     let both = format!("{}{}", other_ca.certificate, ca.certificate);
     for name in ["db.data.svc", "db-0.db-nodes.data.svc", "10.0.0.1"] {
         pki::verify_node(&node, &both, name, NOW).unwrap();

@@ -41,7 +41,8 @@ impl NodeCredentials {
         let leaf = pki::inspect(certificate).map_err(bad_certificate)?.swap_remove(0);
         let bundle = pki::inspect(ca).map_err(bad_ca)?;
         let authorities = Authorities::new(ca).map_err(bad_ca)?;
-        let (chain, now) = (pki::certificates(certificate).map_err(bad_certificate)?, Timestamp::now());
+        let chain = pki::certificates(certificate).map_err(bad_certificate)?;
+        let now = Timestamp::now();
         authorities.verify_node(&chain, name, now).map_err(bad_certificate)?;
         let pair = Arc::new(pki::signing_pair(certificate, key).map_err(bad_key)?);
         let is_issuer = |ca: &&CertificateInfo| {

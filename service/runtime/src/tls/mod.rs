@@ -156,7 +156,8 @@ impl Tls {
             }
         };
         tasks.spawn(node_files.follow());
-        let (handshakes, counters) = (Semaphore::new(TLS_HANDSHAKES_MAX), TlsCounters::default());
+        let handshakes = Semaphore::new(TLS_HANDSHAKES_MAX);
+        let counters = TlsCounters::default();
         Ok(Some(Self(Arc::new(TlsShared { mode, name, server_name, node, clients, handshakes, counters }))))
     }
 
@@ -217,7 +218,8 @@ impl Tls {
             .await
             .inspect_err(|_| count(&self.0.counters.api_failures))?;
         let mut stream = Stream::tls(accepted.into(), None);
-        let (chain, now) = (stream.remote_chain(), Timestamp::now());
+        let chain = stream.remote_chain();
+        let now = Timestamp::now();
         let Some(leaf) = chain.first() else { return Ok((stream, None)) };
         let certificate = if pki::has_name(leaf, &self.0.server_name) {
             Err(PkiError::Certificate("belongs to the nodes of this cluster, not to a client".to_owned()))
@@ -263,7 +265,8 @@ impl Tls {
 
     /// The chain is checked as of the handshake, so that a connection outlives a routine renewal.
     fn close_on_removal_of_ca(&self, mut stream: Stream) -> Stream {
-        let (chain, handshake) = (stream.remote_chain(), Timestamp::now());
+        let chain = stream.remote_chain();
+        let handshake = Timestamp::now();
         let is_trusted = move |node: &Arc<NodeCredentials>| node.trusts(&chain, handshake);
         stream.close_when(CA_REMOVED, self.0.node.clone().invalidated(is_trusted));
         stream

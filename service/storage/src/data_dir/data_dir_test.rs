@@ -253,7 +253,8 @@ fn a_first_start_that_a_crash_interrupted_begins_again() {
         fs::create_dir(&crashed).unwrap();
         fs::write(crashed.join(FIRST_START), []).unwrap();
         for name in &made[..count] {
-            let (from, to) = (root.join(name), crashed.join(name));
+            let from = root.join(name);
+            let to = crashed.join(name);
             if from.is_dir() {
                 copy_dir(&from, &to);
             } else {

@@ -212,7 +212,8 @@ impl NodeIdentity {
     /// Creates the identity of the first node of the cluster `cluster_id`. Without a name, it gets the name of its
     /// first start.
     pub fn new_bootstrap_node(name: Option<String>, cluster_id: &str) -> Self {
-        let (name, cluster_id) = (name.unwrap_or_default(), Some(cluster_id.to_owned()));
+        let name = name.unwrap_or_default();
+        let cluster_id = Some(cluster_id.to_owned());
         Self { node_id: new_node_id(), name, cluster_id, is_bootstrap_node: true }
     }
 }

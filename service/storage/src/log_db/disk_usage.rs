@@ -26,7 +26,8 @@ impl LogDb {
     pub fn maintenance(&self) -> Maintenance<'_> {
         let live: u64 = self.bounds().first.map_or(0, |first| {
             // Up to the end of each file. RocksDB leaves out the block in which a range ends, which can be a large entry.
-            let (start, end) = (entry_key(first), [u8::MAX]);
+            let start = entry_key(first);
+            let end = [u8::MAX];
             self.log.db.get_approximate_sizes(&[Range::new(&start, &end)]).iter().sum()
         });
         Maintenance {

@@ -132,7 +132,8 @@ fn a_snapshot_that_cannot_be_described_leaves_nothing() {
 
 #[test]
 fn a_received_snapshot_is_installed_durably_and_serves_others() {
-    let (leader, follower) = (node(), node());
+    let leader = node();
+    let follower = node();
     leader.write("leader's");
     follower.write("follower's");
     let sent = leader.build();

@@ -86,11 +86,13 @@ impl Rows {
     }
 
     fn push(&mut self, (key, value): ChangedRow<'_>) {
-        let (hash, change) = (self.hasher.hash_one(key), self.changes.len());
+        let hash = self.hasher.hash_one(key);
+        let change = self.changes.len();
         let previous =
             self.find(hash, key).map(|position| std::mem::replace(&mut self.keys[position].1, change));
         if previous.is_none() {
-            let (place, Self { bytes, keys, index, hasher, .. }) = (self.store(key), &mut *self);
+            let place = self.store(key);
+            let Self { bytes, keys, index, hasher, .. } = &mut *self;
             keys.push((place, change));
             index.insert_unique(hash, keys.len() - 1, |position| {
                 hasher.hash_one(&bytes[keys[*position].0.clone()])
@@ -129,7 +131,8 @@ fn sort<'a>(rows: &Rows, (keys, sorted): &'a mut (Vec<usize>, usize)) -> &'a [us
     for (before, position) in new.into_iter().enumerate().rev() {
         let place = keys[..end].partition_point(|other| rows.key(*other) < rows.key(position));
         keys.copy_within(place..end, place + before + 1);
-        (keys[place + before], end) = (position, place);
+        keys[place + before] = position;
+        end = place;
     }
     keys
 }
@@ -137,7 +140,8 @@ fn sort<'a>(rows: &Rows, (keys, sorted): &'a mut (Vec<usize>, usize)) -> &'a [us
 impl Buffer {
     /// Returns an empty buffer with space for a little more than this one holds.
     pub(super) fn successor(&self) -> Self {
-        let (rows, more) = (self.rows.read(), |length: usize| length + length / 4);
+        let rows = self.rows.read();
+        let more = |length: usize| length + length / 4;
         let rows = Rows {
             bytes: Vec::with_capacity(more(rows.bytes.len())),
             keys: Vec::with_capacity(more(rows.keys.len())),
@@ -178,7 +182,8 @@ impl Buffer {
 
     /// Passes the last change of each key to `read`, in key order. It delays writes, but no read.
     pub(super) fn read_sorted<T>(&self, read: impl FnOnce(&[ChangedRow<'_>]) -> T) -> T {
-        let (rows, mut order) = (self.rows.read(), Order::default());
+        let rows = self.rows.read();
+        let mut order = Order::default();
         order.follow(&rows);
         let mut sorted = Vec::with_capacity(rows.keys.len());
         for table in order.tables.values_mut() {
@@ -189,7 +194,8 @@ impl Buffer {
 
     /// Returns copies of the rows of a span after the first `at` changes. No lock is held between two of them.
     fn rows_of(&self, span: Span<'_>, at: usize) -> impl Iterator<Item = (Vec<u8>, Option<Vec<u8>>)> {
-        let (mut reached, mut limit) = (None::<Vec<u8>>, 2);
+        let mut reached = None::<Vec<u8>>;
+        let mut limit = 2;
         let pages = std::iter::from_fn(move || {
             let left = match &reached {
                 Some(end) if span.is_back => Span { end, ..span },
@@ -199,7 +205,8 @@ impl Buffer {
             if at == 0 || left.end <= left.start {
                 return None;
             }
-            let (rows, mut order) = (self.rows.read(), self.order.lock());
+            let rows = self.rows.read();
+            let mut order = self.order.lock();
             let found = order.of(&rows, left).filter_map(|position| rows.row(position, at));
             let found = found.map(|(key, value)| (key.to_vec(), value.map(<[u8]>::to_vec)));
             let page: Vec<_> =

@@ -72,7 +72,9 @@ impl StateDb {
         if LEVEL_0_FILES_MAX <= newest.len() || OPEN_FILES_MAX * 3 / 4 <= i32::try_from(lower.len()).ok()? {
             return None;
         }
-        let (mut files, mut taken, mut at) = (Vec::new(), 0, 0);
+        let mut files = Vec::new();
+        let mut taken = 0;
+        let mut at = 0;
         for table in rows.chunk_by(|one, next| one.0.first() == next.0.first()) {
             if TABLE_ROWS_MIN <= table.len() {
                 // Concurrent writers overlap with the end of the previous buffer.
@@ -105,14 +107,16 @@ impl StateDb {
     ) -> Result<(), StorageError> {
         let _writing = self.writing.lock();
         // While a snapshot exists, the files get a new sequence number, as the caches expect.
-        let (before, options) = (self.db.snapshot(), options());
-        let (sequence, mut paths) = (before.sequence_number() + 1, Vec::new());
+        let before = self.db.snapshot();
+        let options = options();
+        let sequence = before.sequence_number() + 1;
+        let mut paths = Vec::new();
         let ingest = || {
             // The state on disk must stay a prefix of the applied entries.
             self.db.flush()?;
             for rows in files {
-                let (mut file, path) =
-                    (SstFileWriter::create(&options), self.path().join(format!("{FILE}{}", paths.len())));
+                let mut file = SstFileWriter::create(&options);
+                let path = self.path().join(format!("{FILE}{}", paths.len()));
                 file.open(&path)?;
                 for (key, value) in rows {
                     self.cache.write(key.as_ref(), None, sequence);
@@ -145,7 +149,8 @@ mod tests {
     #[test]
     fn new_ranges_become_files_and_overwrites_do_not() {
         let dir = TempDir::new().unwrap();
-        let (path, crashed) = (dir.path().join("state"), dir.path().join("crashed"));
+        let path = dir.path().join("state");
+        let crashed = dir.path().join("crashed");
         StateDb::create(&path).unwrap();
         let state = StateDb::open(&path).unwrap();
         state.maintenance().set_compactions(Compactions::Usual);
@@ -175,7 +180,8 @@ mod tests {
     #[test]
     fn ingested_rows_are_hidden_from_older_views_and_survive_a_crash_with_all_earlier_ones() {
         let dir = TempDir::new().unwrap();
-        let (path, crashed) = (dir.path().join("state"), dir.path().join("crashed"));
+        let path = dir.path().join("state");
+        let crashed = dir.path().join("crashed");
         StateDb::create(&path).unwrap();
         let state = StateDb::open(&path).unwrap();
         // The rows of this table are cached.

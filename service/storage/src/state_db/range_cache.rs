@@ -250,14 +250,17 @@ impl StateView<'_> {
     }
 
     fn copy(&self, start: &[u8], end: &[u8], bytes: usize) -> Result<(), StorageError> {
-        let (state, cache) = (self.state, &self.state.ranges);
+        let state = self.state;
+        let cache = &self.state.ranges;
         let (Some(_loading), Some(writing)) = (cache.loading.try_lock(), state.writing.try_lock()) else {
             return Ok(());
         };
         if !cache.reserve(start, end, bytes) {
             return Ok(());
         }
-        let (base, mut rows, mut bytes) = (state.view(), Vec::new(), 0);
+        let base = state.view();
+        let mut rows = Vec::new();
+        let mut bytes = 0;
         drop(writing);
         // A failure is sticky, so nothing reads the unfinished copy.
         base.scan_database(start, end, |key, value| {
@@ -319,12 +322,14 @@ mod tests {
                 .map(|_| (key(random.below(900)), random.percent(50).then(|| key(random.below(99)))));
             state.write(rows).unwrap();
         };
-        let (mut random, mut hits) = (Random::new(1), 0);
+        let mut random = Random::new(1);
+        let mut hits = 0;
         std::thread::scope(|scope| {
             scope.spawn(|| (0..1_000).for_each(|seed| write(&mut Random::new(seed))));
             for _ in 0..500 {
-                let (start, end, mut expected) =
-                    (key(random.below(400)), key(400 + random.below(500)), Vec::new());
+                let start = key(random.below(400));
+                let end = key(400 + random.below(500));
+                let mut expected = Vec::new();
                 state.read(|view| {
                     (0..random.below(4)).for_each(|_| write(&mut random));
                     let collect = |key: &[u8], value: &[u8]| {

@@ -203,20 +203,23 @@ mod tests {
 
     #[test]
     fn a_reader_sees_the_database_at_its_sequence_number_during_and_after_later_writes() {
-        let (cache, mut random) = (RowCache::default(), Random::new(7));
+        let cache = RowCache::default();
+        let mut random = Random::new(7);
         let mut database: BTreeMap<(usize, u8), Option<Vec<u8>>> = BTreeMap::new();
-        let (mut reads, mut misses) = (0, 0);
+        let mut reads = 0;
+        let mut misses = 0;
         for sequence in 1..=u8::MAX {
             // A reader is at most at the previous write until this one is complete.
             for latest in [sequence - 1; 10].into_iter().chain([sequence]) {
                 if latest < sequence {
-                    let (number, value) = (random.index(KEYS), value(&mut random, sequence));
+                    let number = random.index(KEYS);
+                    let value = value(&mut random, sequence);
                     cache.write(&key(number), value.as_deref(), sequence.into());
                     database.insert((number, sequence), value);
                 }
                 for _ in 0..if latest < sequence { 2 } else { 40 } {
-                    let (number, at) =
-                        (random.index(KEYS), latest.saturating_sub([0, 0, 1, 5][random.index(4)]));
+                    let number = random.index(KEYS);
+                    let at = latest.saturating_sub([0, 0, 1, 5][random.index(4)]);
                     let stored = database.range((number, 0)..=(number, at)).next_back();
                     let stored = stored.and_then(|(_, value)| value.clone());
                     let found = cache.get(&key(number), at.into(), || {

@@ -121,7 +121,8 @@ impl StateDb {
         if BUFFER_BYTES / 2 * 3 <= bytes {
             return Some(WriteBack::Await);
         }
-        let (is_full, left) = (BUFFER_BYTES <= bytes, DUE.0.saturating_sub(active_since.elapsed()));
+        let is_full = BUFFER_BYTES <= bytes;
+        let left = DUE.0.saturating_sub(active_since.elapsed());
         let (is_known, due) = if is_full || left.is_zero() {
             (is_requested, WriteBack::Start)
         } else {
@@ -212,10 +213,9 @@ mod tests {
         state
             .write_behind(|add| {
                 for _ in 0..1 << random.random_range(0..8) {
-                    let (key, value) = (
-                        key(random),
-                        random.random_bool(0.6).then(|| vec![random.random(); random.random_range(0..3)]),
-                    );
+                    let key = key(random);
+                    let value =
+                        random.random_bool(0.6).then(|| vec![random.random(); random.random_range(0..3)]);
                     add(&key, value.as_deref());
                     model.remove(&key);
                     model.extend(value.map(|value| (key, value)));
@@ -233,7 +233,9 @@ mod tests {
 
     /// Compares every kind of read, of the view or else of the writer.
     fn check(state: &StateDb, view: Option<&StateView<'_>>, model: &Model, random: &mut StdRng) {
-        let (start, end, limit) = (key(random), key(random), 1 << random.random_range(0..8));
+        let start = key(random);
+        let end = key(random);
+        let limit = 1 << random.random_range(0..8);
         let (mut forward, mut back, mut all) = Default::default();
         let value = if let Some(view) = view {
             view.sweep(&[0xff], first(usize::MAX, &mut all)).unwrap();
@@ -254,7 +256,9 @@ mod tests {
 
     #[test]
     fn reads_agree_with_a_model_wherever_the_rows_are() {
-        let ((_dir, state), mut model, random) = (new_state(), Model::new(), &mut StdRng::seed_from_u64(1));
+        let (_dir, state) = new_state();
+        let mut model = Model::new();
+        let random = &mut StdRng::seed_from_u64(1);
         for _ in 0..300 {
             std::thread::scope(|scope| {
                 // This holds a write-back after it has frozen its buffer.
@@ -286,7 +290,8 @@ mod tests {
 
     #[test]
     fn a_concurrent_view_has_whole_batches_and_never_goes_back() {
-        let ((_dir, state), is_done) = (new_state(), AtomicBool::new(false));
+        let (_dir, state) = new_state();
+        let is_done = AtomicBool::new(false);
         let key = |name: u32| [Table::ConfigHead.number(), u8::try_from(name).unwrap()];
         let number = |value: &[u8]| u32::from_be_bytes(value.try_into().unwrap());
         std::thread::scope(|scope| {

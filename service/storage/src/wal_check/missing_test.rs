@@ -82,7 +82,8 @@ fn a_write_whose_sync_did_not_end_may_be_lost_in_whole_or_in_part() {
     for kept_bytes in [0, 3, 20] {
         let (_dir, path, db) = new_log();
         append(&db);
-        let (wal, watermark) = (wal_of(&path), fs::read(Watermark::path(&path)).unwrap());
+        let wal = wal_of(&path);
+        let watermark = fs::read(Watermark::path(&path)).unwrap();
         let synced = fs::read(&wal).unwrap().len();
         append(&db);
         drop(db);

@@ -34,7 +34,8 @@ fn crashed(payloads: &[Vec<u8>]) -> CrashedLog {
     LogDb::create(&live).unwrap();
     let db = LogDb::open(&live, ROW).unwrap();
     let wal = newest_wal(&live);
-    let (mut rows, mut ends) = (Vec::new(), Vec::new());
+    let mut rows = Vec::new();
+    let mut ends = Vec::new();
     for (index, payload) in (0..).zip(payloads) {
         let row: Bytes = ROW.seal(&entry_key(index), |out| out.extend_from_slice(payload)).into();
         rows.push(row.clone());

@@ -21,14 +21,14 @@ const PREFIX: &str = "bench/";
 pub(super) async fn measure(system: &System) -> Result<Vec<Measurement>> {
     let connect = |node| Client::new([format!("http://{}", system.address(node))]);
     let clients = (0..NODES).map(connect).collect::<Result<Vec<_>, _>>()?;
-    let (client, mut release, mut rollout) = (
-        connect((system.leader().await? + 1) % NODES)?,
-        ReleaseRequest::default(),
-        RolloutRequest::default(),
-    );
-    (release.prefixes, rollout.prefix) = (vec![PREFIX.to_owned()], PREFIX.to_owned());
+    let client = connect((system.leader().await? + 1) % NODES)?;
+    let mut release = ReleaseRequest::default();
+    let mut rollout = RolloutRequest::default();
+    release.prefixes = vec![PREFIX.to_owned()];
+    rollout.prefix = PREFIX.to_owned();
     rollout.pause_ms = Some(0);
-    let (mut consumers, mut worst) = (Vec::new(), [Duration::ZERO; 3]);
+    let mut consumers = Vec::new();
+    let mut worst = [Duration::ZERO; 3];
     for _ in 0..=RELEASES {
         load(system, KEYS, 1).await?;
         let revision = client.create_release(NAMESPACE, &release).await?.value.revision;

@@ -52,7 +52,8 @@ async fn run_contenders(
     for client in clients {
         running.spawn(contend(client, window, lock.to_owned(), Arc::clone(&released), is_separate));
     }
-    let (mut all, mut grants) = (RequestStats::default(), Vec::new());
+    let mut all = RequestStats::default();
+    let mut grants = Vec::new();
     while let Some(ended) = running.join_next().await {
         let stats = ended?;
         grants.push(stats.latencies.len());
@@ -70,7 +71,8 @@ async fn contend(
     released: LastRelease,
     is_separate: bool,
 ) -> RequestStats {
-    let (mut stats, mut held) = (RequestStats::default(), None);
+    let mut stats = RequestStats::default();
+    let mut held = None;
     while Instant::now() < window.end {
         let began = Instant::now();
         let granted = async {

@@ -91,8 +91,10 @@ async fn first_write(system: &System, failed: usize) -> Result<Instant> {
             () = tokio::time::sleep_until(deadline) => anyhow::bail!("no write within {FAILOVER_TIMEOUT:?}"),
             _ = ticks.tick() => {
                 let node = nodes.next().context("no surviving node")?;
-                let (mut client, acknowledged) = (system.client(node)?, acknowledged.clone());
-                let (key, value) = (key(0), bytes::Bytes::copy_from_slice(value().as_bytes()));
+                let mut client = system.client(node)?;
+                let acknowledged = acknowledged.clone();
+                let key = key(0);
+                let value = bytes::Bytes::copy_from_slice(value().as_bytes());
                 probes.spawn(async move {
                     if client.put(&key, value).await.is_ok() {
                         // Only the first counts.

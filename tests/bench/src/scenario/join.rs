@@ -59,7 +59,8 @@ pub(super) async fn measure_loaded(
         added.map(|()| began.elapsed())
     };
     let (took, stats) = tokio::join!(join, write_until(clients, joined.clone()));
-    let (took, mut stats) = (took.context("let the node join")?, stats?);
+    let took = took.context("let the node join")?;
+    let mut stats = stats?;
     let installed = metric(cluster_of(system)?, joining, "holdfast_raft_snapshots_installed").await?;
     ensure!(0.5 < installed, "the node got no snapshot, only the log");
     let [median, p99, worst] = stats.latencies.quantiles_ms([0.5, 0.99, 1.0]);
@@ -72,7 +73,8 @@ pub(super) async fn measure_loaded(
         (Figure::PeakMemoryMib, memory.mib() as f64),
     ];
     figures.extend(quiet.figure(Figure::P99Ms).map(|before| (Figure::P99Growth, p99 / before)));
-    let (succeeded, RequestStats { latencies: _, failed, first_failure }) = (stats.latencies.len(), stats);
+    let succeeded = stats.latencies.len();
+    let RequestStats { latencies: _, failed, first_failure } = stats;
     let case = format!("put, {WRITERS} clients while a node joins {keys} keys");
     Ok(vec![quiet, Measurement { case, system: system.kind(), figures, succeeded, failed, first_failure }])
 }
@@ -113,7 +115,8 @@ async fn write_until(clients: Vec<BenchClient>, stop: CancellationToken) -> Resu
     let window = Window::after(Duration::ZERO, JOIN_TIMEOUT);
     let mut running = JoinSet::new();
     for (number, mut client) in clients.into_iter().enumerate() {
-        let (mut work, stop) = (puts(), stop.clone());
+        let mut work = puts();
+        let stop = stop.clone();
         running.spawn(async move {
             let mut stats = RequestStats::default();
             while !stop.is_cancelled() && Instant::now() < window.end {

@@ -30,7 +30,8 @@ impl Operation for LockCycle {
 /// Returns sessions for which every further cycle also deletes a tombstone and two events.
 pub(crate) async fn age_locks(system: &System) -> Result<Vec<String>> {
     let mut clients = system.clients(AGED_SESSIONS * AGING.0, TargetNodes::Leader).await?;
-    let (mut sessions, mut running) = (Vec::new(), JoinSet::new());
+    let mut sessions = Vec::new();
+    let mut running = JoinSet::new();
     for client in &mut clients[..AGED_SESSIONS] {
         sessions.push(client.open_session(SESSION_SECONDS).await?);
     }

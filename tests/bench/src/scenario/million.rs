@@ -27,7 +27,8 @@ pub(super) async fn measure(system: &mut System, options: &BenchOptions) -> Resu
     let loading = began.elapsed();
     tokio::time::sleep(PAUSE).await;
     let cpu_seconds: f64 = system.servers_cpu_seconds()?.iter().sum();
-    let (memory, disk) = (system.memory_mb()?, system.disk_mb()?);
+    let memory = system.memory_mb()?;
+    let disk = system.disk_mb()?;
     for node in 0..NODES {
         system.kill(node)?;
     }

@@ -109,8 +109,8 @@ fn renewed(system: &System, mut renewals: RequestStats, alive: f64) -> Measureme
         (Figure::WorstMs, worst),
         (Figure::ExpiredSessions, count(SESSIONS) - alive / nodes),
     ];
-    let (succeeded, RequestStats { latencies: _, failed, first_failure }) =
-        (renewals.latencies.len(), renewals);
+    let succeeded = renewals.latencies.len();
+    let RequestStats { latencies: _, failed, first_failure } = renewals;
     let case = "keepalives of 1,000 sessions all the while".to_owned();
     Measurement { case, system: system.kind(), figures, succeeded, failed, first_failure }
 }
@@ -203,7 +203,8 @@ struct OverloadWriter {
 }
 
 async fn overload(leader: SocketAddr, window: Window) -> Result<OverloadStats> {
-    let (small, large) = (Bytes::copy_from_slice(value().as_bytes()), Bytes::from(vec![b'x'; LARGE_BYTES]));
+    let small = Bytes::copy_from_slice(value().as_bytes());
+    let large = Bytes::from(vec![b'x'; LARGE_BYTES]);
     let mut running = JoinSet::new();
     for number in 0..OVERLOAD_WRITERS + LARGE {
         let is_large = OVERLOAD_WRITERS <= number;

@@ -23,7 +23,8 @@ async fn cost(
     work: impl AsyncFn(&GrpcClient, usize) -> Result<()>,
 ) -> Result<Measurement> {
     let cpu = || anyhow::Ok(system.servers_cpu_seconds()?.iter().sum::<f64>());
-    let (before, leader) = (cpu()?, system.leader().await?);
+    let before = cpu()?;
+    let leader = system.leader().await?;
     let run = async |first: usize| {
         let client = GrpcClient::plain(system.address((leader + first) % NODES))?;
         for number in (first..calls / calls_per_run).step_by(CLIENTS) {
@@ -78,7 +79,8 @@ async fn range(
 }
 
 pub(super) async fn measure(system: &System) -> Result<Vec<Measurement>> {
-    let (client, mut writer) = (GrpcClient::plain(system.address(0))?, system.client(0)?);
+    let client = GrpcClient::plain(system.address(0))?;
+    let mut writer = system.client(0)?;
     load(system, KEYS, 4).await?;
     let old = put(&client, "marker".to_owned()).await?;
     load(system, KEYS, 4).await?;

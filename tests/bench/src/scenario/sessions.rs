@@ -42,7 +42,8 @@ pub(super) async fn measure(system: &System, options: &BenchOptions) -> Result<V
         tokio::try_join!(renew_all(groups, window, options.separate), sample_counters(system, window))?;
     let case = target.name_case(&format!("{} sessions", options.sessions));
     let mut run = measurement(case, system, window, stats, &samples);
-    let (before, after) = (&samples.before, &samples.after);
+    let before = &samples.before;
+    let after = &samples.after;
     let percent = |cpu_seconds: f64| 100.0 * cpu_seconds / window.seconds();
     run.figures.extend([
         (Figure::ServersCpuPercent, percent(after.servers_since(before))),
@@ -105,13 +106,15 @@ async fn renew_all(groups: Vec<SessionGroup>, window: Window, is_separate: bool)
 
 /// Renews the sessions of one connection together, as Holdfast's client libraries do.
 async fn renew_together(mut group: SessionGroup, start: Instant, window: Window) -> RequestStats {
-    let (mut stats, mut ticks) = (RequestStats::default(), tokio::time::interval_at(start, group.period));
+    let mut stats = RequestStats::default();
+    let mut ticks = tokio::time::interval_at(start, group.period);
     let sessions: Vec<_> = group.sessions.iter().map(|(_, id)| id.as_str()).collect();
     while ticks.tick().await < window.end
         && let BenchClient::Holdfast(client) = &mut group.client
     {
         for some in sessions.chunks(KEEPALIVES_MAX) {
-            let (began, renewed) = (Instant::now(), client.keep_all_alive(some).await);
+            let began = Instant::now();
+            let renewed = client.keep_all_alive(some).await;
             for _ in some {
                 stats.count(window, began, renewed.as_ref().copied().map_err(|error| anyhow!("{error:#}")));
             }

@@ -165,7 +165,8 @@ async fn write(
     rate: WriteRate,
     delivered: &DeliveryCounter,
 ) -> Result<(RequestStats, usize)> {
-    let (mut stats, mut puts) = (RequestStats::default(), 0);
+    let mut stats = RequestStats::default();
+    let mut puts = 0;
     let filling = value();
     let mut ticks = tokio::time::interval(WRITE_PERIOD);
     while Instant::now() < window.end {

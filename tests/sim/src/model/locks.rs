@@ -56,7 +56,8 @@ impl Locks {
                 check!("L1", before == Some(LockMode::Exclusive), "{claim:?} was downgraded from {before:?}");
             }
             Change::ClaimEnded { claim, reason, token, .. } => {
-                let (lock, id) = (self.change(claim, revision), claim.claim.as_str());
+                let lock = self.change(claim, revision);
+                let id = claim.claim.as_str();
                 lock.holders.remove(id);
                 lock.queue.retain(|(queued, _)| queued != id);
                 self.ended_claims.insert(claim.clone());
@@ -85,7 +86,8 @@ impl Locks {
     }
 
     fn grant(&mut self, claim: &ClaimRef, session: &str, mode: LockMode, token: u64) {
-        let (name, id) = (claim.lock.lock.as_str(), claim.claim.as_str());
+        let name = claim.lock.lock.as_str();
+        let id = claim.claim.as_str();
         check!("L2", self.grants.keys().next_back() < Some(&token), "token {token} does not increase");
         check!(
             "L3",
@@ -109,7 +111,9 @@ impl Locks {
             }
         };
         check!("L1", fits, "{name} has the holders {:?}", lock.holders);
-        let (lock, claim, session) = (LockName::new(name), ClaimName::new(id), SessionName::new(session));
+        let lock = LockName::new(name);
+        let claim = ClaimName::new(id);
+        let session = SessionName::new(session);
         self.grants.insert(token, Grant { lock, claim, session, token, enqueued_revision, ended: None });
     }
 

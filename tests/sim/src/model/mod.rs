@@ -41,7 +41,8 @@ pub fn model() -> MutexGuard<'static, Model> {
 }
 
 pub fn observe(step: RaftStep<'_>) {
-    let (mut model, host) = (model(), os::with(|kernel| kernel.host()));
+    let mut model = model();
+    let host = os::with(|kernel| kernel.host());
     match step {
         RaftStep::Applied { index, proposal, result } if model.log.is_first_result(host, index, result) => {
             tracing::debug!(

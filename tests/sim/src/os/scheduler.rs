@@ -207,7 +207,8 @@ pub(super) fn block(key: WaitKey, timeout: Option<Duration>) -> bool {
         let scheduler = &mut kernel.scheduler;
         scheduler.sequence += 1;
         let thread = &mut scheduler.threads[id];
-        (thread.waits_for, thread.was_woken) = (Some((key, scheduler.sequence)), false);
+        thread.waits_for = Some((key, scheduler.sequence));
+        thread.was_woken = false;
         scheduler.waiters.insert((key, scheduler.sequence), id);
         (id, thread.parker, kernel.advance())
     });

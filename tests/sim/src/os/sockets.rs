@@ -132,7 +132,9 @@ impl Kernel {
         let connection = Connection { id, dialer: self.host(), opened: self.now };
         let local = SocketAddrV4::new(self.address(self.host()), (20_000 + id % 40_000) as u16);
         let socket = self.sockets.get(id)?;
-        (socket.local, socket.remote, socket.connection) = (Some(local), Some(remote), Some(connection));
+        socket.local = Some(local);
+        socket.remote = Some(remote);
+        socket.connection = Some(connection);
         self.transmit(id, Payload::Syn);
         Err(libc::EINPROGRESS)
     }
@@ -189,7 +191,8 @@ impl Kernel {
 
     pub(super) fn close(&mut self, id: SocketId) {
         let Some(socket) = self.sockets.all.get_mut(&id).filter(|socket| !socket.is_closed) else { return };
-        (socket.is_closed, socket.watcher) = (true, None);
+        socket.is_closed = true;
+        socket.watcher = None;
         if socket.peer.is_some() && socket.error.is_none() {
             let end = if socket.received.is_empty() { Payload::Fin } else { Payload::Reset };
             self.transmit(id, end);

@@ -161,10 +161,12 @@ impl Kernel {
     /// Tries to deliver a socket's first segment. Returns the time until the next attempt or segment.
     fn send_segment(&mut self, id: SocketId) -> Result<Option<Duration>> {
         let Some((from, to, connection)) = self.route(id) else { return Ok(None) };
-        let (now, forth) = (self.now, self.passage(from, to, connection));
+        let now = self.now;
+        let forth = self.passage(from, to, connection);
         let is_ack_lost = to.is_some_and(|to| self.passage(to, Some(from), connection).is_lost);
         let socket = self.sockets.get(id)?;
-        let (peer, segment) = (socket.peer, &mut socket.unsent[0]);
+        let peer = socket.peer;
+        let segment = &mut socket.unsent[0];
         let needs_ack = CONGESTION_WINDOW <= socket.unacknowledged
             || matches!(segment.payload, Payload::Syn | Payload::Keepalive);
         let is_too_large = matches!((&segment.payload, forth.bytes_max), (Payload::Data(bytes), Some(max)) if max < bytes.len());

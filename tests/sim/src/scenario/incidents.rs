@@ -153,10 +153,12 @@ pub async fn resize(cluster: &Cluster) {
 
 /// Cuts random directions of links. A quorum stays fully connected, or one node keeps its links to all others.
 pub async fn partial_connectivity(cluster: &'static Cluster) {
-    let (hosts, voters) = (Vec::from_iter(cluster.hosts()), model().log.voters());
+    let hosts = Vec::from_iter(cluster.hosts());
+    let voters = model().log.voters();
     let leader = model().log.leader();
     let quorum = Vec::from_iter(voters.sample(&mut rand::rng(), voters.len() / 2 + 1).copied());
-    let (is_star, share) = (random_bool(0.3), pick(&[0.2, 0.5, 1.0]));
+    let is_star = random_bool(0.3);
+    let share = pick(&[0.2, 0.5, 1.0]);
     let is_kept = |from, to| {
         if is_star { [from, to].contains(&quorum[0]) } else { quorum.contains(&from) && quorum.contains(&to) }
     };

@@ -45,7 +45,8 @@ pub async fn is_ready(cluster: &Cluster, host: HostId) -> bool {
 
 /// Writes, reads, watches and acquires through one node.
 async fn serve(cluster: &Cluster, host: HostId) -> Result<()> {
-    let (client, key) = (cluster.client_of(host).with_deadline(secs(3)), format!("probe/{host}"));
+    let client = cluster.client_of(host).with_deadline(secs(3));
+    let key = format!("probe/{host}");
     let written = client
         .put_config(NAMESPACE, &key, VALUE, "text/plain", &WriteOptions::default())
         .await
@@ -91,7 +92,8 @@ fn write(cluster: &Cluster, http: &reqwest::Client, host: HostId) -> reqwest::Re
 
 /// Writes through all nodes for a while, and returns the longest time without an acknowledgement.
 pub async fn longest_write_gap(cluster: &Cluster, time: Duration) -> Duration {
-    let (http, began) = (cluster.http(), os::now());
+    let http = cluster.http();
+    let began = os::now();
     let write_through = async |host| {
         let mut times = vec![began, began + time];
         while os::now() < began + time {
@@ -114,7 +116,8 @@ pub async fn longest_write_gap(cluster: &Cluster, time: Duration) -> Duration {
 
 /// A node that only cannot be called knows the outcome of every write that it forwards.
 pub async fn check_forwarding(cluster: &Cluster, host: HostId) {
-    let (http, until) = (cluster.http(), os::now() + secs(3));
+    let http = cluster.http();
+    let until = os::now() + secs(3);
     while os::now() < until {
         let response = write(cluster, &http, host).send().await.expect("the node is up");
         check!(

@@ -80,7 +80,8 @@ pub async fn change_membership(cluster: &Cluster) {
             };
             return join(cluster, host, role).await.map(|()| Goal::MemberAdded.reach());
         }
-        let (member, expected) = (pick(&view.members), view.membership_log_id.context("no membership")?);
+        let member = pick(&view.members);
+        let expected = view.membership_log_id.context("no membership")?;
         tracing::info!("remove {}", member.name);
         admin(cluster).remove_member(member.id, &expected).await?;
         Goal::MemberRemoved.reach();

@@ -52,7 +52,8 @@ async fn run_rounds(settings: Settings) {
         }
     };
     tokio::join!(members::bootstrap(cluster), crash_early);
-    let (clients, stop) = (workloads::start(cluster).await, CancellationToken::new());
+    let clients = workloads::start(cluster).await;
+    let stop = CancellationToken::new();
     let history = cluster
         .settings
         .has(Feature::History)
@@ -136,8 +137,10 @@ async fn storm(cluster: &'static Cluster) {
     let mut kinds =
         Vec::from_iter(FaultKind::VARIANTS.sample(&mut rand::rng(), random_range(1..=5)).copied());
     kinds.push(pick(&[Kill, Stop, PowerCut, PowerCut, Pause, Partition, HeldMessages]));
-    let (mut faults, mut operations) = (Vec::new(), JoinSet::new());
-    let (gap_ms, operations_share) = (pick(&[300, 1_500, 4_000]), pick(&[0.0, 0.3, 0.6]));
+    let mut faults = Vec::new();
+    let mut operations = JoinSet::new();
+    let gap_ms = pick(&[300, 1_500, 4_000]);
+    let operations_share = pick(&[0.0, 0.3, 0.6]);
     tracing::info!("STORM of {kinds:?}");
     for _ in 0..random_range(6..24) {
         if random_bool(operations_share) {
@@ -148,7 +151,8 @@ async fn storm(cluster: &'static Cluster) {
             faults.remove(random_range(0..faults.len()));
             continue;
         }
-        let (kind, victim) = (pick(&kinds), target.unwrap_or_else(|| random_victim(cluster)));
+        let kind = pick(&kinds);
+        let victim = target.unwrap_or_else(|| random_victim(cluster));
         let victims = if random_bool(0.15) { cluster.hosts().collect() } else { vec![victim] };
         // Otherwise a power cut would rarely find anything unsynced.
         let hang =

@@ -46,9 +46,11 @@ pub(super) async fn change_binding(actor: &Actor) {
 
 pub(super) async fn use_tenant(actor: &Actor) {
     let builder = actor.cluster.client_builder(actor.cluster.hosts()).token(SECRET).deadline(secs(10));
-    let (client, options) = (builder.build().expect("valid endpoints"), WriteOptions::default());
+    let client = builder.build().expect("valid endpoints");
+    let options = WriteOptions::default();
     while random_bool(0.95) {
-        let (key, (id, value)) = (random_key(""), actor.new_value());
+        let key = random_key("");
+        let (id, value) = actor.new_value();
         match random_range(0..3) {
             0 => drop(client.delete_config(TENANT, &key, &options).await),
             1 => drop(
@@ -103,7 +105,8 @@ pub(super) async fn shorten_history(Actor { client, .. }: &Actor) -> Option<()> 
             .ok()
             .map(drop);
     }
-    let (prefix, before) = (random_prefix(), model().revision);
+    let prefix = random_prefix();
+    let before = model().revision;
     let key = random_key(prefix);
     client
         .erase(

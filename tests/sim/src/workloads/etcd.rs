@@ -55,9 +55,11 @@ fn check_range(prefix: &str, revision: u64, kvs: Vec<KeyValue>) {
 
 /// Puts a value if its key is unchanged, and reads the prefix in the same transaction. Returns the revision.
 async fn swap(actor: &Actor, grpc: &GrpcClient, lease: i64) -> Option<u64> {
-    let (prefix, (id, value)) = (random_prefix(), actor.new_value());
+    let prefix = random_prefix();
+    let (id, value) = actor.new_value();
     let key = random_key(prefix);
-    let (expected, floor) = (likely_revision(&key), model().revision);
+    let expected = likely_revision(&key);
+    let floor = model().revision;
     let put = PutRequest { key: key.clone().into(), value: value.into(), lease, ..PutRequest::default() };
     let read = RequestOp { request_range: Some(range(prefix)), ..RequestOp::default() };
     let txn = TxnRequest {
@@ -102,7 +104,8 @@ async fn swap(actor: &Actor, grpc: &GrpcClient, lease: i64) -> Option<u64> {
 }
 
 pub(super) async fn use_keys(actor: &Actor) -> Option<()> {
-    let (grpc, mut written) = (actor.cluster.grpc(actor.random_host()), 0);
+    let grpc = actor.cluster.grpc(actor.random_host());
+    let mut written = 0;
     while random_bool(0.9) {
         let prefix = random_prefix();
         match random_range(0..40) {
@@ -154,8 +157,8 @@ pub(super) async fn use_keys(actor: &Actor) -> Option<()> {
 
 /// Acquires a lock until its lease ends. The holder is the one with the oldest key.
 async fn lock(grpc: &GrpcClient, lease: i64) -> Option<()> {
-    let (request, floor) =
-        (CampaignRequest { name: "etcd-lock".into(), lease, value: Bytes::new() }, model().revision);
+    let request = CampaignRequest { name: "etcd-lock".into(), lease, value: Bytes::new() };
+    let floor = model().revision;
     let key = text(&call::<_, LockResponse>(grpc, "/v3lockpb.Lock/Lock", request).await.ok()?.key);
     let model = model();
     let holder = |at| {
@@ -175,7 +178,8 @@ async fn lock(grpc: &GrpcClient, lease: i64) -> Option<()> {
 }
 
 pub(super) async fn use_lease(actor: &Actor) -> Option<()> {
-    let (grpc, mut sent) = (actor.cluster.grpc(actor.random_host()), os::now());
+    let grpc = actor.cluster.grpc(actor.random_host());
+    let mut sent = os::now();
     let grant = LeaseGrantRequest { ttl: random_range(2..5), id: 0 };
     let LeaseResponse { id, ttl, .. } = call(&grpc, "/etcdserverpb.Lease/LeaseGrant", grant).await.ok()?;
     let session = SessionId::lease(id);
@@ -198,8 +202,10 @@ pub(super) async fn use_lease(actor: &Actor) -> Option<()> {
 }
 
 pub(super) async fn watch(actor: &Actor) -> Option<()> {
-    let (grpc, mut cursor) = (actor.cluster.grpc(actor.random_host()), Cursor::random());
-    let (key, start_revision) = (cursor.prefix.into(), cursor.revision as i64 + 1);
+    let grpc = actor.cluster.grpc(actor.random_host());
+    let mut cursor = Cursor::random();
+    let key = cursor.prefix.into();
+    let start_revision = cursor.revision as i64 + 1;
     let create = WatchCreateRequest {
         key,
         range_end: range_end(cursor.prefix),

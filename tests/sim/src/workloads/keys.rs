@@ -47,7 +47,8 @@ pub(super) fn likely_revision(key: &str) -> u64 {
 }
 
 pub(super) async fn write(actor: &Actor) -> Option<()> {
-    let (key, (id, value)) = (random_key(random_prefix()), actor.new_value());
+    let key = random_key(random_prefix());
+    let (id, value) = actor.new_value();
     let expected = random_bool(0.4).then(|| likely_revision(&key));
     let condition = match expected {
         None => WriteCondition::None,
@@ -56,8 +57,8 @@ pub(super) async fn write(actor: &Actor) -> Option<()> {
     };
     let idempotency_key = pick(&[IdempotencyKey::Random, IdempotencyKey::Random, IdempotencyKey::Without]);
     let options = WriteOptions { condition, idempotency_key, ..WriteOptions::default() };
-    let (client, floor) =
-        (actor.client.with_message(if random_bool(0.01) { "why" } else { "" }), model().revision);
+    let client = actor.client.with_message(if random_bool(0.01) { "why" } else { "" });
+    let floor = model().revision;
     let revision = match random_range(0..10) {
         0 => {
             actor
@@ -126,9 +127,10 @@ fn check_read(key: &str, floor: u64, found: Option<&Version>) {
 }
 
 pub(super) async fn read(actor: &Actor) -> Option<()> {
-    let (key, min_revision) = (random_key(random_prefix()), random_bool(0.2).then(recent_revision));
-    let (floor, query) =
-        (min_revision.unwrap_or(model().revision), ReadQuery { min_revision, ..ReadQuery::default() });
+    let key = random_key(random_prefix());
+    let min_revision = random_bool(0.2).then(recent_revision);
+    let floor = min_revision.unwrap_or(model().revision);
+    let query = ReadQuery { min_revision, ..ReadQuery::default() };
     let (floor, query) = if random_bool(0.1) {
         (0, ReadQuery { consistency: Some(Consistency::Stale), ..ReadQuery::default() })
     } else {
@@ -158,7 +160,8 @@ pub(super) async fn read(actor: &Actor) -> Option<()> {
 /// Lists a prefix, sometimes from many clients at once.
 pub(super) async fn list(actor: &Actor) {
     let list = async |_| {
-        let (prefix, at_revision) = (random_prefix(), random_bool(0.3).then(recent_revision));
+        let prefix = random_prefix();
+        let at_revision = random_bool(0.3).then(recent_revision);
         let floor = at_revision.unwrap_or(model().revision);
         let query =
             ListQuery { prefix: Some(prefix.to_owned()), values: true, at_revision, ..ListQuery::default() };
@@ -178,8 +181,11 @@ pub(super) async fn list(actor: &Actor) {
 }
 
 pub(super) async fn transact(actor: &Actor) -> Option<()> {
-    let (compared, written, (id, value)) = (random_key("a/"), random_key(SCHEMA_PREFIX), actor.new_value());
-    let (expected, floor) = (likely_revision(&compared), model().revision);
+    let compared = random_key("a/");
+    let written = random_key(SCHEMA_PREFIX);
+    let (id, value) = actor.new_value();
+    let expected = likely_revision(&compared);
+    let floor = model().revision;
     let txn = request(json!({
         "compare": [{ "key": compared, "target": "mod_revision", "op": "=", "value": expected }],
         "success": [{ "get": { "key": compared } }, { "put": { "key": written, "value": value, "content_type": JSON } }],
@@ -208,7 +214,8 @@ pub(super) async fn transact(actor: &Actor) -> Option<()> {
 }
 
 pub(super) async fn write_prefix(actor: &Actor) -> Option<()> {
-    let (prefix, options) = (random_prefix(), PrefixOptions::default());
+    let prefix = random_prefix();
+    let options = PrefixOptions::default();
     if random_bool(0.3) {
         let to = RollbackRequest { to_revision: recent_revision() };
         let result = actor
@@ -224,7 +231,8 @@ pub(super) async fn write_prefix(actor: &Actor) -> Option<()> {
         }
         return Some(());
     }
-    let ((id, value), prune) = (actor.new_value(), random_bool(0.3));
+    let (id, value) = actor.new_value();
+    let prune = random_bool(0.3);
     let puts = ["n1", "n3"]
         .map(|name| json!({ "key": format!("{prefix}{name}"), "value": value, "content_type": JSON }));
     let batch = request(json!({ "put": puts, "prefix": prune.then_some(prefix), "prune": prune }));

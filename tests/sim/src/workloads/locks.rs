@@ -60,7 +60,8 @@ pub(super) async fn hold_for_long(actor: &Actor) -> Option<()> {
 }
 
 pub(super) async fn renew_often(actor: &Actor) -> Option<()> {
-    let (id, ttl) = (unique_id("session"), secs(8));
+    let id = unique_id("session");
+    let ttl = secs(8);
     actor.client.put_session(&id, &request(json!({ "ttl_ms": ttl.as_millis() }))).await.ok()?;
     loop {
         let sent = os::now();
@@ -71,9 +72,11 @@ pub(super) async fn renew_often(actor: &Actor) -> Option<()> {
 }
 
 pub(super) async fn use_lock(actor: &Actor) -> Option<()> {
-    let (name, id, client) =
-        (if random_bool(0.2) { ELECTION } else { pick(&LOCKS) }, unique_id("claim"), &actor.client);
-    let (ttl, wait) = (secs(pick(&[1, 2, 3, 5])), ms(pick(&[0, 0, 200, 3_000, 10_000])));
+    let name = if random_bool(0.2) { ELECTION } else { pick(&LOCKS) };
+    let id = unique_id("claim");
+    let client = &actor.client;
+    let ttl = secs(pick(&[1, 2, 3, 5]));
+    let wait = ms(pick(&[0, 0, 200, 3_000, 10_000]));
     let mut acquire = match name {
         ELECTION => client.campaign(NAMESPACE, name),
         "read-write" if random_bool(0.7) => client.lock(NAMESPACE, name).shared(),
@@ -133,7 +136,8 @@ pub(super) async fn use_lock(actor: &Actor) -> Option<()> {
 }
 
 async fn write_guarded(actor: &Actor, lock: &str, token: u64, session: Option<String>) -> Option<()> {
-    let ((id, value), key) = (actor.new_value(), random_key("a/"));
+    let (id, value) = actor.new_value();
+    let key = random_key("a/");
     let options =
         WriteOptions { guard: Some(WriteGuard::lock(lock, token)), session, ..WriteOptions::default() };
     let result = actor
@@ -151,13 +155,14 @@ async fn write_guarded(actor: &Actor, lock: &str, token: u64, session: Option<St
 
 /// Reads a lock, and breaks the one that is meant for that.
 pub(super) async fn inspect(actor: &Actor) -> Option<()> {
-    let (name, floor) = (pick(&LOCKS), model().revision);
+    let name = pick(&LOCKS);
+    let floor = model().revision;
     let lock = actor
         .timed(PromptLocks, "a read of a lock", actor.client.get_lock(NAMESPACE, name, &ReadQuery::default()))
         .await
         .ok()?;
-    let (tokens, latest) =
-        (BTreeSet::from_iter(lock.value.holders.iter().map(|holder| holder.fencing_token)), model().revision);
+    let tokens = BTreeSet::from_iter(lock.value.holders.iter().map(|holder| holder.fencing_token));
+    let latest = model().revision;
     check!(
         "read",
         (floor..=latest).any(|at| model().locks.holders(name, at) == tokens),
@@ -177,7 +182,8 @@ pub(super) async fn use_lock_sets(actor: &Actor) -> Option<()> {
     let session =
         actor.timed(PromptLocks, "a new session", actor.client.session(secs(3)).start()).await.ok()?;
     for _ in 0..random_range(1..=2) {
-        let (id, shared) = (unique_id("set"), json!({ "name": "read-write", "mode": "shared" }));
+        let id = unique_id("set");
+        let shared = json!({ "name": "read-write", "mode": "shared" });
         let second =
             pick(&[shared, json!({ "name": "semaphore", "mode": "permits", "permits": 1, "of": 3 })]);
         let locks = [json!({ "name": pick(&["mutex", "left", "right"]) }), second];

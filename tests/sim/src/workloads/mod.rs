@@ -203,7 +203,8 @@ let is_overload = matches!(error, AttemptError::Problem(problem) if problem.know
     fn new_value(&self) -> (String, String) {
         let Settings { snapshot_bytes, transfer_bytes_per_second, .. } = self.cluster.settings;
         let is_large = 1 << 20 <= snapshot_bytes.min(transfer_bytes_per_second) && random_bool(0.02);
-        let (id, padding) = (unique_id("value"), if is_large { 100_000 } else { random_range(0..200) });
+        let id = unique_id("value");
+        let padding = if is_large { 100_000 } else { random_range(0..200) };
         let value = format!(r#"{{"id":"{id}","ok":{}}}{}"#, random_bool(0.85), " ".repeat(padding));
         (id, value)
     }
@@ -215,7 +216,8 @@ let is_overload = matches!(error, AttemptError::Problem(problem) if problem.know
         what: &str,
         call: impl Future<Output = Result<T, ClientError>>,
     ) -> Result<T, ClientError> {
-        let (began, limit) = (os::now(), self.cluster.settings.prompt_time());
+        let began = os::now();
+        let limit = self.cluster.settings.prompt_time();
         let mut call = std::pin::pin!(call);
         let result = match tokio::time::timeout(limit, &mut call).await {
             Ok(result) => result,

@@ -20,7 +20,8 @@ fn to_any_node(actor: &Actor, method: Method, path: &str) -> RequestBuilder {
 async fn send(id: String, request: RequestBuilder) -> Option<Value> {
     let sending = async move {
         let response = request.send().await.ok()?;
-        let (status, body) = (response.status(), response.bytes().await.ok()?);
+        let status = response.status();
+        let body = response.bytes().await.ok()?;
         os::with(|kernel| kernel.trace(status));
         if status.is_success() {
             return Some(serde_json::from_slice(&body).unwrap_or_default());
@@ -37,8 +38,8 @@ async fn send(id: String, request: RequestBuilder) -> Option<Value> {
 }
 
 pub(super) async fn claim(actor: &Actor) -> Option<()> {
-    let (mut id, (lock, wait_ms)) =
-        (unique_id("claim"), pick(&[("tried", 0), ("tried", 0), ("awaited", 3_000)]));
+    let mut id = unique_id("claim");
+    let (lock, wait_ms) = pick(&[("tried", 0), ("tried", 0), ("awaited", 3_000)]);
     let body = json!({ "ttl_ms": 1_000, "wait_ms": wait_ms });
     let held =
         send(id.clone(), to_any_node(actor, Method::PUT, &path::claim(NAMESPACE, lock, &id)).json(&body))
@@ -70,7 +71,8 @@ pub(super) async fn write(actor: &Actor) {
 
 /// Renews a session on any node, also after its TTL. Every success is a promise.
 pub(super) async fn renew_late(actor: &Actor) -> Option<()> {
-    let (id, ttl_ms) = (unique_id("session"), pick(&[1_000, 2_000, 3_000, 4_000]));
+    let id = unique_id("session");
+    let ttl_ms = pick(&[1_000, 2_000, 3_000, 4_000]);
     let mut sent = os::now();
     actor.client.put_session(&id, &request(json!({ "ttl_ms": ttl_ms }))).await.ok()?;
     actor.promise(&id, sent, ms(ttl_ms));

@@ -57,7 +57,8 @@ fn check_end(error: &WatchError) {
 }
 
 pub(super) async fn watch_prefix(actor: &Actor) -> Option<()> {
-    let (mut cursor, initial) = (Cursor::random(), random_bool(0.5).then_some(Initial::State));
+    let mut cursor = Cursor::random();
+    let initial = random_bool(0.5).then_some(Initial::State);
     let from_revision = initial.is_none().then_some(cursor.revision + 1);
     let query = WatchQuery {
         prefix: vec![cursor.prefix.to_owned()],
@@ -65,8 +66,8 @@ pub(super) async fn watch_prefix(actor: &Actor) -> Option<()> {
         initial,
         ..WatchQuery::default()
     };
-    let (mut watch, until) =
-        (actor.client.watch_config(NAMESPACE, &query), Instant::now() + random_ms(3_000..30_000));
+    let mut watch = actor.client.watch_config(NAMESPACE, &query);
+    let until = Instant::now() + random_ms(3_000..30_000);
     while let Ok(item) = timeout_at(until, watch.next()).await {
         match item.inspect_err(check_end).ok()? {
             WatchItem::State(state) => {
@@ -89,7 +90,8 @@ pub(super) async fn watch_prefix(actor: &Actor) -> Option<()> {
 
 /// Resumes a stream on one node after another. Unlike the client library, it drops no duplicates.
 pub(super) async fn watch_without_library(actor: &Actor) -> Option<()> {
-    let (mut cursor, mut last_id) = (Cursor::random(), None::<String>);
+    let mut cursor = Cursor::random();
+    let mut last_id = None::<String>;
     let target = format!(
         "/v1/namespaces/{NAMESPACE}/watch?prefix={}&from_revision={}",
         cursor.prefix,
@@ -133,7 +135,8 @@ pub(super) async fn watch_without_library(actor: &Actor) -> Option<()> {
 }
 
 pub(super) async fn watch_lock(actor: &Actor) -> Option<()> {
-    let (lock, mut cursor) = (pick(&super::locks::LOCKS), recent_revision());
+    let lock = pick(&super::locks::LOCKS);
+    let mut cursor = recent_revision();
     let mut watch = actor.client.watch_lock(
         NAMESPACE,
         lock,

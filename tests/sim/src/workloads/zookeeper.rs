@@ -54,7 +54,8 @@ struct Known {
 }
 
 pub(super) async fn use_session(actor: &Actor) {
-    let (mut resume, mut known) = (ConnectRequest::new(pick(&[4_000, 20_000])), Known::default());
+    let mut resume = ConnectRequest::new(pick(&[4_000, 20_000]));
+    let mut known = Known::default();
     let has_token = actor.cluster.settings.has(Feature::Tenants) && random_bool(0.6);
     for _ in 0..random_range(1..8) {
         if has_token && random_bool(0.5) {
@@ -114,10 +115,12 @@ async fn work(
         requests.extend((0..random_range(0..3)).map(|_| write(actor, known)));
         requests.extend(random_bool(0.3).then(|| Request::new(Op::Sync, "/")));
         requests.push(Request::watching(Op::GetData, path));
-        let (sent, committed) = (os::now(), model().revision);
+        let sent = os::now();
+        let committed = model().revision;
         client.send(&requests).await?;
         for request in requests.drain(..) {
-            let (before, response) = (client.resume.last_zxid, client.receive().await?);
+            let before = client.resume.last_zxid;
+            let response = client.receive().await?;
             let zxid = client.resume.last_zxid;
             promise(actor, &client.resume, sent);
             check!(
@@ -154,7 +157,9 @@ async fn work(
 }
 
 fn write(actor: &Actor, known: &mut Known) -> Request {
-    let (path, (id, value), container) = (pick(&PATHS), actor.new_value(), unique_id("/container"));
+    let path = pick(&PATHS);
+    let (id, value) = actor.new_value();
+    let container = unique_id("/container");
     let request = match random_range(0..10) {
         0..4 => Request::set(path, value),
         4..7 => Request::create(path, value, pick(&[0, flags::EPHEMERAL])),

@@ -78,7 +78,8 @@ impl Cluster {
 
 async fn relay(near: TcpStream, target: SocketAddr, delay: Duration) -> io::Result<()> {
     let far = TcpStream::connect(target).await?;
-    let (near, far) = (near.into_std()?, far.into_std()?);
+    let near = near.into_std()?;
+    let far = far.into_std()?;
     for stream in [&near, &far] {
         stream.set_nonblocking(false)?;
         stream.set_nodelay(true)?;

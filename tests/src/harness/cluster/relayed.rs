@@ -25,7 +25,8 @@ impl Cluster {
         options.args.extend(["--advertise-host", HOST].map(str::to_owned));
         let cluster = Self::launch(count, &options).await?;
         let relay = async |to: SocketAddr| Relay::start(SocketAddr::new(HOST.parse()?, to.port()), to).await;
-        let (mut peers, mut apis) = (Vec::new(), Vec::new());
+        let mut peers = Vec::new();
+        let mut apis = Vec::new();
         for node in cluster.nodes() {
             peers.push(relay(node.addresses().peer).await?);
             apis.push(relay(node.addresses().api).await?);

@@ -132,7 +132,8 @@ impl Cluster {
     pub async fn bind(&self, subject: &str, role: &str, namespace: Option<&str>) -> Result<String> {
         let namespace = namespace.unwrap_or("*").to_owned();
         let name = format!("{role}-{:.8}", hex::encode(Sha256::digest(format!("{subject} {namespace}"))));
-        let (role, subjects) = (role.to_owned(), vec![subject.to_owned()]);
+        let role = role.to_owned();
+        let subjects = vec![subject.to_owned()];
         self.put_record(&Binding { name: name.clone(), role, subjects, namespace, ..Binding::default() })
             .await?;
         Ok(name)

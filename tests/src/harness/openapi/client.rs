@@ -20,7 +20,8 @@ pub struct BufferedResponse {
 /// Sends a request, reads the complete response and validates it.
 pub async fn send(request: RequestBuilder) -> reqwest::Result<BufferedResponse> {
     let (sent, response) = send_only(request).await?;
-    let (status, headers) = (response.status(), response.headers().clone());
+    let status = response.status();
+    let headers = response.headers().clone();
     let body = response.bytes().await?;
     sent.validate_response(status, &headers, Some(&body));
     Ok(BufferedResponse { status, headers, body })

@@ -159,7 +159,8 @@ pub(super) fn texts(value: &Value) -> impl Iterator<Item = &str> {
 }
 
 fn matches_template(path: &str, template: &str) -> bool {
-    let (mut segments, mut rest) = (template.split('/'), path);
+    let mut segments = template.split('/');
+    let mut rest = path;
     loop {
         let Some(segment) = segments.next() else { return false };
         if segment == REST {

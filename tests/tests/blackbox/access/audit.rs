@@ -36,8 +36,10 @@ fn outcomes(file: &Path, request_id: &str) -> Vec<Value> {
 
 #[tokio::test]
 async fn the_audit_log_names_callers_and_sums_denials() -> Result<()> {
-    let (issuer, security) = (MockIssuer::start().await?, Security::generate()?);
-    let (file, rotated) = (security.dir().join("audit.log"), security.dir().join("audit.log.1"));
+    let issuer = MockIssuer::start().await?;
+    let security = Security::generate()?;
+    let file = security.dir().join("audit.log");
+    let rotated = security.dir().join("audit.log.1");
     let mut args = issuer.node_flags();
     args.extend([format!("--audit-file={}", file.display()), "--audit-level=writes".to_owned()]);
     let mut cluster = start(&security, AccessMode::Enforced, args).await?;
@@ -94,10 +96,8 @@ async fn a_change_of_the_policy_is_logged_with_the_record_before_and_after() -> 
     let mut cluster =
         start(&security, AccessMode::Enforced, vec![format!("--audit-file={}", file.display())]).await?;
     let url = |record: &str| format!("{}/v1/access/{record}", cluster.nodes()[0].api_url());
-    let (viewer, owner) = (
-        json!({ "role": "viewer", "subjects": ["sa:shop/*", "token:ci"], "namespace": "default" }),
-        json!({ "role": "owner", "subjects": ["token:ci"], "namespace": "*" }),
-    );
+    let viewer = json!({ "role": "viewer", "subjects": ["sa:shop/*", "token:ci"], "namespace": "default" });
+    let owner = json!({ "role": "owner", "subjects": ["token:ci"], "namespace": "*" });
     let digest = "ab".repeat(32);
     for (record, body) in [
         ("bindings/team", viewer.clone()),
@@ -181,7 +181,8 @@ async fn a_blocked_audit_file_stops_administration_but_no_lock() -> Result<()> {
 async fn an_open_cluster_has_an_audit_log_only_on_request() -> Result<()> {
     let security = Security::generate()?;
     let mut cluster = start(&security, AccessMode::Open, Vec::new()).await?;
-    let (log, endpoint) = (cluster.nodes()[0].log().to_owned(), cluster.nodes()[0].api_url());
+    let log = cluster.nodes()[0].log().to_owned();
+    let endpoint = cluster.nodes()[0].api_url();
     let http = cluster.http().clone();
     let create =
         |name| send(http.put(endpoint.clone() + &path::namespace(name)).header(header::REQUEST_ID, name));

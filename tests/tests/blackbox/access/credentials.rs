@@ -90,7 +90,8 @@ async fn static_tokens_and_client_certificates_are_verified() -> Result<()> {
     rejected(whoami(&cluster, 0, "an-expired-token"), "has expired").await?;
 
     let with_names = |ca: &TestCa, names: &[&str]| security.http_with_certificate(&ca.issue("app", names)?);
-    let (ca, spiffe) = (security.client_ca(), "spiffe://example.test/app");
+    let ca = security.client_ca();
+    let spiffe = "spiffe://example.test/app";
     accepted(with_names(ca, &[])?.get(&url), "cn:app").await?;
     accepted(with_names(ca, &[spiffe, "app.test"])?.get(&url), &format!("cert:{spiffe}")).await?;
     rejected(with_names(ca, &[spiffe, "spiffe://example.test/other"])?.get(&url), "more than one URI")

@@ -198,7 +198,8 @@ async fn run(mode: AccessMode, nodes: usize, callers: &[Who]) -> Result<()> {
     for namespace in [NAMESPACE, "shop"] {
         admin.put(&format!("/v1/namespaces/{namespace}"), &json!({})).await?.expect(201)?;
     }
-    let (mut cases, mut elected) = (Vec::new(), 0);
+    let mut cases = Vec::new();
+    let mut elected = 0;
     for (turn, who) in callers.iter().copied().enumerate() {
         let token = enroll(&cluster, mode, who).await?;
         let apis = (0..nodes).map(|node| Api::new(&cluster, node, token.as_deref()));

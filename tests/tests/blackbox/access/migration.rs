@@ -96,7 +96,8 @@ async fn roll(cluster: &mut Cluster, mode: AccessMode) -> Result<()> {
 }
 
 async fn catch_up_by_snapshot(cluster: &mut Cluster) -> Result<()> {
-    let (leader, admin) = (cluster.wait_leader().await?, cluster.admin()?);
+    let leader = cluster.wait_leader().await?;
+    let admin = cluster.admin()?;
     let follower = (leader + 1) % 3;
     cluster.node_mut(follower).kill()?;
     let end = cluster.metric(leader, "holdfast_raft_last_log_index").await?;
@@ -120,9 +121,11 @@ async fn catch_up_by_snapshot(cluster: &mut Cluster) -> Result<()> {
 /// Replaces the CA and the peer key in three steps: accept both, use the new one, drop the old one.
 async fn rotate(cluster: &mut Cluster) -> Result<()> {
     let security = cluster.security().clone();
-    let (old_ca, new_ca) = (security.ca(), &TestCa::generate("next CA")?);
+    let old_ca = security.ca();
+    let new_ca = &TestCa::generate("next CA")?;
     let old_key = std::fs::read_to_string(security.peer_key_file())?;
-    let (old_key, new_key) = (old_key.as_str(), &*BASE64_STANDARD.encode(rand::random::<[u8; 32]>()));
+    let old_key = old_key.as_str();
+    let new_key = &*BASE64_STANDARD.encode(rand::random::<[u8; 32]>());
     let steps: [(&[&TestCa], &[&str]); 3] = [
         (&[old_ca, new_ca], &[old_key, new_key]),
         (&[new_ca, old_ca], &[new_key, old_key]),

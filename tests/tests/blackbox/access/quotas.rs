@@ -16,7 +16,8 @@ use super::patterns::fixture::TestCaller;
 async fn tenant(cluster: &Cluster, name: &str, limits: Quota) -> Result<TestCaller> {
     let admin = TestCaller::admin(cluster, name).await?;
     let user = admin.add_user(cluster, "user", &["write keys *", "acquire locks *"]).await?;
-    let (namespace, account) = (Some(name.to_owned()), Some(format!("token:{name}-user")));
+    let namespace = Some(name.to_owned());
+    let account = Some(format!("token:{name}-user"));
     cluster.put_record(&Quota { name: name.to_owned(), namespace, account, ..limits }).await?;
     Ok(user)
 }

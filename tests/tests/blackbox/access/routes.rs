@@ -124,7 +124,8 @@ async fn forwarding_headers_give_no_right() -> Result<()> {
 async fn a_denial_names_the_missing_right_and_how_to_grant_it() -> Result<()> {
     let issuer = MockIssuer::start().await?;
     let options = NodeOptions { args: issuer.node_flags(), env: vec![] };
-    let (binary, security) = (Binary::locate()?, Security::generate()?);
+    let binary = Binary::locate()?;
+    let security = Security::generate()?;
     let cluster = Cluster::start_secured(&binary, 1, AccessMode::Enforced, &security, &options).await?;
     let admin = Api::admin(&cluster, 0)?;
     let status = poll("the issuer's keys", TIMEOUT, async || match admin.get("/v1/cluster").await {
@@ -208,7 +209,8 @@ async fn a_permissive_node_works_with_an_open_leader_and_an_open_follower() -> R
     let new = Binary::locate()?;
     let release = std::env::var_os("HOLDFAST_RELEASE_DIR").map(|dir| Path::new(&dir).join("debug/holdfast"));
     let old = release.map_or_else(|| Ok(new.clone()), Binary::at)?;
-    let (security, options) = (Security::generate()?, NodeOptions::default());
+    let security = Security::generate()?;
+    let options = NodeOptions::default();
     let mut cluster = Cluster::start_secured(&old, 2, AccessMode::Open, &security, &options).await?;
     cluster.node_mut(1).set_binary(&new);
     cluster.restart_in(1, AccessMode::Permissive).await?;
@@ -227,8 +229,8 @@ async fn a_permissive_node_works_with_an_open_leader_and_an_open_follower() -> R
         moved.await?;
         cluster.wait_serving().await?;
         // The follower passes on the admin token, and gives no right to a request without it.
-        let (path, body) =
-            ("/v1/namespaces/default/locks/a/force-release", json!({ "fencing_token": 1, "reason": "r" }));
+        let path = "/v1/namespaces/default/locks/a/force-release";
+        let body = json!({ "fencing_token": 1, "reason": "r" });
         admin.post(path, &body).await?.rejected(412, "token-mismatch")?;
         let anonymous = Api::new(&cluster, 1 - leader, None)?;
         anonymous.post(path, &body).await?.rejected(401, "unauthenticated")?;

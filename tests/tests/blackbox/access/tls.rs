@@ -72,8 +72,10 @@ async fn whoami(http: &reqwest::Client, node: &Node) -> Result<(StatusCode, Stri
 #[tokio::test]
 async fn silent_handshake_ends() -> Result<()> {
     let cluster = Cluster::start_secure(1, AccessMode::Enforced).await?;
-    let (security, node) = (cluster.security(), &cluster.nodes()[0]);
-    let (api, peer) = (node.addresses().api, node.addresses().peer);
+    let security = cluster.security();
+    let node = &cluster.nodes()[0];
+    let api = node.addresses().api;
+    let peer = node.addresses().peer;
     let status = admin_request(security, "GET", "/v1/cluster", &Value::Null)?;
     let mut identified = connect_tls(security, api).await?;
     identified.write_all(&status).await?;
@@ -111,7 +113,8 @@ async fn silent_handshake_ends() -> Result<()> {
 #[tokio::test]
 async fn node_certificate_is_no_caller() -> Result<()> {
     let cluster = Cluster::start_secure(1, AccessMode::Enforced).await?;
-    let (security, node) = (cluster.security(), &cluster.nodes()[0]);
+    let security = cluster.security();
+    let node = &cluster.nodes()[0];
     for subject in [format!("cn:{}", Security::TLS_NAME), "cn:app".to_owned()] {
         cluster.bind(&subject, "admin", None).await?;
     }
@@ -146,8 +149,10 @@ async fn node_certificate_is_no_caller() -> Result<()> {
 #[tokio::test]
 async fn dead_clients_and_bad_requests_are_detected_over_tls() -> Result<()> {
     let cluster = Cluster::start_secure(1, AccessMode::Enforced).await?;
-    let (security, node) = (cluster.security(), &cluster.nodes()[0]);
-    let (api, lock) = (node.addresses().api, "/v1/namespaces/default/locks/nightly");
+    let security = cluster.security();
+    let node = &cluster.nodes()[0];
+    let api = node.addresses().api;
+    let lock = "/v1/namespaces/default/locks/nightly";
     let wait_for_queue = async |length: usize| {
         eventually("the queue to change", async || {
             let view: Value =

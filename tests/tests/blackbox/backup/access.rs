@@ -22,8 +22,10 @@ async fn a_restore_drops_static_tokens_and_managed_bindings_and_lists_the_others
 
     let scratch = Scratch::durable()?;
     let mut node = Node::new(&Binary::locate()?, scratch.path(), "r0", NodeOptions::default())?;
-    let (backup, data_dir) = (scratch.path().join("backup"), node.data_dir().to_owned());
-    let (backup, data_dir) = (backup.to_str().context("a path")?, data_dir.to_str().context("a path")?);
+    let backup = scratch.path().join("backup");
+    let data_dir = node.data_dir().to_owned();
+    let backup = backup.to_str().context("a path")?;
+    let data_dir = data_dir.to_str().context("a path")?;
     cluster.shell()?.with_env("HOLDFAST_TOKEN", &token).text(&["backup", backup])?;
     let output = Shell::without_endpoint()?.text(&["restore", backup, "--data-dir", data_dir])?;
     ensure!(output.contains("bindings  1 restored") && !output.contains("sa:billing"), "{output}");
@@ -32,7 +34,8 @@ async fn a_restore_drops_static_tokens_and_managed_bindings_and_lists_the_others
     let security = cluster.security();
     node.secure(security, AccessMode::Enforced);
     node.start()?;
-    let (admin, url) = (security.http(Some(security.admin_token()))?, node.api_url());
+    let admin = security.http(Some(security.admin_token()))?;
+    let url = node.api_url();
     let bindings = poll("the restored node to serve", Duration::from_secs(60), async || {
         match admin.get(format!("{url}/v1/access/bindings")).send().await {
             Ok(response) if response.status() == 200 => Polled::Ready(response),

@@ -83,8 +83,8 @@ impl Fixture {
         for file in [&key, &second, &wrong] {
             self.age("age-keygen", &["-o", file])?;
         }
-        let (public, other) =
-            (self.age("age-keygen", &["-y", &key])?, self.age("age-keygen", &["-y", &second])?);
+        let public = self.age("age-keygen", &["-y", &key])?;
+        let other = self.age("age-keygen", &["-y", &second])?;
         let url = self.back_up(&["s3://backups/secret/", "--recipient", &public, "--recipient", &other])?;
         let mut stored = self.server.request("GET", url.trim_start_matches("s3://backups"), &[])?;
         ensure!(
@@ -131,7 +131,8 @@ impl Fixture {
     }
 
     fn access(&self) -> Result<()> {
-        let (write, list) = (["backup", "s3://backups/access/"], ["backup", "list", "s3://backups/secret/"]);
+        let write = ["backup", "s3://backups/access/"];
+        let list = ["backup", "list", "s3://backups/secret/"];
         let wrong = self.with("AWS_SECRET_ACCESS_KEY", "wrong");
         rejects(&wrong, DENIED, &write, "cannot access the bucket: 403 Forbidden: SignatureDoesNotMatch")?;
         rejects(&wrong, DENIED, &list, "SignatureDoesNotMatch")?;
@@ -204,14 +205,16 @@ impl Fixture {
     }
 
     async fn interruptions(&self) -> Result<()> {
-        let (named, folder) = ("s3://backups/named", "s3://backups/kept/");
+        let named = "s3://backups/named";
+        let folder = "s3://backups/kept/";
         self.back_up(&[named])?;
         let before = (self.server.request("GET", "/named", &[])?, self.list(folder)?);
         for number in 0..9 {
             self.put(&format!("large/{number}"), MIB)?;
         }
         rejects(&self.shell, CONFLICT, &["backup", named], "use --force")?;
-        let (replace, prune) = (["backup", named, "--force"], ["backup", folder, "--keep", "1"]);
+        let replace = ["backup", named, "--force"];
+        let prune = ["backup", folder, "--keep", "1"];
         let node = self.cluster.endpoints()[0].trim_start_matches("http://").parse()?;
         let (url, _proxy) = proxy(node, Fault::None, Fault::Close(8 * MIB + MIB / 2)).await?;
         rejects(&self.with("HOLDFAST_ENDPOINT", &url), UNAVAILABLE, &replace, "the transfer failed")?;
@@ -240,7 +243,8 @@ impl Fixture {
         let binary = self.server.wrap(&Binary::locate()?)?;
         let restored = RestoredCluster::with(binary, named.as_ref(), None).await?;
         let keys = |shell: &Shell| anyhow::Ok(shell.json(&["config", "list"])?["items"].take());
-        let (old, new) = (keys(&self.shell)?, keys(&Shell::at(&restored.endpoints(0))?)?);
+        let old = keys(&self.shell)?;
+        let new = keys(&Shell::at(&restored.endpoints(0))?)?;
         ensure!(old == new && old.as_array().map(Vec::len) == Some(12), "{old} became {new}");
         let written = Shell::at(&restored.endpoints(0))?.json(&["config", "put", "app/color", "red"])?;
         ensure!(Some(revision) < written["mod_revision"].as_u64(), "{written}");

@@ -26,7 +26,8 @@ async fn interrupted_backups_and_restores_never_appear_complete() -> Result<()> 
     let client = Client::new(cluster.endpoints())?;
     let value = vec![b'x'; 1 << 20];
     for number in 0..VALUES {
-        let (key, options) = (format!("large/{number}"), WriteOptions::default());
+        let key = format!("large/{number}");
+        let options = WriteOptions::default();
         client.put_config("default", &key, value.clone(), "text/plain", &options).await?;
     }
     let shell = Shell::at(&cluster.endpoints())?;
@@ -40,7 +41,8 @@ async fn interrupted_backups_and_restores_never_appear_complete() -> Result<()> 
 /// Two stalled downloads make the node reject a third.
 async fn too_many(cluster: &Cluster) -> Result<()> {
     let url = format!("{}/v1/cluster/snapshot", cluster.endpoints()[0]);
-    let (first, second) = (cluster.http().get(&url).send().await?, cluster.http().get(&url).send().await?);
+    let first = cluster.http().get(&url).send().await?;
+    let second = cluster.http().get(&url).send().await?;
     ensure!(first.status().is_success() && second.status().is_success(), "{first:?} {second:?}");
     let third = cluster.http().get(&url).send().await?;
     ensure!(third.status().as_u16() == 429, "{third:?}");
@@ -49,7 +51,8 @@ async fn too_many(cluster: &Cluster) -> Result<()> {
 
 /// A killed backup leaves no file under its final name, and does not block the next backup.
 async fn killed_backup(cluster: &mut Cluster, shell: &Shell, folder: &Path) -> Result<()> {
-    let (file, partial) = (folder.join("backup"), folder.join("backup.partial"));
+    let file = folder.join("backup");
+    let partial = folder.join("backup.partial");
     let file = file.to_str().context("a path in UTF-8")?;
     cluster.node_mut(0).pause()?;
     let mut backup = shell.command(&["backup", file]).stderr(Stdio::null()).spawn()?;
@@ -73,7 +76,9 @@ async fn killed_backup(cluster: &mut Cluster, shell: &Shell, folder: &Path) -> R
 fn killed_restores(shell: &Shell, folder: &Path) -> Result<()> {
     let [file, new, used] = ["backup", "new", "used"].map(|name| folder.join(name));
     let text = |path: &Path| path.to_str().map(ToOwned::to_owned).context("a path in UTF-8");
-    let (file, new_dir, used_dir) = (text(&file)?, text(&new)?, text(&used)?);
+    let file = text(&file)?;
+    let new_dir = text(&new)?;
+    let used_dir = text(&used)?;
     shell.text(&["restore", &file, "--data-dir", &used_dir])?;
     let mut killed = 0;
     for after in KILLED_AFTER_MS {

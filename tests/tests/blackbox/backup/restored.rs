@@ -102,7 +102,8 @@ impl RestoredCluster {
         let request = ClaimRequest { ttl_ms: Some(60_000), ..ClaimRequest::default() };
         let claim = client.post_claim(NAMESPACE, "jobs", &request).await?.value;
         let ClaimView::Held(held) = claim else { bail!("the lock is not free: {claim:?}") };
-        let (written, token) = (written.mod_revision, held.fencing_token);
+        let written = written.mod_revision;
+        let token = held.fencing_token;
         let given = written.min(token);
         if given <= earlier {
             return Err(RevisionReused { earlier, given }.into());

@@ -34,7 +34,8 @@ pub(super) struct S3Server {
 
 impl S3Server {
     pub(super) async fn start() -> Result<Self> {
-        let (scratch, hour) = (Scratch::new()?, Duration::from_secs(3600));
+        let scratch = Scratch::new()?;
+        let hour = Duration::from_secs(3600);
         let ca = create_ca("store", Timestamp::now(), hour)?;
         let pair = issue(&ca, &CertificateSpec::node(&["127.0.0.1"], Timestamp::now(), hour))?;
         let users =
@@ -94,7 +95,8 @@ impl S3Server {
     fn variables(&self) -> Vec<(String, String)> {
         let inherited = std::env::vars().filter(|(name, _)| name.starts_with("AWS_"));
         // A Secret that was made with `echo` ends with a newline.
-        let (url, secret) = (format!("http://{}", self.http()), format!("{SECRET}\n"));
+        let url = format!("http://{}", self.http());
+        let secret = format!("{SECRET}\n");
         let own = [
             ("NO_PROXY", "127.0.0.1"),
             ("AWS_ENDPOINT_URL", &url),
@@ -164,13 +166,15 @@ pub(super) enum Fault {
 
 /// Starts a proxy with a fault for each direction. Returns its URL, and its task, which ends when it is dropped.
 pub(super) async fn proxy(to: SocketAddr, request: Fault, response: Fault) -> Result<(String, JoinSet<()>)> {
-    let (listener, mut task) = (TcpListener::bind("127.0.0.1:0").await?, JoinSet::new());
+    let listener = TcpListener::bind("127.0.0.1:0").await?;
+    let mut task = JoinSet::new();
     let url = format!("http://{}", listener.local_addr()?);
     task.spawn(async move {
         let mut connections = JoinSet::new();
         while let (Ok((mut near, _)), Ok(mut far)) = (listener.accept().await, TcpStream::connect(to).await) {
             connections.spawn(async move {
-                let ((near_in, near_out), (far_in, far_out)) = (near.split(), far.split());
+                let (near_in, near_out) = near.split();
+                let (far_in, far_out) = far.split();
                 tokio::select! {
                     _ = forward(near_in, far_out, request) => {}
                     _ = forward(far_in, near_out, response) => {}
@@ -186,7 +190,8 @@ async fn forward(
     mut to: impl AsyncWrite + Unpin,
     fault: Fault,
 ) -> Result<()> {
-    let (mut buffer, mut offset) = (vec![0; 1 << 16], 0);
+    let mut buffer = vec![0; 1 << 16];
+    let mut offset = 0;
     loop {
         let count = from.read(&mut buffer).await?;
         match fault {
@@ -205,7 +210,8 @@ pub(super) async fn strict_proxy(
     to: SocketAddr,
     is_rejected: fn(&str) -> bool,
 ) -> Result<(String, JoinSet<()>)> {
-    let (listener, mut task) = (TcpListener::bind("127.0.0.1:0").await?, JoinSet::new());
+    let listener = TcpListener::bind("127.0.0.1:0").await?;
+    let mut task = JoinSet::new();
     let url = format!("http://{}", listener.local_addr()?);
     task.spawn(async move {
         let mut connections = JoinSet::new();
@@ -218,7 +224,8 @@ pub(super) async fn strict_proxy(
 
 /// Serves one request.
 async fn serve_strictly(near: TcpStream, to: SocketAddr, is_rejected: fn(&str) -> bool) -> Result<()> {
-    let (mut near, mut head) = (BufReader::new(near), String::new());
+    let mut near = BufReader::new(near);
+    let mut head = String::new();
     while !head.ends_with("\r\n\r\n") {
         ensure!(0 < near.read_line(&mut head).await?);
     }

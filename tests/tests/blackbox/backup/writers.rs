@@ -35,7 +35,9 @@ pub(super) struct BackupWriters {
 impl BackupWriters {
     /// Starts the writers.
     pub(super) fn start(endpoints: &[String]) -> Result<Self> {
-        let (acknowledged, mut tasks, stop) = (Arc::default(), JoinSet::new(), CancellationToken::new());
+        let acknowledged = Arc::default();
+        let mut tasks = JoinSet::new();
+        let stop = CancellationToken::new();
         for writer in 0..WRITERS {
             let mut endpoints = endpoints.to_vec();
             let first = writer % endpoints.len();
@@ -53,7 +55,8 @@ impl BackupWriters {
     /// Waits until `more` further writes are acknowledged.
     pub(super) async fn advance(&mut self, more: usize) -> Result<()> {
         let goal = self.acknowledged().len() + more;
-        let (acknowledged, tasks) = (&self.acknowledged, &mut self.tasks);
+        let acknowledged = &self.acknowledged;
+        let tasks = &mut self.tasks;
         poll("more writes", PROGRESS_TIMEOUT, async || {
             if let Some(ended) = tasks.try_join_next() {
                 return Polled::Ready(Err(anyhow!("a writer ended: {ended:?}")));
@@ -84,7 +87,8 @@ async fn write(
         if stop.is_cancelled() {
             break;
         }
-        let (key, value) = (format!("load/{writer}-{}", number % KEYS), number.to_string());
+        let key = format!("load/{writer}-{}", number % KEYS);
+        let value = number.to_string();
         let written =
             client.put_config(NAMESPACE, &key, value.clone(), "text/plain", &WriteOptions::default()).await?;
         let write = AckedPut { key, value, revision: written.value.mod_revision };

@@ -123,7 +123,8 @@ fn every_kind_of_request_reports_a_dead_endpoint_while_it_retries() -> Result<()
     ] {
         let mut child = shell.command(args).stdout(Stdio::null()).stderr(Stdio::piped()).spawn()?;
         let mut lines = BufReader::new(child.stderr.take().context("stderr is piped")?).lines();
-        let (line, exited) = (lines.next(), child.try_wait());
+        let line = lines.next();
+        let exited = child.try_wait();
         child.kill()?;
         child.wait()?;
         let line = line.context("no warning")??;

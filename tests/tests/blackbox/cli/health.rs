@@ -24,7 +24,8 @@ async fn wait_for(shell: &Shell, args: &[&str], code: i32, start: &str) -> Resul
 async fn health_has_an_exit_code_for_each_state_and_status_leads_with_a_lost_quorum() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
     let leader = cluster.wait_leader().await?;
-    let (first, last) = ((leader + 1) % 3, (leader + 2) % 3);
+    let first = (leader + 1) % 3;
+    let last = (leader + 2) % 3;
     let endpoint = cluster.nodes()[last].api_url();
     let shell = Shell::at(std::slice::from_ref(&endpoint))?;
     wait_for(&shell, &["cluster", "health"], 0, "healthy\n").await?;

@@ -47,7 +47,8 @@ fn row<'a>(table: &'a str, first: &str) -> Result<Vec<&'a str>> {
 
 /// Runs a command with JSON and with YAML output, checks that both agree, and returns the value.
 fn data(shell: &Shell, args: &[&str]) -> Result<Value> {
-    let (json, yaml) = (shell.json(args)?, shell.yaml(args)?);
+    let json = shell.json(args)?;
+    let yaml = shell.yaml(args)?;
     // Ages change between the two runs.
     let ageless = |value: &Value| {
         let mut value = value.clone();
@@ -266,7 +267,8 @@ async fn a_list_longer_than_a_page_is_printed_whole() -> Result<()> {
     for chunk in ids.chunks(64) {
         let mut made = tokio::task::JoinSet::new();
         for id in chunk {
-            let (client, id) = (client.clone(), id.clone());
+            let client = client.clone();
+            let id = id.clone();
             made.spawn(async move { session(&client, &id, None).await });
         }
         while let Some(outcome) = made.join_next().await {

@@ -58,7 +58,8 @@ impl Contender {
     }
 
     pub(super) async fn lock(&self, name: &str, ttl: Duration) -> Result<HeldLock> {
-        let (sent_ns, wait_ms) = (self.recorder.now_ns(), 60_000);
+        let sent_ns = self.recorder.now_ns();
+        let wait_ms = 60_000;
         let command = json!({ "op": "lock", "lock": name, "ttl_ms": ttl.as_millis(), "wait_ms": wait_ms });
         let token = number(&self.driver.call(command).await?["token"])?;
         let held = HeldLock { name: name.to_owned(), token };
@@ -100,7 +101,8 @@ impl Contender {
 
     async fn release(&self, held: &HeldLock) -> Result<()> {
         ensure!(self.holds(held).await?, "{} has lost {}", self.driver.name, held.name);
-        let (sent_ns, (lock, claim)) = (self.recorder.now_ns(), held.claim());
+        let sent_ns = self.recorder.now_ns();
+        let (lock, claim) = held.claim();
         self.driver.call(json!({ "op": "release", "lock": held.name })).await?;
         self.record(sent_ns, Call::Release { lock, claim }, CallResult::Released);
         Ok(())
@@ -108,7 +110,8 @@ impl Contender {
 
     /// Force-releases this client's lock without its knowledge.
     pub(super) async fn revoke(&self, admin: &Client, held: &HeldLock) -> Result<()> {
-        let (sent_ns, (lock, claim)) = (self.recorder.now_ns(), held.claim());
+        let sent_ns = self.recorder.now_ns();
+        let (lock, claim) = held.claim();
         let request = ForceReleaseRequest { fencing_token: held.token, reason: "test".to_owned() };
         admin.force_release("default", &held.name, &request).await?;
         self.record(sent_ns, Call::Release { lock, claim }, CallResult::Released);
@@ -118,16 +121,18 @@ impl Contender {
     /// Increments the counter under the shared lock: by a put, a compare-and-set or a transaction, in turn.
     async fn increment(&self) -> Result<()> {
         let held = self.lock("shared", TTL).await?;
-        let (sent_ns, key) = (self.recorder.now_ns(), Key::new(COUNTER));
+        let sent_ns = self.recorder.now_ns();
+        let key = Key::new(COUNTER);
         let item = self.driver.call(json!({ "op": "get", "key": COUNTER })).await?;
-        let (value, revision) =
-            (item["value"].as_str().context("a value")?.parse()?, number(&item["revision"])?);
+        let value = item["value"].as_str().context("a value")?.parse()?;
+        let revision = number(&item["revision"])?;
         let read = CallResult::Item { value: ValueId(value), mod_revision: revision };
         self.record(sent_ns, Call::Read { key: key.clone() }, read);
         // The work under the lock, which also limits the load.
         tokio::time::sleep(Duration::from_millis(soak::amount(150, 10))).await;
 
-        let (mut command, turn) = (held.put(COUNTER, value + 1), self.increments.get() % 3);
+        let mut command = held.put(COUNTER, value + 1);
+        let turn = self.increments.get() % 3;
         let condition = if turn == 0 { Condition::Always } else { Condition::Revision(revision) };
         command["if_revision"] = json!((turn != 0).then_some(revision));
         command["op"] = json!(if turn == 2 { "txn" } else { "put" });

@@ -22,7 +22,8 @@ impl LossyProxy {
     pub(super) async fn start(node: SocketAddr) -> Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let endpoint = format!("http://{}", listener.local_addr()?);
-        let (writes, mut accepting) = (Writes::default(), JoinSet::new());
+        let writes = Writes::default();
+        let mut accepting = JoinSet::new();
         let shared = Arc::clone(&writes);
         accepting.spawn(async move {
             let mut connections = JoinSet::new();
@@ -42,7 +43,9 @@ impl LossyProxy {
 /// Relays one connection. A client sends the head of a request in one piece, after the previous response.
 async fn relay(mut client: TcpStream, node: SocketAddr, writes: Writes) -> Result<()> {
     let mut server = TcpStream::connect(node).await?;
-    let (mut request, mut response, mut is_doomed) = (vec![0; 16 << 10], vec![0; 16 << 10], false);
+    let mut request = vec![0; 16 << 10];
+    let mut response = vec![0; 16 << 10];
+    let mut is_doomed = false;
     loop {
         tokio::select! {
             count = client.read(&mut request) => {

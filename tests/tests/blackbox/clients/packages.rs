@@ -51,9 +51,10 @@ struct Project {
 
 impl Project {
     async fn new() -> Result<Self> {
-        let (cluster, scratch) = (Cluster::start_secure(1, AccessMode::Enforced).await?, Scratch::new()?);
-        let (endpoint, token) =
-            (cluster.nodes()[0].api_url(), cluster.token_with_role("ci", "user", None).await?);
+        let cluster = Cluster::start_secure(1, AccessMode::Enforced).await?;
+        let scratch = Scratch::new()?;
+        let endpoint = cluster.nodes()[0].api_url();
+        let token = cluster.token_with_role("ci", "user", None).await?;
         for (name, text) in [("endpoint", &endpoint), ("token", &token), ("ci.token", &token)] {
             std::fs::write(scratch.path().join(name), text)?;
         }
@@ -82,7 +83,8 @@ async fn the_python_client_installs_from_a_wheel_and_from_git_and_runs_the_examp
 }
 
 async fn python_examples(page: &str) -> Result<()> {
-    let (project, examples) = (Project::new().await?, examples(page, "python")?);
+    let project = Project::new().await?;
+    let examples = examples(page, "python")?;
     let first = examples.first().context("there is an example")?;
     ensure!(first.lines().count() <= 5 && first.contains(".lock("), "{first}");
     project.write("first.py", first)?;
@@ -113,7 +115,8 @@ async fn a_go_module_outside_the_checkout_and_a_shell_run_the_examples() -> Resu
 }
 
 async fn go_and_shell_examples(page: &str) -> Result<()> {
-    let (project, go) = (Project::new().await?, examples(page, "go")?);
+    let project = Project::new().await?;
+    let go = examples(page, "go")?;
     ensure!(
         go.first().is_some_and(|first| first.lines().count() <= 5 && first.contains(".WithLock(")),
         "{go:?}"
@@ -149,8 +152,11 @@ async fn the_rust_examples_of_the_releases_run() -> Result<()> {
 
 /// Runs the examples that every release has, and then the further ones.
 async fn rust_examples(program: &str, further: &str) -> Result<String> {
-    let (project, open) = (Project::new().await?, Cluster::start(1).await?);
-    let (secured, open, name) = (&project.endpoint, open.nodes()[0].addresses().api, Security::TLS_NAME);
+    let project = Project::new().await?;
+    let open = Cluster::start(1).await?;
+    let secured = &project.endpoint;
+    let open = open.nodes()[0].addresses().api;
+    let name = Security::TLS_NAME;
     let script = format!(
         "'{program}' tls {secured} {name}
         for example in environment connect config batch lock retry; do '{program}' $example {open}; done

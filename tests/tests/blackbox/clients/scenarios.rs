@@ -58,7 +58,8 @@ async fn node_frozen() -> Result<()> {
 #[tokio::test]
 async fn forced_release() -> Result<()> {
     let cluster = Cluster::start(soak::amount(1, 3)).await?;
-    let (admin, endpoints) = (Client::new(cluster.endpoints())?, cluster.endpoints());
+    let admin = Client::new(cluster.endpoints())?;
+    let endpoints = cluster.endpoints();
     let clients = Contenders::start(&admin, Connection::Endpoints(&endpoints)).await?;
     for _ in 0..soak::amount(1, 10) {
         let old = clients.lock_own(TTL).await?;
@@ -98,7 +99,8 @@ async fn lost_response() -> Result<()> {
 /// The clients have no settings but a pod's volume, with a ServiceAccount token and the CA of an enforced cluster.
 #[tokio::test]
 async fn expired_token() -> Result<()> {
-    let (issuer, security) = (MockIssuer::start().await?, Security::generate()?);
+    let issuer = MockIssuer::start().await?;
+    let security = Security::generate()?;
     let options = NodeOptions { args: issuer.node_flags(), ..NodeOptions::default() };
     let size = soak::amount(1, 3);
     let cluster =
@@ -106,10 +108,12 @@ async fn expired_token() -> Result<()> {
     cluster.bind("sa:shop/*", "user", Some("default")).await?;
     let endpoint = cluster.nodes()[0].api_url();
     let project = |pod: &str, seconds_left: i64| {
-        let (mut claims, now) = (issuer.service_account_claims("shop", pod), Timestamp::now().as_second());
+        let mut claims = issuer.service_account_claims("shop", pod);
+        let now = Timestamp::now().as_second();
         // Nodes allow for a clock skew of a minute.
-        (claims["iat"], claims["nbf"], claims["exp"]) =
-            (json!(now - 600), json!(now - 600), json!(now - 60 + seconds_left));
+        claims["iat"] = json!(now - 600);
+        claims["nbf"] = json!(now - 600);
+        claims["exp"] = json!(now - 60 + seconds_left);
         security.pod_dir(pod, &endpoint, &issuer.sign(&claims))
     };
     let clients =
@@ -163,7 +167,8 @@ async fn compacted_watch() -> Result<()> {
     let args = ["--compaction-period-ms=100", "--found-history-versions=1", "--found-history-ms=1"];
     let options = NodeOptions { args: args.map(str::to_owned).to_vec(), ..NodeOptions::default() };
     let mut cluster = Cluster::start_with(1, &options).await?;
-    let (admin, endpoints) = (Client::new(cluster.endpoints())?, cluster.endpoints());
+    let admin = Client::new(cluster.endpoints())?;
+    let endpoints = cluster.endpoints();
     let clients = Contenders::start(&admin, Connection::Endpoints(&endpoints)).await?;
     for _ in 0..soak::amount(1, 10) {
         // The restart breaks the streams, and a watch reconnects only when it is read.

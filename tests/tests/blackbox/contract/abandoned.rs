@@ -80,7 +80,8 @@ async fn only_resumable_waits_stay(node: SocketAddr, path: &str, claims: &str, m
     let own = |label| body(label, "ttl_ms", 600_000.into());
     let shared = |label: &str| body(label, "session", label.into());
     call(node, raw_request("POST", &claims).json(&own("holder")), 201).await;
-    let (mut labels, mut connections) = (vec!["holder"], Vec::new());
+    let mut labels = vec!["holder"];
+    let mut connections = Vec::new();
     for (label, request) in [
         ("id", raw_request("PUT", format!("{claims}/mine")).json(&own("id"))),
         ("key", raw_request("POST", &claims).header("Idempotency-Key", "mine").json(&own("key"))),

@@ -48,7 +48,8 @@ async fn lost_in_time(cluster: &mut Cluster, replaces_leader: bool) -> RuleResul
     ensure_that(guard.is_held() && left <= TTL, "a pause alone loses nothing")?;
     let lost = tokio::time::timeout(TTL * 2, guard.lost()).await;
     let lost_at = Instant::now();
-    let (is_held, remaining) = (guard.is_held(), guard.remaining());
+    let is_held = guard.is_held();
+    let remaining = guard.remaining();
     if !replaces_leader {
         cluster.node_mut(leader).resume()?;
     }

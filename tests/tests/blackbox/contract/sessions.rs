@@ -150,7 +150,8 @@ async fn keepalives_after_expiry(
     let mut keepalives = JoinSet::new();
     for session in sessions {
         // One client, and so one connection, for each keepalive, so that the leader reads them concurrently.
-        let (api, session) = (ContractApi::of(cluster, paused)?, session.clone());
+        let api = ContractApi::of(cluster, paused)?;
+        let session = session.clone();
         keepalives.spawn(async move { api.keepalive(&session).await });
     }
     let successor = wait_leader_but(cluster, paused).await;

@@ -44,7 +44,8 @@ async fn last_response(mut connection: TcpStream, status: u16, code: &str) -> Re
 }
 
 async fn isolate(cluster: &mut Cluster, node: usize, name: &str) -> Result<()> {
-    let (address, url) = (cluster.nodes()[node].addresses().api, cluster.nodes()[node].api_url());
+    let address = cluster.nodes()[node].addresses().api;
+    let url = cluster.nodes()[node].api_url();
     let lock = format!("{BASE}/locks/{name}");
     ContractApi::of(cluster, node)?.try_lock(name, "held", "holder").await?.expect(201)?;
     let wait = |label: &str| json!({ "ttl_ms": 600_000, "wait_ms": 600_000, "label": label });

@@ -166,8 +166,10 @@ async fn a_waiting_put_survives_a_failover_and_keeps_its_position() -> Result<()
 /// One request to a surviving follower keeps waiting through the death of the leader.
 async fn survives_the_leader(cluster: &mut Cluster) -> RuleResult {
     let leader = cluster.wait_leader().await?;
-    let (at, other) = ((leader + 1) % 3, (leader + 2) % 3);
-    let (api, other_api) = (ContractApi::of(cluster, at)?, ContractApi::of(cluster, other)?);
+    let at = (leader + 1) % 3;
+    let other = (leader + 2) % 3;
+    let api = ContractApi::of(cluster, at)?;
+    let other_api = ContractApi::of(cluster, other)?;
     api.open_session("holder", TTL_MS).await?;
     api.open_session("waiter", TTL_MS).await?;
     let token = api.try_lock("l", "held", "holder").await?.expect(201)?.token()?;

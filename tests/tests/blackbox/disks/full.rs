@@ -60,7 +60,8 @@ async fn flushes_and_compactions_of_a_burst_never_take_the_last_space() -> Resul
     let large: bytes::Bytes = (0..4).flat_map(value).collect();
     for free_mib in soak::amount(vec![400], (280..480).step_by(20).collect()) {
         let cluster = Cluster::start_on_disks(&Binary::locate()?, 1, &options, 2 * DISK_BYTES).await?;
-        let (client, disk) = (Client::new(cluster.endpoints())?, cluster.nodes()[0].disk()?);
+        let client = Client::new(cluster.endpoints())?;
+        let disk = cluster.nodes()[0].disk()?;
         disk.take("others", disk.free_bytes()? - (free_mib << 20))?;
         let write = async |number| loop {
             let url = cluster.nodes()[0].api_url() + &holdfast_api::path::config_key(NAMESPACE, &key(number));
@@ -238,7 +239,8 @@ async fn is_write_rejected(client: &Client) -> Result<bool> {
 
 /// Writes values until no disk accepts more, and returns the numbers of the acknowledged ones.
 async fn write_until_full(client: &Client) -> Result<Vec<u64>> {
-    let (mut acknowledged, mut last) = (Vec::new(), Instant::now());
+    let mut acknowledged = Vec::new();
+    let mut last = Instant::now();
     for number in 0.. {
         match put(client, number).await {
             Ok(()) => {

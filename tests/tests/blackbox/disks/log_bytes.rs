@@ -32,7 +32,8 @@ async fn the_log_is_bounded_beside_a_dead_a_joining_and_a_slow_member() -> Resul
 
 async fn run(cluster: &mut Cluster) -> Result<()> {
     let leader = cluster.wait_leader().await?;
-    let (follower, laggard) = ((leader + 1) % 3, (leader + 2) % 3);
+    let follower = (leader + 1) % 3;
+    let laggard = (leader + 2) % 3;
     let client = Client::new([cluster.nodes()[leader].api_url()])?;
     // A snapshot of these values takes a second to send. The others are compressed in the state, but not in the log.
     for number in 0..2 {

@@ -104,8 +104,10 @@ struct Voter {
 impl Voter {
     async fn new() -> Result<Self> {
         let options = NodeOptions { args: NODE_ARGS.map(str::to_owned).into(), env: Vec::new() };
-        let (cluster, scratch) = (Cluster::launch(1, &options).await?, Scratch::new()?);
-        let (token, cluster_id) = (Value::Null, Value::Null);
+        let cluster = Cluster::launch(1, &options).await?;
+        let scratch = Scratch::new()?;
+        let token = Value::Null;
+        let cluster_id = Value::Null;
         let mut voter = Self { cluster, scratch, older: Vec::new(), keys: 0, token, term: None, cluster_id };
         voter.keep_copy()?;
         voter.cluster.bootstrap().await?;
@@ -227,9 +229,12 @@ impl Voter {
 
     /// Tries every harm to each path of the stopped node that `is_wanted`.
     async fn try_every_harm(&mut self, is_wanted: impl Fn(&Path) -> bool) -> Result<()> {
-        let (dir, intact, wal) = (self.dir(), self.scratch.path().join("intact"), self.wal()?);
+        let dir = self.dir();
+        let intact = self.scratch.path().join("intact");
+        let wal = self.wal()?;
         copy(&dir, &intact)?;
-        let (mut refused_wal, mut started) = (0, 0);
+        let mut refused_wal = 0;
+        let mut started = 0;
         for path in paths_below(&intact)?.into_iter().filter(|path| is_wanted(path)) {
             for harm in Harm::all_of(&path, &intact, &self.older)? {
                 self.cluster.node_mut(0).wipe()?;
@@ -301,7 +306,8 @@ async fn repair_gives_up_a_lost_log_only_when_forced_and_keeps_what_the_state_ha
     let mut voter = Voter::used().await?;
     voter.cluster.node_mut(0).stop().await?;
     fs::remove_file(voter.wal()?)?;
-    let (shell, dir) = (Shell::without_endpoint()?, voter.dir().display().to_string());
+    let shell = Shell::without_endpoint()?;
+    let dir = voter.dir().display().to_string();
     let planned = shell.run(&["repair", "--data-dir", &dir])?;
     let report = String::from_utf8(planned.stdout)?;
     ensure!(planned.status.code() == Some(CONFLICT), "{}: {report}", planned.status);

@@ -40,7 +40,8 @@ async fn a_torn_write_is_cut_off_at_startup_or_by_repair() -> Result<()> {
     let mut cluster = Cluster::start(1).await?;
     let shell = Shell::at(&cluster.endpoints())?;
     let dir = cluster.nodes()[0].data_dir().to_str().context("a path in UTF-8")?.to_owned();
-    let (repair, force) = (["repair", "--data-dir", &dir], ["repair", "--data-dir", &dir, "--force"]);
+    let repair = ["repair", "--data-dir", &dir];
+    let force = ["repair", "--data-dir", &dir, "--force"];
     shell.refusal(DATA_IN_USE, &force)?;
     shell.refusal(NOT_FOUND, &["repair", "--data-dir", &format!("{dir}/nowhere")])?;
     shell.text(&["config", "put", "kept", "value"])?;

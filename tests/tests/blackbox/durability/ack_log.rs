@@ -150,7 +150,8 @@ impl AckLog {
 
     async fn find_on(&self, endpoint: &str) -> Result<()> {
         let client = Client::new([endpoint])?;
-        let (consistency, min_revision) = (Some(Consistency::Stale), Some(self.highest_revision()));
+        let consistency = Some(Consistency::Stale);
+        let min_revision = Some(self.highest_revision());
         let query = ReadQuery { consistency, min_revision, ..ReadQuery::default() };
         let items =
             list_all(&client, ListQuery { consistency, min_revision, ..ListQuery::default() }).await?;

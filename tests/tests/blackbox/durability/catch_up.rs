@@ -94,7 +94,8 @@ enum LogRetention {
 /// Returns the number of snapshots that it installed.
 async fn stop_and_catch_up(cluster: &mut Cluster, retention: LogRetention) -> Result<f64> {
     let leader = cluster.wait_leader().await?;
-    let (follower, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    let follower = (leader + 1) % 3;
+    let other = (leader + 2) % 3;
     let endpoints = cluster.endpoints();
     let client = Client::new(&endpoints)?;
     write(&client, "before", KEYS).await?;
@@ -146,7 +147,8 @@ async fn stop_and_catch_up(cluster: &mut Cluster, retention: LogRetention) -> Re
 async fn write(client: &Client, prefix: &str, count: u32) -> Result<()> {
     let mut writers = tokio::task::JoinSet::new();
     for writer in 0..WRITERS {
-        let (client, prefix) = (client.clone(), prefix.to_owned());
+        let client = client.clone();
+        let prefix = prefix.to_owned();
         writers.spawn(async move {
             let options = WriteOptions::default();
             for number in (writer..count).step_by(10) {

@@ -24,7 +24,8 @@ async fn a_node_writes_only_to_its_data_directory() -> Result<()> {
 async fn check_open_files(cluster: &Cluster) -> Result<()> {
     let node = &cluster.nodes()[0];
     let process = node.process_id().context("the node runs")?;
-    let (data, log) = (node.data_dir().canonicalize()?, node.log().canonicalize()?);
+    let data = node.data_dir().canonicalize()?;
+    let log = node.log().canonicalize()?;
     let mut inside = 0;
     for number in 0..WRITES {
         let url = format!("{}/v1/namespaces/default/config/written/{number}", node.api_url());

@@ -46,8 +46,10 @@ async fn kill_leaders(cluster: &mut Cluster) -> Result<()> {
         .await?;
     let acks = load.finish().await?;
     outages.sort_unstable();
-    let (median, worst) = (outages[outages.len() / 2], outages[outages.len() - 1]);
-    let (writes, grants) = (acks.writes.len(), acks.grants.len());
+    let median = outages[outages.len() / 2];
+    let worst = outages[outages.len() - 1];
+    let writes = acks.writes.len();
+    let grants = acks.grants.len();
     // Not through `println!`, which the test runner captures.
     writeln!(
         std::io::stdout(),

@@ -85,10 +85,13 @@ pub(super) struct AckCounts {
 impl Load {
     /// Starts clients whose first choices are the endpoints in turn.
     pub(super) fn start(endpoints: &[String], options: LoadOptions) -> Self {
-        let (acks, mut tasks, stop) = (SharedAckLog::default(), JoinSet::new(), CancellationToken::new());
+        let acks = SharedAckLog::default();
+        let mut tasks = JoinSet::new();
+        let stop = CancellationToken::new();
         for id in 0..options.writers + options.lockers {
             let endpoints = rotated(endpoints, id);
-            let (acks, clients) = (acks.clone(), Vec::new());
+            let acks = acks.clone();
+            let clients = Vec::new();
             let worker = LoadWorker { id, endpoints, options, acks, clients, calls: 0 };
             if id < options.writers {
                 tasks.spawn(worker.write(stop.clone()));
@@ -112,7 +115,8 @@ impl Load {
     /// Waits until the totals reach `goal`.
     pub(super) async fn reach(&mut self, goal: AckCounts) -> Result<()> {
         let what = format!("{goal:?} under load");
-        let (tasks, acks) = (&mut self.tasks, &self.acks);
+        let tasks = &mut self.tasks;
+        let acks = &self.acks;
         poll(&what, PROGRESS_TIMEOUT, async || {
             // A client exits before it is stopped only if it found an error.
             if let Some(ended) = tasks.try_join_next() {
@@ -272,7 +276,8 @@ impl LoadWorker {
         }
         let released = Instant::now();
         if let Some(token) = held {
-            let (lock, claim) = (lock.to_owned(), claim.to_owned());
+            let lock = lock.to_owned();
+            let claim = claim.to_owned();
             let grant = AckedGrant { lock, claim, token, requested, acked, released };
             self.acks.with(|all| all.grants.push(grant));
         }

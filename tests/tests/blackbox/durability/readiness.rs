@@ -27,8 +27,9 @@ struct ProbeResults {
 async fn probe(cluster: &Cluster, index: usize) -> Result<ProbeResults> {
     let url = cluster.nodes()[index].ops_url();
     let live = cluster.http().get(format!("{url}/livez")).send().await?.status();
-    let ready = cluster.http().get(format!("{url}/readyz")).send().await?;
-    let (ready, reasons) = (ready.status(), ready.text().await?);
+    let response = cluster.http().get(format!("{url}/readyz")).send().await?;
+    let ready = response.status();
+    let reasons = response.text().await?;
     Ok(ProbeResults { live, ready, reasons })
 }
 
@@ -103,7 +104,8 @@ async fn readiness_follows_the_quorum_and_liveness_does_not() -> Result<()> {
 async fn lose_quorum(cluster: &mut Cluster) -> Result<()> {
     wait_all_ready(cluster).await?;
     let leader = cluster.wait_leader().await?;
-    let (second, third) = ((leader + 1) % 3, (leader + 2) % 3);
+    let second = (leader + 1) % 3;
+    let third = (leader + 2) % 3;
 
     for paused in [second, third] {
         cluster.node_mut(paused).pause()?;
@@ -118,7 +120,8 @@ async fn lose_quorum(cluster: &mut Cluster) -> Result<()> {
     }
 
     let leader = cluster.wait_leader().await?;
-    let (second, third) = ((leader + 1) % 3, (leader + 2) % 3);
+    let second = (leader + 1) % 3;
+    let third = (leader + 2) % 3;
     cluster.node_mut(leader).pause()?;
     cluster.node_mut(second).kill()?;
     wait_ready(cluster, third, StatusCode::SERVICE_UNAVAILABLE).await.context("a follower on its own")?;

@@ -18,7 +18,8 @@ async fn a_silent_leader_is_replaced_by_a_fast_failover() -> Result<()> {
 
 async fn replace(cluster: &mut Cluster) -> Result<()> {
     let silent = cluster.wait_leader().await?;
-    let (term, follower) = (cluster.status(silent).await?.term, (silent + 1) % 3);
+    let term = cluster.status(silent).await?.term;
+    let follower = (silent + 1) % 3;
     cluster.node_mut(silent).pause()?;
     poll("another leader", Duration::from_secs(60), async || match cluster.status(follower).await {
         Ok(status) if term < status.term && status.leader.is_some() => Polled::Ready(()),

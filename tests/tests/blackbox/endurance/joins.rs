@@ -197,11 +197,14 @@ struct JoinWriters {
 
 impl JoinWriters {
     fn start(client: &Client) -> Self {
-        let (mut tasks, stop) = (JoinSet::new(), CancellationToken::new());
+        let mut tasks = JoinSet::new();
+        let stop = CancellationToken::new();
         for writer in 0..WRITERS {
-            let (client, stop) = (client.clone(), stop.clone());
+            let client = client.clone();
+            let stop = stop.clone();
             tasks.spawn(async move {
-                let (mut acknowledged, options) = (0, WriteOptions::default());
+                let mut acknowledged = 0;
+                let options = WriteOptions::default();
                 for number in 0.. {
                     if stop.is_cancelled() {
                         break;
@@ -313,7 +316,8 @@ async fn content(endpoint: &str, revision: u64) -> Result<ContentDigest> {
         min_revision: Some(revision),
         ..ListQuery::default()
     };
-    let (mut keys, mut hasher) = (0, DefaultHasher::new());
+    let mut keys = 0;
+    let mut hasher = DefaultHasher::new();
     loop {
         let page = client.list_config(NAMESPACE, &query).await?.value;
         for item in page.items {

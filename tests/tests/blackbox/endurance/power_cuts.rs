@@ -77,7 +77,8 @@ async fn no_power_cut_loses_acknowledged_operations() -> Result<()> {
             let why = report.explain(&history.operations);
             anyhow::bail!("seed {seed}; recording kept as {}; it is rejected:\n{why}", kept.display());
         }
-        let (writes, grants) = (u64::try_from(counts.writes)?, u64::try_from(counts.grants)?);
+        let writes = u64::try_from(counts.writes)?;
+        let grants = u64::try_from(counts.grants)?;
         ensure!(count * WRITES_PER_CUT_MIN <= writes, "seed {seed}: {writes} writes in {count} cuts");
         ensure!(count * GRANTS_PER_CUT_MIN <= grants, "seed {seed}: {grants} grants in {count} cuts");
         left -= count;
@@ -106,7 +107,8 @@ async fn run_power_cuts(
         ..WorkloadOptions::default()
     };
     let workload = Workload::new(work, cluster.endpoints());
-    let (clients, faults) = (CancellationToken::new(), CancellationToken::new());
+    let clients = CancellationToken::new();
+    let faults = CancellationToken::new();
     let injecting = async {
         let inject = async {
             for PowerCut { after, nodes } in cuts {

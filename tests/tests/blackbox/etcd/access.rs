@@ -15,11 +15,13 @@ use super::{
 
 #[tokio::test]
 async fn a_client_reaches_only_the_keys_and_leases_of_its_role() -> Result<()> {
-    let (security, options) = (Security::generate()?, NodeOptions::default().with_etcd());
+    let security = Security::generate()?;
+    let options = NodeOptions::default().with_etcd();
     let cluster =
         Cluster::start_secured(&Binary::locate()?, 3, AccessMode::Enforced, &security, &options).await?;
     cluster.wait_etcd().await?;
-    let (node, tls) = (follower(&cluster).await?, Access::tls(&security, "h2")?);
+    let node = follower(&cluster).await?;
+    let tls = Access::tls(&security, "h2")?;
     let address = cluster.nodes()[node].etcd_address();
     let with = |token: &str| GrpcClient::new(tls.with_token(token.to_owned()).to(address));
     let shell = cluster.shell()?.with_env("HOLDFAST_TOKEN", security.admin_token());
@@ -35,8 +37,9 @@ async fn a_client_reaches_only_the_keys_and_leases_of_its_role() -> Result<()> {
     ])?;
     let token = cluster.create_token("app").await?;
     let binding = cluster.bind("token:app", "app", Some("default")).await?;
-    let (app, admin, anonymous) =
-        (with(&token)?, with(security.admin_token())?, GrpcClient::new(tls.to(address))?);
+    let app = with(&token)?;
+    let admin = with(security.admin_token())?;
+    let anonymous = GrpcClient::new(tls.to(address))?;
 
     expect_error(get(&client(&cluster, node)?, "a").await, Code::FailedPrecondition, "requires TLS")?;
     expect_error(get(&anonymous, "a").await, Code::InvalidArgument, "etcdserver: user name is empty")?;
@@ -48,7 +51,8 @@ async fn a_client_reaches_only_the_keys_and_leases_of_its_role() -> Result<()> {
     ensure!(login(&token).await?.token == token);
     expect_error(login("wrong").await, Code::InvalidArgument, "etcdserver: authentication failed")?;
 
-    let (own, other) = (grant(&app, 600).await?, grant(&admin, 600).await?);
+    let own = grant(&app, 600).await?;
+    let other = grant(&admin, 600).await?;
     put(&app, "/app/a", "1", own).await?;
     get(&app, "/shared").await?;
     app.call::<_, Empty>(RANGE, range("/app/", "/app0")).await?;

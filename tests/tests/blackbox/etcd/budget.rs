@@ -78,13 +78,16 @@ async fn a_transaction_has_a_budget_of_operations_and_rows() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unread_responses_take_no_more_than_their_accounts_share() -> Result<()> {
     let _cpu = cpu::half().await;
-    let (cluster, value) = (start_enforced(&[]).await?, vec![b'v'; 1 << 20]);
+    let cluster = start_enforced(&[]).await?;
+    let value = vec![b'v'; 1 << 20];
     let mut tokens = Vec::new();
     for name in ["reads", "watches", "writes"] {
         tokens.push(cluster.token_with_role(name, "user", Some("default")).await?);
     }
     let [reads, watches, writes] = [0, 1, 2].map(|account| tenant(&cluster, &tokens[account]));
-    let (reads, watches, writes) = (reads?, watches?, writes?);
+    let reads = reads?;
+    let watches = watches?;
+    let writes = writes?;
     let admin = tenant(&cluster, cluster.security().admin_token())?;
     let memory = PeakMemory::watch(&cluster);
     let before = memory.mib();

@@ -106,7 +106,8 @@ async fn a_malformed_oversized_or_unsupported_call_changes_nothing() -> Result<(
 async fn a_lease_lives_by_its_keepalives_and_takes_its_keys_along() -> Result<()> {
     let cluster = start(3).await?;
     let etcd = client(&cluster, follower(&cluster).await?)?;
-    let (kept, dropped) = (grant(&etcd, 5).await?, grant(&etcd, 6).await?);
+    let kept = grant(&etcd, 5).await?;
+    let dropped = grant(&etcd, 6).await?;
     let from = put(&etcd, "l/1", "", dropped).await?;
     put(&etcd, "l/2", "", dropped).await?;
     put(&etcd, "l/3", "", kept).await?;
@@ -139,7 +140,8 @@ async fn a_lease_lives_by_its_keepalives_and_takes_its_keys_along() -> Result<()
 async fn a_follower_is_never_behind_a_put_that_it_acknowledged() -> Result<()> {
     let mut cluster = start(3).await?;
     let node = follower(&cluster).await?;
-    let (etcd, stale) = (client(&cluster, node)?, RangeRequest { serializable: true, ..range("a", "") });
+    let etcd = client(&cluster, node)?;
+    let stale = RangeRequest { serializable: true, ..range("a", "") };
     let mut idle = watch(&etcd, watching("idle", "", 0)).await?;
     for round in 0..120 {
         // The leader holds the commit index back only while writes follow each other closely.
@@ -174,9 +176,12 @@ async fn a_follower_is_never_behind_a_put_that_it_acknowledged() -> Result<()> {
 #[tokio::test]
 async fn a_lock_is_granted_in_order_and_a_cancelled_wait_leaves_the_queue() -> Result<()> {
     let cluster = start(3).await?;
-    let (etcd, mut waits, mut leases) = (client(&cluster, 0)?, Vec::new(), Vec::new());
+    let etcd = client(&cluster, 0)?;
+    let mut waits = Vec::new();
+    let mut leases = Vec::new();
     for position in 0..5 {
-        let (node, lease) = (client(&cluster, position % 3)?, grant(&etcd, 600).await?);
+        let node = client(&cluster, position % 3)?;
+        let lease = grant(&etcd, 600).await?;
         let request = CampaignRequest { name: bytes("m"), lease, ..CampaignRequest::default() };
         waits.push(tokio::spawn(async move { node.call::<_, LockResponse>(LOCK, request).await }));
         leases.push(lease);
@@ -208,7 +213,8 @@ async fn an_observer_sees_each_leader_and_value_until_its_node_stops() -> Result
     const CAMPAIGN: &str = "/v3electionpb.Election/Campaign";
     const PROCLAIM: &str = "/v3electionpb.Election/Proclaim";
     let mut cluster = start(1).await?;
-    let (etcd, name) = (client(&cluster, 0)?, LeaderRequest { name: bytes("e") });
+    let etcd = client(&cluster, 0)?;
+    let name = LeaderRequest { name: bytes("e") };
     expect_error(
         etcd.call::<_, Empty>("/v3electionpb.Election/Leader", name.clone()).await,
         Code::Unknown,
@@ -245,7 +251,8 @@ async fn an_observer_sees_each_leader_and_value_until_its_node_stops() -> Result
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_large_delete_reaches_every_watch_whole_and_costs_no_session() -> Result<()> {
     let _cpu = cpu::half().await;
-    let (cluster, keys) = (start(3).await?, soak::amount(6_400, 99_968));
+    let cluster = start(3).await?;
+    let keys = soak::amount(6_400, 99_968);
     let etcd = client(&cluster, follower(&cluster).await?)?;
     for first in (0..keys).step_by(128) {
         txn(&etcd, (first..first + 128).map(|key| put_op(format!("big/{key:06}"), [b'v'; 200])).collect())
@@ -256,7 +263,8 @@ async fn a_large_delete_reaches_every_watch_whole_and_costs_no_session() -> Resu
     let fragmented = WatchCreateRequest { fragment: true, prev_kv: true, ..watching("big/", "big0", 0) };
     let mut stream = watch(&etcd, fragmented).await?;
     let rest = holdfast_api::client::Client::new(cluster.endpoints())?;
-    let (session, from) = (grant(&etcd, 5).await?, revision(page.header.as_ref()) + 1);
+    let session = grant(&etcd, 5).await?;
+    let from = revision(page.header.as_ref()) + 1;
     let delete = DeleteRangeRequest { key: bytes("big/"), range_end: bytes("big0"), prev_kv: false };
     let mut keepalives = etcd.stream::<_, LeaseResponse>(KEEP_ALIVE, LeaseId { id: session }).await?;
     let renewing = async {
@@ -268,7 +276,8 @@ async fn a_large_delete_reaches_every_watch_whole_and_costs_no_session() -> Resu
     };
     let deleting = async {
         ensure!(etcd.call::<_, DeleteRangeResponse>(DELETE, delete).await?.deleted == keys);
-        let (mut events, mut fragments) = (0, Vec::new());
+        let mut events = 0;
+        let mut fragments = Vec::new();
         while fragments.last() != Some(&false) {
             let response = next(&mut stream).await?;
             events += response.events.iter().filter(|event| event.prev_kv.is_some()).count();

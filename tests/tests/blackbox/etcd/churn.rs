@@ -16,7 +16,8 @@ const ROUNDS: usize = 30;
 
 /// Creates pods, updates them, records events with a lease, and deletes the oldest pods, at up to 240 writes a second.
 async fn write(etcd: GrpcClient, writer: usize) -> Result<()> {
-    let (mut ticks, mut lease) = (tokio::time::interval(Duration::from_millis(25)), 0);
+    let mut ticks = tokio::time::interval(Duration::from_millis(25));
+    let mut lease = 0;
     let value = |bytes| Vec::from_iter(rand::random_iter::<u8>().take(bytes));
     let mut next_lease = tokio::time::Instant::now();
     for number in 0_i64.. {
@@ -76,9 +77,11 @@ async fn history_disk_and_memory_level_off() -> Result<()> {
         }
     };
     let compacting = async {
-        let (mut samples, mut compacted) = (Vec::new(), 0);
+        let mut samples = Vec::new();
+        let mut compacted = 0;
         for _ in 0..ROUNDS {
-            let (revision, memory) = (seen.get(), PeakMemory::watch(&cluster));
+            let revision = seen.get();
+            let memory = PeakMemory::watch(&cluster);
             tokio::time::sleep(round).await;
             if std::mem::replace(&mut compacted, revision) < revision {
                 etcd.call::<_, Empty>(COMPACT, RevisionRequest { revision }).await?;

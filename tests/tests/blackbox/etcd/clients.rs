@@ -106,7 +106,8 @@ async fn etcdctl_reads_writes_locks_elects_and_moves_the_leader() -> Result<()> 
     }
 
     for (command, prefix) in [("lock m", "m/"), ("elect e value", "e/")] {
-        let (etcd, end) = (client(&cluster, node)?, prefix.replace('/', "0"));
+        let etcd = client(&cluster, node)?;
+        let end = prefix.replace('/', "0");
         let mut holder = Running::start(etcdctl(address, command).await?)?;
         let key = holder.line().await?;
         let mut queue = watch(&etcd, watching(prefix, end, 0)).await?;
@@ -130,14 +131,16 @@ async fn etcdctl_reads_writes_locks_elects_and_moves_the_leader() -> Result<()> 
 
 #[tokio::test]
 async fn make_mirror_copies_a_running_etcd_into_an_enforced_cluster() -> Result<()> {
-    let (security, options, scratch) =
-        (Security::generate()?, NodeOptions::default().with_etcd(), Scratch::new()?);
+    let security = Security::generate()?;
+    let options = NodeOptions::default().with_etcd();
+    let scratch = Scratch::new()?;
     let cluster =
         Cluster::start_secured(&Binary::locate()?, 3, AccessMode::Enforced, &security, &options).await?;
     cluster.wait_etcd().await?;
     let target = cluster.nodes()[follower(&cluster).await?].etcd_address();
     let (_etcd, source) = start_etcd(&scratch).await?;
-    let (etcd, ca) = (GrpcClient::plain(source)?, security.ca_file().display().to_string());
+    let etcd = GrpcClient::plain(source)?;
+    let ca = security.ca_file().display().to_string();
     let user = format!("any:{}", security.admin_token());
     let args = format!("watch --prefix /old/ --rev 1 --cacert {ca} --user {user}");
     let mut copied = Running::start(etcdctl(target, &args).await?)?;
@@ -163,16 +166,17 @@ async fn make_mirror_copies_a_running_etcd_into_an_enforced_cluster() -> Result<
 
 #[tokio::test]
 async fn the_go_client_keeps_its_mutex_election_and_watch_when_the_leader_dies() -> Result<()> {
-    let (libraries, scratch) =
-        (installed(".ci/tools/get-etcd", &["--go"]).await?.with_file_name("go"), Scratch::new()?);
-    let (program, mut build) =
-        (scratch.path().join("client"), Command::new(in_checkout(".ci/tools/get-client-tools")));
+    let libraries = installed(".ci/tools/get-etcd", &["--go"]).await?.with_file_name("go");
+    let scratch = Scratch::new()?;
+    let program = scratch.path().join("client");
+    let mut build = Command::new(in_checkout(".ci/tools/get-client-tools"));
     build.args(["env", "GO111MODULE=off", &format!("GOPATH={}", libraries.display()), "go", "build", "-o"]);
     build.arg(&program).arg(in_checkout("tests/consumers/etcd_client.go"));
     output(build, "").await?;
 
     let mut cluster = start(3).await?;
-    let (leader, mut command) = (cluster.wait_leader().await?, Command::new(program));
+    let leader = cluster.wait_leader().await?;
+    let mut command = Command::new(program);
     command.env_clear().arg(cluster.nodes()[(leader + 1) % 3].etcd_address().to_string());
     let mut go = Running::start(command)?;
     ensure!(go.line().await? == "ready");

@@ -54,8 +54,8 @@ async fn small_frames_of_paused_streams_take_little_memory() -> Result<()> {
     let _cpu = cpu::half().await;
     let cluster = start(1).await?;
     let memory = PeakMemory::watch(&cluster);
-    let (before, mut connection) =
-        (memory.mib(), TcpStream::connect(cluster.nodes()[0].etcd_address()).await?);
+    let before = memory.mib();
+    let mut connection = TcpStream::connect(cluster.nodes()[0].etcd_address()).await?;
     // With a window of zero, the client takes no response.
     send(&mut connection, &[HTTP2_PREFACE, &frame(SETTINGS, 0, 0, &[0, 4, 0, 0, 0, 0])].concat()).await?;
     let requests = [(WATCH, b"\0\0\0\0\x02\x1a\0"), (KEEP_ALIVE, b"\0\0\0\0\x02\x08\x01")];
@@ -139,7 +139,8 @@ async fn late_data_of_refused_calls_does_not_close_the_connection() -> Result<()
 async fn calls_that_use_up_the_memory_for_calls_leave_room_for_a_release() -> Result<()> {
     let _cpu = cpu::half().await;
     let cluster = start(1).await?;
-    let (etcd, mut connections) = (client(&cluster, 0)?, Vec::new());
+    let etcd = client(&cluster, 0)?;
+    let mut connections = Vec::new();
     let grant =
         |id| etcd.call::<_, Empty>("/etcdserverpb.Lease/LeaseGrant", LeaseGrantRequest { ttl: 600, id });
     grant(1).await?;

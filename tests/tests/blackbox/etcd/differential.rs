@@ -30,7 +30,8 @@ const SEED: u64 = 20_261_227;
 /// Starts etcd, and returns it with its client URL.
 pub(super) async fn start_etcd(scratch: &Scratch) -> Result<(Child, std::net::SocketAddr)> {
     let ports = PortReservation::take(2)?.release()?;
-    let (url, peer) = (format!("http://{}", ports[0]), format!("http://{}", ports[1]));
+    let url = format!("http://{}", ports[0]);
+    let peer = format!("http://{}", ports[1]);
     let mut command = Command::new(installed(".ci/tools/get-etcd", &[]).await?);
     command.args(["--unsafe-no-fsync", "--listen-client-urls", &url, "--advertise-client-urls", &url]);
     command.args(["--listen-peer-urls", &peer, "--data-dir"]).arg(scratch.path().join("etcd"));
@@ -164,7 +165,8 @@ impl Comparison {
 
     fn compare(&mut self, what: &str, holdfast: &Value, etcd: &Value) -> Result<()> {
         let rank = |revision: i64| self.revisions.partition_point(|known| *known <= revision) as i64 - 1;
-        let (holdfast, etcd) = (translated(holdfast, &rank), translated(etcd, &|revision| revision));
+        let holdfast = translated(holdfast, &rank);
+        let etcd = translated(etcd, &|revision| revision);
         ensure!(holdfast == etcd, "{what}\nHoldfast: {holdfast}\netcd:     {etcd}");
         let outcome = etcd.get("error").or_else(|| etcd.get("cancel_reason")).and_then(Value::as_str);
         *self.outcomes.entry(outcome.unwrap_or("ok").to_owned()).or_default() += 1;
@@ -178,14 +180,16 @@ impl Comparison {
         if holdfast["error"] == "etcdserver: duplicate key given in txn request" {
             return Ok(false);
         }
-        let (what, before) = (format!("{path} {}", request.write(&[])), self.etcd.revision);
+        let what = format!("{path} {}", request.write(&[]));
+        let before = self.etcd.revision;
         let etcd = self.etcd.call::<Q, A>(path, request).await;
         self.revisions.extend((before < self.etcd.revision).then_some(self.holdfast.revision));
         self.compare(&what, &holdfast, &etcd).map(|()| etcd.get("error").is_none())
     }
 
     async fn compare_events(&mut self) -> Result<()> {
-        let (holdfast, etcd) = (self.holdfast.drain().await?, self.etcd.drain().await?);
+        let holdfast = self.holdfast.drain().await?;
+        let etcd = self.etcd.drain().await?;
         let events = etcd.as_object().into_iter().flatten().filter_map(|(_, events)| events.as_array());
         *self.outcomes.entry("events".to_owned()).or_default() += events.map(Vec::len).sum::<usize>();
         self.compare("events", &holdfast, &etcd)
@@ -256,10 +260,13 @@ impl Comparison {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn random_calls_get_the_same_responses_and_events_as_from_etcd() -> Result<()> {
-    let (cluster, scratch, seed) = (start(3).await?, Scratch::new()?, soak::seed(SEED)?);
+    let cluster = start(3).await?;
+    let scratch = Scratch::new()?;
+    let seed = soak::seed(SEED)?;
     let (_etcd, address) = start_etcd(&scratch).await?;
     let holdfast = Side::new(client(&cluster, follower(&cluster).await?)?).await?;
-    let (etcd, revisions) = (Side::new(GrpcClient::plain(address)?).await?, vec![0, holdfast.revision]);
+    let etcd = Side::new(GrpcClient::plain(address)?).await?;
+    let revisions = vec![0, holdfast.revision];
     let mut both =
         Comparison { holdfast, etcd, revisions, floor: 0, watchers: Vec::new(), outcomes: BTreeMap::new() };
     let mut random = Generator { rng: StdRng::seed_from_u64(seed), revision: 1 };

@@ -36,8 +36,10 @@ async fn an_erased_value_is_in_no_file_even_of_a_member_that_was_down() -> Resul
         NodeOptions { args: vec!["--raft-snapshot-entries=100".to_owned()], env: Vec::new() }.with_etcd();
     let mut cluster = Cluster::start_with(3, &options).await?;
     cluster.wait_etcd().await?;
-    let (down, [erased, kept]) = (follower(&cluster).await?, [secret(), secret()]);
-    let (up, shell) = ((down + 1) % 3, Shell::at(&cluster.endpoints())?);
+    let down = follower(&cluster).await?;
+    let [erased, kept] = [secret(), secret()];
+    let up = (down + 1) % 3;
+    let shell = Shell::at(&cluster.endpoints())?;
     let etcd = client(&cluster, up)?;
     put(&etcd, "db/password", &erased, 0).await?;
     put(&etcd, "db/user", &kept, 0).await?;
@@ -137,7 +139,8 @@ async fn an_erase_costs_no_write_its_result_and_no_live_watcher_its_stream() -> 
 #[tokio::test]
 async fn compact_and_defragment_remove_old_values_unless_the_retention_keeps_them() -> Result<()> {
     let cluster = start(1).await?;
-    let (etcd, shell) = (client(&cluster, 0)?, Shell::at(&cluster.endpoints())?);
+    let etcd = client(&cluster, 0)?;
+    let shell = Shell::at(&cluster.endpoints())?;
     for (flag, is_kept) in [("--etcd-compact=keep", true), ("--reset", false), ("--age=30d", false)] {
         ensure!(shell.json(&["config", "retention", flag])?["etcd_compact_frees"] == !is_kept);
         let secret = secret();

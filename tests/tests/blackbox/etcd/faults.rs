@@ -69,14 +69,16 @@ impl Clients {
 
     /// Reads, writes, swaps and deletes keys.
     async fn use_keys(&self, id: u32) -> Result<()> {
-        let (mut rng, mut seen) = (StdRng::seed_from_u64(self.seed + u64::from(id)), [0; KEYS.len()]);
+        let mut rng = StdRng::seed_from_u64(self.seed + u64::from(id));
+        let mut seen = [0; KEYS.len()];
         for value in (u64::from(id) << 32).. {
             if !self.goes_on().await {
                 break;
             }
-            let (node, at) =
-                (&self.nodes[rng.random_range(0..self.nodes.len())], rng.random_range(0..KEYS.len()));
-            let (key, value) = (Key::new(KEYS[at]), ValueId(value));
+            let node = &self.nodes[rng.random_range(0..self.nodes.len())];
+            let at = rng.random_range(0..KEYS.len());
+            let key = Key::new(KEYS[at]);
+            let value = ValueId(value);
             let swap = if seen[at] == 0 { Condition::Absent } else { Condition::Revision(seen[at]) };
             let call = match rng.random_range(0..10) {
                 0..4 => Call::Read { key },
@@ -85,7 +87,8 @@ impl Clients {
                 _ => Call::Delete { key, condition: Condition::Always },
             };
             let invoked_ns = self.recorder.now_ns();
-            let (result, at_ns) = (timed(execute(node, &call)).await, self.recorder.now_ns());
+            let result = timed(execute(node, &call)).await;
+            let at_ns = self.recorder.now_ns();
             let outcome = match result {
                 Ok(Some(answer)) => Outcome::Ok { at_ns, answer },
                 Ok(None) => Outcome::Refused { at_ns, refusal: CallRejection::RevisionMismatch },
@@ -144,13 +147,15 @@ impl Clients {
     /// Watches the keys, on another node after every few responses, and resumes as etcd's client does. Returns the revisions of
     /// the events, and the revision up to which they are complete.
     async fn follow(&self, first: usize) -> Result<(Vec<i64>, i64)> {
-        let (mut events, mut seen) = (Vec::new(), 0);
+        let mut events = Vec::new();
+        let mut seen = 0;
         for node in self.nodes.iter().cycle().skip(first) {
             if !self.goes_on().await {
                 break;
             }
             // It starts at what it has seen, because a watcher that starts above the node's revision gets no progress.
-            let (start, opened) = (seen.max(1), watch(node, watching("/k/", "/k0", seen.max(1))));
+            let start = seen.max(1);
+            let opened = watch(node, watching("/k/", "/k0", seen.max(1)));
             let Ok(Ok(mut stream)) = tokio::time::timeout(CALL_TIMEOUT, opened).await else { continue };
             for _ in 0..20 {
                 stream.send(progress_request());
@@ -190,7 +195,8 @@ impl Clients {
         let report = check(&recording, Budget::default());
         ensure!(report.is_clean(), "seed {}:\n{}", self.seed, report.explain(&recording.history.operations));
         let last = put(&self.nodes[0], "/k/last", "", 0).await?;
-        let (mut replay, mut all) = (watch(&self.nodes[0], watching("/k/", "/k0", 1)).await?, Vec::new());
+        let mut replay = watch(&self.nodes[0], watching("/k/", "/k0", 1)).await?;
+        let mut all = Vec::new();
         while all.last() != Some(&last) {
             all.extend(
                 next(&mut replay).await?.events.into_iter().filter_map(|event| Some(event.kv?.mod_revision)),
@@ -266,7 +272,8 @@ async fn clients_of(cluster: &Cluster) -> Result<Clients> {
 async fn histories_under_kills_and_pauses_pass_the_checkers() -> Result<()> {
     let _cpu = cpu::half().await;
     let mut cluster = super::start(3).await?;
-    let (clients, mut nemesis) = (clients_of(&cluster).await?, Nemesis::default());
+    let clients = clients_of(&cluster).await?;
+    let mut nemesis = Nemesis::default();
     let none = FaultMix {
         kill_leader: 0,
         kill_node: 0,
@@ -327,7 +334,8 @@ fn an_isolated_follower_serves_serializable_reads_and_no_others() -> Result<()> 
             Cluster::start_in(&network, &Binary::locate()?, &NodeOptions::default().with_etcd()).await?;
         cluster.wait_etcd().await?;
         let node = follower(&cluster).await?;
-        let (isolated, other) = (client(&cluster, node)?, client(&cluster, (node + 1) % 3)?);
+        let isolated = client(&cluster, node)?;
+        let other = client(&cluster, (node + 1) % 3)?;
         let serializable = async || {
             let request = RangeRequest { serializable: true, ..range("k", "") };
             anyhow::Ok(isolated.call::<_, RangeResponse>(RANGE, request).await?.kvs.remove(0).value)

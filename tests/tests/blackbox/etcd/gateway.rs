@@ -13,7 +13,8 @@ async fn the_gateway_has_the_paths_messages_and_errors_of_etcd() -> Result<()> {
     let post = |path: &str, body: &str| http.post(format!("{url}{path}")).body(body.to_owned());
     let call = async |path: &str, body: &str| {
         let response = post(path, body).send().await?;
-        let (status, mut value) = (response.status().as_u16(), response.json::<Value>().await?);
+        let status = response.status().as_u16();
+        let mut value = response.json::<Value>().await?;
         value.as_object_mut().context("a response is an object")?.remove("header");
         Ok::<_, anyhow::Error>((status, value))
     };

@@ -40,7 +40,8 @@ impl Generator {
 
     fn span(&mut self, ranges_percent: u32) -> (Bytes, Bytes) {
         let mut bound = || if self.chance(70) { self.key() } else { self.pick(&BOUNDS).into() };
-        let (key, end) = (bound(), bound());
+        let key = bound();
+        let end = bound();
         (key, if self.chance(ranges_percent) { end } else { Bytes::new() })
     }
 
@@ -54,7 +55,8 @@ impl Generator {
     }
 
     pub(super) fn range(&mut self) -> RangeRequest {
-        let ((key, range_end), sort_target) = (self.span(75), self.pick(&[0, 0, 1, 2, 3, 4]));
+        let (key, range_end) = self.span(75);
+        let sort_target = self.pick(&[0, 0, 1, 2, 3, 4]);
         RangeRequest {
             key,
             range_end,
@@ -74,7 +76,8 @@ impl Generator {
     }
 
     pub(super) fn put(&mut self) -> PutRequest {
-        let (ignore_value, ignore_lease) = (self.chance(8), self.chance(8));
+        let ignore_value = self.chance(8);
+        let ignore_lease = self.chance(8);
         // A put with two errors may report either.
         let has_lease = !ignore_value && self.chance(if ignore_lease { 5 } else { 25 });
         PutRequest {
@@ -93,7 +96,8 @@ impl Generator {
     }
 
     fn compare(&mut self) -> Compare {
-        let ((key, range_end), target) = (self.span(30), self.rng.random_range(0..5));
+        let (key, range_end) = self.span(30);
+        let target = self.rng.random_range(0..5);
         let mut compare =
             Compare { result: self.rng.random_range(0..4), target, key, range_end, ..Compare::default() };
         match target {
@@ -125,7 +129,8 @@ impl Generator {
 
     /// Returns a watcher that starts now, or after `floor`: at the floor, etcd has no previous items.
     pub(super) fn watch(&mut self, floor: i64) -> WatchCreateRequest {
-        let ((key, range_end), start) = (self.span(80), self.revision().min(self.revision));
+        let (key, range_end) = self.span(80);
+        let start = self.revision().min(self.revision);
         WatchCreateRequest {
             key,
             range_end,

@@ -22,7 +22,8 @@ const KEYS: [(&[u8], &str); 6] = [
 #[tokio::test]
 async fn any_key_has_history_diff_rollback_and_export() -> Result<()> {
     let cluster = start(1).await?;
-    let (etcd, shell) = (client(&cluster, 0)?, Shell::at(&cluster.endpoints())?);
+    let etcd = client(&cluster, 0)?;
+    let shell = Shell::at(&cluster.endpoints())?;
     shell.text(&["config", "retention", "--etcd-compact", "keep"])?;
     for (key, text) in KEYS {
         let first = put(&etcd, key, "old\n", 0).await?.to_string();
@@ -72,7 +73,8 @@ async fn any_key_has_history_diff_rollback_and_export() -> Result<()> {
         ("key=..", "old"),
     ] {
         let page = cluster.http().get(format!("{url}/console/config?{query}")).send().await?;
-        let (status, text) = (page.status(), page.text().await?);
+        let status = page.status();
+        let text = page.text().await?;
         ensure!(status == 200 && text.contains(shown), "{query}: {status} {text}");
     }
     Ok(())
@@ -81,7 +83,8 @@ async fn any_key_has_history_diff_rollback_and_export() -> Result<()> {
 #[tokio::test]
 async fn a_key_that_is_not_a_path_is_still_a_mistake_unless_it_exists_or_is_asked_for() -> Result<()> {
     let cluster = holdfast_tests::harness::Cluster::start(1).await?;
-    let (shell, api) = (Shell::at(&cluster.endpoints())?, cluster.nodes()[0].api_url());
+    let shell = Shell::at(&cluster.endpoints())?;
+    let api = cluster.nodes()[0].api_url();
     for (args, explanation) in [
         (&["config", "get", "/app/x", "-o", "json"] as &[&str], "did you mean app/x?"),
         (&["config", "history", "app//x"], "did you mean app/x?"),
@@ -105,8 +108,9 @@ async fn a_key_that_is_not_a_path_is_still_a_mistake_unless_it_exists_or_is_aske
 #[tokio::test]
 async fn a_lease_is_a_session_without_locks_and_schemas_apply() -> Result<()> {
     let cluster = start(1).await?;
-    let (etcd, shell, api) =
-        (client(&cluster, 0)?, Shell::at(&cluster.endpoints())?, cluster.nodes()[0].api_url());
+    let etcd = client(&cluster, 0)?;
+    let shell = Shell::at(&cluster.endpoints())?;
+    let api = cluster.nodes()[0].api_url();
     let lease = grant(&etcd, 3_660).await?;
     let session = format!("c-etcd-{lease:016x}");
     ensure!(shell.text(&["session", "list"])?.contains(&session));
@@ -127,7 +131,8 @@ async fn a_lease_is_a_session_without_locks_and_schemas_apply() -> Result<()> {
 #[tokio::test]
 async fn the_locks_of_etcd_clients_are_listed_with_holder_and_queue() -> Result<()> {
     let cluster = start(1).await?;
-    let (etcd, shell) = (client(&cluster, 0)?, Shell::at(&cluster.endpoints())?);
+    let etcd = client(&cluster, 0)?;
+    let shell = Shell::at(&cluster.endpoints())?;
     let contend = async |name: &[u8]| {
         let lease = grant(&etcd, 600).await?;
         let revision = put(&etcd, [name, format!("/{lease:x}").as_bytes()].concat(), "", lease).await?;

@@ -10,9 +10,11 @@ use super::{TIMEOUT, TXN, client, expect_error, follower, get, put, start};
 
 #[tokio::test]
 async fn probes_and_metrics_are_those_of_etcd_and_a_node_without_a_quorum_is_alive() -> Result<()> {
-    let (mut cluster, scratch) = (start(2).await?, Scratch::new()?);
+    let mut cluster = start(2).await?;
+    let scratch = Scratch::new()?;
     let (_process, etcd) = start_etcd(&scratch).await?;
-    let (holdfast, http) = (cluster.nodes()[0].etcd_address(), cluster.http().clone());
+    let holdfast = cluster.nodes()[0].etcd_address();
+    let http = cluster.http().clone();
     let fetch = async |address, path: &str| {
         let response = http.get(format!("http://{address}{path}")).send().await?;
         anyhow::Ok((response.status().as_u16(), response.text().await?))
@@ -25,11 +27,13 @@ async fn probes_and_metrics_are_those_of_etcd_and_a_node_without_a_quorum_is_ali
         "/readyz/data_corruption",
     ];
     for path in alive.iter().chain(&["/health", "/readyz"]) {
-        let (own, expected) = (fetch(holdfast, path).await?, fetch(etcd, path).await?);
+        let own = fetch(holdfast, path).await?;
+        let expected = fetch(etcd, path).await?;
         ensure!(own == expected, "{path}: {own:?}, and etcd has {expected:?}");
     }
     put(&client(&cluster, 0)?, "a", "1", 0).await?;
-    let ((_, own), (_, known)) = (fetch(holdfast, "/metrics").await?, fetch(etcd, "/metrics").await?);
+    let (_, own) = fetch(holdfast, "/metrics").await?;
+    let (_, known) = fetch(etcd, "/metrics").await?;
     // A single member of etcd has no series for peers.
     for name in own
         .lines()
@@ -64,7 +68,8 @@ async fn probes_and_metrics_are_those_of_etcd_and_a_node_without_a_quorum_is_ali
         ensure!(fetch(holdfast, path).await?.0 == status, "{path}");
     }
     for address in [holdfast, etcd] {
-        let (grpc, check) = (GrpcClient::plain(address)?, "/grpc.health.v1.Health/Check");
+        let grpc = GrpcClient::plain(address)?;
+        let check = "/grpc.health.v1.Health/Check";
         ensure!(grpc.call::<_, HealthCheckResponse>(check, Empty {}).await?.status == 1);
         expect_error(
             grpc.call::<_, Empty>(check, HealthCheckRequest { service: "other".to_owned() }).await,

@@ -69,7 +69,8 @@ async fn check_moved(
     ensure!(last < next(&mut watch(client, watching("a", "", last)).await?).await?.compact_revision);
     client.call::<_, Empty>(REVOKE, LeaseId { id }).await?;
     ensure!(get(client, leased).await?.is_none());
-    let (before, revision) = (get(client, "a").await?.context("a")?, put(client, "a", "moved", 0).await?);
+    let before = get(client, "a").await?.context("a")?;
+    let revision = put(client, "a", "moved", 0).await?;
     let expected =
         KeyValue { mod_revision: revision, version: before.version + 1, value: "moved".into(), ..before };
     ensure!(last < revision && get(client, "a").await? == Some(expected));
@@ -78,9 +79,12 @@ async fn check_moved(
 
 #[tokio::test]
 async fn keys_and_leases_move_from_etcd_and_back() -> Result<()> {
-    let (first, second, files) = (Scratch::durable()?, Scratch::durable()?, Scratch::durable()?);
+    let first = Scratch::durable()?;
+    let second = Scratch::durable()?;
+    let files = Scratch::durable()?;
     let (process, address) = start_etcd(&first).await?;
-    let (etcd, file) = (GrpcClient::plain(address)?, first.path().join("snapshot.db"));
+    let etcd = GrpcClient::plain(address)?;
+    let file = first.path().join("snapshot.db");
     let leases = [("one", grant(&etcd, 600).await?), ("two", grant(&etcd, 900).await?)];
     for (key, lease) in [("a", 0), ("a", 0), ("again", 0), ("deleted", 0)].into_iter().chain(leases) {
         put(&etcd, key, key, lease).await?;
@@ -120,7 +124,8 @@ async fn keys_and_leases_move_from_etcd_and_back() -> Result<()> {
 
     save(cluster.nodes()[joined].etcd_address(), &file).await?;
     let etcdutl = installed(".ci/tools/get-etcd", &[]).await?.with_file_name("etcdutl");
-    let (mut status, mut restore) = (Command::new(&etcdutl), Command::new(&etcdutl));
+    let mut status = Command::new(&etcdutl);
+    let mut restore = Command::new(&etcdutl);
     status.args(["snapshot", "status", "-w", "json"]).arg(&file);
     ensure!(output(status, "").await?.contains(&format!(r#""revision":{last},"#)));
     restore.args(["snapshot", "restore"]).arg(&file).arg("--data-dir").arg(second.path().join("etcd"));
@@ -162,9 +167,11 @@ async fn a_gzipped_snapshot_is_verified_and_moved_with_its_warnings() -> Result<
 
 #[tokio::test]
 async fn a_damaged_snapshot_is_rejected_and_leaves_nothing() -> Result<()> {
-    let (scratch, shell) = (Scratch::new()?, Shell::without_endpoint()?);
+    let scratch = Scratch::new()?;
+    let shell = Shell::without_endpoint()?;
     let (_process, address) = start_etcd(&scratch).await?;
-    let (file, data) = (scratch.path().join("snapshot.db"), scratch.path().join("data"));
+    let file = scratch.path().join("snapshot.db");
+    let data = scratch.path().join("data");
     put(&GrpcClient::plain(address)?, "k".repeat(5_000), "", 0).await?;
     save(address, &file).await?;
     let whole = std::fs::read(&file)?;

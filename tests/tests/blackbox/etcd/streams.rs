@@ -37,8 +37,8 @@ async fn expect_end<Q>(stream: &mut GrpcStream<Q, Empty>, text: &str) -> Result<
 #[tokio::test]
 async fn every_stream_and_wait_ends_with_its_credential() -> Result<()> {
     let cluster = start_enforced(&[]).await?;
-    let (security, holder) =
-        (cluster.security(), cluster.token_with_role("holder", "user", Some("default")).await?);
+    let security = cluster.security();
+    let holder = cluster.token_with_role("holder", "user", Some("default")).await?;
     let holder = tenant(&cluster, &holder)?;
     let lock = |lease| CampaignRequest { name: bytes("m"), lease, ..CampaignRequest::default() };
     holder.call::<_, Empty>(LOCK, lock(grant(&holder, 600).await?)).await?;
@@ -106,7 +106,8 @@ async fn a_stream_without_a_watcher_counts_as_a_watch() -> Result<()> {
     let cluster = start_enforced(&["--streams-max", "8"]).await?;
     let etcd = tenant(&cluster, &cluster.token_with_role("app", "user", Some("default")).await?)?;
     let open = || etcd.stream::<_, WatchResponse>(WATCH, progress_request());
-    let (mut used, _empty) = (watch(&etcd, watching("a", "", 0)).await?, open().await?);
+    let mut used = watch(&etcd, watching("a", "", 0)).await?;
+    let _empty = open().await?;
     expect_error(open().await, Code::ResourceExhausted, "too many requests")?;
     used.send(WatchRequest {
         cancel_request: Some(WatchCancelRequest { watch_id: 0 }),
@@ -133,7 +134,8 @@ async fn many_keepalives_of_one_stream_are_answered_in_order() -> Result<()> {
 #[tokio::test]
 async fn a_paused_watcher_gets_every_event_on_the_same_stream() -> Result<()> {
     let cluster = start(1).await?;
-    let (etcd, socket) = (client(&cluster, 0)?, TcpSocket::new_v4()?);
+    let etcd = client(&cluster, 0)?;
+    let socket = TcpSocket::new_v4()?;
     socket.set_recv_buffer_size(16 << 10)?;
     let mut stream = socket.connect(cluster.nodes()[0].etcd_address()).await?;
     let first = put(&etcd, "k", "", 0).await?;
@@ -145,7 +147,8 @@ async fn a_paused_watcher_gets_every_event_on_the_same_stream() -> Result<()> {
         put(&etcd, "k", vec![b'v'; 100_000], 0).await?;
     }
     tokio::time::sleep(PAUSE).await;
-    let (mut received, last) = (Vec::new(), r#""version":"21""#);
+    let mut received = Vec::new();
+    let last = r#""version":"21""#;
     while !String::from_utf8_lossy(&received[received.len().saturating_sub(1 << 20)..]).contains(last) {
         received.reserve(1 << 19);
         ensure!(

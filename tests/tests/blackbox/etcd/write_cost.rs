@@ -73,24 +73,28 @@ async fn long_keys_cannot_make_one_delete_or_the_end_of_a_lease_too_large() -> R
 /// Each account may write 1,000 bytes per second, so a write that is charged in full leaves none for a minute or more.
 #[tokio::test]
 async fn copied_restored_deleted_and_compared_bytes_count_against_the_write_rate() -> Result<()> {
-    let (security, options) = (Security::generate()?, NodeOptions::default().with_etcd());
+    let security = Security::generate()?;
+    let options = NodeOptions::default().with_etcd();
     let cluster =
         Cluster::start_secured(&Binary::locate()?, 1, AccessMode::Enforced, &security, &options).await?;
     cluster.wait_etcd().await?;
-    let (node, tls) = (&cluster.nodes()[0], Access::tls(&security, "h2")?);
+    let node = &cluster.nodes()[0];
+    let tls = Access::tls(&security, "h2")?;
     let etcd = |token: &str| GrpcClient::new(tls.with_token(token.to_owned()).to(node.etcd_address()));
     let admin = etcd(security.admin_token())?;
     let mut accounts = Vec::new();
     for name in ["copy", "compare", "delete", "rollback", "rollback-prefix", "prune"] {
         let token = cluster.token_with_role(name, "user", Some("default")).await?;
-        let (account, write_bytes_per_second) = (Some(format!("token:{name}")), Some(1_000));
+        let account = Some(format!("token:{name}"));
+        let write_bytes_per_second = Some(1_000);
         cluster
             .put_record(&Quota { name: name.to_owned(), account, write_bytes_per_second, ..Quota::default() })
             .await?;
         let to_revision = put(&admin, "k0", "v".repeat(1_000_000), 0).await?;
         let long = |key| PutRequest { key: bytes(format!("long/{key:01000}")), ..PutRequest::default() };
         puts(&admin, (0..100).map(long)).await?;
-        let (user, http) = (etcd(&token)?, security.http(Some(&token))?);
+        let user = etcd(&token)?;
+        let http = security.http(Some(&token))?;
         let post = async |path: &str, body| {
             let response =
                 send(http.post(format!("{}/v1/namespaces/default/{path}", node.api_url())).json(&body))

@@ -31,7 +31,8 @@ async fn check_requeue(cluster: &Cluster, leader: usize, api: &NodeApi, lock: &s
     };
     let token = async |request| json_of(request).await?["fencing_token"].as_u64().context("no token");
     let state = async |id| anyhow::Ok(json_of(api.http.get(api.claim_url(lock, id))).await?["state"].clone());
-    let (first, second) = (token(claim("a", 0)).await?, token(claim("b?release=a", 0)).await?);
+    let first = token(claim("a", 0)).await?;
+    let second = token(claim("b?release=a", 0)).await?;
     ensure!(
         first < second && token(claim("b?release=a", 0)).await? == second && state("a").await? == "released"
     );
@@ -95,7 +96,8 @@ async fn check_client(cluster: &Cluster, node: usize) -> Result<()> {
     })
     .await?;
     ensure!(guards.iter().all(|guard| guard.is_held()));
-    let (old, token) = (guards[0].lost(), guards[0].fencing_token());
+    let old = guards[0].lost();
+    let token = guards[0].fencing_token();
     ensure!(token < lock(0).acquire_after(guards.remove(0)).await?.fencing_token());
     ensure!(old.await == holdfast_api::client::Lost::GivenUp);
     Ok(())

@@ -20,7 +20,8 @@ async fn an_attempt_from_an_earlier_term_is_not_executed() -> Result<()> {
         let endpoints = cluster.endpoints();
         Shell::at(&endpoints[..1])?.text(&["cluster", "add", "--observer", &endpoints[SENDER]])?;
         make_lead(&cluster, 0).await?;
-        let (leader, sender) = (NodeApi::of(&cluster, 0), NodeApi::of(&cluster, SENDER));
+        let leader = NodeApi::of(&cluster, 0);
+        let sender = NodeApi::of(&cluster, SENDER);
 
         leader.hold("lock").await?;
         let url = sender.claim_url("lock", LATE);
@@ -64,7 +65,8 @@ async fn delay(
 }
 
 async fn make_lead(cluster: &Cluster, node: usize) -> Result<()> {
-    let (api, target) = (NodeApi::of(cluster, node), json!({ "to": cluster.status(node).await?.this.id }));
+    let api = NodeApi::of(cluster, node);
+    let target = json!({ "to": cluster.status(node).await?.this.id });
     poll("the transfer", TIMEOUT, async || {
         match send(api.http.post(format!("{}/v1/cluster/transfer-leader", api.url)).json(&target)).await {
             Ok(response) if response.status.is_success() => Polled::Ready(()),

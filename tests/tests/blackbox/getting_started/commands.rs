@@ -84,7 +84,8 @@ async fn form_and_change(cluster: &Cluster) -> Result<()> {
     promote_once_caught_up(&shell, n1)?;
     let bare = endpoints[2].trim_start_matches("http://");
     let output = shell.0.run(&["cluster", "add", "--wait", bare])?;
-    let (text, progress) = (String::from_utf8(output.stdout)?, String::from_utf8(output.stderr)?);
+    let text = String::from_utf8(output.stdout)?;
+    let progress = String::from_utf8(output.stderr)?;
     ensure!(output.status.success() && text == format!("n2 ({n2}) is a voter\n"), "{text}{progress}");
     ensure!(progress.contains("n2: "), "no progress was printed: {progress}");
     // On a terminal, progress is updated in one line, which is erased at the end.
@@ -101,7 +102,8 @@ async fn form_and_change(cluster: &Cluster) -> Result<()> {
 fn promote_once_caught_up(shell: &ClusterShell, learner: &str) -> Result<()> {
     for _ in 0..100 {
         let output = shell.0.run(&["cluster", "promote", "n1"])?;
-        let (text, message) = (String::from_utf8(output.stdout)?, String::from_utf8(output.stderr)?);
+        let text = String::from_utf8(output.stdout)?;
+        let message = String::from_utf8(output.stderr)?;
         if output.status.success() {
             ensure!(text.contains(&format!("n1 ({learner}) is a voter")), "{text}");
             // Promoting it again, by id and with JSON output, changes nothing.

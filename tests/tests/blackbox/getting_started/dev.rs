@@ -49,7 +49,8 @@ impl DevProcess {
 
     /// Starts it at `base_port`. Returns `None` if a port is in use.
     async fn start_at(base_port: u16, dir: &Path, args: &[&str]) -> Result<Option<Self>> {
-        let (output, errors) = (dir.join("dev.out"), dir.join("dev.err"));
+        let output = dir.join("dev.out");
+        let errors = dir.join("dev.err");
         let child = dev_command(base_port, args)?
             // A failed test kills the process, which then cannot remove its temporary directory.
             .env("TMPDIR", dir)
@@ -192,7 +193,8 @@ async fn the_banner_commands_work_twice_and_after_a_restart() -> Result<()> {
     let first = run_tour(&dev.lines(), false)?;
     let second = run_tour(&dev.lines(), true)?;
     ensure!(first < second, "the second grant has token {second} after {first}");
-    let (cluster_id, base_port) = (dev.cluster_id()?, dev.base_port);
+    let cluster_id = dev.cluster_id()?;
+    let base_port = dev.base_port;
     ensure!(dev.stderr_text().is_empty(), "a healthy cluster is quiet: {}", dev.stderr_text());
     ensure!(dev.stop(Signal::INT).await?.success());
 
@@ -223,7 +225,8 @@ fn run_secure_tour(banner: &str) -> Result<()> {
     let script = commands.collect::<Vec<_>>().join("\n");
     ensure!(script.starts_with("export HOLDFAST_ENDPOINT=https://127.0.0.1:"), "{banner}");
     let output = Command::new("sh").args(["-ec", &script]).stdin(Stdio::null()).output()?;
-    let (printed, message) = (String::from_utf8(output.stdout)?, String::from_utf8(output.stderr)?);
+    let printed = String::from_utf8(output.stdout)?;
+    let message = String::from_utf8(output.stderr)?;
     ensure!(output.status.success(), "{script}\n{printed}{message}");
     ensure!(
         printed.contains("token:ci") && printed.contains("\nhello 200\n") && printed.ends_with(" 401\n"),
@@ -243,7 +246,8 @@ async fn a_secure_cluster_prints_working_commands_and_keeps_its_secrets_across_a
     };
     let dev = DevProcess::start(scratch.path(), &args).await?;
     run_secure_tour(&dev.banner)?;
-    let (before, base_port) = (secrets(), dev.base_port);
+    let before = secrets();
+    let base_port = dev.base_port;
     ensure!(
         before.iter().all(|secret| secret.as_ref().is_some_and(|secret| !dev.banner.contains(secret.trim())))
     );

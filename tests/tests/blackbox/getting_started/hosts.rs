@@ -26,9 +26,11 @@ async fn wait_logged(node: &Node, text: &str) -> Result<()> {
 
 #[tokio::test]
 async fn a_node_reports_readiness_to_systemd_and_survives_sighup() -> Result<()> {
-    let (scratch, mut cluster) = (Scratch::new()?, Cluster::start(1).await?);
+    let scratch = Scratch::new()?;
+    let mut cluster = Cluster::start(1).await?;
     let path = scratch.path().join("notify");
-    let (socket, mut message) = (UnixDatagram::bind(&path)?, Vec::with_capacity(64));
+    let socket = UnixDatagram::bind(&path)?;
+    let mut message = Vec::with_capacity(64);
     cluster.node_mut(0).set_env("NOTIFY_SOCKET", &path.to_string_lossy());
     cluster.node_mut(0).restart()?;
     tokio::time::timeout(TIMEOUT, socket.recv_buf(&mut message)).await??;
@@ -43,7 +45,8 @@ async fn a_node_reports_readiness_to_systemd_and_survives_sighup() -> Result<()>
 #[tokio::test]
 async fn a_node_warns_before_and_after_its_certificate_expires() -> Result<()> {
     let cluster = Cluster::start_secure(1, AccessMode::Enforced).await?;
-    let (security, hour) = (cluster.security(), Duration::from_secs(3_600));
+    let security = cluster.security();
+    let hour = Duration::from_secs(3_600);
     let spec =
         CertificateSpec::node(&[Security::TLS_NAME], Timestamp::now() - hour, hour + Duration::from_secs(8));
     let issued = security.ca().issue_spec(&spec)?;
@@ -55,7 +58,8 @@ async fn a_node_warns_before_and_after_its_certificate_expires() -> Result<()> {
 
 #[tokio::test]
 async fn data_is_private_and_a_restore_from_a_pipe_keeps_the_mode_and_owner() -> Result<()> {
-    let (scratch, cluster) = (Scratch::new()?, Cluster::start(1).await?);
+    let scratch = Scratch::new()?;
+    let cluster = Cluster::start(1).await?;
     let shell = Shell::at(&cluster.endpoints())?;
     for name in ["log", "state", "snapshots"] {
         ensure!(fs::metadata(cluster.nodes()[0].data_dir().join(name))?.mode() & 0o777 == 0o700, "{name}");

@@ -46,7 +46,8 @@ impl Nginx {
         );
         std::fs::write(scratch.path().join("nginx.conf"), config)?;
         let log = scratch.path().join("log");
-        let (path, home) = (std::env::var("PATH")?, std::env::var("HOME")?);
+        let path = std::env::var("PATH")?;
+        let home = std::env::var("HOME")?;
         let process = Command::new("nginx")
             .env("PATH", format!("{path}:/usr/sbin:{home}/.cache/holdfast/nginx"))
             .args(["-c", "nginx.conf", "-p"])
@@ -61,7 +62,8 @@ impl Nginx {
             Err(_) => Polled::NotYet(std::fs::read_to_string(&log).unwrap_or_default()),
         })
         .await?;
-        let (documented, bare) = (format!("http://{address}/holdfast"), format!("http://{address}/bare"));
+        let documented = format!("http://{address}/holdfast");
+        let bare = format!("http://{address}/bare");
         Ok(Self { documented, bare, _process: process, _scratch: scratch })
     }
 }
@@ -132,7 +134,8 @@ fn compare_and_swap(key: &str) -> Result<()> {
 }
 
 fn names_reach_their_own_lock(endpoint: &str, node: &str) -> Result<()> {
-    let (proxied, direct) = (Shell::at(&[endpoint.to_owned()])?, Shell::at(&[node.to_owned()])?);
+    let proxied = Shell::at(&[endpoint.to_owned()])?;
+    let direct = Shell::at(&[node.to_owned()])?;
     // Decoded, the last two are also the paths of a claim and of an event stream of the lock `jobs`.
     for name in ["jobs/nightly", "jobs/claims/a", "jobs/events"] {
         let token = proxied.text(&["lock", "run", name, "--", "printenv", "HOLDFAST_FENCING_TOKEN"])?;

@@ -77,10 +77,11 @@ fn run_nodes(block: &str, hundred: &str, endpoint: &str, scratch: &Scratch) -> R
 fn the_documented_commands_form_a_cluster() -> Result<()> {
     let block = block_with("docs/guides/operations.md", "for i in 0 1 2")?;
     for _ in 0..START_ATTEMPTS {
-        let (scratch, hundred) = (Scratch::new()?, free_hundred()?);
+        let scratch = Scratch::new()?;
+        let hundred = free_hundred()?;
         let output = run_nodes(&block, &hundred, &format!("http://127.0.0.1:{hundred}00"), &scratch)?;
-        let (shown, errors) =
-            (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+        let shown = String::from_utf8_lossy(&output.stdout);
+        let errors = String::from_utf8_lossy(&output.stderr);
         if errors.contains(ADDRESS_IN_USE) {
             continue;
         }
@@ -103,8 +104,8 @@ async fn the_documented_restore_starts_a_new_cluster() -> Result<()> {
     for _ in 0..START_ATTEMPTS {
         let scratch = Scratch::new()?;
         let output = run_nodes(&block, &free_hundred()?, &cluster.endpoints()[0], &scratch)?;
-        let (shown, errors) =
-            (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+        let shown = String::from_utf8_lossy(&output.stdout);
+        let errors = String::from_utf8_lossy(&output.stderr);
         if errors.contains(ADDRESS_IN_USE) {
             continue;
         }
@@ -158,10 +159,8 @@ async fn the_documented_cli_tour_works_and_appears_in_its_watch() -> Result<()> 
 
 /// Runs the manual's CLI commands against an endpoint, with its watch beside them.
 pub(super) async fn cli_tour(endpoint: &str) -> Result<()> {
-    let (tour, watch) = (
-        block_with(GETTING_STARTED, "holdfast lock run nightly")?,
-        block_with(GETTING_STARTED, "config watch")?,
-    );
+    let tour = block_with(GETTING_STARTED, "holdfast lock run nightly")?;
+    let watch = block_with(GETTING_STARTED, "config watch")?;
     let scratch = Scratch::new()?;
     let seen = scratch.path().join("seen");
     Shell::at(&[endpoint.to_owned()])?.text(&["config", "put", "app/first", "here"])?;
@@ -171,7 +170,8 @@ pub(super) async fn cli_tour(endpoint: &str) -> Result<()> {
     shown(&seen, &["state   app/first  here"]).await?;
 
     let output = bash(&tour, endpoint)?.output().context("run bash")?;
-    let (text, errors) = (String::from_utf8(output.stdout)?, String::from_utf8_lossy(&output.stderr));
+    let text = String::from_utf8(output.stdout)?;
+    let errors = String::from_utf8_lossy(&output.stderr);
     ensure!(output.status.success(), "{}: {text}{errors}", output.status);
     let token = text.lines().find_map(|line| line.strip_prefix("my fencing token is "));
     let token: u64 = token.context("the command ran")?.parse()?;

@@ -89,7 +89,8 @@ impl LockRunProcess {
         let mut child = command.spawn().context("start holdfast lock run")?;
         let out = child.stdout.take().context("its output")?;
         let errors = child.stderr.take().context("its standard error")?;
-        let (out, errors) = (BufReader::new(out).lines(), BufReader::new(errors).lines());
+        let out = BufReader::new(out).lines();
+        let errors = BufReader::new(errors).lines();
         Ok(Self { child, out, errors })
     }
 

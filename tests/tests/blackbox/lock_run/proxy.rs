@@ -53,7 +53,8 @@ impl Drop for BlackholeProxy {
 
 async fn connection(client: TcpStream, target: SocketAddr, cut: watch::Receiver<bool>) {
     let Ok(server) = TcpStream::connect(target).await else { return };
-    let ((from_client, to_client), (from_server, to_server)) = (client.into_split(), server.into_split());
+    let (from_client, to_client) = client.into_split();
+    let (from_server, to_server) = server.into_split();
     tokio::join!(pass(from_client, to_server, cut.clone()), pass(from_server, to_client, cut));
 }
 

@@ -90,7 +90,8 @@ async fn an_address_is_rejected_unless_the_member_runs_only_there() -> Result<()
 
 async fn reject(cluster: &mut Cluster) -> Result<()> {
     let leader = cluster.wait_leader().await?;
-    let (member, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    let member = (leader + 1) % 3;
+    let other = (leader + 2) % 3;
     let scratch = Scratch::durable()?;
     let (copy, of_copy) = start_copy(cluster, member, scratch.path()).await?;
     let admin = MembershipAdmin::of(cluster);

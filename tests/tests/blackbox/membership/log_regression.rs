@@ -26,7 +26,8 @@ async fn a_voter_on_an_older_copy_of_its_disk_exits_and_no_write_is_lost() -> Re
 
 async fn revert_one(cluster: &mut Cluster) -> Result<()> {
     let leader = cluster.wait_leader().await?;
-    let (reverted, third) = ((leader + 1) % 3, (leader + 2) % 3);
+    let reverted = (leader + 1) % 3;
+    let third = (leader + 2) % 3;
     let admin = MembershipAdmin::of(cluster);
     let lost = admin.view(reverted).await?;
     let scratch = Scratch::new()?;
@@ -80,7 +81,8 @@ async fn an_intact_node_blames_the_quorum_that_lost_its_entries_and_can_be_backe
 
 async fn revert_unnoticed(cluster: &mut Cluster) -> Result<()> {
     let intact = cluster.wait_leader().await?;
-    let (reverted, third) = ((intact + 1) % 3, (intact + 2) % 3);
+    let reverted = (intact + 1) % 3;
+    let third = (intact + 2) % 3;
     let scratch = Scratch::new()?;
     let older = scratch.path().join("older");
     cluster.node_mut(third).kill()?;

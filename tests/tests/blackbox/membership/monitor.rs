@@ -25,9 +25,11 @@ pub(super) struct MembershipMonitor {
 
 impl MembershipMonitor {
     pub(super) fn watch(admin: &MembershipAdmin, nodes: usize) -> Self {
-        let (mut polling, stop) = (JoinSet::new(), CancellationToken::new());
+        let mut polling = JoinSet::new();
+        let stop = CancellationToken::new();
         for index in 0..nodes {
-            let (admin, stopped) = (admin.clone(), stop.clone());
+            let admin = admin.clone();
+            let stopped = stop.clone();
             polling.spawn(async move {
                 let mut seen = BTreeMap::new();
                 while stopped.run_until_cancelled(tokio::time::sleep(PERIOD)).await.is_some() {

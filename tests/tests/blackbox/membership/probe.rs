@@ -27,12 +27,15 @@ pub(super) struct WriteProbe {
 impl WriteProbe {
     /// Starts writing. A node that does not serve responds at once, and costs one interval.
     pub(super) fn start(http: &reqwest::Client, endpoints: &[String]) -> Result<Self> {
-        let (acknowledged, stop) = (Arc::<Mutex<Vec<Instant>>>::default(), CancellationToken::new());
+        let acknowledged = Arc::<Mutex<Vec<Instant>>>::default();
+        let stop = CancellationToken::new();
         let count = u32::try_from(endpoints.len())?;
         let mut writers = JoinSet::new();
         for (turn, endpoint) in (0..count).zip(endpoints) {
             let url = format!("{endpoint}/v1/namespaces/default/config/probe");
-            let (http, acknowledged, stop) = (http.clone(), Arc::clone(&acknowledged), stop.clone());
+            let http = http.clone();
+            let acknowledged = Arc::clone(&acknowledged);
+            let stop = stop.clone();
             writers.spawn(async move {
                 let mut turns =
                     tokio::time::interval_at(tokio::time::Instant::now() + PERIOD * turn, PERIOD * count);
@@ -78,7 +81,8 @@ pub(super) struct ScenarioStep {
 pub(super) fn check_gaps(acknowledged: &[Instant], steps: &[ScenarioStep]) -> Result<Duration> {
     let mut longest = Duration::ZERO;
     for pair in acknowledged.windows(2) {
-        let (mut from, until) = (pair[0], pair[1]);
+        let mut from = pair[0];
+        let until = pair[1];
         for (dead, alive) in steps.iter().filter_map(|step| step.quorum_loss) {
             if dead <= until && from <= alive {
                 from = from.max(alive.min(until));

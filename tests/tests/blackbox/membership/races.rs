@@ -72,7 +72,8 @@ async fn two_at_once(admin: &MembershipAdmin, pair: u64) -> Result<()> {
         own.this_node.peer = "127.0.0.1:1".to_owned();
         join_request(&own, TargetRole::Learner, expected.clone())
     };
-    let (one, other) = (absent(0), absent(1));
+    let one = absent(0);
+    let other = absent(1);
     let (first, second) = tokio::join!(
         admin.send_to(0, |http, url| http.post(format!("{url}/members")).json(&one)),
         admin.send_to(1, |http, url| http.post(format!("{url}/members")).json(&other)),
@@ -95,7 +96,8 @@ async fn write_much(endpoints: &[String]) -> Result<()> {
         let client = client.clone();
         writers.spawn(async move {
             for _ in 0..ENTRIES / WRITERS {
-                let (key, options) = (format!("many/{writer}"), WriteOptions::default());
+                let key = format!("many/{writer}");
+                let options = WriteOptions::default();
                 client.put_config("default", &key, "x".to_owned(), "text/plain", &options).await?;
             }
             anyhow::Ok(())
@@ -135,7 +137,8 @@ async fn kill_successors(cluster: &mut Cluster) -> Result<()> {
         killed?;
         // The target may have taken over before it died, another node may have, or the outcome is unknown. There must
         // be a leader in each case.
-        let (transferred, led) = (transferred?, cluster.wait_leader().await?);
+        let transferred = transferred?;
+        let led = cluster.wait_leader().await?;
         ensure!(led != successor, "the dead one leads: {}", transferred.text());
         cluster.node_mut(successor).start()?;
         // If the transfer was rejected, the leader has not noticed the restart and still reports the node as healthy.

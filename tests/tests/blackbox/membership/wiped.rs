@@ -25,7 +25,8 @@ async fn a_wiped_voter_never_acts_as_its_old_id_and_can_rejoin() -> Result<()> {
 
 async fn wipe_one(cluster: &mut Cluster) -> Result<()> {
     let leader = cluster.wait_leader().await?;
-    let (wiped, third) = ((leader + 1) % 3, (leader + 2) % 3);
+    let wiped = (leader + 1) % 3;
+    let third = (leader + 2) % 3;
     let admin = MembershipAdmin::of(cluster);
     let lost = admin.view(wiped).await?;
     // Gossip can declare a node dead only if it has seen it before.

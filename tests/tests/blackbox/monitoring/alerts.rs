@@ -52,8 +52,8 @@ fn alerts_and_runbook_sections_match() -> Result<()> {
 #[tokio::test]
 async fn promtool_shows_each_alert_firing_and_not_firing() -> Result<()> {
     let tests = yaml(RULE_TESTS)?;
-    let (quiet, firing) =
-        (nested(&tests, "tests", "alert_rule_test"), nested(&tests, "tests", "promql_expr_test"));
+    let quiet = nested(&tests, "tests", "alert_rule_test");
+    let firing = nested(&tests, "tests", "promql_expr_test");
     for rule in rules()? {
         let name = rule["alert"].as_str().context("an alert name")?;
         let is_quiet = |test: &Value| test["alertname"] == name && test["exp_alerts"].is_null();

@@ -24,7 +24,8 @@ impl Prometheus {
             json!({ "targets": [node.addresses().ops], "labels": labels })
         });
         let job = json!({ "job_name": "prod-nodes", "scrape_interval": "1s", "static_configs": Vec::from_iter(targets) });
-        let (scratch, address) = (Scratch::new()?, PortReservation::take(1)?.release()?[0]);
+        let scratch = Scratch::new()?;
+        let address = PortReservation::take(1)?.release()?[0];
         fs::write(scratch.path().join("prometheus.yml"), json!({ "scrape_configs": [job] }).to_string())?;
         let process = prometheus_tool("prometheus")?
             .args(["--config.file=prometheus.yml", "--storage.tsdb.path=data"])

@@ -321,7 +321,8 @@ async fn a_read_of_a_revision_that_is_never_reached_fails() {
             continue;
         }
         sample.query.push(format!("min_revision={FUTURE}"));
-        let (node, request) = (follower.clone(), request(&sample));
+        let node = follower.clone();
+        let request = request(&sample);
         reads.spawn(async move { node.send(request).await.rejected(503, "revision-not-reached") });
     }
     assert!(!reads.join_all().await.is_empty());

@@ -31,7 +31,8 @@ async fn every_route_distinguishes_an_unknown_outcome_from_no_leader() {
         .await
         .unwrap_or_else(|error| panic!("{error:#}"));
     let leader = cluster.wait_leader().await.unwrap_or_else(|error| panic!("{error:#}"));
-    let (asked, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    let asked = (leader + 1) % 3;
+    let other = (leader + 2) % 3;
     cluster.node_mut(other).kill().unwrap_or_else(|error| panic!("{error:#}"));
     // The cluster level cannot be raised while a member is down.
     let mut needing_level = routes_with_error("not-caught-up");

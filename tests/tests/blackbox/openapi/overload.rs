@@ -63,7 +63,8 @@ async fn a_node_without_free_permits_rejects_everything_but_keepalives_and_relea
     let keep_alive = |bytes: Vec<u8>| {
         String::from_utf8(bytes).expect("it is text").replace("Connection: close\r\n", "").into_bytes()
     };
-    let (writes, releases) = (WORK_PERMITS + SPARE, URGENT_PERMITS + SPARE);
+    let writes = WORK_PERMITS + SPARE;
+    let releases = URGENT_PERMITS + SPARE;
     let mut connections = Vec::new();
     for number in 0..writes + releases + LOCK_PERMITS + SPARE {
         let request = if number < writes {
@@ -82,7 +83,8 @@ async fn a_node_without_free_permits_rejects_everything_but_keepalives_and_relea
     for (connection, request) in connections {
         flood.spawn(repeat_forever(connection, request));
     }
-    let (http, ops) = (cluster.http().clone(), cluster.nodes()[leader].ops_url());
+    let http = cluster.http().clone();
+    let ops = cluster.nodes()[leader].ops_url();
     let permits = f64::from(u32::try_from(WORK_PERMITS + SHARED_PERMITS_MIN).expect("they are few"));
     let full = poll("all permits to be in use", Duration::from_secs(30), async || {
         match Metrics::scrape(&http, &ops).await {
@@ -102,7 +104,8 @@ async fn a_node_without_free_permits_rejects_everything_but_keepalives_and_relea
         let release = raw_request("DELETE", format!("/v1/namespaces/default/locks/flood/claims/c{number}"));
         flood.spawn(repeat_forever(connect(api).await, keep_alive(release.bytes())));
     }
-    let (pending, limit) = ("holdfast_raft_proposals_pending", Duration::from_secs(30));
+    let pending = "holdfast_raft_proposals_pending";
+    let limit = Duration::from_secs(30);
     let admitted = cluster.wait_metric_above(leader, pending, RELEASES.into(), limit);
     admitted.await.unwrap_or_else(|error| panic!("{error:#}"));
 }

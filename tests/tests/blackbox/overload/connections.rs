@@ -90,7 +90,8 @@ async fn a_holder_keeps_its_session_whatever_a_client_leaks_on_any_port() -> Res
     let binary = Binary::locate()?.prepared(scratch.path(), "ulimit -n 256")?;
     let mut cluster = Cluster::start_binary(&binary, 1, &NodeOptions::default()).await?;
     let addresses = cluster.nodes()[0].addresses();
-    let (api, lock) = (addresses.api, "/v1/namespaces/default/locks/job");
+    let api = addresses.api;
+    let lock = "/v1/namespaces/default/locks/job";
     let persistent = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).replace("Connection: close\r\n", "");
     let session = raw_request("PUT", "/v1/sessions/holder").json(&json!({ "ttl_ms": 5_000 }));
     let mut holder = connect(api).await;

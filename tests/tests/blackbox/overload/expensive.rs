@@ -175,7 +175,8 @@ async fn check_valid(client: &Client, Expensive { name, role, request }: &Expens
 
 /// Sends the copies of a request, and holds their responses until all have come or the time is over.
 async fn flood(clients: &[(Role, Client)], expensive: &Expensive) -> Result<()> {
-    let (mut sending, mut unread) = (JoinSet::new(), Vec::new());
+    let mut sending = JoinSet::new();
+    let mut unread = Vec::new();
     for (role, client) in clients {
         let copies = if Some(*role) == expensive.role { COPIES } else { soak::amount(1, COPIES) };
         for copy in 1..=copies {
@@ -201,9 +202,10 @@ async fn no_request_within_the_limits_costs_a_node_a_leader_or_a_lock() -> Resul
     let _cpu = cpu::all().await;
     raise_open_files();
     let seed = soak::seed(37)?;
-    let (mut random, options) =
-        (StdRng::seed_from_u64(seed), crate::zookeeper::largest_requests().with_etcd());
-    let (binary, security) = (Binary::locate()?, Security::generate()?);
+    let mut random = StdRng::seed_from_u64(seed);
+    let options = crate::zookeeper::largest_requests().with_etcd();
+    let binary = Binary::locate()?;
+    let security = Security::generate()?;
     let mut cluster = Cluster::start_secured(&binary, 3, AccessMode::Enforced, &security, &options).await?;
     cluster.wait_etcd().await?;
     let reader = cluster.token_with_role("reader", "viewer", Some("default")).await?;
@@ -221,8 +223,10 @@ async fn no_request_within_the_limits_costs_a_node_a_leader_or_a_lock() -> Resul
     // Other requests need the history that it removes.
     all.sort_by_key(|request| request.name == "erase");
 
-    let (mut holder, memory) = (Holder::start(&cluster, "shop").await?, PeakMemory::watch(&cluster));
-    let (mut known_terms, mut failures) = (terms(&cluster).await?, Vec::new());
+    let mut holder = Holder::start(&cluster, "shop").await?;
+    let memory = PeakMemory::watch(&cluster);
+    let mut known_terms = terms(&cluster).await?;
+    let mut failures = Vec::new();
     let roles = [(Role::Anonymous, None), (Role::Reader, Some(&*reader)), (Role::Writer, Some(&*writer))];
     let connect = |node| {
         roles.iter().map(|(role, token)| Ok((*role, Client::new(&cluster, node, *role, *token)?))).collect()
@@ -230,7 +234,9 @@ async fn no_request_within_the_limits_costs_a_node_a_leader_or_a_lock() -> Resul
     let mut clients: Vec<Vec<_>> = (0..3).map(connect).collect::<Result<_>>()?;
     let _anonymous_clients = zookeeper::anonymous_clients(&cluster)?;
     for (round, expensive) in all.iter().enumerate() {
-        let (name, node, began) = (&expensive.name, random.random_range(0..3), Instant::now());
+        let name = &expensive.name;
+        let node = random.random_range(0..3);
+        let began = Instant::now();
         // Unread responses block a gRPC connection, so each round has new ones.
         for ((_, token), (_, client)) in roles.iter().zip(&mut clients[node]) {
             client.grpc = etcd::client(&cluster, node, *token)?;

@@ -29,7 +29,8 @@ pub(super) async fn write(endpoints: &[String], writers: usize, length: Duration
     let until = Instant::now() + length;
     let mut running = JoinSet::new();
     for writer in 0..writers {
-        let (http, endpoint) = (http.clone(), endpoints[writer % endpoints.len()].clone());
+        let http = http.clone();
+        let endpoint = endpoints[writer % endpoints.len()].clone();
         running.spawn(async move {
             let mut outcomes = WriteOutcomes::default();
             for number in 0.. {
@@ -75,7 +76,8 @@ pub(super) async fn put(http: &Client, endpoint: &str, key: &str, value: Vec<u8>
 
 /// All keys below [`PREFIX`] in the store.
 pub(super) async fn stored(http: &Client, endpoint: &str) -> Result<BTreeSet<String>> {
-    let (mut keys, mut cursor) = (BTreeSet::new(), String::new());
+    let mut keys = BTreeSet::new();
+    let mut cursor = String::new();
     loop {
         let page = send(http.get(format!("{endpoint}{CONFIG}?prefix={PREFIX}{cursor}"))).await?;
         ensure!(page.status == StatusCode::OK, "{}", page.text());

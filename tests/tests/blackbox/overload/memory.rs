@@ -16,7 +16,8 @@ async fn a_body_of_many_values_is_not_parsed_and_an_error_does_not_repeat_a_larg
     let cluster = Cluster::start(1).await?;
     let api = cluster.nodes()[0].addresses().api;
     let post = |route: &str| raw_request("POST", format!("{NAMESPACE}/{route}"));
-    let (many, long) = (vec![""; 300_000], "~".repeat(1 << 20));
+    let many = vec![""; 300_000];
+    let long = "~".repeat(1 << 20);
     let compare = json!({ "compare": [{ "key": "a", "target": "value", "op": "=", "value": many }] });
     for request in [post("batch").json(&json!({ "delete": many })), post("txn").json(&compare)] {
         let problem = exchange(api, &request.bytes()).await?.rejected(413, "too-large");

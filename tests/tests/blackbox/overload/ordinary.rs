@@ -10,7 +10,8 @@ use serde_json::json;
 
 async fn succeed(request: RequestBuilder) -> Result<usize> {
     let response = request.send().await?;
-    let (status, text) = (response.status(), response.text().await?);
+    let status = response.status();
+    let text = response.text().await?;
     ensure!(status.is_success(), "{status}: {text}");
     Ok(text.len())
 }
@@ -22,8 +23,10 @@ async fn large_renewals_and_small_transactions_share_their_quorum_rounds() -> Re
     let (cluster, _relays) =
         Cluster::start_distant(&Binary::locate()?, 3, &NodeOptions::default(), Duration::from_millis(40))
             .await?;
-    let (http, api) = (cluster.http(), cluster.nodes()[cluster.wait_leader().await?].api_url());
-    let (session, namespace) = (format!("{api}/v1/sessions/large"), format!("{api}/v1/namespaces/default"));
+    let http = cluster.http();
+    let api = cluster.nodes()[cluster.wait_leader().await?].api_url();
+    let session = format!("{api}/v1/sessions/large");
+    let namespace = format!("{api}/v1/namespaces/default");
     let transact =
         |ops: Vec<_>| succeed(http.post(format!("{namespace}/txn")).json(&json!({ "success": ops })));
     succeed(http.put(&session).json(&json!({ "ttl_ms": 60_000 }))).await?;

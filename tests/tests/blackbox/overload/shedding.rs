@@ -47,7 +47,8 @@ async fn overload(cluster: &Cluster) -> Result<()> {
         largest_memory_mib(cluster),
     );
     drop(half_sent);
-    let (outcomes, memory) = (outcomes?, memory?);
+    let outcomes = outcomes?;
+    let memory = memory?;
     large?;
 
     // Allow no time to recover: rejected requests are finished, and few were admitted.

@@ -120,10 +120,12 @@ impl IsolatedLeader {
         let client = fixture.client(1)?;
         acquire(&client, &other, RIVAL, RIVAL_TTL_MS).await?;
         // Values are unique in a history, and the upper half of the workload's values is the id of its client.
-        let (key, mut values) = (Key::new("news"), u64::from(u32::MAX) << 32);
+        let key = Key::new("news");
+        let mut values = u64::from(u32::MAX) << 32;
         let write = || {
             values += 1;
-            let (key, value) = (key.clone(), ValueId(values));
+            let key = key.clone();
+            let value = ValueId(values);
             Call::Write { key, value, condition: Condition::Always, guard: None }
         };
         retry_until(&client, &other, write, is_done).await?;

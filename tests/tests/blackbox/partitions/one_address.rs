@@ -116,7 +116,8 @@ async fn survive(
             NodeFault::Remove => remove(&healthy, &cluster.status(failing).await?.this.id).await?,
         }
         healthy.delete_session(&gate).await?;
-        let (opened, mut slowest) = (began.elapsed(), "");
+        let opened = began.elapsed();
+        let mut slowest = "";
         while let Some(kind) = timeout(SETTLE_TIMEOUT, tasks.join_next()).await.context("a client hangs")? {
             slowest = kind??;
         }
@@ -168,7 +169,9 @@ async fn finish(run: Child) -> Result<()> {
 async fn wait_at_gate(direct: &Client, address: &str, gate: &str) -> Result<ClientTasks> {
     direct.put_session(gate, &SessionRequest { ttl_ms: Some(600_000), ..SessionRequest::default() }).await?;
     let hold = ClaimRequest { session: Some(gate.to_owned()), ..ClaimRequest::default() };
-    let (mut tasks, mut locks, mut elections) = (ClientTasks::new(), Vec::new(), Vec::new());
+    let mut tasks = ClientTasks::new();
+    let mut locks = Vec::new();
+    let mut elections = Vec::new();
     for index in 0..CLIENTS_PER_KIND {
         let [run, guard, set, election] =
             ["run", "guard", "set", "election"].map(|kind| format!("{gate}-{kind}-{index}"));
@@ -223,7 +226,8 @@ async fn watch_gate(address: &str, gate: &str, tasks: &mut ClientTasks) -> Resul
     let client = || Client::new([address]);
     let ephemeral = WriteOptions { session: Some(gate.to_owned()), ..WriteOptions::default() };
     client()?.put_config(NAMESPACE, gate, "closed", "text/plain", &ephemeral).await?;
-    let (lock, election) = (format!("{gate}-guard-0"), format!("{gate}-election-0"));
+    let lock = format!("{gate}-guard-0");
+    let election = format!("{gate}-election-0");
     let from_now = EventsQuery::default();
     for _ in 0..CLIENTS_PER_KIND {
         follow(tasks, "config watch", client()?.watch_config(NAMESPACE, &WatchQuery::default())).await?;

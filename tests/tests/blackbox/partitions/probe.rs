@@ -87,7 +87,8 @@ async fn write_forever(http: reqwest::Client, endpoints: Vec<String>, results: A
         // Reap finished writes.
         while writes.try_join_next().is_some() {}
         let url = format!("{endpoint}/v1/namespaces/default/config/pulse");
-        let (http, results) = (http.clone(), Arc::clone(&results));
+        let http = http.clone();
+        let results = Arc::clone(&results);
         writes.spawn(async move {
             let sent = Instant::now();
             let response = send(http.put(&url).header("Content-Type", "text/plain").body("beat")).await;

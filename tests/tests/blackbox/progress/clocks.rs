@@ -18,9 +18,11 @@ const BEHIND: usize = 2;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn wrong_clocks_are_reported_and_do_not_defeat_a_revocation() -> Result<()> {
-    let (faults, issuer) = (HostFaults::compile()?, MockIssuer::start().await?);
+    let faults = HostFaults::compile()?;
+    let issuer = MockIssuer::start().await?;
     let options = NodeOptions { args: issuer.node_flags(), ..faults.options() };
-    let (binary, security) = (Binary::locate()?, Security::generate()?);
+    let binary = Binary::locate()?;
+    let security = Security::generate()?;
     let mut cluster = Cluster::start_secured(&binary, 3, AccessMode::Enforced, &security, &options).await?;
     let result = async {
         faults.offset_wall_clock(&cluster.nodes()[AHEAD], 20)?;
@@ -30,8 +32,8 @@ async fn wrong_clocks_are_reported_and_do_not_defeat_a_revocation() -> Result<()
 
         let shell = cluster.shell()?.with_env("HOLDFAST_TOKEN", security.admin_token());
         let shell_at = |url: String| shell.clone().with_env("HOLDFAST_ENDPOINT", &url);
-        let (right, behind) =
-            (shell_at(cluster.nodes()[RIGHT].api_url()), shell_at(cluster.nodes()[BEHIND].api_url()));
+        let right = shell_at(cluster.nodes()[RIGHT].api_url());
+        let behind = shell_at(cluster.nodes()[BEHIND].api_url());
         wait_health(&right, "healthy", BEHIND, "s behind").await?;
         for node in [AHEAD, RIGHT] {
             wait_health(&behind, "healthy", node, "s ahead of").await?;
@@ -102,7 +104,8 @@ async fn revoke_tokens(cluster: &Cluster) -> Result<()> {
 }
 
 async fn put(cluster: &Cluster, node: usize, record: &(impl Record + Sync)) -> Result<()> {
-    let (security, endpoint) = (cluster.security(), cluster.nodes()[node].api_url());
+    let security = cluster.security();
+    let endpoint = cluster.nodes()[node].api_url();
     let client = Client::builder([endpoint]).tls(security.tls()?).token(security.admin_token()).build()?;
     client.put_record(record).await?;
     Ok(())
@@ -110,7 +113,8 @@ async fn put(cluster: &Cluster, node: usize, record: &(impl Record + Sync)) -> R
 
 /// Registers a token of the subject `token:ci`.
 async fn register(cluster: &Cluster, node: usize, token: &str) -> Result<()> {
-    let (subject, sha256) = (Some("token:ci".to_owned()), hex::encode(Sha256::digest(token)));
+    let subject = Some("token:ci".to_owned());
+    let sha256 = hex::encode(Sha256::digest(token));
     put(cluster, node, &Token { name: token.to_owned(), subject, sha256, ..Token::default() }).await
 }
 

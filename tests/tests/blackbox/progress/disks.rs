@@ -24,7 +24,8 @@ async fn a_node_whose_syncs_hang_is_not_ready_and_does_not_lead() -> Result<()> 
 /// is no successor, and does not count for the quorum after a removal.
 async fn hang_everywhere(cluster: &Cluster, faults: &HostFaults) -> Result<()> {
     let leader = cluster.wait_leader().await?;
-    let (other, last) = ((leader + 1) % 3, (leader + 2) % 3);
+    let other = (leader + 1) % 3;
+    let last = (leader + 2) % 3;
     let term = cluster.status(leader).await?.term;
     let watch = open_watch(cluster, last).await?;
     let create = WatchCreateRequest { key: "key".into(), ..WatchCreateRequest::default() };

@@ -39,7 +39,8 @@ async fn a_holder_behind_a_service_keeps_its_lock() -> Result<()> {
 }
 
 async fn hold(cluster: &Cluster, faults: &HostFaults, sync: (u16, u16), slow: &[usize]) -> Result<()> {
-    let (leader, listener) = (cluster.wait_leader().await?, TcpListener::bind("127.0.0.1:0").await?);
+    let leader = cluster.wait_leader().await?;
+    let listener = TcpListener::bind("127.0.0.1:0").await?;
     let client = Client::new([format!("http://{}", listener.local_addr()?)])?;
     let endpoints = watch::Sender::new(vec![cluster.nodes()[(leader + slow[0]) % 3].addresses().api]);
     let _service = Relay::balance_between(listener, endpoints.subscribe(), soak::seed(38)?);
@@ -65,7 +66,8 @@ async fn hold(cluster: &Cluster, faults: &HostFaults, sync: (u16, u16), slow: &[
 
 /// Probes the nodes as the operator has the kubelet do. Fails if the Service has no endpoint.
 async fn probe_readiness(cluster: &Cluster, endpoints: &watch::Sender<Vec<SocketAddr>>) -> Result<()> {
-    let (mut failures, mut probes) = ([0; 3], tokio::time::interval(Duration::from_secs(2)));
+    let mut failures = [0; 3];
+    let mut probes = tokio::time::interval(Duration::from_secs(2));
     loop {
         probes.tick().await;
         let mut ready = Vec::new();

@@ -117,7 +117,8 @@ impl RequestGenerator {
     fn operation(&mut self, number: usize, key: &str, revision: u64) -> RawRequest {
         let namespace =
             format!("/v1/namespaces/{}", self.pick(&["default", "default", "default", "%6Fther"]));
-        let (lock, prefix) = (self.pick(&LOCKS), self.pick(&PREFIXES));
+        let lock = self.pick(&LOCKS);
+        let prefix = self.pick(&PREFIXES);
         let (kind, claims) =
             if self.rng.random_bool(0.7) { ("locks", "claims") } else { ("elections", "candidates") };
         let id = format!("i{}", number / 40 + self.rng.random_range(0..2));
@@ -202,8 +203,10 @@ fn comparable(response: &RawResponse) -> (u16, BTreeMap<String, String>, Value) 
 
 #[tokio::test]
 async fn random_requests_have_the_same_effect_and_response_at_leader_and_follower() -> Result<()> {
-    let (seed, count) = (soak::seed(0x5a3e)?, soak::amount(700, 5_000));
-    let (single, pair) = (Cluster::start(1).await?, Cluster::start(2).await?);
+    let seed = soak::seed(0x5a3e)?;
+    let count = soak::amount(700, 5_000);
+    let single = Cluster::start(1).await?;
+    let pair = Cluster::start(2).await?;
     let leader = single.nodes()[0].addresses().api;
     let follower_index = 1 - pair.wait_leader().await?;
     let follower = pair.nodes()[follower_index].addresses().api;
@@ -218,7 +221,8 @@ async fn random_requests_have_the_same_effect_and_response_at_leader_and_followe
         guards: vec!["lock=a; token=1".to_owned()],
         keyed: Vec::new(),
     };
-    let (mut statuses, mut successes) = (BTreeSet::new(), 0);
+    let mut statuses = BTreeSet::new();
+    let mut successes = 0;
     for number in 0..count {
         let request = generator.request(number);
         let response = compare(&request).await;

@@ -157,7 +157,8 @@ async fn a_claim_replayed_with_another_mode_is_another_claim() {
 async fn a_deadlocking_wait_is_rejected_with_the_cycle() {
     let fixture = RestFixture::shared().await;
     for node in fixture.both().await {
-        let (one, two) = (TestLock::new(&node, "circle-one"), TestLock::new(&node, "circle-two"));
+        let one = TestLock::new(&node, "circle-one");
+        let two = TestLock::new(&node, "circle-two");
         let [ann, bob] = ["ann", "bob"].map(|name| format!("{name}-{}", node.via));
         for session in [&ann, &bob] {
             node.session(session).await;
@@ -195,7 +196,8 @@ async fn a_set_gets_all_of_its_locks_at_once_or_waits_without_any() {
     let fixture = RestFixture::shared().await;
     let [follower, leader] = fixture.both().await;
     for (node, other_node) in [(&follower, &leader), (&leader, &follower)] {
-        let (one, two) = (TestLock::new(node, "set-one"), TestLock::new(node, "set-two"));
+        let one = TestLock::new(node, "set-one");
+        let two = TestLock::new(node, "set-two");
         let [own, other] = ["set-own", "set-other"].map(|name| format!("{name}-{}", node.via));
         for session in [&own, &other] {
             node.session(session).await;

@@ -54,7 +54,8 @@ impl TestNamespace {
 
     /// Returns the entries of the list `field` on all pages.
     async fn pages(&self, target: &str, field: &str) -> Vec<Value> {
-        let (mut entries, mut cursor) = (Vec::new(), String::new());
+        let mut entries = Vec::new();
+        let mut cursor = String::new();
         loop {
             let page =
                 self.send("GET", &format!("{target}&limit=1&cursor={cursor}")).await.expect(200).value();
@@ -102,7 +103,8 @@ async fn a_batch_of_2000_keys_and_2_mib_is_one_revision_and_one_event() -> Resul
     let fixture = RestFixture::shared().await;
     let [follower, _] = fixture.both().await;
     let space = TestNamespace::create(follower, "large-batch").await;
-    let (client, name) = (space.client()?, &space.name);
+    let client = space.client()?;
+    let name = &space.name;
     let from_revision = Some(space.node.revision().await);
     let mut watch = client.watch_config(name, &WatchQuery { from_revision, ..WatchQuery::default() });
     // JSON makes six bytes of a control character, and base64 of a byte that is not UTF-8.

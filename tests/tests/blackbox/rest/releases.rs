@@ -13,7 +13,8 @@ async fn a_release_ignores_edits_and_a_report_takes_no_revision() {
     node.send(route("PUT", "config/a/k").body("old")).await.expect(201);
     node.send(route("POST", "releases").json(&json!({ "prefixes": ["a/"] }))).await.expect(201);
     node.send(route("PUT", "config/a/k").body("new")).await.expect(200);
-    let (revision, release) = (node.revision().await, "release?prefix=a/&name=v1");
+    let revision = node.revision().await;
+    let release = "release?prefix=a/&name=v1";
     node.send(route("POST", "consumers").json(&json!({ "id": "1", "name": "web", "prefixes": ["a/"] })))
         .await
         .expect(200);

@@ -22,7 +22,8 @@ async fn a_replayed_config_write_returns_the_original_response_and_changes_nothi
     let [follower, leader] = fixture.both().await;
     for (node, other_node) in [(&follower, &leader), (&leader, &follower)] {
         let key = format!("{CONFIG}/replayed-{}", node.via);
-        let (create, delete) = (format!("create-{}", node.via), format!("delete-{}", node.via));
+        let create = format!("create-{}", node.via);
+        let delete = format!("delete-{}", node.via);
         let put = || keyed(raw_request("PUT", &key).body("one"), &create);
         let first = node.send(put()).await.expect(201);
         assert_eq!(replayed_parts(&other_node.send(put()).await), replayed_parts(&first));
@@ -77,7 +78,8 @@ async fn namespaces_and_forced_releases_are_replayed() {
     let [follower, leader] = fixture.both().await;
     for (node, other_node) in [(&follower, &leader), (&leader, &follower)] {
         let namespace = format!("/v1/namespaces/replayed-{}", node.via);
-        let (create, delete) = (format!("ns-create-{}", node.via), format!("ns-delete-{}", node.via));
+        let create = format!("ns-create-{}", node.via);
+        let delete = format!("ns-delete-{}", node.via);
         let created = node.send(keyed(raw_request("PUT", &namespace), &create)).await.expect(201);
         assert_eq!(
             replayed_parts(&other_node.send(keyed(raw_request("PUT", &namespace), &create)).await),

@@ -65,10 +65,12 @@ async fn a_value_that_races_with_a_binding_is_either_rejected_or_older_and_repor
     let name = TestNamespace::create(nodes[0].clone(), "schema-race").await.name;
     let spaces: Vec<_> = nodes.into_iter().map(|node| TestNamespace { node, name: name.clone() }).collect();
     for round in 0..soak::amount(3, 60) {
-        let (accepted, started) = (Cell::new(0), tokio::sync::Notify::new());
+        let accepted = Cell::new(0);
+        let started = tokio::sync::Notify::new();
         // Each writer overwrites its own key with a value that does not fit, until it is rejected.
         let writers = spaces.iter().cycle().take(9).enumerate().map(async |(writer, space)| {
-            let (key, mut last) = (format!("{round}/{writer}"), None);
+            let key = format!("{round}/{writer}");
+            let mut last = None;
             loop {
                 let response = match writer / 3 {
                     0 => space.put(&key, "text").await,

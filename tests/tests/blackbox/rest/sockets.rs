@@ -76,7 +76,8 @@ async fn an_early_error_reaches_a_client_that_sends_everything_first(fixture: &R
     let args = vec!["--admin-token-file".to_owned(), tokens.display().to_string()];
     let guarded = Cluster::launch(1, &NodeOptions { args, env: vec![] }).await.expect("a node");
     let [follower, _] = fixture.both().await;
-    let (api, key) = (follower.api(), "/v1/namespaces/default/config/early");
+    let api = follower.api();
+    let key = "/v1/namespaces/default/config/early";
     for (api, request, status, code) in [
         (api, raw_request("PUT", format!("{key}?unknown=1")), 400, "invalid-field"),
         (

@@ -28,7 +28,8 @@ async fn all_writes_of_a_transaction_share_one_revision() {
     let [follower, leader] = fixture.both().await;
     for (node, other_node) in [(&follower, &leader), (&leader, &follower)] {
         let [a, b, c, d] = ["a", "b", "c", "d"].map(|name| format!("txn/{}/{name}", node.via));
-        let (was_b, was_c) = (put(node, &b, "b1").await, put(node, &c, "c1").await);
+        let was_b = put(node, &b, "b1").await;
+        let was_c = put(node, &c, "c1").await;
         let body = json!({ "success": [
             { "put": { "key": a, "value": "ä", "content_type": "text/x", "managed_by": "mé" } },
             { "put": { "key": b, "value_base64": "/wA=" } },

@@ -40,7 +40,8 @@ async fn change_membership(cluster: &Cluster, api: &NodeApi, joiner: &Node) -> R
     let own = NodeApi::new(&joiner.api_url(), "default")?;
     let view =
         eventually("the new node to start", async || expect(own.get("/v1/cluster"), 200).await).await?;
-    let (node, id) = (&view["self"], view["node_id"].as_str().context("a node has an id")?);
+    let node = &view["self"];
+    let id = view["node_id"].as_str().context("a node has an id")?;
     let member = format!("/v1/cluster/members/{id}");
     let role = |view: &Value| {
         let members = view["members"].as_array().into_iter().flatten();

@@ -137,7 +137,8 @@ async fn written(request: RequestBuilder, status: u16) -> Result<u64> {
 
 /// Sends a read, and compares the value at a JSON pointer of its response.
 async fn shows(request: RequestBuilder, pointer: &str, expected: impl Into<Value>) -> Result<()> {
-    let (body, expected) = (expect(request, 200).await?, expected.into());
+    let body = expect(request, 200).await?;
+    let expected = expected.into();
     ensure!(body.pointer(pointer) == Some(&expected), "{pointer:?} is not {expected} in {body}");
     Ok(())
 }
@@ -252,7 +253,8 @@ async fn requeue(api: &NodeApi) -> Result<()> {
     let client = holdfast_api::client::Client::new([&api.endpoint])?;
     let lock = || client.lock(&api.namespace, "turns");
     let first = lock().acquire().await?;
-    let (token, second) = (first.fencing_token(), lock().acquire_after(first).await?);
+    let token = first.fencing_token();
+    let second = lock().acquire_after(first).await?;
     ensure!(token < second.fencing_token());
     Ok(second.release().await?)
 }
@@ -260,7 +262,8 @@ async fn requeue(api: &NodeApi) -> Result<()> {
 async fn locks(api: &NodeApi) -> Result<()> {
     Box::pin(requeue(api)).await?;
     const LOCK: &str = "locks/jobs%2Fa";
-    let (one, other) = (api.open_session("one").await?, api.open_session("other").await?);
+    let one = api.open_session("one").await?;
+    let other = api.open_session("other").await?;
     let mut events = api.watch(&format!("{LOCK}/events")).await?;
     let claim = |id: &str| format!("{LOCK}/claims/{id}");
     let put = |id: &str, session: &str, wait_ms: u64| {
@@ -304,7 +307,8 @@ async fn locks(api: &NodeApi) -> Result<()> {
 }
 
 async fn lock_sets(api: &NodeApi) -> Result<()> {
-    let (one, other) = (api.open_session("set-one").await?, api.open_session("set-other").await?);
+    let one = api.open_session("set-one").await?;
+    let other = api.open_session("set-other").await?;
     let put = |id: &str, session: &str, wait_ms: u64| {
         let set =
             json!({ "session": session, "wait_ms": wait_ms, "locks": [{ "name": "x" }, { "name": "y" }] });
@@ -320,7 +324,8 @@ async fn lock_sets(api: &NodeApi) -> Result<()> {
 async fn elections(api: &NodeApi) -> Result<()> {
     const ELECTION: &str = "elections/primary";
     let mut events = api.watch(&format!("{ELECTION}/events")).await?;
-    let (candidates, first) = (format!("{ELECTION}/candidates"), format!("{ELECTION}/candidates/first"));
+    let candidates = format!("{ELECTION}/candidates");
+    let first = format!("{ELECTION}/candidates/first");
     let campaign = json!({ "ttl_ms": TTL_MS, "wait_ms": LONG_WAIT_MS });
     let elected = token(&expect(api.put(&first).json(&campaign), 201).await?)?;
     delivers(&mut events, "granted").await?;

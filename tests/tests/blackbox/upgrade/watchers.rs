@@ -17,7 +17,8 @@ const RECONNECT_PAUSE: Duration = Duration::from_millis(50);
 /// Returns the `change` events up to that of [`LAST_KEY`]. After a disconnect, resumes at the next endpoint.
 pub(super) async fn watch(endpoints: &[String]) -> Result<Vec<Value>> {
     let http = http_builder().build()?;
-    let (mut changes, mut last_id) = (Vec::new(), None::<String>);
+    let mut changes = Vec::new();
+    let mut last_id = None::<String>;
     let mut deadline = tokio::time::Instant::now() + STEP_TIMEOUT;
     for endpoint in endpoints.iter().cycle() {
         let silent = || format!("the watch at {endpoint} delivered nothing for {STEP_TIMEOUT:?}");

@@ -72,7 +72,8 @@ async fn the_initial_state_comes_in_parts_before_the_changes() -> Result<()> {
     nodes.put("b", "not watched").await?;
     let path = format!("{WATCH}?initial=state&prefix=c&prefix=a/&prefix=a/1");
     let mut stream = nodes.open(&path).await?;
-    let (mut keys, mut parts) = (Vec::new(), 0);
+    let mut keys = Vec::new();
+    let mut parts = 0;
     let revision = loop {
         let event = stream.next_within(EVENT_TIMEOUT).await?;
         let StateEvent { revision, items, more } = event.parse()?;

@@ -67,7 +67,8 @@ struct WriteLatency {
 
 /// Writes large values sequentially. Returns their revisions and latencies.
 async fn write(nodes: &WatchFixture) -> Result<(Vec<u64>, WriteLatency)> {
-    let (mut revisions, mut took) = (Vec::new(), Vec::new());
+    let mut revisions = Vec::new();
+    let mut took = Vec::new();
     for number in 0..WRITES {
         let began = Instant::now();
         revisions.push(nodes.put(&format!("large/{}", number % 8), vec![b'x'; VALUE_BYTES]).await?);

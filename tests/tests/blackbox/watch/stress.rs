@@ -146,7 +146,8 @@ async fn run(cluster: &mut Cluster, plan: StressPlan) -> Result<(FaultStats, Run
     };
     let schedule = Schedule::seeded(SEED, plan.kills, 3, mix);
     nemesis.run(&schedule, cluster, &CancellationToken::new()).await?;
-    (stats.kills, stats.leader_kills) = (nemesis.injected().len(), nemesis.leader_kills());
+    stats.kills = nemesis.injected().len();
+    stats.leader_kills = nemesis.leader_kills();
 
     restart(cluster, &mut watchers, &writers, plan.late).await?;
     install_snapshot(cluster, &mut watchers, &mut writers, &mut stats).await?;

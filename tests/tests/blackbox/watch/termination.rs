@@ -55,7 +55,8 @@ async fn a_stopping_node_ends_its_streams_with_a_resume_position() -> Result<()>
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_watch_ends_with_its_namespace_and_a_recreated_one_has_no_history() -> Result<()> {
     let nodes = WatchFixture::start(1, &[]).await?;
-    let (namespace, key) = ("/v1/namespaces/blue", "/v1/namespaces/blue/config/a");
+    let namespace = "/v1/namespaces/blue";
+    let key = "/v1/namespaces/blue/config/a";
     nodes.done(Method::PUT, namespace, json!({})).await?;
     let put = nodes.done(Method::PUT, key, crate::watch::fixture::RequestBody::Bytes(b"1".to_vec())).await?;
     let mut keys = nodes.open("/v1/namespaces/blue/watch").await?;

@@ -51,7 +51,8 @@ pub(super) fn only(scheme: &str, id: &str) -> Vec<Acl> {
 #[tokio::test]
 async fn a_request_passes_the_policy_the_quotas_and_the_acl() -> Result<()> {
     let cluster = start_secured(3, AccessMode::Enforced, &[]).await?;
-    let (plain, rest) = (cluster.wait_zookeeper().await?[1], Api::admin(&cluster, 0)?);
+    let plain = cluster.wait_zookeeper().await?[1];
+    let rest = Api::admin(&cluster, 0)?;
     cluster.bind("cn:app", "user", Some("zookeeper")).await?;
     cluster.bind("cn:root", "admin", None).await?;
     let binding = cluster.bind("cn:reader", "viewer", Some("zookeeper")).await?;
@@ -61,8 +62,9 @@ async fn a_request_passes_the_policy_the_quotas_and_the_acl() -> Result<()> {
     ensure!(open(None).await?.call(Request::new(Op::Exists, "/")).await?.error == Code::NO_AUTH);
     ensure!(four_letter_word(plain, "mntr").await?.contains("needs TLS"));
 
-    let (mut app, mut reader, mut root) =
-        (open(Some("app")).await?, open(Some("reader")).await?, open(Some("root")).await?);
+    let mut app = open(Some("app")).await?;
+    let mut reader = open(Some("reader")).await?;
+    let mut root = open(Some("root")).await?;
     ensure!(resume(Some("reader"), app.resume.clone()).await.is_err());
     reader.run(Request { mode: 1, ..Request::new(Op::AddWatch, "/") }).await?;
     app.run(Request::multi([

@@ -17,7 +17,8 @@ fn hosts(servers: &[SocketAddr]) -> String {
 #[tokio::test]
 async fn the_tests_of_kazoo_pass() -> Result<()> {
     let _cpu = cpu::half().await;
-    let ((_cluster, servers), scratch) = (start(3).await?, Scratch::new()?);
+    let (_cluster, servers) = start(3).await?;
+    let scratch = Scratch::new()?;
     let (selection, passed) = soak::amount(
         ("TestClientTransactions or TestAuthentication or test_election", "22 passed"),
         ("test", "228 passed"),
@@ -69,7 +70,8 @@ pub(super) async fn curator(
 
 #[tokio::test]
 async fn a_curator_mutex_keeps_its_holder_when_the_leader_and_then_its_own_node_are_killed() -> Result<()> {
-    let ((mut cluster, servers), mut killed) = (start(3).await?, Vec::new());
+    let (mut cluster, servers) = start(3).await?;
+    let mut killed = Vec::new();
     let kill = async |port| {
         let node = if let Some(first) = killed.first() {
             cluster.node_mut(*first).start()?;

@@ -77,10 +77,13 @@ fn request(random: &mut Random, root: &str, ops: &[Op]) -> Request {
         Op::MultiRead => it.parts = parts(&[Op::GetData, Op::GetChildren]),
         Op::Create | Op::Create2 => it.mode = pick(random, &[0, 0, 0, 0, 1, 1, 2, 3, 4]),
         Op::CreateContainer => it.mode = flags::CONTAINER,
-        Op::CreateTtl => (it.mode, it.ttl_ms) = (5, 1_000),
+        Op::CreateTtl => {
+            it.mode = 5;
+            it.ttl_ms = 1_000;
+        }
         Op::AddWatch => {
-            (it.mode, it.path) =
-                (pick(random, &[0, 1]), [root, pick(random, &["", "/a", "/b", "/a/a"])].concat())
+            it.mode = pick(random, &[0, 1]);
+            it.path = [root, pick(random, &["", "/a", "/b", "/a/a"])].concat();
         }
         Op::CheckWatches | Op::RemoveWatches => it.mode = pick(random, &[1, 2, 3, 4, 5]),
         Op::SetWatches | Op::SetWatches2 => {
@@ -126,12 +129,15 @@ async fn exchange(client: &mut Client, requests: Vec<Request>, log: &mut Vec<Exc
 
 /// Lets the sessions take turns, and returns what they saw, with ranks in place of zxids and session ids.
 async fn run(servers: &[SocketAddr], seed: u64) -> Result<Vec<Exchange>> {
-    let (random, root, mut log) = (&mut Random::new(seed), &format!("/{seed}"), Vec::new());
+    let random = &mut Random::new(seed);
+    let root = &format!("/{seed}");
+    let mut log = Vec::new();
     let mut clients: [Option<Client>; SESSIONS] = Default::default();
     let close = || Request::new(Op::CloseSession, "");
     pipeline(&mut connect(servers[0]).await?, &[Request::create(root, "", 0), close()]).await?;
     for _ in 0..TURNS {
-        let (slot, server) = (&mut clients[random.index(SESSIONS)], servers[random.index(3) % servers.len()]);
+        let slot = &mut clients[random.index(SESSIONS)];
+        let server = servers[random.index(3) % servers.len()];
         let mut client = match slot.take() {
             None => connect(server).await?,
             Some(Client { resume, .. }) if random.percent(15) => {
@@ -206,7 +212,9 @@ async fn responses_and_events_are_those_of_zookeeper() -> Result<()> {
         let ask = async |server| pipeline(&mut connect(server).await?, &requests).await;
         assert_eq!(ask(servers[0]).await?, ask(zookeeper.addresses[0]).await?, "{path}");
     }
-    let (first, mut results, mut events) = (soak::seed(1)?, BTreeSet::new(), 0);
+    let first = soak::seed(1)?;
+    let mut results = BTreeSet::new();
+    let mut events = 0;
     for seed in first..first + soak::amount(8, 400) {
         let (ours, theirs) = tokio::try_join!(run(&servers, seed), run(&zookeeper.addresses, seed))?;
         for (at, (ours, theirs)) in ours.iter().zip(&theirs).enumerate() {

@@ -66,8 +66,8 @@ impl Actor {
     }
 
     async fn work(&mut self, client: &mut Client, shared: &Shared) -> Result<()> {
-        let (own, data_watches) =
-            (format!("/{}", self.number), self.watched.iter().map(|_| "/register".to_owned()).collect());
+        let own = format!("/{}", self.number);
+        let data_watches = self.watched.iter().map(|_| "/register".to_owned()).collect();
         client
             .run(Request { zxid: client.resume.last_zxid, data_watches, ..Request::new(Op::SetWatches, "") })
             .await?;
@@ -98,7 +98,8 @@ impl Actor {
         client.run(Request::new(Op::Sync, "/")).await?;
         let version = client.run(Request::watching(Op::GetData, "/register")).await?.stat.version;
         ensure!(before.max(self.last_read) <= version, "a read after a sync is stale");
-        let (watched, events) = (self.watched.replace(version), std::mem::take(&mut client.events).len());
+        let watched = self.watched.replace(version);
+        let events = std::mem::take(&mut client.events).len();
         ensure!(events == usize::from(watched.is_some_and(|watched| watched < version)), LATE_EVENT);
         let before = shared.newest_seen.get().max(version);
         shared.newest_seen.set(before);
@@ -163,7 +164,8 @@ async fn check(servers: &[SocketAddr], faults: impl Future<Output = Result<()>>)
 #[tokio::test]
 async fn the_guarantees_hold_under_kills_and_pauses() -> Result<()> {
     let _cpu = cpu::half().await;
-    let ((mut cluster, servers), mut nemesis) = (start(3).await?, Nemesis::default());
+    let (mut cluster, servers) = start(3).await?;
+    let mut nemesis = Nemesis::default();
     let mix = FaultMix {
         kill_leader: 4,
         kill_node: 2,

@@ -79,7 +79,8 @@ async fn the_largest_znode_passes_through_a_restart_a_backup_and_a_snapshot() ->
 #[tokio::test]
 async fn a_bad_frame_closes_its_connection_and_keeps_the_session() -> Result<()> {
     let (_cluster, servers) = start(1).await?;
-    let (server, mut other) = (servers[0], connect(servers[0]).await?);
+    let server = servers[0];
+    let mut other = connect(servers[0]).await?;
     for start in [&b"GET / HTTP/1.1\r\n\r\n"[..], &[0x16, 3, 1, 2, 0], &[0, 0, 0, 1, 0], &[255; 4]] {
         let mut stream = TcpStream::connect(server).await?;
         stream.write_all(start).await?;
@@ -98,7 +99,8 @@ async fn a_bad_frame_closes_its_connection_and_keeps_the_session() -> Result<()>
     let mut random = Random::new(soak::seed(1)?);
     let ops: Vec<_> = (0..=107).filter_map(Op::from_repr).collect();
     for _ in 0..soak::amount(100, 20_000) {
-        let (mut client, mut frames) = (connect(server).await?, Vec::new());
+        let mut client = connect(server).await?;
+        let mut frames = Vec::new();
         for _ in 0..8 {
             let mut any = || Request {
                 op: ops[random.index(ops.len())],
@@ -127,8 +129,9 @@ async fn a_bad_frame_closes_its_connection_and_keeps_the_session() -> Result<()>
 #[tokio::test]
 async fn a_watcher_that_does_not_read_is_closed_before_it_misses_an_event() -> Result<()> {
     let (_cluster, servers) = start(1).await?;
-    let (mut writer, mut slow, path) =
-        (connect(servers[0]).await?, connect(servers[0]).await?, format!("/{}", "n".repeat(4_000)));
+    let mut writer = connect(servers[0]).await?;
+    let mut slow = connect(servers[0]).await?;
+    let path = format!("/{}", "n".repeat(4_000));
     writer.run(Request::create(&path, "", 0)).await?;
     slow.run(Request::new(Op::AddWatch, &path)).await?;
     let mut zxids = Vec::new();

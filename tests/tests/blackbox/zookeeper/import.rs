@@ -12,7 +12,9 @@ use super::{clients, connect, expect_closed, expect_logged, expect_unhealthy, pi
 use crate::rest::wire::{exchange, raw_request};
 
 async fn import_from(source: SocketAddr) -> Result<()> {
-    let ((cluster, servers), scratch, mut old) = (start(3).await?, Scratch::new()?, connect(source).await?);
+    let (cluster, servers) = start(3).await?;
+    let scratch = Scratch::new()?;
+    let mut old = connect(source).await?;
     let own = Acl { permissions: Acl::ALL, identity: Identity::new("auth", "") };
     let writes = [
         Request::digest("ann:p w"),
@@ -27,7 +29,8 @@ async fn import_from(source: SocketAddr) -> Result<()> {
     for write in writes {
         old.run(write).await?;
     }
-    let (shell, file) = (Shell::at(&cluster.endpoints())?, scratch.path().join("digests"));
+    let shell = Shell::at(&cluster.endpoints())?;
+    let file = scratch.path().join("digests");
     std::fs::write(&file, "\u{feff}ann:p w\r\n\r\n")?;
     let command = ["zookeeper", "import", &source.to_string(), "--digest-file", &file.to_string_lossy()];
     let fails =
@@ -68,15 +71,16 @@ async fn import_from(source: SocketAddr) -> Result<()> {
             response.names.sort();
             if path == "/q" {
                 response.names.retain(|name| !name.starts_with("held-"));
-                (response.stat.num_children, response.stat.cversion) =
-                    (response.stat.num_children - 1, response.stat.cversion + 1);
+                response.stat.num_children = response.stat.num_children - 1;
+                response.stat.cversion = response.stat.cversion + 1;
             }
         }
         ensure!(pipeline(&mut new, &reads).await? == expected, "{path} differs");
         paths.extend(expected[2].names.iter().map(|name| format!("{}/{name}", path.trim_end_matches('/'))));
     }
     for parent in ["/", "/q/"] {
-        let (next, zxid) = (Request::create(parent, "", flags::SEQUENTIAL), old.resume.last_zxid);
+        let next = Request::create(parent, "", flags::SEQUENTIAL);
+        let zxid = old.resume.last_zxid;
         let created = new.run(next.clone()).await?;
         ensure!(created.path == old.run(next).await?.path && zxid < created.stat.czxid);
     }

@@ -12,7 +12,8 @@ use super::{TIMEOUT, connect, expect_closed, read, start};
 #[tokio::test]
 async fn the_cli_and_the_console_read_znodes_and_change_only_their_data() -> Result<()> {
     let (cluster, servers) = start(3).await?;
-    let (mut app, mut owner) = (connect(servers[1]).await?, connect(servers[2]).await?);
+    let mut app = connect(servers[1]).await?;
+    let mut owner = connect(servers[2]).await?;
     let shell = Shell::at(&cluster.endpoints())?.with_env("HOLDFAST_NAMESPACE", "zookeeper");
     let created = app.run(Request::create("/app", "one", flags::CONTAINER)).await?.stat;
     ensure!(

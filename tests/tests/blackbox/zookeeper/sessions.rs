@@ -41,7 +41,8 @@ async fn a_session_moves_with_its_password_and_outlives_a_restart_of_all_nodes()
     let mut old = connect(servers[0]).await?;
     old.run(Request::create("/mine", "", flags::EPHEMERAL)).await?;
     let with = |session, last_zxid| ConnectRequest { protocol: 0, last_zxid, session };
-    let (session, zxid) = (old.resume.session.clone(), old.resume.last_zxid);
+    let session = old.resume.session.clone();
+    let zxid = old.resume.last_zxid;
     for wrong in [
         with(Session { password: None, ..session }, 0),
         with(Session { id: -7, ..session.clone() }, 0),
@@ -80,7 +81,8 @@ async fn applies_a_late_write(bug: Option<&str>) -> Result<bool> {
     }
     cluster.wait_serving().await?;
     let servers = cluster.wait_zookeeper().await?;
-    let (mut old, hold) = (connect(servers[1]).await?, relays.peers[0].hold("/arrives-late", 1));
+    let mut old = connect(servers[1]).await?;
+    let hold = relays.peers[0].hold("/arrives-late", 1);
     old.send(&[Request::create("/arrives-late", "", 0)]).await?;
     hold.wait_held(TIMEOUT).await?;
     ensure!(old.run(Request::new(Op::Ping, "")).await?.op == Op::Ping, "a ping overtakes a write");

@@ -107,7 +107,8 @@ pub(super) fn other_voters_are_healthy(
         return Err(InvariantViolation::NotWell(problems.join("; ")));
     }
     // One of two voters is no quorum. A single voter may be restarted, because there is no alternative.
-    let (live, voters) = (others.len(), others.len() + 1);
+    let live = others.len();
+    let voters = others.len() + 1;
     let needed = voters / 2 + 1;
     if matches!(step, Step::DeletePod { .. }) && 0 < live && live < needed {
         return Err(InvariantViolation::QuorumAtRisk { live, voters, needed });

@@ -16,7 +16,8 @@ fn membership_log_id(model: &ClusterModel) -> String {
 }
 
 fn delete_pod(model: &ClusterModel, slot: u32) -> Step {
-    let (way, reason) = (DeletionWay::Evict, PodReason::Outdated);
+    let way = DeletionWay::Evict;
+    let reason = PodReason::Outdated;
     Step::DeletePod { slot: Slot(slot), pod_uid: model.pods[&slot].uid.clone(), way, reason }
 }
 

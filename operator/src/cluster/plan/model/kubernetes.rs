@@ -63,7 +63,9 @@ impl ClusterModel {
 
     fn make_pods(&mut self) {
         let Some(set) = &self.set else { return };
-        let (replicas, spec_hash, size) = (set.replicas, set.spec_hash.clone(), set.claim_size.clone());
+        let replicas = set.replicas;
+        let spec_hash = set.spec_hash.clone();
+        let size = set.claim_size.clone();
         for (slot, pod) in &mut self.pods {
             pod.is_owned = true;
             pod.is_deleting |= replicas <= *slot;
@@ -73,7 +75,9 @@ impl ClusterModel {
                 Some(pvc) if pvc.is_deleting => return,
                 Some(_) => {}
                 None => {
-                    let (uid, size, disk) = (self.uid("claim"), size.clone(), ModelDisk::default());
+                    let uid = self.uid("claim");
+                    let size = size.clone();
+                    let disk = ModelDisk::default();
                     let pvc =
                         ModelPvc { uid, is_deleting: false, kube_node: None, size, cluster_id: None, disk };
                     self.pvcs.insert(slot, pvc);

@@ -71,7 +71,8 @@ impl ClusterModel {
         let entry = self.number();
         let disk = &mut self.pvcs.get_mut(&slot).unwrap().disk;
         disk.log.push(entry);
-        let (log, membership) = (disk.log.clone(), disk.membership.clone().unwrap());
+        let log = disk.log.clone();
+        let membership = disk.membership.clone().unwrap();
         let cluster_id = disk.cluster_id.clone();
         let is_member = |node: NodeId| membership.names.contains_key(&node);
         let slots: Vec<u32> = self

@@ -49,7 +49,8 @@ impl ClusterModel {
     /// Reconciles until there is nothing to do twice in a row. Returns the steps that were executed.
     pub(crate) fn settle(&mut self) -> Vec<String> {
         let before = self.steps.len();
-        let (mut last, mut calm) = (Decision::Done, 0);
+        let mut last = Decision::Done;
+        let mut calm = 0;
         for _ in 0..RECONCILES_MAX {
             last = self.reconcile(ReconcileEnd::ExecutesStep);
             self.tick();
@@ -97,8 +98,10 @@ impl ClusterModel {
         };
         let slot =
             intent.slot.map(|slot| names::pod(&self.desired.identity.name, u32::try_from(slot).unwrap()));
-        let (step, reason) = (intent.step, intent.reason);
-        let (ended, about) = (Time(self.now), slot.unwrap_or_default());
+        let step = intent.step;
+        let reason = intent.reason;
+        let ended = Time(self.now);
+        let about = slot.unwrap_or_default();
         remember(&mut self.status.past_steps, PastStep { step, ended, about, outcome, reason });
     }
 
@@ -221,7 +224,8 @@ impl ClusterModel {
     }
 
     fn restore_backup(&mut self) {
-        let (node, uid) = (NodeId(self.number()), self.uid("claim"));
+        let node = NodeId(self.number());
+        let uid = self.uid("claim");
         let size = self.desired.storage.size.clone();
         let disk = ModelDisk { node: Some(node), ..ModelDisk::default() };
         let pvc = ModelPvc { uid, is_deleting: false, kube_node: None, size, cluster_id: None, disk };

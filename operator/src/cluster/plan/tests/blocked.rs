@@ -115,11 +115,13 @@ fn only_the_stateful_set_of_an_earlier_cluster_can_be_adopted() {
     let mut observed = model.observe();
     let mut made_by = |uid: Option<&str>, operator: Option<&str>| {
         let set = observed.stateful_set.take().unwrap();
-        let (cluster_uid, operator) = (uid.map(str::to_owned), operator.map(str::to_owned));
+        let cluster_uid = uid.map(str::to_owned);
+        let operator = operator.map(str::to_owned);
         observed.stateful_set = Some(ObservedStatefulSet { cluster_uid, operator, ..set });
         observed.clone()
     };
-    let (earlier, strange) = (made_by(Some("hfc-0"), Some("locks/holdfast")), made_by(None, None));
+    let earlier = made_by(Some("hfc-0"), Some("locks/holdfast"));
+    let strange = made_by(None, None);
     assert_reason(&model, &earlier, "delete the StatefulSet manually");
     model.desired.storage.adopt_existing = true;
     let adopted = plan(&model.desired, &earlier, model.now).decision;

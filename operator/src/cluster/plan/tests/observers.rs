@@ -85,7 +85,8 @@ fn an_observer_that_lost_its_data_is_replaced() {
 #[test]
 fn observers_do_not_replace_a_lost_quorum() {
     let mut model = ClusterModel::with_observers(3, 4);
-    (model.kube_nodes[1], model.kube_nodes[2]) = (Some(model.now), Some(model.now));
+    model.kube_nodes[1] = Some(model.now);
+    model.kube_nodes[2] = Some(model.now);
     model.tick();
     assert_eq!(guards(&model.run_for(30)), [Guard::QuorumLost]);
     assert!(model.steps.is_empty(), "{}", model.summary());
@@ -97,7 +98,8 @@ fn an_observer_outside_the_pods_is_left_alone() {
     let mut observed = model.observe();
     let leader = &mut observed.slots.get_mut(&Slot(0)).unwrap().answer.as_mut().unwrap().cluster;
     let mut remote = leader.members[3].clone();
-    (remote.id.0, remote.name) = (9_999, "remote".to_owned());
+    remote.id.0 = 9_999;
+    remote.name = "remote".to_owned();
     leader.members.push(remote);
     assert_eq!(plan(&model.desired, &observed, model.now).decision, Decision::Done);
 }
@@ -107,7 +109,8 @@ fn the_invariants_keep_each_slot_in_its_role() {
     let mut model = ClusterModel::with_observers(3, 1);
     let checked = |model: &ClusterModel, step| check(&step, &model.desired, &model.observe(), model.now);
     let log_id = model.membership().unwrap().log_id.clone();
-    let (node, name) = (model.pvcs[&3].disk.node.unwrap(), "prod-3".to_owned());
+    let node = model.pvcs[&3].disk.node.unwrap();
+    let name = "prod-3".to_owned();
     let remove = Step::RemoveMember { node, membership_log_id: log_id.clone() };
     assert_eq!(checked(&model, remove), Err(InvariantViolation::StillNeeded(name.clone())));
     let promote = Step::Promote { node, membership_log_id: log_id.clone() };
@@ -118,7 +121,8 @@ fn the_invariants_keep_each_slot_in_its_role() {
     while !model.runs(4) {
         model.tick();
     }
-    let (slot, node) = (Slot(4), model.pvcs[&4].disk.node.unwrap());
+    let slot = Slot(4);
+    let node = model.pvcs[&4].disk.node.unwrap();
     let rejected = Err(InvariantViolation::NotWelcome("prod-4".to_owned()));
     assert_eq!(checked(&model, Step::AddMember { slot, node, membership_log_id: log_id.clone() }), rejected);
     let add = Step::AddObserver { slot, node, membership_log_id: log_id };

@@ -132,7 +132,8 @@ fn only_a_successor_of_the_first_release_waits_for_cached_dns() {
                 let now = model.now;
                 if stays_alive {
                     for member in &mut model.status.members {
-                        (member.state, member.since) = (MemberState::Alive, alive_since.clone());
+                        member.state = MemberState::Alive;
+                        member.since = alive_since.clone();
                     }
                 }
                 model.run_for(1);

@@ -134,7 +134,8 @@ fn check_plan(
 
 #[test]
 fn every_small_case_has_a_plan_that_violates_no_invariant() {
-    let (mut steps, mut holds) = (0, 0);
+    let mut steps = 0;
+    let mut holds = 0;
     let mut begun = None;
     for initial in initial_states() {
         for number in 0..FAULTS.len().pow(3) {

@@ -159,7 +159,8 @@ async fn a_request_a_lost_ca_and_a_new_source_each_rotate_the_ca_while_the_membe
 async fn an_open_member_is_not_restarted_without_a_usable_certificate() {
     let mut simulation = Box::pin(Simulation::start(None)).await;
     tls(&mut simulation).secret_name = Some("mine".to_owned());
-    let (good, other) = (authority(None, simulation.now).set, authority(None, simulation.now).set);
+    let good = authority(None, simulation.now).set;
+    let other = authority(None, simulation.now).set;
     let misnamed = Authority::maintain(None, &["other.example".to_owned()], simulation.now).unwrap().set;
     let foreign_ca = CertificateSet { authorities: other.authorities, ..good.clone() };
     let mut without_ca = secret_of(&good);

@@ -69,7 +69,8 @@ impl Simulation {
         let mut keys = json!(build::keys(&desired, [[1; 32], [2; 32], [3; 32]]));
         keys["data"] = json!({"peer-key": "eA==", "gossip-key": "eA==", "admin-token": "b2xk"});
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let (address, member) = (listener.local_addr().unwrap().to_string(), Arc::<Mutex<Member>>::default());
+        let address = listener.local_addr().unwrap().to_string();
+        let member = Arc::<Mutex<Member>>::default();
         let shared = Arc::clone(&member);
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
@@ -98,7 +99,8 @@ impl Simulation {
             self.now,
         );
         let outcome = Box::pin(pass).await;
-        let (status, mut slots) = (observation.observed.status, observation.observed.slots.into_values());
+        let status = observation.observed.status;
+        let mut slots = observation.observed.slots.into_values();
         PassResult {
             status: status.security.unwrap_or_default(),
             secured: status.conditions.first().map(|secured| secured.reason.clone()).unwrap_or_default(),
@@ -161,8 +163,8 @@ async fn accept(stream: TcpStream, shared: Arc<Mutex<Member>>) -> Option<()> {
         shared.lock().unwrap().has_seen_plain = true;
         return None;
     }
-    let (chain, key) =
-        (pki::certificates(&set.pair.certificate).unwrap(), pki::private_key(&set.pair.key).unwrap());
+    let chain = pki::certificates(&set.pair.certificate).unwrap();
+    let key = pki::private_key(&set.pair.key).unwrap();
     let config = rustls::ServerConfig::builder_with_provider(pki::provider());
     let config = config.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
     let acceptor = TlsAcceptor::from(Arc::new(config.with_single_cert(chain, key).unwrap()));
@@ -170,7 +172,8 @@ async fn accept(stream: TcpStream, shared: Arc<Mutex<Member>>) -> Option<()> {
 }
 
 async fn respond(stream: impl AsyncRead + AsyncWrite + Unpin, member: &Member) -> Option<()> {
-    let (mut stream, mut head) = (BufReader::new(stream), String::new());
+    let mut stream = BufReader::new(stream);
+    let mut head = String::new();
     while !head.ends_with("\r\n\r\n") {
         stream.read_line(&mut head).await.ok().filter(|read| 0 < *read)?;
     }

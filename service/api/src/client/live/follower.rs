@@ -59,16 +59,14 @@ struct LastGood {
 impl ConfigFollower {
     pub(super) fn start(source: ConfigSource) -> Self {
         let report = watch::Sender::new(source.report.clone());
-        let (shared, mut tasks) = (
-            Arc::new(Shared {
-                source,
-                report,
-                inbox: Mutex::default(),
-                arrived: Notify::new(),
-                last_good: Default::default(),
-            }),
-            JoinSet::new(),
-        );
+        let shared = Arc::new(Shared {
+            source,
+            report,
+            inbox: Mutex::default(),
+            arrived: Notify::new(),
+            last_good: Default::default(),
+        });
+        let mut tasks = JoinSet::new();
         tasks.spawn(Arc::clone(&shared).receive());
         if !shared.source.report.released && !shared.source.report.once {
             tasks.spawn(Arc::clone(&shared).report_keys());
@@ -91,7 +89,8 @@ impl ConfigFollower {
                 .ok_or(cached),
             None => Ok(self.shared.take().await),
         };
-        (self.is_first, self.is_cached) = (false, next.is_err());
+        self.is_first = false;
+        self.is_cached = next.is_err();
         next.unwrap_or_else(Ok).map(Arc::new)
     }
 
@@ -102,7 +101,8 @@ impl ConfigFollower {
     }
 
     async fn last_good(&self) -> Option<ConfigSnapshot> {
-        let (path, source) = (self.shared.source.cache.clone()?, self.shared.cache_id());
+        let path = self.shared.source.cache.clone()?;
+        let source = self.shared.cache_id();
         spawn_blocking(move || ConfigSnapshot::load(&path, &source)).await.ok()?
     }
 
@@ -116,7 +116,8 @@ impl ConfigFollower {
         if loaded.is_err()
             && let Some(cached) = self.last_good().await
         {
-            (loaded, snapshot) = (load(&cached).or(loaded), Arc::new(cached));
+            loaded = load(&cached).or(loaded);
+            snapshot = Arc::new(cached);
         }
         let value = loaded.map_err(ConfigError::Rejected)?;
         self.applied(&snapshot).await.map(|()| value)
@@ -133,7 +134,8 @@ impl ConfigFollower {
                 self.shared.save_if_good(|last_good| last_good.unsaved = Some(Arc::clone(snapshot))).await;
         }
         self.shared.update(|report| {
-            (report.applied, report.keys) = (snapshot.revision, snapshot.keys);
+            report.applied = snapshot.revision;
+            report.keys = snapshot.keys;
             report.failed &= report.received != snapshot.revision;
         });
         saved
@@ -155,8 +157,8 @@ impl ConfigFollower {
     pub async fn finish(mut self) -> ConsumerReport {
         self.tasks.shutdown().await;
         self.shared.update(|report| report.leaving = !report.once && !report.failed);
-        let (report, ConfigSource { client, namespace, .. }) =
-            (self.shared.report.borrow().clone(), &self.shared.source);
+        let report = self.shared.report.borrow().clone();
+        let ConfigSource { client, namespace, .. } = &self.shared.source;
         let is_confirmed = self.shared.last_good.lock().await.confirmed.is_some();
         let is_tested = report.released && report.leaving && report.received != 0 && !is_confirmed;
         let client = client.with_deadline(if is_tested { LEAVE_TIME } else { PAUSE });
@@ -357,7 +359,9 @@ impl Shared {
             namespace,
             &WatchQuery { prefix, initial: Some(Initial::State), ..WatchQuery::default() },
         );
-        let (mut items, mut revision, mut due) = (BTreeMap::new(), 0, None);
+        let mut items = BTreeMap::new();
+        let mut revision = 0;
+        let mut due = None;
         loop {
             if due.take_if(|due| *due <= Instant::now()).is_some() {
                 self.deliver(ConfigSnapshot::merge(prefixes, revision, items.values().cloned()));

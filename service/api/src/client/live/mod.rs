@@ -156,7 +156,8 @@ impl ConfigSource {
     /// # Errors
     /// `revision-compacted`, or any other [`ClientError`].
     pub async fn read(&self, mut revision: Option<u64>) -> Result<ConfigSnapshot, ClientError> {
-        let (mut items, consistency) = (BTreeMap::new(), self.is_stale.then_some(Consistency::Stale));
+        let mut items = BTreeMap::new();
+        let consistency = self.is_stale.then_some(Consistency::Stale);
         for prefix in &self.report.prefixes {
             let prefix = Some(prefix.clone()).filter(|prefix| !prefix.is_empty());
             let mut query = ListQuery {
@@ -169,8 +170,9 @@ impl ConfigSource {
             loop {
                 let page = self.client.list_config(&self.namespace, &query).await?.value;
                 items.extend(page.items.into_iter().map(|item| (item.key.clone(), item)));
-                (revision, query.at_revision, query.cursor) =
-                    (revision.or(Some(page.revision)), None, page.next_cursor);
+                revision = revision.or(Some(page.revision));
+                query.at_revision = None;
+                query.cursor = page.next_cursor;
                 if query.cursor.is_none() {
                     break;
                 }
@@ -200,7 +202,8 @@ impl ConfigSource {
         T: Send + Sync + 'static,
         E: std::fmt::Display,
     {
-        let (mut follower, (sender, first)) = (self.follow(), oneshot::channel());
+        let mut follower = self.follow();
+        let (sender, first) = oneshot::channel();
         let mut load =
             move |snapshot: &ConfigSnapshot| load(snapshot).map(Arc::new).map_err(|error| error.to_string());
         tokio::spawn(async move {

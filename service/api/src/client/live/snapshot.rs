@@ -34,7 +34,8 @@ impl ConfigSnapshot {
     /// its name. An empty map, `{}`, leaves the keys below it.
     #[must_use]
     pub fn merge(prefixes: &[String], revision: u64, items: impl IntoIterator<Item = ConfigItem>) -> Self {
-        let (mut layers, mut counts) = (vec![BTreeMap::new(); prefixes.len()], vec![0; prefixes.len()]);
+        let mut layers = vec![BTreeMap::new(); prefixes.len()];
+        let mut counts = vec![0; prefixes.len()];
         for item in items {
             let matching = (0..prefixes.len())
                 .filter(|at| item.key.starts_with(&prefixes[*at]))
@@ -151,7 +152,8 @@ impl ConfigSnapshot {
     /// Replaces the copy atomically. Only its owner can read it.
     pub(super) fn save(&self, path: &Path, source: &str) -> io::Result<()> {
         path.parent().map_or(Ok(()), fs::create_dir_all)?;
-        let (temporary, mut options) = (path.with_extension(crate::client::random_id()), File::options());
+        let temporary = path.with_extension(crate::client::random_id());
+        let mut options = File::options();
         #[cfg(unix)]
         std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
         let mut file = options.write(true).create_new(true).open(&temporary)?;

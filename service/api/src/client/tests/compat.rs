@@ -152,7 +152,8 @@ async fn unknown_cluster_values_read_as_neither_healthy_nor_lost() {
 
 #[tokio::test]
 async fn unknown_modes_reasons_and_fields_do_not_fail_a_call() {
-    let (read, list) = (ReadQuery::default(), ListQuery::default());
+    let read = ReadQuery::default();
+    let list = ListQuery::default();
     let modes = ["/mode", "/holders/0/mode", "/queue/0/mode"].map(|pointer| (pointer, "exclusive"));
     check("lock", &modes, async |client| client.get_lock("n", "a", &read).await).await;
     let leader = [("/leader/mode", "exclusive")];
@@ -163,7 +164,8 @@ async fn unknown_modes_reasons_and_fields_do_not_fail_a_call() {
     }
     check("session_list", &[], async |client| client.list_sessions(&list).await).await;
     check("config_list", &[], async |client| client.list_config("n", &list).await).await;
-    let (request, options) = (TxnRequest::default(), TxnOptions::default());
+    let request = TxnRequest::default();
+    let options = TxnOptions::default();
     check("txn_answer", &[], async |client| client.txn("n", &request, &options).await).await;
 }
 
@@ -242,7 +244,8 @@ async fn unknown_events_advance_every_kind_of_watch() {
         );
     }
     let server = MockServer::start((0..4).flat_map(|_| script())).await;
-    let (client, query) = (client(&[&server]), EventsQuery::default());
+    let client = client(&[&server]);
+    let query = EventsQuery::default();
     follow(&server, client.watch_config("default", &WatchQuery::default())).await;
     follow(&server, client.watch_lock("default", "a", &query)).await;
     follow(&server, client.watch_election("default", "a", &query)).await;

@@ -133,7 +133,8 @@ async fn candidate_calls_use_the_election_paths() {
     ])
     .await;
     let client = client(&[&server]);
-    let (request, query) = (ClaimRequest::default(), ReadQuery::default());
+    let request = ClaimRequest::default();
+    let query = ReadQuery::default();
     assert_eq!(client.put_candidate("default", "a/b", "me", &request).await.unwrap().value, claim);
     assert_eq!(client.post_candidate("default", "a/b", &request).await.unwrap().value, claim);
     assert!(matches!(

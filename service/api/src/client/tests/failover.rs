@@ -107,7 +107,8 @@ async fn a_wait_on_a_silent_node_keeps_its_session_and_is_repeated_after_the_gra
     client.timeouts.overdue = SHORT * 4;
     let claim = with_timeout(client.put_claim("default", "a", "mine", &waiting())).await.unwrap();
     assert_eq!(claim.value, held("mine", "c-42"));
-    let (put, get) = (format!("PUT {CLAIM}"), format!("GET {CLAIM}"));
+    let put = format!("PUT {CLAIM}");
+    let get = format!("GET {CLAIM}");
     assert_eq!(server.lines()[..5], [&*put, &*get, "POST /v1/sessions/c-42/keepalive", &*get, &*put]);
 }
 
@@ -138,7 +139,8 @@ fn a_retry_waits_only_for_the_time_that_is_left() {
 async fn a_dropped_wait_with_a_generated_id_deletes_its_claim() {
     let deleted = || MockAction::Respond(MockResponse::new(204));
     let server = MockServer::start([MockAction::Hang, deleted(), MockAction::Hang, deleted()]).await;
-    let (client, request) = (client(&[&server]), waiting());
+    let client = client(&[&server]);
+    let request = waiting();
     tokio::select! {
         result = client.lock("default", "a").wait(TEST_TIMEOUT).acquire() => panic!("{result:?}"),
         _ = server.wait_for(1) => {}

@@ -128,7 +128,8 @@ impl MockServer {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let script = Arc::new(Mutex::new(script.into_iter().collect::<VecDeque<_>>()));
-        let (seen, closed_streams) = (watch::Sender::new(Vec::new()), watch::Sender::new(0));
+        let seen = watch::Sender::new(Vec::new());
+        let closed_streams = watch::Sender::new(0);
         let task = tokio::spawn(accept(listener, script, seen.clone(), closed_streams.clone()));
         Self { address, seen, closed_streams, task }
     }
@@ -257,7 +258,8 @@ async fn send_stream(
 async fn read_request(stream: &mut BufReader<TcpStream>, connection: usize) -> Option<RecordedRequest> {
     let line = read_line(stream).await?;
     let mut parts = line.split(' ');
-    let (method, path) = (parts.next()?.to_owned(), parts.next()?.to_owned());
+    let method = parts.next()?.to_owned();
+    let path = parts.next()?.to_owned();
     let mut headers = BTreeMap::new();
     loop {
         let line = read_line(stream).await?;

@@ -40,8 +40,8 @@ pub(super) fn first_line(text: &str) -> (usize, &str) {
 
 /// Returns whether a file whose name fits no other format starts like an INI file, has sections, and is not TOML.
 pub(super) fn is_ini(text: &str, name: &str) -> bool {
-    let (first, has_extension) =
-        (first_line(text).1, value::extension(name).is_some_and(|it| it.eq_ignore_ascii_case("ini")));
+    let first = first_line(text).1;
+    let has_extension = value::extension(name).is_some_and(|it| it.eq_ignore_ascii_case("ini"));
     let is_section =
         |line: &str| ini::section(line).is_some_and(|name| name.starts_with(char::is_alphanumeric));
     let starts_so =

@@ -137,7 +137,8 @@ pub(in crate::config) fn populate<'a>(
     mode_of: impl Fn(&str) -> Option<u32>,
     reuse: impl Fn(&str, &[u8], &Path) -> bool,
 ) -> io::Result<()> {
-    let (mut folders, mut written) = (BTreeSet::from([""]), Vec::new());
+    let mut folders = BTreeSet::from([""]);
+    let mut written = Vec::new();
     for (name, value) in files {
         for (at, _) in name.match_indices('/') {
             if folders.insert(&name[..at]) {

@@ -91,7 +91,8 @@ pub(super) fn config_maps(documents: &[Node], entries: &mut Entries<'_>) -> Resu
 pub(super) fn consul(document: &Node, entries: &mut Entries<'_>) -> Result<(), InputError> {
     let cause = "expected the list that `consul kv export` prints";
     for entry in document.list().ok_or_else(|| InputError::at(document.line, cause))? {
-        let (key, value) = (key(entry)?, value(entry)?);
+        let key = key(entry)?;
+        let value = value(entry)?;
         if field(entry, "flags").is_some_and(|flags| flags.text() != Some("0")) {
             entries.notices.push(format!("line {}: the flags of {key:?} are not imported", entry.line));
         }

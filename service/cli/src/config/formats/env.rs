@@ -17,7 +17,9 @@ pub(super) fn is_name(name: &str) -> bool {
 }
 
 pub(super) fn parse(text: &str) -> Result<Vec<Assignment>, InputError> {
-    let (lines, mut pairs, mut rest) = (LineIndex::of(text), Vec::new(), text);
+    let lines = LineIndex::of(text);
+    let mut pairs = Vec::new();
+    let mut rest = text;
     loop {
         rest = rest.trim_start();
         let line = lines.line(text.len() - rest.len());
@@ -60,7 +62,8 @@ fn split_line(text: &str) -> (&str, &str) {
 
 /// Reads up to the closing quote, and returns the value and the remaining text.
 fn quoted(text: &str, quote: char) -> Option<(String, &str)> {
-    let (mut value, mut chars) = (String::new(), text.chars());
+    let mut value = String::new();
+    let mut chars = text.chars();
     loop {
         match chars.next()? {
             c if c == quote => return Some((value, chars.as_str())),

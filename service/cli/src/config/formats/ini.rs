@@ -10,9 +10,12 @@ pub(super) fn section(line: &str) -> Option<&str> {
 
 pub(super) fn parse(text: &str, notices: &mut Vec<String>) -> Result<Vec<Assignment>, InputError> {
     // The indentation of the last name, while its value can continue.
-    let (mut pairs, mut folder, mut open) = (Vec::<Assignment>::new(), String::new(), None);
+    let mut pairs = Vec::<Assignment>::new();
+    let mut folder = String::new();
+    let mut open = None;
     for (line, whole) in (1..).zip(text.lines()) {
-        let (text, indent) = (whole.trim(), whole.len() - whole.trim_start().len());
+        let text = whole.trim();
+        let indent = whole.len() - whole.trim_start().len();
         if text.starts_with([';', '#']) || (text.is_empty() && open.is_none()) {
             continue;
         } else if let Some(last) =
@@ -24,7 +27,8 @@ pub(super) fn parse(text: &str, notices: &mut Vec<String>) -> Result<Vec<Assignm
                 (name == "DEFAULT")
                     .then(|| format!("line {line}: the other sections do not inherit from DEFAULT")),
             );
-            (folder, open) = (format!("{name}/"), None);
+            folder = format!("{name}/");
+            open = None;
         } else {
             let bare = (!text.contains([' ', '['])).then_some((text, ""));
             let (name, value) = text

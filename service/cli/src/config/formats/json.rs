@@ -22,9 +22,11 @@ fn failed(line: usize, error: &serde_json::Error) -> InputError {
 
 /// Replaces comments and trailing commas by spaces, so that all positions stay the same.
 pub(in crate::config) fn without_comments(text: &str) -> String {
-    let (mut bytes, mut at) = (text.as_bytes().to_vec(), 0);
+    let mut bytes = text.as_bytes().to_vec();
+    let mut at = 0;
     // The last character outside comments, and the comma after a value if it is that character.
-    let (mut previous, mut comma) = (b'[', None);
+    let mut previous = b'[';
+    let mut comma = None;
     while let Some(&byte) = bytes.get(at) {
         let comment = match (byte, bytes.get(at + 1)) {
             (b'#', _) | (b'/', Some(b'/')) => Some(text[at..].find('\n').unwrap_or(text.len() - at)),
@@ -83,7 +85,8 @@ impl Document {
             }
             Some(b'{') => {
                 let members = self.decode::<RawMembers<'_>>(raw)?.0.into_iter().map(|(name, value)| {
-                    let (line, name) = (self.line(name), self.decode::<String>(name)?.into());
+                    let line = self.line(name);
+                    let name = self.decode::<String>(name)?.into();
                     Ok(Member { line, name, is_plain: false, value: self.node(value, depth + 1)? })
                 });
                 NodeKind::map(members.collect::<Result<_, InputError>>()?)?

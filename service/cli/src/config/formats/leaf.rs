@@ -117,7 +117,8 @@ fn store(key: &str, node: &Node, syntax: Syntax) -> Result<(Vec<u8>, String), St
         ),
         NodeKind::Map(_) => (b"{}".to_vec(), format!("{JSON}; scalar=map")),
         NodeKind::Plain(_) | NodeKind::Null(_) | NodeKind::Literal(_) | NodeKind::List(_) => {
-            let (mut plains, mut has_exponent) = (Vec::new(), false);
+            let mut plains = Vec::new();
+            let mut has_exponent = false;
             let json = inline(node, Syntax::Json, &mut |text, kind| {
                 has_exponent |= kind == Scalar::Literal && syntax == Syntax::Yaml && is_exponential(text);
                 let is_certain = |json: &String| {
@@ -183,8 +184,8 @@ fn inline(
         ),
         NodeKind::Map(members) => {
             let members = members.iter().map(|member| {
-                let (name, value) =
-                    (scalar(&member.name, Scalar::Name(member.is_plain)), inline(&member.value, to, scalar)?);
+                let name = scalar(&member.name, Scalar::Name(member.is_plain));
+                let value = inline(&member.value, to, scalar)?;
                 let is_json = to == Syntax::Json
                     || (name.ends_with('"')
                         && (value.starts_with('"') || !matches!(member.value.kind, NodeKind::Text(_))));
@@ -293,7 +294,8 @@ pub(super) fn write(
 
 /// Spells an unquoted scalar in a syntax that has its type.
 fn convert(text: &str, from: Option<Syntax>, to: Syntax) -> Option<String> {
-    let (is_date, lower) = (text.as_bytes().get(4) == Some(&b'-'), text.to_ascii_lowercase());
+    let is_date = text.as_bytes().get(4) == Some(&b'-');
+    let lower = text.to_ascii_lowercase();
     let is_special = (lower.ends_with("inf") || lower.ends_with("nan"))
         && (from == Some(Syntax::Toml)) != text.contains('.');
     match to {

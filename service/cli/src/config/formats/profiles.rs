@@ -27,7 +27,8 @@ impl Profile {
 
 /// Removes the keys that activate a document, and returns their line and their condition. A cloud platform counts as a profile.
 fn take_condition(document: &mut Entries<'_>) -> Option<(usize, String)> {
-    let (mut found, mut first) = (BTreeMap::<_, Vec<_>>::new(), None);
+    let mut found = BTreeMap::<_, Vec<_>>::new();
+    let mut first = None;
     document.items.retain(|key, (line, item)| {
         let name = key[document.prefix.len()..]
             .split('[')
@@ -101,7 +102,8 @@ pub(super) fn combine<'a>(
     let (layers, merged): (Vec<_>, Vec<_>) =
         options.profiles.iter().partition(|profile| profile.prefix.is_some());
     let merged: Vec<_> = merged.iter().map(|profile| profile.name.as_str()).collect();
-    let (mut all, mut spellings) = (Entries::new(options), BTreeMap::new());
+    let mut all = Entries::new(options);
+    let mut spellings = BTreeMap::new();
     for (mut document, condition) in documents.into_iter().zip(conditions) {
         let mut prefixes = vec![options.prefix];
         if let Some((line, condition)) = condition {

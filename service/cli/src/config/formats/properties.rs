@@ -5,7 +5,8 @@ use java_properties::{LineContent, PropertiesIter};
 use crate::config::formats::{Assignment, InputError};
 
 pub(super) fn parse(text: &str) -> Result<Vec<Assignment>, InputError> {
-    let (prepared, mut pairs) = (prepare(text), Vec::new());
+    let prepared = prepare(text);
+    let mut pairs = Vec::new();
     for line in PropertiesIter::new(prepared.as_bytes()) {
         let line = line.map_err(|error| {
             InputError::at(
@@ -24,7 +25,8 @@ pub(super) fn parse(text: &str) -> Result<Vec<Assignment>, InputError> {
 /// Works around the parser, which rejects two things that Java accepts: `\u` in comments, and surrogate pairs.
 /// The byte order mark makes it read UTF-8.
 fn prepare(text: &str) -> String {
-    let (mut prepared, mut is_continued) = ("\u{feff}".to_owned(), false);
+    let mut prepared = "\u{feff}".to_owned();
+    let mut is_continued = false;
     for line in text.lines() {
         let is_comment = !is_continued && line.trim_ascii_start().starts_with(['#', '!']);
         let mut rest = if is_comment { "" } else { line };

@@ -167,7 +167,8 @@ fn an_error_names_the_line_and_the_cause() {
 fn a_directory_is_read_through_its_own_links_only() {
     use std::os::unix::fs::symlink;
     let scratch = tempfile::tempdir().unwrap();
-    let (volume, files) = (scratch.path(), scratch.path().join("..2026"));
+    let volume = scratch.path();
+    let files = scratch.path().join("..2026");
     std::fs::create_dir_all(files.join("sub/.git")).unwrap();
     for name in [".env", "sub/a", "sub/.git/HEAD"] {
         std::fs::write(files.join(name), b"\xff\r\n").unwrap();

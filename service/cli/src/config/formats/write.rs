@@ -73,7 +73,8 @@ fn nest(items: &[ConfigItem]) -> Result<NestedMap<'_>, String> {
     paths.sort_by_key(|(names, _)| names.len());
     let mut root = NestedMap::new();
     for (names, item) in paths {
-        let (mut map, mut rest) = (&mut root, &names[..]);
+        let mut map = &mut root;
+        let mut rest = &names[..];
         while let [(name, is_plain), below @ ..] = rest
             && (!below.is_empty() || leaf::is_empty_map(item))
             && names.len() - rest.len() < EXPORT_DEPTH
@@ -84,7 +85,8 @@ fn nest(items: &[ConfigItem]) -> Result<NestedMap<'_>, String> {
             else {
                 unreachable!("the name is not an item")
             };
-            (map, rest) = (inner, below);
+            map = inner;
+            rest = below;
         }
         let name = rest.iter().map(|(name, _)| name.as_str()).collect::<Vec<_>>().join("/");
         if !rest.is_empty() && map.insert(name, (matches!(rest, [(_, true)]), Nested::Item(item))).is_some() {
@@ -120,7 +122,8 @@ pub(in crate::config) fn toml(items: &[ConfigItem]) -> Result<String, String> {
 }
 
 fn toml_table(map: &NestedMap<'_>, path: &str) -> Result<String, String> {
-    let (mut values, mut tables) = (String::new(), String::new());
+    let mut values = String::new();
+    let mut tables = String::new();
     for (name, (_, nested)) in map {
         let is_bare = !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || "_-".contains(c));
         let name = if is_bare { name.clone() } else { quote(name) };
@@ -259,7 +262,8 @@ pub(in crate::config) fn config_map(items: &[ConfigItem], name: &str) -> Result<
     if CONFIG_MAP_BYTES_MAX < items.iter().map(|item| bytes(item).len()).sum() {
         return Err(format!("a ConfigMap holds at most {CONFIG_MAP_BYTES_MAX} bytes"));
     }
-    let (mut data, mut binary) = (String::new(), String::new());
+    let mut data = String::new();
+    let mut binary = String::new();
     for item in items.iter().filter(|item| !leaf::is_empty_map(item)) {
         let key = &item.key;
         let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);

@@ -88,9 +88,11 @@ impl TreeBuilder<'_> {
 
     /// Reads a map. Its own members override those of merge keys, and earlier merged maps override later ones.
     fn map(&mut self, depth: usize) -> Result<NodeKind, InputError> {
-        let (mut members, mut merged) = (Vec::new(), Vec::new());
+        let mut members = Vec::new();
+        let mut merged = Vec::new();
         while let Some(key) = self.node(depth)? {
-            let (line, is_plain) = (key.line, !matches!(key.kind, NodeKind::Text(_)));
+            let line = key.line;
+            let is_plain = !matches!(key.kind, NodeKind::Text(_));
             let (NodeKind::Text(name)
             | NodeKind::Literal(name)
             | NodeKind::Plain(name)

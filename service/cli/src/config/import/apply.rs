@@ -44,10 +44,12 @@ impl ImportWriter<'_> {
         plan: &ImportPlan,
         replan: impl AsyncFn() -> Result<(u64, ImportPlan), Fatal>,
     ) -> Result<Vec<u64>, Fatal> {
-        let (total, mut rest) = (plan.steps.len(), plan.steps.as_slice());
+        let total = plan.steps.len();
+        let mut rest = plan.steps.as_slice();
         let is_small = total + plan.unchanged.len() <= limits::TXN_OPS_MAX && txn_size(rest) == total;
         let mut uses_batches = !is_small;
-        let (mut revisions, mut retries) = (Vec::new(), 0);
+        let mut revisions = Vec::new();
+        let mut retries = 0;
         let mut progress = ProgressLine::on_terminal();
         let stopped = |mut fatal: Fatal, done: usize| {
             fatal.reason.push_str(&format!(
@@ -61,7 +63,8 @@ impl ImportWriter<'_> {
             limits::BATCH_BYTES_MAX >> 20
         );
         while !rest.is_empty() {
-            let (client, done) = (self.target.client().with_message(self.message), total - rest.len());
+            let client = self.target.client().with_message(self.message);
+            let done = total - rest.len();
             let size = if uses_batches { batch_size(rest) } else { txn_size(rest) };
             let steps = &rest[..size.max(1)];
             if self.is_atomic && steps.len() < total {
@@ -86,7 +89,8 @@ impl ImportWriter<'_> {
                         ));
                     }
                     revisions.push(revision);
-                    (self.revision, retries) = (revision, 0);
+                    self.revision = revision;
+                    retries = 0;
                     if let Some(progress) = &mut progress {
                         let left = rest.len();
                         progress.update(&format!("{} of {total} keys", total - left), Some(left as u64));
@@ -109,7 +113,8 @@ impl ImportWriter<'_> {
             {
                 let (revision, current) = replan().await.map_err(|fatal| stopped(fatal, done))?;
                 if current.steps == rest {
-                    (self.revision, retries) = (revision, retries + 1);
+                    self.revision = revision;
+                    retries = retries + 1;
                     if BATCH_RETRIES_MAX < retries {
                         "other clients keep changing keys under its prefix".clone_into(&mut reason);
                         uses_batches = false;
@@ -125,7 +130,8 @@ impl ImportWriter<'_> {
     }
 
     async fn batch(&self, client: &Client, steps: &[ImportStep]) -> Result<u64, ClientError> {
-        let (prefix, unchanged_since) = (Some(self.scope.to_owned()), Some(self.revision));
+        let prefix = Some(self.scope.to_owned());
+        let unchanged_since = Some(self.revision);
         let mut request = BatchRequest { prefix, unchanged_since, ..BatchRequest::default() };
         for step in steps {
             match step.item().map(txn_put) {
@@ -148,7 +154,8 @@ impl ImportWriter<'_> {
         let unchanged = unchanged.iter().map(|(key, revision)| (key.as_str(), *revision));
         let compare =
             steps.iter().map(|step| (step.key(), step.revision())).chain(unchanged).map(|(key, value)| {
-                let (target, op) = (RevisionTarget::ModRevision, CompareOp::Equal);
+                let target = RevisionTarget::ModRevision;
+                let op = CompareOp::Equal;
                 TxnCompare::Revision { key: key.to_owned(), target, op, value }
             });
         let success = steps.iter().map(|step| match step.item() {

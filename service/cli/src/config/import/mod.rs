@@ -175,7 +175,8 @@ async fn transfer(
 ) -> Result<(), Fatal> {
     let scope = if let [only] = prefixes[..] { only } else { common_prefix(prefixes.iter().copied()) };
     let compare = async || {
-        let (mut present, mut at_revision) = (Vec::new(), None);
+        let mut present = Vec::new();
+        let mut at_revision = None;
         for prefix in &prefixes {
             let prefix = (!prefix.is_empty()).then(|| (*prefix).to_owned());
             let list =
@@ -187,8 +188,8 @@ async fn transfer(
         Ok((at_revision.unwrap_or_default(), plan::plan(input, present, prune, ephemeral)))
     };
     let (revision, plan) = compare().await?;
-    let (changes, mut previous): (Vec<_>, _) =
-        (plan.steps.iter().map(|step| (step.key(), step.item())).collect(), plan.previous.iter());
+    let changes: Vec<_> = plan.steps.iter().map(|step| (step.key(), step.item())).collect();
+    let mut previous = plan.previous.iter();
     // A string in a document is not a file, whatever its name is.
     for step in plan.steps.iter().filter(|_| input.fidelity != Fidelity::Types) {
         let old = matches!(step, ImportStep::Update(..)).then(|| previous.next()).flatten();
@@ -302,7 +303,8 @@ fn report(plan: &ImportPlan, dry_run: bool) -> ImportReport {
 
 /// Lists the steps, each with an indented diff of its value.
 fn describe(plan: &ImportPlan, is_secret: impl Fn(&str) -> bool) -> String {
-    let (mut text, mut previous) = (String::new(), plan.previous.iter());
+    let mut text = String::new();
+    let mut previous = plan.previous.iter();
     for step in &plan.steps {
         let (verb, old) = match step {
             ImportStep::Create(_) => ("create", None),

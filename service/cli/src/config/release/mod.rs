@@ -224,7 +224,9 @@ pub(super) async fn read(target: &ClientTarget, prefix: &str, name: &str) -> Res
 
 fn request(of: PrefixArg, action: RolloutAction, release: Option<String>) -> RolloutRequest {
     let mut request = RolloutRequest::default();
-    (request.prefix, request.action, request.release) = (of.prefix, action, release);
+    request.prefix = of.prefix;
+    request.action = action;
+    request.release = release;
     request
 }
 
@@ -236,16 +238,18 @@ async fn change(target: &ClientTarget, request: &RolloutRequest) -> Result<Relea
 pub(super) async fn run(command: Command, target: &ClientTarget) -> Result<ExitCode, Fatal> {
     let (release, result) = match command {
         Command::Create { prefixes, name, message, keep } => {
-            let (mut request, prefix) =
-                (ReleaseRequest::default(), prefixes.last().cloned().unwrap_or_default());
+            let mut request = ReleaseRequest::default();
+            let prefix = prefixes.last().cloned().unwrap_or_default();
             // A forgotten layer would take its keys from every consumer.
             if let Some(last) =
                 status::read(target, &prefix).await?.releases.first().filter(|last| last.prefixes != prefixes)
             {
                 output::warning(&format!("release {} has other prefixes: {:?}", last.name, last.prefixes));
             }
-            (request.prefixes, request.name, request.message, request.keep) =
-                (prefixes, name, message.unwrap_or_default(), keep);
+            request.prefixes = prefixes;
+            request.name = name;
+            request.message = message.unwrap_or_default();
+            request.keep = keep;
             let release = target.client().create_release(&target.namespace, &request).await;
             let release = release.map_err(|error| failed(target, "create a release", &prefix, &error))?.value;
             warn_of_contents(target, &prefix, &release.name).await;

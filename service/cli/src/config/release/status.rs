@@ -109,7 +109,9 @@ pub(super) async fn show(
     wait: &WaitArgs,
     release: Option<&str>,
 ) -> Result<ExitCode, Fatal> {
-    let (began, mut status, mut shown) = (Instant::now(), read(target, prefix).await?, String::new());
+    let began = Instant::now();
+    let mut status = read(target, prefix).await?;
+    let mut shown = String::new();
     let outcome = loop {
         let Some(limit) = wait.wait else { break Ok(()) };
         match progress(&status, wait, release) {

@@ -67,7 +67,8 @@ impl Mirror {
         mode_of: impl Fn(&str) -> Option<u32>,
         check: impl AsyncFnOnce(&Path) -> io::Result<()>,
     ) -> io::Result<Published> {
-        let (mut published, mut wanted) = (Published::default(), Vec::new());
+        let mut published = Published::default();
+        let mut wanted = Vec::new();
         for (name, value) in files {
             match directory::obstacle(name, files) {
                 Some(cause) => drop(published.warnings.insert(format!("{name:?} is skipped: {cause}"))),
@@ -87,7 +88,8 @@ impl Mirror {
         if published.is_changed {
             self.remove_snapshots_except(old.as_deref())?;
             let name = format!("{OWN_PREFIX}{revision}-{:08x}", rand::random::<u32>());
-            let (new, link) = (self.root.join(&name), self.root.join(format!("{name}.link")));
+            let new = self.root.join(&name);
+            let link = self.root.join(format!("{name}.link"));
             fs::create_dir(&new)?;
             directory::populate(&new, wanted.iter().copied(), &mode_of, |name, value, path| {
                 unchanged(name, value).is_some_and(|old| fs::hard_link(old, path).is_ok())
@@ -175,12 +177,14 @@ mod tests {
     #[test]
     fn no_name_escapes_the_directory_or_replaces_a_foreign_file() {
         let scratch = tempfile::tempdir().unwrap();
-        let (root, outside) = (scratch.path().join("root"), scratch.path().join("outside"));
+        let root = scratch.path().join("root");
+        let outside = scratch.path().join("outside");
         let mirror = Mirror::open(&root).unwrap();
         fs::create_dir(&outside).unwrap();
         symlink(&outside, root.join("link")).unwrap();
         fs::write(root.join("mine"), "foreign").unwrap();
-        let (absolute, long) = (format!("{}/x", outside.display()), "x".repeat(256));
+        let absolute = format!("{}/x", outside.display());
+        let long = "x".repeat(256);
         let skipped =
             ["../outside/x", "a/../../../outside/x", &absolute, "..data", "..holdfast-1/x", &long, "a"];
         let pairs: Vec<_> =
@@ -197,7 +201,8 @@ mod tests {
     #[test]
     fn only_a_difference_makes_a_new_snapshot_and_two_are_kept() {
         let scratch = tempfile::tempdir().unwrap();
-        let (root, mirror) = (scratch.path(), Mirror::open(scratch.path()).unwrap());
+        let root = scratch.path();
+        let mirror = Mirror::open(scratch.path()).unwrap();
         let publish = |pairs: &[(&str, &str)]| mirror.write(1, &files(pairs)).unwrap().is_changed;
         assert!(publish(&[]) && !publish(&[]));
         assert!(publish(&[("a", "1"), ("b", "1")]) && !publish(&[("a", "1"), ("b", "1")]));

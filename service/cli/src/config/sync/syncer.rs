@@ -108,8 +108,8 @@ impl<'a> Syncer<'a> {
             let snapshot = match next {
                 Ok(snapshot) => snapshot,
                 Err(error) => {
-                    let (fatal, is_request) =
-                        (source::failed(self.target, &error), matches!(error, ConfigError::Request(_)));
+                    let fatal = source::failed(self.target, &error);
+                    let is_request = matches!(error, ConfigError::Request(_));
                     retry = retry.filter(|_| is_request);
                     self.keep_files(!is_request || fatal.exit == ExitReason::Unavailable, fatal)?;
                     continue;
@@ -118,11 +118,13 @@ impl<'a> Syncer<'a> {
             source::warn_if_cached(follower, &snapshot);
             if let Err(error) = self.publish(&snapshot, follower.is_cached()).await {
                 follower.failed(&snapshot, &error.to_string());
-                (retry, pause) = (Some((Instant::now() + pause, snapshot)), RETRY_PAUSE_MAX.min(2 * pause));
+                retry = Some((Instant::now() + pause, snapshot));
+                pause = RETRY_PAUSE_MAX.min(2 * pause);
                 self.keep_files(error.raw_os_error().is_none(), cannot_write(&self.directory, &error))?;
                 continue;
             }
-            (retry, pause) = (None, RETRY_PAUSE);
+            retry = None;
+            pause = RETRY_PAUSE;
             match self
                 .reload(follower, &snapshot)
                 .await

@@ -93,7 +93,8 @@ impl<T: Tables> Entry<'_, '_, T> {
             AccessChange::SetKeys { source, keys } => {
                 self.policy.check_keys(source, keys).map_err(Rejection::InvalidAccess)?;
                 let old = self.policy.keys(source);
-                let (existed, is_changed) = (old.is_some(), old != Some(keys));
+                let existed = old.is_some();
+                let is_changed = old != Some(keys);
                 if is_changed {
                     self.put_policy_row(PolicyRow::Keys(source.clone(), keys.clone()));
                 }

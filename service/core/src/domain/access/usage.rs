@@ -202,15 +202,16 @@ impl<T: Tables> View<'_, T> {
         changes: &[KeyChange],
     ) -> Result<Option<QuotaExceeded>, Fault> {
         let Some(limits) = policy.namespace_limits(name) else { return Ok(None) };
-        let (mut added, mut removed) = (NamespaceUsage::default(), NamespaceUsage::default());
+        let mut added = NamespaceUsage::default();
+        let mut removed = NamespaceUsage::default();
         for change in changes {
             removed.keys += u64::from(change.head.is_some());
             removed.bytes += key_bytes(&change.key, change.head.as_ref().map(|head| head.value_bytes));
             added.keys += u64::from(change.new.is_some());
             added.bytes += key_bytes(&change.key, change.value_bytes());
         }
-        let (keys, bytes) =
-            (added.keys.saturating_sub(removed.keys), added.bytes.saturating_sub(removed.bytes));
+        let keys = added.keys.saturating_sub(removed.keys);
+        let bytes = added.bytes.saturating_sub(removed.bytes);
         if keys == 0 && bytes == 0 {
             return Ok(None);
         }
@@ -319,7 +320,8 @@ impl<T: Tables> Entry<'_, '_, T> {
         scope: [u8; 32],
         replay: &Replay,
     ) -> Result<(), Fault> {
-        let (sequence, bytes) = (replay.sequence, replay.answer_bytes());
+        let sequence = replay.sequence;
+        let bytes = replay.answer_bytes();
         let row = key::account_replay(account, sequence);
         self.rows.put(Table::AccountReplay, row, &AccountReplay { scope, bytes });
         self.rows.put(Table::ReplayAccount, key::replay_age(sequence), account);

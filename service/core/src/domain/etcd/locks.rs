@@ -82,7 +82,8 @@ impl<T: Tables> View<'_, T> {
         };
         let after = after.and_then(|after| after.as_bytes().strip_suffix(b"/"));
         let read = || -> Result<_, PlanError> {
-            let (mut contests, mut has_more) = (BTreeMap::<Vec<u8>, Contest>::new(), false);
+            let mut contests = BTreeMap::<Vec<u8>, Contest>::new();
+            let mut has_more = false;
             each_key(&mut |key, head| {
                 let name = lock_name(&key, &head).filter(|name| name.starts_with(prefix.as_bytes()));
                 if let Some(name) = name.filter(|name| after < Some(name)) {
@@ -92,7 +93,8 @@ impl<T: Tables> View<'_, T> {
             })?;
             // A key is under the name of every lock that ends at one of its slashes.
             each_key(&mut |key, head| {
-                let (bytes, create_revision) = (key.as_bytes(), head.create_revision);
+                let bytes = key.as_bytes();
+                let create_revision = head.create_revision;
                 for end in (0..bytes.len()).filter(|end| bytes[*end] == b'/') {
                     let Some(Contest { oldest_key, contenders }) = contests.get_mut(&bytes[..end]) else {
                         continue;

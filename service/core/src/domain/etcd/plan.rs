@@ -33,7 +33,8 @@ impl<T: Tables> View<'_, T> {
     pub(crate) fn plan_etcd_write(&self, txn: &EtcdTxn, plan: &mut WritePlan<'_>) -> Result<(), PlanError> {
         let EtcdPlan { branches, deleted, changes } =
             self.plan_etcd(plan.write.namespace(), txn, &*self.current_meta()?, &mut ReadBudget::entry())?;
-        (plan.branches, plan.deleted) = (branches, deleted);
+        plan.branches = branches;
+        plan.deleted = deleted;
         let changes = changes.into_iter().map(|(key, (head, put))| {
             let new = put.map(|put| NewValue {
                 value: put.value.clone().unwrap_or_default(),
@@ -60,7 +61,8 @@ impl<T: Tables> View<'_, T> {
         budget: &mut ReadBudget,
     ) -> Result<EtcdPlan<'t>, PlanError> {
         self.namespace(namespace)?.ok_or(Rejection::NamespaceNotFound)?;
-        let (mut plan, mut ops) = (EtcdPlan::default(), Vec::new());
+        let mut plan = EtcdPlan::default();
+        let mut ops = Vec::new();
         self.choose_path(namespace, txn, &mut plan.branches, &mut ops, budget)?;
         // The order of the checks is etcd's: all puts, and then all ranges.
         let mut attached = BTreeMap::new();

@@ -225,7 +225,8 @@ impl<T: Tables> View<'_, T> {
                 },
             };
             let created = self.namespace(namespace)?.ok_or(Rejection::NamespaceNotFound)?.create_revision;
-            let (branches, deleted) = (outcome.branches.iter(), outcome.deleted.iter());
+            let branches = outcome.branches.iter();
+            let deleted = outcome.deleted.iter();
             let values = (1 < txn.ops().len()).then(BTreeMap::new);
             let mut reader = ResultReader {
                 view: View::with_meta(self.tables(), meta),

@@ -45,7 +45,8 @@ impl<T: Tables> Batch<'_, T> {
         // It has no session to end yet.
         while self.restore(lineage)? {}
         for (id, ttl_ms) in leases {
-            let (id, mut entry) = (SessionId::lease(*id), self.entry());
+            let id = SessionId::lease(*id);
+            let mut entry = self.entry();
             let spec = SessionSpec {
                 ttl_ms: *ttl_ms,
                 name: String::new(),
@@ -60,7 +61,8 @@ impl<T: Tables> Batch<'_, T> {
 
     /// Adds a key that the store lacks, with its revisions and its version. Its lease must exist.
     pub fn import_etcd_key(&mut self, namespace: &NamespaceName, item: ConfigItem) -> Result<(), Fault> {
-        let (item, mut entry) = (ConfigItem { content_type: CONTENT_TYPE.to_owned(), ..item }, self.entry());
+        let item = ConfigItem { content_type: CONTENT_TYPE.to_owned(), ..item };
+        let mut entry = self.entry();
         entry.change_owner(namespace, &item.key, None, item.session.as_ref())?;
         entry.resize_key(namespace, &item.key, None, Some(item.value.len() as u64))?;
         entry.update_namespace(namespace, |namespace| namespace.keys += 1)?;

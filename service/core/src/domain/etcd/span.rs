@@ -119,8 +119,10 @@ mod tests {
 
         #[test]
         fn the_rows_and_the_right_of_a_span_cover_its_keys(key in bytes(0), end in bytes(1), other in bytes(1)) {
-            let (span, namespace) = (KeySpan { key, end }, NamespaceName::default_namespace());
-            let (rows, config) = (span.rows(&namespace), ConfigKey::from_bytes(&other).unwrap());
+            let span = KeySpan { key, end };
+            let namespace = NamespaceName::default_namespace();
+            let rows = span.rows(&namespace);
+            let config = ConfigKey::from_bytes(&other).unwrap();
             let row = key::config(&namespace, &config);
             let has_row = std::ops::RangeBounds::<[u8]>::contains(&(rows.from(), rows.to()), row.as_slice());
             prop_assert_eq!(has_row, span.contains(&other));

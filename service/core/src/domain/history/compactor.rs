@@ -74,8 +74,8 @@ impl Compactor {
                     Goal { excess_bytes, superseded_below: floor.unwrap_or_default(), ..Goal::default() };
                 self.goals.insert((namespace.clone(), Rule::Limit), goal);
             }
-            let (id, superseded_before) =
-                ((namespace.clone(), Rule::Age), LogTime::from_ms(now.as_ms().saturating_sub(rules.age_ms)));
+            let id = (namespace.clone(), Rule::Age);
+            let superseded_before = LogTime::from_ms(now.as_ms().saturating_sub(rules.age_ms));
             if self.cursors.get(&id).map_or(LogTime::ZERO, |cursor| cursor.time) < superseded_before {
                 self.goals.insert(id, Goal { superseded_before, keep: rules.versions, ..Goal::default() });
             }
@@ -93,8 +93,8 @@ impl Compactor {
         let floor = view.etcd_floor(namespace)?.unwrap_or_default();
         let goal =
             Goal { superseded_below: if includes_floor { floor.next() } else { floor }, ..Goal::default() };
-        let (generation, goals) =
-            (view.cluster_history()?.generation, [((namespace.clone(), Rule::Limit), goal)].into());
+        let generation = view.cluster_history()?.generation;
+        let goals = [((namespace.clone(), Rule::Limit), goal)].into();
         let frees = view.retention(Some(namespace))?.etcd_compact_frees;
         Ok(frees.then(|| Self { generation, counted: floor, goals, ..Self::default() }))
     }
@@ -135,8 +135,11 @@ impl Compactor {
         let starts = self.goals.keys().map(|id| self.cursors.get(id).map_or(&[][..], |cursor| &cursor.row));
         let Some(start) = starts.min().map(<[u8]>::to_vec) else { return Ok(None) };
         let end = key::revision_prefix(self.counted.next());
-        let (mut trims, mut next) = (BTreeMap::new(), None);
-        let (mut rows, mut bytes, mut key_bytes) = (0, 0, 0);
+        let mut trims = BTreeMap::new();
+        let mut next = None;
+        let mut rows = 0;
+        let mut bytes = 0;
+        let mut key_bytes = 0;
         record::scan(
             view.tables(),
             Table::Superseded,
@@ -152,7 +155,9 @@ impl Compactor {
                     return Ok::<_, Fault>(false);
                 }
                 let superseded: Superseded = record::open(Table::Superseded, row, value)?;
-                (rows, bytes, key_bytes) = (rows + 1, bytes + superseded.bytes, key_bytes + row.len());
+                rows = rows + 1;
+                bytes = bytes + superseded.bytes;
+                key_bytes = key_bytes + row.len();
                 let RevisionKey { revision, namespace, key } = RevisionKey::of_key(Table::Superseded, row)?;
                 for id in [Rule::Limit, Rule::Age].map(|rule| (namespace.clone(), rule)) {
                     let Some(keep) = self.examine(&id, row, revision, &superseded) else { continue };

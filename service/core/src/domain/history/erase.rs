@@ -68,7 +68,9 @@ impl<T: Tables> Entry<'_, '_, T> {
         let Erase { namespace, span, from: _ } = erase;
         let first = from.map(|from| key::config(namespace, from)).unwrap_or_default();
         let mut range = span.rows(namespace).not_before(&first);
-        let (mut erased, mut trimmed, mut read_bytes) = (Erased::default(), Trimmed::default(), 0);
+        let mut erased = Erased::default();
+        let mut trimmed = Trimmed::default();
+        let mut read_bytes = 0;
         for keys in 0.. {
             let Some((row, _)) = record::rows(self.rows, Table::ConfigVersion, &range, 1)?.pop() else {
                 break;
@@ -93,7 +95,9 @@ impl<T: Tables> Entry<'_, '_, T> {
 
     /// Replaces the stored responses that have a past value. Returns the row at which to continue.
     fn erase_responses(&mut self, erase: &Erase, from: Vec<u8>) -> Result<Option<Vec<u8>>, Fault> {
-        let (mut range, mut records, mut bytes) = (KeyRange::at_or_after(from), 0, 0);
+        let mut range = KeyRange::at_or_after(from);
+        let mut records = 0;
+        let mut bytes = 0;
         loop {
             let rows = record::rows(self.rows, Table::Replay, &range, RECORDS_PER_READ)?;
             let Some((last, _)) = rows.last() else { return Ok(None) };
@@ -102,7 +106,8 @@ impl<T: Tables> Entry<'_, '_, T> {
                 if records == ERASE_RECORDS_MAX || TRIM_BYTES_MAX <= bytes {
                     return Ok(Some(row));
                 }
-                (records, bytes) = (records + 1, bytes + value.len() as u64);
+                records = records + 1;
+                bytes = bytes + value.len() as u64;
                 let mut stored: Replay = record::open(Table::Replay, &row, &value)?;
                 if let Some(response) = &mut stored.answer
                     && self.has_past_value(erase, response)?

@@ -212,8 +212,8 @@ impl<T: Tables> View<'_, T> {
 
     /// Returns the number of keys under a prefix, and the revision of the newest of them.
     pub fn prefix_extent(&self, namespace: &NamespaceName, prefix: &str) -> Result<(u64, Revision), Fault> {
-        let (rows, mut extent) =
-            (KeyRange::prefix(key::config_prefix(namespace, prefix.as_bytes())), (0, Revision::ZERO));
+        let rows = KeyRange::prefix(key::config_prefix(namespace, prefix.as_bytes()));
+        let mut extent = (0, Revision::ZERO);
         record::scan(self.tables(), Table::ConfigHead, &rows, |row, value| {
             let head: ConfigHead = record::open(Table::ConfigHead, row, value)?;
             extent = (extent.0 + 1, extent.1.max(head.mod_revision));
@@ -283,7 +283,8 @@ impl<T: Tables> View<'_, T> {
         namespace: &NamespaceName,
         prefixes: impl Iterator<Item = &'p String>,
     ) -> Result<(BTreeMap<ConfigKey, Revision>, u64), PlanError> {
-        let (mut versions, mut bytes) = (BTreeMap::new(), 0);
+        let mut versions = BTreeMap::new();
+        let mut bytes = 0;
         for prefix in prefixes {
             let range = KeyRange::prefix(key::config_prefix(namespace, prefix.as_bytes()));
             let rows = record::rows(self.tables(), Table::ConfigHead, &range, RELEASE_KEYS_MAX + 1)?;
@@ -311,9 +312,10 @@ impl<T: Tables> Entry<'_, '_, T> {
     /// Changes a copy of the prefix's row, and writes nothing before the last check.
     pub(super) fn change_releases(&mut self, command: &ReleaseCommand) -> Result<Success, PlanError> {
         let ReleaseCommand { namespace, prefix, action } = command;
-        let (old, mut sizes) =
-            (self.view().releases(namespace, prefix)?, self.view().released_prefixes(namespace)?);
-        let (mut new, mut items) = (old.clone(), Vec::new());
+        let old = self.view().releases(namespace, prefix)?;
+        let mut sizes = self.view().released_prefixes(namespace)?;
+        let mut new = old.clone();
+        let mut items = Vec::new();
         let subject = match action {
             ReleaseAction::Create(release) => {
                 items = self.add_release(command, release, &mut new)?;
@@ -415,11 +417,13 @@ impl<T: Tables> Entry<'_, '_, T> {
             }
         };
         let (items, bytes) = self.view().copy_layers(&command.namespace, prefixes.iter())?;
-        let (revision, time, keys) = (self.meta.revision.next(), self.meta.time, items.len() as u64);
+        let revision = self.meta.revision.next();
+        let time = self.meta.time;
+        let keys = items.len() as u64;
         releases.keep = keep.or(releases.keep);
         let needed: Vec<_> = releases.in_use().chain(releases.previous()).collect();
-        let (mut newer, keep) =
-            (releases.kept.len() as u64 + 1, releases.keep.unwrap_or(RELEASES_KEPT_DEFAULT));
+        let mut newer = releases.kept.len() as u64 + 1;
+        let keep = releases.keep.unwrap_or(RELEASES_KEPT_DEFAULT);
         releases.kept.retain(|release| {
             newer -= 1;
             newer < keep || needed.contains(&release.revision)

@@ -111,7 +111,8 @@ impl<T: Tables> Entry<'_, '_, T> {
         namespace: Option<&NamespaceName>,
         changes: Option<Retention>,
     ) -> Result<Success, Fault> {
-        let (old, mut cluster) = (self.view().retention(namespace)?.own, self.view().cluster_history()?);
+        let old = self.view().retention(namespace)?.own;
+        let mut cluster = self.view().cluster_history()?;
         let new = changes.map(|changes| changes.or(old)).unwrap_or_default();
         if new != old {
             match namespace.map(key::namespace) {

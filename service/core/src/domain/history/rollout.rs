@@ -118,7 +118,8 @@ impl Releases {
                 return Err(ReleaseRejection::NoRollout);
             }
             (Start { release, steps, pause_ms }, None) => {
-                let (release, all) = (self.named(release.as_deref())?.revision, RolloutStep::Percent(100));
+                let release = self.named(release.as_deref())?.revision;
+                let all = RolloutStep::Percent(100);
                 let steps: Vec<_> =
                     steps.iter().take_while(|step| **step != all).chain([&all]).cloned().collect();
                 if self.current.map_or(steps.len() == 1, |current| current == release) {

@@ -110,7 +110,8 @@ impl<T: Tables> View<'_, T> {
 impl<T: Tables> Entry<'_, '_, T> {
     pub(super) fn trim(&mut self, trim: &Trim) -> Result<Success, Fault> {
         let Trim { namespace, keys, keep, generation } = trim;
-        let (mut trimmed, mut more) = (Trimmed::default(), false);
+        let mut trimmed = Trimmed::default();
+        let mut more = false;
         if *generation == self.view().cluster_history()?.generation {
             for (key, up_to) in keys {
                 more = more || self.trim_key(namespace, key, *up_to, *keep, &mut trimmed)?;

@@ -131,13 +131,15 @@ impl DecodedState {
             Table::Meta => self.meta = row.open()?,
             Table::Namespace => drop(self.namespaces.insert(k.last_namespace()?, row.open()?)),
             Table::Session => {
-                let (id, session) = (k.last_session()?, row.open::<Session>()?);
+                let id = k.last_session()?;
+                let session = row.open::<Session>()?;
                 self.session_claims
                     .extend(session.claims.near.iter().map(|claim| (id.clone(), claim.clone())));
                 self.sessions.insert(id, session);
             }
             Table::SessionClaim => {
-                let (session, claims) = (k.session()?, row.open::<BTreeSet<ClaimRef>>()?);
+                let session = k.session()?;
+                let claims = row.open::<BTreeSet<ClaimRef>>()?;
                 k.byte()?;
                 k.end()?;
                 self.session_claims.extend(claims.iter().map(|claim| (session.clone(), claim.clone())));
@@ -147,7 +149,8 @@ impl DecodedState {
                 self.session_tombstones.insert(k.last_session()?, row.open()?);
             }
             Table::Lock => {
-                let (lock_ref, lock) = (k.last_lock()?, row.open::<Lock>()?);
+                let lock_ref = k.last_lock()?;
+                let lock = row.open::<Lock>()?;
                 for Grant { token, claim } in &lock.holders.first {
                     self.holders.insert((lock_ref.clone(), *token), claim.clone());
                 }
@@ -184,7 +187,8 @@ impl DecodedState {
             Table::QueuedHold => drop(self.queued_holds.insert(k.last_claim()?, row.open()?)),
             Table::ConfigHead => drop(self.heads.insert(k.last_config()?, row.open()?)),
             Table::ConfigVersion => {
-                let (config, revision) = (k.config()?, k.revision()?);
+                let config = k.config()?;
+                let revision = k.revision()?;
                 k.end()?;
                 self.versions.entry(config).or_default().insert(revision, row.open()?);
             }

@@ -12,11 +12,14 @@ pub(super) fn check(state: &DecodedState, violations: &mut Violations) {
     let mut expect = |holds, what: &str, of: &str| {
         violations.expect(holds, Invariant::TreeWhole, || format!("wrong {what} of {of}"))
     };
-    let (mut children, mut due) = (BTreeMap::<_, BTreeSet<_>>::new(), BTreeSet::new());
-    let (mut znodes, mut lists) = (0, 0);
+    let mut children = BTreeMap::<_, BTreeSet<_>>::new();
+    let mut due = BTreeSet::new();
+    let mut znodes = 0;
+    let mut lists = 0;
     // Backwards, so that children come before their parents.
     for ((namespace, path), head) in state.heads.iter().rev() {
-        let (path, owner) = (path.as_str(), head.session.as_ref().map_or(Some(0), |id| id.as_zookeeper()));
+        let path = path.as_str();
+        let owner = head.session.as_ref().map_or(Some(0), |id| id.as_zookeeper());
         let Some((tree, node)) =
             state.trees.get(namespace).zip(state.znodes.get(&znode_key(namespace, path)))
         else {

@@ -24,7 +24,8 @@ impl<T: Tables> Entry<'_, '_, T> {
         if !matches!(write, KeyWrite::Etcd(..)) {
             self.check_owners(&changes)?;
         }
-        let (before, mut written) = (self.meta.revision, None);
+        let before = self.meta.revision;
+        let mut written = None;
         let mut revision = self.write_as_znode(write, &changes)?;
         if let KeyWrite::Txn(txn) = write {
             return self.run_txn(txn, branches[0], changes);
@@ -110,7 +111,8 @@ impl<T: Tables> Entry<'_, '_, T> {
         let revision = *shared.get_or_insert_with(|| self.take_revision());
         if let Some(mut new) = new {
             if keeps_value && let Some(kept) = self.view().config_get(namespace, &key)? {
-                (new.value, new.content_type) = (kept.value, kept.content_type);
+                new.value = kept.value;
+                new.content_type = kept.content_type;
             }
             return self.write_value(namespace, &key, head, new, revision).map(Some);
         }

@@ -226,7 +226,8 @@ impl<T: Tables> View<'_, T> {
     ) -> Result<Vec<(ConfigKey, Option<ConfigItem>)>, PlanError> {
         let RollbackPrefix { namespace, prefix, to, .. } = rollback;
         let created = self.namespace(namespace)?.ok_or(Rejection::NamespaceNotFound)?.create_revision;
-        let (mut items, mut bytes) = (Vec::new(), 0);
+        let mut items = Vec::new();
+        let mut bytes = 0;
         for key in self.changed_keys(plan, prefix, *to)? {
             let old = self.item_at(namespace, &key, *to, created)?;
             bytes += old.as_ref().map_or(0, |old| key.as_bytes().len() + old.value.len());
@@ -286,7 +287,8 @@ impl<T: Tables> View<'_, T> {
         prefix: &str,
         since: Revision,
     ) -> Result<BTreeSet<ConfigKey>, PlanError> {
-        let (namespace, mut changed) = (plan.write.namespace(), BTreeSet::new());
+        let namespace = plan.write.namespace();
+        let mut changed = BTreeSet::new();
         let range =
             KeyRange::at_or_after(key::revision_prefix(Revision::new(since.as_u64().saturating_add(1))));
         let rows = record::rows(self.tables(), Table::ConfigChange, &range, PREFIX_SCAN_MAX + 1)?;

@@ -90,7 +90,8 @@ impl<T: Tables> Entry<'_, '_, T> {
         if view.tree(namespace)?.is_some() {
             return Ok(Err(Rejection::Tree(crate::domain::TreeRejection::OtherWriter)));
         }
-        let (mut bound, old) = (view.schema_revisions(namespace)?, view.schema(namespace, prefix)?);
+        let mut bound = view.schema_revisions(namespace)?;
+        let old = view.schema(namespace, prefix)?;
         let existed = old.is_some();
         if old.as_ref().map(|old| &old.document) == document.as_ref() {
             return Ok(Ok(Success::SchemaSet { revision: old.map(|old| old.revision), existed }));
@@ -98,7 +99,8 @@ impl<T: Tables> Entry<'_, '_, T> {
         if !existed && SCHEMAS_MAX <= bound.len() {
             return Ok(Err(Rejection::TooManySchemas { max: SCHEMAS_MAX as u64 }));
         }
-        let (revision, row) = (self.take_revision(), key::text_prefix(namespace, prefix));
+        let revision = self.take_revision();
+        let row = key::text_prefix(namespace, prefix);
         if let Some(document) = document.clone() {
             bound.insert(prefix.clone(), revision);
             self.rows.put(Table::SchemaDocument, row, &Schema { prefix: prefix.clone(), revision, document });

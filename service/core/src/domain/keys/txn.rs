@@ -20,7 +20,8 @@ impl Txn {
 impl<T: Tables> Entry<'_, '_, T> {
     /// Checks the size of the values that a branch reads.
     fn check_txn_response(&self, txn: &Txn, succeeded: bool) -> Result<(), PlanError> {
-        let (mut bytes, bytes_max) = (0, TXN_ANSWER_BYTES_MAX as u64);
+        let mut bytes = 0;
+        let bytes_max = TXN_ANSWER_BYTES_MAX as u64;
         for op in txn.branch(succeeded).iter().filter(|op| matches!(op, TxnOp::Get { .. })) {
             bytes += self.config_head(&txn.namespace, op.key())?.map_or(0, |head| head.value_bytes);
         }
@@ -35,7 +36,9 @@ impl<T: Tables> Entry<'_, '_, T> {
         changes: Vec<KeyChange>,
     ) -> Result<Success, PlanError> {
         self.check_txn_response(txn, succeeded)?;
-        let (mut changes, mut revision, mut results) = (changes.into_iter().peekable(), None, Vec::new());
+        let mut changes = changes.into_iter().peekable();
+        let mut revision = None;
+        let mut results = Vec::new();
         for op in txn.branch(succeeded) {
             let key = op.key().clone();
             if matches!(op, TxnOp::Get { .. }) {

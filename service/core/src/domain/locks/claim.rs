@@ -154,9 +154,11 @@ impl<T: Tables> Entry<'_, '_, T> {
                 if let Some(rejection) = self.check_hold(&claim_ref.lock, &lock)? {
                     return Ok(Err(rejection));
                 }
-                let (now, max) = (self.meta.time, HOLDERS_SHOWN_MAX);
+                let now = self.meta.time;
+                let max = HOLDERS_SHOWN_MAX;
                 let holders = holders_of(self.rows, &claim_ref.lock, &lock, now, max)?;
-                let (queued, delay_remaining_ms) = (lock.queued, lock.delay_remaining_ms(self.meta.time));
+                let queued = lock.queued;
+                let delay_remaining_ms = lock.delay_remaining_ms(self.meta.time);
                 return Ok(Err(Rejection::LockHeld { holders, queued, delay_remaining_ms }));
             }
             IfHeld::Refuse => (0, false),
@@ -215,7 +217,8 @@ impl<T: Tables> Entry<'_, '_, T> {
         self.hold(&acquire.claim, &mut lock, acquire.mode, token);
         let status = ClaimStatus::Held { token, since: self.meta.time };
         let session = self.begin(acquire, &lock, status, revision)?;
-        let (claim, mode) = (acquire.claim.clone(), acquire.mode);
+        let claim = acquire.claim.clone();
+        let mode = acquire.mode;
         let granted = Change::ClaimGranted { claim, session: session.clone(), mode, token };
         self.emit(revision, granted);
         Ok(Success::Held { token, session, granted: true })
@@ -228,13 +231,15 @@ impl<T: Tables> Entry<'_, '_, T> {
         (wait_ms, keep_waiting): (u64, bool),
     ) -> Result<Success, Fault> {
         let enqueued = self.take_revision();
-        let (lock_ref, now) = (&acquire.claim.lock, self.meta.time);
+        let lock_ref = &acquire.claim.lock;
+        let now = self.meta.time;
         let holders = holders_of(self.rows, lock_ref, &lock, now, HOLDERS_SHOWN_MAX)?;
         let position = lock.queued;
         self.enqueue(&acquire.claim, &mut lock, acquire.mode, enqueued);
         let status = ClaimStatus::Queued { enqueued, since: self.meta.time, wait_ms, keep_waiting };
         let session = self.begin(acquire, &lock, status, enqueued)?;
-        let (claim, mode) = (acquire.claim.clone(), acquire.mode);
+        let claim = acquire.claim.clone();
+        let mode = acquire.mode;
         let queued = Change::ClaimQueued { claim, session: session.clone(), mode, wait_ms, keep_waiting };
         self.emit(enqueued, queued);
         Ok(Success::Queued { enqueued, session, position, holders, queued: true })
@@ -286,7 +291,8 @@ impl<T: Tables> Entry<'_, '_, T> {
         match claim.status {
             ClaimStatus::Held { token, since: _ } => Ok(Success::Held { token, session, granted: false }),
             ClaimStatus::Queued { enqueued, .. } => {
-                let (lock_ref, lock) = (&claim_ref.lock, self.used_lock(&claim_ref.lock)?);
+                let lock_ref = &claim_ref.lock;
+                let lock = self.used_lock(&claim_ref.lock)?;
                 let position = position_of(self.rows, lock_ref, &lock, enqueued)?;
                 let holders = holders_of(self.rows, lock_ref, &lock, self.meta.time, HOLDERS_SHOWN_MAX)?;
                 Ok(Success::Queued { enqueued, session, position, holders, queued: false })
@@ -484,7 +490,8 @@ impl<T: Tables> Entry<'_, '_, T> {
                 self.tombstone_claim(claim_ref, Some(&claim.session), (reason, token), revision)
             }
         }
-        let (claim, session) = (claim_ref.clone(), Some(claim.session.clone()));
+        let session = Some(claim.session.clone());
+        let claim = claim_ref.clone();
         self.emit(revision, Change::ClaimEnded { claim, session, reason, token });
         Ok(())
     }

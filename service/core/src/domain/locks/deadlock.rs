@@ -152,7 +152,8 @@ impl<T: Tables> Entry<'_, '_, T> {
             graph.locks.insert(lock_ref.clone(), GraphLock::of(&lock));
             self.visit_holders(lock_ref, &lock, graph, todo)?;
         }
-        let (mut range, mut unseen) = (lock.queue_range(lock_ref), lock.queued);
+        let mut range = lock.queue_range(lock_ref);
+        let mut unseen = lock.queued;
         if let Some(last) = up_to {
             range = range.up_to(key::queue(lock_ref, last));
         }
@@ -268,7 +269,8 @@ struct GraphLock {
 
 impl GraphLock {
     fn of(lock: &Lock) -> Self {
-        let (units, taken) = (lock.kind.units(), lock.taken);
+        let units = lock.kind.units();
+        let taken = lock.taken;
         Self { units, taken, queue: Vec::new(), let_in: 0, visited_to: None }
     }
 

@@ -42,7 +42,8 @@ impl<T: Tables> Entry<'_, '_, T> {
             ));
         };
         let revision = self.take_revision();
-        let (value, content_type) = (value.clone(), content_type.clone());
+        let value = value.clone();
+        let content_type = content_type.clone();
         let row = ElectionValue { token: *token, value, content_type, revision };
         self.rows.put(Table::ElectionValue, key::lock(election), &row);
         let ElectionValue { token, value, content_type, .. } = row;

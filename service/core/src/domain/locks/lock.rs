@@ -231,7 +231,8 @@ impl<T: Tables> Entry<'_, '_, T> {
         if !lock.is_idle() || lock.idle.is_some() {
             return;
         }
-        let (time, revision) = (self.meta.time, self.meta.revision);
+        let time = self.meta.time;
+        let revision = self.meta.revision;
         lock.idle = Some(IdleSince { time, revision });
         self.meta.counters.idle_locks += 1;
         if lock.aged.is_none() {
@@ -243,7 +244,8 @@ impl<T: Tables> Entry<'_, '_, T> {
     /// Deletes the lock at the front of the age index, or re-indexes it if it was used since it was
     /// indexed.
     pub(crate) fn drop_idle_lock(&mut self, age: &Age) -> Result<(), Fault> {
-        let (place, key) = (IdleSince { time: age.time, revision: age.revision }, age.key());
+        let place = IdleSince { time: age.time, revision: age.revision };
+        let key = age.key();
         let AgedItem::Lock(lock_ref) = &age.aged else {
             return Err(Fault::damaged(Table::Age, &key, "the age index entry is not for an idle lock"));
         };
@@ -305,7 +307,8 @@ impl<T: Tables> Entry<'_, '_, T> {
         for (at, (key, value)) in rows.into_iter().enumerate() {
             record::open::<()>(Table::LockDelay, &key, &value)?;
             let mut reader = KeyReader::new(Table::LockDelay, &key);
-            let (due, lock_ref) = (reader.time()?, reader.last_lock()?);
+            let due = reader.time()?;
+            let lock_ref = reader.last_lock()?;
             if self.meta.time < due || DUE_DELAYS_PER_ENTRY_MAX <= at {
                 self.oldest.lock_delay = self.oldest.lock_delay.min(due);
                 return Ok(());

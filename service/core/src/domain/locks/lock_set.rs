@@ -67,9 +67,11 @@ impl<T: Tables> Entry<'_, '_, T> {
                     if let Some(rejection) = self.check_hold(&lock_ref, &lock)? {
                         return Ok(Err(rejection));
                     }
-                    let (now, max) = (self.meta.time, HOLDERS_SHOWN_MAX);
+                    let now = self.meta.time;
+                    let max = HOLDERS_SHOWN_MAX;
                     let holders = holders_of(self.rows, &lock_ref, &lock, now, max)?;
-                    let (queued, delay_remaining_ms) = (lock.queued, lock.delay_remaining_ms(self.meta.time));
+                    let queued = lock.queued;
+                    let delay_remaining_ms = lock.delay_remaining_ms(self.meta.time);
                     let lock = name.clone();
                     return Ok(Err(Rejection::SetHeld { lock, holders, queued, delay_remaining_ms }));
                 }
@@ -136,7 +138,8 @@ impl<T: Tables> Entry<'_, '_, T> {
     }
 
     fn begin_set_queued(&mut self, acquire: &AcquireSet, set_ref: &ClaimRef) -> Result<Success, Fault> {
-        let (enqueued, since) = (self.take_revision(), self.meta.time);
+        let enqueued = self.take_revision();
+        let since = self.meta.time;
         let (wait_ms, keep_waiting) = match acquire.if_held {
             IfHeld::Queue { wait_ms, keep_waiting } => (wait_ms, keep_waiting),
             IfHeld::Refuse => (0, false),
@@ -150,7 +153,8 @@ impl<T: Tables> Entry<'_, '_, T> {
             self.enqueue(&part_ref, &mut lock, *mode, enqueued);
             self.put_lock(&part_ref.lock, &lock);
             // A part waits for as long as its set does.
-            let (wait_ms, keep_waiting) = (0, true);
+            let wait_ms = 0;
+            let keep_waiting = true;
             let status = ClaimStatus::Queued { enqueued, since, wait_ms, keep_waiting };
             self.begin_of_set(acquire, &part_ref, ClaimTarget::Part(*mode), status)?;
             let session = acquire.session.clone();
@@ -161,7 +165,8 @@ impl<T: Tables> Entry<'_, '_, T> {
         let status = ClaimStatus::Queued { enqueued, since, wait_ms, keep_waiting };
         self.begin_of_set(acquire, set_ref, ClaimTarget::Set(acquire.locks.clone()), status)?;
         self.own_set(acquire, set_ref)?;
-        let (claim, session) = (set_ref.clone(), acquire.session.clone());
+        let claim = set_ref.clone();
+        let session = acquire.session.clone();
         self.emit(enqueued, Change::SetQueued { claim, session: session.clone(), wait_ms, keep_waiting });
         Ok(Success::SetQueued { enqueued, session, positions, queued: true })
     }
@@ -173,7 +178,8 @@ impl<T: Tables> Entry<'_, '_, T> {
         target: ClaimTarget,
         status: ClaimStatus,
     ) -> Result<(), Fault> {
-        let (session, label) = (acquire.session.clone(), acquire.label.clone());
+        let session = acquire.session.clone();
+        let label = acquire.label.clone();
         self.add_claim(claim_ref, &Claim { session, own_ttl_ms: None, target, label, status })
     }
 

@@ -33,7 +33,8 @@ impl<T: Tables> Entry<'_, '_, T> {
         sessions: &[SessionRef],
         revision: &mut SharedRevision,
     ) -> Result<u64, Fault> {
-        let (mut ended, mut owned) = (0, 0);
+        let mut ended = 0;
+        let mut owned = 0;
         for SessionRef { id, create_revision } in sessions {
             let Some(session) = self.session(id)? else { continue };
             let create_revision = if self.bugs().expiry_without_leader_check {

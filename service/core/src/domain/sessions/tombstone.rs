@@ -348,7 +348,8 @@ impl<T: Tables> Entry<'_, '_, T> {
         }
         let mut rows = oldest_tombstones(self.rows, id, from, READ_AHEAD)?.into_iter();
         // This revision may still add rows between its own.
-        let (oldest, open) = (rows.next(), key::session_tombstones(id, now));
+        let oldest = rows.next();
+        let open = key::session_tombstones(id, now);
         ahead.extend(rows.rev().filter(|row| *row < open));
         Ok(oldest)
     }

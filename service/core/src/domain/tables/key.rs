@@ -411,7 +411,8 @@ impl<'k> KeyReader<'k> {
     }
 
     fn config_key(&self, escaped: &[u8]) -> Result<ConfigKey, Fault> {
-        let (mut bytes, mut rest) = (Vec::with_capacity(escaped.len()), escaped.iter().copied());
+        let mut bytes = Vec::with_capacity(escaped.len());
+        let mut rest = escaped.iter().copied();
         while let Some(byte) = rest.next() {
             bytes.push(match byte {
                 NUL => return Err(self.damaged()),

@@ -135,10 +135,12 @@ impl<'a, T: Tables> Overlay<'a, T> {
             return Ok(found);
         }
         let mut own = direction.over(&self.changes[table.index()], from, to).peekable();
-        let (mut from, mut to) = (from.map(<[u8]>::to_vec), to.map(<[u8]>::to_vec));
+        let mut from = from.map(<[u8]>::to_vec);
+        let mut to = to.map(<[u8]>::to_vec);
         let mut fetch = limit.min(FETCH_ROWS_MAX);
         loop {
-            let (start, end) = (from.as_ref().map(Vec::as_slice), to.as_ref().map(Vec::as_slice));
+            let start = from.as_ref().map(Vec::as_slice);
+            let end = to.as_ref().map(Vec::as_slice);
             let below = match direction {
                 _ if !is_range(start, end) => Vec::new(),
                 ScanDirection::Forward => self.base.range(table, start, end, fetch)?,
@@ -275,7 +277,8 @@ mod tests {
             for (key, puts) in changes {
                 overlay.change(TABLE, key, puts.then(|| vec![2]));
             }
-            let (start, end) = (from.as_ref().map(Vec::as_slice), to.as_ref().map(Vec::as_slice));
+            let start = from.as_ref().map(Vec::as_slice);
+            let end = to.as_ref().map(Vec::as_slice);
             let forward = overlay.range(TABLE, start, end, limit).unwrap();
             let back = overlay.range_back(TABLE, start, end, limit).unwrap();
             let first = overlay.get(TABLE, &[3]).unwrap();

@@ -214,7 +214,8 @@ mod tests {
 
     /// Returns the tables with these rows, and their incrementally maintained hash.
     fn kept(rows: &Changes) -> (MemoryTables, StateHash) {
-        let (mut tables, mut hash) = (MemoryTables::default(), StateHash::default());
+        let mut tables = MemoryTables::default();
+        let mut hash = StateHash::default();
         for row in rows {
             let changes = vec![row.clone()];
             hash.follow(&tables, StateHash::default(), &changes).unwrap();

@@ -51,7 +51,8 @@ pub(super) fn txn(compare: Vec<Compare>, success: Vec<TxnOp>, failure: Vec<TxnOp
 }
 
 pub(super) fn put_op(key: &str, value: &str, session: Option<&str>) -> TxnOp {
-    let (key, value) = (config_key(key), Bytes::copy_from_slice(value.as_bytes()));
+    let key = config_key(key);
+    let value = Bytes::copy_from_slice(value.as_bytes());
     TxnOp::Put {
         key,
         value,
@@ -156,7 +157,8 @@ fn every_part_of_a_command_needs_its_right() {
 
     let exists = |key| vec![Compare::Key { key: config_key(key), test: KeyTest::Exists(false) }];
     let held = vec![Compare::Lock { lock: lock_ref("b").lock, claim: None, token: token(1) }];
-    let (get, delete) = (TxnOp::Get { key: config_key("b") }, TxnOp::Delete { key: config_key("shared") });
+    let get = TxnOp::Get { key: config_key("b") };
+    let delete = TxnOp::Delete { key: config_key("shared") };
     store.run(by("a", txn(exists("shared"), vec![put_op("a/k", "v", Some("s"))], vec![])));
     store.lacks("a", txn(exists("b"), vec![], vec![]), "read on keys/b");
     store.lacks("a", txn(held, vec![], vec![]), "read on locks/b");

@@ -82,7 +82,8 @@ fn claims_wait_in_the_order_of_the_log() {
     store.outcome(try_lock("lock", "x", "a")).unwrap();
     let queued = |enqueued, session: &str, position, queued| {
         let holders = vec![holder("x", "a", 5, 0)];
-        let (enqueued, session) = (rev(enqueued), id(session));
+        let enqueued = rev(enqueued);
+        let session = id(session);
         Ok(Success::Queued { enqueued, session, position, holders, queued })
     };
     assert_eq!(store.outcome(queue("lock", "y", "b")), queued(6, "b", 0, true));

@@ -14,12 +14,14 @@ use crate::limits::{PAGE_VALUE_BYTES_MAX, VALUE_BYTES_MAX};
 
 #[expect(clippy::unnecessary_wraps, reason = "it is compared with outcomes")]
 fn written(create_revision: u64, mod_revision: u64, version: u64) -> Outcome {
-    let (create_revision, mod_revision) = (rev(create_revision), rev(mod_revision));
+    let create_revision = rev(create_revision);
+    let mod_revision = rev(mod_revision);
     Ok(Success::ConfigPut { create_revision, mod_revision, version })
 }
 
 fn delete(key: &str, precondition: Precondition) -> Command {
-    let (namespace, key) = (default_ns(), config_key(key));
+    let namespace = default_ns();
+    let key = config_key(key);
     Command::DeleteConfig(DeleteConfig { namespace, key, precondition, guard: None })
 }
 
@@ -37,7 +39,8 @@ fn item(key: &str, value: &str, (created, modified, version): (u64, u64, u64)) -
 }
 
 fn value_at(store: &CheckedStore, key: &str, at: Option<u64>) -> Option<(String, u64, u64, u64)> {
-    let (view, key) = (store.view(), config_key(key));
+    let view = store.view();
+    let key = config_key(key);
     let item = match at.map(rev) {
         None => view.config_get(&default_ns(), &key).unwrap()?,
         Some(at) => match view.config_at(&default_ns(), &key, at, Revision::ZERO).unwrap() {
@@ -70,7 +73,8 @@ fn a_key_written_after_its_delete_begins_again() {
     store.outcome(put("k", "two")).unwrap();
     let deleted = store.apply(delete("k", Precondition::None));
     assert_eq!(deleted.outcome, Ok(Success::ConfigDeleted { revision: Some(rev(4)) }));
-    let (key, expired) = (config_key("k"), false);
+    let key = config_key("k");
+    let expired = false;
     let change = Change::ConfigDeleted { namespace: default_ns(), key, expired };
     assert_eq!(deleted.events, [Event { revision: rev(4), change }]);
     assert_eq!(value_at(&store, "k", None), None);
@@ -163,7 +167,8 @@ fn writes_need_their_namespace() {
     let Command::PutConfig(of_default) = put("k", "x") else { panic!("put makes a put") };
     let elsewhere = PutConfig { namespace: ns("other"), ..of_default };
     assert_eq!(store.refusal(Command::PutConfig(elsewhere)), Rejection::NamespaceNotFound);
-    let (namespace, key) = (ns("other"), config_key("k"));
+    let namespace = ns("other");
+    let key = config_key("k");
     let delete = DeleteConfig { namespace, key, precondition: Precondition::None, guard: None };
     assert_eq!(store.refusal(Command::DeleteConfig(delete)), Rejection::NamespaceNotFound);
 }
@@ -203,7 +208,8 @@ fn a_list_at_a_revision_shows_the_keys_at_that_revision() {
     store.outcome(delete("a", Precondition::None)).unwrap();
     store.outcome(put("c", "5")).unwrap();
     store.outcome(put("b", "6")).unwrap();
-    let (default, view) = (default_ns(), store.view());
+    let default = default_ns();
+    let view = store.view();
     let at = |number| {
         let query = ConfigQuery { at: Some(rev(number)), with_values: true, ..query(&default, "") };
         let page = view.config_list(&query).unwrap();
@@ -234,7 +240,8 @@ fn a_list_with_large_values_ends_early_and_goes_on() {
         let value = Bytes::from(vec![b'x'; VALUE_BYTES_MAX]);
         store.outcome(Command::PutConfig(PutConfig { value, ..small })).unwrap();
     }
-    let (default, view) = (default_ns(), store.view());
+    let default = default_ns();
+    let view = store.view();
     for at in [None, Some(store.machine.meta().revision)] {
         let query = ConfigQuery { at, with_values: true, ..query(&default, "") };
         let first = view.config_list(&query).unwrap();

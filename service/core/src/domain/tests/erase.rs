@@ -6,11 +6,13 @@ use crate::domain::{Command, Erase, HistoryCommand, KeySpan, Rejection, Success,
 
 /// Returns the erased versions, the keys that exist, and the steps.
 fn erase(store: &mut CheckedStore, span: KeySpan) -> [u64; 3] {
-    let (mut erase, mut total) = (Erase { namespace: default_ns(), span, from: None }, [0; 3]);
+    let mut erase = Erase { namespace: default_ns(), span, from: None };
+    let mut total = [0; 3];
     loop {
         let outcome = store.outcome(Command::History(HistoryCommand::Erase(erase.clone())));
         let Ok(Success::Erased(step)) = outcome else { panic!("{outcome:?}") };
-        (erase.from, total) = (step.next, [total[0] + step.versions, total[1] + step.existing, total[2] + 1]);
+        erase.from = step.next;
+        total = [total[0] + step.versions, total[1] + step.existing, total[2] + 1];
         if erase.from.is_none() {
             return total;
         }

@@ -66,7 +66,9 @@ fn guard() -> Guard {
 fn commands() -> Vec<Command> {
     let claim = claim_ref("a/lock", "x");
     let acquire = |owner, if_held| {
-        let (claim, mode, label) = (claim.clone(), LockMode::Exclusive, "label".to_owned());
+        let claim = claim.clone();
+        let mode = LockMode::Exclusive;
+        let label = "label".to_owned();
         Command::Acquire(Acquire { claim, owner, mode, if_held, label })
     };
     let put = |precondition, guard: Option<Guard>| {
@@ -221,7 +223,9 @@ fn txn_results() -> Vec<TxnResult> {
 }
 
 fn outcomes() -> Vec<Outcome> {
-    let (create_revision, mod_revision, session) = (rev(2), rev(300), id("s"));
+    let create_revision = rev(2);
+    let mod_revision = rev(300);
+    let session = id("s");
     let holder = Holder {
         claim: "x".to_owned(),
         session: session.clone(),
@@ -583,7 +587,8 @@ fn add_records(lines: &mut GoldenLines) {
 
 /// The changes that the event log stores.
 fn logged_changes() -> [(&'static str, Change); 8] {
-    let (claim, session) = (claim_ref("a/lock", "x"), id("s"));
+    let claim = claim_ref("a/lock", "x");
+    let session = id("s");
     [
         (
             "session-created",

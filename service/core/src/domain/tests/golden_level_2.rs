@@ -26,11 +26,14 @@ fn records() -> [(&'static str, Spec); 6] {
         rule(Verb::Acquire, Resource::Locks, "l"),
         rule(Verb::Break, Resource::Elections, "*"),
     ];
-    let (team, namespace) = (SubjectPattern::new("sa:team/*").unwrap(), Some(default_ns()));
+    let team = SubjectPattern::new("sa:team/*").unwrap();
+    let namespace = Some(default_ns());
     let binding =
         Binding { role: "r".to_owned(), subjects: vec![team.clone()], namespace: namespace.clone() };
-    let (subject, digest) = (Subject::new("token:ci").unwrap(), TokenDigest([7; 32]));
-    let (url, audience) = ("https://corp.test".to_owned(), "aud".to_owned());
+    let subject = Subject::new("token:ci").unwrap();
+    let digest = TokenDigest([7; 32]);
+    let url = "https://corp.test".to_owned();
+    let audience = "aud".to_owned();
     let issuer = Issuer { url, audience, groups_claim: Some("g".to_owned()), ca_pem: Some("pem".to_owned()) };
     let [bytes, keys, claims, sessions, writes_per_second, write_bytes_per_second] =
         [300, 2, 3, 4, 5, 6].map(Some);
@@ -151,7 +154,8 @@ fn outcomes() -> Vec<Outcome> {
 
 #[test]
 fn every_format_of_level_2_is_as_it_is_pinned() {
-    let (mut store, mut lines) = (CheckedStore::founded(), Vec::new());
+    let mut store = CheckedStore::founded();
+    let mut lines = Vec::new();
     let mut proposals: Vec<_> = commands().into_iter().map(|command| store.proposal(command, None)).collect();
     proposals.last_mut().unwrap().replay = Some(scope(9));
     proposals.extend(config_commands().into_iter().map(|command| store.proposal(command, None)));

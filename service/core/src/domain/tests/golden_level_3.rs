@@ -13,14 +13,19 @@ use crate::domain::{
 const PINNED: &str = include_str!("level_3.txt");
 
 fn commands() -> [EtcdCommand; 6] {
-    let (span, value) = (|| KeySpan::prefix("/".into()), || Bytes::from("v"));
+    let span = || KeySpan::prefix("/".into());
+    let value = || Bytes::from("v");
     let targets = [EtcdTarget::Version, EtcdTarget::Create, EtcdTarget::Mod, EtcdTarget::Lease]
         .map(|target| target(-300));
     let compare = |target| EtcdCompare { span: span(), comparison: Comparison::Equal, target };
     let compare = targets.into_iter().chain([EtcdTarget::Value(value())]).map(compare).collect();
     let range = |sort_by| {
-        let (at, mod_revisions, create_revisions) = (Some(rev(1)), [2, 3], [4, 5]);
-        let (descending, keys_only, count_only) = (true, false, true);
+        let at = Some(rev(1));
+        let mod_revisions = [2, 3];
+        let create_revisions = [4, 5];
+        let descending = true;
+        let keys_only = false;
+        let count_only = true;
         let range = EtcdRange {
             span: span(),
             at,

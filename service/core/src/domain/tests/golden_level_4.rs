@@ -25,7 +25,8 @@ fn every_format_of_level_4_is_as_it_is_pinned() {
             from: Some(from),
         })
     };
-    let (text, roll) = (|| Some("t".to_owned()), |action| command(ReleaseAction::Rollout(action)));
+    let text = || Some("t".to_owned());
+    let roll = |action| command(ReleaseAction::Rollout(action));
     let steps = [RolloutStep::Percent(5), RolloutStep::Labels([("l".to_owned(), "v".to_owned())].into())];
     let start = || roll(RolloutAction::Start { release: None, steps: steps.to_vec(), pause_ms: 6 });
     let claim = ClaimRef::lock_set(default_ns(), crate::ClaimId::new("c").unwrap());

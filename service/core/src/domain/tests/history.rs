@@ -13,7 +13,8 @@ fn small() -> Settings {
 }
 
 fn delete(key: &str) -> Command {
-    let (namespace, key) = (default_ns(), config_key(key));
+    let namespace = default_ns();
+    let key = config_key(key);
     Command::DeleteConfig(DeleteConfig { namespace, key, precondition: Precondition::None, guard: None })
 }
 
@@ -160,7 +161,8 @@ fn each_compaction_batch_leaves_a_valid_store() {
     }
     store.outcome(delete("b")).unwrap();
     store.at(5_000);
-    let (mut slices, mut dropped) = (0, 0);
+    let mut slices = 0;
+    let mut dropped = 0;
     loop {
         let (rows, _, more) = compact(&mut store, 3);
         slices += 1;

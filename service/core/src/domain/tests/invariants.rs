@@ -101,7 +101,8 @@ impl RawTables {
     }
 
     fn end_session(&mut self, session: &str, reason: EndReason) {
-        let (revision, time) = (rev(3), LogTime::ZERO);
+        let revision = rev(3);
+        let time = LogTime::ZERO;
         let tombstone = SessionTombstone { reason, revision, time, claims_from: revision };
         self.put(Table::SessionTombstone, key::session(&id(session)), &tombstone);
         self.age(0, 3, AgedItem::Session(id(session)));
@@ -120,7 +121,8 @@ fn sound() -> MemoryTables {
     assert_eq!(store.apply(put("k", "one")).revision, rev(7));
     store.outcome(put("k", "two")).unwrap();
     store.outcome(put("gone", "x")).unwrap();
-    let (namespace, gone) = (default_ns(), config_key("gone"));
+    let namespace = default_ns();
+    let gone = config_key("gone");
     let precondition = Precondition::None;
     let delete = DeleteConfig { namespace, key: gone, precondition, guard: None };
     store.outcome(Command::DeleteConfig(delete)).unwrap();
@@ -134,7 +136,8 @@ fn sound() -> MemoryTables {
     store.outcome(Command::CreateNamespace { name: ns("other") }).unwrap();
     let Command::PutConfig(of_default) = put("k", "x") else { panic!("put makes a put") };
     store.outcome(Command::PutConfig(PutConfig { namespace: ns("other"), ..of_default.clone() })).unwrap();
-    let (key, session) = (config_key("owned"), Some(id("a")));
+    let key = config_key("owned");
+    let session = Some(id("a"));
     store.outcome(Command::PutConfig(PutConfig { key, session, ..of_default })).unwrap();
     let locks = ["of-set", "of-set-too"].map(|name| (lock_ref(name).lock, LockMode::Exclusive));
     let set = AcquireSet {
@@ -152,7 +155,8 @@ fn sound() -> MemoryTables {
     let Ok(Success::Held { token, .. }) = store.outcome(Command::Acquire(Acquire { claim, ..lead })) else {
         panic!("the election is free")
     };
-    let (value, content_type) = (Bytes::from_static(b"v"), String::new());
+    let value = Bytes::from_static(b"v");
+    let content_type = String::new();
     let proclaim = Proclaim { election: election(), token, value, content_type };
     store.outcome(Command::Proclaim(proclaim)).unwrap();
     store.run(put_record("u", binding("u", "user")));
@@ -186,20 +190,23 @@ fn break_one(invariant: Invariant, rows: &mut RawTables) {
         }
         Invariant::WithinUnits => {
             let status = ClaimStatus::Held { token: token(9), since: LogTime::ZERO };
-            let (session, target) = (id("b"), ClaimTarget::Lock(LockMode::Exclusive));
+            let session = id("b");
+            let target = ClaimTarget::Lock(LockMode::Exclusive);
             let claim = Claim { session, own_ttl_ms: None, target, label: String::new(), status };
             let second = claim_ref("held", "second");
             rows.put(Table::Claim, key::claim(&second), &KnownClaim::<Claim, ClaimTombstone>::Live(claim));
             rows.lock("held", |lock| {
                 lock.holders.first.push(Grant { token: token(9), claim: second.claim.clone() });
-                (lock.taken, lock.last_token) = (2 * lock.taken, token(9));
+                lock.taken = 2 * lock.taken;
+                lock.last_token = token(9);
             });
             rows.owned("b", |claims| assert!(claims.insert(second)));
             rows.namespace(|namespace| namespace.claims += 1);
             rows.meta(|meta| meta.counters.claims += 1);
         }
         Invariant::OwnerLive => {
-            let (ghost, claim) = (id("ghost"), claim_ref("held", "y"));
+            let ghost = id("ghost");
+            let claim = claim_ref("held", "y");
             rows.claim("held", "y", |claim| claim.session = ghost.clone());
             rows.owned("b", |claims| assert!(claims.remove(&claim)));
             rows.put(Table::SessionClaim, group_of(&ghost, &claim), &BTreeSet::from([claim]));

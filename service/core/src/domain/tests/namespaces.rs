@@ -36,7 +36,8 @@ fn put_in(namespace: &str, key: &str) -> Command {
 }
 
 fn delete_in(namespace: &str, key: &str) -> Command {
-    let (namespace, key) = (ns(namespace), config_key(key));
+    let namespace = ns(namespace);
+    let key = config_key(key);
     Command::DeleteConfig(DeleteConfig { namespace, key, precondition: Precondition::None, guard: None })
 }
 
@@ -149,6 +150,7 @@ fn what_was_before_a_namespace_was_created_again_is_invisible_but_its_ended_ids_
     let refusal = store.refusal(acquire_in("other", "a"));
     assert_eq!(refusal, Rejection::ClaimEnded { reason: EndReason::Released, token: Some(token(5)) });
     let again = store.outcome(put_in("other", "k"));
-    let (create_revision, mod_revision) = (rev(10), rev(10));
+    let create_revision = rev(10);
+    let mod_revision = rev(10);
     assert_eq!(again, Ok(Success::ConfigPut { create_revision, mod_revision, version: 1 }));
 }

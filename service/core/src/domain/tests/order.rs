@@ -153,7 +153,8 @@ fn steps() -> impl Strategy<Value = Vec<BatchStep>> {
         let mut chosen = Vec::new();
         for (plan, passed_ms, replay, ends, reloads) in std::iter::once(first).chain(steps) {
             now_ms += passed_ms;
-            let (time, replay) = (LogTime::from_ms(now_ms), replay.map(scope));
+            let time = LogTime::from_ms(now_ms);
+            let replay = replay.map(scope);
             let proposal = Proposal { level: LEVEL, time, replay, command: plan.command(&tables) };
             let mut batch = machine.batch(&tables);
             // The reference applies it again; here only the state counts.

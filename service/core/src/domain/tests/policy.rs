@@ -11,7 +11,8 @@ use crate::domain::{Change, Command, Level, Rejection, Success};
 use crate::limits::PAGE_ROWS_MAX;
 
 fn token(number: u8) -> Spec {
-    let (subject, digest) = (Subject::new("token:ci").unwrap(), TokenDigest([number; 32]));
+    let subject = Subject::new("token:ci").unwrap();
+    let digest = TokenDigest([number; 32]);
     Spec::Token(Token { subject, digest, created_ms: 0, expires_ms: None })
 }
 
@@ -89,8 +90,10 @@ fn a_credential_ends_with_its_revocation_its_token_or_its_issuer() {
 
 #[test]
 fn the_keys_of_an_issuer_last_as_long_as_its_url() {
-    let (mut store, corp) = (CheckedStore::founded(), KeySource::Oidc("corp".to_owned()));
-    let (old, new) = ("https://old.test", "https://new.test");
+    let mut store = CheckedStore::founded();
+    let corp = KeySource::Oidc("corp".to_owned());
+    let old = "https://old.test";
+    let new = "https://new.test";
     store.run(put_record("corp", issuer(old, "a")));
     assert!(invalid(&mut store, put_record("twin", issuer(old, "a"))).contains("the same URL and audience"));
     store.run(set_keys(&corp, old));
@@ -112,7 +115,8 @@ fn a_restore_drops_tokens_managed_bindings_and_issuer_keys() {
     store.run(put_record("sa:team/a", Spec::Revocation(Revocation { issued_until_ms: 100 })));
     store.run(set_keys(&KeySource::Kubernetes, "https://kubernetes.test"));
     store.apply_all((0..PAGE_ROWS_MAX).map(|number| {
-        let (name, managed_by) = (format!("b{number}"), "operator".to_owned());
+        let name = format!("b{number}");
+        let managed_by = "operator".to_owned();
         Command::Access(AccessChange::Put(Record { spec: binding(&name, "user"), name, managed_by }))
     }));
     assert_eq!(restore(&mut store), 2);

@@ -11,15 +11,18 @@ use crate::limits::{BATCH_BYTES_MAX, BATCH_KEYS_MAX, PREFIX_SCAN_MAX, ROLLBACK_B
 use crate::{LogTime, Revision};
 
 pub(super) fn batch<K: AsRef<str>>(keys: impl IntoIterator<Item = K>, value: &str) -> WriteBatch {
-    let (value, content_type) = (value.to_owned().into(), "text/plain".to_owned());
+    let value = value.to_owned().into();
+    let content_type = "text/plain".to_owned();
     let new = BatchValue { value, content_type, managed_by: String::new() };
     let changes = keys.into_iter().map(|key| (config_key(key.as_ref()), Some(new.clone()))).collect();
-    let (namespace, prefix) = (default_ns(), String::new());
+    let namespace = default_ns();
+    let prefix = String::new();
     WriteBatch { namespace, changes, prefix, prune: false, unchanged_since: None, guard: None }
 }
 
 pub(super) fn rollback(prefix: &str, to: Revision) -> Command {
-    let (namespace, prefix) = (default_ns(), prefix.to_owned());
+    let namespace = default_ns();
+    let prefix = prefix.to_owned();
     Command::RollbackPrefix(RollbackPrefix { namespace, prefix, to, unchanged_since: None, guard: None })
 }
 
@@ -50,7 +53,8 @@ impl CheckedStore {
 
 #[test]
 fn the_numbers_of_puts_deletes_and_scanned_keys_are_limited() {
-    let (mut store, max) = (CheckedStore::founded(), BATCH_KEYS_MAX);
+    let mut store = CheckedStore::founded();
+    let max = BATCH_KEYS_MAX;
     let too_large = |limit| Err(Rejection::BatchTooLarge(limit));
     assert_eq!(store.counts(numbered("a/", max + 1, "")), too_large(BatchLimit::Puts));
     let full = BatchOutcome { revision: Some(rev(2)), created: max as u64, ..BatchOutcome::default() };
@@ -92,7 +96,8 @@ fn a_batch_needs_the_right_to_each_key_and_to_the_prefix_that_it_prunes_or_tests
     let mut store = CheckedStore::founded();
     store.grant("a", &["write keys/app/*", "read keys/db/*"]);
     let since = |prefix: &str| {
-        let (prefix, unchanged_since) = (prefix.to_owned(), Some(rev(1)));
+        let prefix = prefix.to_owned();
+        let unchanged_since = Some(rev(1));
         Command::WriteBatch(WriteBatch { prefix, unchanged_since, ..batch(["app/y"], "") })
     };
     let mixed = Command::WriteBatch(batch(["app/x", "db/x"], ""));

@@ -42,7 +42,9 @@ fn only_writes_that_grow_a_namespace_are_limited() {
     store.run(by("a", put("a", "1")));
     store.run(by("a", put("b", "12")));
     store.exceeds(put("c", ""), "default: 2 of 2 keys");
-    let (namespace, key, precondition) = (default_ns(), config_key("a"), Precondition::None);
+    let namespace = default_ns();
+    let key = config_key("a");
+    let precondition = Precondition::None;
     let rollback =
         RollbackConfig { namespace, key, to: large, managed_by: String::new(), precondition, guard: None };
     store.exceeds(Command::RollbackConfig(rollback), "default: 5 of 10 bytes");
@@ -107,7 +109,8 @@ fn admins_unlimited_accounts_and_unenforced_requests_are_counted_but_not_limited
 #[test]
 fn keys_from_before_level_2_are_counted_in_slices_while_they_change() {
     let mut store = CheckedStore::founded();
-    let (slice, keys) = (COUNTED_KEYS_PER_ENTRY_MAX as u64, 2 * COUNTED_KEYS_PER_ENTRY_MAX as u64 + 10);
+    let slice = COUNTED_KEYS_PER_ENTRY_MAX as u64;
+    let keys = 2 * COUNTED_KEYS_PER_ENTRY_MAX as u64 + 10;
     store.apply_all((0..keys).map(|number| put(&format!("{number:04}"), "v")));
     store.run(put_record("a", binding("a", "user")));
     assert_eq!(store.bytes(), 5 * slice);
@@ -133,7 +136,8 @@ fn an_account_above_its_bound_loses_only_its_own_oldest_idempotency_records() {
         key.scope[..8].copy_from_slice(&number.to_be_bytes());
         key
     };
-    let (others, own) = (put("others", ""), by("a", put("own", "")));
+    let others = put("others", "");
+    let own = by("a", put("own", ""));
     let first = store.apply_keyed(scope(1), others.clone()).outcome;
     assert_eq!(store.apply_keyed(scope(2), own.clone()).revision, rev(5));
 

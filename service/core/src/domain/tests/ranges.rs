@@ -9,7 +9,8 @@ use crate::domain::{EtcdOp, EtcdRange, EtcdResult, EtcdTxn, KeySpan, RangeResult
 
 /// Returns `None` if it examines more than `keys` rows.
 fn read(store: &CheckedStore, range: EtcdRange, keys: u64) -> Option<RangeResult> {
-    let (txn, budget) = (EtcdTxn::of(EtcdOp::Range(range)), ReadBudget { keys, ..ReadBudget::response() });
+    let txn = EtcdTxn::of(EtcdOp::Range(range));
+    let budget = ReadBudget { keys, ..ReadBudget::response() };
     let (_, EtcdResult::Txn(_, mut results)) =
         store.view().etcd_result(&default_ns(), &txn, None, budget).unwrap().ok()?
     else {
@@ -21,10 +22,13 @@ fn read(store: &CheckedStore, range: EtcdRange, keys: u64) -> Option<RangeResult
 
 #[test]
 fn a_range_has_the_keys_of_its_revision() {
-    let (mut store, mut random) = (CheckedStore::founded(), Random::new(1));
-    let (mut states, mut commands) = (vec![BTreeMap::new()], Vec::new());
+    let mut store = CheckedStore::founded();
+    let mut random = Random::new(1);
+    let mut states = vec![BTreeMap::new()];
+    let mut commands = Vec::new();
     for number in 0..500 {
-        let (mut state, key) = (states[number].clone(), format!("k{}", random.below(120)));
+        let mut state = states[number].clone();
+        let key = format!("k{}", random.below(120));
         if random.percent(40) && state.remove(&key).is_some() {
             commands.push(delete(&key));
         } else {
@@ -35,8 +39,9 @@ fn a_range_has_the_keys_of_its_revision() {
     }
     store.apply_all(commands);
     for (at, state) in (1..).zip(&states) {
-        let (prefix, limit, descending) =
-            (["k", "k1", "k2", "k11"][random.index(4)], 1 + random.index(12), random.percent(20));
+        let prefix = ["k", "k1", "k2", "k11"][random.index(4)];
+        let limit = 1 + random.index(12);
+        let descending = random.percent(20);
         let mut expected: Vec<_> = state
             .iter()
             .filter(|(key, _)| key.starts_with(prefix))

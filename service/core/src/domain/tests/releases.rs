@@ -40,8 +40,8 @@ fn start(steps: Vec<RolloutStep>) -> RolloutAction {
 
 #[test]
 fn a_rollout_only_widens_and_a_late_decision_of_a_leader_is_void() {
-    let (mut store, canary) =
-        (CheckedStore::founded(), BTreeMap::from([("canary".to_owned(), "yes".to_owned())]));
+    let mut store = CheckedStore::founded();
+    let canary = BTreeMap::from([("canary".to_owned(), "yes".to_owned())]);
     let assigned = |state: &Releases| {
         let name = |(rank, labels)| {
             state.get(state.assigned(&Cohort::default(), rank, labels).unwrap()).unwrap().name.clone()

@@ -101,7 +101,8 @@ fn config_history_and_idempotency_records_survive() {
     store.outcome(put("k", "two")).unwrap();
     let answered = store.apply_keyed(scope(1), put("keyed", "v")).outcome;
     restore(&mut store);
-    let (namespace, key) = (default_ns(), config_key("k"));
+    let namespace = default_ns();
+    let key = config_key("k");
     let history = store.view().config_history(&namespace, &key, None, 10).unwrap().versions;
     assert_eq!(history.len(), 2);
     assert!(matches!(&history[0], ConfigVersionView::Put { item, .. } if &item.value[..] == b"two"));

@@ -58,7 +58,8 @@ impl CheckedStore {
 
 #[test]
 fn a_busy_namespace_loses_its_own_history_and_nobody_elses() {
-    let (mut store, mut compactor) = (CheckedStore::founded(), Compactor::default());
+    let mut store = CheckedStore::founded();
+    let mut compactor = Compactor::default();
     store.apply_all([Command::CreateNamespace { name: ns("busy") }]);
     store.apply_all((0..11).map(|_| put("a", "123456789")));
     store.retain(None, Retention { bytes: Some(1_000), ..UNSET });
@@ -76,7 +77,8 @@ fn a_busy_namespace_loses_its_own_history_and_nobody_elses() {
 
 #[test]
 fn changed_limits_on_age_and_count_apply_to_the_existing_history() {
-    let (mut store, mut compactor) = (CheckedStore::founded(), Compactor::default());
+    let mut store = CheckedStore::founded();
+    let mut compactor = Compactor::default();
     store.apply_all((0..150).map(|_| put("a", "v")).chain([
         put("gone", "1"),
         put("gone", "2"),
@@ -98,7 +100,8 @@ fn changed_limits_on_age_and_count_apply_to_the_existing_history() {
 
 #[test]
 fn a_round_that_began_before_the_retention_was_raised_deletes_nothing() {
-    let (mut store, mut compactor) = (CheckedStore::founded(), Compactor::default());
+    let mut store = CheckedStore::founded();
+    let mut compactor = Compactor::default();
     store.apply_all((0..5).map(|_| put("a", "v")));
     store.retain(None, Retention { bytes: Some(1), ..UNSET });
     compactor.begin(&store.view(), LogTime::ZERO).unwrap();
@@ -109,7 +112,8 @@ fn a_round_that_began_before_the_retention_was_raised_deletes_nothing() {
 
 #[test]
 fn an_etcd_compaction_frees_versions_only_where_the_retention_says_so() {
-    let (mut store, mut compactor) = (CheckedStore::founded(), Compactor::default());
+    let mut store = CheckedStore::founded();
+    let mut compactor = Compactor::default();
     store.apply_all([
         put("a", "1"),
         put("a", "2"),

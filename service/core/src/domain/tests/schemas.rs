@@ -11,7 +11,9 @@ use crate::domain::{
 use crate::limits::SCHEMAS_MAX;
 
 pub(super) fn set_schema(prefix: &str, document: Option<&'static str>) -> Command {
-    let (namespace, prefix, document) = (default_ns(), prefix.to_owned(), document.map(Into::into));
+    let namespace = default_ns();
+    let prefix = prefix.to_owned();
+    let document = document.map(Into::into);
     Command::SetSchema(SetSchema { namespace, prefix, document })
 }
 
@@ -20,7 +22,9 @@ fn validated(command: Command, at: Revision) -> Command {
 }
 
 fn rollback_key(key: &str, to: Revision) -> Command {
-    let (namespace, key, precondition) = (default_ns(), config_key(key), Precondition::None);
+    let namespace = default_ns();
+    let key = config_key(key);
+    let precondition = Precondition::None;
     Command::RollbackConfig(RollbackConfig {
         namespace,
         key,

@@ -23,7 +23,8 @@ fn connected() -> CheckedStore {
 }
 
 fn write(ops: impl IntoIterator<Item = ZnodeOp>) -> Command {
-    let (identities, requests) = (vec![Identity::new("digest", "a:b")], vec![ops.into_iter().collect()]);
+    let identities = vec![Identity::new("digest", "a:b")];
+    let requests = vec![ops.into_iter().collect()];
     command(TreeAction::Write { session: 3, connection: rev(3), identities, requests })
 }
 

@@ -15,7 +15,8 @@ fn key_is(key: &str, test: KeyTest) -> Compare {
 
 fn op_put(key: &str, value: &str) -> TxnOp {
     let value = Bytes::copy_from_slice(value.as_bytes());
-    let (content_type, managed_by) = ("text/plain".to_owned(), String::new());
+    let content_type = "text/plain".to_owned();
+    let managed_by = String::new();
     TxnOp::Put { key: config_key(key), value, content_type, session: None, managed_by }
 }
 
@@ -39,7 +40,8 @@ fn holds(store: &mut CheckedStore, condition: Compare) -> bool {
 }
 
 fn written(key: &str, (created, modified, version): (u64, u64, u64)) -> TxnResult {
-    let (create_revision, mod_revision) = (rev(created), rev(modified));
+    let create_revision = rev(created);
+    let mod_revision = rev(modified);
     TxnResult::Put { key: config_key(key), create_revision, mod_revision, version }
 }
 

@@ -32,7 +32,8 @@ fn a_claim_is_held_queued_ended_or_unknown() {
     store.outcome(release("other", "u")).unwrap();
     let view = store.view();
     let state = |lock, claim| view.claim(&claim_ref(lock, claim)).unwrap();
-    let (mode, label) = (LockMode::Exclusive, "label of x".to_owned());
+    let mode = LockMode::Exclusive;
+    let label = "label of x".to_owned();
     let held = ClaimState::Held { session: id("a"), mode, label, token: token(5), held_ms: 250 };
     assert_eq!(state("lock", "x"), Some(held));
     let Some(ClaimState::Queued { enqueued, position, holders, waited_ms, wait_ms, keep_waiting, .. }) =
@@ -93,7 +94,8 @@ fn sessions_show_what_they_own() {
     };
     assert_eq!((session.create_revision, session.owned, session.age_ms), (rev(2), 1, 350));
     let claims = store.view().session_claims(&id("a")).unwrap();
-    let (mode, label) = (LockMode::Exclusive, "label of x".to_owned());
+    let mode = LockMode::Exclusive;
+    let label = "label of x".to_owned();
     let claim = claim_ref("lock", "x");
     let held = ClaimView { claim, mode, label, token: Some(token(5)), since_ms: 250 };
     assert_eq!(claims, [held]);
@@ -126,7 +128,8 @@ fn deadlines_are_rebuilt_from_live_sessions_and_queued_claims() {
     store.outcome(end("b")).unwrap();
     let sessions = store.view().live_sessions().unwrap();
     let live = |session, created, ttl_ms, made_by| {
-        let (id, create_revision) = (id(session), rev(created));
+        let id = id(session);
+        let create_revision = rev(created);
         LiveSession { id, create_revision, ttl_ms, made_by, owned: 1 }
     };
     let made_by = Some(claim_ref("lock", "own"));
@@ -136,7 +139,8 @@ fn deadlines_are_rebuilt_from_live_sessions_and_queued_claims() {
     );
     let waits = store.view().queued_waits().unwrap();
     let wait = |claim, enqueued, session, wait_ms, keep_waiting| {
-        let (wait, session) = (wait_ref("lock", claim, enqueued), id(session));
+        let wait = wait_ref("lock", claim, enqueued);
+        let session = id(session);
         QueuedWait { wait, session, wait_ms, keep_waiting }
     };
     assert_eq!(waits, [wait("z", 7, "c", 5, true), wait("own", 8, "c-8", 1_000, false)]);

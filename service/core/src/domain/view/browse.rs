@@ -107,9 +107,11 @@ impl<T: Tables> View<'_, T> {
         after: Option<&str>,
         limit: usize,
     ) -> Result<Page<String, String>, Fault> {
-        let (text, mut items) = (text.to_lowercase(), Vec::new());
+        let text = text.to_lowercase();
+        let mut items = Vec::new();
         let mut next = after.map(str::to_owned);
-        let (secrets, mut bytes) = (self.secret_prefixes(namespace)?, 0);
+        let secrets = self.secret_prefixes(namespace)?;
+        let mut bytes = 0;
         for _ in 0..SEARCHED_KEYS_MAX / PAGE_ROWS_MAX {
             let mut range = KeyRange::prefix(config_row(namespace, prefix));
             if let Some(last) = &next {
@@ -151,7 +153,8 @@ impl<T: Tables> View<'_, T> {
         mut pick: impl FnMut(Event, LogTime) -> Result<Option<E>, Fault>,
     ) -> Result<Vec<E>, Fault> {
         let oldest = key::revision_prefix(self.meta()?.events_compacted_revision);
-        let (mut picked, mut before) = (Vec::new(), None::<Vec<u8>>);
+        let mut picked = Vec::new();
+        let mut before = None::<Vec<u8>>;
         for _ in 0..SEARCHED_EVENTS_MAX / PAGE_ROWS_MAX {
             let end = before.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
             let rows = self.0.range_back(Table::Event, Bound::Included(&oldest), end, PAGE_ROWS_MAX)?;

@@ -56,7 +56,8 @@ impl<T: Tables> View<'_, T> {
             return Ok(history);
         };
         let now = self.meta()?.time;
-        let (limit, mut value_bytes) = (limit.clamp(1, PAGE_ROWS_MAX), 0);
+        let limit = limit.clamp(1, PAGE_ROWS_MAX);
+        let mut value_bytes = 0;
         let mut last = before;
         loop {
             let Some((revision, version)) = self.version_before(namespace, key, last)? else {
@@ -131,8 +132,8 @@ impl<T: Tables> View<'_, T> {
 impl ConfigVersionView {
     fn new(key: &ConfigKey, revision: Revision, version: ConfigVersion, now: LogTime) -> Self {
         let (ConfigVersion::Put { time, .. } | ConfigVersion::Deleted { time, .. }) = version;
-        let (age_ms, expired) =
-            (now.ms_since(time), matches!(version, ConfigVersion::Deleted { expired: true, .. }));
+        let age_ms = now.ms_since(time);
+        let expired = matches!(version, ConfigVersion::Deleted { expired: true, .. });
         match item_of(key, revision, version) {
             Some(item) => Self::Put { item, age_ms },
             None => Self::Deleted { revision, age_ms, expired },

@@ -165,7 +165,8 @@ impl<T: Tables> View<'_, T> {
                 ClaimState::Held { session, mode, label, token, held_ms: now.ms_since(since) }
             }
             ClaimStatus::Queued { enqueued, since, wait_ms, keep_waiting } => {
-                let (lock_ref, lock) = (&claim_ref.lock, self.lock_row(&claim_ref.lock)?);
+                let lock_ref = &claim_ref.lock;
+                let lock = self.lock_row(&claim_ref.lock)?;
                 ClaimState::Queued {
                     session,
                     mode,

@@ -58,7 +58,9 @@ impl<T: Tables> View<'_, T> {
         let Some(created) = self.namespace(namespace)?.map(|namespace| namespace.create_revision) else {
             return Ok(Page { items: Vec::new(), next: None });
         };
-        let (mut items, mut last, mut bytes) = (Vec::new(), after.cloned(), 0);
+        let mut items = Vec::new();
+        let mut last = after.cloned();
+        let mut bytes = 0;
         for scanned in 0.. {
             let Some(key) = self.next_versioned_key(namespace, prefix, last.as_ref())? else { break };
             if scanned == PAGE_ROWS_MAX || items.len() == limit.max(1) || PAGE_VALUE_BYTES_MAX / 2 < bytes {
@@ -95,21 +97,25 @@ impl<T: Tables> View<'_, T> {
         let meta = self.meta()?;
         let start = key::revision_prefix(self.compacted_revision(namespace)?.max(created).next());
         let mut end = key::revision_prefix(before.unwrap_or(meta.revision.next()));
-        let (mut scanned, mut last) = (0, None);
+        let mut scanned = 0;
+        let mut last = None;
         loop {
-            let (from, to) = (Bound::Included(&*start), Bound::Excluded(&*end));
+            let from = Bound::Included(&*start);
+            let to = Bound::Excluded(&*end);
             let rows = self.0.range_back(Table::ConfigChange, from, to, PAGE_ROWS_MAX)?;
             if rows.is_empty() {
                 return Ok(Page { items, next: None });
             }
             for (row, _) in rows {
                 let mut reader = KeyReader::new(Table::ConfigChange, &row);
-                let (revision, (of, key)) = (reader.revision()?, reader.last_config()?);
+                let revision = reader.revision()?;
+                let (of, key) = reader.last_config()?;
                 let is_full = items.len() == limit.clamp(1, PAGE_ROWS_MAX) || PREFIX_SCAN_MAX <= scanned;
                 if is_full && last != Some(revision) {
                     return Ok(Page { items, next: last });
                 }
-                (scanned, last) = (scanned + 1, Some(revision));
+                scanned = scanned + 1;
+                last = Some(revision);
                 if of == *namespace && key.has_prefix(prefix) {
                     let mut item = match items.pop_if(|item| item.revision == revision) {
                         Some(item) => PrefixRevision { first_key: key, ..item },
@@ -144,14 +150,16 @@ impl<T: Tables> View<'_, T> {
         if page.next.is_some() || older.is_empty() {
             return Ok(());
         }
-        let (mut found, mut left) = (BTreeMap::new(), OLDER_VERSIONS_MAX);
+        let mut found = BTreeMap::new();
+        let mut left = OLDER_VERSIONS_MAX;
         record::scan(
             self.0,
             Table::ConfigVersion,
             &KeyRange::prefix(key::config_prefix(namespace, prefix.as_bytes())),
             |row, value| {
                 let mut reader = KeyReader::new(Table::ConfigVersion, row);
-                let ((_, key), revision) = (reader.config()?, reader.revision()?);
+                let (_, key) = reader.config()?;
+                let revision = reader.revision()?;
                 if older.contains(&revision) {
                     let (_, [created, updated, deleted]) = found.entry(revision).or_insert((key, [0; 3]));
                     *match record::open(Table::ConfigVersion, row, value)? {
@@ -194,7 +202,8 @@ impl<T: Tables> View<'_, T> {
         let missing = || Fault::damaged(Table::ConfigVersion, &row, "the config version is missing");
         let (ConfigVersion::Put { time, .. } | ConfigVersion::Deleted { time, .. }) =
             record::read(self.0, Table::ConfigVersion, &row)?.ok_or_else(missing)?;
-        let (age_ms, note) = (now.ms_since(time), self.change_note(revision)?.unwrap_or_default());
+        let age_ms = now.ms_since(time);
+        let note = self.change_note(revision)?.unwrap_or_default();
         Ok(PrefixRevision { revision, age_ms, created: 0, updated: 0, deleted: 0, first_key: key, note })
     }
 }

@@ -70,8 +70,10 @@ impl<T: Tables> View<'_, T> {
         after: Revision,
         change: impl Fn(&[u8], &[u8], Revision) -> Result<Option<Change>, Fault>,
     ) -> Result<EventPage, Fault> {
-        let (mut events, mut seen) = (Vec::new(), after);
-        let (mut rows_seen, mut bytes) = (0, 0);
+        let mut events = Vec::new();
+        let mut seen = after;
+        let mut rows_seen = 0;
+        let mut bytes = 0;
         let mut range = KeyRange::at_or_after(key::revision_prefix(after.next()));
         loop {
             let rows = record::rows(self.0, table, &range, WATCH_ROWS_MAX)?;

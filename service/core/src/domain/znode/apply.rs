@@ -147,7 +147,8 @@ impl<'a, T: Tables> Entry<'_, 'a, T> {
         has_quota: bool,
     ) -> Result<ZnodeOutcome, Fault> {
         let failed = |at, code| Ok(ZnodeOutcome { revision: self.meta.revision, result: Err((at, code)) });
-        let (mut draft, mut results) = (self.draft(namespace, tree), Vec::with_capacity(ops.len()));
+        let mut draft = self.draft(namespace, tree);
+        let mut results = Vec::with_capacity(ops.len());
         for op in ops {
             match split(draft.run(op, access))? {
                 Ok(result) => results.push(result),
@@ -163,7 +164,8 @@ impl<'a, T: Tables> Entry<'_, 'a, T> {
     }
 
     fn delete_containers(&mut self, namespace: &NamespaceName, tree: &mut Tree) -> Result<Success, Fault> {
-        let (mut draft, now) = (self.draft(namespace, tree), self.meta.time);
+        let mut draft = self.draft(namespace, tree);
+        let now = self.meta.time;
         for (row, _) in
             record::rows(self.rows, Table::DueContainer, &tree.due_containers(namespace, now), PAGE_ROWS_MAX)?
         {

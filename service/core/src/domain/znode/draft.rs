@@ -142,7 +142,8 @@ impl<'a, T: Tables> Draft<'a, T> {
             }
             ZnodeOp::SetData { path, data, version } => {
                 is_valid()?;
-                let (mzxid, mtime) = (zxid(self.revision), self.unix_ms);
+                let mzxid = zxid(self.revision);
+                let mtime = self.unix_ms;
                 let stat = &mut self.permitted(path, access, Acl::WRITE)?.stat;
                 check_version(*version, stat.version)?;
                 *stat = Stat { mzxid, mtime, version: next_version(stat.version), ..*stat };
@@ -153,7 +154,8 @@ impl<'a, T: Tables> Draft<'a, T> {
                 let acl = is_valid().and_then(|()| access.resolve(acl, self.level))?;
                 let node = self.permitted(path, access, Acl::ADMIN)?;
                 check_version(*version, node.stat.aversion)?;
-                (node.acl, node.stat.aversion) = (acl, next_version(node.stat.aversion));
+                node.acl = acl;
+                node.stat.aversion = next_version(node.stat.aversion);
                 node.stat
             }
             ZnodeOp::Check { path, version } => {
@@ -187,12 +189,13 @@ impl<'a, T: Tables> Draft<'a, T> {
         } else {
             format!("{path}{:010}", parent.creations)
         };
-        let (is_persistent, bytes) =
-            (parent.stat.ephemeral_owner == 0, 2 * path.len() + Acl::bytes(&acl) + Acl::bytes(&parent.acl));
+        let is_persistent = parent.stat.ephemeral_owner == 0;
+        let bytes = 2 * path.len() + Acl::bytes(&acl) + Acl::bytes(&parent.acl);
         require(is_valid_path(&path), Code::BAD_ARGUMENTS)?;
         require(self.get(&path)?.is_none(), Code::NODE_EXISTS)?;
         require(is_persistent, Code::EPHEMERAL_PARENT)?;
-        let (zxid, now) = (zxid(self.revision), self.unix_ms);
+        let zxid = zxid(self.revision);
+        let now = self.unix_ms;
         let mut stat =
             Stat { czxid: zxid, mzxid: zxid, pzxid: zxid, ctime: now, mtime: now, ..Stat::default() };
         if mode & flags::EPHEMERAL != 0 {
@@ -222,7 +225,8 @@ impl<'a, T: Tables> Draft<'a, T> {
     fn write_data(&mut self, path: &str, data: Option<&Bytes>) -> Result<Stat, Fault> {
         let length = self.load(path)?.data.insert(data.cloned().unwrap_or_default()).len();
         let node = self.known(path)?;
-        (node.is_null, node.stat.data_length) = (data.is_none(), i32::try_from(length).unwrap_or(i32::MAX));
+        node.is_null = data.is_none();
+        node.stat.data_length = i32::try_from(length).unwrap_or(i32::MAX);
         Ok(node.stat)
     }
 
@@ -243,7 +247,8 @@ impl<'a, T: Tables> Draft<'a, T> {
         let (parent_path, name) = parent_and_name(path).unwrap_or_default();
         self.emit(EventKind::Deleted, path)?;
         self.load(path)?.now = None;
-        let (pzxid, expires) = (zxid(self.revision), Some(self.time.after_ms(CONTAINER_MS)));
+        let pzxid = zxid(self.revision);
+        let expires = Some(self.time.after_ms(CONTAINER_MS));
         let parent = self.known(parent_path)?;
         parent.count_children(0, -1);
         parent.name_bytes -= name.len() + 1;

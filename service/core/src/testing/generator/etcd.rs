@@ -12,7 +12,8 @@ use crate::{ConfigKey, LeaderId, Random, Revision};
 /// Returns a history of `pairs` other commands, each followed by one of etcd or by an expiry.
 #[must_use]
 pub fn history_with_etcd(seed: u64, pairs: usize) -> Vec<(LeaderId, Proposal)> {
-    let (mut generator, mut log) = (Generator::new(Profile::of_seed(seed), seed), Vec::new());
+    let mut generator = Generator::new(Profile::of_seed(seed), seed);
+    let mut log = Vec::new();
     for (leader, other) in history_with_batches(seed, pairs) {
         generator.leader = leader;
         let _ = generator.model.apply(leader, &other);
@@ -50,7 +51,8 @@ impl Generator {
 
     pub(super) fn etcd_txn(&mut self) -> Command {
         let namespace = self.namespace();
-        let (random, now) = (&mut self.random, self.model.revision);
+        let random = &mut self.random;
+        let now = self.model.revision;
         let txn = TxnGenerator { random, now, puts: Vec::new(), deletes: Vec::new() }.txn(true);
         Command::Etcd(EtcdCommand::Txn { namespace, txn })
     }
@@ -85,7 +87,8 @@ impl TxnGenerator<'_> {
     }
 
     fn compare(&mut self) -> EtcdCompare {
-        let (small, revision) = (self.random.below(3).cast_signed(), self.revision().as_u64().cast_signed());
+        let small = self.random.below(3).cast_signed();
+        let revision = self.revision().as_u64().cast_signed();
         let target = match self.random.below(5) {
             0 => EtcdTarget::Version(small),
             1 => EtcdTarget::Create(revision),

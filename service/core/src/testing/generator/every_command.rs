@@ -109,7 +109,8 @@ fn history(seed: u64, len: usize, tree_quarters: usize) -> Vec<(LeaderId, Propos
         if 0 < at && generator.random.percent(generator.profile.keyed_percent) {
             proposal = generator.keyed(proposal, false);
         }
-        let (before, leader) = (machine.meta().revision, generator.leader);
+        let before = machine.meta().revision;
+        let leader = generator.leader;
         let mut batch = machine.batch(&tables);
         let applied = batch.apply(leader, &proposal).expect("the rows are sound");
         let changes = batch.finish();
@@ -231,7 +232,10 @@ impl Generator {
             return binding(1 + self.random.index(2), role, namespace);
         }
         let mut limit = |max| self.random.percent(60).then(|| self.random.below(max));
-        let (bytes, keys, claims, sessions) = (limit(60), limit(6), limit(8), limit(5));
+        let bytes = limit(60);
+        let keys = limit(6);
+        let claims = limit(8);
+        let sessions = limit(5);
         let quota = Quota {
             namespace: Some(self.namespace()),
             account: SubjectPattern::new("sa:team/*").ok(),
@@ -267,7 +271,8 @@ impl Generator {
             .iter()
             .filter_map(|key| Some((ConfigKey::new(*key).ok()?, self.recent_revision())))
             .collect();
-        let (keep, generation) = (self.random.below(4), self.random.below(3) / 2);
+        let keep = self.random.below(4);
+        let generation = self.random.below(3) / 2;
         Command::History(HistoryCommand::Trim(Trim { namespace: self.namespace(), keys, keep, generation }))
     }
 

@@ -32,11 +32,12 @@ impl Generator {
             let current = self.model.config_at(&namespace, &key, self.model.revision);
             let current =
                 current.filter(|_| self.random.percent(40)).map(|item| (item.value, item.content_type));
-            let ((value, content_type), managed_by) =
-                (current.unwrap_or_else(|| self.value()), self.manager());
+            let (value, content_type) = current.unwrap_or_else(|| self.value());
+            let managed_by = self.manager();
             (key, self.random.percent(80).then_some(BatchValue { value, content_type, managed_by }))
         });
-        let (changes, prune) = (changes.collect(), self.random.percent(30));
+        let changes = changes.collect();
+        let prune = self.random.percent(30);
         Command::WriteBatch(WriteBatch { namespace, changes, prefix, prune, unchanged_since, guard })
     }
 

@@ -36,7 +36,8 @@ impl Generator {
     pub(super) fn tree_command(&mut self) -> Command {
         let namespace = NamespaceName::new("tree").expect("a valid name");
         let recent = self.tree.connections.iter().rev().nth(self.random.index(4) / 3).copied();
-        let ((session, connection), password_hash) = (recent.unwrap_or_default(), [0; 32]);
+        let (session, connection) = recent.unwrap_or_default();
+        let password_hash = [0; 32];
         let credential = SessionCredential::new(Actor::AdminToken, None, Some([1; 32]));
         let action = match self.random.below(if recent.is_some() { 50 } else { 11 }) {
             0..3 => TreeAction::Create,
@@ -91,11 +92,9 @@ impl Generator {
     }
 
     fn znode_op(&mut self) -> ZnodeOp {
-        let (path, data, version) = (
-            self.znode_path(),
-            self.random.percent(80).then(|| "data".into()),
-            -i32::from(self.random.percent(90)),
-        );
+        let path = self.znode_path();
+        let data = self.random.percent(80).then(|| "data".into());
+        let version = -i32::from(self.random.percent(90));
         let acl = vec![Acl {
             permissions: Acl::ALL,
             identity: Identity::new(["auth", "world"][self.random.index(2)], "anyone"),

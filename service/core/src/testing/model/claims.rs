@@ -29,7 +29,8 @@ impl Model {
         self.check_owner(&acquire.owner)?;
         self.check_room_for_tombstone()?;
 
-        let (lock, mode) = (&acquire.claim.lock, acquire.mode);
+        let lock = &acquire.claim.lock;
+        let mode = acquire.mode;
         self.check_kind(lock, mode)?;
         let at_once = self.fits_now(lock, mode);
         if !at_once && matches!(acquire.if_held, IfHeld::Refuse) {

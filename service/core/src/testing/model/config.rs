@@ -135,7 +135,9 @@ impl Model {
         events.push(Event { revision, change });
         snapshot.insert(place, new.clone());
         self.set_config(revision, snapshot);
-        let (namespace, key, at) = (namespace.clone(), key.clone(), self.clock);
+        let namespace = namespace.clone();
+        let key = key.clone();
+        let at = self.clock;
         self.keep_version(ModelVersion { namespace, key, revision, at, item: Some(new), expired: false });
     }
 
@@ -155,7 +157,9 @@ impl Model {
         }
         snapshot.remove(&(namespace.clone(), key.clone()));
         self.set_config(revision, snapshot);
-        let (namespace, key, at) = (namespace.clone(), key.clone(), self.clock);
+        let namespace = namespace.clone();
+        let key = key.clone();
+        let at = self.clock;
         let change = Change::ConfigDeleted { namespace: namespace.clone(), key: key.clone(), expired };
         events.push(Event { revision, change });
         self.keep_version(ModelVersion { namespace, key, revision, at, item: None, expired });

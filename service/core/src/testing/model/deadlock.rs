@@ -65,7 +65,8 @@ impl Model {
     fn rest(&self) -> Reduction {
         let mut rest = Reduction::default();
         for claim in &self.claims {
-            let (lock, session) = (claim.claim.lock.clone(), claim.session.clone());
+            let lock = claim.claim.lock.clone();
+            let session = claim.session.clone();
             match claim.enqueued() {
                 None => rest.holds.push((lock, session, claim.mode)),
                 Some(_) if claim.in_set => {}
@@ -97,7 +98,8 @@ impl Model {
         if at.is_none() {
             return Ok(());
         }
-        let (mut stuck, mut passed) = (Vec::new(), BTreeSet::new());
+        let mut stuck = Vec::new();
+        let mut passed = BTreeSet::new();
         while let Some(wait) = at.filter(|wait| passed.insert(*wait)) {
             let PendingWait { session, parts, .. } = &rest.waits[wait];
             let closed = parts.keys().find(|lock| !rest.fits(wait, lock));

@@ -65,7 +65,8 @@ impl Model {
     /// Returns whether a version is retained only by age: a delete superseded it, or its key has
     /// enough newer versions since its creation.
     fn is_prunable(&self, pair: SupersededPair) -> bool {
-        let (version, by) = (&self.versions[pair.version], &self.versions[pair.by]);
+        let version = &self.versions[pair.version];
+        let by = &self.versions[pair.by];
         let Some(item) = &version.item else { return false };
         let places = self.versions_of(&version.namespace, &version.key);
         let newest = places
@@ -80,7 +81,8 @@ impl Model {
 
     /// Drops a version and, when that superseded it, a delete. Returns how many rows that are.
     fn drop_pair(&mut self, pair: SupersededPair) -> u64 {
-        let (version, by) = (self.versions[pair.version].clone(), self.versions[pair.by].clone());
+        let version = self.versions[pair.version].clone();
+        let by = self.versions[pair.by].clone();
         self.compacted = self.compacted.max(by.revision);
         self.versions.retain(|kept| *kept != version);
         if by.item.is_some() {
@@ -187,7 +189,8 @@ impl Model {
             match &version.item {
                 Some(item) => ConfigVersionView::Put { item: item.to_item(key), age_ms },
                 None => {
-                    let (revision, expired) = (version.revision, version.expired);
+                    let revision = version.revision;
+                    let expired = version.expired;
                     ConfigVersionView::Deleted { revision, age_ms, expired }
                 }
             }

@@ -30,7 +30,8 @@ impl Model {
         self.check_guard(namespace, guard.as_ref())?;
         let changed: BTreeSet<_> = self.changes_since(namespace, prefix, *to)?.into_keys().collect();
         self.check_unchanged(namespace, prefix, *unchanged_since)?;
-        let (mut changes, mut skipped) = (BTreeMap::new(), 0);
+        let mut changes = BTreeMap::new();
+        let mut skipped = 0;
         for key in changed {
             let [old, now] = [*to, self.revision].map(|at| self.config_at(namespace, &key, at));
             if old.iter().chain(&now).any(|item| item.session.is_some() || !item.managed_by.is_empty()) {

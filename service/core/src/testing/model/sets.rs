@@ -84,12 +84,15 @@ impl Model {
             return Ok(Success::SetHeld { tokens, session: session.clone(), granted: true });
         }
         for (name, mode) in locks {
-            let (claim, session, mode) = (set_ref.of_lock(name), session.clone(), *mode);
+            let claim = set_ref.of_lock(name);
+            let session = session.clone();
+            let mode = *mode;
             let change = Change::ClaimQueued { claim, session, mode, wait_ms: 0, keep_waiting: true };
             events.push(Event { revision: enqueued, change });
         }
         if let IfHeld::Queue { wait_ms, keep_waiting } = *if_held {
-            let (claim, session) = (set_ref.clone(), session.clone());
+            let claim = set_ref.clone();
+            let session = session.clone();
             let change = Change::SetQueued { claim, session, wait_ms, keep_waiting };
             events.push(Event { revision: enqueued, change });
         }
@@ -159,7 +162,9 @@ impl Model {
             content_type: content_type.clone(),
             revision,
         });
-        let (value, content_type, token) = (value.clone(), content_type.clone(), *token);
+        let value = value.clone();
+        let content_type = content_type.clone();
+        let token = *token;
         let change = Change::Proclaimed { claim, session, token, value, content_type };
         events.push(Event { revision, change });
         Ok(Success::Proclaimed { revision })

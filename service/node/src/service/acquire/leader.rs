@@ -102,7 +102,8 @@ impl Operation for Enqueue {
 
 impl Enqueue {
     async fn propose(&self, leader: &Service, requester: &Requester) -> Result<Revised<Acquired>> {
-        let (own_ttl_ms, received_at_ms) = (self.acquisition.own_ttl_ms(), leader.leases.now_ms());
+        let own_ttl_ms = self.acquisition.own_ttl_ms();
+        let received_at_ms = leader.leases.now_ms();
         let Revised { value, revision } =
             leader.propose(requester, self.acquisition.command(), None, self.effect()).await?;
         let mut value = leader.acquired(value)?;

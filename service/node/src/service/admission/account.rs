@@ -48,7 +48,8 @@ pub(super) struct Usage {
 impl Usage {
     /// Adds to the time for which the account has occupied the pools, and returns the sum. That halves every second.
     pub(super) fn add_cost(&self, more: Duration) -> Duration {
-        let (mut cost, now) = (self.cost.lock(), Instant::now());
+        let mut cost = self.cost.lock();
+        let now = Instant::now();
         *cost = (cost.0.mul_f64((-(now - cost.1).as_secs_f64()).exp2()) + more, now);
         cost.0
     }
@@ -86,7 +87,8 @@ impl Admission {
     /// The callers without a quota count as one account, and their administrative requests as another.
     pub(super) fn usage(&self, account: Option<&Account>, priority: Priority) -> Arc<Usage> {
         let unnamed = if priority == Priority::Admin { "(administration)" } else { "(no quota)" };
-        let (name, mut all) = (account.map_or(unnamed, |account| &account.name), self.accounts.lock());
+        let name = account.map_or(unnamed, |account| &account.name);
+        let mut all = self.accounts.lock();
         if let Some(usage) = all.get(name) {
             return Arc::clone(usage);
         }
@@ -97,8 +99,10 @@ impl Admission {
             let active = all.len();
             all.reserve(active);
         }
-        let ((held, counts), cost) = (Default::default(), Mutex::new((Duration::ZERO, now)));
-        let (pools, rates) = (Arc::clone(&self.pools), WriteRates::new(now));
+        let (held, counts) = Default::default();
+        let cost = Mutex::new((Duration::ZERO, now));
+        let pools = Arc::clone(&self.pools);
+        let rates = WriteRates::new(now);
         let usage = Arc::new(Usage { name: name.into(), pools, held, rates, counts, cost });
         Arc::clone(all.entry(name.to_owned()).or_insert(usage))
     }

@@ -131,7 +131,8 @@ async fn a_request_that_will_wait_is_rejected_before_it_does_anything() {
 async fn a_scan_leaves_the_runtime_free_and_keeps_its_permit_when_its_request_is_cancelled() {
     let admission = Arc::new(Admission::default());
     let mut permits = admit_many(&admission, Normal, 0, 3).await;
-    let (first, second) = (permits.remove(0), permits.remove(0));
+    let first = permits.remove(0);
+    let second = permits.remove(0);
     permits[0].scan(|| ()).await.unwrap();
     let (finish, finished) = std::sync::mpsc::channel();
     let mut scan = Box::pin(first.scan(move || finished.recv_timeout(Duration::from_secs(60))));
@@ -150,7 +151,8 @@ fn account(name: &str) -> Account {
 
 #[tokio::test]
 async fn a_burst_beyond_the_permits_and_the_write_rate_is_slowed_down_and_not_rejected() {
-    let (admission, began) = (Arc::new(Admission::default()), Instant::now());
+    let admission = Arc::new(Admission::default());
+    let began = Instant::now();
     let mut burst = tokio::task::JoinSet::new();
     for _ in 0..1_501 {
         let admission = Arc::clone(&admission);
@@ -170,7 +172,8 @@ async fn a_burst_beyond_the_permits_and_the_write_rate_is_slowed_down_and_not_re
 async fn a_long_scan_delays_no_other_account_and_ends_with_its_request() {
     let admission = Arc::new(Admission::default());
     let admit = async |name| admission.admit_for(Some(&account(name)), Normal, 0).await.unwrap();
-    let (long, runtime) = (admit("shop").await, tokio::runtime::Handle::current());
+    let long = admit("shop").await;
+    let runtime = tokio::runtime::Handle::current();
     let mut scan = Box::pin(long.scan_until_cancelled(move |token| runtime.block_on(token.cancelled())));
     assert!(poll!(scan.as_mut()).is_pending());
     admit("billing").await.scan(|| ()).await.unwrap();
@@ -194,7 +197,8 @@ fn exhaust(permit: &Permit, pool: Pool, lanes: &[Lane], units: usize) -> Vec<Cha
 #[tokio::test]
 async fn an_account_uses_an_idle_node_and_still_leaves_room_for_the_next() {
     let admission = Arc::default();
-    let (shop, billing) = (permit(&admission, "shop").await, permit(&admission, "billing").await);
+    let shop = permit(&admission, "shop").await;
+    let billing = permit(&admission, "billing").await;
     assert_eq!(exhaust(&shop, Pool::Memory, &[Lane::Response], 1 << 20).len(), 128);
     for first in 0..LANES.len() {
         let mut lanes = LANES;
@@ -211,7 +215,8 @@ async fn an_account_uses_an_idle_node_and_still_leaves_room_for_the_next() {
 
 #[tokio::test]
 async fn no_number_of_accounts_takes_what_locks_and_renewals_need() {
-    let (admission, mut all) = (Arc::<Admission>::default(), Vec::new());
+    let admission = Arc::<Admission>::default();
+    let mut all = Vec::new();
     for name in (0..100).map(|number| number.to_string()) {
         let greedy = admission.forwarded(Some(&account(&name)));
         all.extend(exhaust(&greedy, Pool::Memory, &LANES, 1 << 20));
@@ -240,7 +245,8 @@ async fn the_account_that_has_cost_least_goes_first() {
         let [costly, cheap] = names
             .map(|name| admission.forwarded(Some(&account(name))).flow(Pool::LargeResult, Lane::Response));
         let held = costly.clone().try_take(1).unwrap();
-        let (mut again, mut first) = (Box::pin(costly.take(1)), Box::pin(cheap.take(1)));
+        let mut again = Box::pin(costly.take(1));
+        let mut first = Box::pin(cheap.take(1));
         assert!(tokio::time::timeout(DEADLINE, &mut again).await.is_err() && poll!(&mut first).is_pending());
         drop(held);
         assert!(poll!(&mut again).is_pending() && poll!(first).is_ready() && poll!(again).is_ready());
@@ -250,7 +256,8 @@ async fn the_account_that_has_cost_least_goes_first() {
 #[tokio::test]
 async fn a_small_request_passes_a_large_one_which_waits_without_its_work_permit() {
     let admission = Arc::default();
-    let (small, large) = (permit(&admission, "shop").await, permit(&admission, "shop").await);
+    let small = permit(&admission, "shop").await;
+    let large = permit(&admission, "shop").await;
     let unsent = small.take_response(120 << 20).await.unwrap();
     assert!(!unsent.is_contended());
     let mut waiting = Box::pin(large.reserve_response(100 << 20));
@@ -265,11 +272,13 @@ async fn a_small_request_passes_a_large_one_which_waits_without_its_work_permit(
 
 #[tokio::test]
 async fn requests_that_hold_memory_while_they_wait_for_more_all_end_and_return_it() {
-    let (admission, mut requests) = (Arc::<Admission>::default(), tokio::task::JoinSet::new());
+    let admission = Arc::<Admission>::default();
+    let mut requests = tokio::task::JoinSet::new();
     let mut random = rand::rngs::StdRng::seed_from_u64(1);
     for number in 0..2_000 {
         let [body, decoded, response] = [22 << 20, 60 << 20, 24 << 20].map(|max| random.random_range(0..max));
-        let (admission, account) = (Arc::clone(&admission), account(&(number % 40).to_string()));
+        let admission = Arc::clone(&admission);
+        let account = account(&(number % 40).to_string());
         let request = requests.spawn(async move {
             let permit = admission
                 .admit_demand(Some(&account), Demand::new(Normal, body).within(Duration::MAX))
@@ -316,7 +325,8 @@ async fn a_result_is_charged_its_size_or_takes_turns_or_is_too_large() {
 
 #[test]
 fn an_account_has_a_share_of_the_watches_and_only_idle_accounts_are_forgotten() {
-    let (admission, shop) = (Admission::default(), account("shop"));
+    let admission = Admission::default();
+    let shop = account("shop");
     let share = admission.share_stream(&shop, 4).unwrap();
     for number in 0..1_000 {
         admission.share_stream(&account(&number.to_string()), 4).unwrap();

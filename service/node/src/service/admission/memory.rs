@@ -116,7 +116,10 @@ impl Permit {
     /// Returns the memory and the scan permit of a request that has dropped its body and its last result.
     pub fn release_memory(&self) {
         let mut held = self.held();
-        (held.body, held.decoded, held.response, held.scan) = (None, None, None, None);
+        held.body = None;
+        held.decoded = None;
+        held.response = None;
+        held.scan = None;
     }
 
     /// Reads and charges a result of unknown size. Without memory for it, the request drops it, waits, and reads again.

@@ -114,7 +114,8 @@ impl Permit {
     pub fn begin_wait(&self) {
         if !self.demand.is_for_locks || self.held().work.is_none() || self.take_wait() {
             let mut held = self.held();
-            (held.work, held.waiting) = (None, Some(Arc::clone(&self.admission.waiting)));
+            held.work = None;
+            held.waiting = Some(Arc::clone(&self.admission.waiting));
         }
     }
 
@@ -135,7 +136,8 @@ impl Permit {
         &self,
         work: impl FnOnce(&CancellationToken) -> T + Send + 'static,
     ) -> Result<T> {
-        let (permit, cancelled) = (self.begin_scan().await?, CancellationToken::new());
+        let permit = self.begin_scan().await?;
+        let cancelled = CancellationToken::new();
         let _on_drop = cancelled.clone().drop_guard();
         run_holding(permit, move || work(&cancelled)).await
     }

@@ -99,7 +99,8 @@ impl Flow {
 
     /// Returns whether it may take `more`. Nothing can be taken back, so an account always leaves a part for the next one.
     fn fits(&self, state: &PoolState, more: usize) -> bool {
-        let ((size, minimum), held) = (POOLS[self.pool as usize], self.held().load(Relaxed));
+        let (size, minimum) = POOLS[self.pool as usize];
+        let held = self.held().load(Relaxed);
         let is_modest = held + more <= minimum;
         // A request waits only for a later lane than it holds, so admitting one to an empty lane rules out a deadlock.
         state.units[self.lane as usize] == 0
@@ -203,7 +204,8 @@ impl Charge {
 
     /// Sets its size. Returns `false`, and keeps the old size, if there is no capacity.
     pub(super) fn try_resize(&mut self, units: usize) -> bool {
-        let (flow, units) = (&self.flow, units.min(MEMORY_BYTES_MAX));
+        let flow = &self.flow;
+        let units = units.min(MEMORY_BYTES_MAX);
         if units != self.units {
             let mut state = flow.state();
             if self.units < units && !flow.fits(&state, flow.weight(units) - flow.weight(self.units)) {

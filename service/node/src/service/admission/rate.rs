@@ -46,7 +46,8 @@ impl WriteRates {
             let used = &mut self.used.lock()[class as usize];
             used.0 = used.0.max(by_bytes);
         }
-        let (mut used, now) = (self.used.lock(), Instant::now());
+        let mut used = self.used.lock();
+        let now = Instant::now();
         let time =
             |units: u64, rate: u64| Duration::from_nanos(units.saturating_mul(1_000_000_000) / rate.max(1));
         let (last, factor) = if class == Lane::Renewal { (class, 2) } else { (Lane::Ordinary, 1) };
@@ -114,7 +115,8 @@ mod tests {
 
     #[tokio::test]
     async fn locks_and_releases_do_not_wait_for_other_writes_but_locks_count_against_them() {
-        let (shop, start) = (shop().0, Instant::now() + super::BURST);
+        let shop = shop().0;
+        let start = Instant::now() + super::BURST;
         let rates = WriteRates::new(start);
         for (class, bytes) in [(Ordinary, 60_000), (Lock, 1_000), (Renewal, 0)] {
             rates.charge(&shop, class, bytes).now_or_never().unwrap();
@@ -125,7 +127,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_large_write_passes_once_and_those_behind_it_follow_evenly_unless_they_are_cancelled() {
-        let ((shop, rates), now) = (shop(), Instant::now());
+        let (shop, rates) = shop();
+        let now = Instant::now();
         rates.charge(&shop, Ordinary, 1_050).now_or_never().unwrap();
         rates.charge(&shop, Renewal, 60_000).now_or_never().unwrap();
         let used = || rates.used.lock()[Renewal as usize].1;

@@ -107,7 +107,8 @@ impl Service {
 
     /// Records this node's URL, which raises the cluster level, or deletes the record of a node that no longer has one.
     pub(crate) async fn advertise_etcd(self: Arc<Self>) {
-        let (node, url) = (self.node_id, self.config.etcd.as_ref().map(|etcd| etcd.url.clone()));
+        let node = self.node_id;
+        let url = self.config.etcd.as_ref().map(|etcd| etcd.url.clone());
         if url.is_none()
             && !self.raft.read(|view| view.etcd_urls()).is_ok_and(|urls| urls.contains_key(&node))
         {

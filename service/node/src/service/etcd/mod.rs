@@ -165,7 +165,8 @@ impl Service {
         namespace: NamespaceName,
         txn: EtcdTxn,
     ) -> Result<Revised<EtcdResult>> {
-        let (success, failure) = (txn.success.len(), txn.failure.len());
+        let success = txn.success.len();
+        let failure = txn.failure.len();
         let write = Propose::new(Command::Etcd(EtcdCommand::Txn { namespace, txn }), None);
         let outcome = self.write(caller, write).await?.value;
         let Success::EtcdTxn(outcome) = outcome else { return Err(ServiceError::unexpected(&outcome)) };
@@ -269,7 +270,9 @@ impl Service {
         self.apply_own_writes(caller).await?;
         let (permit, share) = self.admit_watch(caller)?;
         let budget = Arc::clone(&caller.permit);
-        let (service, caller, watched) = (Arc::clone(self), caller.authenticated.clone(), watch.clone());
+        let service = Arc::clone(self);
+        let caller = caller.authenticated.clone();
+        let watched = watch.clone();
         let mut checked_at = None;
         let check = Box::new(move || {
             // The watcher counts for the node and the account as long as it has this check.

@@ -217,7 +217,8 @@ impl LeaderLink {
 
     fn take_batch(self: &Arc<Self>, lane: Lane) -> Vec<Queued> {
         let mut queue = self.lanes[lane as usize].lock();
-        let (mut batch, mut bytes) = (Vec::new(), 0);
+        let mut batch = Vec::new();
+        let mut bytes = 0;
         while batch.len() < lane.limits().1
             && bytes < BATCH_BYTES_MAX
             && let Some((operation, request_id, result)) = queue.waiting.pop_front()

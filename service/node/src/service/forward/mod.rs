@@ -315,7 +315,8 @@ impl Service {
                 if seeded_bugs::active(SeededBug::LocksShareWriteLane) {
                     lane = operation.lane();
                 }
-                let (requester, request_id) = (caller.requester(), caller.request_id.clone());
+                let requester = caller.requester();
+                let request_id = caller.request_id.clone();
                 let (result, revision) =
                     self.forward_in(lane, node, term, operation, requester, request_id).await;
                 *caller.server() = revision.map(|revision| (node, revision));

@@ -32,7 +32,8 @@ impl Remainders {
     pub(super) fn first_chunk(&self, mut response: Bytes) -> ResponseChunk {
         let bytes = response.split_to(response.len().min(CHUNK_BYTES_MAX));
         let remainder = (!response.is_empty()).then(|| {
-            let (id, remainders) = (rand::random(), self.clone());
+            let id = rand::random();
+            let remainders = self.clone();
             let expiry = AbortOnDropHandle::new(tokio::spawn(async move {
                 tokio::time::sleep(ATTEMPT_TIMEOUT).await;
                 remainders.take(id);

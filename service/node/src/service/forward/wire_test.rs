@@ -19,7 +19,8 @@ fn calls_and_operations_keep_their_encoding() {
     assert_eq!(encode_operation(&ReadIndex), b"\x02"[..]);
     let end = Propose::new(Command::EndSession { id: SessionId::new("s").unwrap() }, None);
     assert_eq!(encode_operation(&end), b"\x03\x05\x01s\x00\x00"[..]);
-    let (namespace, key) = (NamespaceName::new("n").unwrap(), ConfigKey::new("k").unwrap());
+    let namespace = NamespaceName::new("n").unwrap();
+    let key = ConfigKey::new("k").unwrap();
     let get = GetConfig { namespace, key, at: Some(Revision::new(7)) };
     assert_eq!(encode_operation(&get), b"\x28\x01n\x01k\x01\x07"[..]);
     let batch = ForwardedCall::Batch {

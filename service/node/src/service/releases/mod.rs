@@ -88,9 +88,14 @@ impl Service {
 }
 
 fn release_view(release: &Release, now: LogTime) -> api::Release {
-    let (Release { name, revision, time, prefixes, message, caller, keys, .. }, mut view) =
-        (release.clone(), api::Release::default());
-    (view.name, view.prefixes, view.message, view.caller) = (name, prefixes, message, caller);
-    (view.revision, view.age_ms, view.keys) = (revision.as_u64(), now.ms_since(time), keys);
+    let Release { name, revision, time, prefixes, message, caller, keys, .. } = release.clone();
+    let mut view = api::Release::default();
+    view.name = name;
+    view.prefixes = prefixes;
+    view.message = message;
+    view.caller = caller;
+    view.revision = revision.as_u64();
+    view.age_ms = now.ms_since(time);
+    view.keys = keys;
     view
 }

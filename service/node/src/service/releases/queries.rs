@@ -29,7 +29,8 @@ impl StateAt<'_> {
     ) -> api::ReleaseStatus {
         let name = |revision| Some(releases.get(revision)?.name.clone());
         let mut status = api::ReleaseStatus::default();
-        (status.prefix, status.current) = (prefix.to_owned(), releases.current.and_then(name));
+        status.prefix = prefix.to_owned();
+        status.current = releases.current.and_then(name);
         status.releases =
             releases.kept.iter().rev().take(releases_max).map(|it| release_view(it, self.now)).collect();
         if let Some(withdrawal) = &releases.withdrawal {
@@ -42,8 +43,10 @@ impl StateAt<'_> {
         if let Some(rollout) = &releases.rollout {
             let steps = rollout.steps.iter().map(ToString::to_string);
             let view = status.rollout.insert(api::Rollout::default());
-            (view.release, view.steps) = (name(rollout.release).unwrap_or_default(), steps.collect());
-            (view.begun, view.pause_ms) = (rollout.begun, rollout.pause_ms);
+            view.release = name(rollout.release).unwrap_or_default();
+            view.steps = steps.collect();
+            view.begun = rollout.begun;
+            view.pause_ms = rollout.pause_ms;
         }
         status
     }

@@ -59,7 +59,8 @@ impl<'a> Expansion<'a> {
             self.visit(item, weight)?;
         }
         for (name, member) in value.as_object().into_iter().flatten() {
-            let (values, cycles) = (self.values, self.cycles);
+            let values = self.values;
+            let cycles = self.cycles;
             match member.as_str() {
                 Some(text) => self.visit_keyword(name, text, weight)?,
                 None => self.visit(member, weight)?,

@@ -51,7 +51,8 @@ impl ValidatorPool {
         };
         let finished = tokio::time::timeout(VALIDATION_TIMEOUT, async {
             let turn = (queue.lock_owned().await, Arc::clone(&self.permits).acquire_owned().await);
-            let (workers, (sender, result)) = (Arc::clone(&self.workers), oneshot::channel());
+            let workers = Arc::clone(&self.workers);
+            let (sender, result) = oneshot::channel();
             // The thread keeps the turn, also if the caller gives up.
             let thread = std::thread::Builder::new().name("schema".to_owned());
             thread.spawn(move || drop((sender.send(job(&workers)), turn))).ok()?;
@@ -94,7 +95,9 @@ impl Workers {
         values: impl IntoIterator<Item = WrittenValue>,
         violations_max: usize,
     ) -> Result<Vec<Violation>> {
-        let (values, began, mut found) = (Vec::from_iter(values), Instant::now(), BTreeMap::new());
+        let values = Vec::from_iter(values);
+        let began = Instant::now();
+        let mut found = BTreeMap::new();
         // Each has its own limits, so schemas that were accepted one by one also work together.
         for schema in schemas {
             let (indexes, values): (Vec<_>, Vec<_>) = (values.iter().enumerate())
@@ -120,8 +123,8 @@ impl Workers {
     fn call(&self, request: &Request) -> Result<Vec<(usize, Violation)>> {
         let free = self.0.iter().enumerate().find_map(|(index, slot)| Some((index, slot.try_lock()?)));
         let (index, mut slot) = free.unwrap_or_else(|| (0, self.0[0].lock()));
-        let (idle, bytes_max) =
-            (slot.take(), if index == 0 { FIRST_WORKER_BYTES_MAX } else { WORKER_BYTES_MAX });
+        let idle = slot.take();
+        let bytes_max = if index == 0 { FIRST_WORKER_BYTES_MAX } else { WORKER_BYTES_MAX };
         let mut call = |mut worker: Worker| {
             let response = worker.call(request, bytes_max)?;
             *slot = (!matches!(response, Response::Stopped { .. })).then_some(worker);

@@ -70,13 +70,14 @@ impl Validator {
             Ok(text) => schema.validate(&Value::from(text)).map_err(of_error),
             Err(_) => Err(violation("", "value is not UTF-8 text".to_owned())),
         };
-        let (mut is_text, mut read) =
-            (!is_json(content_type), serde_json::from_slice::<Value>(without_bom(value)));
+        let mut is_text = !is_json(content_type);
+        let mut read = serde_json::from_slice::<Value>(without_bom(value));
         if let Some(root) = parsing {
             let declared =
                 documents::parse(without_bom(value), content_type).map_err(|why| violation("", why))?;
             if let Some(mut documents) = declared {
-                (is_text, read) = (false, Ok(documents.pop().unwrap_or_default()));
+                is_text = false;
+                read = Ok(documents.pop().unwrap_or_default());
                 documents.iter().try_for_each(|document| schema.validate(document).map_err(of_error))?;
             }
             let names = document::names(
@@ -129,7 +130,8 @@ fn may_want_string(json: &Value, error: &ValidationError<'_>) -> bool {
 
 /// Counts the values inside a JSON value, at any depth.
 fn inner_values(json: &Value) -> usize {
-    let (items, members) = (json.as_array().into_iter().flatten(), json.as_object().into_iter().flatten());
+    let items = json.as_array().into_iter().flatten();
+    let members = json.as_object().into_iter().flatten();
     items.chain(members.map(|(_, member)| member)).map(|inner| 1 + inner_values(inner)).sum()
 }
 
@@ -183,7 +185,8 @@ mod tests {
     /// Returns the pointer and the message of a violation, or `ok`.
     fn check(schema: &Value, value: &[u8], content_type: &str) -> String {
         let schema = Document { prefix: String::new(), json: schema.to_string().into() };
-        let (key, value) = (ConfigKey::new("k").unwrap(), value.to_vec().into());
+        let key = ConfigKey::new("k").unwrap();
+        let value = value.to_vec().into();
         let value = WrittenValue { key, value, content_type: content_type.to_owned() };
         let found = Workers::default().validate(vec![schema], [value], 1).unwrap().pop();
         found.map_or_else(|| "ok".to_owned(), |found| format!("{}: {}", found.pointer, found.message))
@@ -191,8 +194,8 @@ mod tests {
 
     #[test]
     fn plain_text_is_validated_as_json_or_as_a_string() {
-        let (port, name) =
-            (json!({"type": "integer", "maximum": 65535}), json!({"type": "string", "maxLength": 9}));
+        let port = json!({"type": "integer", "maximum": 65535});
+        let name = json!({"type": "string", "maxLength": 9});
         for (schema, value, content_type, fits) in [
             (&port, "8080", TEXT, true),
             (&port, "\u{feff}8080\r\n", JSON, true),
@@ -236,7 +239,8 @@ mod tests {
     fn recursive_schemas_finish_on_the_deepest_values_within_the_stack() {
         let [fitting, other] =
             [json!([]), json!(1)].map(|leaf| nested(125, leaf, |inner| json!([inner])).to_string());
-        let (array, again) = (json!({"type": "array", "items": {"$ref": "#"}}), json!({"$ref": "#"}));
+        let array = json!({"type": "array", "items": {"$ref": "#"}});
+        let again = json!({"$ref": "#"});
         for cycle in [again.clone(), json!({"allOf": [again]})] {
             assert_eq!(check(&cycle, other.as_bytes(), JSON), "ok");
         }

@@ -65,7 +65,8 @@ impl Service {
 
     /// Returns the status of a tree without a check. The metrics of the ops port reveal as much.
     pub fn public_tree_status(&self, namespace: &NamespaceName) -> Result<Revised<TreeStatus>> {
-        let (status, [connections, watches]) = (self.raft.status(), self.tree_feed.counts());
+        let status = self.raft.status();
+        let [connections, watches] = self.tree_feed.counts();
         let voters = status.membership.members.keys().copied().filter(|id| status.membership.is_voter(*id));
         let silence_max = crate::ready::silence_max(self.config.raft.election_ms_max);
         let is_in_contact =

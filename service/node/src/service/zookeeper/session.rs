@@ -93,8 +93,9 @@ impl TreeSession {
         else {
             return Err(Rejection::SessionNotFound.into());
         };
-        let (service, client, namespace) =
-            (Arc::clone(service), caller.authenticated.clone(), namespace.clone());
+        let service = Arc::clone(service);
+        let client = caller.authenticated.clone();
+        let namespace = namespace.clone();
         Ok(Self {
             id,
             timeout_ms: live.spec.ttl_ms,
@@ -205,8 +206,9 @@ impl TreeSession {
                     return inline;
                 }
             }
-            let (reads, service, requester) =
-                (Arc::clone(reads), Arc::clone(service), caller.requester().clone());
+            let reads = Arc::clone(reads);
+            let service = Arc::clone(service);
+            let requester = caller.requester().clone();
             let scan =
                 move |cancelled: &_| reads.run(&service, &requester, &Meter::unlimited().until(cancelled));
             let found = Box::pin(caller.permit.scan_until_cancelled(scan)).await;

@@ -40,7 +40,8 @@ pub(crate) struct TreeWatches {
 
 impl TreeWatches {
     pub(crate) fn new(feed: &Arc<TreeFeed>, id: ConnectionId, memory: Allowance) -> Self {
-        let ((sender, queue), closed) = (mpsc::channel(UNSENT_BATCHES_MAX), CancellationToken::new());
+        let (sender, queue) = mpsc::channel(UNSENT_BATCHES_MAX);
+        let closed = CancellationToken::new();
         feed.subscribers.lock().connections.insert(id, (sender, closed.clone()));
         Self { feed: Arc::clone(feed), id, topics: BTreeMap::new(), memory, queue, current: None, closed }
     }
@@ -52,7 +53,8 @@ impl TreeWatches {
         self.topics.extend((new != 0).then_some((topic, new)));
         if (old == 0) != (new == 0) {
             self.memory.try_resize(self.topics.len() * WATCH_BYTES);
-            let (topics, row) = (&mut self.feed.subscribers.lock().topics, (topic.0, topic.1, self.id));
+            let topics = &mut self.feed.subscribers.lock().topics;
+            let row = (topic.0, topic.1, self.id);
             if new == 0 {
                 topics.remove(&row)
             } else {

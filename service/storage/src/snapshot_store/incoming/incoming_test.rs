@@ -9,7 +9,8 @@ use crate::snapshot_store::{SnapshotError, SnapshotFile, SnapshotManifest, Snaps
 
 #[test]
 fn a_transfer_resumes_after_a_crash() {
-    let (leader, follower) = (node(), node());
+    let leader = node();
+    let follower = node();
     leader.write("value");
     let sent = leader.build();
     let incoming = follower.store.receive(sent.manifest().clone()).unwrap();
@@ -38,7 +39,8 @@ fn a_transfer_resumes_after_a_crash() {
 
 #[test]
 fn another_snapshot_replaces_a_partial_one() {
-    let (leader, follower) = (node(), node());
+    let leader = node();
+    let follower = node();
     leader.write("old");
     let old = leader.build();
     leader.write("new");
@@ -52,13 +54,15 @@ fn another_snapshot_replaces_a_partial_one() {
 
 #[test]
 fn only_files_that_are_wrong_are_sent_again() {
-    let (leader, follower) = (node(), node());
+    let leader = node();
+    let follower = node();
     leader.write("value");
     let sent = leader.build();
     let mut incoming = follower.store.receive(sent.manifest().clone()).unwrap();
     assert!(incoming.verify().is_err(), "nothing was sent");
     send(&sent, &incoming);
-    let (dir, files) = (incoming.files_dir(), incoming.files().to_vec());
+    let dir = incoming.files_dir();
+    let files = incoming.files().to_vec();
     let largest = files.iter().max_by_key(|file| file.size).unwrap();
     let mut flipped = fs::read(dir.join(&largest.name)).unwrap();
     let middle = flipped.len() / 2;
@@ -80,7 +84,8 @@ fn only_files_that_are_wrong_are_sent_again() {
 
 #[test]
 fn nothing_stays_of_a_snapshot_that_could_not_be_made_durable() {
-    let (leader, follower) = (node(), node());
+    let leader = node();
+    let follower = node();
     leader.write("value");
     let sent = leader.build();
     let incoming = follower.store.receive(sent.manifest().clone()).unwrap();
@@ -95,7 +100,8 @@ fn nothing_stays_of_a_snapshot_that_could_not_be_made_durable() {
 
 #[test]
 fn a_stored_snapshot_is_not_sent_again() {
-    let (leader, follower) = (node(), node());
+    let leader = node();
+    let follower = node();
     leader.write("value");
     let sent = leader.build();
     let incoming = follower.store.receive(sent.manifest().clone()).unwrap();
@@ -108,7 +114,8 @@ fn a_stored_snapshot_is_not_sent_again() {
 
 #[test]
 fn an_obsolete_partial_snapshot_is_removed() {
-    let (leader, follower) = (node(), node());
+    let leader = node();
+    let follower = node();
     follower.store.forget_incoming(|_| panic!("there is nothing"));
     leader.write("value");
     let sent = leader.build();

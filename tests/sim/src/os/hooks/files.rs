@@ -43,7 +43,11 @@ hooks! {
         let free = with(|kernel| kernel.free_bytes(std::path::Path::new(&*path)));
         out.write_bytes(0, 1);
         let out = &mut *out;
-        (out.f_bsize, out.f_frsize, out.f_blocks, out.f_bfree, out.f_bavail) = (1, 1, 128 << 30, free, free);
+        out.f_bsize = 1;
+        out.f_frsize = 1;
+        out.f_blocks = 128 << 30;
+        out.f_bfree = free;
+        out.f_bavail = free;
         Some(0)
     }
 

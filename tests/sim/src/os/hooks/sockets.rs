@@ -55,8 +55,8 @@ unsafe fn write_address(
     length: *mut socklen_t,
 ) -> Result<usize> {
     let address = address.ok_or(libc::ENOTCONN)?;
-    let (sin_addr, sin_port) =
-        (libc::in_addr { s_addr: address.ip().to_bits().to_be() }, address.port().to_be());
+    let sin_addr = libc::in_addr { s_addr: address.ip().to_bits().to_be() };
+    let sin_port = address.port().to_be();
     if !out.is_null() {
         unsafe {
             out.write_unaligned(sockaddr_in {

@@ -14,7 +14,8 @@ const AT_ONCE: &str = "after 3 attempts";
 async fn tls_mistakes_fail_at_once_and_name_the_fix() -> Result<()> {
     let mut cluster = Cluster::start_secure(1, AccessMode::Open).await?;
     let security = cluster.security().clone();
-    let (plain, tls) = (cluster.nodes()[0].plain_url(), cluster.nodes()[0].tls_url());
+    let plain = cluster.nodes()[0].plain_url();
+    let tls = cluster.nodes()[0].tls_url();
     let shell = shell_with(&cluster, security.admin_token())?;
     let list = |code, flags: &[&str]| shell.refusal(code, &[&["lock", "list"], flags].concat());
     contains(&list(UNAVAILABLE, &["--endpoint", &tls])?, &[AT_ONCE, "does not speak TLS", "use http://"])?;
@@ -32,7 +33,8 @@ async fn tls_mistakes_fail_at_once_and_name_the_fix() -> Result<()> {
         &list(USAGE, &["--ca-file", text_of(&security.key_file())?])?,
         &["tls.key", "BEGIN CERTIFICATE"],
     )?;
-    let (cert, other_key) = (security.cert_file(), foreign.key_file());
+    let cert = security.cert_file();
+    let other_key = foreign.key_file();
     let mismatch = list(USAGE, &["--cert-file", text_of(&cert)?, "--key-file", text_of(&other_key)?])?;
     contains(&mismatch, &["does not match", "tls.crt"])?;
 
@@ -48,7 +50,9 @@ async fn tls_mistakes_fail_at_once_and_name_the_fix() -> Result<()> {
 #[tokio::test]
 async fn a_pod_directory_or_flags_connect_a_command_and_its_children() -> Result<()> {
     let cluster = Cluster::start_secure(1, AccessMode::Enforced).await?;
-    let (security, node, binary) = (cluster.security(), &cluster.nodes()[0], Binary::locate()?);
+    let security = cluster.security();
+    let node = &cluster.nodes()[0];
+    let binary = Binary::locate()?;
     let holdfast = std::path::absolute(binary.path())?;
     let child =
         ["run", "job", "--", "sh", "-c", "cd / && \"$0\" whoami && \"$0\" lock list", text_of(&holdfast)?];
@@ -86,7 +90,8 @@ async fn a_pod_directory_or_flags_connect_a_command_and_its_children() -> Result
 /// One client gets past a wrong CA and a wrong certificate once their files are replaced.
 async fn files_are_read_again(cluster: &Cluster) -> Result<()> {
     let security = cluster.security();
-    let (ca, identity) = (security.dir().join("own-ca.crt"), security.dir().join("own.pem"));
+    let ca = security.dir().join("own-ca.crt");
+    let identity = security.dir().join("own.pem");
     let foreign = TestCa::generate("foreign")?;
     let install = |ca: &TestCa| {
         let issued = ca.issue("worker", &[])?;
@@ -115,7 +120,9 @@ async fn files_are_read_again(cluster: &Cluster) -> Result<()> {
 
 #[tokio::test]
 async fn a_secure_cluster_is_formed_and_monitored_from_the_command_line() -> Result<()> {
-    let (binary, security, options) = (Binary::locate()?, Security::generate()?, NodeOptions::default());
+    let binary = Binary::locate()?;
+    let security = Security::generate()?;
+    let options = NodeOptions::default();
     let cluster = Cluster::launch_secured(&binary, 2, AccessMode::Enforced, &security, &options).await?;
     let urls = cluster.endpoints();
     let admin = shell_with(&cluster, security.admin_token())?.with_env("HOLDFAST_ENDPOINT", &urls[0]);

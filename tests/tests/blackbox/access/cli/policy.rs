@@ -26,8 +26,8 @@ fn tokens(cluster: &Cluster, admin: &Shell) -> Result<()> {
     contains(&ci.refusal(DENIED, &words("access token list"))?, &["token:ci", "admin"])?;
 
     let second = admin.json(&words("access token create ci --ttl 1h"))?;
-    let (id, rotated) =
-        (second["name"].as_str().context("an id")?, second["token"].as_str().context("a token")?);
+    let id = second["name"].as_str().context("an id")?;
+    let rotated = second["token"].as_str().context("a token")?;
     let listed = admin.text(&words("access token list"))?;
     ensure!(listed.lines().count() == 3 && listed.contains(id) && !listed.contains(rotated), "{listed}");
     let rotated = shell_with(cluster, rotated)?;

@@ -12,7 +12,8 @@ use super::{TIMEOUT, accepted, now, rejected, send, start, whoami, with};
 #[tokio::test]
 async fn service_account_tokens_are_verified_strictly() -> Result<()> {
     let issuer = MockIssuer::start().await?;
-    let (rsa, p384) = (TokenSigner::generate("RS256", "rsa")?, TokenSigner::generate("ES384", "p384")?);
+    let rsa = TokenSigner::generate("RS256", "rsa")?;
+    let p384 = TokenSigner::generate("ES384", "p384")?;
     issuer.list_keys(&[issuer.signer(), &rsa, &p384]);
     let cluster = start(1, &issuer, &[]).await?;
     let claims = issuer.service_account_claims("billing", "worker");
@@ -35,7 +36,8 @@ async fn service_account_tokens_are_verified_strictly() -> Result<()> {
 
     let impostor = TokenSigner::generate("ES256", "first")?;
     let with_header = |header| issuer.signer().sign_with_header(&header, &claims);
-    let (valid, other) = (rsa.sign(&claims), rsa.sign(&issuer.service_account_claims("data", "admin")));
+    let valid = rsa.sign(&claims);
+    let other = rsa.sign(&issuer.service_account_claims("data", "admin"));
     let swapped = format!("{}.{}", other.rsplit_once('.').unwrap().0, valid.rsplit_once('.').unwrap().1);
     for (token, reason) in [
         (changed(json!({ "aud": ["https://kubernetes.default.svc"] })), "audience \"prod.data.holdfast\""),
@@ -75,8 +77,8 @@ async fn service_account_tokens_are_verified_strictly() -> Result<()> {
 
 #[tokio::test]
 async fn an_oidc_issuer_gives_subjects_and_groups_only_while_it_is_configured() -> Result<()> {
-    let (issuer, cluster) =
-        (MockIssuer::start().await?, Cluster::start_secure(1, AccessMode::Enforced).await?);
+    let issuer = MockIssuer::start().await?;
+    let cluster = Cluster::start_secure(1, AccessMode::Enforced).await?;
     let record = |name: &str, url: &str| Issuer {
         name: name.to_owned(),
         url: url.to_owned(),

@@ -17,7 +17,8 @@ use super::{TIMEOUT, accepted, now, rejected, send, start, whoami, with};
 async fn revocation_holds_on_every_listener() -> Result<()> {
     let issuer = MockIssuer::start().await?;
     let cluster = start(2, &issuer, &[]).await?;
-    let (security, admin) = (cluster.security(), cluster.admin()?);
+    let security = cluster.security();
+    let admin = cluster.admin()?;
     let claims = issuer.service_account_claims("billing", "worker");
     let certificate = security.client_ca().issue("app", &[])?;
     let clients = [
@@ -64,7 +65,8 @@ async fn watch_resumes_after_expiry() -> Result<()> {
     let issuer = MockIssuer::start().await?;
     let cluster = start(1, &issuer, &[]).await?;
     cluster.bind("sa:billing/*", "viewer", Some("default")).await?;
-    let (security, endpoint) = (cluster.security(), cluster.nodes()[0].api_url());
+    let security = cluster.security();
+    let endpoint = cluster.nodes()[0].api_url();
     let claims = issuer.service_account_claims("billing", "worker");
     accepted(whoami(&cluster, 0, &issuer.sign(&claims)), "sa:billing/worker").await?;
     let put = async |key| {
@@ -172,7 +174,8 @@ async fn no_credential_in_log_disk_or_backup() -> Result<()> {
     }
     // A crash leaves the write-ahead logs, which are not compressed.
     cluster.node_mut(0).kill()?;
-    let (log, mut disk) = (std::fs::read(cluster.nodes()[0].log())?, Vec::new());
+    let log = std::fs::read(cluster.nodes()[0].log())?;
+    let mut disk = Vec::new();
     read_all(cluster.nodes()[0].data_dir(), &mut disk)?;
     let texts: Vec<_> =
         [&log, &disk].into_iter().chain(&traces).map(|bytes| String::from_utf8_lossy(bytes)).collect();

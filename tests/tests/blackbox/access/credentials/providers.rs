@@ -121,8 +121,10 @@ async fn pods_keep_working_when_the_api_server_changes_its_issuer() -> Result<()
 
 #[tokio::test]
 async fn a_key_that_only_the_issuer_publishes_is_fetched_when_a_token_needs_it() -> Result<()> {
-    let (server, unlisted) = (MockIssuer::start().await?, TokenSigner::generate("ES256", "unlisted")?);
-    let (issuer, discovery) = (format!("{}/id", server.url()), format!("/id{DISCOVERY}"));
+    let server = MockIssuer::start().await?;
+    let unlisted = TokenSigner::generate("ES256", "unlisted")?;
+    let issuer = format!("{}/id", server.url());
+    let discovery = format!("/id{DISCOVERY}");
     name_issuer(&server, &issuer);
     let document = json!({ "issuer": issuer, "jwks_uri": format!("{}{OIDC_KEYS}", server.url()) });
     server.respond(&discovery, "200 OK", &document.to_string());

@@ -38,7 +38,8 @@ async fn new_keys_and_tokens_work_at_once_on_a_follower_and_outlast_an_outage() 
     let next = TokenSigner::generate("ES256", "next")?;
     issuer.list_keys(&[&next]);
     issuer.rotate_node_token()?;
-    let (fetches, began) = (issuer.requests(KUBERNETES_KEYS), Instant::now());
+    let fetches = issuer.requests(KUBERNETES_KEYS);
+    let began = Instant::now();
     accepted(whoami(&cluster, follower, &next.sign(&claims)), WORKER).await?;
     accepted(whoami(&cluster, follower, &issuer.sign(&claims)), WORKER).await?;
     for number in 0..9 {
@@ -66,7 +67,8 @@ async fn new_keys_and_tokens_work_at_once_on_a_follower_and_outlast_an_outage() 
     // A new leader finds the API server down.
     let expired =
         |seconds: i64| next.sign(&with(&claims, &json!({ "iat": now() - 3_600, "exp": now() - seconds })));
-    let (recently, long_ago) = (expired(61), expired(600));
+    let recently = expired(61);
+    let long_ago = expired(600);
     rejected(whoami(&cluster, follower, &recently), "has expired").await?;
     issuer.set_down(true);
     let leader = cluster.wait_leader().await?;

@@ -81,7 +81,8 @@ impl Load {
     /// releases a second lock. A lost or repeated write, or a lost lock, fails the next round.
     async fn call_until(&self, stop: &CancellationToken, token: u64) -> Result<()> {
         let Self { name, client, .. } = self;
-        let (key, mut condition) = (format!("{name}-counter"), WriteCondition::default());
+        let key = format!("{name}-counter");
+        let mut condition = WriteCondition::default();
         for round in 0_u64.. {
             let guard = Some(WriteGuard::lock(*name, token));
             let options = WriteOptions { condition, guard, ..WriteOptions::default() };

@@ -45,7 +45,8 @@ impl TestCaller {
     }
 
     pub(in crate::access) fn new(cluster: &Cluster, token: Option<&str>, namespace: &str) -> Result<Self> {
-        let (http, url) = (cluster.security().http(token)?, cluster.nodes()[0].api_url());
+        let http = cluster.security().http(token)?;
+        let url = cluster.nodes()[0].api_url();
         Ok(Self { http, url, namespace: namespace.to_owned() })
     }
 
@@ -60,7 +61,8 @@ impl TestCaller {
         name: &str,
         rules: &[&str],
     ) -> Result<Self> {
-        let (record, namespace) = (format!("{}-{name}", self.namespace), &self.namespace);
+        let record = format!("{}-{name}", self.namespace);
+        let namespace = &self.namespace;
         let token = format!("{:032x}", rand::random::<u128>());
         let sha256 = hex::encode(Sha256::digest(&token));
         self.call("PUT", &format!("/access/tokens/{record}"), json!({ "sha256": sha256 }), 200).await?;

@@ -9,7 +9,8 @@ use super::fixture::{TIMEOUT, TestCaller, texts};
 #[tokio::test]
 async fn policy_survives_restart_and_snapshot() -> Result<()> {
     let args = ["--raft-snapshot-bytes", "1048576"].map(str::to_owned).to_vec();
-    let (binary, options) = (Binary::locate()?, NodeOptions { args, env: Vec::new() });
+    let binary = Binary::locate()?;
+    let options = NodeOptions { args, env: Vec::new() };
     let mut cluster =
         Cluster::start_secured(&binary, 3, AccessMode::Enforced, &Security::generate()?, &options).await?;
     let leader = cluster.wait_leader().await?;
@@ -38,7 +39,8 @@ async fn policy_survives_restart_and_snapshot() -> Result<()> {
 
     let check = async |cluster: &Cluster, node| {
         cluster.wait_node_serving(node).await?;
-        let (user, other) = (user.at(cluster, node), other.at(cluster, node));
+        let user = user.at(cluster, node);
+        let other = other.at(cluster, node);
         user.get("config/public", 200).await?;
         user.get("config/secret?consistency=stale", 403).await?;
         user.get("/sessions/kept?consistency=stale", 200).await?;
@@ -107,10 +109,8 @@ async fn permissive_mode_reports_what_it_allows_and_enforces_administration() ->
     for (lock, status) in [("own", 200), ("foreign", 403)] {
         let held =
             admin.call("PUT", &format!("locks/{lock}/claims/a"), json!({ "ttl_ms": 600_000 }), 201).await?;
-        let (path, body) = (
-            format!("locks/{lock}/force-release"),
-            json!({ "fencing_token": held["fencing_token"], "reason": "test" }),
-        );
+        let path = format!("locks/{lock}/force-release");
+        let body = json!({ "fencing_token": held["fencing_token"], "reason": "test" });
         anonymous.call("POST", &path, body.clone(), 401).await?;
         user.call("POST", &path, body, status).await?;
     }

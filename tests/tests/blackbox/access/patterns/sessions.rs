@@ -58,7 +58,8 @@ async fn follower_forwards_the_caller() -> Result<()> {
                 .await?;
             assert_eq!(all["renewed"] == json!({}), status == 403, "{all}");
         }
-        let (owner, other) = (owner.at(&cluster, (node + 1) % 3), other.at(&cluster, (node + 1) % 3));
+        let owner = owner.at(&cluster, (node + 1) % 3);
+        let other = other.at(&cluster, (node + 1) % 3);
         assert_eq!(other.call("PUT", &claim, body.clone(), 409).await?["code"], "claim-conflict");
         other.call("DELETE", &claim, Value::Null, 403).await?;
         other

@@ -63,7 +63,8 @@ async fn watch_ends_at_revocation() -> Result<()> {
 #[tokio::test]
 async fn a_watch_that_is_not_checked_again_is_caught() -> Result<()> {
     let env = vec![("HOLDFAST_SEEDED_BUG".to_owned(), "watch-not-rechecked".to_owned())];
-    let (binary, options) = (Binary::locate_seeded()?, NodeOptions { args: Vec::new(), env });
+    let binary = Binary::locate_seeded()?;
+    let options = NodeOptions { args: Vec::new(), env };
     let cluster =
         Cluster::start_secured(&binary, 1, AccessMode::Enforced, &Security::generate()?, &options).await?;
     let error = revoke_open_watch(&cluster).await.expect_err("the seeded bug is caught");

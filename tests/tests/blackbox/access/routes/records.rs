@@ -46,7 +46,8 @@ async fn every_kind_of_record_is_written_read_listed_and_deleted() -> Result<()>
     ensure!(puts.len() == 6);
     for operation in puts {
         let request = sample(operation, &admin);
-        let (path, name) = (request.target(), request.path["name"].as_str());
+        let path = request.target();
+        let name = request.path["name"].as_str();
         let (list, _) = path.rsplit_once('/').context("a path")?;
         let sent: Value = serde_json::from_slice(&request.body.as_ref().context("a body")?.1)?;
         let keyed = |method| admin.request(method, &path).header("Idempotency-Key", "first");
@@ -107,7 +108,8 @@ async fn bad_input_names_its_field_and_changes_nothing() -> Result<()> {
     all_rejected(&admin, 415, "unsupported-media-type", |request| set_body(request, "application/xml", "{}"))
         .await?;
     // Milliseconds in place of seconds.
-    let (digest, time) = ("0".repeat(64), 1_798_761_600_000_u64);
+    let digest = "0".repeat(64);
+    let time = 1_798_761_600_000_u64;
     for (path, body) in [
         ("tokens/a", json!({ "sha256": digest, "expires_at": time })),
         ("revocations/token:a", json!({ "revoked_at": time })),

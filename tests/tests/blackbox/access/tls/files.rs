@@ -19,11 +19,15 @@ const RELOAD_FAILED: &str = "holdfast_tls_reload_failed";
 
 #[tokio::test]
 async fn an_unusable_file_stops_the_start_with_its_flag_and_the_cause() -> Result<()> {
-    let (security, scratch) = (Security::generate()?, Scratch::new()?);
-    let (ca, name) = (security.ca(), Security::TLS_NAME);
+    let security = Security::generate()?;
+    let scratch = Scratch::new()?;
+    let ca = security.ca();
+    let name = Security::TLS_NAME;
     let expired = ca.issue_spec(&CertificateSpec::node(&[name], Timestamp::now() - 2 * HOUR, HOUR))?;
     let other = ca.issue("other", &["other.test"])?;
-    let (certificate, key, bundle) = (security.cert_file(), security.key_file(), security.ca_file());
+    let certificate = security.cert_file();
+    let key = security.key_file();
+    let bundle = security.ca_file();
     let foreign_ca = TestCa::generate("foreign")?;
     let cases = [
         (&certificate, "", "--tls-cert-file", "no certificate found"),
@@ -75,7 +79,8 @@ fn swap(dir: &Path, version: &str, texts: [&str; 3]) -> Result<()> {
 #[tokio::test]
 async fn a_swapped_volume_is_adopted_as_a_whole_or_not_at_all() -> Result<()> {
     let cluster = Cluster::start_secure(1, AccessMode::Permissive).await?;
-    let (security, node) = (cluster.security(), &cluster.nodes()[0]);
+    let security = cluster.security();
+    let node = &cluster.nodes()[0];
     let served = async || {
         let stream = connect_tls(security, node.addresses().api).await?;
         anyhow::Ok(stream.get_ref().1.peer_certificates().context("a certificate")?.to_vec())

@@ -144,7 +144,8 @@ async fn ephemeral_keys_are_skipped_unless_imported_as_permanent() -> Result<()>
     ensure!(std::fs::read_to_string(&file)?.contains("\"session\":\"alice\""));
     let args = ["config", "import", text(&file)?, "-n", "copy"];
     let output = shell.run(&args)?;
-    let (expected, notice) = (String::from_utf8(output.stdout)?, String::from_utf8(output.stderr)?);
+    let expected = String::from_utf8(output.stdout)?;
+    let notice = String::from_utf8(output.stderr)?;
     ensure!(
         expected.contains("1 skipped") && notice.contains("up/alice belonged to a session"),
         "{expected}{notice}"

@@ -159,7 +159,8 @@ async fn every_signal_that_ends_a_watch_or_a_sync_ends_its_command() -> Result<(
     let (_cluster, shell) = node().await?;
     put(&shell, "app/a", "1")?;
     let scratch = Scratch::new()?;
-    let (watch, sync) = (["watch", "app/", "--initial"], ["sync", "app/", text(scratch.path())?]);
+    let watch = ["watch", "app/", "--initial"];
+    let sync = ["sync", "app/", text(scratch.path())?];
     // `env` decides which signals the process starts with as ignored, whatever this test has inherited.
     let run = |dispositions: &str, args: [&str; 3], signals: &str| {
         let script = format!(
@@ -176,7 +177,8 @@ async fn every_signal_that_ends_a_watch_or_a_sync_ends_its_command() -> Result<(
         let mut child = command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
         let mut id = String::new();
         BufReader::new(child.stdout.take().context("the output is piped")?).read_line(&mut id)?;
-        let (id, status) = (Pid::from_raw(id.trim().parse()?).context("a process id")?, child.wait()?);
+        let id = Pid::from_raw(id.trim().parse()?).context("a process id")?;
+        let status = child.wait()?;
         ensure!(kill_process(id, Signal::KILL).is_err(), "a process outlives {args:?} after {signals}");
         Ok(status.code())
     };

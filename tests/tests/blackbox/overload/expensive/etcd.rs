@@ -147,8 +147,8 @@ impl Table {
         let &(path, gateway_path) = found.unwrap_or_else(|| panic!("{method} is no method"));
         self.covered.insert(path);
         let grpc = GrpcRequest { path, message: Encoded(message(0).encode_to_vec().into()), repeats };
-        let (target, bodies) =
-            (format!("/v3/{gateway_path}"), vec![message(1).write(&[]).to_string().repeat(repeats).into()]);
+        let target = format!("/v3/{gateway_path}");
+        let bodies = vec![message(1).write(&[]).to_string().repeat(repeats).into()];
         let json = HttpRequest {
             port: super::Port::Gateway,
             method: Method::POST,

@@ -151,7 +151,9 @@ fn table(stored: &Stored, broken_token: u64) -> Vec<(&'static str, Role, String,
         json!({ "success": (0..3).map(get).chain((0..125).map(put)).collect::<Vec<_>>() })
     };
     let values = ["0", "1"].map(|digit| Bytes::from(digit.repeat(VALUE_BYTES))).to_vec();
-    let (page, none, text) = ("limit=1000", Vec::new, str::to_owned);
+    let page = "limit=1000";
+    let none = Vec::new;
+    let text = str::to_owned;
     vec![
         ("listConfig", Reader, format!("/config?prefix=large/&values=true&{page}&at_revision={first}"), none()),
         ("getConfig", Reader, format!("/config/large/a/0?at_revision={first}"), none()),

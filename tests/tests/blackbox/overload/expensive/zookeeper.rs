@@ -73,7 +73,8 @@ pub(super) async fn requests(cluster: &Cluster, admin: &Api) -> Result<Vec<Expen
     cluster.bind("cn:writer", "owner", Some("zookeeper")).await?;
     let quota = json!({ "account": "cn:writer", "namespace": "zookeeper", "write_bytes_per_second": 16 << 20, "keys": 1 << 30, "bytes": 1 << 30 });
     admin.put("/v1/access/quotas/tree", &quota).await?.expect(200)?;
-    let (large, deep) = (|| vec![1; LARGEST], "/a".repeat(2_000));
+    let large = || vec![1; LARGEST];
+    let deep = "/a".repeat(2_000);
     let acl =
         (0..31).map(|permissions| Acl { permissions, identity: Identity::new("holdfast", &"i".repeat(512)) });
     let acl: Vec<_> = acl.chain(Acl::world(Acl::ALL)).collect();

@@ -173,7 +173,8 @@ impl RunRecord {
                     .map(|(k, v)| format!("{k}={v}"))
                     .collect()
             };
-            let (received, there) = (of(&state, &self.state), of(&self.state, &state));
+            let received = of(&state, &self.state);
+            let there = of(&self.state, &state);
             return Err(DeliveryViolation(format!(
                 "the watchers received {received:?}, the store has {there:?}"
             ))

@@ -95,7 +95,8 @@ async fn take(nodes: LockerClient, number: usize, stop: CancellationToken) -> Re
         if stop.is_cancelled() {
             break;
         }
-        let (lock, claim) = ((number + round) % LOCKS, format!("c{number}-{round}"));
+        let lock = (number + round) % LOCKS;
+        let claim = format!("c{number}-{round}");
         let path = format!("/v1/namespaces/default/locks/{}/claims/{claim}", self::lock(lock));
         let body = json!({"session": session(number), "wait_ms": WAIT_MS});
         let response = nodes.try_once(number + round, Method::PUT, &path, Some(&body)).await;

@@ -177,7 +177,8 @@ impl KeyWriter {
     }
 
     async fn put(&mut self) -> Result<()> {
-        let (key, value) = (self.key(), self.value());
+        let key = self.key();
+        let value = self.value();
         let path = format!("/v1/namespaces/default/config/{key}");
         let outcome = self.send(Method::PUT, &path, Some(value.clone()), None).await?;
         self.note(key, KeyEffect::Put(value), outcome);

@@ -33,7 +33,8 @@ impl<T: Tables> ResultReader<'_, T> {
     pub(super) fn range(&mut self, range: &EtcdRange, at: &Moment) -> Result<RangeResult, PlanError> {
         self.view.check_complete(self.namespace, at.before)??;
         let is_recent = self.meta.revision.as_u64().saturating_sub(at.before.as_u64()) <= FIRST_STEPS;
-        let (mut changes, mut steps) = (if is_recent { FIRST_CHANGES } else { 0 }, FIRST_STEPS);
+        let mut changes = if is_recent { FIRST_CHANGES } else { 0 };
+        let mut steps = FIRST_STEPS;
         let mut selection = loop {
             if let Some(changed) = self.changed_keys(&range.span, at.before, changes)? {
                 break self.select_from_heads(range, at, &changed)?;
@@ -85,8 +86,9 @@ impl<T: Tables> ResultReader<'_, T> {
         if left == 0 {
             return Ok(None);
         }
-        let (rows, heads, mut bytes) =
-            (KeyRange::at_or_after(key::revision_prefix(since.next())), span.rows(self.namespace), 0);
+        let rows = KeyRange::at_or_after(key::revision_prefix(since.next()));
+        let heads = span.rows(self.namespace);
+        let mut bytes = 0;
         record::scan(self.view.tables(), Table::ConfigChange, &rows, |row, _| {
             self.budget.take_key()?;
             let head = row.get(size_of::<Revision>()..).unwrap_or_default();
@@ -109,7 +111,9 @@ impl<T: Tables> ResultReader<'_, T> {
         at: &Moment,
         changed: &ChangedKeys,
     ) -> Result<Selection<'r>, PlanError> {
-        let (view, namespace, mut selection) = (self.view, self.namespace, Selection::new(range));
+        let view = self.view;
+        let namespace = self.namespace;
+        let mut selection = Selection::new(range);
         if !range.span.is_single() {
             let mut skipped = changed.keys().map(Vec::as_slice).peekable();
             record::scan(view.tables(), Table::ConfigHead, &range.span.rows(namespace), |row, value| {
@@ -151,8 +155,11 @@ impl<T: Tables> ResultReader<'_, T> {
         at: &Moment,
         mut left: u64,
     ) -> Result<Option<Selection<'r>>, PlanError> {
-        let (view, namespace, created) = (self.view, self.namespace, self.created);
-        let (mut selection, mut rows) = (Selection::new(range), range.span.rows(namespace));
+        let view = self.view;
+        let namespace = self.namespace;
+        let created = self.created;
+        let mut selection = Selection::new(range);
+        let mut rows = range.span.rows(namespace);
         let mut room = if range.keys_only || self.values.is_some() { 0 } else { KEPT_BYTES_MAX };
         let mut add = |found: Option<ConfigItem>, budget: &ReadBudget| {
             let Some(mut item) = found else { return Ok(()) };
@@ -190,7 +197,8 @@ impl<T: Tables> ResultReader<'_, T> {
                 add(last.item(created)?, &self.budget)?;
                 break;
             }
-            (left, long) = (left - STEPS_PER_SEEK, 2);
+            left = left - STEPS_PER_SEEK;
+            long = 2;
             rows = rows.after(key::config_version(namespace, &last.key, Revision::new(u64::MAX)));
             let found = if last.is_found {
                 last.item(created)?

@@ -32,7 +32,8 @@ pub(super) struct Sampler {
 
 impl Sampler {
     pub(super) fn new(name: &str) -> Self {
-        let (random, (path, texts, last_text)) = (StdRng::seed_from_u64(1), Default::default());
+        let random = StdRng::seed_from_u64(1);
+        let (path, texts, last_text) = Default::default();
         Self {
             random,
             known: [name.to_owned()].into(),

@@ -42,7 +42,8 @@ async fn an_env_export_refuses_a_value_unless_its_readers_get_it_unchanged() -> 
 async fn a_file_is_imported_exported_and_passed_to_a_program() -> Result<()> {
     let (_cluster, shell) = node().await?;
     let scratch = Scratch::new()?;
-    let (file, folder) = (scratch.path().join("app.yaml"), scratch.path().join("out"));
+    let file = scratch.path().join("app.yaml");
+    let folder = scratch.path().join("out");
     std::fs::write(&file, "db:\n  port: 007\nmotd: Grüße\ntags: [a]\n")?;
     put(&shell, "app/old", "1")?;
     put(&shell, "app/motd", "Hello")?;

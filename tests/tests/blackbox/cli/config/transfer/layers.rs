@@ -19,7 +19,8 @@ fn accepts(shell: &Shell, line: &str, input: &str) -> Result<bool> {
 
 #[tokio::test]
 async fn reference_parsers_read_the_same_after_an_import_and_an_export() -> Result<()> {
-    let ((cluster, _), mut python) = (node().await?, tool("python"));
+    let (cluster, _) = node().await?;
+    let mut python = tool("python");
     python.arg(in_checkout("tests/formats/round_trip.py")).arg(Binary::locate()?.path());
     python.args([soak::seed(1)?, soak::amount(6, 200)].map(|number| number.to_string()));
     run(python.env("HOLDFAST_ENDPOINT", cluster.endpoints().join(","))).await.map(drop)
@@ -27,7 +28,8 @@ async fn reference_parsers_read_the_same_after_an_import_and_an_export() -> Resu
 
 #[tokio::test]
 async fn profiles_become_layers_that_are_merged_compared_and_promoted() -> Result<()> {
-    let ((_cluster, shell), scratch) = (node().await?, Scratch::new()?);
+    let (_cluster, shell) = node().await?;
+    let scratch = Scratch::new()?;
     let file =
         "db: {host: local, port: 1}\n---\nspring.config.activate.on-profile: prod\ndb: {host: remote}\n";
     ensure!(accepts(&shell, "import - --format yaml --prefix base/ --profile prod=prod/", file)?);

@@ -14,7 +14,8 @@ use crate::cli::config::{CONFLICT, FAILED, node, put, text};
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_broken_release_reaches_only_its_first_step_and_consumers_start_without_the_cluster() -> Result<()>
 {
-    let ((mut cluster, shell), scratch) = (node().await?, Scratch::new()?);
+    let (mut cluster, shell) = node().await?;
+    let scratch = Scratch::new()?;
     let [folder, log, cache] = ["conf", "log", "cache"].map(|name| scratch.path().join(name));
     let release = |color: &str, steps: &str| {
         put(&shell, "app/color", color)?;
@@ -75,8 +76,9 @@ async fn editing_and_publishing_are_separate_rights_and_a_release_reveals_no_oth
             shell.with_env("HOLDFAST_TOKEN", &cluster.token_with_role(role, role, Some("default")).await?),
         )
     };
-    let (user, publisher, owner) =
-        (shell_of("user").await?, shell_of("publisher").await?, shell_of("owner").await?);
+    let user = shell_of("user").await?;
+    let publisher = shell_of("publisher").await?;
+    let owner = shell_of("owner").await?;
     for (shell, line, lacks) in [
         (&user, "put app/a 1", ""),
         (&user, "put base/b 1", ""),

@@ -53,7 +53,8 @@ async fn a_directory_follows_its_prefix_through_an_outage_a_compaction_and_a_res
     let args = ["--compaction-period-ms", "100", "--found-history-versions", "1", "--found-history-ms", "1"];
     let options = NodeOptions { args: args.map(str::to_owned).to_vec(), env: Vec::new() };
     let mut cluster = Cluster::start_with(1, &options).await?;
-    let (shell, scratch) = (Shell::at(&cluster.endpoints())?, Scratch::new()?);
+    let shell = Shell::at(&cluster.endpoints())?;
+    let scratch = Scratch::new()?;
     // Only this test's own program has this name.
     let name = format!("hf{:08x}", rand::random::<u32>());
     let [folder, log, hooks, reloads, backup, program] =
@@ -155,7 +156,8 @@ fn read_until(folder: &Path, stop: &AtomicBool) -> Result<BTreeSet<String>> {
 #[tokio::test]
 async fn a_reader_never_sees_two_revisions_under_imports_and_leader_kills() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
-    let (shell, scratch) = (Shell::at(&cluster.endpoints())?, Scratch::new()?);
+    let shell = Shell::at(&cluster.endpoints())?;
+    let scratch = Scratch::new()?;
     let [folder, log]: [PathBuf; 2] = ["conf", "log"].map(|name| scratch.path().join(name));
     import(&shell, &["--prefix", "app"], &deployment(0))?;
     let mut sync = Running::sync(&shell, &folder, &log, &[])?;
@@ -164,7 +166,8 @@ async fn a_reader_never_sees_two_revisions_under_imports_and_leader_kills() -> R
     let stop = Arc::new(AtomicBool::new(false));
     // Two writers overlap, so that an import that mixed its changes with another's would show too.
     let writers = [1, 2].map(|first| {
-        let (shell, stop) = (shell.clone(), Arc::clone(&stop));
+        let shell = shell.clone();
+        let stop = Arc::clone(&stop);
         std::thread::spawn(move || {
             for number in (first..).step_by(2).take_while(|_| !stop.load(Ordering::Relaxed)) {
                 let output = with_input(
@@ -178,7 +181,8 @@ async fn a_reader_never_sees_two_revisions_under_imports_and_leader_kills() -> R
         })
     });
     let reader = {
-        let (folder, stop) = (folder.clone(), Arc::clone(&stop));
+        let folder = folder.clone();
+        let stop = Arc::clone(&stop);
         std::thread::spawn(move || read_until(&folder, &stop))
     };
     let rounds = soak::amount(2, 40);
