@@ -292,11 +292,11 @@ fn tenant_target<'a>(
         format!("this tenant can grant rights only in the Holdfast namespace {namespace}")
     } else if access.spec.role.as_deref().is_some_and(|role| !TENANT_ROLES.contains(&role)) {
         format!("a tenant can grant only rules, or one of the roles {}", TENANT_ROLES.join(", "))
-    } else if TENANT_ACCESSES_MAX < used.accesses {
+    } else if used.accesses > TENANT_ACCESSES_MAX {
         format!("this tenant already has {TENANT_ACCESSES_MAX} HoldfastAccess resources for the cluster")
-    } else if access.spec.certificate.is_some() && TENANT_CERTIFICATES_MAX < used.certificates {
+    } else if access.spec.certificate.is_some() && used.certificates > TENANT_CERTIFICATES_MAX {
         format!("this tenant already has {TENANT_CERTIFICATES_MAX} certificates for the cluster")
-    } else if TENANT_BYTES_MAX < used.bytes {
+    } else if used.bytes > TENANT_BYTES_MAX {
         format!("the subjects and rule names of this tenant exceed {TENANT_BYTES_MAX} bytes")
     } else {
         return Ok(namespace);

@@ -227,7 +227,7 @@ impl<'a> ConditionInputs<'a> {
                 "{} of {} voters are healthy; quorum is {}",
                 quorum.healthy_voters, quorum.voters, quorum.size
             );
-            let has_margin = 0 < quorum.margin || quorum.voters == 1;
+            let has_margin = quorum.margin > 0 || quorum.voters == 1;
             return value(
                 ConditionStatus::True,
                 if has_margin { "QuorumHealthy" } else { "QuorumDegraded" },
@@ -299,7 +299,7 @@ impl<'a> ConditionInputs<'a> {
         let lost = voters_in(MemberState::DataLost);
         let down = voters_in(MemberState::Down);
         let suspect = voters_in(MemberState::Suspect);
-        if 1 < lost.len() + down.len() {
+        if lost.len() + down.len() > 1 {
             return degraded_by("MultipleMembersDown", &[lost, down].concat());
         }
         for (reason, members) in [("MemberDataLost", lost), ("MemberDown", down), ("MemberSuspect", suspect)]
@@ -367,7 +367,7 @@ impl<'a> ConditionInputs<'a> {
             let message = format!("{pod} belongs to cluster {other}, expected {known}");
             return value(ConditionStatus::False, "Mismatch", message);
         }
-        if 1 < ids.len() {
+        if ids.len() > 1 {
             let message =
                 format!("the members belong to different clusters: {}", Vec::from_iter(ids).join(", "));
             return value(ConditionStatus::False, "Mismatch", message);
@@ -459,7 +459,7 @@ impl<'a> ConditionInputs<'a> {
             Some(quorum) if quorum.margin < 0 => {
                 value(ConditionStatus::False, "QuorumLost", "members are not replaced without a quorum")
             }
-            Some(quorum) if 1 < quorum.voters - quorum.healthy_voters => value(
+            Some(quorum) if quorum.voters - quorum.healthy_voters > 1 => value(
                 ConditionStatus::False,
                 "MultipleMembersDown",
                 "no data is deleted while more than one voter is unavailable",
@@ -516,7 +516,7 @@ fn kube_node_with_quorum<'a>(voters: impl Iterator<Item = &'a MemberStatus>) -> 
     }
     kube_nodes
         .into_iter()
-        .find(|(_, voters)| 1 < count && count / 2 < *voters)
+        .find(|(_, voters)| count > 1 && count / 2 < *voters)
         .map(|(kube_node, _)| kube_node)
 }
 

@@ -100,7 +100,7 @@ async fn reconcile_with_timeout(
     {
         context.warn(&reference, "ReconcileFailed", error.to_string()).await;
     }
-    if result.is_ok() && 1 < context.memories.succeeded(&reference) {
+    if result.is_ok() && context.memories.succeeded(&reference) > 1 {
         info!(cluster = name, namespace, "reconcile succeeded after earlier failures");
     }
     Ok(result?.map_or_else(Action::await_change, Action::requeue))

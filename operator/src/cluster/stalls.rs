@@ -85,7 +85,7 @@ pub(crate) fn unfinished_resize<'a>(
 pub(crate) fn resize(desired: &Desired, observed: &Observed, now: Timestamp) -> Option<Blocked> {
     let (message, obstacle) = unfinished_resize(desired, observed)?;
     let seconds = seconds_in(observed, STORAGE_READY, "False", now);
-    if obstacle.map_or(Obstacle::WAIT_SECONDS <= seconds, |obstacle| obstacle.is_stall_after(seconds)) {
+    if obstacle.map_or(seconds >= Obstacle::WAIT_SECONDS, |obstacle| obstacle.is_stall_after(seconds)) {
         let reason =
             format!("{message}; fix the cause or revert spec.storage.size (other steps are not blocked)");
         return Some(Blocked { guard: Guard::VolumeExpansion, reason });

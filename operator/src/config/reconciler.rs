@@ -227,7 +227,7 @@ impl ConfigReconciler {
 
     /// Delays a write. The delay can be minutes, during which the status must not report the key as in sync.
     async fn wait(&self, config: &HoldfastConfig, pause: Duration) -> Result<NextStep, CallError> {
-        if RETRY_SOON < pause && synced_reason(config) == Some(status::SYNCED) {
+        if pause > RETRY_SOON && synced_reason(config) == Some(status::SYNCED) {
             let why = "another client keeps changing the value; restoring it with increasing backoff";
             let drifted = SyncState::OutOfSync(SyncProblem::new(SyncReason::Drifted, why));
             self.report(config, &drifted, None).await?;

@@ -64,7 +64,7 @@ pub(super) fn next(
                 && status.revision == revision
                 && status.value_sha256 == sha256;
             let earlier = status.last_synced_time.as_ref().filter(|_| is_unchanged).map(|time| time.0);
-            if earlier.is_none_or(|earlier| SYNCED_TIME_REFRESH <= now.duration_since(earlier)) {
+            if earlier.is_none_or(|earlier| now.duration_since(earlier) >= SYNCED_TIME_REFRESH) {
                 status.last_synced_time = Some(Time(now));
             }
             status.target = Some(target(config));

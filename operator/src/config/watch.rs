@@ -136,7 +136,7 @@ async fn watch_scope(
         watched = wanted;
         let mut checked = Instant::now();
         loop {
-            if KEY_CHECK_INTERVAL <= checked.elapsed() {
+            if checked.elapsed() >= KEY_CHECK_INTERVAL {
                 if keys(&reconciler.objects, scope) != watched {
                     break;
                 }
@@ -193,8 +193,8 @@ fn keys(objects: &Store<GuardedConfig>, scope: &WatchScope) -> WatchedKeys {
 /// parents, and so on.
 fn prefixes<'k>(keys: impl Iterator<Item = &'k String>) -> Vec<String> {
     let mut prefixes: BTreeSet<&str> = keys.map(String::as_str).collect();
-    while PREFIXES_MAX < prefixes.len()
-        || PREFIX_BYTES_MAX < prefixes.iter().map(|prefix| prefix.len()).sum::<usize>()
+    while prefixes.len() > PREFIXES_MAX
+        || prefixes.iter().map(|prefix| prefix.len()).sum::<usize>() > PREFIX_BYTES_MAX
     {
         prefixes = prefixes.into_iter().map(parent_prefix).collect();
     }

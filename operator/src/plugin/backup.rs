@@ -145,7 +145,7 @@ async fn into_volume(
             BackupProgress::Failed(why) => {
                 return Err(PluginError::new(ExitReason::Refused, format!("cannot {what}: {why}")));
             }
-            BackupProgress::NotReconciled if PICKUP_TIMEOUT <= started.elapsed() => {
+            BackupProgress::NotReconciled if started.elapsed() >= PICKUP_TIMEOUT => {
                 let next =
                     format!("check that the operator is running; it will then process holdfastbackup/{name}");
                 let why = "the operator has not picked up the HoldfastBackup";

@@ -32,7 +32,7 @@ pub(super) async fn run(
         list.next_cursor = page.next_cursor;
     }
     // A list truncates long queues, so read those locks individually.
-    for status in list.items.iter_mut().filter(|status| QUEUE_SHOWN_IN_LIST_MAX <= status.lock.queue.len()) {
+    for status in list.items.iter_mut().filter(|status| status.lock.queue.len() >= QUEUE_SHOWN_IN_LIST_MAX) {
         let whole = members.client.get_lock_status(namespace, &status.lock.name, &ReadQuery::default()).await;
         *status = whole.map_err(failed)?.value;
     }

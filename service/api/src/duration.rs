@@ -41,7 +41,7 @@ pub fn parse(text: &str) -> Result<Duration, DurationError> {
     // jiff limits the number of digits, including leading zeros.
     let zeros = text.len() - text.trim_start_matches('0').len();
     let text = &text[zeros.saturating_sub(1)..];
-    let is_huge = |digits: &str| SAFE_DIGITS_MAX < digits.len();
+    let is_huge = |digits: &str| digits.len() > SAFE_DIGITS_MAX;
     match SpanParser::new().parse_unsigned_duration(text) {
         Ok(duration) if u64::try_from(duration.as_millis()).is_ok() => Ok(duration),
         Ok(_) => Err(DurationError::TooLong),

@@ -79,7 +79,7 @@ impl Upload {
     /// [`Fatal`] if an earlier part has failed.
     pub async fn write(&mut self, bytes: &[u8]) -> Result<(), Fatal> {
         self.buffer.extend_from_slice(bytes);
-        while PART_BYTES <= self.buffer.len() {
+        while self.buffer.len() >= PART_BYTES {
             let pause = Duration::from_secs_f64(bytes.len() as f64 / TRICKLE_BYTES);
             let pause = if self.buffer.len() < BUFFER_BYTES_MAX { pause } else { Duration::MAX };
             let Ok(sent) = timeout(pause, self.wait_for_part()).await else { break };

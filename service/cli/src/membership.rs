@@ -140,7 +140,7 @@ impl ClusterClient {
         let is_member =
             |status: &ClusterStatus| !matches!(status.cluster.phase, Phase::Waiting | Phase::Removed);
         let urls: Vec<_> = self.client().endpoints().collect();
-        if !is_member(&status) && 1 < urls.len() {
+        if !is_member(&status) && urls.len() > 1 {
             for url in urls {
                 let response = Self::new(self.endpoints.at_node(url)?).status_client().cluster_status().await;
                 if let Some(other) = response.ok().map(|response| response.value).filter(is_member) {
@@ -285,7 +285,7 @@ impl ClusterClient {
                 on_progress(&now);
                 reported = Some(now);
                 reported_at = Instant::now();
-            } else if JOIN_STALL_TIMEOUT <= reported_at.elapsed() {
+            } else if reported_at.elapsed() >= JOIN_STALL_TIMEOUT {
                 let why = format!("no progress for {} s: {now}", JOIN_STALL_TIMEOUT.as_secs());
                 let advice = "check the node's log: it and the leader must be able to reach each other's \
                               peer address; run this command again to resume";

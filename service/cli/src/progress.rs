@@ -94,7 +94,7 @@ impl ByteProgress {
     /// Updates the count. `doing` names the operation, and `left` is the remaining work in any unit.
     pub fn update(&mut self, doing: &str, bytes: u64, left: Option<u64>) {
         let Some(progress) = &mut self.progress else { return };
-        if self.shown_at.is_none_or(|at| TICK_PERIOD <= at.elapsed()) {
+        if self.shown_at.is_none_or(|at| at.elapsed() >= TICK_PERIOD) {
             self.shown_at = Some(Instant::now());
             progress.update(&format!("{doing}: {}", HumanBytes(bytes)), left);
         }

@@ -168,7 +168,7 @@ impl Endpoints {
 fn limited(client: &Client, timeout: Duration, endpoints: usize) -> Client {
     // Each command checks its keys itself.
     let client = client.with_deadline(timeout).with_any_key();
-    if 1 < endpoints && timeout < SHORT_TIMEOUT { client.with_attempt_timeout(timeout / 2) } else { client }
+    if endpoints > 1 && timeout < SHORT_TIMEOUT { client.with_attempt_timeout(timeout / 2) } else { client }
 }
 
 fn parse_timeout(text: &str) -> Result<Duration, Fatal> {

@@ -100,7 +100,7 @@ pub async fn run(
             output::line(&format!(
                 "{done} {znodes} znodes with {bytes} bytes of data; ephemeral znodes left out: {ephemeral_skipped}"
             ))?;
-            if ZOOKEEPER_FRAME_BYTES_DEFAULT < *largest_bytes {
+            if *largest_bytes > ZOOKEEPER_FRAME_BYTES_DEFAULT {
                 output::line(&format!(
                     "the largest has {largest_bytes} bytes; clients can write it again only if --zookeeper-max-request-bytes, which is at most 16 MiB, allows that"
                 ))?;
@@ -176,7 +176,7 @@ impl ImportArgs {
             if step.zxid < znode.mzxid.max(znode.pzxid).unsigned_abs() {
                 return Err(changed());
             }
-            if STEP_BYTES < bytes + size {
+            if bytes + size > STEP_BYTES {
                 client.import_znodes(namespace, &step).await.map_err(failed)?;
                 (step.znodes, bytes) = Default::default();
             }
@@ -236,8 +236,8 @@ impl ImportArgs {
                 check(&path, bytes, &acl).map_err(|why| {
                     Fatal::new(ExitReason::Refused, format!("cannot import {path:?}: {why}"))
                 })?;
-                summary.znodes = summary.znodes + 1;
-                summary.bytes = summary.bytes + bytes;
+                summary.znodes += 1;
+                summary.bytes += bytes;
                 let size = bytes + path.len() + Acl::bytes(&acl);
                 summary.largest_bytes = summary.largest_bytes.max(size);
                 visit(znode(path, node, &acl), size).await?;
@@ -251,13 +251,13 @@ impl ImportArgs {
 }
 
 fn check(path: &str, bytes: usize, acl: &[Acl]) -> Result<(), String> {
-    if ANY_KEY_BYTES_MAX < path.len() || ZOOKEEPER_FRAME_BYTES_MAX < bytes || ZNODE_ACL_MAX < acl.len() {
+    if path.len() > ANY_KEY_BYTES_MAX || bytes > ZOOKEEPER_FRAME_BYTES_MAX || acl.len() > ZNODE_ACL_MAX {
         return Err(format!(
             "a path has at most {ANY_KEY_BYTES_MAX} bytes, data {ZOOKEEPER_FRAME_BYTES_MAX}, and an ACL {ZNODE_ACL_MAX} entries"
         ));
     }
     acl.iter().try_for_each(|Acl { identity, .. }| match identity {
-        it if !it.is_valid() || ZNODE_ID_BYTES_MAX < it.id.len() => {
+        it if !it.is_valid() || it.id.len() > ZNODE_ID_BYTES_MAX => {
             Err(format!("its ACL has an unsupported entry of the scheme {:?}; change it, or use --open-acls", it.scheme))
         }
         it if it.scheme == "digest" && it.id.ends_with(":x") => {

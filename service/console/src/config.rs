@@ -112,7 +112,7 @@ async fn folder(context: &Context, prefix: &str, search: &str, marks: &Marks) ->
             Err(error) if error.allowed.is_empty() => return Err(error),
             Err(_) => is_restricted = true,
         }
-        if after.is_empty() || PAGE_ROWS <= found.len() {
+        if after.is_empty() || found.len() >= PAGE_ROWS {
             break;
         }
     }
@@ -216,7 +216,7 @@ pub(crate) async fn show(Extension(context): WithContext) -> Result<Screen> {
     let search = context.get("q").trim();
     let key = context.optional_key()?;
     let name = key.as_ref().map_or(context.get("prefix"), ConfigKey::as_str);
-    if key.is_none() && limits::ANY_KEY_BYTES_MAX < name.len() || limits::KEY_BYTES_MAX < search.len() {
+    if key.is_none() && name.len() > limits::ANY_KEY_BYTES_MAX || search.len() > limits::KEY_BYTES_MAX {
         return Err(ConsoleError::invalid("No key is that long."));
     }
     let (tree, search_prefix) = tree::read(&context, name, key.is_some()).await?;

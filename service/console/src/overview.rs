@@ -124,7 +124,7 @@ pub(crate) async fn show(Extension(context): WithContext) -> Result<Screen> {
 
     contended.truncate(ROWS_SHOWN);
     let mut findings = cluster.as_ref().map(cluster_findings).unwrap_or_default();
-    let starved = contended.iter().filter(|lock| LONG_WAIT <= Duration::from_millis(waited_ms(lock)));
+    let starved = contended.iter().filter(|lock| Duration::from_millis(waited_ms(lock)) >= LONG_WAIT);
     findings.extend(starved.map(|lock| Finding {
         tone: "warn",
         link: lock_link(&lock.info.lock),

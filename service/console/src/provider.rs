@@ -92,7 +92,7 @@ async fn redeem(context: &Context, attempt: &SignInAttempt) -> std::result::Resu
     let responder = Some(context.get("iss")).filter(|url| !url.is_empty());
     let (token, name) =
         Box::pin(context.service.redeem_code(attempt, context.get("code"), responder)).await?;
-    if SIGN_IN_TOKEN_BYTES_MAX < token.len() {
+    if token.len() > SIGN_IN_TOKEN_BYTES_MAX {
         return Err(format!(
             "the ID token has more than {SIGN_IN_TOKEN_BYTES_MAX} bytes; have the provider include fewer groups or claims"
         ));

@@ -92,7 +92,7 @@ fn agreed(
 /// Returns the damaged members, and all others too if any two of them differ.
 fn disputing(hashes: &BTreeMap<NodeId, Option<StateHash>>) -> impl Iterator<Item = NodeId> {
     let different: BTreeSet<StateHash> = hashes.values().flatten().copied().collect();
-    let all = 1 < different.len();
+    let all = different.len() > 1;
     hashes.iter().filter(move |(_, hash)| all || hash.is_none()).map(|(node, _)| *node)
 }
 
@@ -167,7 +167,7 @@ mod tests {
             (ReportedHash::Hash(hash), Some(right)) if hash == right => Some(Standing::Agrees),
             (ReportedHash::Hash(_) | ReportedHash::Damaged, Some(_)) => Some(Standing::Differs),
             (ReportedHash::Damaged, None) => Some(Standing::Disputed),
-            (ReportedHash::Hash(_), None) => (1 < hashes.len()).then_some(Standing::Disputed),
+            (ReportedHash::Hash(_), None) => (hashes.len() > 1).then_some(Standing::Disputed),
         }
     }
 
@@ -193,7 +193,7 @@ mod tests {
                 differing += out;
             }
         }
-        assert!(1_000 < differing);
+        assert!(differing > 1_000);
     }
 
     #[test]

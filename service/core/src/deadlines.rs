@@ -243,12 +243,12 @@ impl Deadlines {
         let mut named = Vec::new();
         let mut owned = 0;
         while let Some((due_ms, id)) = self.sessions_due.first().cloned() {
-            if now_ms < due_ms || EXPIRE_SESSIONS_MAX <= named.len() {
+            if now_ms < due_ms || named.len() >= EXPIRE_SESSIONS_MAX {
                 break;
             }
             let session = self.sessions.get_mut(&id).expect("the index names only watched sessions");
             owned += session.owned;
-            if EXPIRE_OWNED_MAX < owned && !named.is_empty() {
+            if owned > EXPIRE_OWNED_MAX && !named.is_empty() {
                 break;
             }
             session.expiring = true;
@@ -261,7 +261,7 @@ impl Deadlines {
     fn due_waits(&mut self, now_ms: u64) -> Vec<WaitRef> {
         let mut named = Vec::new();
         while let Some((due_ms, claim)) = self.waits_due.first().cloned() {
-            if now_ms < due_ms || EXPIRE_WAITS_MAX <= named.len() {
+            if now_ms < due_ms || named.len() >= EXPIRE_WAITS_MAX {
                 break;
             }
             let wait = self.waits.get_mut(&claim).expect("the index names only watched waits");

@@ -42,7 +42,7 @@ struct Fields {
 impl Fields {
     fn read(&mut self, byte: &mut u8) {
         if let Some((shift, is_length)) = self.integer {
-            self.integer = (0x80 <= *byte).then_some(((shift + 7).min(21), is_length));
+            self.integer = (*byte >= 0x80).then_some(((shift + 7).min(21), is_length));
             if !is_length {
                 return;
             }
@@ -50,8 +50,8 @@ impl Fields {
         } else if self.position < self.length {
             self.read_text(byte);
             self.position += 1;
-        } else if 0 < self.strings {
-            self.is_huffman = 0x80 <= *byte;
+        } else if self.strings > 0 {
+            self.is_huffman = *byte >= 0x80;
             self.length = usize::from(*byte & 0x7f);
             self.position = 0;
             self.integer = (self.length == 0x7f).then_some((0, true));
@@ -80,7 +80,7 @@ impl Fields {
             (_, true, 0) => (*byte == 0xff, 0xff),
             (_, true, 1) => (*byte >> 4 == 0xa, 0x60),
             (_, true, _) => (true, 0xfc),
-            (_, false, at) => (0 < at || *byte == b'#', b'X'),
+            (_, false, at) => (at > 0 || *byte == b'#', b'X'),
         };
         self.matches &= matches;
         if self.matches {

@@ -136,7 +136,7 @@ pub(crate) async fn hash(call: &Call, RevisionRequest { revision }: RevisionRequ
             .into_iter()
             .fold(hash, crc32c::crc32c_append)
     };
-    let at = u64::try_from(revision).ok().filter(|at| 0 < *at).map(Revision::new);
+    let at = u64::try_from(revision).ok().filter(|at| *at > 0).map(Revision::new);
     let Revised { value: hash, revision } =
         call.service().etcd_hash(&call.caller, call.api.namespace.clone(), at, add).await?;
     let compact_revision = floor.map_or(-1, |floor| signed(floor.as_u64()));

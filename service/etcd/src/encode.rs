@@ -58,7 +58,7 @@ fn begin_item(format: Format, tag: u8, index: usize, length: usize, out: &mut Ve
             out.push(tag << 3 | 2);
             prost::encode_length_delimiter(length, out).expect("a vector grows");
         }
-        Format::Json => out.extend((0 < index).then_some(b',')),
+        Format::Json => out.extend((index > 0).then_some(b',')),
     }
 }
 

@@ -31,7 +31,7 @@ pub(crate) async fn grant(
     LeaseGrantRequest { ttl, id }: LeaseGrantRequest,
 ) -> Result<LeaseResponse> {
     let ttl_ms = u64::try_from(ttl).unwrap_or(0).saturating_mul(1_000).max(LEASE_TTL_MS_MIN);
-    if LEASE_TTL_MS_MAX < ttl_ms {
+    if ttl_ms > LEASE_TTL_MS_MAX {
         return Err(Status::TTL_TOO_LARGE);
     }
     let id = if id == 0 { rand::random_range(1..=i64::MAX) } else { id };

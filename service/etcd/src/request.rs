@@ -131,7 +131,7 @@ impl Requests {
                 .map(|frame| frame.into_data().unwrap_or_default()),
             RequestBody::Http2(body) => {
                 // The window opens only when more data is wanted.
-                if 0 < self.withheld {
+                if self.withheld > 0 {
                     body.flow_control()
                         .release_capacity(std::mem::take(&mut self.withheld))
                         .map_err(malformed)?;

@@ -203,7 +203,7 @@ impl WatchStream {
                             .chain(&event.prev_kv)
                             .map(|kv| kv.key.len() + kv.value.len())
                             .sum::<usize>();
-                    if may_split && !taken.is_empty() && FRAGMENT_BYTES < bytes + size {
+                    if may_split && !taken.is_empty() && bytes + size > FRAGMENT_BYTES {
                         self.ready.push(part(std::mem::take(&mut taken), true));
                         bytes = 0;
                     }

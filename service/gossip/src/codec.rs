@@ -117,7 +117,7 @@ impl Message {
     /// [`DecodeError`]. Dropping the message is harmless, because gossip repeats its information.
     pub fn decode(cluster: ClusterTag, bytes: &[u8]) -> Result<Self, DecodeError> {
         let mut input = MessageReader(bytes);
-        if STREAM_BYTES_MAX < bytes.len() {
+        if bytes.len() > STREAM_BYTES_MAX {
             return Err(DecodeError::Malformed);
         }
         match input.u8()? {
@@ -356,7 +356,7 @@ impl<'a> MessageReader<'a> {
             later: input.0.to_vec(),
         };
         // The highest generation is reserved for tombstones, because no node could supersede it.
-        if LATER_BYTES_MAX < statement.later.len() || statement.stamp.generation == u64::MAX {
+        if statement.later.len() > LATER_BYTES_MAX || statement.stamp.generation == u64::MAX {
             return Err(DecodeError::Malformed);
         }
         Ok(Arc::new(statement))

@@ -60,7 +60,7 @@ impl FailureDetector {
     /// Whether the silence is too long.
     pub(super) fn is_suspicious(&self, now_ms: u64) -> bool {
         // Most checks stop at the first comparison and compute no logarithm.
-        self.mean_ms < self.silence_ms(now_ms) && PHI_SUSPECT <= self.phi(now_ms)
+        self.mean_ms < self.silence_ms(now_ms) && self.phi(now_ms) >= PHI_SUSPECT
     }
 
     /// Returns the suspicion level, from 0 to 100.

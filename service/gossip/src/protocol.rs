@@ -448,7 +448,7 @@ impl Gossip {
     /// Detects that this node was stalled, for example on a suspended machine.
     fn detect_stall(&mut self, now_ms: u64) {
         let late_ms = now_ms.saturating_sub(self.last_active_ms.saturating_add(ROUND_MS));
-        if STALL_MS <= late_ms {
+        if late_ms >= STALL_MS {
             self.health.discount_stall(late_ms);
         }
         self.last_active_ms = self.last_active_ms.max(now_ms);

@@ -93,7 +93,7 @@ impl Rumors {
             }
             rumor.rounds_left = rumor.rounds_left.saturating_sub(1);
             if told_before < rumor.told.len() {
-                return 0 < rumor.rounds_left;
+                return rumor.rounds_left > 0;
             }
             for node in rumor.told.difference(&rumor.known_to) {
                 batches.entry(*node).or_default().asked.push(*subject);

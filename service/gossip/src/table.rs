@@ -76,7 +76,7 @@ impl Table {
             return MergeResult::Tombstoned;
         }
         match self.index(node) {
-            Err(_) if NODES_MAX <= self.known.len() => MergeResult::Full,
+            Err(_) if self.known.len() >= NODES_MAX => MergeResult::Full,
             Err(index) => {
                 self.known.insert(index, (node, stamp));
                 self.statements.insert(index, Arc::clone(statement));
@@ -174,7 +174,7 @@ impl Table {
 
     fn add_tombstone(&mut self, node: NodeId, tombstone: Tombstone) {
         self.tombstones.insert(node, tombstone);
-        if TOMBSTONES_MAX < self.tombstones.len() {
+        if self.tombstones.len() > TOMBSTONES_MAX {
             let oldest = self.tombstones.iter().min_by_key(|(_, tombstone)| tombstone.until_ms);
             if let Some(node) = oldest.map(|(node, _)| *node) {
                 self.tombstones.remove(&node);

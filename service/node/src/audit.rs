@@ -203,7 +203,7 @@ impl Audit {
 
 fn shorten(text: impl fmt::Display) -> String {
     let mut text = text.to_string();
-    if TEXT_BYTES_MAX < text.len() {
+    if text.len() > TEXT_BYTES_MAX {
         text.truncate((0..=TEXT_BYTES_MAX).rfind(|at| text.is_char_boundary(*at)).unwrap_or(0));
         text.push_str("...");
     }

@@ -358,7 +358,7 @@ impl Leases {
                 self.propose(&handle, expire).await;
                 pacer.pause_at_most(&handle, EXPIRY_PAUSE_MAX).await;
                 last_tick = Instant::now();
-            } else if TICK_PERIOD <= last_tick.elapsed() || self.closed_lock_needs_tick(&handle) {
+            } else if last_tick.elapsed() >= TICK_PERIOD || self.closed_lock_needs_tick(&handle) {
                 last_tick = Instant::now();
                 if let Err(error) = handle.propose(Command::Tick, None).await {
                     tracing::debug!(%error, "failed to propose a clock tick");
@@ -376,7 +376,7 @@ impl Leases {
     }
 
     fn move_by_stall(&self, late: Duration) {
-        if STALL_MIN < late {
+        if late > STALL_MIN {
             let stall_ms = u64::try_from(late.as_millis()).unwrap_or(u64::MAX);
             let mut current = self.current();
             if current.leadership.is_some() {

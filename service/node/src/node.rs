@@ -240,7 +240,7 @@ impl Node {
     /// Stops gracefully: becomes unready, transfers the leadership, rejects new requests, and lets those in flight finish.
     pub async fn stop(mut self) {
         self.control.advance(DrainStage::TransferringLeadership);
-        if 1 < self.service.raft.status().membership.members.len() {
+        if self.service.raft.status().membership.members.len() > 1 {
             self.transfer_leadership().await;
             tokio::time::sleep(UNREADY_PERIOD).await;
             // Another node that stops may have transferred the leadership to this one meanwhile.

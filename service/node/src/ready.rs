@@ -107,7 +107,7 @@ impl<'a> Readiness<'a> {
                 Phase::Synchronizing
             }
             (Role::Leader, _) => Phase::Serving,
-            (Role::Follower | Role::Learner, Some(_)) if LAG_MAX < self.lag() => Phase::Synchronizing,
+            (Role::Follower | Role::Learner, Some(_)) if self.lag() > LAG_MAX => Phase::Synchronizing,
             (Role::Follower | Role::Learner, Some(_)) => Phase::Serving,
             (Role::Follower | Role::Learner | Role::Candidate | Role::Idle, _) => Phase::Electing,
         }

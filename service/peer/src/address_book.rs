@@ -40,7 +40,7 @@ impl AddressBook {
         };
         // A socket for IPv6 shows IPv4 addresses as mapped ones (RFC 4291, 2.5.5.2).
         let sighting = (source, SocketAddr::new(at.ip().to_canonical(), port));
-        if NODES_MAX <= self.0.len() && !self.0.contains_key(&node) {
+        if self.0.len() >= NODES_MAX && !self.0.contains_key(&node) {
             self.0.pop_first();
         }
         let known = self.0.entry(node).or_default();

@@ -42,7 +42,7 @@ async fn pipelined_calls_get_their_own_responses_in_any_order() {
     }
     let (count, sum) = metrics.control_rtt_micros();
     assert_eq!(count, 51);
-    assert!(0 < sum && metrics.control_rtt_micros_last() <= sum);
+    assert!(sum > 0 && metrics.control_rtt_micros_last() <= sum);
     pool.close().await;
     node.stop().await;
 }

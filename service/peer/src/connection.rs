@@ -123,7 +123,7 @@ async fn write<W: AsyncWrite + Unpin>(
 fn register_call(in_flight: &Mutex<InFlight>, id: u64, reply: oneshot::Sender<Result<Bytes, CallError>>) {
     let mut in_flight = lock(in_flight);
     let since = Instant::now();
-    if PRUNE_THRESHOLD <= in_flight.waiting.len() {
+    if in_flight.waiting.len() >= PRUNE_THRESHOLD {
         in_flight.waiting.retain(|_, call| !call.reply.is_closed());
     }
     in_flight.waiting.insert(id, InFlightCall { reply, since });

@@ -204,7 +204,7 @@ impl RpcChannel {
     ) -> Result<PendingCall, CallError> {
         let bytes = payload.len();
         let too_large = CallError::NotSent(NotSent::TooLarge { bytes });
-        if CALL_BYTES_MAX < bytes {
+        if bytes > CALL_BYTES_MAX {
             return Err(too_large);
         }
         let share = u32::try_from(bytes.min(IN_FLIGHT_BYTES_MAX / 2)).map_err(|_| too_large)?;

@@ -246,7 +246,7 @@ impl<P: PeerService> PeerServer<P> {
 /// Ends the oldest handshake if there are too many.
 async fn make_room(handshakes: &mut VecDeque<(Instant, CancellationToken)>) {
     handshakes.retain(|(_, handshake)| !handshake.is_cancelled());
-    if HANDSHAKES_MAX <= handshakes.len()
+    if handshakes.len() >= HANDSHAKES_MAX
         && let Some((began, oldest)) = handshakes.pop_front()
     {
         oldest.run_until_cancelled(tokio::time::sleep_until(began + HANDSHAKE_GRACE)).await;
@@ -408,7 +408,7 @@ impl<P> ConnectionPermit<P> {
         let mut open = lock(&server.open);
         let total: usize = open.by_remote.values().sum();
         let of_remote = open.by_remote.get(&remote).copied().unwrap_or_default();
-        if CONNECTIONS_PER_REMOTE_MAX <= of_remote || CONNECTIONS_MAX <= total {
+        if of_remote >= CONNECTIONS_PER_REMOTE_MAX || total >= CONNECTIONS_MAX {
             return None;
         }
         open.by_remote.insert(remote, of_remote + 1);

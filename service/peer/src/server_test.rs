@@ -112,7 +112,7 @@ async fn a_silent_connection_is_closed() {
     let node = TestNode::start(id(2)).await;
     let begun = tokio::time::Instant::now();
     assert_eq!(response_to(&node, &[]).await, b"");
-    assert!(HANDSHAKE_TIMEOUT <= begun.elapsed());
+    assert!(begun.elapsed() >= HANDSHAKE_TIMEOUT);
     node.stop().await;
 }
 

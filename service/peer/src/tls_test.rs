@@ -228,7 +228,7 @@ async fn transfers_and_the_detection_of_a_stopped_peer_work_over_tls() {
     assert!(!pool.is_refused_by(id(2), &address).await);
     pool.close().await;
     node.service.until(|calls| calls.disconnected == 1).await;
-    assert!(0 < node.metrics.channel(Channel::Control).bytes_in());
+    assert!(node.metrics.channel(Channel::Control).bytes_in() > 0);
     node.stop().await;
     assert!(pool.is_refused_by(id(2), &address).await);
 }
@@ -258,7 +258,7 @@ async fn either_side_closes_a_connection_whose_ca_or_key_it_no_longer_trusts() {
         let reason = ended.unwrap_err().to_string();
         let expected = if removes_key { "was removed" } else { "no longer trusted" };
         assert!(side == 1 || reason.contains(expected), "{reason}");
-        node.service.until(|calls| 0 < calls.disconnected).await;
+        node.service.until(|calls| calls.disconnected > 0).await;
     };
     let cases = [(0, false), (0, true), (1, false), (1, true)];
     futures_util::future::join_all(cases.map(|(side, removes_key)| Box::pin(close(side, removes_key)))).await;

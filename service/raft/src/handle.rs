@@ -426,7 +426,7 @@ impl Handle {
         let Some(leader) = self.inner.status.borrow().leading else { return Err(ProposeError::NotLeading) };
         self.check_space_for(&command)?;
         let level = level_of(&command);
-        if Level::FIRST < level && self.cluster_level() < level {
+        if level > Level::FIRST && self.cluster_level() < level {
             match Box::pin(self.raise_level(level)).await {
                 // Only the outcome of the raise is unknown. The command itself was not proposed.
                 Err(ProposeError::Unknown { .. }) => return Err(ProposeError::NoQuorum),
@@ -445,7 +445,7 @@ impl Handle {
             proposal.command.inner(),
             Command::WriteBatch(_) | Command::Tree(_) | Command::Etcd(EtcdCommand::Txn { .. })
         );
-        let bytes_max = if Level::HOLDS <= level && matches!(proposal.command.inner(), Command::Tree(_)) {
+        let bytes_max = if level >= Level::HOLDS && matches!(proposal.command.inner(), Command::Tree(_)) {
             limits::TREE_ENTRY_BYTES_MAX
         } else if is_batch {
             limits::BATCH_ENTRY_BYTES_MAX
@@ -460,7 +460,7 @@ impl Handle {
         }
         let _space = self.admit_command(&proposal.command, bytes.len()).await?;
         let term = PROPOSAL_TERM.try_with(|term| *term).unwrap_or(leader.term.0);
-        let is_large = RECHECKED_BYTES_MIN <= bytes.len();
+        let is_large = bytes.len() >= RECHECKED_BYTES_MIN;
         let mut proposed = self.inner.proposer.propose(&self.raft, bytes, priority, term);
         // Checked after queueing, so that a concurrent quorum loss either rejects this proposal or is seen here.
         if self.has_lost_quorum() && proposed.cancel() {

@@ -157,7 +157,7 @@ impl Encoded for HashReport {
             let index = next()?;
             let hash = StateHash { rows: next()?, written: next()? };
             testimony.hashes.insert(index, hash);
-            if PERIODIC_HASHES_MAX + LATEST_HASHES_MAX < testimony.hashes.len() {
+            if testimony.hashes.len() > PERIODIC_HASHES_MAX + LATEST_HASHES_MAX {
                 return Err(Malformed);
             }
         }

@@ -113,7 +113,7 @@ impl Health {
     /// Returns the time that slow disks add to a step of an election.
     pub(super) fn election_delay(&self) -> Duration {
         let vote_time = self.verdict.lock().vote_time;
-        if FAST_SYNC_MAX < vote_time { VOTE_TIMEOUT.min(vote_time * ELECTION_SYNCS) } else { Duration::ZERO }
+        if vote_time > FAST_SYNC_MAX { VOTE_TIMEOUT.min(vote_time * ELECTION_SYNCS) } else { Duration::ZERO }
     }
 
     /// Returns the other members that report a stall of their own, or a full disk.
@@ -195,7 +195,7 @@ impl Handle {
         members.insert(status.node, condition(None, self.disk_report()));
         let is_quorum_slow = !health.election_delay().is_zero();
         members.retain(|node, member| {
-            FAST_SYNC_MAX < member.sync && (is_quorum_slow || status.leader == Some(*node))
+            member.sync > FAST_SYNC_MAX && (is_quorum_slow || status.leader == Some(*node))
         });
         let (node, Condition { sync, .. }) = members.into_iter().max_by_key(|(_, member)| member.sync)?;
         let name = &status.membership.members.get(&node)?.name;
@@ -306,7 +306,7 @@ impl Handle {
         // An election may still be under way, and a leader whose process runs may be waiting for its disk.
         let waited =
             leader.and(self.leader_silence()).unwrap_or(Duration::MAX).min(checks.vote.count(true, votes));
-        let defers = !replaces && waited < health.election_delay() && 1 < status.membership.voters().len();
+        let defers = !replaces && waited < health.election_delay() && status.membership.voters().len() > 1;
         let defers = defers || (leads && active(SeededBug::TransferNeverEnds));
         if health.defers_campaign.swap(defers, Ordering::Relaxed) != defers {
             self.update_election_timer();

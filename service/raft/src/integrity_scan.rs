@@ -60,7 +60,7 @@ fn scan(
     let mut began = Instant::now();
     let should_continue = || {
         rows = rows.wrapping_add(1);
-        if rows.is_multiple_of(ROWS_PER_CLOCK_CHECK) && WORK_SLICE <= began.elapsed() && may_pause() {
+        if rows.is_multiple_of(ROWS_PER_CLOCK_CHECK) && began.elapsed() >= WORK_SLICE && may_pause() {
             std::thread::sleep(SLICE_PAUSE);
             began = Instant::now();
         }

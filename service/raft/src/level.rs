@@ -233,7 +233,7 @@ impl Handle {
             return Ok(());
         }
         // The first entry of the store sets its level. Until then, no other entry changes anything.
-        let is_initialized = Level::FIRST <= self.applied().level;
+        let is_initialized = self.applied().level >= Level::FIRST;
         let leader = self.status().leading.filter(|_| is_initialized).ok_or(ProposeError::NotLeading)?;
         // Checked without the lock first, so that rejected requests do not queue up and block new members.
         self.check_members(level).await?;

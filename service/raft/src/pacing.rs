@@ -86,8 +86,8 @@ impl Pacer {
 
     /// Waits after a step of a job that must not be late.
     pub async fn pause_at_most(&mut self, raft: &Handle, longest: Duration) {
-        let pause = self.advance(raft.inner.counters.apply_load(), 0 < raft.proposals_pending());
-        if PAUSE_MIN <= pause {
+        let pause = self.advance(raft.inner.counters.apply_load(), raft.proposals_pending() > 0);
+        if pause >= PAUSE_MIN {
             tokio::time::sleep(pause.min(longest)).await;
         }
     }

@@ -134,7 +134,7 @@ impl RaftPeers {
         mut request: AppendEntriesRequest,
     ) -> Result<Bytes, Box<dyn std::error::Error + Send + Sync>> {
         let sent = request.entries.len();
-        if 0 < sent {
+        if sent > 0 {
             if self.handle.is_log_full() {
                 tokio::time::sleep(FULL_BACKOFF).await;
                 return Ok(encode_error(&"the Raft log is at its size limit"));
@@ -147,7 +147,7 @@ impl RaftPeers {
         let ids = request.prev_log_id.into_iter().chain(request.entries.iter().map(|entry| entry.log_id));
         self.handle.check_leader_log(request.vote, ids).await?;
         let response = match self.raft().append_entries(request).await? {
-            Ok(_) if admitted == 0 && 0 < sent => {
+            Ok(_) if admitted == 0 && sent > 0 => {
                 return Ok(encode_error(&"not enough free disk space to append to the Raft log"));
             }
             Ok(last) if admitted < sent => AppendEntriesResponse::PartialSuccess(last),

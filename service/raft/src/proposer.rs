@@ -75,7 +75,7 @@ impl ProposalQueue {
 
     /// Whether the queued proposals fill a group.
     fn fills_group(&self) -> bool {
-        GROUP_PROPOSALS_MAX <= self.waiting() || GROUP_BYTES_MAX <= self.bytes
+        self.waiting() >= GROUP_PROPOSALS_MAX || self.bytes >= GROUP_BYTES_MAX
     }
 
     /// Whether another group may start while `others` are in flight.
@@ -141,7 +141,7 @@ impl Proposer {
             tokio::task::yield_now().await;
             let before = std::mem::replace(&mut waiting, self.queue.lock().waiting());
             idle_yields = if before < waiting { 0 } else { idle_yields + 1 };
-            if idle_yields_max <= idle_yields || GROUP_PROPOSALS_MAX <= waiting {
+            if idle_yields_max <= idle_yields || waiting >= GROUP_PROPOSALS_MAX {
                 return;
             }
         }

@@ -66,7 +66,7 @@ impl LogAdmission {
 
     fn passes_throttle(&self, entry_bytes: usize, now: Instant) -> bool {
         let mut limits = self.0.lock();
-        let Some(throttle) = limits.throttle.as_mut().filter(|_| UNTHROTTLED_ENTRY_BYTES < entry_bytes)
+        let Some(throttle) = limits.throttle.as_mut().filter(|_| entry_bytes > UNTHROTTLED_ENTRY_BYTES)
         else {
             return true;
         };

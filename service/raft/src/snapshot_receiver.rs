@@ -114,7 +114,7 @@ impl SnapshotReceiver {
     /// A snapshot may use the reserve, because it replaces the state and the log.
     fn make_room(&self) {
         let space = self.data.space();
-        if space.is_tight && 0 < space.room_for_snapshot() {
+        if space.is_tight && space.room_for_snapshot() > 0 {
             self.data.volume().make_room();
         }
     }

@@ -243,7 +243,7 @@ impl StateMachine {
             tokio::task::yield_now().await;
         }
         let mut entries = entries.into_iter();
-        while 0 < entries.len() {
+        while entries.len() > 0 {
             // The receiver is gone only during shutdown.
             let permit = self.notices.clone().reserve_owned().await.ok();
             if entries.as_slice()[0].trims_recent(self.machine.meta().revision) {
@@ -260,7 +260,7 @@ impl StateMachine {
                 bytes = self.write_batch(&mut entries, permit)?;
             }
             write_back::if_due(&self.state.current()).await?;
-            if APPLY_BYTES_MAX <= bytes {
+            if bytes >= APPLY_BYTES_MAX {
                 // Events hold the written values, so large ones must not pile up in the channel.
                 drop(self.notices.reserve_many(self.notices.max_capacity()).await);
                 tokio::task::yield_now().await;

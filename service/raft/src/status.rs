@@ -128,7 +128,7 @@ impl Membership {
 
     /// Whether this is a joint configuration.
     pub fn is_joint(&self) -> bool {
-        1 < self.voter_sets.len()
+        self.voter_sets.len() > 1
     }
 
     /// Whether the node votes, in any of the sets.

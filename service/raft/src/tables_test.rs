@@ -93,7 +93,7 @@ fn both_stores_hold_equal_bytes_after_any_batches_and_after_a_snapshot() {
         assert_eq!(disk_rows(&state), memory_rows(&memory), "seed {seed}: the rows");
         rows_seen += disk_rows(&state).len();
     }
-    assert!(500 < rows_seen, "the histories left only {rows_seen} rows");
+    assert!(rows_seen > 500, "the histories left only {rows_seen} rows");
 }
 
 #[test]
@@ -132,5 +132,5 @@ fn ranges_of_the_database_equal_ranges_in_memory() {
             }
         }
     }
-    assert!(1_000 < compared);
+    assert!(compared > 1_000);
 }

@@ -190,7 +190,7 @@ async fn count_response(
     only_reads: bool,
 ) -> Result<Response, ApiError> {
     let bytes = response.body().size_hint().exact().and_then(|bytes| usize::try_from(bytes).ok());
-    let Some(bytes) = bytes.filter(|bytes| SMALL_BYTES_MAX < *bytes) else { return Ok(response) };
+    let Some(bytes) = bytes.filter(|bytes| *bytes > SMALL_BYTES_MAX) else { return Ok(response) };
     let charge = match permit.charge_response(bytes) {
         Some(charge) => Some(charge),
         // The scan permits bound the responses that wait like this.

@@ -91,7 +91,7 @@ pub(crate) async fn get(
     let permit = context.caller.permit();
     let mut read = app.service.read(&context.caller, mode, query.clone()).await?;
     let bytes = read.value.value.len();
-    if SMALL_BYTES_MAX < bytes
+    if bytes > SMALL_BYTES_MAX
         && condition.needs_value(read.value.mod_revision)?
         && !permit.try_reserve_response(bytes)
     {

@@ -62,7 +62,7 @@ fn validate(namespace: NamespaceName, sent: BatchRequest, context: &Context) -> 
     let prefix =
         read::prefix(prefix.unwrap_or_default()).map_err(|error| error.map(|p| p.with_pointer("/prefix")))?;
     for (pointer, length) in [("/put", put.len()), ("/delete", delete.len())] {
-        if limits::BATCH_KEYS_MAX < length {
+        if length > limits::BATCH_KEYS_MAX {
             let why = format!("the list has {length} keys; the limit is {}", limits::BATCH_KEYS_MAX);
             return Err(ApiError::new(ErrorCode::TooLarge, why).map(|p| p.with_pointer(pointer)));
         }

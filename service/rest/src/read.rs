@@ -123,7 +123,7 @@ impl PageParams {
 
 /// Validates a prefix of names.
 pub(crate) fn prefix(text: String) -> Result<String, ApiError> {
-    if holdfast_core::limits::KEY_BYTES_MAX < text.len() {
+    if text.len() > holdfast_core::limits::KEY_BYTES_MAX {
         return Err(ApiError::new(ErrorCode::InvalidField, "prefix is longer than the maximum key length"));
     }
     Ok(text)

@@ -101,7 +101,7 @@ pub(crate) async fn create(
             "a name must be a letter or digit followed by up to 127 letters, digits, '.', '_', ':' or '-'",
         ));
     }
-    if limits::MESSAGE_BYTES_MAX < message.len() {
+    if message.len() > limits::MESSAGE_BYTES_MAX {
         return Err(invalid_field(
             "/message",
             format!("a message can have at most {} bytes", limits::MESSAGE_BYTES_MAX),
@@ -198,7 +198,7 @@ pub(crate) async fn roll_out(
                 steps: steps.into_iter().map(step).collect::<Result<_, _>>()?,
                 pause_ms: in_range(
                     "/pause_ms",
-                    pause_ms.unwrap_or(default_pause_ms(0 < count)),
+                    pause_ms.unwrap_or(default_pause_ms(count > 0)),
                     0,
                     limits::ROLLOUT_PAUSE_MS_MAX,
                 )?,

@@ -176,7 +176,7 @@ impl Context {
     pub(crate) fn idempotency_key(&self) -> Result<Option<String>, ApiError> {
         let Some(key) = self.text_header(header::IDEMPOTENCY_KEY)? else { return Ok(None) };
         let key = key.trim().trim_matches('"').trim();
-        if key.is_empty() || IDEMPOTENCY_KEY_BYTES_MAX < key.len() {
+        if key.is_empty() || key.len() > IDEMPOTENCY_KEY_BYTES_MAX {
             return Err(invalid_header(
                 header::IDEMPOTENCY_KEY,
                 &format!("must be 1 to {IDEMPOTENCY_KEY_BYTES_MAX} bytes long"),
@@ -212,7 +212,7 @@ impl Context {
     pub(crate) fn managed_by(&self) -> Result<String, ApiError> {
         let Some(text) = self.text_header(header::MANAGED_BY)? else { return Ok(String::new()) };
         let text = text.trim();
-        if limits::MANAGED_BY_BYTES_MAX < text.len() {
+        if text.len() > limits::MANAGED_BY_BYTES_MAX {
             let why = format!("must be at most {} bytes long", limits::MANAGED_BY_BYTES_MAX);
             return Err(invalid_header(header::MANAGED_BY, &why));
         }
@@ -329,7 +329,7 @@ pub(crate) fn content_type(context: &Context) -> Result<String, ApiError> {
         Some(text) if text.trim().is_empty() || text.trim().eq_ignore_ascii_case(FORM) => {
             Ok(OCTETS.to_owned())
         }
-        Some(text) if limits::CONTENT_TYPE_BYTES_MAX < text.len() => {
+        Some(text) if text.len() > limits::CONTENT_TYPE_BYTES_MAX => {
             Err(invalid_header("Content-Type", "the media type is too long"))
         }
         Some(text) => Ok(text.to_owned()),

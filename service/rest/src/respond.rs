@@ -51,7 +51,7 @@ pub(crate) async fn rendered(
     let permit = context.caller.permit();
     if permit.has_scan() {
         Ok(Box::pin(permit.scan(render)).await?)
-    } else if INLINE_ITEMS_MAX < items {
+    } else if items > INLINE_ITEMS_MAX {
         Ok(Box::pin(permit.offload(render)).await?)
     } else {
         Ok(render())

@@ -40,7 +40,7 @@ fn spec(request: SessionRequest) -> Result<SessionSpec, ApiError> {
 }
 
 pub(crate) fn checked_labels(labels: BTreeMap<String, String>) -> Result<BTreeMap<String, String>, ApiError> {
-    if limits::SESSION_LABELS_MAX < labels.len() {
+    if labels.len() > limits::SESSION_LABELS_MAX {
         let why = format!("there can be at most {} labels", limits::SESSION_LABELS_MAX);
         return Err(invalid_field("/labels", why));
     }
@@ -153,7 +153,7 @@ fn keepalive_view(Renewed { ttl_ms, remaining_ms, claims, .. }: &Renewed) -> Kee
 pub(crate) async fn keepalives(State(app): State<Arc<App>>, request: Request) -> Result<Response, ApiError> {
     let (context, body) = Context::without_query(request)?;
     let (KeepalivesRequest { sessions, .. }, _) = request::json(&context, body).await?;
-    if KEEPALIVES_MAX < sessions.len() {
+    if sessions.len() > KEEPALIVES_MAX {
         return Err(invalid_field(
             "/sessions",
             format!("one request can renew at most {KEEPALIVES_MAX} sessions"),

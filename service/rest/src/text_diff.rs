@@ -27,7 +27,7 @@ pub(crate) struct DiffSide {
 impl DiffSide {
     fn text(&self) -> Option<&str> {
         let bytes = self.value.as_deref().unwrap_or_default();
-        if TEXT_BYTES_MAX < bytes.len() { None } else { std::str::from_utf8(bytes).ok() }
+        if bytes.len() > TEXT_BYTES_MAX { None } else { std::str::from_utf8(bytes).ok() }
     }
 
     fn sha256(&self) -> Option<String> {
@@ -55,7 +55,7 @@ fn unified(key: &str, from: &DiffSide, to: &DiffSide) -> Option<String> {
     let new = to.text()?;
     let began = Instant::now();
     let diff = similar::TextDiff::configure().deadline(began + DIFF_TIMEOUT).diff_lines(old, new);
-    if DIFF_TIMEOUT <= began.elapsed() {
+    if began.elapsed() >= DIFF_TIMEOUT {
         // After the deadline, the result is only an approximation.
         return None;
     }

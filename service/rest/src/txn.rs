@@ -161,7 +161,7 @@ pub(crate) fn value(
     managed_by: Option<String>,
 ) -> Result<BatchValue, ApiError> {
     let of = |member: &str| format!("{pointer}/{member}");
-    if limits::VALUE_BYTES_MAX < value.len() {
+    if value.len() > limits::VALUE_BYTES_MAX {
         let why = format!("the value exceeds the limit of {} bytes", limits::VALUE_BYTES_MAX);
         return Err(Problem::new(ErrorCode::TooLarge, why).with_pointer(of("value")).into());
     }
@@ -180,7 +180,7 @@ pub(crate) fn value(
 /// Validates a media type, which a read must be able to return as a header.
 fn media_type(pointer: &str, text: String) -> Result<String, ApiError> {
     let is_header = HeaderValue::from_str(&text).is_ok_and(|value| value.to_str().is_ok());
-    if text.trim().is_empty() || limits::CONTENT_TYPE_BYTES_MAX < text.len() || !is_header {
+    if text.trim().is_empty() || text.len() > limits::CONTENT_TYPE_BYTES_MAX || !is_header {
         let why = format!(
             "a media type must be 1 to {} visible ASCII characters or spaces",
             limits::CONTENT_TYPE_BYTES_MAX

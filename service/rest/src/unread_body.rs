@@ -52,7 +52,7 @@ impl UnreadBody {
 
 /// Reads a short body, and returns whether it reached the end.
 async fn discard(body: Body) -> bool {
-    if DISCARD_BYTES_MAX as u64 <= body.size_hint().lower() {
+    if body.size_hint().lower() >= DISCARD_BYTES_MAX as u64 {
         return false;
     }
     let read = Limited::new(body, DISCARD_BYTES_MAX).collect();

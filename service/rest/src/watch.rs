@@ -67,7 +67,7 @@ pub(crate) async fn config(
         return open(&app, &context, subject, &EventsQuery { from_revision, initial, consistency }).await;
     }
     let WatchQuery { prefix, from_revision, initial, consistency } = read::query(&context)?;
-    if PREFIXES_MAX < prefix.len() {
+    if prefix.len() > PREFIXES_MAX {
         let why = format!("a watch can have at most {PREFIXES_MAX} prefixes");
         return Err(ApiError::new(ErrorCode::InvalidField, why));
     }

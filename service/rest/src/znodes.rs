@@ -41,7 +41,7 @@ fn step(ZnodeImport { zxid, import, znodes, last, .. }: ZnodeImport) -> Result<I
             "/import",
             "a step with `znodes` or `last` needs the id that the first step returned",
         )),
-        Some(_) if ZNODE_OPS_MAX < znodes.len() => {
+        Some(_) if znodes.len() > ZNODE_OPS_MAX => {
             Err(invalid_field("/znodes", format!("a step has at most {ZNODE_OPS_MAX} znodes")))
         }
         Some(import) => {

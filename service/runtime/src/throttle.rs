@@ -14,7 +14,7 @@ impl Throttle {
     /// Returns whether to log this event.
     pub fn admits(&self) -> bool {
         let mut last = self.0.lock();
-        let is_due = last.is_none_or(|last| PERIOD <= last.elapsed());
+        let is_due = last.is_none_or(|last| last.elapsed() >= PERIOD);
         if is_due {
             *last = Some(Instant::now());
         }

@@ -381,7 +381,7 @@ impl LogDb {
         let bytes = self.sizes().purge(index);
         self.log.stale_bytes.fetch_add(bytes, Ordering::Relaxed);
         writer.purged_bytes += bytes;
-        if RECLAIM_BYTES_MIN <= writer.purged_bytes {
+        if writer.purged_bytes >= RECLAIM_BYTES_MIN {
             // Wakes the sync thread, which flushes the memtable even if nothing else is written.
             self.sync(Box::new(drop));
         }
@@ -653,9 +653,9 @@ impl Wal for SharedLog {
     fn rotate_if_due(&self) -> Result<(), StorageError> {
         let mut memtable = self.memtable.lock();
         let is_due = self.switch_bytes.load(Ordering::Relaxed) <= memtable.bytes
-            || RECLAIM_BYTES_MIN <= memtable.purged_bytes;
+            || memtable.purged_bytes >= RECLAIM_BYTES_MIN;
         // A flush that does not fit would take the space that further entries need, and a purge may still make it smaller.
-        if (is_due && self.can_flush(&memtable)) || 2 * MEMTABLE_BYTES_SWITCH <= memtable.bytes {
+        if (is_due && self.can_flush(&memtable)) || memtable.bytes >= 2 * MEMTABLE_BYTES_SWITCH {
             self.switch(&mut memtable)?;
         }
         Ok(())

@@ -66,7 +66,7 @@ impl Maintenance<'_> {
 
     /// Waits until none of RocksDB's own compactions runs, because their files cannot be part of another.
     pub(crate) fn wait_for_compactions(&self) {
-        while 0 < number(self.db, properties::NUM_RUNNING_COMPACTIONS) {
+        while number(self.db, properties::NUM_RUNNING_COMPACTIONS) > 0 {
             std::thread::sleep(POLL_PERIOD);
         }
     }

@@ -82,7 +82,7 @@ mod tests {
             return;
         }
         let kilobytes = || std::fs::metadata(dir.path().join(RESERVE)).unwrap().blocks() / 2;
-        assert!(1_024 <= kilobytes());
+        assert!(kilobytes() >= 1_024);
         assert!(reserve.resize(u64::MAX).is_err(), "no file is so long");
         assert_eq!(reserve.bytes(), 1 << 20);
         drop(reserve);

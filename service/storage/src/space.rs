@@ -175,7 +175,7 @@ impl Space {
 
 /// Returns the size of the table files that compactions write in `dir`.
 pub(crate) fn table_file_bytes(dir: &Path) -> u64 {
-    let disk = DiskSize::of(dir).ok().filter(|disk| 0 < disk.bytes);
+    let disk = DiskSize::of(dir).ok().filter(|disk| disk.bytes > 0);
     disk.map_or(FILE_BYTES, |disk| FILE_BYTES.min(disk.default_reserve() / FILES_PER_RESERVE))
 }
 

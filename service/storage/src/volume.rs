@@ -100,8 +100,8 @@ impl Volume {
     /// # Errors
     /// The free space cannot be read.
     pub fn replenish(&self, wanted: u64) -> io::Result<VolumeUsage> {
-        let is_flush_waiting = 0 < self.waiting_flushes.load(Ordering::Relaxed);
-        let is_write_waiting = 0 < self.waiting_writes.load(Ordering::Relaxed);
+        let is_flush_waiting = self.waiting_flushes.load(Ordering::Relaxed) > 0;
+        let is_write_waiting = self.waiting_writes.load(Ordering::Relaxed) > 0;
         let mut reserve = self.reserve.lock();
         let disk = DiskSize::of(&self.root)?;
         let mut free_bytes = disk.free_bytes;
@@ -141,14 +141,14 @@ impl Volume {
     /// Shrinks the reserve, and returns whether that freed anything.
     fn release(&self, bytes: u64) -> bool {
         let mut reserve = self.reserve.lock();
-        let Some(reserve) = reserve.as_mut().filter(|reserve| 0 < reserve.bytes()) else { return false };
+        let Some(reserve) = reserve.as_mut().filter(|reserve| reserve.bytes() > 0) else { return false };
         reserve.resize(reserve.bytes().saturating_sub(bytes + RELEASED_BYTES)).is_ok()
     }
 
     /// Waits until the next attempt of a write. Returns false if the node stops.
     fn wait(&self, path: &Path) -> bool {
         let mut warned_at = self.warned_at.lock();
-        if warned_at.is_none_or(|at| WARNING_PERIOD <= at.elapsed()) {
+        if warned_at.is_none_or(|at| at.elapsed() >= WARNING_PERIOD) {
             *warned_at = Some(Instant::now());
             tracing::warn!(path = %path.display(), "disk is full: a write is waiting for space; free up space or inodes, or expand the volume");
         }

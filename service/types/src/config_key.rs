@@ -44,7 +44,7 @@ impl ConfigKey {
         if bytes.is_empty() {
             return Err(InvalidName::Empty { kind: KIND });
         }
-        if ANY_KEY_BYTES_MAX < bytes.len() {
+        if bytes.len() > ANY_KEY_BYTES_MAX {
             return Err(InvalidName::TooLong {
                 kind: KIND,
                 bytes: bytes.len(),

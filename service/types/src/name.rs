@@ -322,7 +322,7 @@ fn check_segment(kind: &'static str, segment: &str, offset: usize) -> Result<(),
     }
     for (at, byte) in segment.bytes().enumerate() {
         let later = at != 0 && matches!(byte, b'.' | b'_' | b':' | b'-');
-        if !(byte.is_ascii_alphanumeric() || later) || limits::ID_BYTES_MAX <= at {
+        if !(byte.is_ascii_alphanumeric() || later) || at >= limits::ID_BYTES_MAX {
             return Err(malformed(at));
         }
     }

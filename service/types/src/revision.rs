@@ -158,7 +158,7 @@ mod tests {
             Revision::of_restore_ahead(Revision::new(backup), taken, now).map(Revision::as_u64)
         };
         let first = at(1 << 50, 60_000_000, 61_000_000).unwrap();
-        assert!((1 << 50) + REVISIONS_SKIPPED < first);
+        assert!(first > (1 << 50) + REVISIONS_SKIPPED);
         // The same backup, an older one, and one of the restored store.
         for (backup, taken) in [(1 << 50, 60_000_000), ((1 << 50) - 900, 50_000_000), (first + 7, 61_000_500)]
         {

@@ -134,7 +134,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Client<S> {
         }
         let next = next.and_then(|at| self.pending.remove(at)).filter(|(sent, _)| *sent == xid);
         let (_, op) = next.ok_or_else(|| malformed(xid))?;
-        if 0 < zxid {
+        if zxid > 0 {
             self.resume.last_zxid = zxid;
         }
         Ok(Some(if error == Code::OK {
@@ -147,7 +147,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Client<S> {
     async fn frame(&mut self) -> Result<Bytes> {
         loop {
             match self.received.first_chunk().map(|length| u32::from_be_bytes(*length) as usize) {
-                Some(length) if RESPONSE_BYTES < length => return Err(malformed(length)),
+                Some(length) if length > RESPONSE_BYTES => return Err(malformed(length)),
                 Some(length) if 4 + length <= self.received.len() => {
                     self.received.advance(4);
                     return Ok(self.received.split_to(length).freeze());

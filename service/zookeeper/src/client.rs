@@ -83,7 +83,7 @@ impl<'a> Client<'a> {
             };
             let result = attempt.await;
             if !matches!(result, Err(ServiceError::Overloaded(_)))
-                || OVERLOAD_TIMEOUT <= first_rejection.get_or_insert_with(Instant::now).elapsed()
+                || first_rejection.get_or_insert_with(Instant::now).elapsed() >= OVERLOAD_TIMEOUT
             {
                 return result;
             }

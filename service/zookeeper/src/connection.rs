@@ -76,7 +76,7 @@ impl ZookeeperApi {
         if start.to_be_bytes().iter().all(u8::is_ascii_lowercase) {
             return finish(stream, self.word(&start.to_be_bytes(), &client).await.as_bytes()).await;
         }
-        if HANDSHAKE_BYTES_MAX < start as usize {
+        if start as usize > HANDSHAKE_BYTES_MAX {
             return Err("another protocol".into());
         }
         let mut frame = vec![0; start as usize];

@@ -74,7 +74,7 @@ pub(crate) async fn read(
         });
         let share = if fits { WINDOW_BYTES_MAX.min(length + REQUEST_BYTES) } else { WINDOW_BYTES_MAX };
         let share = Arc::clone(&window).acquire_many_owned(share).await.or(Err("the window is closed"))?;
-        let large = if SMALL_BYTES_MAX < bytes {
+        let large = if bytes > SMALL_BYTES_MAX {
             Some(Box::pin(admit_large(client, op, bytes)).await?)
         } else {
             None

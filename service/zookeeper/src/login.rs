@@ -137,7 +137,7 @@ impl Login<'_> {
             let length = self.stream.read_u32().await? as usize;
             let mut memory =
                 self.client.service.admission().allowance(Some(&Account::anonymous()), AllowanceKind::Login);
-            if LOGIN_FRAME_BYTES_MAX < length || (UNCOUNTED_BYTES < length && !memory.try_resize(length)) {
+            if length > LOGIN_FRAME_BYTES_MAX || (length > UNCOUNTED_BYTES && !memory.try_resize(length)) {
                 break;
             }
             let mut frame = vec![0; length];

@@ -105,7 +105,7 @@ impl<'a> Output<'a> {
 
     pub(crate) fn ping(&self) {
         let silence = self.contact.lock().received_at.elapsed();
-        if PING_INTERVAL_MIN <= silence {
+        if silence >= PING_INTERVAL_MIN {
             self.contact.lock().pings_in_time = silence <= self.session_timeout * 2 / 5;
         }
         self.saw_input();
@@ -149,7 +149,7 @@ impl<'a> Output<'a> {
             self.is_due.store(false, Relaxed);
             self.renewed_at.send_replace(renew(self.client, self.session).await?);
             let contact = self.contact.lock();
-            if 1 < Arc::strong_count(&contact.waits) {
+            if Arc::strong_count(&contact.waits) > 1 {
                 self.request_renewal();
                 // An idle client has not been waiting, however long ago the last frame was sent.
                 if std::mem::replace(&mut was_waiting, true)

@@ -45,7 +45,7 @@ impl<'a> Digest<'a> {
         {
             identities.remove(oldest);
         }
-        if ZNODE_ID_BYTES_MAX < id.len() || identities.len() == IDENTITIES_MAX {
+        if id.len() > ZNODE_ID_BYTES_MAX || identities.len() == IDENTITIES_MAX {
             return Code::AUTH_FAILED;
         }
         identities.push(identity);

@@ -161,7 +161,7 @@ impl<'a> Worker<'a> {
             if seeded_bugs::active(SeededBug::ZookeeperReplyBeforeEvent) { before } else { self.revision };
         while let Some((revision, event)) = self.session.next_event(up_to).await? {
             Event { zxid: zxid(revision), kind: event.kind, path: event.path }.encode(&mut self.unsent);
-            if SMALL_BYTES_MAX < self.unsent.len() {
+            if self.unsent.len() > SMALL_BYTES_MAX {
                 self.flush().await?;
             }
         }
@@ -184,7 +184,7 @@ impl<'a> Worker<'a> {
             .request_ended(RequestLabels::new("POST", route, status), frame.received_at.elapsed());
         self.client.api.traffic.respond(frame.received_at.elapsed());
         let charge = self.charge.take();
-        if charge.is_some() || SMALL_BYTES_MAX < self.unsent.len() { self.flush().await } else { Ok(()) }
+        if charge.is_some() || self.unsent.len() > SMALL_BYTES_MAX { self.flush().await } else { Ok(()) }
     }
 
     pub(crate) async fn flush(&mut self) -> Result<()> {
@@ -193,7 +193,7 @@ impl<'a> Worker<'a> {
         if frames.is_empty() {
             Ok(())
         } else {
-            self.output.send(&frames, zxid.filter(|zxid| 0 < *zxid), zxid.is_some()).await
+            self.output.send(&frames, zxid.filter(|zxid| *zxid > 0), zxid.is_some()).await
         }
     }
 }

@@ -36,7 +36,7 @@ fn operation(request: &Request, is_part: bool) -> Option<ZnodeOp> {
         // Outside a multi, the flag alone makes no container.
         Op::Create | Op::Create2 if mode == flags::CONTAINER && !is_part => create(0),
         Op::Create | Op::Create2 | Op::CreateContainer => create(mode),
-        Op::CreateTtl => create(if flags::CONTAINER < mode { mode } else { -1 }),
+        Op::CreateTtl => create(if mode > flags::CONTAINER { mode } else { -1 }),
         Op::Delete => ZnodeOp::Delete { path: path(), version },
         Op::SetData => ZnodeOp::SetData { path: path(), data: data(), version },
         Op::SetAcl if !is_part => ZnodeOp::SetAcl { path: path(), acl: acl(), version },
@@ -142,7 +142,7 @@ impl Worker<'_> {
             .await
         {
             Ok(outcomes) => outcomes,
-            Err(error) if 1 < frames.len() => return self.code_of_write(error, batch).map(Err),
+            Err(error) if frames.len() > 1 => return self.code_of_write(error, batch).map(Err),
             Err(error) => vec![ZnodeOutcome {
                 revision: self.client.service.revision(),
                 result: Err((0, self.code_of_write(error, batch)?)),

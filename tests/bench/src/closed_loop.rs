@@ -158,12 +158,12 @@ pub(super) fn measurement(
             after.round_trips - before.round_trips,
         ),
     ] {
-        if 0.0 < seconds && 0.0 < times {
+        if seconds > 0.0 && times > 0.0 {
             figures.push((figure, 1e3 * seconds / times));
         }
     }
     let applying = after.apply_seconds - before.apply_seconds;
-    if 0.0 < applying {
+    if applying > 0.0 {
         let hashing = after.hash_seconds - before.hash_seconds;
         figures.push((Figure::StateHashPercent, 100.0 * hashing / applying));
     }

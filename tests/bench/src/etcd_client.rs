@@ -109,7 +109,7 @@ impl EtcdClient {
                 .insert(self.grpc.stream("/etcdserverpb.Lease/LeaseKeepAlive", LeaseId { id }).await?),
         };
         let response = stream.next().await?;
-        ensure!(response.id == id && 0 < response.ttl, "lease {id} was not renewed: {response:?}");
+        ensure!(response.id == id && response.ttl > 0, "lease {id} was not renewed: {response:?}");
         Ok(())
     }
 

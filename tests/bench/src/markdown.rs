@@ -15,7 +15,7 @@ pub(super) fn table(header: &[&str], text_columns: usize, rows: &[Vec<String>]) 
 pub(super) fn number(value: f64) -> String {
     let mut text = rounded(value);
     let mut digits = text.bytes().take_while(u8::is_ascii_digit).count();
-    while 3 < digits {
+    while digits > 3 {
         digits -= 3;
         text.insert(digits, ',');
     }

@@ -66,8 +66,8 @@ mod tests {
 
     #[test]
     fn this_process_uses_memory_and_cpu() {
-        assert!(0.1 < resident_mb(std::process::id()).unwrap());
-        assert!(0.0 <= cpu_seconds(std::process::id()).unwrap());
+        assert!(resident_mb(std::process::id()).unwrap() > 0.1);
+        assert!(cpu_seconds(std::process::id()).unwrap() >= 0.0);
     }
 
     #[test]

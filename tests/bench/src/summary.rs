@@ -49,7 +49,7 @@ impl Summary {
         let summary: Self =
             serde_json::from_str(&read(path)?).with_context(|| format!("parse {}", path.display()))?;
         for row in &summary.rows {
-            ensure!(row.ratio().is_normal() && 0.0 < row.ratio(), "no ratio can be computed for {row:?}");
+            ensure!(row.ratio().is_normal() && row.ratio() > 0.0, "no ratio can be computed for {row:?}");
         }
         Ok(summary)
     }

@@ -124,7 +124,7 @@ impl Cluster {
         let workers = self.settings.workers;
         let mut node = self.node(host);
         node.stop = CancellationToken::new();
-        node.may_exit = Arc::new((0 < node.fatal_faults).into());
+        node.may_exit = Arc::new((node.fatal_faults > 0).into());
         let stop = node.stop.clone();
         let may_exit = Arc::clone(&node.may_exit);
         node.id = os::spawn(host, move |process| {

@@ -247,7 +247,7 @@ async fn serve(acceptor: TlsAcceptor, stream: TcpStream, state: Arc<Mutex<Issuer
     let mut stream = BufReader::new(acceptor.accept(stream).await?);
     let mut head = String::new();
     while !head.ends_with("\r\n\r\n") {
-        ensure!(0 < stream.read_line(&mut head).await?);
+        ensure!(stream.read_line(&mut head).await? > 0);
     }
     let path = head.split(' ').nth(1).unwrap_or_default();
     let (status, body) = {

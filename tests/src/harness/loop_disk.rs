@@ -84,7 +84,7 @@ impl LoopDisk {
         let begun = Instant::now();
         loop {
             match run(Command::new("umount").arg(&self.dir)) {
-                Err(error) if BUSY_TIMEOUT <= begun.elapsed() => return Err(error),
+                Err(error) if begun.elapsed() >= BUSY_TIMEOUT => return Err(error),
                 Err(_) => std::thread::sleep(BUSY_PAUSE),
                 Ok(()) => return Ok(()),
             }
@@ -186,10 +186,10 @@ mod tests {
         assert_eq!(std::fs::read(dir.join("synced")).unwrap(), b"kept");
 
         disk.take("taken", 4 << 20).unwrap();
-        assert!(0 < disk.fill("filler", 0).unwrap());
+        assert!(disk.fill("filler", 0).unwrap() > 0);
         assert!(disk.free_bytes().unwrap() <= HEADROOM_BYTES);
         disk.remove_file("taken").unwrap();
-        assert!(HEADROOM_BYTES + (3 << 20) < disk.free_bytes().unwrap());
+        assert!(disk.free_bytes().unwrap() > HEADROOM_BYTES + (3 << 20));
         let image = disk.image.clone();
         drop(disk);
         assert!(!image.exists() && std::fs::read_dir(&dir).unwrap().next().is_none());

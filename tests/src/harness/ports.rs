@@ -82,7 +82,7 @@ fn wait_free(address: SocketAddr) -> io::Result<()> {
     loop {
         match (TcpListener::bind(address), UdpSocket::bind(address)) {
             (Ok(_), Ok(_)) => return Ok(()),
-            (Err(error), _) | (_, Err(error)) if RELEASE_TIMEOUT < begun.elapsed() => return Err(error),
+            (Err(error), _) | (_, Err(error)) if begun.elapsed() > RELEASE_TIMEOUT => return Err(error),
             (Err(_), _) | (_, Err(_)) => std::thread::sleep(Duration::from_millis(1)),
         }
     }
@@ -93,7 +93,7 @@ fn fixed_ports(ephemeral: Option<&str>) -> Range<u16> {
     let begin = ephemeral
         .and_then(|range| range.split_whitespace().next())
         .and_then(|begin| begin.parse().ok())
-        .filter(|begin| PORT_MIN + 1_000 < *begin)
+        .filter(|begin| *begin > PORT_MIN + 1_000)
         .unwrap_or(EPHEMERAL_MIN_USUAL);
     PORT_MIN..begin
 }

@@ -43,7 +43,7 @@ impl Hold {
     /// Waits until a connection is held.
     pub async fn wait_held(&self, limit: Duration) -> Result<()> {
         let mut rule = self.0.subscribe();
-        let held = rule.wait_for(|rule| rule.as_ref().is_some_and(|rule| 0 < rule.held));
+        let held = rule.wait_for(|rule| rule.as_ref().is_some_and(|rule| rule.held > 0));
         tokio::time::timeout(limit, held).await??;
         Ok(())
     }

@@ -43,7 +43,7 @@ impl Zookeeper {
             .chunks(2)
             .zip(1..)
             .map(|(own, id)| format!("server.{id}={}:{}\n", own[0], own[1].port()));
-        let members: String = members.filter(|_| 1 < count).collect();
+        let members: String = members.filter(|_| count > 1).collect();
         for (address, id) in this.addresses.iter().zip(1..) {
             let dir = this.scratch.path().join(format!("{id}"));
             let host = address.ip();

@@ -89,7 +89,7 @@ async fn check_out_of_service(cluster: &Cluster, node: usize) -> Result<()> {
     let status = ready.status().as_u16();
     let reasons = ready.text().await?;
     ensure!(status == 503 && reasons.contains("differs from that of a quorum"), "{status}: {reasons}");
-    ensure!(0.5 < cluster.metric(node, "holdfast_state_differs").await?, "holdfast_state_differs is not set");
+    ensure!(cluster.metric(node, "holdfast_state_differs").await? > 0.5, "holdfast_state_differs is not set");
     let view = send(cluster, node, &raw_request("GET", "/v1/cluster")).await?.expect(200).value();
     ensure!(view["phase"] == "synchronizing", "{view}");
     Ok(())
@@ -170,7 +170,7 @@ async fn lose_on_the_leader(cluster: &mut Cluster) -> Result<()> {
     ensure!(done.contains("was rebuilt from the leader's state"), "{done}");
     check_rebuilt(cluster, wrong).await?;
     let written = writer.finish().await?;
-    ensure!(50 <= written, "{written} writes prove nothing");
+    ensure!(written >= 50, "{written} writes prove nothing");
     Ok(())
 }
 
@@ -239,7 +239,7 @@ async fn lose_on_two_nodes(cluster: &Cluster) -> Result<()> {
         alarmed.await?;
     }
     for node in 0..3 {
-        ensure!(0.5 < cluster.metric(node, "holdfast_state_disputed").await?, "node {node} raises no alarm");
+        ensure!(cluster.metric(node, "holdfast_state_disputed").await? > 0.5, "node {node} raises no alarm");
         ensure!(cluster.metric(node, "holdfast_state_differs").await? < 0.5, "node {node} left service");
         send(cluster, node, &raw_request("PUT", config(&format!("after/{node}"))).body("x"))
             .await?

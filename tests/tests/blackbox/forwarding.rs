@@ -169,7 +169,7 @@ async fn check_large_result(cluster: &Cluster, leader: usize, node: usize) -> Re
     }
     let api = NodeApi::of(cluster, node);
     let list = succeed(api.http.get(format!("{}/v1/sessions", api.url))).await?;
-    ensure!(FRAME_BYTES_MAX < list.body.len(), "only {} bytes", list.body.len());
+    ensure!(list.body.len() > FRAME_BYTES_MAX, "only {} bytes", list.body.len());
     let list: Value = serde_json::from_slice(&list.body)?;
     let items = list["items"].as_array().context("no items")?;
     ensure!(items.len() == SESSIONS, "{} sessions are listed", items.len());

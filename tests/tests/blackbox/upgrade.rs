@@ -238,7 +238,7 @@ impl Rollout {
     /// Makes a member the leader, and checks that the whole API works under it. `other` is the version that it does not run.
     async fn check_mixed_state(&mut self, leader: usize, other: &Binary) -> Result<()> {
         self.transfer_leadership(leader).await?;
-        if 0 < self.mixed_states && self.cluster.nodes()[leader].binary() == other {
+        if self.mixed_states > 0 && self.cluster.nodes()[leader].binary() == other {
             // With one build in both roles, all states are alike.
             return Ok(());
         }

@@ -152,7 +152,7 @@ impl Application {
             failed = calls => failed,
             changed = Box::pin(change) => changed,
         }?;
-        ensure!(0 < rounds, "no call was made");
+        ensure!(rounds > 0, "no call was made");
         self.still_holds().await?;
         Ok(2 * rounds)
     }

@@ -139,7 +139,7 @@ async fn schedule(kube: &Kube, shell: &UserShell) -> Result<()> {
     eventually("three backups", TIMEOUT, async || {
         let status = read(kube).await?;
         written.extend(status.last_backup.as_ref().map(|backup| backup.url.clone()));
-        ensure!(3 <= written.len(), "{status:?}");
+        ensure!(written.len() >= 3, "{status:?}");
         Ok(())
     })
     .await?;

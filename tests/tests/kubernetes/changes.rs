@@ -176,7 +176,7 @@ pub(crate) async fn replacements(cluster: &KubeCluster, old: &[Pod]) -> Result<V
                 away.push(name.to_owned());
             }
         }
-        ensure!(1 < away.len() || (away.is_empty() && order.len() == old.len()), "{order:?} so far");
+        ensure!(away.len() > 1 || (away.is_empty() && order.len() == old.len()), "{order:?} so far");
         Ok(away)
     })
     .await?;

@@ -121,7 +121,7 @@ impl LoadPod {
         let writers = load::workload(seed()?, &self.scope).writer_ids();
         let outage = longest_outage(history, &writers).context("no client wrote")?;
         let counts = OperationCounts::of(history);
-        ensure!(WRITES_MIN <= counts.writes && GRANTS_MIN <= counts.grants, "too little load: {counts:?}");
+        ensure!(counts.writes >= WRITES_MIN && counts.grants >= GRANTS_MIN, "too little load: {counts:?}");
         Ok(LoadReport { counts, outage })
     }
 

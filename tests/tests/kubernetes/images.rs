@@ -80,7 +80,7 @@ pub(crate) async fn broken_growth(cluster: &KubeCluster) -> Result<()> {
     cluster.edit(&json!({ "replicas": 5, "image": { "tag": "missing" } })).await?;
     cluster.until("to report Stalled", |resource| is(resource, "Stalled")).await?;
     let stalled = cluster.view().await?;
-    ensure!(3 <= voters(&stalled), "a broken image cost a voter: {stalled:?}");
+    ensure!(voters(&stalled) >= 3, "a broken image cost a voter: {stalled:?}");
     revert(cluster).await?;
     let grown = cluster.settled().await?;
     let is_kept = before.iter().all(|(name, id)| ids(&grown).get(name) == Some(id));

@@ -42,7 +42,7 @@ async fn overrides(cluster: &KubeCluster) -> Result<()> {
     cluster.edit(&json!({ "paused": false })).await?;
     ensure!(ids(&cluster.settled().await?) == before.0, "a member was replaced");
     let unlabelled = objects(cluster, ",team!=storage").await?;
-    ensure!(unlabelled.is_empty() && 10 < objects(cluster, "").await?.len(), "{unlabelled:?} lack the label");
+    ensure!(unlabelled.is_empty() && objects(cluster, "").await?.len() > 10, "{unlabelled:?} lack the label");
     for pod in cluster.pods().await?.into_iter().chain([cluster.backup_pod("overridden").await?]) {
         let pod = json!(pod);
         let spec = &pod["spec"];

@@ -81,7 +81,7 @@ async fn token(kube: &Kube) -> Result<()> {
     let export = examples::TOKEN.scripts()?.into_iter().find(|script| script.contains("HOLDFAST_TOKEN"));
     let script = format!("{}\necho ${{#HOLDFAST_TOKEN}}", export.context("no example reads the token")?);
     let length: usize = UserShell::open(kube).await?.run(&script).await?.trim().parse()?;
-    ensure!(16 <= length, "the token has {length} characters");
+    ensure!(length >= 16, "the token has {length} characters");
     Ok(())
 }
 

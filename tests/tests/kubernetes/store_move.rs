@@ -87,7 +87,7 @@ async fn moved(
     steps.await?;
     let mut new = stored(to[to.len() - 1]).await?;
     ensure!(
-        200 < new.len() && new.values().any(|kv| kv["lease"].is_number()),
+        new.len() > 200 && new.values().any(|kv| kv["lease"].is_number()),
         "no key with a lease has moved"
     );
     for (key, kv) in old {
@@ -158,6 +158,6 @@ pub(crate) async fn from_backup(kube: &Kube) -> Result<()> {
     kube.make("HoldfastCluster", &cluster.name, &spec).await?;
     cluster.settled().await?;
     let address = kube.kubectl(&["get", "service/copy", "-o", "jsonpath={.spec.clusterIP}"]).await?;
-    ensure!(200 < stored(&format!("{address}:2379")).await?.len());
+    ensure!(stored(&format!("{address}:2379")).await?.len() > 200);
     cluster.delete().await
 }

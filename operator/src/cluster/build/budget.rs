@@ -72,7 +72,7 @@ pub fn budget_for(desired: &Desired, headcount: &Headcount) -> Option<PodDisrupt
     if pods < 2 {
         return None;
     }
-    let tolerates_failure = 3 <= voters && 3 <= desired.size.voters();
+    let tolerates_failure = voters >= 3 && desired.size.voters() >= 3;
     let needed = i32::try_from(pods - usize::from(tolerates_failure)).ok()?;
     let mut selector = matching(selector_labels(&desired.identity));
     if !observers.is_empty() {

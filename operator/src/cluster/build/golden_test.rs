@@ -129,7 +129,7 @@ fn a_member_reads_every_variable_of_its_pod() {
     let desired = desired("secured");
     let template = pod_template(&desired.identity, &desired.pods);
     let variables = template.spec.unwrap().containers.remove(0).env.unwrap();
-    assert!(10 < variables.len());
+    assert!(variables.len() > 10);
     for variable in variables {
         let declared = format!("env = \"{}\"", variable.name);
         assert!(sources.iter().any(|source| source.contains(&declared)), "nothing reads {}", variable.name);

@@ -21,7 +21,7 @@ pub(super) fn delete_cluster(situation: &Situation<'_>) -> Option<ProposedAction
     let set = situation.observed.stateful_set.as_ref();
     let is_own =
         |set: &ObservedStatefulSet| set.cluster_uid.as_ref() == Some(&situation.desired.identity.uid);
-    if let Some(set) = set.filter(|set| is_own(set) && 0 < set.replicas && !set.is_deleting) {
+    if let Some(set) = set.filter(|set| is_own(set) && set.replicas > 0 && !set.is_deleting) {
         return step(Step::SetReplicas { stateful_set_uid: set.uid.clone(), from: set.replicas, to: 0 });
     }
     // Do not wait for the pods of another resource's StatefulSet.
@@ -53,7 +53,7 @@ pub(super) fn hibernate(situation: &Situation<'_>) -> Option<ProposedAction> {
     let step = match &situation.observed.stateful_set {
         // A new StatefulSet adopts the orphaned pods and deletes them.
         None if has_free_pods => Step::CreateStatefulSet { replicas: 0 },
-        Some(set) if 0 < set.replicas => {
+        Some(set) if set.replicas > 0 => {
             Step::SetReplicas { stateful_set_uid: set.uid.clone(), from: set.replicas, to: 0 }
         }
         None | Some(_) if situation.pods().next().is_some() => {

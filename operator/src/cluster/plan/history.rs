@@ -37,7 +37,7 @@ pub(crate) fn has_bootstrapped(status: &HoldfastClusterStatus) -> bool {
 /// need.
 pub fn remember(past: &mut Vec<PastStep>, step: PastStep) {
     past.insert(0, step);
-    while STEPS_MAX < past.len() {
+    while past.len() > STEPS_MAX {
         let spare = past.iter().rposition(|past| past.step != DELETE_PVC);
         past.remove(spare.unwrap_or(STEPS_MAX));
     }

@@ -206,7 +206,7 @@ fn voter_with_stale_dns<'s>(
     successor: &MemberEvidence,
 ) -> Option<&'s MemberEvidence> {
     let status = situation.observed.status.members.iter().find(|member| member.name == successor.name);
-    let is_newer = status.and_then(|member| member.supported_level).is_some_and(|level| 1 < level);
+    let is_newer = status.and_then(|member| member.supported_level).is_some_and(|level| level > 1);
     // An unhealthy voter is for the invariants to report.
     if is_newer || situation.voters().any(|voter| situation.health_problem(voter).is_some()) {
         return None;

@@ -93,7 +93,7 @@ pub(super) fn remove_voter_losing_pvc(situation: &Situation<'_>) -> Option<Propo
     let mut losing_pvc = situation
         .voters()
         .filter(|voter| voter.state == MemberState::Alive && situation.is_losing_pvc(voter));
-    let voter = losing_pvc.next().filter(|_| 1 < situation.voters().count())?;
+    let voter = losing_pvc.next().filter(|_| situation.voters().count() > 1)?;
     if situation.is_leader(voter) {
         transfer_leadership(situation, voter, Activity::Replacing)
     } else {
@@ -142,7 +142,7 @@ pub(super) fn report(situation: &Situation<'_>) -> Option<ProposedAction> {
         if let Some(kube_node) = Situation::unreachable_kube_node(pod) {
             return blocked(Guard::MachineUnreachable, format!("{reason}; {}", kube_node_remedy(kube_node)));
         }
-        if pod.is_deleting || 1 < situation.voters().count() {
+        if pod.is_deleting || situation.voters().count() > 1 {
             return blocked(Guard::InFlight, reason);
         }
         let reason = format!(

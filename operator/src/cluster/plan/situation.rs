@@ -80,7 +80,7 @@ impl<'a> Situation<'a> {
     /// Returns how many members join at once. Two voters tolerate no failure, so a single voter gets two
     /// learners before either is promoted.
     pub(crate) fn joining_max(&self) -> usize {
-        if self.voters().count() == 1 && 1 < self.wanted() { 2 } else { 1 }
+        if self.voters().count() == 1 && self.wanted() > 1 { 2 } else { 1 }
     }
 
     // === Kubernetes objects ===

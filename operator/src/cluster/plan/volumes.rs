@@ -54,7 +54,7 @@ fn is_rejected(situation: &Situation<'_>) -> bool {
     let begun = situation.observed.status.intent.as_ref().filter(|intent| intent.step == "GrowClaim");
     begun.is_some_and(|intent| {
         let tried_seconds = situation.now.duration_since(intent.since.0).as_secs();
-        ATTEMPT_SECONDS <= tried_seconds % RETRY_PERIOD_SECONDS
+        tried_seconds % RETRY_PERIOD_SECONDS >= ATTEMPT_SECONDS
     })
 }
 

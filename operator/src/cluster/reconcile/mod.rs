@@ -316,7 +316,7 @@ impl<'a> ClusterReconciler<'a> {
         );
         effects::report_variables(&mut next.conditions, &self.cluster, self.now);
         let pruned_at = self.context.memories.with(&self.reference, |memory| memory.levels_pruned_at);
-        if pruned_at.is_none_or(|pruned_at| PRUNED_RETRY < pruned_at.elapsed()) {
+        if pruned_at.is_none_or(|pruned_at| pruned_at.elapsed() > PRUNED_RETRY) {
             status::add_levels(&mut next, levels);
         }
         next.image.get_or_insert_with(|| inherited_image(&self.cluster, &self.context.image));
@@ -332,7 +332,7 @@ impl<'a> ClusterReconciler<'a> {
             // Messages may change in every reconcile, and each write triggers another reconcile.
             StatusChange::Text => self.context.memories.with(&self.reference, |memory| {
                 let is_due =
-                    memory.text_written_at.is_none_or(|written| TEXT_WRITE_INTERVAL < written.elapsed());
+                    memory.text_written_at.is_none_or(|written| written.elapsed() > TEXT_WRITE_INTERVAL);
                 if is_due {
                     memory.text_written_at = Some(Instant::now());
                 }

@@ -101,7 +101,7 @@ impl ClientCa {
             return Ok(Self { next: Some(create()?), since: now, member_cas, ..own });
         }
         let waited = now.duration_since(own.since);
-        if let Some(next) = own.next.take_if(|_| OVERLAP_MIN <= waited) {
+        if let Some(next) = own.next.take_if(|_| waited >= OVERLAP_MIN) {
             own.retired += &std::mem::replace(&mut own.issuer, next).certificate;
             own.since = now;
         } else if overlap.max(OVERLAP_MIN) <= waited {

@@ -16,7 +16,7 @@ const EXPIRY_NOTICE: SignedDuration = SignedDuration::from_hours(14 * 24);
 /// Returns why the members lack the keys that sign ServiceAccount tokens, or `None` if one has them.
 pub(super) fn missing_issuer_keys(members: &[Option<AccessStatus>]) -> Option<String> {
     let issuers = || members.iter().flatten().filter_map(|member| member.kubernetes.as_ref());
-    if issuers().any(|issuer| 0 < issuer.keys) {
+    if issuers().any(|issuer| issuer.keys > 0) {
         return None;
     }
     let cause = issuers().find_map(|issuer| issuer.error.as_ref()).map(|error| format!(": {error}"));

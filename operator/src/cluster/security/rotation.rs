@@ -226,7 +226,7 @@ mod tests {
         let mut offered = &offers[0];
         let mut drops = 0;
         for round in 0..400 {
-            let is_calm = 390 <= round;
+            let is_calm = round >= 390;
             if !is_calm && random.random_ratio(1, 12) {
                 offered = &offers[random.random_range(0..3)];
             }
@@ -247,6 +247,6 @@ mod tests {
             assert!(sets().all(|one| sets().all(|other| trusts(one, other))), "round {round}");
         }
         assert_eq!(state, TlsState { set: offered.clone(), rotation: None });
-        assert!(5 <= drops, "{drops}");
+        assert!(drops >= 5, "{drops}");
     }
 }

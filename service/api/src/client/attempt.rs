@@ -148,7 +148,7 @@ fn uncertain(error: AttemptError) -> FailedAttempt {
 async fn read_body(mut response: reqwest::Response) -> Result<Bytes, AttemptError> {
     let mut body = BytesMut::new();
     while let Some(chunk) = response.chunk().await.map_err(AttemptError::NoAnswer)? {
-        if RESPONSE_BYTES_MAX < body.len() + chunk.len() {
+        if body.len() + chunk.len() > RESPONSE_BYTES_MAX {
             return Err(AttemptError::TooLarge { limit: RESPONSE_BYTES_MAX });
         }
         body.extend_from_slice(&chunk);

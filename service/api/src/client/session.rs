@@ -198,7 +198,7 @@ impl Session {
     /// Queues the claim for release by the keepalive task, before this clone is dropped.
     pub(crate) fn abandon(&self, claim: ClaimAddress) {
         // The last clone stops the task, and leaves the session to expire. A release would race with that.
-        if 1 < Arc::strong_count(&self.inner) {
+        if Arc::strong_count(&self.inner) > 1 {
             self.inner.handle.abandoned.push(claim);
         }
     }

@@ -76,7 +76,7 @@ impl SseParser {
                 }
                 other => {
                     self.frame_bytes += 1;
-                    if FRAME_BYTES_MAX < self.frame_bytes {
+                    if self.frame_bytes > FRAME_BYTES_MAX {
                         return Err(StreamFault::TooLarge);
                     }
                     self.line.push(other);

@@ -235,13 +235,13 @@ fn read_item(text: &str, exported: &str, prefix: &str, any_key: bool) -> Result<
     }
     item.key = key.into();
     let value_bytes = item.value.as_ref().ok_or(LineError::NoValue)?.len();
-    if limits::VALUE_BYTES_MAX < value_bytes {
+    if value_bytes > limits::VALUE_BYTES_MAX {
         return Err(LineError::ValueTooLarge);
     }
-    if limits::CONTENT_TYPE_BYTES_MAX < item.content_type.len() {
+    if item.content_type.len() > limits::CONTENT_TYPE_BYTES_MAX {
         return Err(LineError::ContentTypeTooLong);
     }
-    if item.managed_by.as_ref().is_some_and(|manager| limits::LABEL_BYTES_MAX < manager.len()) {
+    if item.managed_by.as_ref().is_some_and(|manager| manager.len() > limits::LABEL_BYTES_MAX) {
         return Err(LineError::ManagerTooLong);
     }
     Ok(item)

@@ -110,7 +110,7 @@ pub(super) fn variables(values: Files, keeps_case: impl Fn(&str) -> bool) -> Res
         if value.contains(&0) {
             return Err(format!("the value of {key:?} contains a NUL byte; use `holdfast config sync`"));
         }
-        if VARIABLE_BYTES_MAX < name.len() + value.len() + 2 {
+        if name.len() + value.len() + 2 > VARIABLE_BYTES_MAX {
             return Err(format!("{key:?} exceeds {VARIABLE_BYTES_MAX} bytes; use `holdfast config sync`"));
         }
         if let Some(other) = keys.insert(name.clone(), key.clone()) {

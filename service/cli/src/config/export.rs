@@ -78,7 +78,7 @@ pub(super) async fn export(args: ExportArgs, target: &ClientTarget) -> Result<()
         return Err(usage("--env-reader needs --format env"));
     }
     if format == ExportFormat::Ndjson {
-        if 1 < prefixes.len() || release.is_some() {
+        if prefixes.len() > 1 || release.is_some() {
             return Err(usage("layers and releases need another --format, such as yaml"));
         }
         return archive(prefixes.pop(), at, target).await;

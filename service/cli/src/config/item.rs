@@ -305,7 +305,7 @@ fn read_limited(source: impl Read, name: &str) -> Result<Vec<u8>, Fatal> {
     let mut bytes = Vec::new();
     let limit = u64::try_from(limits::VALUE_BYTES_MAX).unwrap_or(u64::MAX);
     source.take(limit + 1).read_to_end(&mut bytes).map_err(|error| cannot_read(name, &error))?;
-    if limits::VALUE_BYTES_MAX < bytes.len() {
+    if bytes.len() > limits::VALUE_BYTES_MAX {
         let name = if name == "-" { "standard input" } else { name };
         let reason = format!("{name} exceeds the maximum value size of {limit} bytes");
         return Err(Fatal::new(ExitReason::Usage, reason));

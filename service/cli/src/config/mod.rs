@@ -71,7 +71,7 @@ impl MessageArg {
 }
 
 fn message(text: &str) -> Result<String, String> {
-    if limits::MESSAGE_BYTES_MAX < text.len() {
+    if text.len() > limits::MESSAGE_BYTES_MAX {
         return Err(format!("a message can have at most {} bytes", limits::MESSAGE_BYTES_MAX));
     }
     Ok(text.to_owned())

@@ -211,7 +211,7 @@ pub(super) async fn erase(
     output::result(target.output, &result, |result| {
         let [erased, kept] = if confirm.dry_run { ["would erase", "would keep"] } else { ["erased", "kept"] };
         output::line(&format!("{erased} {} past value{} of {what}", result.erased, plural(result.erased)))?;
-        if 0 < result.existing {
+        if result.existing > 0 {
             output::line(&format!(
                 "{kept} {} current value{}; to erase a current value, delete or replace it first",
                 result.existing,

@@ -157,7 +157,7 @@ fn simulate(nodes: usize, mode: Mode, loss_percent: u64, seed: u64) -> Spread {
 
 fn health(args: &GossipSimArgs) -> String {
     let sizes = args.nodes.map_or(HEALTH_NODES.to_vec(), |nodes| vec![usize::from(nodes)]);
-    if sizes.iter().any(|nodes| SLOW_NODES < *nodes) {
+    if sizes.iter().any(|nodes| *nodes > SLOW_NODES) {
         output::notice(
             "simulating failure detection for this many nodes takes minutes; press Ctrl-C to stop",
         );

@@ -228,7 +228,7 @@ impl Supervisor<'_> {
     }
 
     fn forward(&mut self, signal: ForwardedSignal) {
-        if signal == ForwardedSignal::Tstp && 0 < self.own_stops {
+        if signal == ForwardedSignal::Tstp && self.own_stops > 0 {
             self.own_stops -= 1;
             return;
         }

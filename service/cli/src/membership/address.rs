@@ -161,7 +161,7 @@ async fn wait_for_leader(mut nodes: Vec<MemberNode>) -> Result<MemberNode, Fatal
         if let Some(index) = leaders.max_by_key(|(_, node)| node.view.term).map(|(index, _)| index) {
             return Ok(nodes.swap_remove(index));
         }
-        if ELECTION_TIMEOUT <= started_at.elapsed() {
+        if started_at.elapsed() >= ELECTION_TIMEOUT {
             let names: Vec<&str> = nodes.iter().map(|node| node.view.name.as_str()).collect();
             return Err(Fatal::new(
                 ExitReason::Unavailable,

@@ -87,7 +87,7 @@ pub(crate) async fn submit(Extension(context): WithContext) -> Result<Response> 
     }
     let content_type = context.get("content_type");
     let is_header = content_type.bytes().all(|byte| matches!(byte, b'\t' | b' '..=b'~'));
-    if content_type.trim().is_empty() || limits::CONTENT_TYPE_BYTES_MAX < content_type.len() || !is_header {
+    if content_type.trim().is_empty() || content_type.len() > limits::CONTENT_TYPE_BYTES_MAX || !is_header {
         return Err(ConsoleError::invalid("The content type must be a media type, such as text/plain."));
     }
     let message = context.line("message", limits::MESSAGE_BYTES_MAX)?;

@@ -74,7 +74,7 @@ pub(super) async fn read(context: &Context, selected: &str, is_key: bool) -> Res
         rows.splice(at..at, level.chain(more));
         match open {
             Some(name) if name.ends_with('/') => {
-                at = at + below;
+                at += below;
                 folder = name;
             }
             Some(_) | None => break,

@@ -44,7 +44,7 @@ pub(crate) fn preview(value: &[u8]) -> Preview {
     let lines = value[..value.len().min(HEX_BYTES_MAX)].chunks(16).enumerate().map(|(row, bytes)| {
         format!("{:04x} {}\n", row * 16, bytes.iter().map(|byte| format!(" {byte:02x}")).collect::<String>())
     });
-    Preview { text: lines.collect(), is_binary: true, is_cut: HEX_BYTES_MAX < value.len() }
+    Preview { text: lines.collect(), is_binary: true, is_cut: value.len() > HEX_BYTES_MAX }
 }
 
 /// Returns a value as text, and whether its lines end with CRLF, if it comes back from a browser's editor unchanged.
@@ -137,7 +137,7 @@ impl Diff {
         for (at, group) in diff.grouped_ops(3).iter().enumerate() {
             rows.extend((at != 0).then(|| note("⋯".to_owned())));
             for change in group.iter().flat_map(|op| diff.iter_changes(op)) {
-                if DIFF_ROWS_MAX <= rows.len() {
+                if rows.len() >= DIFF_ROWS_MAX {
                     rows.push(note("Further changes are not shown".to_owned()));
                     return Self { rows, reveal_href: None };
                 }

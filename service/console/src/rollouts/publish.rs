@@ -95,7 +95,7 @@ fn steps(context: &Context) -> Result<Vec<RolloutStep>> {
         Ok(percent.map_or_else(|| RolloutStep::Labels(step.labels.unwrap_or_default()), RolloutStep::Percent))
     };
     let text = context.line("steps", limits::MESSAGE_BYTES_MAX)?;
-    if limits::ROLLOUT_STEPS_MAX < text.split_whitespace().count() {
+    if text.split_whitespace().count() > limits::ROLLOUT_STEPS_MAX {
         return Err(ConsoleError::invalid(format!(
             "A rollout can have at most {} steps.",
             limits::ROLLOUT_STEPS_MAX

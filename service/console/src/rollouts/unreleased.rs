@@ -87,7 +87,7 @@ pub(super) fn layers(context: &Context, status: &ReleaseStatus) -> Result<Vec<St
     };
     let is_folder =
         |layer: &String| layer.len() <= limits::KEY_BYTES_MAX && (layer.is_empty() || layer.ends_with('/'));
-    if limits::LAYERS_MAX < layers.len()
+    if layers.len() > limits::LAYERS_MAX
         || !layers.iter().all(is_folder)
         || layers.last() != Some(&status.prefix)
     {

@@ -77,7 +77,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         let settings = &self.meta.settings;
         let counters = &self.meta.counters;
         let too_many = kept < counters.events;
-        0 < counters.events && (too_many || settings.events_ms <= self.meta.time.ms_since(time))
+        counters.events > 0 && (too_many || settings.events_ms <= self.meta.time.ms_since(time))
     }
 }
 

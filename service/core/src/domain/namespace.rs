@@ -59,7 +59,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         if let Some(Namespace { create_revision, .. }) = self.namespace(name)? {
             return Ok(Ok(Success::Namespace { create_revision, created: false }));
         }
-        if NAMESPACES_MAX <= self.meta.counters.namespaces {
+        if self.meta.counters.namespaces >= NAMESPACES_MAX {
             return Ok(Err(Rejection::TooManyNamespaces { max: NAMESPACES_MAX }));
         }
         let create_revision = self.add_namespace(name);

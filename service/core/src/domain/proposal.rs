@@ -79,7 +79,7 @@ impl Proposal {
 /// Returns what follows the format byte, if this build reads that format.
 fn body_of(bytes: &[u8]) -> Result<&[u8], ProposalError> {
     match bytes.split_first().ok_or(ProposalError::Empty)? {
-        (&found, _) if FORMAT < found => Err(ProposalError::NewerFormat { found }),
+        (&found, _) if found > FORMAT => Err(ProposalError::NewerFormat { found }),
         (&found, _) if found < FORMAT_FIRST => Err(ProposalError::Malformed),
         (_, body) => Ok(body),
     }

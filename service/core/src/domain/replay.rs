@@ -130,6 +130,6 @@ impl<T: Tables> Entry<'_, '_, T> {
         let counters = &self.meta.counters;
         let too_many = settings.replay_records_max < counters.replay_records
             || settings.replay_bytes_max < counters.replay_bytes;
-        0 < counters.replay_records && (too_many || settings.replay_ms <= self.meta.time.ms_since(time))
+        counters.replay_records > 0 && (too_many || settings.replay_ms <= self.meta.time.ms_since(time))
     }
 }

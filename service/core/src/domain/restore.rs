@@ -82,7 +82,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         for (ended, (row, value)) in rows.into_iter().enumerate() {
             let session: Session = record::open(Table::Session, &row, &value)?;
             owned += session.owned;
-            if 0 < ended && (EXPIRE_SESSIONS_MAX <= ended || EXPIRE_OWNED_MAX < owned) {
+            if ended > 0 && (ended >= EXPIRE_SESSIONS_MAX || owned > EXPIRE_OWNED_MAX) {
                 return Ok(true);
             }
             let id = KeyReader::new(Table::Session, &row).last_session()?;

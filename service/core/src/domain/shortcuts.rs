@@ -38,7 +38,7 @@ impl Shortcuts {
         [old, new]: [Revision; 2],
         kept: u64,
     ) -> Option<[Revision; 2]> {
-        if VERSIONS_BYTES_MAX < self.versions_bytes {
+        if self.versions_bytes > VERSIONS_BYTES_MAX {
             (self.versions, self.versions_bytes) = Default::default();
         }
         let (known, revisions) = self.versions.entry(crc32c::crc32c(row)).or_default();
@@ -60,7 +60,7 @@ impl Shortcuts {
 
     /// Returns the remembered tombstones of a session.
     pub(crate) fn tombstones_of(&mut self, id: &SessionId) -> &mut Vec<Vec<u8>> {
-        if SESSIONS_MAX < self.tombstones.len() {
+        if self.tombstones.len() > SESSIONS_MAX {
             self.tombstones.clear();
         }
         self.tombstones.entry(id.clone()).or_default()

@@ -230,7 +230,7 @@ fn every_step_of_every_small_cluster_is_judged_as_a_naive_model_judges_it() {
         }
     }
     assert_eq!(permitted + refused, 14 * 14 * 14 * 20);
-    assert!(10_000 < permitted && 10_000 < refused, "{permitted} permitted, {refused} refused");
+    assert!(permitted > 10_000 && refused > 10_000, "{permitted} permitted, {refused} refused");
 }
 
 /// A cluster whose nodes stop, return and lag at random.

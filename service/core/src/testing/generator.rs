@@ -146,7 +146,7 @@ impl Generator {
         };
         let time = self.time();
         let mut proposal = Proposal { level: command.level(), time, replay: None, command };
-        let large = LARGE_TEXT_BYTES <= proposal.encode().len();
+        let large = proposal.encode().len() >= LARGE_TEXT_BYTES;
         if large || self.random.percent(self.profile.keyed_percent) {
             proposal = self.keyed(proposal, large);
         }
@@ -214,7 +214,7 @@ impl Generator {
         let scope = u8::try_from(self.random.below(30)).expect("a number below 30");
         let key = ReplayKey { scope: [scope; 32], fingerprint: [self.fingerprints; 32] };
         let keyed = Proposal { replay: Some(key), ..proposal };
-        if 6 <= self.keyed.len() {
+        if self.keyed.len() >= 6 {
             self.keyed.remove(0);
         }
         self.keyed.push(keyed.clone());

@@ -50,7 +50,7 @@ pub(crate) fn fails_within(seeds: u64, property: impl Fn(u64, &History) -> Resul
 fn smallest_failing(log: &History, fails: impl Fn(&History) -> bool) -> History {
     let mut small = log.clone();
     let mut piece = small.len() / 2;
-    while 0 < piece {
+    while piece > 0 {
         let mut at = 0;
         while at < small.len() {
             let end = small.len().min(at + piece);
@@ -72,7 +72,7 @@ fn show(log: &History) -> String {
     let line = |(at, (leader, proposal)): (usize, &(LeaderId, Proposal))| {
         let keyed = proposal.replay.map(|k| (k.scope[0], k.fingerprint[0]));
         let mut text = format!("{:?}", proposal.command);
-        if 600 < text.len() {
+        if text.len() > 600 {
             text.truncate((0..=600).rev().find(|end| text.is_char_boundary(*end)).unwrap_or(0));
         }
         let time = proposal.time.as_ms();

@@ -132,5 +132,5 @@ fn contended_histories_exceed_the_inline_capacity() {
             owned = sessions.iter().map(|session| session.owned).fold(owned, u64::max);
         }
     }
-    assert!(25 <= holders && 16 <= queued && 12 <= owned, "{holders} {queued} {owned}");
+    assert!(holders >= 25 && queued >= 16 && owned >= 12, "{holders} {queued} {owned}");
 }

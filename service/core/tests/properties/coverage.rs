@@ -253,8 +253,8 @@ fn the_histories_grant_from_queues_for_every_reason() {
                 }
             }
             from_queue += grants;
-            by_delay += u64::from(0 < grants && ends == 0);
-            several += u64::from(1 < grants);
+            by_delay += u64::from(grants > 0 && ends == 0);
+            several += u64::from(grants > 1);
         }
     }
     for reason in [
@@ -265,9 +265,9 @@ fn the_histories_grant_from_queues_for_every_reason() {
         EndReason::DeletedUnseen,
         EndReason::Forced,
     ] {
-        assert!(10 < reasons.get(&reason).copied().unwrap_or(0), "{reason:?} hardly occurs: {reasons:?}");
+        assert!(reasons.get(&reason).copied().unwrap_or(0) > 10, "{reason:?} hardly occurs: {reasons:?}");
     }
-    assert!(100 < from_queue && 10 < by_delay && 10 < several, "{from_queue} {by_delay} {several}");
+    assert!(from_queue > 100 && by_delay > 10 && several > 10, "{from_queue} {by_delay} {several}");
 }
 
 #[test]

@@ -208,7 +208,7 @@ impl RandomLeader {
                 return Err(format!("{claim:?} is queued and cannot be waited for"));
             }
         } else {
-            if 0 < known.requests {
+            if known.requests > 0 {
                 known.requests -= 1;
                 known.alone_ms = self.now_ms;
             }
@@ -334,5 +334,5 @@ fn the_deadlines_property_sees_sessions_and_waits_expire() {
         let named = nothing_expires_early(seed, &log).unwrap();
         total.iter_mut().zip(named).for_each(|(total, named)| *total += named);
     }
-    assert!(total.iter().all(|n| 50 < *n), "{total:?}");
+    assert!(total.iter().all(|n| *n > 50), "{total:?}");
 }

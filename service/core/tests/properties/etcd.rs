@@ -25,7 +25,7 @@ fn etcd_commands_keep_the_invariants_and_the_state_hash_for_any_batches() {
         history(0).into_iter().map(|(leader, proposal)| replica.apply(leader, &proposal).unwrap().outcome);
     let writes = outcomes
         .filter(|outcome| matches!(outcome, Ok(Success::EtcdTxn(done)) if done.before < done.revision));
-    assert!(HISTORY_LENGTH / 10 < writes.count());
+    assert!(writes.count() > HISTORY_LENGTH / 10);
     for_each_of(cases() / 10, history, |seed, log| {
         rows_stay_sound(Replica::new(), log)?;
         boundaries_change_nothing(seed, log)?;

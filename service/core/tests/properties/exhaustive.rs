@@ -376,7 +376,7 @@ fn every_small_state_matches_the_oracle() {
         for (session, parts) in asks(&pair.oracle) {
             let mut after = pair.clone();
             after.steps += 1;
-            let answer = after.ask(session, &parts, 1 < parts.len());
+            let answer = after.ask(session, &parts, parts.len() > 1);
             *answers.entry(answer).or_default() += 1;
             visit(after);
         }
@@ -387,7 +387,7 @@ fn every_small_state_matches_the_oracle() {
             visit(after);
         }
     }
-    assert!(6_000 < seen.len() && answers.len() == 4, "{} worlds, {answers:?}", seen.len());
+    assert!(seen.len() > 6_000 && answers.len() == 4, "{} worlds, {answers:?}", seen.len());
 }
 
 /// The same check on random states of up to six sessions and four locks, with several claims of one
@@ -421,5 +421,5 @@ fn random_states_match_the_oracle() {
             pair.check(locks);
         }
     }
-    assert!(answers.len() == 4 && answers.values().all(|count| 100 < *count), "{answers:?}");
+    assert!(answers.len() == 4 && answers.values().all(|count| *count > 100), "{answers:?}");
 }

@@ -101,7 +101,7 @@ impl Tenancy {
             | Change::Tree { .. }
             | Change::PolicyChanged => false,
             Change::SessionCreated { .. } | Change::SessionEnded { reason: EndReason::DeletedUnseen, .. } => {
-                self.roles.get(sender.as_str()).is_some_and(|(role, _)| USER <= *role)
+                self.roles.get(sender.as_str()).is_some_and(|(role, _)| *role >= USER)
             }
             // The end of a claim decides for its implicit session, and the end of a session for its keys.
             Change::SessionEnded { reason: EndReason::Forced, .. }

@@ -49,7 +49,7 @@ fn the_histories_reach_every_result_of_a_batch() {
                 })) => {
                     let counts =
                         [u64::from(revision.is_none()), created, updated, deleted, unchanged, skipped];
-                    seen.extend((0..counts.len()).filter(|at| 0 < counts[*at]));
+                    seen.extend((0..counts.len()).filter(|at| counts[*at] > 0));
                 }
                 Err(Rejection::PrefixChanged { .. }) => drop(seen.insert(6)),
                 Ok(_) | Err(_) => {}
@@ -69,7 +69,7 @@ fn reads_agree(log: &History) -> Result<(), Box<dyn std::error::Error>> {
         let _ = model.apply(*leader, proposal);
         for event in replica.apply(*leader, proposal)?.events {
             let (of, key, kind) = if let Change::ConfigPut { namespace, item } = event.change {
-                (namespace, item.key, usize::from(1 < item.version))
+                (namespace, item.key, usize::from(item.version > 1))
             } else if let Change::ConfigDeleted { namespace, key, .. } = event.change {
                 (namespace, key, 2)
             } else {

@@ -104,7 +104,7 @@ impl Reader {
     fn page(&self, id: usize) -> io::Result<Vec<u8>> {
         let header = self.read(id, HEADER_BYTES)?;
         let length = (1 + number(&header, 12, 4)?).saturating_mul(self.page_bytes);
-        if number(&header, 0, 8)? != id || SPAN_BYTES_MAX < length {
+        if number(&header, 0, 8)? != id || length > SPAN_BYTES_MAX {
             return Err(damaged(format_args!("the header of page {id} is invalid")));
         }
         self.read(id, length)
@@ -180,7 +180,7 @@ impl<'o> Writer<'o> {
         rows: impl Iterator<Item = io::Result<Row>>,
     ) -> io::Result<()> {
         let mut level = self.level(LEAF, rows)?;
-        while 1 < level.len() {
+        while level.len() > 1 {
             level = self.level(BRANCH, level.into_iter().map(Ok))?;
         }
         self.buckets.insert(name.into(), [&level[0].1[..], &[0; 8]].concat());
@@ -196,7 +196,7 @@ impl<'o> Writer<'o> {
         while let Some(row) = rows.next().transpose()? {
             let size = HEADER_BYTES + row.0.len() + row.1.len();
             // bbolt relies on two rows in each page, the last one included.
-            if PAGE_BYTES < bytes + size && 2 <= page.len() && rows.peek().is_some() {
+            if bytes + size > PAGE_BYTES && page.len() >= 2 && rows.peek().is_some() {
                 above.push(self.page(kind, 0, &std::mem::take(&mut page))?);
                 bytes = HEADER_BYTES;
             }

@@ -71,7 +71,7 @@ pub struct Snapshot(Reader);
 fn revision_of(bytes: &[u8]) -> io::Result<i64> {
     let revision = bytes.first_chunk().map(|main| i64::from_be_bytes(*main));
     revision
-        .filter(|revision| 0 <= *revision && matches!(bytes.len(), 17 | 18))
+        .filter(|revision| *revision >= 0 && matches!(bytes.len(), 17 | 18))
         .ok_or_else(|| damaged("a revision is invalid"))
 }
 

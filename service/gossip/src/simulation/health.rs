@@ -97,7 +97,7 @@ fn run_without_faults(network: &mut Network, report: &mut HealthReport) {
 fn wait(network: &mut Network, seen: impl Fn(&Network) -> bool) -> Option<u64> {
     let begun_ms = network.now_ms();
     while !seen(network) {
-        if TIMEOUT_MS <= network.now_ms() - begun_ms {
+        if network.now_ms() - begun_ms >= TIMEOUT_MS {
             return None;
         }
         network.run(ROUND_MS, &mut |_| {});

@@ -75,7 +75,7 @@ fn a_thousand_nodes_are_reached_as_fast() {
 fn rumors_survive_losses_and_anti_entropy_covers_the_rest() {
     for nodes in [3, 10, 30, 100, 300] {
         let rumors = simulated(nodes, Mode::Rumors { fanout: 3 }, 10);
-        assert!(0.99 <= rumors.reach(), "{nodes}: {}", rumors.reach());
+        assert!(rumors.reach() >= 0.99, "{nodes}: {}", rumors.reach());
         let (_, worst) = simulated(nodes, Mode::Both { fanout: 3 }, 10).rounds();
         assert!(worst.is_some_and(|rounds| rounds <= rounds_at_best(nodes) + 8), "{nodes}: {worst:?}");
     }

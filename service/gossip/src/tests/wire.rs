@@ -111,7 +111,7 @@ fn rumors_fill_datagrams_and_never_exceed_them() {
         packets.into_iter().map(|packet| Message { from: node(1), to: None, body: Body::Rumors(packet) });
     let sizes: Vec<usize> = sizes.map(|message| message.encode(tour()).len()).collect();
     assert!(sizes.iter().all(|size| *size <= DATAGRAM_BYTES_MAX), "{sizes:?}");
-    let pairs = sizes.windows(2).all(|pair| DATAGRAM_BYTES_MAX < pair[0] + pair[1]);
+    let pairs = sizes.windows(2).all(|pair| pair[0] + pair[1] > DATAGRAM_BYTES_MAX);
     assert!(pairs, "two of them fit one: {sizes:?}");
 }
 

@@ -179,7 +179,7 @@ mod tests {
             api: format!("http://127.0.0.1:{}", 7700 + 10 * index),
             ops: format!("http://127.0.0.1:{}", 7703 + 10 * index),
             zookeeper: None,
-            etcd: (1 < count).then(|| format!("http://127.0.0.1:{}", 2379 + 10 * index)),
+            etcd: (count > 1).then(|| format!("http://127.0.0.1:{}", 2379 + 10 * index)),
             is_leader: index == 0,
         };
         (0..count).map(node).collect()

@@ -221,7 +221,7 @@ pub(super) fn describe_etcd(etcd: &EtcdSummary) -> String {
     let EtcdSummary { keys, leases, orphans, users, roles, .. } = etcd;
     let mut text = format!("keys      {keys}, without their earlier versions\n");
     text.push_str(&format!("leases    {leases}, whose TTLs start again with the node\n"));
-    if 0 < *orphans {
+    if *orphans > 0 {
         text.push_str(&format!(
             "orphans   {orphans} of the keys had a lease that is gone, and never expire\n"
         ));

@@ -69,7 +69,7 @@ impl Queue {
     }
 
     fn append(&self, state: &mut QueueState, line: &str) {
-        if QUEUE_BYTES_MAX < state.text.len() + line.len() {
+        if state.text.len() + line.len() > QUEUE_BYTES_MAX {
             self.counters.dropped.inc();
         } else {
             state.text.push_str(line);
@@ -82,7 +82,7 @@ impl Queue {
         let (written, receiver) = oneshot::channel();
         let text = entry.to_line();
         let mut state = self.state.lock();
-        let is_blocked = state.writing_since.is_some_and(|since| WRITE_TIMEOUT <= since.elapsed());
+        let is_blocked = state.writing_since.is_some_and(|since| since.elapsed() >= WRITE_TIMEOUT);
         if state.admin.len() < ADMIN_LINES_MAX {
             state.admin.push(AdminLine { text, written });
             self.changed.notify_one();
@@ -95,13 +95,13 @@ impl Queue {
     /// Queues a denial, or adds it to the sum of its caller.
     pub(super) fn push_denial(&self, mut caller: String, entry: Entry) {
         let mut state = self.state.lock();
-        let is_overflow = DENIED_CALLERS_MAX <= state.denials.len() && !state.denials.contains_key(&caller);
+        let is_overflow = state.denials.len() >= DENIED_CALLERS_MAX && !state.denials.contains_key(&caller);
         if is_overflow {
             caller.clear();
         }
         let denials = state.denials.entry(caller).or_default();
         denials.count += 1;
-        if DENIAL_LINES_MAX < denials.count {
+        if denials.count > DENIAL_LINES_MAX {
             denials.last = Some(if is_overflow {
                 Entry { subject: "others".to_owned(), pod: None, address: None, ..entry }
             } else {
@@ -158,7 +158,7 @@ impl Queue {
                     self.counters.dropped.inc();
                 }
             }
-            if 0 < lines && !output.write(&text) {
+            if lines > 0 && !output.write(&text) {
                 self.counters.dropped.inc_by(lines);
             }
             if closing.is_some() {

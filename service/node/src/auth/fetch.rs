@@ -263,7 +263,7 @@ pub(super) async fn post(request: reqwest::RequestBuilder, url: &str) -> Result<
 async fn read_json(mut response: Response, what: &str) -> Result<Value, FetchError> {
     let mut body = Vec::new();
     while let Some(chunk) = response.chunk().await.map_err(|error| unreachable(what, error))? {
-        if DOCUMENT_BYTES_MAX < body.len() + chunk.len() {
+        if body.len() + chunk.len() > DOCUMENT_BYTES_MAX {
             return Err(format!("{what}: the response is larger than {DOCUMENT_BYTES_MAX} bytes").into());
         }
         body.extend_from_slice(&chunk);

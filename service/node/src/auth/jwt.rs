@@ -31,7 +31,7 @@ impl<'a> Jwt<'a> {
     pub(super) fn parse(token: &'a [u8]) -> Result<Self, CredentialError> {
         let parts: Vec<_> = token.splitn(4, |byte| *byte == b'.').collect();
         let [header, claims, signature] = parts[..] else { return Err(CredentialError::UnknownToken) };
-        if JWT_BYTES_MAX < token.len() {
+        if token.len() > JWT_BYTES_MAX {
             return Err(InvalidJwt("it is longer than 16 KiB; have the issuer include fewer claims"));
         }
         let signed = &token[..header.len() + 1 + claims.len()];

@@ -76,7 +76,7 @@ impl JwtCache {
 
     fn insert(&self, policy: &Arc<Policy>, digest: &TokenDigest, jwt: Arc<SignedJwt>) {
         let mut cached = self.0.lock();
-        if cached.policy.as_ptr() != Arc::as_ptr(policy) || CACHED_JWTS_MAX <= cached.by_digest.len() {
+        if cached.policy.as_ptr() != Arc::as_ptr(policy) || cached.by_digest.len() >= CACHED_JWTS_MAX {
             *cached = CachedJwts { policy: Arc::downgrade(policy), by_digest: HashMap::new() };
         }
         cached.by_digest.insert(*digest.bytes(), jwt);

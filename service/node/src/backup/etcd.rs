@@ -48,7 +48,7 @@ impl EtcdSummary {
                 "the largest key, {key}, has {bytes} bytes; clients can read, shrink and delete it, but not write it again, \
                  because --etcd-max-request-bytes is at most {highest}"
             ));
-        } else if WRITE_BYTES_DEFAULT < request_bytes {
+        } else if request_bytes > WRITE_BYTES_DEFAULT {
             warnings.push(format!(
                 "the largest key, {key}, has {bytes} bytes; so that clients can write it again, start the nodes with \
                  --etcd-max-request-bytes {highest}"
@@ -112,13 +112,13 @@ pub(super) fn read_keys(
         if ![2, create_revision, mod_revision, newest].is_sorted() || version < 1 {
             return Err(refused("has invalid revisions".to_owned()));
         }
-        if VALUE_BYTES_MAX < value.len() {
+        if value.len() > VALUE_BYTES_MAX {
             return Err(refused(format!("has a value of more than {VALUE_BYTES_MAX} bytes")));
         }
         let has_lease = lease != 0 && leases.contains_key(&lease);
         let count = attached.entry(lease).or_default();
         *count += u64::from(has_lease);
-        if LEASE_KEYS_MAX < *count {
+        if *count > LEASE_KEYS_MAX {
             return Err(refused(format!("is one of more than {LEASE_KEYS_MAX} keys of lease {lease:x}")));
         }
         summary.keys += 1;

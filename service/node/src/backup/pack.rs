@@ -40,13 +40,13 @@ impl Packer {
         self.part.extend_from_slice(key);
         self.part.extend_from_slice(value);
         self.rows += 1;
-        (HEADER_BYTES + ROWS_BYTES <= self.part.len()).then(|| self.close_rows())
+        (self.part.len() >= HEADER_BYTES + ROWS_BYTES).then(|| self.close_rows())
     }
 
     /// Ends the backup, and returns its last bytes.
     pub fn finish(mut self) -> Bytes {
         let mut last = Vec::new();
-        if HEADER_BYTES < self.part.len() {
+        if self.part.len() > HEADER_BYTES {
             last.extend_from_slice(&self.close_rows());
         }
         let end =

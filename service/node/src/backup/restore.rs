@@ -256,6 +256,6 @@ impl RestoreRequest<'_> {
             Revision::of_restore(backup, now_ms, at_least).unwrap_or(Revision::MAX)
         };
         let first = first.max(self.above_replaced().unwrap_or_default());
-        if FIRST_REVISION_MAX < first.as_u64() { Err(RestoreError::Exhausted(first)) } else { Ok(first) }
+        if first.as_u64() > FIRST_REVISION_MAX { Err(RestoreError::Exhausted(first)) } else { Ok(first) }
     }
 }

@@ -203,7 +203,7 @@ impl Unpacker {
         if (header.kind == PartKind::Manifest) != self.manifest.is_none() {
             return Err(self.damaged(0, "unexpected part type"));
         }
-        if BODY_BYTES_MAX < header.length as usize {
+        if header.length as usize > BODY_BYTES_MAX {
             return Err(self.damaged(0, "part exceeds the size limit"));
         }
         Ok(Some(header))
@@ -264,7 +264,7 @@ impl Unpacker {
         }
         let malformed = |_| self.damaged(HEADER_BYTES, "invalid manifest");
         let Origin { format, version } = serde_json::from_slice(body).map_err(malformed)?;
-        if FORMAT < format {
+        if format > FORMAT {
             return Err(BackupError::Newer { version });
         }
         serde_json::from_slice(body).map_err(malformed)

@@ -192,7 +192,7 @@ impl AccessArgs {
         // The address is not repeated, because it may be invalid for containing a password.
         check_issuer(&api_url, None).map_err(|why| ConfigError::invalid("kubernetes-api-url", "URL", why))?;
         let hours = self.outage_grace_hours.unwrap_or(OUTAGE_GRACE_HOURS_DEFAULT);
-        if OUTAGE_GRACE_HOURS_MAX < hours {
+        if hours > OUTAGE_GRACE_HOURS_MAX {
             let why = format!("it must be from 0 to {OUTAGE_GRACE_HOURS_MAX}");
             return Err(ConfigError::invalid("outage-grace-hours", hours, why));
         }

@@ -232,7 +232,7 @@ pub(super) fn advertise(
 
 fn check_host(field: &'static str, text: &str) -> Result<(), ConfigError> {
     let fine = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_' | ':');
-    if text.is_empty() || HOST_BYTES_MAX < text.len() || !text.chars().all(fine) {
+    if text.is_empty() || text.len() > HOST_BYTES_MAX || !text.chars().all(fine) {
         return Err(invalid(
             field,
             text,
@@ -245,7 +245,7 @@ fn check_host(field: &'static str, text: &str) -> Result<(), ConfigError> {
 fn gossip_seeds(seeds: Vec<String>) -> Result<Vec<String>, ConfigError> {
     for seed in &seeds {
         let (host, port) = seed.rsplit_once(':').unwrap_or((seed.as_str(), ""));
-        let is_port = port.parse::<u16>().is_ok_and(|port| 0 < port);
+        let is_port = port.parse::<u16>().is_ok_and(|port| port > 0);
         if !is_port {
             return Err(invalid("gossip-seeds", seed, "it must be host:port"));
         }

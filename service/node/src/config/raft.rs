@@ -73,7 +73,7 @@ impl RaftArgs {
                  an election",
             ));
         }
-        if config.election_ms_max <= config.election_ms_min || 60_000 < config.election_ms_max {
+        if config.election_ms_max <= config.election_ms_min || config.election_ms_max > 60_000 {
             return Err(invalid(
                 "raft-election-ms-max",
                 config.election_ms_max,

@@ -215,7 +215,7 @@ impl UnidentifiedSlot {
     fn take(counts: &Arc<UnidentifiedCounts>, address: IpAddr) -> Option<Self> {
         let mut by_address = counts.lock();
         let count = by_address.entry(address).or_default();
-        if UNIDENTIFIED_PER_ADDRESS_MAX <= *count {
+        if *count >= UNIDENTIFIED_PER_ADDRESS_MAX {
             return None;
         }
         *count += 1;

@@ -269,6 +269,6 @@ mod tests {
     fn enough_files_allow_all_connections() {
         assert_eq!(ConnectionLimit::for_api(u64::MAX).max, CONNECTIONS_MAX);
         assert_eq!((ConnectionLimit::for_api(20_000).max, ConnectionLimit::for_api(1_024).max), (8_976, 256));
-        assert!(0 < raise_open_files());
+        assert!(raise_open_files() > 0);
     }
 }

@@ -25,7 +25,7 @@ thread_local! {
 /// Wraps a task that serves a client. After each time slice, all such tasks let the other tasks of their worker run first.
 pub fn paced<F: Future + Unpin>(mut task: F) -> impl Future<Output = F::Output> {
     std::future::poll_fn(move |context| {
-        if TIME_SLICE <= USED.get() {
+        if USED.get() >= TIME_SLICE {
             let wait = |waiting: &mut Vec<_>| waiting.push(context.waker().clone());
             if PAUSED.with(|paused| paused.lock().as_mut().map(wait)).is_some() {
                 return Poll::Pending;
@@ -35,9 +35,9 @@ pub fn paced<F: Future + Unpin>(mut task: F) -> impl Future<Output = F::Output> 
         let began = Instant::now();
         let polled = task.poll_unpin(context);
         let elapsed = began.elapsed();
-        if SLOW_POLL <= elapsed {
+        if elapsed >= SLOW_POLL {
             USED.set(USED.get() + elapsed);
-            if TIME_SLICE <= USED.get() {
+            if USED.get() >= TIME_SLICE {
                 pause();
             }
         }

@@ -69,11 +69,11 @@ impl DnsCache {
     }
 
     fn look_up(&mut self, name: &str) {
-        if LOOKUPS_MAX <= self.lookups.len() {
+        if self.lookups.len() >= LOOKUPS_MAX {
             return;
         }
         let now = Instant::now();
-        if NAMES_MAX <= self.cached.len() {
+        if self.cached.len() >= NAMES_MAX {
             self.cached.retain(|_, cached| now < cached.due);
         }
         let cached =

@@ -44,7 +44,7 @@ impl FsyncLatency {
             *count = count.saturating_sub(earlier);
         }
         self.last_p99_us = p99_us(recent).or(self.last_p99_us);
-        if PERIOD <= self.period_start.elapsed() {
+        if self.period_start.elapsed() >= PERIOD {
             self.at_previous_period_start = std::mem::replace(&mut self.at_period_start, now);
             self.period_start = Instant::now();
         }
@@ -63,7 +63,7 @@ fn p99_us(counts: Counts) -> Option<u64> {
         slower -= count;
         slower <= all / 100
     });
-    found.filter(|_| 0 < all).map(|(bound, _)| bound)
+    found.filter(|_| all > 0).map(|(bound, _)| bound)
 }
 
 #[cfg(test)]

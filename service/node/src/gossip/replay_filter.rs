@@ -52,7 +52,7 @@ impl ReplayFilter {
         if let Some(window) = self.0.get_mut(&from) {
             return window.check(sequence, now);
         }
-        if NODES_MAX <= self.0.len() {
+        if self.0.len() >= NODES_MAX {
             let stalest = self.0.iter().min_by_key(|(_, window)| window.at).map(|(node, _)| *node);
             if let Some(node) = stalest {
                 self.0.remove(&node);
@@ -96,7 +96,7 @@ impl ReplayWindow {
             self.at = now;
         } else if *self.received(sequence.number) {
             return Err(DropReason::Replay);
-        } else if REORDER_DELAY_MAX < now.saturating_duration_since(self.at) {
+        } else if now.saturating_duration_since(self.at) > REORDER_DELAY_MAX {
             return Err(DropReason::TooOld);
         }
         *self.received(sequence.number) = true;

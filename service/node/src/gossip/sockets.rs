@@ -55,7 +55,7 @@ pub(super) async fn receive_streams(listener: TcpListener, arrived: mpsc::Sender
     let mut streams = JoinSet::new();
     loop {
         while streams.try_join_next().is_some() {}
-        if STREAMS_MAX <= streams.len() {
+        if streams.len() >= STREAMS_MAX {
             drop(streams.join_next().await);
         }
         match listener.accept().await {

@@ -123,7 +123,7 @@ impl GossipTransport {
     /// Sends a message that does not fit a packet over TCP, best effort.
     pub(super) fn send_stream(&mut self, to: &Address, message: &Message) {
         while self.sending.try_join_next().is_some() {}
-        if OUTGOING_STREAMS_MAX <= self.sending.len() {
+        if self.sending.len() >= OUTGOING_STREAMS_MAX {
             return;
         }
         let Some((to, bytes)) = self.prepare(to, message) else { return };
@@ -175,7 +175,7 @@ impl GossipTransport {
                 },
                 Some(bytes) = self.streams.recv() => (bytes, None),
             };
-            let is_too_long = from.is_some() && PACKET_BYTES_MAX < bytes.len();
+            let is_too_long = from.is_some() && bytes.len() > PACKET_BYTES_MAX;
             let read = if is_too_long { Err(DropReason::Malformed) } else { self.read(&bytes) };
             match read {
                 Ok(mut message) => {

@@ -110,7 +110,7 @@ impl BackupReader<'_> {
                 for piece in bytes.chunks(SNAPSHOT_PART_BYTES) {
                     part.extend(piece);
                     left -= piece.len() as u64;
-                    if SNAPSHOT_PART_BYTES <= part.len() || left == 0 {
+                    if part.len() >= SNAPSHOT_PART_BYTES || left == 0 {
                         send((std::mem::take(&mut part).into(), left))?;
                     }
                 }
@@ -185,7 +185,7 @@ fn send_part<P>(service: &Service, parts: &mpsc::Sender<P>, mut part: P) -> io::
         let blocks_others = service.backups.0.available_permits() == 0
             || service.raft.is_scrub_due()
             || service.data.space().is_low;
-        if blocks_others || UNREAD_TIMEOUT_MAX <= began.elapsed() {
+        if blocks_others || began.elapsed() >= UNREAD_TIMEOUT_MAX {
             tracing::warn!("backup cancelled: the client has stopped reading");
             return Err(io::Error::other("the client has stopped reading"));
         }

@@ -215,7 +215,7 @@ fn already_bootstrapped(cluster: &str) -> ServiceError {
 
 fn checked_cluster_id(id: String) -> Result<String> {
     let is_valid = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
-    if id.is_empty() || CLUSTER_ID_BYTES_MAX < id.len() || !id.chars().all(is_valid) {
+    if id.is_empty() || id.len() > CLUSTER_ID_BYTES_MAX || !id.chars().all(is_valid) {
         let detail = format!(
             "a cluster id must be 1 to {CLUSTER_ID_BYTES_MAX} characters: letters, digits, '-', '_' or '.'"
         );

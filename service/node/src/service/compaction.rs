@@ -116,7 +116,7 @@ impl Service {
             }
             pacer.pause(&self.raft).await;
         }
-        if 0 < total {
+        if total > 0 {
             tracing::info!(rows = total, "compacted config history");
         }
         Ok(compactor)

@@ -183,7 +183,7 @@ impl Service {
                 value.versions += earlier.versions;
                 value.existing += earlier.existing;
             }
-            if value.next.is_none() || ERASE_TIME <= began.elapsed() {
+            if value.next.is_none() || began.elapsed() >= ERASE_TIME {
                 break Ok(Revised { value, revision });
             }
             erase.from.clone_from(&value.next);

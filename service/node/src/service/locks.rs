@@ -221,7 +221,7 @@ impl Query for ListLocks {
         let mut listed = Vec::<LockInfo>::new();
         let mut holders = 0;
         for summary in items {
-            if LISTED_HOLDERS_MAX <= holders {
+            if holders >= LISTED_HOLDERS_MAX {
                 return Ok(Page { next: listed.last().map(|last| last.lock.lock.clone()), items: listed });
             }
             let lock = LockRef { namespace: namespace.clone(), lock: summary.lock };

@@ -106,7 +106,7 @@ impl Service {
 
     /// Returns whether the cluster level allows policy records and session owners.
     pub(crate) fn is_policy_ready(&self) -> bool {
-        Level::ACCESS <= self.raft.cluster_level()
+        self.raft.cluster_level() >= Level::ACCESS
     }
 
     /// In a secure mode, raises the cluster level for the policy once this node leads and all members support that level.

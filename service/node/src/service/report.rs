@@ -77,9 +77,9 @@ impl ReportRows {
         let Some(client) = self.merge(row) else { return };
         let of_client =
             self.0.range((client.clone(), String::new())..).take_while(|((of, _), _)| *of == client);
-        let oldest = if REPORT_CLIENT_ROWS_MAX < of_client.clone().count() {
+        let oldest = if of_client.clone().count() > REPORT_CLIENT_ROWS_MAX {
             of_client.min_by_key(|(_, row)| row.last_unix_ms)
-        } else if REPORT_ROWS_MAX < self.0.len() {
+        } else if self.0.len() > REPORT_ROWS_MAX {
             self.0.iter().min_by_key(|(_, row)| row.last_unix_ms)
         } else {
             None

@@ -164,7 +164,7 @@ impl Service {
             });
             let (found, next) = checked.await?;
             violations.extend(found);
-            if VIOLATIONS_MAX < violations.len() {
+            if violations.len() > VIOLATIONS_MAX {
                 violations.truncate(VIOLATIONS_MAX);
                 break;
             }

@@ -274,7 +274,7 @@ impl Query for ListSessions {
         let mut last = None;
         for session in found.items {
             owned += session.owned;
-            if LISTED_OWNED_MAX < owned && last.is_some() {
+            if owned > LISTED_OWNED_MAX && last.is_some() {
                 return Ok(Page { items, next: last });
             }
             last = Some(session.id.clone());

@@ -178,7 +178,7 @@ impl Service {
             self.raft.announce_next_commit();
         }
         // In mode `permissive`, writes must work beside members that do not support the policy yet.
-        let has_level = self.is_policy_ready() || Level::FIRST < command.level();
+        let has_level = self.is_policy_ready() || command.level() > Level::FIRST;
         let writes_keys = command.written_namespace().is_some()
             || matches!(&command, Command::Tree(tree) if tree.ops().next().is_some());
         if has_level && requester.actor == Actor::AdminToken && writes_keys {

@@ -48,7 +48,7 @@ impl Service {
         } else {
             self.raft.read(|view| view.write_cost(command))??
         };
-        if WRITTEN_BYTES_MAX < cost.written {
+        if cost.written > WRITTEN_BYTES_MAX {
             return Err(ServiceError::TooLarge(format!(
                 "the request would write {} bytes of keys and values, and the limit is {WRITTEN_BYTES_MAX}; \
                  change fewer keys at a time; nothing was changed",

@@ -186,7 +186,7 @@ impl EtcdWatcher {
         let (time, revision) = self.last_update;
         !self.watch.is_of_whole_store()
             || revision < self.cursor
-            || (self.watch.progress_notify && PROGRESS_PERIOD <= time.elapsed())
+            || (self.watch.progress_notify && time.elapsed() >= PROGRESS_PERIOD)
     }
 
     /// Advances the cursor by one batch, at most to `limit`. Returns the events, and whether more may follow at once.
@@ -344,7 +344,7 @@ fn select(
             break;
         }
         batch.is_gone = changes.first().is_some_and(|first| ends(first.change()));
-        if batch.is_gone || UPDATE_BYTES <= bytes {
+        if batch.is_gone || bytes >= UPDATE_BYTES {
             batch.up_to = Revision::new(revision.as_u64() - 1);
             break;
         }
@@ -372,13 +372,13 @@ fn add_previous(
     let mut last = Revision::ZERO;
     for at in 0..batch.events.len() {
         let event = &mut batch.events[at];
-        if UPDATE_BYTES <= bytes && last < event.revision {
+        if bytes >= UPDATE_BYTES && last < event.revision {
             batch.events.truncate(at);
             return Ok(EventBatch { up_to: last, is_gone: false, ..batch });
         }
         last = event.revision;
         let (key, item) = event.key_and_item();
-        if item.is_none_or(|item| 1 < item.version) {
+        if item.is_none_or(|item| item.version > 1) {
             let Some(previous) = view.superseded_item(&watch.namespace, key, last)? else {
                 return Err(ServiceError::WatchCompacted(view.compacted_revision(&watch.namespace)?.next()));
             };

@@ -155,10 +155,10 @@ impl Feed {
         loop {
             self.inner.pushed.notified().await;
             let began = Instant::now();
-            if PAUSE_STREAMS_MIN <= self.wake_concerned() {
+            if self.wake_concerned() >= PAUSE_STREAMS_MIN {
                 self.wait_for_streams(began + PAUSE_MAX).await;
                 let spent = began.elapsed();
-                if PAUSE_MIN <= spent {
+                if spent >= PAUSE_MIN {
                     tokio::time::sleep(spent.min(PAUSE_MAX)).await;
                 }
             }

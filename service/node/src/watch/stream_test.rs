@@ -87,9 +87,9 @@ async fn every_reader_receives_every_change_once_and_in_order_in_random_historie
         cases = simulation.run(seed).await;
     }
     let CaseCounts { pages, changes, compacted, gone, over, replaced, lists } = cases;
-    assert!(1_000 < pages && 1_000 < changes, "{cases:?}");
-    assert!(20 < compacted && 20 < gone && 20 < over, "{cases:?}");
-    assert!(100 < replaced && 50 < lists, "{cases:?}");
+    assert!(pages > 1_000 && changes > 1_000, "{cases:?}");
+    assert!(compacted > 20 && gone > 20 && over > 20, "{cases:?}");
+    assert!(replaced > 100 && lists > 50, "{cases:?}");
 }
 
 impl Simulation {

@@ -140,7 +140,7 @@ impl Subscribers {
 
     fn deliver(&mut self, batch: Batch, to: &BTreeSet<ConnectionId>) {
         while let Some((oldest, bytes)) = self.unsent.front()
-            && (Arc::weak_count(oldest) == 0 || UNSENT_BYTES_MAX < self.unsent_bytes)
+            && (Arc::weak_count(oldest) == 0 || self.unsent_bytes > UNSENT_BYTES_MAX)
         {
             self.unsent_bytes -= bytes;
             self.unsent.pop_front();

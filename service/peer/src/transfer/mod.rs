@@ -146,10 +146,10 @@ impl TransferManifest {
     /// # Errors
     /// The first violation.
     pub(super) fn check(&self) -> Result<(), InvalidFiles> {
-        if TRANSFER_HEADER_BYTES_MAX < self.header.len() {
+        if self.header.len() > TRANSFER_HEADER_BYTES_MAX {
             return Err(InvalidFiles::HeaderTooLarge { bytes: self.header.len() });
         }
-        if TRANSFER_FILES_MAX < self.files.len() {
+        if self.files.len() > TRANSFER_FILES_MAX {
             return Err(InvalidFiles::TooMany { count: self.files.len() });
         }
         let mut total = 0_u64;

@@ -82,7 +82,7 @@ mod tests {
         }
         let sent = senders.map(|(_, sent)| sent);
         assert!(sent.iter().sum::<u32>() <= 113, "{sent:?} chunks in 11 s, and one for each that waits");
-        assert!(sent[0].abs_diff(sent[1]) <= 1 && 43 <= sent[0], "{sent:?}");
+        assert!(sent[0].abs_diff(sent[1]) <= 1 && sent[0] >= 43, "{sent:?}");
         assert!((19..=22).contains(&sent[2]), "a third of 6 s: {sent:?}");
     }
 

@@ -225,7 +225,7 @@ impl<P: PeerService, R: AsyncRead + Unpin> FileReceiver<'_, P, R> {
             let frame = self.next().await?;
             if frame.kind == FrameType::TransferFileEnd {
                 let expected = decode_file_end(&frame.payload)?;
-                if 0 < missing {
+                if missing > 0 {
                     return Err(ReceiveError::FileTooShort { name: name(), missing });
                 }
                 if found != expected {
@@ -234,7 +234,7 @@ impl<P: PeerService, R: AsyncRead + Unpin> FileReceiver<'_, P, R> {
                 break;
             }
             let bytes = frame.payload.len();
-            if frame.kind != FrameType::TransferChunk || bytes == 0 || CHUNK_BYTES < bytes {
+            if frame.kind != FrameType::TransferChunk || bytes == 0 || bytes > CHUNK_BYTES {
                 return Err(FrameError::Unexpected { kind: frame.kind.code() }.into());
             }
             missing = missing
@@ -243,7 +243,7 @@ impl<P: PeerService, R: AsyncRead + Unpin> FileReceiver<'_, P, R> {
             found = crc32c::crc32c_append(found, &frame.payload);
             out.write_all(&frame.payload).await.map_err(failed)?;
             unsynced += bytes;
-            if SYNC_BYTES <= unsynced {
+            if unsynced >= SYNC_BYTES {
                 out.flush().await.map_err(failed)?;
                 out.sync_data().await.map_err(failed)?;
                 unsynced = 0;

@@ -124,7 +124,7 @@ async fn write_file<W: AsyncWrite + Unpin>(
     file.seek(SeekFrom::Start(offset)).await.map_err(failed)?;
     let mut file = file.take(source.spec.bytes - offset);
     let mut crc = 0;
-    while 0 < file.limit() {
+    while file.limit() > 0 {
         chunk.clear();
         let whole = CHUNK_BYTES.min(usize::try_from(file.limit()).unwrap_or(usize::MAX));
         if let Some(rate_limiter) = options.rate_limiter {

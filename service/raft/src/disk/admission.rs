@@ -170,9 +170,9 @@ impl Handle {
             let room = self.room(ledger);
             match demand {
                 // The last one crosses the limit, so that a node which refuses data also reports that it is full.
-                Demand::Data => 0 < room.data && bytes <= room.deletes,
+                Demand::Data => room.data > 0 && bytes <= room.deletes,
                 Demand::Delete => bytes <= room.deletes,
-                Demand::Record => 0 < room.data || bytes + LEFT_BY_RECORDS_BYTES <= room.deletes,
+                Demand::Record => room.data > 0 || bytes + LEFT_BY_RECORDS_BYTES <= room.deletes,
                 // Their jobs pace the trims.
                 Demand::Trim | Demand::Essential => true,
             }
@@ -249,7 +249,7 @@ impl Handle {
                     drop(charges);
                 });
             }
-            if 0 < count || is_last_try {
+            if count > 0 || is_last_try {
                 return count;
             }
             self.inner.disks.measure.notify_one();
@@ -307,7 +307,7 @@ impl Handle {
         let deletes_keys = if command.writes_keys() {
             self.read(|view| view.only_releases(command)) != Ok(true)
         } else {
-            command.ended_sessions().iter().any(|id| 0 < self.session_end_growth(id, 0))
+            command.ended_sessions().iter().any(|id| self.session_end_growth(id, 0) > 0)
         };
         if deletes_keys { Demand::Delete } else { Demand::Essential }
     }

@@ -158,7 +158,7 @@ impl Handle {
             let response =
                 peer.call(CallChannel::Control, KIND_SPACE, Bytes::new(), REPORT_TIMEOUT).await.ok()?;
             let report: SpaceReport = decode_response(&response).ok()?;
-            (0 < report.snapshot).then_some(node)
+            (report.snapshot > 0).then_some(node)
         };
         let voters = status.membership.voters();
         let others = voters.iter().copied().filter(|node| *node != status.node);
@@ -170,7 +170,7 @@ impl Handle {
     pub(super) fn stuck_member(&self) -> Option<SpaceReport> {
         let spaces = self.inner.disks.members.lock();
         let present = spaces.members.values().filter(|member| member.reported_at.elapsed() < REPORT_AGE_MAX);
-        let stuck = present.filter(|member| STUCK_AFTER <= member.advanced_at.elapsed());
+        let stuck = present.filter(|member| member.advanced_at.elapsed() >= STUCK_AFTER);
         stuck.filter_map(|member| member.report).max_by_key(|report| report.snapshot)
     }
 }

@@ -40,7 +40,7 @@ impl Handle {
             // Small files are small steps for a compaction. And a delete, however small, frees nothing until it is flushed.
             let is_due = (space.is_tight && portion(&space) <= unflushed)
                 || (space.is_low
-                    && CHECK_PERIOD <= flushed_at.elapsed()
+                    && flushed_at.elapsed() >= CHECK_PERIOD
                     && flushed_index != self.applied().index
                     && !self.is_compacting());
             if is_due && flush.as_ref().is_none_or(JoinHandle::is_finished) {

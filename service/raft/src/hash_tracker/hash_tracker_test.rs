@@ -93,7 +93,7 @@ fn a_scan_detects_every_lost_or_changed_row() {
     assert_eq!(state.read(|view| verify_rows(view, || false)).unwrap(), None, "the scan was stopped");
 
     let rows = state.range(&[], &[RAFT_ROWS], usize::MAX).unwrap();
-    assert!(50 < rows.len());
+    assert!(rows.len() > 50);
     // The hash does not cover prunable rows.
     let counted = rows.iter().filter(|(key, _)| key[0] != Table::Prunable.number());
     for (key, value) in counted.step_by(7) {

@@ -77,7 +77,7 @@ impl ClockComparison {
     /// Describes the differences that are too large.
     pub(super) fn describe(&self) -> Option<String> {
         let offset = self.offset_seconds().map(|seconds| {
-            let direction = if 0.0 < seconds { "ahead of" } else { "behind" };
+            let direction = if seconds > 0.0 { "ahead of" } else { "behind" };
             format!(
                 "has a wall clock that is {:.1} s {direction} this node's, which affects when tokens and certificates \
                  are valid",
@@ -85,7 +85,7 @@ impl ClockComparison {
             )
         });
         let drift = self.drift_percent().map(|percent| {
-            let direction = if 0.0 < percent { "faster" } else { "slower" };
+            let direction = if percent > 0.0 { "faster" } else { "slower" };
             format!(
                 "has a monotonic clock that runs {:.1} % {direction} than this node's; with a drift of more than \
                  {DRIFT_PERCENT_MAX} %, a lock can be granted again before its holder's lease ends",

@@ -40,13 +40,13 @@ impl LatencyWindow {
             Some(fastest) => {
                 self.idle = 0;
                 self.seconds.push_back(fastest);
-                if WINDOW_SECONDS < self.seconds.len() {
+                if self.seconds.len() > WINDOW_SECONDS {
                     self.seconds.pop_front();
                 }
             }
             None => {
                 self.idle += 1;
-                if IDLE_SECONDS_MAX <= self.idle {
+                if self.idle >= IDLE_SECONDS_MAX {
                     self.seconds.clear();
                 }
             }

@@ -110,7 +110,7 @@ async fn many_concurrent_appenders_share_few_syncs() {
     let stats = fixture.store.stats();
     assert_eq!(stats.appends(), APPENDERS * ROUNDS);
     let per_sync = stats.appends() / stats.syncs();
-    assert!(10 <= per_sync, "{per_sync} appends per sync");
+    assert!(per_sync >= 10, "{per_sync} appends per sync");
     assert_eq!(*fixture.store.flushed().borrow(), Some(APPENDERS * ROUNDS - 1));
 }
 

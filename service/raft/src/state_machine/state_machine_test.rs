@@ -54,7 +54,7 @@ async fn every_command_notifies_of_its_revision_without_a_later_entry() {
         assert_eq!(notified, applied.revision, "{kind}");
         kinds.push(kind);
     }
-    assert!(COMMAND_KINDS.iter().all(|kind| kinds.contains(kind)) && 0 < without_events);
+    assert!(COMMAND_KINDS.iter().all(|kind| kinds.contains(kind)) && without_events > 0);
     handle.shutdown().await;
 }
 

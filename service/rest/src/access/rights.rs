@@ -42,7 +42,7 @@ pub(super) fn rule(pointer: &str, json: &api::Rule) -> Result<Rule, ApiError> {
         let verbs = if resource == Resource::Keys { "read or write" } else { "read, acquire or break" };
         return Err(invalid("verb", format!("the verb for {resource} must be {verbs}, got {verb:?}")));
     };
-    if json.name.is_empty() || limits::KEY_BYTES_MAX < json.name.trim_end_matches('*').len() {
+    if json.name.is_empty() || json.name.trim_end_matches('*').len() > limits::KEY_BYTES_MAX {
         let why = format!("name must be 1 to {} bytes long; `*` matches every name", limits::KEY_BYTES_MAX);
         return Err(invalid("name", why));
     }

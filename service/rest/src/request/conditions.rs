@@ -135,7 +135,7 @@ pub(crate) fn options(
     message: Option<String>,
 ) -> Result<WriteOptions, ApiError> {
     let message = message.unwrap_or_default();
-    if limits::MESSAGE_BYTES_MAX < message.len() {
+    if message.len() > limits::MESSAGE_BYTES_MAX {
         let why =
             format!("the message has {} bytes; the limit is {}", message.len(), limits::MESSAGE_BYTES_MAX);
         return Err(ApiError::new(ErrorCode::InvalidField, why));
@@ -157,7 +157,7 @@ pub(crate) fn of_write(
         (Some(IfMatch::OneOf(revisions)), None) => {
             // There is at least one.
             let first = Precondition::ModRevision(revisions.first().copied().unwrap_or(Revision::ZERO));
-            if 1 < revisions.len() {
+            if revisions.len() > 1 {
                 one_of = revisions;
             }
             first

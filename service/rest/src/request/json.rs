@@ -101,7 +101,7 @@ fn with_plain_integers(text: Bytes) -> Option<Bytes> {
             }
             _ => {}
         }
-        if JSON_VALUES_MAX < values {
+        if values > JSON_VALUES_MAX {
             return None;
         }
         at += length;

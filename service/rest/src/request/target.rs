@@ -53,7 +53,7 @@ fn with_name_joined(path: &str) -> Option<String> {
 pub(crate) fn no_route(path: &str) -> String {
     let advice = if path.contains("//") {
         "; the path has an empty segment"
-    } else if 1 < path.len() && path.ends_with('/') {
+    } else if path.len() > 1 && path.ends_with('/') {
         "; the path ends with a slash, or its last name is empty"
     } else if path.contains("/locks/") || path.contains("/elections/") {
         "; encode each / in the name of a lock or election as %2F, and check that no proxy decodes it"

@@ -91,8 +91,9 @@ impl LogDb {
         }
         // Writes go on while the flush runs, or waits for space.
         drop(memtable);
-        while 0 < number(&log.db, properties::NUM_IMMUTABLE_MEM_TABLE)
+        while number(&log.db, properties::NUM_IMMUTABLE_MEM_TABLE)
             + number(&log.db, properties::NUM_RUNNING_FLUSHES)
+            > 0
             && log.sticky_error.check().is_ok()
         {
             std::thread::sleep(POLL_PERIOD);

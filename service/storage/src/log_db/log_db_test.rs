@@ -157,7 +157,7 @@ fn rows_older_than_the_tail_in_memory_are_read_from_the_database() {
         let path = entry.as_ref().unwrap().path();
         path.extension().is_some_and(|extension| extension == "log")
     });
-    assert!(1 < logs.count());
+    assert!(logs.count() > 1);
     assert_eq!(wal_check::check_and_cut(&path, wal_check::Database::Log).unwrap(), []);
     assert_eq!(reopen(&path).bounds(), LogBounds { purged: None, first: Some(0), last: Some(count - 1) });
 }
@@ -167,7 +167,7 @@ fn a_memtable_flush_leaves_nothing_unflushed_and_keeps_the_entries() {
     let Fixture { dir: _dir, db } = fixture();
     append(&db, 0, vec![vec![b'x'; 1_000]; 1_000]);
     let before = db.maintenance().space_demand();
-    assert!(1_000_000 <= before.unflushed, "{before:?}");
+    assert!(before.unflushed >= 1_000_000, "{before:?}");
     db.flush_memtable();
     let begun = Instant::now();
     loop {
@@ -192,7 +192,7 @@ fn the_live_bytes_include_the_last_entry_of_each_file() {
         db.flush_memtable();
     }
     let demand = db.maintenance().space_demand();
-    assert!(6 << 20 <= demand.live, "{demand:?}");
+    assert!(demand.live >= 6 << 20, "{demand:?}");
 }
 
 #[test]

@@ -36,7 +36,7 @@ impl TailCache {
 
     /// Drops the oldest rows beyond the limits, but none after `flushed`: the database may not have those yet.
     pub(super) fn evict(&mut self, flushed: Option<u64>) {
-        while (TAIL_CACHE_BYTES_MAX < self.bytes || TAIL_CACHE_ROWS_MAX < self.rows.len())
+        while (self.bytes > TAIL_CACHE_BYTES_MAX || self.rows.len() > TAIL_CACHE_ROWS_MAX)
             && Some(self.start) <= flushed
         {
             self.drop_first();

@@ -41,7 +41,7 @@ impl BulkLoad {
     /// Counts a buffer, and returns whether to ingest it: from the third in a row on, and still after one exception.
     pub(super) fn continues(&mut self, fits: bool) -> bool {
         self.0 = if fits { 5.min(self.0 + 1) } else { self.0.saturating_sub(3) };
-        3 <= self.0
+        self.0 >= 3
     }
 }
 
@@ -69,14 +69,14 @@ impl StateDb {
         }
         let (newest, lower): (Vec<_>, Vec<_>) =
             self.db.live_files().ok()?.into_iter().partition(|file| file.level == 0);
-        if LEVEL_0_FILES_MAX <= newest.len() || OPEN_FILES_MAX * 3 / 4 <= i32::try_from(lower.len()).ok()? {
+        if newest.len() >= LEVEL_0_FILES_MAX || i32::try_from(lower.len()).ok()? >= OPEN_FILES_MAX * 3 / 4 {
             return None;
         }
         let mut files = Vec::new();
         let mut taken = 0;
         let mut at = 0;
         for table in rows.chunk_by(|one, next| one.0.first() == next.0.first()) {
-            if TABLE_ROWS_MIN <= table.len() {
+            if table.len() >= TABLE_ROWS_MIN {
                 // Concurrent writers overlap with the end of the previous buffer.
                 let last = table.last()?.0;
                 let mut existing =

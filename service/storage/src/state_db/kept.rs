@@ -38,7 +38,7 @@ impl KeptViews {
     pub fn keep(&self, state: Arc<StateDb>, revision: u64) {
         let mut views = self.0.lock();
         views.entry(revision).or_insert_with(|| KeptView(Arc::new(Owned::new(state, |state| state.view()))));
-        while KEPT_VIEWS_MAX < views.len() || KEPT_BYTES_MAX < buffered_bytes(&views) {
+        while views.len() > KEPT_VIEWS_MAX || buffered_bytes(&views) > KEPT_BYTES_MAX {
             views.pop_first();
         }
     }

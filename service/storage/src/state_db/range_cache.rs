@@ -215,7 +215,7 @@ impl StateView<'_> {
             is_sparse = SPARSE.1 <= resumed.elapsed();
         }
         let is_large =
-            start[0] == Table::ConfigHead.number() && !scanned.is_stopped && SCAN_TIME_MIN <= began.elapsed();
+            start[0] == Table::ConfigHead.number() && !scanned.is_stopped && began.elapsed() >= SCAN_TIME_MIN;
         if is_sparse || is_large {
             // Only for the part that was scanned is the size of a copy known.
             self.copy(start, if scanned.is_stopped { &scanned.next } else { end }, scanned.bytes)?;
@@ -244,7 +244,7 @@ impl StateView<'_> {
         });
         match result {
             Ok(()) => Ok(true),
-            Err(error) if 0 < skipped_max && error.kind() == rocksdb::ErrorKind::Incomplete => Ok(false),
+            Err(error) if skipped_max > 0 && error.kind() == rocksdb::ErrorKind::Incomplete => Ok(false),
             Err(error) => Err(self.state.fail("read the state", &error)),
         }
     }
@@ -299,7 +299,7 @@ mod tests {
             [(Table::Znode, 100), (Table::Session, 100), (Table::Queue, 1), (Table::ConfigHead, 1)]
         {
             let key = |number: u32| [&[table.number()][..], &number.to_be_bytes()].concat();
-            state.write((0..20_010).map(|number| (key(number), (20_000 <= number).then_some(b"")))).unwrap();
+            state.write((0..20_010).map(|number| (key(number), (number >= 20_000).then_some(b"")))).unwrap();
             let end = [table.number() + 1];
             assert_eq!(state.range(&key(0), &end, limit).unwrap().len(), limit.min(10));
             state.write([(key(20_000), None), (key(7), Some(b""))]).unwrap();
@@ -363,6 +363,6 @@ mod tests {
                 });
             }
         });
-        assert!(0 < hits);
+        assert!(hits > 0);
     }
 }

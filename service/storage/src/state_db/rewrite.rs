@@ -54,7 +54,7 @@ impl StateDb {
         let mut large = holdfast_rocksdb::table_sizes(&self.db);
         large.retain(|table| {
             LARGE_INDEX_BYTES.max(table.row_bytes / ROW_BYTES_PER_INDEX_BYTE) < table.index_bytes
-                || LARGE_INDEX_BYTES < table.filter_bytes
+                || table.filter_bytes > LARGE_INDEX_BYTES
         });
         for file in self.db.live_files().unwrap_or_default() {
             if !large.iter().any(|table| table.path.ends_with(&file.name)) {
@@ -115,7 +115,7 @@ mod tests {
                 db.compact_range::<&[u8], &[u8]>(None, None);
             }
         }
-        assert!(8 << 20 < number(&db, properties::ESTIMATE_TABLE_READERS_MEM));
+        assert!(number(&db, properties::ESTIMATE_TABLE_READERS_MEM) > 8 << 20);
         drop(db);
         let state = StateDb::open(dir.path()).unwrap();
         assert!(keys.iter().all(|key| state.get(key).unwrap().is_some()));

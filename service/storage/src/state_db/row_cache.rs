@@ -136,7 +136,7 @@ impl Generations {
     }
 
     fn put(&mut self, key: &[u8], value: Option<&[u8]>, since: u64) {
-        if value.is_some_and(|value| ROW_BYTES_MAX < value.len()) {
+        if value.is_some_and(|value| value.len() > ROW_BYTES_MAX) {
             return self.remove(key);
         }
         let row = CachedRow { value: value.map(<[u8]>::to_vec), since };
@@ -157,7 +157,7 @@ impl Generations {
     }
 
     fn rotate_if_full(&mut self) {
-        if GENERATION_BYTES_MAX < self.young_bytes {
+        if self.young_bytes > GENERATION_BYTES_MAX {
             self.old.clear();
             std::mem::swap(&mut self.old, &mut self.young);
             self.young_bytes = 0;

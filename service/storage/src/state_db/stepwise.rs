@@ -65,7 +65,7 @@ impl CompactionPass {
         if !flushed.is_empty() && open(1).next().is_none() {
             // A file that did not fit by itself may shrink with the newer ones, which RocksDB cannot move without it.
             let takes_all = files.iter().any(|file| file.level == 0 && self.failed.contains(&file.name));
-            while 1 < flushed.len() && budget < size(&flushed) && !takes_all {
+            while flushed.len() > 1 && budget < size(&flushed) && !takes_all {
                 flushed.pop();
             }
             return Some(Step { own: flushed, merged: Vec::new(), level: 1 });
@@ -84,7 +84,7 @@ impl CompactionPass {
         let end_of = |last: &LiveFile| lower.partition_point(|file| file.start_key <= last.end_key);
         let mut own = vec![first];
         let mut range = start..end_of(first);
-        let can_be_cut = 1 < range.len() && first.start_key < lower[range.end - 1].start_key;
+        let can_be_cut = range.len() > 1 && first.start_key < lower[range.end - 1].start_key;
         if can_be_cut && budget < size(&own) + size(&lower[range.clone()]) {
             return Some(Step { own, merged: Vec::new(), level: first.level });
         }
@@ -108,7 +108,7 @@ impl StateDb {
     /// Returns the number of files that a compaction could shrink or merge.
     pub fn uncompacted_files(&self) -> usize {
         let files = self.db.live_files().unwrap_or_default();
-        files.iter().filter(|file| file.level < LAST_LEVEL || 0 < file.num_deletions).count()
+        files.iter().filter(|file| file.level < LAST_LEVEL || file.num_deletions > 0).count()
     }
 
     /// Returns the size of the largest file that is flushed, but not cut yet.
@@ -126,7 +126,7 @@ impl StateDb {
     /// replaced files that have another name. RocksDB's own compactions must be disabled. Blocks.
     pub fn compact_in_steps(&self, before_step: impl FnMut()) {
         // The last level has deletions if a view was open during its compaction.
-        self.run_steps(|file| 0 < file.num_deletions, before_step);
+        self.run_steps(|file| file.num_deletions > 0, before_step);
     }
 
     /// Moves all files to the last level, and rewrites those in it that are `due`. Returns whether every step succeeded.
@@ -164,7 +164,7 @@ impl StateDb {
             let kept = number(&self.db, properties::TOTAL_SST_FILES_SIZE)
                 .saturating_sub(size(&Vec::from_iter(&files)));
             if budget < kept && !is_roomy {
-                if READ_TIMEOUT < stepped_at.elapsed() {
+                if stepped_at.elapsed() > READ_TIMEOUT {
                     return false;
                 }
                 std::thread::sleep(POLL_PERIOD);
@@ -202,7 +202,7 @@ mod tests {
         let measure = || {
             largest = largest.max(files().filter(|it| known.insert(it.name.clone())).map(|it| it.size).sum())
         };
-        assert!(state.run_steps_of(FILE_BYTES, |file| 0 < file.num_deletions, measure));
+        assert!(state.run_steps_of(FILE_BYTES, |file| file.num_deletions > 0, measure));
         largest as u64
     }
 

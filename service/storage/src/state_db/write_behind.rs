@@ -118,10 +118,10 @@ impl StateDb {
         let Buffers { layers: Layers { active, .. }, active_since, is_announced, is_requested } =
             &*self.buffers.read();
         let bytes = active.bytes();
-        if BUFFER_BYTES / 2 * 3 <= bytes {
+        if bytes >= BUFFER_BYTES / 2 * 3 {
             return Some(WriteBack::Await);
         }
-        let is_full = BUFFER_BYTES <= bytes;
+        let is_full = bytes >= BUFFER_BYTES;
         let left = DUE.0.saturating_sub(active_since.elapsed());
         let (is_known, due) = if is_full || left.is_zero() {
             (is_requested, WriteBack::Start)
@@ -354,7 +354,7 @@ mod tests {
             state.due_write_back()
         });
         assert_eq!(due, [None, None, None, Some(WriteBack::Start), None, Some(WriteBack::Await)]);
-        assert!((BUFFER_BYTES as u64) < state.maintenance().space_demand().unflushed);
+        assert!(state.maintenance().space_demand().unflushed > (BUFFER_BYTES as u64));
         state.write_back().unwrap();
         assert_eq!(state.due_write_back(), None);
     }

@@ -62,7 +62,7 @@ pub(super) async fn measure_loaded(
     let took = took.context("let the node join")?;
     let mut stats = stats?;
     let installed = metric(cluster_of(system)?, joining, "holdfast_raft_snapshots_installed").await?;
-    ensure!(0.5 < installed, "the node got no snapshot, only the log");
+    ensure!(installed > 0.5, "the node got no snapshot, only the log");
     let [median, p99, worst] = stats.latencies.quantiles_ms([0.5, 0.99, 1.0]);
     let mut figures = vec![
         (Figure::PerSecond, count(stats.latencies.len()) / took.as_secs_f64()),
@@ -96,7 +96,7 @@ async fn fill_log(system: &mut System) -> Result<()> {
         let clients = system.clients(FILLERS, TargetNodes::Leader).await?;
         drive(clients, Window::after(Duration::ZERO, FILL_STEP), puts()).await?;
         let leader = system.leader().await?;
-        if 0.5 < metric(cluster_of(system)?, leader, "holdfast_raft_purged_index").await? {
+        if metric(cluster_of(system)?, leader, "holdfast_raft_purged_index").await? > 0.5 {
             return Ok(());
         }
     }

@@ -207,7 +207,7 @@ async fn overload(leader: SocketAddr, window: Window) -> Result<OverloadStats> {
     let large = Bytes::from(vec![b'x'; LARGE_BYTES]);
     let mut running = JoinSet::new();
     for number in 0..OVERLOAD_WRITERS + LARGE {
-        let is_large = OVERLOAD_WRITERS <= number;
+        let is_large = number >= OVERLOAD_WRITERS;
         let writer = OverloadWriter {
             server: leader,
             connection: HttpConnection::new(Access::default().to(leader))?,
@@ -223,7 +223,7 @@ async fn overload(leader: SocketAddr, window: Window) -> Result<OverloadStats> {
         all.served.add(served);
         all.refused += refused;
     }
-    ensure!(0 < all.served.latencies.len(), "no request was served");
+    ensure!(all.served.latencies.len() > 0, "no request was served");
     Ok(all)
 }
 

@@ -114,7 +114,7 @@ async fn open(clients: Vec<BenchClient>) -> Result<Vec<BenchWatch>> {
     let mut opening = JoinSet::new();
     for client in clients {
         opening.spawn(async { client.watch(PREFIX).await });
-        if OPENING <= opening.len()
+        if opening.len() >= OPENING
             && let Some(opened) = opening.join_next().await
         {
             watches.push(opened??);

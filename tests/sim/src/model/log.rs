@@ -102,7 +102,7 @@ impl Log {
                 }
                 None => self.commit(entry),
             },
-            RaftStep::State { index, hash } if 0 < index => {
+            RaftStep::State { index, hash } if index > 0 => {
                 check!(
                     "agreement",
                     *self.hashes.entry(index).or_insert(hash) == hash,
@@ -132,7 +132,7 @@ impl Log {
         let current = self.memberships.remove(0);
         self.memberships.retain(|later| entry.index < later.index && entry.leader.term <= later.leader.term);
         Goal::LeaderChangedAfterMembership.reach_if(
-            0 < current.index && current.index + 1 == entry.index && current.leader != entry.leader,
+            current.index > 0 && current.index + 1 == entry.index && current.leader != entry.leader,
         );
         self.memberships.insert(0, if entry.voter_sets.is_empty() { current } else { entry.clone() });
         self.committed.insert(entry.index, entry);

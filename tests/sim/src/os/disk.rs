@@ -144,7 +144,7 @@ pub(super) fn fitting_bytes(fd: i32, offset: Option<u64>, bytes: usize) -> Resul
         Some(free + offset.map_or(0, |offset| length.saturating_sub(offset)))
     });
     match room {
-        Some(0) if 0 < bytes => {
+        Some(0) if bytes > 0 => {
             Goal::NoSpace.reach();
             Err(libc::ENOSPC)
         }

@@ -148,7 +148,7 @@ impl Kernel {
         if let Some(error) = socket.error.or(socket.is_shut_down.then_some(libc::EPIPE)) {
             return Err(error);
         }
-        if socket.peer.is_none() || WINDOW_BYTES <= socket.unread_bytes {
+        if socket.peer.is_none() || socket.unread_bytes >= WINDOW_BYTES {
             return Err(libc::EAGAIN);
         }
         let length = bytes.len();
@@ -175,7 +175,7 @@ impl Kernel {
             && let Ok(sender) = self.sockets.get(peer)
         {
             sender.unread_bytes -= length;
-            if WINDOW_BYTES <= sender.unread_bytes + length {
+            if sender.unread_bytes + length >= WINDOW_BYTES {
                 self.notify(peer);
             }
         }

@@ -167,7 +167,7 @@ impl Kernel {
         let socket = self.sockets.get(id)?;
         let peer = socket.peer;
         let segment = &mut socket.unsent[0];
-        let needs_ack = CONGESTION_WINDOW <= socket.unacknowledged
+        let needs_ack = socket.unacknowledged >= CONGESTION_WINDOW
             || matches!(segment.payload, Payload::Syn | Payload::Keepalive);
         let is_too_large = matches!((&segment.payload, forth.bytes_max), (Payload::Data(bytes), Some(max)) if max < bytes.len());
         if forth.is_lost || is_too_large || (is_ack_lost && needs_ack) {

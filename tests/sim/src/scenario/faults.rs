@@ -196,7 +196,7 @@ impl Fault {
                 FailingDisk => count(&mut node.fatal_faults),
                 _ => {}
             }
-            node.may_exit.fetch_or(0 < node.fatal_faults, Ordering::Relaxed);
+            node.may_exit.fetch_or(node.fatal_faults > 0, Ordering::Relaxed);
             if self.kind == Stop && is_on {
                 node.stop.cancel();
             }

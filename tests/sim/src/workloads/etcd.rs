@@ -121,7 +121,7 @@ pub(super) async fn use_keys(actor: &Actor) -> Option<()> {
                     call(&grpc, "/etcdserverpb.KV/DeleteRange", delete).await.ok()?;
                 written = revision(response.header);
                 check_range(prefix, written, Vec::new());
-                check_range(prefix, written - u64::from(0 < response.deleted), response.prev_kvs);
+                check_range(prefix, written - u64::from(response.deleted > 0), response.prev_kvs);
             }
             4..22 => written = swap(actor, &grpc, 0).await?,
             22..26 => {
@@ -196,7 +196,7 @@ pub(super) async fn use_lease(actor: &Actor) -> Option<()> {
             grpc.stream("/etcdserverpb.Lease/LeaseKeepAlive", LeaseId { id }).await.ok()?.next().await.ok()
         };
         let LeaseResponse { ttl, .. } = timeout(secs(8), renew).await.ok()??;
-        actor.promise(session.as_str(), sent, (0 < ttl).then(|| secs(ttl as u64))?);
+        actor.promise(session.as_str(), sent, (ttl > 0).then(|| secs(ttl as u64))?);
     }
     call::<_, HeaderResponse>(&grpc, "/etcdserverpb.Lease/LeaseRevoke", LeaseId { id }).await.ok().map(drop)
 }

@@ -226,7 +226,7 @@ pub(super) async fn write_prefix(actor: &Actor) -> Option<()> {
             )
             .await;
         let BatchResult { revision, created, updated, deleted, skipped, .. } = result.ok()?.value;
-        if skipped == 0 && 0 < created + updated + deleted {
+        if skipped == 0 && created + updated + deleted > 0 {
             check_restored(prefix, to.to_revision, revision);
         }
         return Some(());

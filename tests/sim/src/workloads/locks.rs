@@ -43,7 +43,7 @@ async fn hold(actor: &Actor, guard: &LockGuard, ttl: Duration) {
         }
     };
     Goal::LeaseLost.reach();
-    let must_last = reason != Lost::ClaimEnded && RESILIENT_TTL <= ttl && Leases.has_held_for(ttl);
+    let must_last = reason != Lost::ClaimEnded && ttl >= RESILIENT_TTL && Leases.has_held_for(ttl);
     check!(
         "lease",
         !must_last,

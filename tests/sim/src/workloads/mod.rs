@@ -202,7 +202,7 @@ let is_overload = matches!(error, AttemptError::Problem(problem) if problem.know
     /// Returns a unique ID, and a JSON value that contains it.
     fn new_value(&self) -> (String, String) {
         let Settings { snapshot_bytes, transfer_bytes_per_second, .. } = self.cluster.settings;
-        let is_large = 1 << 20 <= snapshot_bytes.min(transfer_bytes_per_second) && random_bool(0.02);
+        let is_large = snapshot_bytes.min(transfer_bytes_per_second) >= 1 << 20 && random_bool(0.02);
         let id = unique_id("value");
         let padding = if is_large { 100_000 } else { random_range(0..200) };
         let value = format!(r#"{{"id":"{id}","ok":{}}}{}"#, random_bool(0.85), " ".repeat(padding));

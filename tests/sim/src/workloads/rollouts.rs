@@ -98,7 +98,7 @@ impl Fleet<'_> {
             let Ok(status) = self.client.release_status(NAMESPACE, &self.prefix).await else { continue };
             let status = status.value;
             let is_current = status.current.as_deref() == Some("new");
-            let has_passed = is_current || status.rollout.as_ref().is_some_and(|rollout| 1 < rollout.begun);
+            let has_passed = is_current || status.rollout.as_ref().is_some_and(|rollout| rollout.begun > 1);
             check!(
                 "rollout",
                 !has_passed || self.harm.is_none(),

@@ -209,7 +209,7 @@ mod tests {
     #[test]
     fn every_route_has_a_success_response_and_matches_unambiguously() {
         let spec = document();
-        assert!(40 <= spec.operations.len());
+        assert!(spec.operations.len() >= 40);
         for operation in &spec.operations {
             assert!(
                 operation.responses.values().any(|response| response.codes.is_empty()),

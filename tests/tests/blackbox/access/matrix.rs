@@ -251,7 +251,7 @@ async fn run(mode: AccessMode, nodes: usize, callers: &[Who]) -> Result<()> {
         );
         markers_seen += usize::from(reply.text.contains(MARKER));
     }
-    ensure!(10 <= markers_seen, "only {markers_seen} responses had the marker");
+    ensure!(markers_seen >= 10, "only {markers_seen} responses had the marker");
     Ok(())
 }
 

@@ -63,7 +63,7 @@ async fn only_administrative_requests_need_a_token() -> Result<()> {
     cluster.wait_serving().await?;
 
     let routes = routes_with_error("unauthenticated").len();
-    ensure!(6 <= routes, "bootstrap, four steps of members and leaders, and forced releases are guarded");
+    ensure!(routes >= 6, "bootstrap, four steps of members and leaders, and forced releases are guarded");
     let old = bearer(OLD);
     for node in cluster.nodes() {
         let api = node.addresses().api;

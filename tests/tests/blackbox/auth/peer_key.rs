@@ -83,7 +83,7 @@ async fn the_peer_key_rotates_without_lost_connections_and_a_wrong_key_is_reject
             there.push(wrong_keys(&cluster, node, "there").await.unwrap_or_default());
         }
         let is_counted =
-            here.as_ref().is_ok_and(|here| 1.0 <= *here) && there.iter().any(|there| 1.0 <= *there);
+            here.as_ref().is_ok_and(|here| *here >= 1.0) && there.iter().any(|there| *there >= 1.0);
         if is_counted { Polled::Ready(()) } else { Polled::NotYet(format!("{here:?} {there:?}")) }
     });
     rejected.await?;

@@ -97,7 +97,7 @@ fn killed_restores(shell: &Shell, folder: &Path) -> Result<()> {
         shell.text(&["restore", &file, "--data-dir", &new_dir])?;
         std::fs::remove_dir_all(&new)?;
     }
-    ensure!(4 <= killed, "only {killed} restores were killed");
+    ensure!(killed >= 4, "only {killed} restores were killed");
     Ok(())
 }
 

@@ -166,7 +166,7 @@ async fn items(endpoints: &[String]) -> Result<BTreeMap<String, ConfigItem>> {
 /// backup and no newer than the backup.
 async fn check_data(restored: &RestoredCluster, source: &SourceHistory) -> Result<()> {
     let items = items(&restored.endpoints(0)).await?;
-    ensure!(50 < items.len(), "only {} keys", items.len());
+    ensure!(items.len() > 50, "only {} keys", items.len());
     for item in items.values() {
         let written = source.writes.iter().any(|write| {
             write.key == item.key
@@ -182,7 +182,7 @@ async fn check_data(restored: &RestoredCluster, source: &SourceHistory) -> Resul
     let client = Client::new(restored.endpoints(0))?;
     let (key, item) = items.last_key_value().context("there are some")?;
     let history = client.config_history(NAMESPACE, key, &HistoryQuery::default()).await?.value;
-    ensure!(1 < history.versions.len(), "the key's history is gone: {history:?}");
+    ensure!(history.versions.len() > 1, "the key's history is gone: {history:?}");
     let then = ReadQuery { at_revision: Some(item.mod_revision), ..ReadQuery::default() };
     let value = client.get_config(NAMESPACE, key, &then).await?.value;
     ensure!(Some(&value.bytes[..]) == item.value.as_deref(), "{value:?}");

@@ -227,7 +227,7 @@ async fn serve_strictly(near: TcpStream, to: SocketAddr, is_rejected: fn(&str) -
     let mut near = BufReader::new(near);
     let mut head = String::new();
     while !head.ends_with("\r\n\r\n") {
-        ensure!(0 < near.read_line(&mut head).await?);
+        ensure!(near.read_line(&mut head).await? > 0);
     }
     let lower = head.to_lowercase();
     let length = lower.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());

@@ -33,7 +33,7 @@ fn claim(session: &str, wait_ms: u64) -> ClaimRequest {
     ClaimRequest {
         session: Some(session.to_owned()),
         wait_ms,
-        keep_waiting: 0 < wait_ms,
+        keep_waiting: wait_ms > 0,
         ..ClaimRequest::default()
     }
 }
@@ -107,7 +107,7 @@ fn outlast_the_timeout(shell: &Shell) -> Result<()> {
     let mut check = || {
         let start = Instant::now();
         let stderr = shell.refusal(120, &["lock", "run", "held", "--wait", "2.5s", "--", "true"])?;
-        ensure!(Duration::from_millis(2_500) <= start.elapsed(), "the wait ended early: {stderr}");
+        ensure!(start.elapsed() >= Duration::from_millis(2_500), "the wait ended early: {stderr}");
         shell.text(&["config", "put", "late", "news"])?;
         let line = lines.next().context("the watch ended")??;
         ensure!(line.ends_with("late  news"), "{line}");

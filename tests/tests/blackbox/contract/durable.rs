@@ -82,7 +82,7 @@ async fn one_holder_at_a_time(cluster: &mut Cluster) -> RuleResult {
     let kill = async {
         let recorder = workload.recorder();
         let begun = poll("the workload to start", SETTLE_TIMEOUT, async || match recorder.informative() {
-            count if 60 < count => Polled::Ready(()),
+            count if count > 60 => Polled::Ready(()),
             count => Polled::NotYet(format!("{count} operations")),
         });
         begun.await?;

@@ -68,7 +68,7 @@ async fn waiter_is_notified_of_session_end(apis: &[ContractApi]) -> RuleResult {
     let ended = Instant::now();
     apis[2].end_session("leaver").await?;
     let ended_wait = wait.await.context("the wait panicked")??;
-    if ended_wait.status != 410 || NOTIFY_TIMEOUT < ended.elapsed() {
+    if ended_wait.status != 410 || ended.elapsed() > NOTIFY_TIMEOUT {
         return Err(violation(format!(
             "a waiter without a session received {ended_wait:?} after {:?}",
             ended.elapsed()

@@ -57,7 +57,7 @@ async fn a_waiting_claim_is_granted_when_the_holders_session_expires() -> Result
         if let Ok(lost) = lost {
             assert_eq!((lost.text("state"), lost.text("reason")), ("lost", "expired"));
         }
-        assert!(Duration::from_millis(SHORT_TTL_MS) <= waited, "granted after {waited:?}");
+        assert!(waited >= Duration::from_millis(SHORT_TTL_MS), "granted after {waited:?}");
         Ok(larger(&granted, token)?)
     })
     .await
@@ -133,7 +133,7 @@ async fn a_lock_that_was_lost_stays_free_for_its_delay() -> Result<()> {
         let rejected = poll("the holder to be lost", SETTLE_TIMEOUT, async || {
             let asked = Instant::now();
             match api.try_lock("l", "next", "waiter").await {
-                Ok(response) if response.body["delay_remaining_ms"].as_u64().is_some_and(|ms| 0 < ms) => {
+                Ok(response) if response.body["delay_remaining_ms"].as_u64().is_some_and(|ms| ms > 0) => {
                     Polled::Ready((response, asked))
                 }
                 other => Polled::NotYet(format!("{other:?}")),

@@ -75,7 +75,7 @@ async fn expire(cluster: &Cluster) -> Result<()> {
     };
     wait_for_end(&sessions[SESSIONS]).await?;
     ensure!(
-        0.0 < cluster.metric(0, "holdfast_sessions").await?,
+        cluster.metric(0, "holdfast_sessions").await? > 0.0,
         "all sessions have ended without space for that"
     );
     units.set_retention(1).await?;

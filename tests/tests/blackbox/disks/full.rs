@@ -248,7 +248,7 @@ async fn write_until_full(client: &Client) -> Result<Vec<u64>> {
                 last = Instant::now();
             }
             Err(ClientError::Problem(problem)) if problem.code() == ErrorCode::DiskReserve => {
-                if FULL_AFTER < last.elapsed() {
+                if last.elapsed() > FULL_AFTER {
                     break;
                 }
                 tokio::time::sleep(Duration::from_millis(100)).await;
@@ -258,7 +258,7 @@ async fn write_until_full(client: &Client) -> Result<Vec<u64>> {
             Err(error) => ensure!(last.elapsed() < 2 * TIMEOUT, "no value for {:?}: {error}", last.elapsed()),
         }
     }
-    ensure!(VALUES_MIN <= acknowledged.len(), "{} values filled the disks", acknowledged.len());
+    ensure!(acknowledged.len() >= VALUES_MIN, "{} values filled the disks", acknowledged.len());
     Ok(acknowledged)
 }
 

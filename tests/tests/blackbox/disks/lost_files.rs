@@ -41,10 +41,10 @@ impl Harm {
         let found = intact.join(path).metadata()?;
         let mut harms = vec![Self::Missing];
         let len = found.len();
-        if 0 < len {
+        if len > 0 {
             harms.push(Self::Empty);
         }
-        if found.is_file() && 1 < len {
+        if found.is_file() && len > 1 {
             let cuts = soak::amount(vec![len / 2], vec![1, len / 4, len / 2, len - len / 4, len - 1]);
             harms.extend(cuts.into_iter().map(Self::CutTo));
         }
@@ -251,7 +251,7 @@ impl Voter {
                 }
             }
         }
-        ensure!(4 <= refused_wal && 4 <= started, "vacuous: {refused_wal} refusals, {started} starts");
+        ensure!(refused_wal >= 4 && started >= 4, "vacuous: {refused_wal} refusals, {started} starts");
         Ok(())
     }
 }

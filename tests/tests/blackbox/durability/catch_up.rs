@@ -48,7 +48,7 @@ async fn a_follower_behind_the_retained_log_receives_a_snapshot() -> Result<()> 
     let mut cluster = Cluster::start_with(3, &NodeOptions { args, env: Vec::new() }).await?;
     let result = stop_and_catch_up(&mut cluster, LogRetention::Insufficient).await;
     let installed = result.map_err(|error| cluster.explain(error))?;
-    ensure!(0.5 < installed, "no snapshot was installed");
+    ensure!(installed > 0.5, "no snapshot was installed");
     Ok(())
 }
 
@@ -123,7 +123,7 @@ async fn stop_and_catch_up(cluster: &mut Cluster, retention: LogRetention) -> Re
     for endpoint in &endpoints {
         states.push(state(endpoint, last).await.with_context(|| format!("read the state of {endpoint}"))?);
     }
-    ensure!(50 < states[leader].items.len(), "only {} items", states[leader].items.len());
+    ensure!(states[leader].items.len() > 50, "only {} items", states[leader].items.len());
     ensure!(
         states[leader].locks.len() == 1 && states[leader].sessions.len() == 2,
         "{:?}",

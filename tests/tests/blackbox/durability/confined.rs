@@ -40,7 +40,7 @@ async fn check_open_files(cluster: &Cluster) -> Result<()> {
             inside += usize::from(file != log);
         }
     }
-    ensure!(0 < inside, "nothing was seen of what the node writes");
+    ensure!(inside > 0, "nothing was seen of what the node writes");
     Ok(())
 }
 

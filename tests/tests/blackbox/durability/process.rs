@@ -26,7 +26,7 @@ async fn log_lines_that_cannot_be_written_are_counted() -> Result<()> {
     poll("dropped lines to be counted", TIMEOUT, async || {
         let metrics = Metrics::scrape(cluster.http(), &cluster.nodes()[0].ops_url()).await;
         match metrics.map(|metrics| metrics.value("holdfast_log_lines_dropped_total", &[])) {
-            Ok(Some(dropped)) if 0.0 < dropped => Polled::Ready(()),
+            Ok(Some(dropped)) if dropped > 0.0 => Polled::Ready(()),
             other => Polled::NotYet(format!("{other:?}")),
         }
     })

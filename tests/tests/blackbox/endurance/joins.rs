@@ -123,7 +123,7 @@ async fn join_under_kills(cluster: &mut Cluster, seed: u64) -> Result<String> {
     ensure!(installed <= SNAPSHOTS_MAX, "{installed} snapshots were installed since the last start");
 
     let written = writers.finish().await?;
-    ensure!(100 < written, "only {written} writes while the node joined");
+    ensure!(written > 100, "only {written} writes while the node joined");
     cluster.wait_serving().await?;
     let revision = client.list_config(NAMESPACE, &ListQuery::default()).await?.value.revision;
     let mut reads = JoinSet::new();
@@ -256,7 +256,7 @@ async fn stage(client: &Client) -> JoinStage {
             JoinStage::Receiving { percent: 100 * bytes_done / bytes_total }
         }
         Some(_) => JoinStage::Installing,
-        None if 0 < applied_index => JoinStage::Following,
+        None if applied_index > 0 => JoinStage::Following,
         None => JoinStage::Empty,
     }
 }
@@ -277,7 +277,7 @@ async fn wait_resumed(cluster: &Cluster, joining: usize) -> Result<()> {
     let term = cluster.status(cluster.wait_leader().await?).await?.term;
     poll("the transfer to resume", STEP_TIMEOUT, async || {
         let resumed = cluster.metric(joining, "holdfast_raft_snapshots_resumed").await;
-        if resumed.as_ref().is_ok_and(|resumed| 0.5 < *resumed) {
+        if resumed.as_ref().is_ok_and(|resumed| *resumed > 0.5) {
             return Polled::Ready(());
         }
         match cluster.status(0).await {

@@ -268,7 +268,7 @@ async fn a_large_delete_reaches_every_watch_whole_and_costs_no_session() -> Resu
     let delete = DeleteRangeRequest { key: bytes("big/"), range_end: bytes("big0"), prev_kv: false };
     let mut keepalives = etcd.stream::<_, LeaseResponse>(KEEP_ALIVE, LeaseId { id: session }).await?;
     let renewing = async {
-        while 0 < keepalives.next().await?.ttl {
+        while keepalives.next().await?.ttl > 0 {
             tokio::time::sleep(TIMEOUT / 200).await;
             keepalives.send(LeaseId { id: session });
         }
@@ -283,7 +283,7 @@ async fn a_large_delete_reaches_every_watch_whole_and_costs_no_session() -> Resu
             events += response.events.iter().filter(|event| event.prev_kv.is_some()).count();
             fragments.push(response.fragment);
         }
-        ensure!(i64::try_from(events)? == keys && 1 < fragments.len(), "{events} events in {fragments:?}");
+        ensure!(i64::try_from(events)? == keys && fragments.len() > 1, "{events} events in {fragments:?}");
         let earlier = RangeRequest { revision: from - 1, limit: 500, ..range("big/", "big0") };
         let again: RangeResponse = etcd.call(RANGE, earlier).await?;
         ensure!(again.kvs == page.kvs && again.count == keys);

@@ -240,13 +240,13 @@ impl Comparison {
                 if self.call::<_, HeaderResponse>(COMPACT, RevisionRequest { revision }).await? {
                     self.floor = revision;
                 }
-                return if 2 < self.floor && random.chance(30) {
+                return if self.floor > 2 && random.chance(30) {
                     self.watch_compacted().await
                 } else {
                     Ok(())
                 };
             }
-            _ if 6 < self.watchers.len() => {
+            _ if self.watchers.len() > 6 => {
                 self.compare_events().await?;
                 let watch_id = self.watchers.swap_remove(random.rng.random_range(0..self.watchers.len()));
                 let cancel_request = Some(WatchCancelRequest { watch_id });

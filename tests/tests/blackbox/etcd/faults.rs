@@ -221,7 +221,7 @@ impl Clients {
             recording.history.operations.len(),
             all.len()
         )?;
-        ensure!(10 < grants, "only {grants} grants");
+        ensure!(grants > 10, "only {grants} grants");
         Ok(())
     }
 }
@@ -292,7 +292,7 @@ async fn histories_under_kills_and_pauses_pass_the_checkers() -> Result<()> {
     let faults =
         faults.flat_map(|(round, mix)| Schedule::seeded(clients.seed + round, 1, 3, *mix).faults).collect();
     Box::pin(clients.run(nemesis.run(&Schedule { faults }, &mut cluster, &CancellationToken::new()))).await?;
-    ensure!(0 < nemesis.leader_kills() && 0 < nemesis.leader_pauses(), "{:?}", nemesis.injected());
+    ensure!(nemesis.leader_kills() > 0 && nemesis.leader_pauses() > 0, "{:?}", nemesis.injected());
     Ok(())
 }
 

@@ -50,7 +50,7 @@ async fn a_slow_backup_that_holds_up_nothing_completes() -> Result<()> {
     let download = holdfast_tests::harness::http_builder().build()?.post(url).body("{}").send().await?;
     // To the node, a client that slowly reads the buffers of its connection looks like this.
     tokio::time::sleep(Duration::from_secs(18)).await;
-    ensure!(32 << 20 < download.bytes().await?.len());
+    ensure!(download.bytes().await?.len() > 32 << 20);
     Ok(())
 }
 

@@ -152,7 +152,7 @@ async fn a_paused_watcher_gets_every_event_on_the_same_stream() -> Result<()> {
     while !String::from_utf8_lossy(&received[received.len().saturating_sub(1 << 20)..]).contains(last) {
         received.reserve(1 << 19);
         ensure!(
-            0 < tokio::time::timeout(TIMEOUT, stream.read_buf(&mut received)).await??,
+            tokio::time::timeout(TIMEOUT, stream.read_buf(&mut received)).await?? > 0,
             "the stream ended"
         );
     }

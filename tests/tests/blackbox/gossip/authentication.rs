@@ -28,7 +28,7 @@ async fn a_member_is_in_the_gossip_view_only_with_the_right_key_and_until_remove
     shell.text(&["cluster", "add", &cluster.endpoints()[outsider]])?;
     let counted = poll("both nodes to count the wrong key", TIMEOUT, async || {
         let counts = [wrong_key_drops(&cluster, 0).await, wrong_key_drops(&cluster, outsider).await];
-        if counts.iter().all(|count| count.as_ref().is_ok_and(|count| 1.0 <= *count)) {
+        if counts.iter().all(|count| count.as_ref().is_ok_and(|count| *count >= 1.0)) {
             Polled::Ready(())
         } else {
             Polled::NotYet(format!("{counts:?}"))

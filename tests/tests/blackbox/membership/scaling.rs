@@ -233,7 +233,7 @@ async fn run_scenario(scenario: &mut ScalingScenario, seed: u64) -> Result<()> {
         with_quorum_loss.as_millis(),
         OperationCounts::of(&recording.history),
     )?;
-    ensure!(OPERATIONS_MIN <= informative, "{informative} operations");
+    ensure!(informative >= OPERATIONS_MIN, "{informative} operations");
     ensure!(scenario.kills == 9, "{} kills", scenario.kills);
     for index in (0..NODES).filter(|index| !scenario.voters.contains(index)) {
         wait_removed(&scenario.admin, index).await?;

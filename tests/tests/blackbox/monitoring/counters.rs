@@ -148,7 +148,7 @@ pub(super) async fn a_replay_and_a_snapshot_restore_the_gauges_and_count_nothing
     // The times of the claims survive both.
     for node in 0..3 {
         let waited = sum(cluster, &[node], "lock_longest_wait_seconds", &[]).await?;
-        ensure!(2.9 < waited, "node {node}: {waited}");
+        ensure!(waited > 2.9, "node {node}: {waited}");
     }
     send(cluster, "DELETE lock-sets/held", NONE, 204).await?;
     let after = [("lock_grants_total", &[][..], 1), ("config_changes_total", &[("kind", "put")], 5)];

@@ -58,7 +58,7 @@ impl Prometheus {
         let items = |list: &Value| list.as_array().cloned().unwrap_or_default();
         let targets: Vec<_> =
             items(&dashboard["panels"]).iter().flat_map(|panel| items(&panel["targets"])).collect();
-        ensure!(30 <= targets.len(), "only {} queries", targets.len());
+        ensure!(targets.len() >= 30, "only {} queries", targets.len());
 
         // Each query, and the label that its legend shows or its variable takes.
         let mut pending = Vec::new();

@@ -110,7 +110,7 @@ async fn the_api_explorer_loads_nothing_from_other_hosts() {
         assert!(policy.starts_with("default-src 'self';"), "{policy}");
         let text = unpacked(&page);
         let files = loaded(&text);
-        assert!(5 <= files.len(), "{text}");
+        assert!(files.len() >= 5, "{text}");
         for file in files {
             assert!(!file.contains("//"), "{file} is elsewhere");
             let target = format!("/docs/{}", file.trim_start_matches("./"));

@@ -34,7 +34,7 @@ async fn at_the_connection_limit_keepalives_work_and_the_node_recovers() -> Resu
     let rejected = loop {
         busy.push(half_sent(api, busy.len()).await?);
         ensure!(busy.len() <= CONNECTIONS, "a node takes more connections than it may");
-        if CONNECTIONS - 10 < busy.len() {
+        if busy.len() > CONNECTIONS - 10 {
             let response = exchange(api, &read.bytes()).await?;
             if response.status != 200 {
                 break response;

@@ -126,7 +126,7 @@ impl Client {
         let response = request.send().await?;
         let status = response.status().as_u16();
         // Reading a small response lets the next request use its connection.
-        if 400 <= status || response.content_length().is_some_and(|length| length < 8 << 10) {
+        if status >= 400 || response.content_length().is_some_and(|length| length < 8 << 10) {
             return Ok(Response { status, error: response.text().await?, _unread: Box::new(()) });
         }
         Ok(Response { status, error: String::new(), _unread: Box::new(response) })

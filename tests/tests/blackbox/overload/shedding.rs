@@ -82,10 +82,10 @@ async fn overload(cluster: &Cluster) -> Result<()> {
     ensure!(lost.is_none(), "{lost:?} was acknowledged and is not there");
     let applied = outcomes.rejected.intersection(&stored).next();
     ensure!(applied.is_none(), "{applied:?} was refused and is there");
-    ensure!(WRITERS < outcomes.written.len(), "only {} writes were served", outcomes.written.len());
+    ensure!(outcomes.written.len() > WRITERS, "only {} writes were served", outcomes.written.len());
     let metrics = Metrics::scrape(&http, &cluster.nodes()[leader].ops_url()).await?;
     let rejected = metrics.sum("holdfast_http_requests_refused", &[]).context("rejections are counted")?;
-    ensure!(1.0 <= rejected, "nothing was refused");
+    ensure!(rejected >= 1.0, "nothing was refused");
     Ok(())
 }
 

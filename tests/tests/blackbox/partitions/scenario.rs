@@ -180,6 +180,6 @@ fn check_recording(recording: &Recording) -> Result<()> {
     )?;
     let report = check(recording, Budget::default());
     ensure!(report.is_clean(), "the history is rejected:\n{}", report.explain(&history.operations));
-    ensure!(OPERATIONS_MIN <= informative, "{informative} operations");
+    ensure!(informative >= OPERATIONS_MIN, "{informative} operations");
     Ok(())
 }

@@ -75,7 +75,7 @@ async fn a_revocation_by_a_wrong_clock_is_reported_and_repeating_it_corrects_it(
         let stored: Revocation = cluster.admin()?.get_record("sa:billing/worker").await?.value;
         let ahead = stored.revoked_at.unwrap_or(0).cast_signed() - Timestamp::now().as_second();
         ensure!((offset - 60..=offset).contains(&ahead), "it is dated {ahead} s ahead");
-        ensure!(warnings.contains("dated in the future") == (0 < offset), "{warnings}");
+        ensure!(warnings.contains("dated in the future") == (offset > 0), "{warnings}");
     }
     Ok(())
 }

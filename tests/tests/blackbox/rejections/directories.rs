@@ -177,7 +177,7 @@ async fn a_newer_older_or_damaged_identity_is_rejected_by_name() {
 
     for at in 0..good.len() {
         // Each start takes time, so test every byte of the envelope but only a sample of the payload.
-        if 8 < at && !at.is_multiple_of(7) {
+        if at > 8 && !at.is_multiple_of(7) {
             continue;
         }
         std::fs::write(&identity, &good).expect("the identity is written");
@@ -200,7 +200,7 @@ async fn a_flipped_bit_in_the_middle_of_the_log_is_rejected_with_file_and_offset
         is_wal.then(|| (path.metadata().expect("its size").len(), path))
     });
     let (length, wal) = newest.max().expect("a write-ahead log");
-    assert!(20_000 < length, "40 values of 500 bytes are in the log, not {length} bytes");
+    assert!(length > 20_000, "40 values of 500 bytes are in the log, not {length} bytes");
     let good = std::fs::read(&wal).expect("the log is read");
     let length = good.len();
     for at in [length / 4, length / 2, length - length / 4] {
@@ -289,7 +289,7 @@ async fn a_flipped_bit_in_a_snapshot_is_named_and_the_snapshot_is_not_used() {
     let mut used = UsedDirectory::with(with_snapshots()).await;
     let mut snapshot = used.make_snapshot(None).await;
     let count = files_with_bytes(&snapshot).len();
-    assert!(3 < count, "a snapshot has a manifest and a checkpoint, not {count} files");
+    assert!(count > 3, "a snapshot has a manifest and a checkpoint, not {count} files");
     for index in 0..count {
         let files = files_with_bytes(&snapshot);
         // The last is the manifest; later snapshots may have more files, so it is counted from the end.
@@ -346,7 +346,7 @@ async fn a_flipped_bit_in_the_state_is_never_read_as_a_value() {
         }
         std::fs::write(&table, &good).expect("the table is written");
     }
-    assert!(0 < unreadable, "no flipped bit was in what was read");
+    assert!(unreadable > 0, "no flipped bit was in what was read");
 }
 
 #[tokio::test]

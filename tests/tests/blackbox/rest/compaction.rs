@@ -120,10 +120,10 @@ async fn compacted_reads_report_the_oldest_revision_and_retained_versions_stay_r
         slices += gauge("holdfast_compaction_slices_total");
         let revision = gauge("holdfast_config_compacted_revision");
         assert!(f64::from(u32::try_from(compacted).expect("a small revision")) <= revision, "{revision}");
-        assert!(1.0 <= gauge("holdfast_config_superseded_versions"));
-        assert!(1.0 <= gauge("holdfast_config_history_bytes"));
+        assert!(gauge("holdfast_config_superseded_versions") >= 1.0);
+        assert!(gauge("holdfast_config_history_bytes") >= 1.0);
     }
-    assert!(1.0 <= slices, "no node proposed a compaction");
+    assert!(slices >= 1.0, "no node proposed a compaction");
 }
 
 #[tokio::test]
@@ -162,7 +162,7 @@ async fn a_backlog_of_history_is_deleted_in_small_entries() {
     let deleted = poll("30 trims of 100 versions", TIMEOUT, async || {
         let left = cluster.metric(0, "holdfast_config_superseded_versions").await.unwrap();
         let entries = applied().await - before;
-        if left == 0.0 && 30.0 <= entries {
+        if left == 0.0 && entries >= 30.0 {
             Polled::Ready(())
         } else {
             Polled::NotYet(format!("{left} left after {entries}"))

@@ -189,7 +189,7 @@ fn remove_times(value: &mut Value) {
 fn comparable(response: &RawResponse) -> (u16, BTreeMap<String, String>, Value) {
     let mut headers: BTreeMap<_, _> = response.headers.iter().cloned().collect();
     headers.retain(|name, _| !["date", "served-by", "cluster-id"].contains(&name.as_str()));
-    if 400 <= response.status {
+    if response.status >= 400 {
         // A follower that rejects a request itself reports its own revision, which may lag.
         headers.remove("revision");
     }

@@ -171,7 +171,7 @@ impl NodeClient {
 
     /// Checks that a response identifies its cluster, node, revision and request, and forbids caching.
     pub(crate) fn check_headers(&self, reply: &RawResponse) {
-        assert!(0 < reply.revision(), "{}", reply.shown());
+        assert!(reply.revision() > 0, "{}", reply.shown());
         assert_eq!(reply.header("Cluster-Id"), Some(self.cluster_id.as_str()), "{}", reply.shown());
         let served_by =
             reply.header("Served-By").unwrap_or_else(|| panic!("no Served-By: {}", reply.shown()));

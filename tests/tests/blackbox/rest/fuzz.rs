@@ -235,7 +235,7 @@ async fn random_requests_get_documented_responses() {
         senders.spawn(sender(nodes.clone(), SEED + index, deadline));
     }
     let made: usize = senders.join_all().await.into_iter().sum();
-    assert!(REQUESTS_MIN <= made, "only {made} requests were made");
+    assert!(made >= REQUESTS_MIN, "only {made} requests were made");
     end_sessions(&nodes[0]).await;
     fixture.assert_healthy().await;
 }

@@ -106,7 +106,7 @@ async fn a_page_of_values_is_bounded_in_bytes() {
         follower.send(raw_request("PUT", format!("{config}/heavy/{name}")).body(value)).await.expect(201);
     }
     let pages = pages(&follower, config, "prefix=heavy/&values=true", 1_000).await;
-    assert!(1 < pages.len(), "6 MiB came in one page");
+    assert!(pages.len() > 1, "6 MiB came in one page");
     let keys: Vec<String> = ["a", "b", "c", "d", "e", "f"].map(|name| format!("heavy/{name}")).into();
     assert_eq!(names(&pages, "key"), keys);
     let revisions: BTreeSet<String> = pages.iter().map(|page| page["revision"].to_string()).collect();

@@ -93,7 +93,7 @@ async fn a_value_that_races_with_a_binding_is_either_rejected_or_older_and_repor
                             .await
                     }
                 };
-                if 400 <= response.status {
+                if response.status >= 400 {
                     assert_eq!(response.rejected(400, "invalid-field")["violation"]["key"], key);
                     return last.map(|revision| (key, revision));
                 }

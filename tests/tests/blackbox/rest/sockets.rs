@@ -124,7 +124,7 @@ async fn response_to_chunks(api: SocketAddr, request: &RawRequest, bytes_max: us
     });
     let mut bytes = Vec::new();
     let wait = async {
-        while read.read_buf(&mut bytes).await.is_ok_and(|count| 0 < count) {
+        while read.read_buf(&mut bytes).await.is_ok_and(|count| count > 0) {
             if bytes.ends_with(b"}") {
                 break;
             }

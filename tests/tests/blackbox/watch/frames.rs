@@ -87,7 +87,7 @@ async fn the_initial_state_comes_in_parts_before_the_changes() -> Result<()> {
     };
     let mut expected: Vec<String> = (0..600).map(|n| format!("a/{n:03}")).collect();
     expected.push("c".to_owned());
-    ensure!(keys == expected && 2 < parts && last <= revision, "{parts} parts at {revision}: {keys:?}");
+    ensure!(keys == expected && parts > 2 && last <= revision, "{parts} parts at {revision}: {keys:?}");
     let put = nodes.put("a/000", "changed").await?;
     let event = stream.next_non_progress(EVENT_TIMEOUT).await?;
     ensure!(id_of(&event)?.revision == put && event.kind == "change", "{event:?}");
@@ -137,6 +137,6 @@ async fn an_idle_stream_reports_progress_every_second() -> Result<()> {
         ensure!(revision == passed && began.revision < revision, "{event:?}");
     }
     let took = asked.elapsed();
-    ensure!(Duration::from_millis(2_500) < took, "three events of progress in {took:?}");
+    ensure!(took > Duration::from_millis(2_500), "three events of progress in {took:?}");
     Ok(())
 }

@@ -98,8 +98,8 @@ async fn watchers_receive_every_change_once_and_in_order_under_faults() -> Resul
     writeln!(std::io::stdout(), "watch: {summary}; {stats:?}; {} s", began.elapsed().as_secs())?;
     ensure!(200 / part <= summary.watchers, "{} watchers", summary.watchers);
     ensure!(plan.kills <= stats.kills && 5 / part <= stats.leader_kills, "{stats:?}");
-    ensure!(0.5 < stats.snapshots_installed && 10 <= stats.unbroken, "{stats:?}");
-    ensure!(0.5 < stats.compacted_revision, "nothing was compacted: {stats:?}");
+    ensure!(stats.snapshots_installed > 0.5 && stats.unbroken >= 10, "{stats:?}");
+    ensure!(stats.compacted_revision > 0.5, "nothing was compacted: {stats:?}");
     ensure!(
         200 / part <= summary.resumptions && 2_000 / part <= summary.writes && 100 / part <= summary.grants,
         "{summary}"
@@ -241,7 +241,7 @@ async fn install_snapshot(
     cluster.node_mut(node).start()?;
     let open = poll("streams on the node", ARRIVAL_TIMEOUT, async || {
         let connections = watchers.connections(node);
-        if PINNED <= connections.len() {
+        if connections.len() >= PINNED {
             Polled::Ready(connections)
         } else {
             Polled::NotYet(connections.len().to_string())
@@ -268,7 +268,7 @@ async fn wait_compacted(cluster: &Cluster) -> Result<f64> {
             cluster.metric(cluster.wait_leader().await?, "holdfast_config_compacted_revision").await
         };
         match compacted.await {
-            Ok(revision) if 0.5 < revision => Polled::Ready(revision),
+            Ok(revision) if revision > 0.5 => Polled::Ready(revision),
             other => Polled::NotYet(format!("{other:?}")),
         }
     })

@@ -229,6 +229,6 @@ async fn responses_and_events_are_those_of_zookeeper() -> Result<()> {
             events += ours.1.len();
         }
     }
-    ensure!(70 <= results.len() && 200 <= events, "too little happened: {events} events, {results:?}");
+    ensure!(results.len() >= 70 && events >= 200, "too little happened: {events} events, {results:?}");
     Ok(())
 }

@@ -184,7 +184,7 @@ async fn the_guarantees_hold_under_kills_and_pauses() -> Result<()> {
         cluster.wait_zookeeper().await.map(drop)
     };
     Box::pin(check(&servers, faults)).await?;
-    ensure!(0 < nemesis.leader_kills(), "{:?}", nemesis.injected());
+    ensure!(nemesis.leader_kills() > 0, "{:?}", nemesis.injected());
     Ok(())
 }
 

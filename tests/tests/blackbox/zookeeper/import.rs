@@ -71,8 +71,8 @@ async fn import_from(source: SocketAddr) -> Result<()> {
             response.names.sort();
             if path == "/q" {
                 response.names.retain(|name| !name.starts_with("held-"));
-                response.stat.num_children = response.stat.num_children - 1;
-                response.stat.cversion = response.stat.cversion + 1;
+                response.stat.num_children -= 1;
+                response.stat.cversion += 1;
             }
         }
         ensure!(pipeline(&mut new, &reads).await? == expected, "{path} differs");

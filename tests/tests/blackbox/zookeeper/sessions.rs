@@ -24,7 +24,7 @@ async fn requests_keep_a_session_alive_and_events_do_not() -> Result<()> {
         busy.run(Request::set("/", "")).await?;
         sleep(Duration::from_millis(50)).await;
     }
-    ensure!(Duration::from_secs(4) <= last_frame.elapsed());
+    ensure!(last_frame.elapsed() >= Duration::from_secs(4));
     expect_closed(&mut silent).await?;
     ensure!(
         Client::connect(servers[0], silent.resume)

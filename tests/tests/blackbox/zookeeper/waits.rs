@@ -26,8 +26,8 @@ async fn a_session_outlives_its_timeout_while_its_writes_wait_for_the_quota() ->
         let response = timeout(TIMEOUT, client.call(Request::set("/lock", vec![0; 700_000]))).await??;
         ensure!(response.error == Code::OK);
     }
-    ensure!(2 <= client.heartbeats, "a real client would have given up its connection");
-    ensure!(1.0 <= cluster.metric(0, "holdfast_quota_waits_total").await?);
+    ensure!(client.heartbeats >= 2, "a real client would have given up its connection");
+    ensure!(cluster.metric(0, "holdfast_quota_waits_total").await? >= 1.0);
     expect_logged(&cluster, 0, &["writes wait for their account's quota", "cn:app"]).await
 }
 

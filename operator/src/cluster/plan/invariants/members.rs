@@ -110,7 +110,7 @@ pub(super) fn other_voters_are_healthy(
     let live = others.len();
     let voters = others.len() + 1;
     let needed = voters / 2 + 1;
-    if matches!(step, Step::DeletePod { .. }) && 0 < live && live < needed {
+    if matches!(step, Step::DeletePod { .. }) && live > 0 && live < needed {
         return Err(InvariantViolation::QuorumAtRisk { live, voters, needed });
     }
     Ok(())

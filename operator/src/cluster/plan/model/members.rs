@@ -136,7 +136,7 @@ impl ClusterModel {
             ..ModelMembership::default()
         });
         self.cluster_ids.insert(cluster_id.to_owned());
-        if 1 < self.cluster_ids.len() {
+        if self.cluster_ids.len() > 1 {
             self.violations.push(format!("a second cluster was begun: {:?}", self.cluster_ids));
         }
     }

@@ -109,7 +109,7 @@ impl ClusterModel {
     pub(crate) fn act(&mut self, step: &Step) {
         let about = step.about(&self.desired.identity.name, &self.observe());
         self.steps.push(format!("{} {about}", step.name()));
-        let had_quorum = self.has_quorum() && self.membership().is_some_and(|now| 1 < now.voters.len());
+        let had_quorum = self.has_quorum() && self.membership().is_some_and(|now| now.voters.len() > 1);
         self.change(step);
         let is_to_end = self.desired.is_hibernating || self.desired.is_deleting;
         if had_quorum && !is_to_end && !self.has_quorum() {

@@ -53,7 +53,7 @@ fn a_rolling_update_restarts_observers_first_and_one_at_a_time() {
     let mut model = ClusterModel::with_observers(3, 2);
     model.change_template("b");
     while model.run_for(1) != Decision::Done {
-        assert!(4 <= (0..5).filter(|slot| model.runs(*slot)).count(), "{}", model.summary());
+        assert!((0..5).filter(|slot| model.runs(*slot)).count() >= 4, "{}", model.summary());
     }
     assert_eq!(model.steps[1..4], ["DeletePod pod prod-4", "DeletePod pod prod-3", "DeletePod pod prod-2"]);
 }

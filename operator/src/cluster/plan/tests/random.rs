@@ -80,7 +80,7 @@ impl RandomRun {
             let is_voter = pvc.disk.node.is_some_and(|node| now.voters.contains(&node));
             **other != slot && is_voter && !pvc.is_deleting && model.runs(**other)
         });
-        !is_voter || (3 <= now.voters.len() && whole.count() == now.voters.len() - 1)
+        !is_voter || (now.voters.len() >= 3 && whole.count() == now.voters.len() - 1)
     }
 
     fn apply(&mut self, event: RandomEvent, slot: u32) {

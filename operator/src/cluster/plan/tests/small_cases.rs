@@ -163,5 +163,5 @@ fn every_small_case_has_a_plan_that_violates_no_invariant() {
             }
         }
     }
-    assert!(5_000 < steps && 3_000 < holds, "{steps} steps, {holds} holds");
+    assert!(steps > 5_000 && holds > 3_000, "{steps} steps, {holds} holds");
 }

@@ -175,7 +175,7 @@ async fn respond(stream: impl AsyncRead + AsyncWrite + Unpin, member: &Member) -
     let mut stream = BufReader::new(stream);
     let mut head = String::new();
     while !head.ends_with("\r\n\r\n") {
-        stream.read_line(&mut head).await.ok().filter(|read| 0 < *read)?;
+        stream.read_line(&mut head).await.ok().filter(|read| *read > 0)?;
     }
     let is_admin =
         text::entries(&member.tokens).any(|(_, token)| head.contains(&format!("Bearer {token}\r\n")));

@@ -72,7 +72,7 @@ async fn three_connections_are_tried_before_the_pause_that_a_closing_node_asks_f
 async fn a_keepalive_gets_past_several_silent_connections() {
     let server = MockServer::start([MockAction::Hang, MockAction::Hang, MockAction::Hang, renewed()]).await;
     with_timeout(hedging(&server).keepalive("s")).await.unwrap();
-    assert!(4 <= connections(&server));
+    assert!(connections(&server) >= 4);
 }
 
 #[tokio::test]

@@ -54,7 +54,7 @@ impl DirectoryWalk<'_, '_> {
                 continue;
             }
             self.visited += 1;
-            if KEYS_MAX < self.visited {
+            if self.visited > KEYS_MAX {
                 return Err(failed(&format!("the directory has more than {KEYS_MAX} entries")));
             }
             let path = child.path().canonicalize().map_err(|error| failed(&error.to_string()))?;
@@ -97,7 +97,7 @@ pub(in crate::config) fn obstacle(name: &str, files: &Files) -> Option<&'static 
         Some("it is not a relative path")
     } else if name.starts_with("..") {
         Some("names that start with '..' are reserved")
-    } else if name.split('/').any(|segment| FILE_NAME_BYTES_MAX < segment.len()) {
+    } else if name.split('/').any(|segment| segment.len() > FILE_NAME_BYTES_MAX) {
         Some("a file name cannot be longer than 255 bytes")
     } else if files.range(folder.clone()..).next().is_some_and(|(next, _)| next.starts_with(&folder)) {
         Some("other keys are below it, so it must be a directory")

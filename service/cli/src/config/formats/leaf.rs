@@ -47,7 +47,7 @@ fn flatten_map(
         ));
     }
     for Member { line, name, is_plain, value } in members {
-        if limits::ANY_KEY_BYTES_MAX < parent.len() + name.len() {
+        if parent.len() + name.len() > limits::ANY_KEY_BYTES_MAX {
             return Err(InputError::at(
                 *line,
                 format!("a key is longer than {} bytes", limits::KEY_BYTES_MAX),
@@ -142,7 +142,7 @@ fn store(key: &str, node: &Node, syntax: Syntax) -> Result<(Vec<u8>, String), St
                         format!("{:x}", bits.iter().rfold(0, |digit, bit| digit << 1 | u8::from(*bit)))
                     });
                     media = format!("{media}; plain={}", digits.collect::<String>());
-                    if 4 * MASK_DIGITS_MAX < plains.len() {
+                    if plains.len() > 4 * MASK_DIGITS_MAX {
                         return Err("the list has too many values that readers of YAML disagree on, such as no or 0644; quote them".to_owned());
                     }
                 }

@@ -333,7 +333,7 @@ impl<'a> Entries<'a> {
         };
         let parse = if self.any_key { names::any_key } else { names::key };
         let key = parse(&key).map_err(invalid)?;
-        if limits::VALUE_BYTES_MAX < value.len() {
+        if value.len() > limits::VALUE_BYTES_MAX {
             return Err(invalid(format!("the value is larger than {} bytes", limits::VALUE_BYTES_MAX)));
         }
         if let Some((first, _)) = self.items.get(&key) {
@@ -353,7 +353,7 @@ impl<'a> Entries<'a> {
         options: ReadOptions<'a>,
         add: impl Fn(&D, &mut Self) -> Result<(), InputError>,
     ) -> Result<(), InputError> {
-        if 1 < documents.len() || !options.profiles.is_empty() {
+        if documents.len() > 1 || !options.profiles.is_empty() {
             let separate = documents.iter().map(|document| {
                 let mut entries = Self::new(options);
                 add(document, &mut entries).map(|()| entries)

@@ -107,7 +107,7 @@ pub(super) fn combine<'a>(
     for (mut document, condition) in documents.into_iter().zip(conditions) {
         let mut prefixes = vec![options.prefix];
         if let Some((line, condition)) = condition {
-            if CONDITION_BYTES_MAX < condition.len() {
+            if condition.len() > CONDITION_BYTES_MAX {
                 return Err(InputError::at(line, "the list of profiles is too long"));
             }
             let is_active = |more: &[&str]| {

@@ -263,7 +263,7 @@ fn an_import_of_an_export_gives_equal_keys_unless_the_export_is_refused() {
             held[4] += 1;
         }
     }
-    assert!(held[1] == CASES && held[..4].iter().all(|count| CASES / 4 < *count) && 20 < held[4], "{held:?}");
+    assert!(held[1] == CASES && held[..4].iter().all(|count| *count > CASES / 4) && held[4] > 20, "{held:?}");
 }
 
 #[test]

@@ -259,7 +259,7 @@ pub(in crate::config) fn env(items: &[ConfigItem], readers: &[EnvReader]) -> Res
 }
 
 pub(in crate::config) fn config_map(items: &[ConfigItem], name: &str) -> Result<String, String> {
-    if CONFIG_MAP_BYTES_MAX < items.iter().map(|item| bytes(item).len()).sum() {
+    if items.iter().map(|item| bytes(item).len()).sum::<usize>() > CONFIG_MAP_BYTES_MAX {
         return Err(format!("a ConfigMap holds at most {CONFIG_MAP_BYTES_MAX} bytes"));
     }
     let mut data = String::new();
@@ -267,7 +267,7 @@ pub(in crate::config) fn config_map(items: &[ConfigItem], name: &str) -> Result<
     for item in items.iter().filter(|item| !leaf::is_empty_map(item)) {
         let key = &item.key;
         let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
-        if 253 < key.len() || key.starts_with("..") || !key.chars().all(is_allowed) {
+        if key.len() > 253 || key.starts_with("..") || !key.chars().all(is_allowed) {
             return Err(format!(
                 "{key:?} is not a ConfigMap key, which has up to 253 letters, digits, '-', '_' and '.'"
             ));

@@ -134,7 +134,7 @@ impl TreeBuilder<'_> {
                 self.expand(&member.value, depth + 1, line)
             })?,
         }
-        if ALIAS_BYTES_MAX < self.expanded {
+        if self.expanded > ALIAS_BYTES_MAX {
             return Err(InputError::at(line, format!("aliases expand to more than {ALIAS_BYTES_MAX} bytes")));
         }
         Ok(())

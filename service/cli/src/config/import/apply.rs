@@ -114,8 +114,8 @@ impl ImportWriter<'_> {
                 let (revision, current) = replan().await.map_err(|fatal| stopped(fatal, done))?;
                 if current.steps == rest {
                     self.revision = revision;
-                    retries = retries + 1;
-                    if BATCH_RETRIES_MAX < retries {
+                    retries += 1;
+                    if retries > BATCH_RETRIES_MAX {
                         "other clients keep changing keys under its prefix".clone_into(&mut reason);
                         uses_batches = false;
                     }

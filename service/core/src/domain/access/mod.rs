@@ -53,7 +53,7 @@ impl Command {
 impl<T: Tables> Entry<'_, '_, T> {
     /// Returns whether the cluster's level has the tables of access control.
     pub(crate) fn has_access_tables(&self) -> bool {
-        Level::ACCESS <= self.meta.level
+        self.meta.level >= Level::ACCESS
     }
 
     /// Returns the rejection of a command that its requester may not send. A change of the policy is always checked.

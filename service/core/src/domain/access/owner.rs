@@ -57,7 +57,7 @@ impl<T: Tables> Entry<'_, '_, T> {
                 created += 1;
             }
         }
-        if 0 < created {
+        if created > 0 {
             self.update_account(&owner.account(), |usage| usage.sessions += created)?;
         }
         Ok(())

@@ -67,7 +67,7 @@ pub(crate) fn key_bytes(key: &ConfigKey, value_bytes: Option<u64>) -> u64 {
 }
 
 fn exceeded(target: &str, quota: QuotaKind, used: u64, more: u64, limit: u64) -> Option<QuotaExceeded> {
-    (0 < more && limit < used.saturating_add(more)).then(|| QuotaExceeded {
+    (more > 0 && limit < used.saturating_add(more)).then(|| QuotaExceeded {
         target: target.to_owned(),
         quota,
         limit,
@@ -332,7 +332,7 @@ impl<T: Tables> Entry<'_, '_, T> {
             usage.replay_records += 1;
             usage.replay_bytes += bytes;
         })?;
-        if ACCOUNT_REPLAY_RECORDS_MAX < usage.replay_records || ACCOUNT_REPLAY_BYTES_MAX < usage.replay_bytes
+        if usage.replay_records > ACCOUNT_REPLAY_RECORDS_MAX || usage.replay_bytes > ACCOUNT_REPLAY_BYTES_MAX
         {
             self.drop_replays_of(account, usage)?;
         }

@@ -12,7 +12,7 @@ use crate::{NamespaceName, NodeId, Revision, SessionId};
 impl<T: Tables> Entry<'_, '_, T> {
     /// Returns whether the cluster's level has the tables of the etcd API.
     pub(crate) fn has_etcd_tables(&self) -> bool {
-        Level::ETCD <= self.meta.level
+        self.meta.level >= Level::ETCD
     }
 
     pub(crate) fn etcd(&mut self, command: &EtcdCommand) -> Result<Outcome, Fault> {

@@ -165,7 +165,7 @@ impl<T: Tables> View<'_, T> {
         let session: Option<Session> = record::read(self.tables(), Table::Session, &key::session(&id))?;
         let owned = attached.entry(lease).or_insert(session.ok_or(Rejection::SessionNotFound)?.owned);
         *owned += u64::from(head.is_none_or(|head| head.session != Some(id)));
-        if LEASE_KEYS_MAX < *owned {
+        if *owned > LEASE_KEYS_MAX {
             return Err(Rejection::SessionOwnsTooMuch { max: LEASE_KEYS_MAX }.into());
         }
         Ok(())

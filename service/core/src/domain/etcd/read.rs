@@ -164,7 +164,7 @@ impl<T: Tables> ResultReader<'_, T> {
         }
         let stored = self.view.config_version(self.namespace, &item.key, item.mod_revision)?;
         let value = stored.map(|stored| stored.value).unwrap_or_default();
-        if let Some(values) = self.values.as_mut().filter(|_| SHARED_VALUE_BYTES_MIN <= value.len()) {
+        if let Some(values) = self.values.as_mut().filter(|_| value.len() >= SHARED_VALUE_BYTES_MIN) {
             values.insert(version(), value.clone());
         }
         Ok(value)
@@ -195,7 +195,7 @@ impl<T: Tables> ResultReader<'_, T> {
             EtcdOp::Delete { span, prev_kv } => {
                 let items = previous(span, *prev_kv, now)?;
                 let deleted = self.deleted.next().copied().unwrap_or_default();
-                now.written.extend((0 < deleted).then(|| span.clone()));
+                now.written.extend((deleted > 0).then(|| span.clone()));
                 EtcdResult::Delete(now.revision(), deleted, items)
             }
             EtcdOp::Txn(nested) => self.txn(nested, now)?,
@@ -227,7 +227,7 @@ impl<T: Tables> View<'_, T> {
             let created = self.namespace(namespace)?.ok_or(Rejection::NamespaceNotFound)?.create_revision;
             let branches = outcome.branches.iter();
             let deleted = outcome.deleted.iter();
-            let values = (1 < txn.ops().len()).then(BTreeMap::new);
+            let values = (txn.ops().len() > 1).then(BTreeMap::new);
             let mut reader = ResultReader {
                 view: View::with_meta(self.tables(), meta),
                 namespace,

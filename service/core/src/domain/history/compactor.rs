@@ -69,7 +69,7 @@ impl Compactor {
             let excess_bytes = bytes.saturating_sub(rules.bytes.min(share));
             // The changes of the floor itself must stay watchable.
             let floor = view.etcd_floor(namespace)?.filter(|_| rules.etcd_compact_frees);
-            if 0 < excess_bytes || floor.is_some() {
+            if excess_bytes > 0 || floor.is_some() {
                 let goal =
                     Goal { excess_bytes, superseded_below: floor.unwrap_or_default(), ..Goal::default() };
                 self.goals.insert((namespace.clone(), Rule::Limit), goal);
@@ -108,7 +108,7 @@ impl Compactor {
             self.count_from(view, Revision::ZERO)?;
         }
         self.counted = meta.revision;
-        self.bytes.retain(|_, bytes| 0 < *bytes);
+        self.bytes.retain(|_, bytes| *bytes > 0);
         Ok(())
     }
 
@@ -147,21 +147,21 @@ impl Compactor {
             |row, value| {
                 if rows == PAGE_ROWS_MAX
                     || versions == 0
-                    || TRIM_BYTES_MAX <= bytes
-                    || KEY_BYTES_MAX <= key_bytes
+                    || bytes >= TRIM_BYTES_MAX
+                    || key_bytes >= KEY_BYTES_MAX
                     || self.goals.is_empty()
                 {
                     next = Some(row.to_vec());
                     return Ok::<_, Fault>(false);
                 }
                 let superseded: Superseded = record::open(Table::Superseded, row, value)?;
-                rows = rows + 1;
-                bytes = bytes + superseded.bytes;
-                key_bytes = key_bytes + row.len();
+                rows += 1;
+                bytes += superseded.bytes;
+                key_bytes += row.len();
                 let RevisionKey { revision, namespace, key } = RevisionKey::of_key(Table::Superseded, row)?;
                 for id in [Rule::Limit, Rule::Age].map(|rule| (namespace.clone(), rule)) {
                     let Some(keep) = self.examine(&id, row, revision, &superseded) else { continue };
-                    let head = if 1 < keep { view.head(&namespace, &key)? } else { None };
+                    let head = if keep > 1 { view.head(&namespace, &key)? } else { None };
                     if head.is_none_or(|head| revision < head.create_revision || keep < head.version) {
                         let new = || Trim {
                             namespace: namespace.clone(),
@@ -199,7 +199,7 @@ impl Compactor {
             .goals
             .get_mut(id)
             .filter(|_| self.cursors.get(id).is_none_or(|cursor| *cursor.row <= *row))?;
-        if 0 < goal.excess_bytes
+        if goal.excess_bytes > 0
             || revision < goal.superseded_below
             || superseded.time < goal.superseded_before
         {

@@ -77,7 +77,7 @@ impl<T: Tables> Entry<'_, '_, T> {
             };
             let (_, key) = KeyReader::new(Table::ConfigVersion, &row).config()?;
             if keys == ERASE_KEYS_MAX
-                || TRIM_BYTES_MAX <= read_bytes
+                || read_bytes >= TRIM_BYTES_MAX
                 || self.trim_key(namespace, &key, Revision::MAX, 1, &mut trimmed)?
             {
                 erased.next = Some(EraseCursor::Key(key));
@@ -103,11 +103,11 @@ impl<T: Tables> Entry<'_, '_, T> {
             let Some((last, _)) = rows.last() else { return Ok(None) };
             range = range.after(last.clone());
             for (row, value) in rows {
-                if records == ERASE_RECORDS_MAX || TRIM_BYTES_MAX <= bytes {
+                if records == ERASE_RECORDS_MAX || bytes >= TRIM_BYTES_MAX {
                     return Ok(Some(row));
                 }
-                records = records + 1;
-                bytes = bytes + value.len() as u64;
+                records += 1;
+                bytes += value.len() as u64;
                 let mut stored: Replay = record::open(Table::Replay, &row, &value)?;
                 if let Some(response) = &mut stored.answer
                     && self.has_past_value(erase, response)?

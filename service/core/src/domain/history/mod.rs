@@ -52,7 +52,7 @@ pub enum HistoryCommand {
 impl<T: Tables> Entry<'_, '_, T> {
     /// Returns whether the cluster's level has the tables of this module.
     pub(crate) fn has_history_tables(&self) -> bool {
-        Level::HISTORY <= self.meta.level
+        self.meta.level >= Level::HISTORY
     }
 
     pub(crate) fn history(&mut self, command: &HistoryCommand) -> Result<Outcome, Fault> {

@@ -50,11 +50,11 @@ impl<T: Tables> View<'_, T> {
                 let (_, key) = reader.config()?;
                 let ended = previous.take_if(|(before, _)| *before != key);
                 part.existing += u64::from(ended.is_some_and(|(_, has_value)| has_value));
-                let is_full = PAGE_ROWS_MAX <= rows
-                    || KEY_BYTES_MAX <= key_bytes
-                    || TRIM_BYTES_MAX <= value_bytes
+                let is_full = rows >= PAGE_ROWS_MAX
+                    || key_bytes >= KEY_BYTES_MAX
+                    || value_bytes >= TRIM_BYTES_MAX
                     || versions.is_some_and(|versions| versions <= part.versions);
-                if is_full && (previous.is_none() || (versions.is_some() && 0 < part.versions)) {
+                if is_full && (previous.is_none() || (versions.is_some() && part.versions > 0)) {
                     previous = None;
                     part.next = Some(EraseCursor::Key(key));
                     return Ok::<_, Fault>(false);
@@ -104,7 +104,7 @@ impl<T: Tables> View<'_, T> {
             let mut is_due = rules.bytes.min(share) < *bytes || Some(at.revision) < *floor;
             if !is_due && rules.age_ms < now.ms_since(superseded.time) {
                 lookups += 1;
-                is_due = LOOKUPS_MAX < lookups || !self.is_among_newest(&at, &superseded, rules.versions)?;
+                is_due = lookups > LOOKUPS_MAX || !self.is_among_newest(&at, &superseded, rules.versions)?;
             }
             if is_due {
                 *bytes -= superseded.bytes;

@@ -300,7 +300,7 @@ impl<T: Tables> View<'_, T> {
                     bytes += (row.len() + value.len()) as u64 + head.value_bytes;
                 }
             }
-            if RELEASE_KEYS_MAX < versions.len() || RELEASE_BYTES_MAX < bytes {
+            if versions.len() > RELEASE_KEYS_MAX || bytes > RELEASE_BYTES_MAX {
                 return Err(ReleaseRejection::TooLarge.into());
             }
         }
@@ -342,8 +342,8 @@ impl<T: Tables> Entry<'_, '_, T> {
             }
         };
         sizes.insert(prefix.clone(), new.bytes());
-        sizes.retain(|_, bytes| 0 < *bytes);
-        if RELEASED_PREFIXES_MAX < sizes.len() || RELEASED_BYTES_MAX < sizes.values().sum() {
+        sizes.retain(|_, bytes| *bytes > 0);
+        if sizes.len() > RELEASED_PREFIXES_MAX || sizes.values().sum::<u64>() > RELEASED_BYTES_MAX {
             return Err(ReleaseRejection::NamespaceFull.into());
         }
         if new != old || matches!(action, ReleaseAction::SetCohort { .. }) {

@@ -25,7 +25,7 @@ impl<T: Tables> Entry<'_, '_, T> {
     ) -> Result<Outcome, Fault> {
         let mut prefixes = self.view().secret_prefixes(namespace)?;
         let is_changed = if is_secret { prefixes.insert(prefix.to_owned()) } else { prefixes.remove(prefix) };
-        if SECRET_PREFIXES_MAX < prefixes.len() {
+        if prefixes.len() > SECRET_PREFIXES_MAX {
             return Ok(Err(Rejection::TooManySecretPrefixes));
         }
         if is_changed {

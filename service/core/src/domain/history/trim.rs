@@ -97,7 +97,7 @@ impl<T: Tables> View<'_, T> {
             return Ok(meta.check_complete(from));
         }
         let mut oldest = self.compacted_revision(namespace)?;
-        if from < oldest && Level::HISTORY <= meta.level {
+        if from < oldest && meta.level >= Level::HISTORY {
             for row in folder_rows(namespace, prefix.as_bytes()) {
                 let own: Option<Revision> = record::read(self.tables(), Table::CompactedFolder, &row)?;
                 oldest = oldest.min(own.unwrap_or_default().max(meta.compacted_revision));
@@ -131,7 +131,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         keep: u64,
         trimmed: &mut Trimmed,
     ) -> Result<bool, Fault> {
-        let head = if 1 < keep { self.config_head(namespace, key)? } else { None };
+        let head = if keep > 1 { self.config_head(namespace, key)? } else { None };
         let end = Bound::Excluded(key::config_version(namespace, key, up_to));
         let mut range = KeyRange::between(key::config_versions_prefix(namespace, key), end);
         let mut at = RevisionKey { revision: up_to, namespace: namespace.clone(), key: key.clone() };
@@ -142,7 +142,7 @@ impl<T: Tables> Entry<'_, '_, T> {
             debug_assert!(known.is_none() || scan()? == known.as_slice());
             let rows = known.take().map_or_else(scan, |row| Ok(vec![row]))?;
             let is_last = rows.len() < limit;
-            let has_large = rows.iter().any(|(_, value)| VALUE_BYTES_MAX < value.len());
+            let has_large = rows.iter().any(|(_, value)| value.len() > VALUE_BYTES_MAX);
             limit = if has_large { LARGE_VERSIONS_PER_READ } else { VERSIONS_PER_READ };
             for (row, value) in rows {
                 let mut reader = KeyReader::new(Table::ConfigVersion, &row);
@@ -186,7 +186,7 @@ impl<T: Tables> Entry<'_, '_, T> {
     /// Deletes the version that a revision superseded, if there is one. Returns whether the limits prevented that.
     fn trim_version(&mut self, at: &RevisionKey, trimmed: &mut Trimmed) -> Result<bool, Fault> {
         let Some(superseded) = self.superseded(at)? else { return Ok(false) };
-        if TRIM_VERSIONS_MAX <= trimmed.versions || TRIM_BYTES_MAX <= trimmed.bytes {
+        if trimmed.versions >= TRIM_VERSIONS_MAX || trimmed.bytes >= TRIM_BYTES_MAX {
             return Ok(true);
         }
         self.delete_version(at, &superseded)?;

@@ -14,11 +14,11 @@ type Totals = BTreeMap<Vec<u8>, [u64; 3]>;
 
 pub(super) fn check(state: &DecodedState, violations: &mut Violations) {
     let level = state.meta.level;
-    violations.expect(Level::ACCESS <= level || !state.has_access_rows, Invariant::TablesWithinLevel, || {
+    violations.expect(level >= Level::ACCESS || !state.has_access_rows, Invariant::TablesWithinLevel, || {
         format!("a cluster of {level:?} has rows of access control")
     });
     let has_etcd_rows = !state.etcd_floors.is_empty() || !state.etcd_urls.is_empty();
-    violations.expect(Level::ETCD <= level || !has_etcd_rows, Invariant::TablesWithinLevel, || {
+    violations.expect(level >= Level::ETCD || !has_etcd_rows, Invariant::TablesWithinLevel, || {
         format!("a cluster of {level:?} has rows of the etcd API")
     });
     for (name, floor) in &state.etcd_floors {

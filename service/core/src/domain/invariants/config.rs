@@ -35,7 +35,7 @@ fn compacted(state: &DecodedState, (namespace, _): &ConfigRef) -> Revision {
 
 fn check_retention(state: &DecodedState, violations: &mut Violations) {
     let has_rows = state.cluster_history.is_some() || !state.compacted.is_empty();
-    violations.expect(Level::HISTORY <= state.meta.level || !has_rows, Invariant::TablesWithinLevel, || {
+    violations.expect(state.meta.level >= Level::HISTORY || !has_rows, Invariant::TablesWithinLevel, || {
         format!("a cluster of {:?} has rows of level 4", state.meta.level)
     });
     for name in state.retentions.keys() {

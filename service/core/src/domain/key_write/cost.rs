@@ -105,7 +105,7 @@ impl Command {
                 KeyWrite::Txn(txn) => compared_values(txn).next().is_some(),
                 KeyWrite::Etcd(_, txn) => {
                     txn.has_long_apply()
-                        || 0 < value_reads(txn)
+                        || value_reads(txn) > 0
                         || txn.puts().any(|put| long_key_lease(put).is_some())
                 }
             })
@@ -118,11 +118,11 @@ impl Command {
             (Some(KeyWrite::Put(_) | KeyWrite::Delete(_) | KeyWrite::Rollback(_)), _) => false,
             (Some(KeyWrite::Batch(_) | KeyWrite::RollbackPrefix(_)), _)
             | (None, Self::Etcd(EtcdCommand::RevokeLease { .. }) | Self::History(_)) => true,
-            (Some(KeyWrite::Txn(txn)), _) => VALUE_READS_MAX < compared_values(txn).count(),
+            (Some(KeyWrite::Txn(txn)), _) => compared_values(txn).count() > VALUE_READS_MAX,
             (Some(KeyWrite::Etcd(_, txn)), _) => {
                 txn.has_long_apply()
-                    || VALUE_READS_MAX < value_reads(txn)
-                    || crate::limits::TXN_OPS_MAX < txn.success.len().max(txn.failure.len())
+                    || value_reads(txn) > VALUE_READS_MAX
+                    || txn.success.len().max(txn.failure.len()) > crate::limits::TXN_OPS_MAX
             }
             (None, Self::EndSession { id }) => id.owns_only_keys(),
             (None, Self::Expire(expire)) => expire.sessions.iter().any(|session| session.id.owns_only_keys()),
@@ -153,7 +153,7 @@ fn value_reads(txn: &EtcdTxn) -> usize {
 /// Returns the lease to which a put attaches a long key.
 fn long_key_lease(put: &EtcdPut) -> Option<SessionId> {
     put.lease
-        .filter(|lease| *lease != 0 && LEASE_LONG_KEY_BYTES < put.key.as_bytes().len())
+        .filter(|lease| *lease != 0 && put.key.as_bytes().len() > LEASE_LONG_KEY_BYTES)
         .map(SessionId::lease)
 }
 
@@ -250,7 +250,7 @@ impl<T: Tables> View<'_, T> {
             }
             _ => return Ok(false),
         };
-        if RELEASED_KEY_BYTES_MAX < keys.iter().map(|key| key.len() as u64).sum() {
+        if keys.iter().map(|key| key.len() as u64).sum::<u64>() > RELEASED_KEY_BYTES_MAX {
             return Ok(false);
         }
         for key in keys.into_iter().flat_map(ConfigKey::from_bytes) {

@@ -93,7 +93,7 @@ impl<T: Tables> Entry<'_, '_, T> {
             if id.as_zookeeper().is_some() {
                 return Err(TreeRejection::OtherKey.into());
             }
-            if 0 < more && id.owned_max() < session.owned + more {
+            if more > 0 && id.owned_max() < session.owned + more {
                 return Err(Rejection::SessionOwnsTooMuch { max: id.owned_max() }.into());
             }
         }

@@ -96,7 +96,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         if old.as_ref().map(|old| &old.document) == document.as_ref() {
             return Ok(Ok(Success::SchemaSet { revision: old.map(|old| old.revision), existed }));
         }
-        if !existed && SCHEMAS_MAX <= bound.len() {
+        if !existed && bound.len() >= SCHEMAS_MAX {
             return Ok(Err(Rejection::TooManySchemas { max: SCHEMAS_MAX as u64 }));
         }
         let revision = self.take_revision();

@@ -511,7 +511,7 @@ impl<T: Tables> Entry<'_, '_, T> {
             ClaimStatus::Held { token, since: _ } => {
                 lock.holders.remove(self.rows, lock_ref, token)?;
                 lock.taken -= mode.units();
-                if 0 < delay_ms {
+                if delay_ms > 0 {
                     self.delay_lock(lock_ref, &mut lock, self.meta.time.after_ms(delay_ms))?;
                 }
                 self.forget_value(lock_ref, token)?;

@@ -71,7 +71,7 @@ impl<T: Tables> Entry<'_, '_, T> {
                     let lock = self.used_lock(&claim_ref.lock)?;
                     let later =
                         lock.queue_range(&claim_ref.lock).after(key::queue(&claim_ref.lock, enqueued));
-                    1 < lock.queued && !record::rows(self.rows, Table::Queue, &later, 1)?.is_empty()
+                    lock.queued > 1 && !record::rows(self.rows, Table::Queue, &later, 1)?.is_empty()
                 }
             };
             if behind {
@@ -105,7 +105,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         self.visit_session(session, &mut graph, &mut todo)?;
         while let Some((lock, up_to)) = todo.pop() {
             self.visit_lock(&lock, up_to, &mut graph, &mut todo)?;
-            if DEADLOCK_VISITED_MAX < graph.visited {
+            if graph.visited > DEADLOCK_VISITED_MAX {
                 return Ok(None);
             }
         }
@@ -173,7 +173,7 @@ impl<T: Tables> Entry<'_, '_, T> {
             let Some((last, _)) = rows.last() else { return Ok(()) };
             range = range.after(last.clone());
             for (row, value) in rows {
-                if DEADLOCK_VISITED_MAX < graph.visited {
+                if graph.visited > DEADLOCK_VISITED_MAX {
                     return Ok(());
                 }
                 let PositionRow { claim } = record::open(Table::Queue, &row, &value)?;
@@ -199,7 +199,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         // One more than the limit shows that it is exceeded.
         let limit = usize::try_from(DEADLOCK_VISITED_MAX).unwrap_or(usize::MAX).saturating_add(1);
         for Grant { token: _, claim } in lock.holders.up_to(limit, self.rows, lock_ref)? {
-            if DEADLOCK_VISITED_MAX < graph.visited {
+            if graph.visited > DEADLOCK_VISITED_MAX {
                 return Ok(());
             }
             let claim = self.live(&ClaimRef { lock: lock_ref.clone(), claim })?;
@@ -416,7 +416,7 @@ impl WaitGraph {
             return Some(head);
         }
         let holds = |session: &GraphSession| session.holds.iter().any(|(held, _)| held == lock);
-        let (holder, _) = self.sessions.iter().find(|(_, session)| 0 < session.waits && holds(session))?;
+        let (holder, _) = self.sessions.iter().find(|(_, session)| session.waits > 0 && holds(session))?;
         let of_holder = |wait: &usize| !self.waits[*wait].over && self.waits[*wait].session == *holder;
         let order = |wait: &usize| (self.waits[*wait].enqueued.is_none(), self.waits[*wait].enqueued);
         (0..self.waits.len()).filter(of_holder).min_by_key(order)

@@ -309,7 +309,7 @@ impl<T: Tables> Entry<'_, '_, T> {
             let mut reader = KeyReader::new(Table::LockDelay, &key);
             let due = reader.time()?;
             let lock_ref = reader.last_lock()?;
-            if self.meta.time < due || DUE_DELAYS_PER_ENTRY_MAX <= at {
+            if self.meta.time < due || at >= DUE_DELAYS_PER_ENTRY_MAX {
                 self.oldest.lock_delay = self.oldest.lock_delay.min(due);
                 return Ok(());
             }

@@ -27,7 +27,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         if self.namespace(namespace)?.is_none() {
             return Ok(Err(Rejection::NamespaceNotFound));
         }
-        if locks.is_empty() || LOCK_SET_MAX < locks.len() as u64 {
+        if locks.is_empty() || locks.len() as u64 > LOCK_SET_MAX {
             return Ok(Err(Rejection::LockSetSize { max: LOCK_SET_MAX }));
         }
         if let Some(refusal) = locks.values().find_map(|mode| check_permits(*mode)) {

@@ -46,8 +46,8 @@ impl<T: Tables> Entry<'_, '_, T> {
                 continue;
             }
             owned += session.owned;
-            let full = EXPIRE_SESSIONS_MAX as u64 <= ended || EXPIRE_OWNED_MAX < owned;
-            if full && 0 < ended {
+            let full = ended >= EXPIRE_SESSIONS_MAX as u64 || owned > EXPIRE_OWNED_MAX;
+            if full && ended > 0 {
                 break;
             }
             let revision = revision.take(self);

@@ -258,12 +258,12 @@ impl<T: Tables> Entry<'_, '_, T> {
         let settings = &self.meta.settings;
         let age_ms = self.meta.time.ms_since(time);
         let wanted = settings.tombstone_ms <= age_ms || settings.tombstones_max < count;
-        0 < count && wanted && settings.tombstone_ms_min <= age_ms
+        count > 0 && wanted && settings.tombstone_ms_min <= age_ms
     }
 
     fn drop_tombstones(&mut self) -> Result<(), Fault> {
         let mut left = DROPPED_PER_ENTRY_MAX;
-        while 0 < left && self.is_droppable(self.oldest.tombstone, self.meta.counters.tombstones) {
+        while left > 0 && self.is_droppable(self.oldest.tombstone, self.meta.counters.tombstones) {
             let Some(oldest) = self.oldest_aged(Index::Tombstones)? else {
                 self.oldest.tombstone = OldestTimes::NEVER;
                 break;

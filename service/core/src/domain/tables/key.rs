@@ -185,7 +185,7 @@ pub(crate) fn config_prefix(namespace: &NamespaceName, start: &[u8]) -> Vec<u8> 
     let mut bytes = Vec::with_capacity(namespace.as_str().len() + start.len() + 10);
     bytes.extend_from_slice(namespace.as_str().as_bytes());
     bytes.push(NUL);
-    if start.iter().all(|byte| ESCAPE < *byte) {
+    if start.iter().all(|byte| *byte > ESCAPE) {
         bytes.extend_from_slice(start);
         return bytes;
     }

@@ -60,7 +60,7 @@ pub(crate) fn seal<R: Serialize>(table: Table, key: &[u8], record: &R) -> Vec<u8
 pub(crate) fn open<R: DeserializeOwned>(table: Table, key: &[u8], bytes: &[u8]) -> Result<R, Fault> {
     let damaged = |what| Fault::damaged(table, key, what);
     let (format, rest) = bytes.split_first().ok_or_else(|| damaged("it is empty"))?;
-    if FORMAT < *format && table != Table::Meta {
+    if *format > FORMAT && table != Table::Meta {
         return Err(Fault::NewerFormat { table, found: *format, known: FORMAT });
     }
     let (stored, payload) = rest.split_first_chunk::<4>().ok_or_else(|| damaged("it is too short"))?;
@@ -92,7 +92,7 @@ pub(crate) fn actual_checksum(table: Table, key: &[u8], bytes: &[u8]) -> (u32, b
 /// Whether a row is intact, but of a table or format that this build does not know. `number` is that of its table.
 pub(crate) fn is_newer(number: u8, key: &[u8], bytes: &[u8]) -> bool {
     let Some(([format, ..], payload)) = bytes.split_first_chunk::<HEADER_BYTES>() else { return false };
-    let is_unknown = Table::of_number(number).is_none_or(|table| FORMAT < *format && table != Table::Meta);
+    let is_unknown = Table::of_number(number).is_none_or(|table| *format > FORMAT && table != Table::Meta);
     let covered = [&[number][..], key, &[*format], payload];
     is_unknown && covered.into_iter().fold(0, crc32c::crc32c_append) == carried_checksum(bytes)
 }

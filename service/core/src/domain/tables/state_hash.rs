@@ -193,7 +193,7 @@ impl Recount {
     /// Returns whether a row belongs to an unknown table or has a wrong checksum.
     #[must_use]
     pub const fn is_damaged(&self) -> bool {
-        0 < self.damaged
+        self.damaged > 0
     }
 
     /// Whether these are exactly the rows that were hashed when they were written.

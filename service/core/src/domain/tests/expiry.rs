@@ -130,7 +130,7 @@ fn one_entry_ends_a_bounded_number_of_claims_and_at_least_one_session() {
     }
     let changes = batch.finish();
     store.tables.write(changes);
-    assert!(EXPIRE_OWNED_MAX < 3 * each && 2 * each <= EXPIRE_OWNED_MAX);
+    assert!(3 * each > EXPIRE_OWNED_MAX && 2 * each <= EXPIRE_OWNED_MAX);
     let all = [("a", 2), ("b", 3), ("c", 4)];
     let applied = store.apply(expire(&all, &[]));
     assert_eq!(applied.outcome, Ok(Success::Expired { sessions: 2, waits: 0 }));

@@ -170,9 +170,9 @@ fn each_compaction_batch_leaves_a_valid_store() {
         if !more {
             break;
         }
-        assert!(3 <= rows, "a slice uses its limit");
+        assert!(rows >= 3, "a slice uses its limit");
     }
-    assert!(4 < slices, "{slices} slices");
+    assert!(slices > 4, "{slices} slices");
     assert_eq!((kept(&store, "a"), kept(&store, "b")), (vec![12], vec![]));
     assert_eq!(rows(&store, Table::ConfigVersion), 1);
     assert_eq!(rows(&store, Table::ConfigChange), 0, "nothing up to the delete can be watched");

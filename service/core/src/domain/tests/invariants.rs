@@ -197,7 +197,7 @@ fn break_one(invariant: Invariant, rows: &mut RawTables) {
             rows.put(Table::Claim, key::claim(&second), &KnownClaim::<Claim, ClaimTombstone>::Live(claim));
             rows.lock("held", |lock| {
                 lock.holders.first.push(Grant { token: token(9), claim: second.claim.clone() });
-                lock.taken = 2 * lock.taken;
+                lock.taken *= 2;
                 lock.last_token = token(9);
             });
             rows.owned("b", |claims| assert!(claims.insert(second)));

@@ -119,7 +119,7 @@ impl<T: Tables> View<'_, T> {
             }
             let rows = record::rows(self.0, Table::ConfigHead, &range, PAGE_ROWS_MAX)?;
             for (row, _) in &rows {
-                if SEARCHED_BYTES_MAX < bytes {
+                if bytes > SEARCHED_BYTES_MAX {
                     return Ok(Page { items, next });
                 }
                 let key = KeyReader::new(Table::ConfigHead, row).last_config()?.1;

@@ -70,7 +70,7 @@ impl<T: Tables> View<'_, T> {
                 ConfigVersion::Put { value, .. } => value.len(),
                 ConfigVersion::Deleted { .. } => 0,
             };
-            let full = history.versions.len() == limit || PAGE_VALUE_BYTES_MAX < value_bytes + bytes;
+            let full = history.versions.len() == limit || value_bytes + bytes > PAGE_VALUE_BYTES_MAX;
             if full && !history.versions.is_empty() {
                 history.next = last;
                 return Ok(history);

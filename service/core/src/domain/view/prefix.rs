@@ -63,7 +63,7 @@ impl<T: Tables> View<'_, T> {
         let mut bytes = 0;
         for scanned in 0.. {
             let Some(key) = self.next_versioned_key(namespace, prefix, last.as_ref())? else { break };
-            if scanned == PAGE_ROWS_MAX || items.len() == limit.max(1) || PAGE_VALUE_BYTES_MAX / 2 < bytes {
+            if scanned == PAGE_ROWS_MAX || items.len() == limit.max(1) || bytes > PAGE_VALUE_BYTES_MAX / 2 {
                 return Ok(Page { items, next: last });
             }
             if self.newest_version(namespace, &key, from.max(to))? > Some(from.min(to)) {
@@ -110,11 +110,11 @@ impl<T: Tables> View<'_, T> {
                 let mut reader = KeyReader::new(Table::ConfigChange, &row);
                 let revision = reader.revision()?;
                 let (of, key) = reader.last_config()?;
-                let is_full = items.len() == limit.clamp(1, PAGE_ROWS_MAX) || PREFIX_SCAN_MAX <= scanned;
+                let is_full = items.len() == limit.clamp(1, PAGE_ROWS_MAX) || scanned >= PREFIX_SCAN_MAX;
                 if is_full && last != Some(revision) {
                     return Ok(Page { items, next: last });
                 }
-                scanned = scanned + 1;
+                scanned += 1;
                 last = Some(revision);
                 if of == *namespace && key.has_prefix(prefix) {
                     let mut item = match items.pop_if(|item| item.revision == revision) {
@@ -172,10 +172,10 @@ impl<T: Tables> View<'_, T> {
                     }
                 }
                 left -= 1;
-                Ok::<_, Fault>(0 < left)
+                Ok::<_, Fault>(left > 0)
             },
         )?;
-        for (revision, (key, [created, updated, deleted])) in found.into_iter().rev().filter(|_| 0 < left) {
+        for (revision, (key, [created, updated, deleted])) in found.into_iter().rev().filter(|_| left > 0) {
             if limit <= page.items.len() {
                 page.next = page.items.last().map(|last| last.revision);
                 break;

@@ -80,7 +80,7 @@ impl<T: Tables> View<'_, T> {
             let ended = rows.len() < WATCH_ROWS_MAX;
             for (row, value) in &rows {
                 let revision = KeyReader::new(table, row).revision()?;
-                let full = WATCH_ROWS_MAX <= rows_seen || WATCH_BYTES_MAX <= bytes;
+                let full = rows_seen >= WATCH_ROWS_MAX || bytes >= WATCH_BYTES_MAX;
                 if full && seen < revision {
                     return Ok(EventPage { events, seen });
                 }

@@ -71,7 +71,7 @@ impl ZnodeAccess {
             } else {
                 let Acl { identity, .. } = entry;
                 require(identity.is_valid() && identity.id.len() <= ZNODE_ID_BYTES_MAX, Code::INVALID_ACL)?;
-                require(identity.scheme != Identity::X509 || Level::HOLDS <= level, Code::INVALID_ACL)?;
+                require(identity.scheme != Identity::X509 || level >= Level::HOLDS, Code::INVALID_ACL)?;
                 acl.push(entry.clone());
             }
         }

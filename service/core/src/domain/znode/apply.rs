@@ -39,7 +39,7 @@ impl<'a, T: Tables> Entry<'_, 'a, T> {
         let stored = self.view().tree(namespace)?;
         let mut tree = stored.clone().unwrap_or_default();
         let offset = unix_ms.saturating_sub_unsigned(self.meta.time.as_ms());
-        if CLOCK_ERROR_MS_MAX < offset.abs_diff(tree.clock_offset_ms) {
+        if offset.abs_diff(tree.clock_offset_ms) > CLOCK_ERROR_MS_MAX {
             tree.clock_offset_ms = offset;
         }
         let success = match action {
@@ -111,7 +111,7 @@ impl<'a, T: Tables> Entry<'_, 'a, T> {
     }
 
     fn create_tree(&mut self, namespace: &NamespaceName, tree: &Tree) -> Result<Success, PlanError> {
-        if self.namespace(namespace)?.is_some_and(|found| 0 < found.keys)
+        if self.namespace(namespace)?.is_some_and(|found| found.keys > 0)
             || !self.view().schema_revisions(namespace)?.is_empty()
         {
             return Err(TreeRejection::NamespaceInUse.into());

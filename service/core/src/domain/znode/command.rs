@@ -219,7 +219,7 @@ impl TreeCommand {
     }
 
     fn is_large(&self) -> bool {
-        postcard::experimental::serialized_size(self).is_ok_and(|bytes| LEVEL_4_BYTES < bytes)
+        postcard::experimental::serialized_size(self).is_ok_and(|bytes| bytes > LEVEL_4_BYTES)
     }
 
     /// Returns the operations of all its requests.
@@ -243,7 +243,7 @@ impl TreeCommand {
 
     pub(crate) fn has_long_apply(&self) -> bool {
         matches!(self.action, TreeAction::Import(_) | TreeAction::DeleteContainers)
-            || crate::limits::TXN_OPS_MAX < self.ops().count()
+            || self.ops().count() > crate::limits::TXN_OPS_MAX
             || self.is_large()
     }
 }

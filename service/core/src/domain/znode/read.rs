@@ -50,7 +50,7 @@ impl<T: Tables> View<'_, T> {
     ) -> Result<Result<ZnodeView, Code>, Fault> {
         let spend = |bytes| {
             *budget = budget.saturating_sub(bytes);
-            require(0 < *budget, Code::BAD_ARGUMENTS)
+            require(*budget > 0, Code::BAD_ARGUMENTS)
         };
         split(self.read_within(namespace, access, read, if path.is_empty() { "/" } else { path }, spend))
     }
@@ -99,7 +99,7 @@ impl<T: Tables> View<'_, T> {
                 }
                 found.acl = node.acl;
             }
-            ZnodeRead::Children if 0 < node.stat.num_children => {
+            ZnodeRead::Children if node.stat.num_children > 0 => {
                 match self.listed_children(namespace, path)? {
                     Some(list) => list.split_terminator('/').try_for_each(|name| add(name.to_owned()))?,
                     None => self.each_suffix(Table::Znode, key::znode(namespace, path, ""), |name| {

@@ -106,7 +106,7 @@ fn history(seed: u64, len: usize, tree_quarters: usize) -> Vec<(LeaderId, Propos
             generator.command_at(at, &bindings, len / 3)
         };
         let mut proposal = Proposal { level: command.level(), time: generator.time(), replay: None, command };
-        if 0 < at && generator.random.percent(generator.profile.keyed_percent) {
+        if at > 0 && generator.random.percent(generator.profile.keyed_percent) {
             proposal = generator.keyed(proposal, false);
         }
         let before = machine.meta().revision;
@@ -175,7 +175,7 @@ impl Generator {
     fn any_command(&mut self, level: Level) -> Command {
         let kinds = COMMAND_KINDS
             .iter()
-            .take_while(|kind| Level::HISTORY <= level || !kind.contains("History"))
+            .take_while(|kind| level >= Level::HISTORY || !kind.contains("History"))
             .count();
         let weighted: Vec<_> = GENERATORS[..kinds]
             .iter()

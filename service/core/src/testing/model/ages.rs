@@ -126,7 +126,7 @@ impl Model {
 
     fn drop_old_tombstones(&mut self) {
         let mut left = limits::DROPPED_PER_ENTRY_MAX;
-        while 0 < left {
+        while left > 0 {
             let oldest = self.aged_tombstones().into_iter().next();
             let Some((at, _, what)) = oldest else { return };
             if !self.is_droppable(at, self.tombstones()) {

@@ -350,7 +350,7 @@ impl Model {
         let token = ended.token();
         let lost = matches!(reason, EndReason::Expired | EndReason::Forced) && token.is_some();
         let delay_ms = self.session(&ended.session).map_or(0, |s| s.spec.lock_delay_ms);
-        if lost && 0 < delay_ms {
+        if lost && delay_ms > 0 {
             let until = self.clock.after_ms(delay_ms);
             for memory in self.locks.iter_mut().filter(|l| l.lock == claim.lock) {
                 memory.delay_until = memory.delay_until.max(Some(until));

@@ -100,7 +100,7 @@ impl Model {
             });
         }
         let max = limits::SESSION_OWNED_MAX;
-        if 0 < more && max < self.owned(id) + more {
+        if more > 0 && max < self.owned(id) + more {
             return Err(Rejection::SessionOwnsTooMuch { max });
         }
         Ok(())

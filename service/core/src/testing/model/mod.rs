@@ -267,7 +267,7 @@ impl Model {
             return Applied { outcome: Err(Rejection::NotFounded), revision: self.revision, events };
         }
         self.clock = self.clock.max(proposal.time);
-        self.serves_etcd |= Level::ETCD <= proposal.level;
+        self.serves_etcd |= proposal.level >= Level::ETCD;
         let first = proposal.replay.and_then(|key| self.replay_record(&key.scope));
         self.end_due_delays(&mut events);
         let outcome = match (proposal.replay, first) {
@@ -352,7 +352,7 @@ impl Model {
         if let Some(create_revision) = self.namespaces.get(name) {
             return Ok(Success::Namespace { create_revision: *create_revision, created: false });
         }
-        if limits::NAMESPACES_MAX <= self.namespaces.len() as u64 {
+        if self.namespaces.len() as u64 >= limits::NAMESPACES_MAX {
             return Err(Rejection::TooManyNamespaces { max: limits::NAMESPACES_MAX });
         }
         let revision = self.take_revision();

@@ -157,7 +157,7 @@ impl Model {
                 continue;
             }
             owned += self.owned(&named.id);
-            let full = chosen.len() == limits::EXPIRE_SESSIONS_MAX || limits::EXPIRE_OWNED_MAX < owned;
+            let full = chosen.len() == limits::EXPIRE_SESSIONS_MAX || owned > limits::EXPIRE_OWNED_MAX;
             if full && !chosen.is_empty() {
                 break;
             }

@@ -94,7 +94,7 @@ impl Admission {
         }
         let now = Instant::now();
         if all.len() == all.capacity() {
-            all.retain(|_, usage| 1 < Arc::strong_count(usage) || !usage.rates.is_unused(now));
+            all.retain(|_, usage| Arc::strong_count(usage) > 1 || !usage.rates.is_unused(now));
             // The next scan comes after as many insertions as this one visited accounts.
             let active = all.len();
             all.reserve(active);

@@ -64,7 +64,7 @@ async fn normal_work_never_takes_the_permits_of_administrators() {
     let mut permits = admit_many(&admission, Normal, 0, WORK_MAX).await;
     let began = Instant::now();
     assert_eq!(rejection(&admission, Normal, 0).await, error(Limit::Work));
-    assert!(DEADLINE <= began.elapsed(), "it is rejected only at its deadline");
+    assert!(began.elapsed() >= DEADLINE, "it is rejected only at its deadline");
     let admins = admit_many(&admission, Admin, 0, WORK_MAX).await;
     assert_eq!(rejection(&admission, Admin, 0).await, error(Limit::Work));
     drop((admins, permits.pop()));
@@ -165,7 +165,7 @@ async fn a_burst_beyond_the_permits_and_the_write_rate_is_slowed_down_and_not_re
         });
     }
     assert!(burst.join_all().await.iter().all(Result::is_ok));
-    assert!(Duration::from_millis(500) <= began.elapsed() && admission.waiting() == 0);
+    assert!(began.elapsed() >= Duration::from_millis(500) && admission.waiting() == 0);
 }
 
 #[tokio::test]

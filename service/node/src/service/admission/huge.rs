@@ -52,6 +52,6 @@ mod tests {
         assert!(writes.turn().now_or_never().is_none());
         drop(first);
         writes.turn().await;
-        assert!(Duration::from_millis(40) <= began.elapsed());
+        assert!(began.elapsed() >= Duration::from_millis(40));
     }
 }

@@ -36,7 +36,7 @@ impl Permit {
 
     /// Waits for memory, unless it is too little to count.
     async fn take_memory(&self, lane: Lane, bytes: usize) -> Result<Option<Charge>> {
-        Ok(if SMALL_BYTES_MAX < bytes {
+        Ok(if bytes > SMALL_BYTES_MAX {
             Some(Box::pin(self.take(Pool::Memory, lane, bytes)).await?)
         } else {
             None
@@ -104,7 +104,7 @@ impl Permit {
 
     /// Hands over the reservation or the charge for the last large result, to be held until the response is sent.
     pub fn take_result(&self) -> Option<Charge> {
-        self.held().response.take().filter(|charge| 0 < charge.units())
+        self.held().response.take().filter(|charge| charge.units() > 0)
     }
 
     /// Hands over the reservation.
@@ -144,7 +144,7 @@ impl Permit {
         let turn = Box::pin(self.take(Pool::LargeResult, Lane::Response, 1)).await?;
         let found = Box::pin(read(usize::try_from(ETCD_RESPONSE_BYTES_MAX).unwrap_or(usize::MAX))).await?;
         let (result, bytes) = found.ok_or(Rejection::EtcdTooLarge(EtcdLimit::Bytes))?;
-        if MEMORY_BYTES_MAX / 3 < bytes || !self.try_reserve_response(bytes) {
+        if bytes > MEMORY_BYTES_MAX / 3 || !self.try_reserve_response(bytes) {
             self.held().response = Some(turn);
         }
         Ok(result)

@@ -47,7 +47,7 @@ pub(super) struct Held {
 impl Permit {
     pub(super) async fn admit(self) -> Result<Self> {
         // Memory first, so that no request holds a work permit while it queues for that.
-        if SMALL_BYTES_MAX < self.demand.body_bytes {
+        if self.demand.body_bytes > SMALL_BYTES_MAX {
             self.held().body =
                 Some(self.queue(self.body_flow(), self.demand.body_bytes, self.deadline).await?);
         }
@@ -69,7 +69,7 @@ impl Permit {
         self.begin_wait();
         let taken = Box::pin(tokio::time::timeout_at(until, flow.clone().take(units))).await;
         taken.ok().flatten().ok_or_else(|| match (&self.account, flow.pool, flow.lane) {
-            (Some(account), ..) if 0 < flow.account_held() => {
+            (Some(account), ..) if flow.account_held() > 0 => {
                 self.admission.reject_account(account, "its share of this node's capacity")
             }
             (_, Pool::Work | Pool::LockWork | Pool::Threads, _) => self.admission.reject(Limit::Work),

@@ -138,6 +138,6 @@ mod tests {
         for _ in 0..3 {
             rates.charge(&shop, Ordinary, 0).await;
         }
-        assert!(Duration::from_millis(70) <= now.elapsed());
+        assert!(now.elapsed() >= Duration::from_millis(70));
     }
 }

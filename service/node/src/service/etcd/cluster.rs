@@ -51,7 +51,7 @@ pub struct EtcdMember {
 impl Service {
     /// Returns whether the cluster level allows the etcd API.
     pub fn is_etcd_ready(&self) -> bool {
-        Level::ETCD <= self.raft.cluster_level()
+        self.raft.cluster_level() >= Level::ETCD
     }
 
     /// Returns this node's Raft term.

@@ -135,7 +135,7 @@ impl LeaderLink {
         if self.unsupported_until.lock().is_some_and(|until| Instant::now() < until) {
             return Err(ForwardError::Unsupported);
         }
-        let is_large = SMALL_OPERATION_BYTES_MAX < operation.len();
+        let is_large = operation.len() > SMALL_OPERATION_BYTES_MAX;
         let lane = if is_large && matches!(lane, Lane::Lock | Lane::Write) { Lane::Bulk } else { lane };
         let mut _window = None;
         if is_large {

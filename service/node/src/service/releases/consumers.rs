@@ -135,7 +135,7 @@ impl Registry {
         let used = self.bytes.entry(namespace.clone()).or_default();
         let namespace_bytes = *used + consumer.bytes() - freed;
         let total_bytes = self.total_bytes + consumer.bytes() - freed;
-        if NAMESPACE_REPORTS_BYTES_MAX < namespace_bytes || REPORTS_BYTES_MAX < total_bytes {
+        if namespace_bytes > NAMESPACE_REPORTS_BYTES_MAX || total_bytes > REPORTS_BYTES_MAX {
             if self.overflows.insert(id.0, consumer.seen_at + CONSUMER_TTL).is_none() {
                 tracing::warn!(%namespace, "too many consumers of config to list; the rollouts of the namespace wait");
             }

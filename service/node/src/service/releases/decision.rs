@@ -115,7 +115,7 @@ impl Situation<'_> {
     }
 
     fn is_silent(&self, consumer: &Consumer) -> bool {
-        CONSUMER_TTL <= consumer.silence(self.listens_since, self.now)
+        consumer.silence(self.listens_since, self.now) >= CONSUMER_TTL
     }
 
     /// Returns the consumers that take each new release.
@@ -175,7 +175,7 @@ impl Situation<'_> {
             let mut restarts = 0;
             for process in processes {
                 restarts += usize::from(ended_at.is_some_and(|at| at <= process.received_at));
-                if RESTARTS_MAX < restarts {
+                if restarts > RESTARTS_MAX {
                     return Some(process);
                 } else if !self.has_left_early(process) {
                     break;
@@ -203,7 +203,7 @@ impl Situation<'_> {
             return Some(format!("{pending} to apply the release and pass any health check"));
         }
         let needs_consumer = self.running().next().is_some()
-            || (self.has_current && 1 < self.rollout.steps.len())
+            || (self.has_current && self.rollout.steps.len() > 1)
             || self.cohort.is_some_and(|cohort| cohort.has_delivered)
             || self.followers().any(|it| self.has_received(it));
         if !needs_consumer {
@@ -266,7 +266,7 @@ impl Situation<'_> {
         let (ranks, count) = self.share(percent);
         let departed: BTreeSet<_> = self.departed().map(|it| it.rank).collect();
         cohort.ranks.retain(|rank| ranks.contains(rank) || departed.contains(rank));
-        if COHORT_MAX < count {
+        if count > COHORT_MAX {
             cohort.rank_max = cohort.rank_max.max(ranks.iter().nth(count - 1).copied());
             return;
         }

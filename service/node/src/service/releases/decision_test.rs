@@ -167,7 +167,7 @@ impl World {
     }
 
     fn advance(&mut self, rank: Option<u64>) {
-        if 0 < self.rollout.begun {
+        if self.rollout.begun > 0 {
             let is_proof = |it: &Process| {
                 it.well_since.is_some_and(|since| since.max(self.step_began) + PAUSE <= self.now)
             };
@@ -242,11 +242,11 @@ impl World {
         let is_right = match end {
             End::Current => !self.is_harmed && !is_hung,
             End::Failure => self.events.contains(&Fail),
-            End::Death => self.is_harmed || 2 <= restarts,
+            End::Death => self.is_harmed || restarts >= 2,
             End::Deadline => is_hung && !self.is_harmed,
         };
         assert!(is_right, "{end:?} after {:?}", self.events);
-        for event in EVENTS.into_iter().filter(|_| 0 < depth && self.end.is_none()) {
+        for event in EVENTS.into_iter().filter(|_| depth > 0 && self.end.is_none()) {
             let mut next = self.clone();
             next.happen(event);
             next.explore(depth - 1);

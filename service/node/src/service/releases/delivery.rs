@@ -143,7 +143,7 @@ impl Service {
             let cohort = view.rollout_progress(namespace, prefix)?.unwrap_or_default().cohort;
             let revision = releases.assigned(&cohort, hash(&report.name), &report.labels).unwrap_or_default();
             let is_witness = cohort.witnesses.contains(&hash(&report.id));
-            let has_room = Level::HOLDS <= self.raft.cluster_level() && cohort.witnesses.len() < COHORT_MAX;
+            let has_room = self.raft.cluster_level() >= Level::HOLDS && cohort.witnesses.len() < COHORT_MAX;
             Ok(Assigned {
                 revision: revision.as_u64(),
                 name: releases.get(revision).map(|release| release.name.clone()).unwrap_or_default(),

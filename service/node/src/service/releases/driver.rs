@@ -85,11 +85,11 @@ impl Service {
             }
             // Recording a report needs the same confirmation.
             if self.raft.confirm_leadership().await.is_ok() {
-                if DEAF_TIME < heard_at.elapsed() {
+                if heard_at.elapsed() > DEAF_TIME {
                     self.registry().listen_anew();
                 }
                 heard_at = Instant::now();
-                if SWEEP_PERIOD <= swept_at.elapsed() {
+                if swept_at.elapsed() >= SWEEP_PERIOD {
                     swept_at = heard_at;
                     self.registry().forget_silent();
                 }
@@ -145,7 +145,7 @@ impl Service {
         consumers.retain(|it| it.report.released);
         let situation = Situation {
             rollout,
-            cohort: (Level::HOLDS <= self.raft.cluster_level()).then_some(&progress.cohort),
+            cohort: (self.raft.cluster_level() >= Level::HOLDS).then_some(&progress.cohort),
             has_current: releases.current.is_some(),
             consumers: &consumers,
             is_complete: registry.is_complete(&id.0),

@@ -63,7 +63,7 @@ impl Service {
         let written = async {
             // Only a start needs level 5, for its cohort. While a member lacks the level, it does without.
             if let Some(action) = command.action.rollout().cloned()
-                && (Level::HOLDS <= self.raft.cluster_level()
+                && (self.raft.cluster_level() >= Level::HOLDS
                     || matches!(action, RolloutAction::Start { .. }))
             {
                 let author = subject.map(|subject| Author {

@@ -48,7 +48,7 @@ impl<'a> Expansion<'a> {
             ["unevaluatedProperties", "unevaluatedItems"].iter().any(|name| value.get(name).is_some());
         let weight = if repeats { weight * 2 } else { weight };
         self.values += weight;
-        if EXPANDED_VALUES_MAX < self.values || EXPANDED_DEPTH_MAX <= self.open.len() {
+        if self.values > EXPANDED_VALUES_MAX || self.open.len() >= EXPANDED_DEPTH_MAX {
             return Err(format!(
                 "the schema is too complex: with its references expanded, it can have at most \
                  {EXPANDED_VALUES_MAX} values and {EXPANDED_DEPTH_MAX} levels"
@@ -78,7 +78,7 @@ impl<'a> Expansion<'a> {
         self.values += weight;
         let is_draft_4 = || self.root["$schema"].as_str().is_some_and(|draft| draft.contains("draft-04"));
         let is_id = name == "$id" || name == "id" && is_draft_4();
-        self.has_inner_id |= is_id && 1 < self.open.len() && !text.starts_with('#');
+        self.has_inner_id |= is_id && self.open.len() > 1 && !text.starts_with('#');
         self.has_ref |= name == "$ref";
         if self.has_ref && self.has_inner_id {
             return Err("a schema with `$ref` can have an `$id` only at its root".to_owned());

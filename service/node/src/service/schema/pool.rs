@@ -46,7 +46,7 @@ impl ValidatorPool {
     ) -> Result<T> {
         let queue = {
             let mut queues = self.queues.lock();
-            queues.retain(|_, queue| 1 < Arc::strong_count(queue));
+            queues.retain(|_, queue| Arc::strong_count(queue) > 1);
             Arc::clone(queues.entry(namespace.clone()).or_default())
         };
         let finished = tokio::time::timeout(VALIDATION_TIMEOUT, async {
@@ -104,7 +104,7 @@ impl Workers {
                 .filter(|(_, it)| it.key.has_prefix(&schema.prefix))
                 .map(|(index, it)| (index, (it.key.clone(), it.value.clone(), it.content_type.clone())))
                 .unzip();
-            if VALIDATION_TIMEOUT < began.elapsed() {
+            if began.elapsed() > VALIDATION_TIMEOUT {
                 return Err(ServiceError::Overloaded(
                     "the validation did not finish; nothing was changed".to_owned(),
                 ));

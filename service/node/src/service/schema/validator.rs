@@ -100,7 +100,7 @@ impl Validator {
         }
         match read {
             Ok(json) if schema.is_valid(&json) => Ok(()),
-            Ok(json) if LOCATED_ERRORS_MAX < largest_union.saturating_mul(inner_values(&json)) => {
+            Ok(json) if largest_union.saturating_mul(inner_values(&json)) > LOCATED_ERRORS_MAX => {
                 let message = "value does not match, and the schema's `anyOf` or `oneOf` is too complex to locate the mistake";
                 Err(violation("", message.to_owned()))
             }
@@ -152,7 +152,7 @@ fn printable(text: &str) -> String {
 }
 
 fn compile(document: &[u8]) -> Result<(jsonschema::Validator, usize), String> {
-    if SCHEMA_BYTES_MAX < document.len() {
+    if document.len() > SCHEMA_BYTES_MAX {
         return Err(format!("the schema has {} bytes; the limit is {SCHEMA_BYTES_MAX}", document.len()));
     }
     let root: Value = serde_json::from_slice(without_bom(document))

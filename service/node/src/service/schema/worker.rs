@@ -188,7 +188,7 @@ fn execute(
     compiled: &mut HashMap<Document, Validator>,
     position: &AtomicUsize,
 ) -> Result<Vec<(usize, Violation)>, String> {
-    if CACHED_SCHEMAS_MAX < compiled.len() {
+    if compiled.len() > CACHED_SCHEMAS_MAX {
         compiled.clear();
     }
     let validator = match compiled.entry(request.schema.clone()) {

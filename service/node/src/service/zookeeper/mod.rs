@@ -159,7 +159,7 @@ impl Service {
             tokio::time::sleep_until(next_tick(CONTAINER_PERIOD)).await;
             let mut pacer = holdfast_raft::Pacer::new(&self.raft);
             while self.raft.status().leading.is_some()
-                && Level::HISTORY <= self.raft.cluster_level()
+                && self.raft.cluster_level() >= Level::HISTORY
                 && let Ok(Some(tree)) =
                     self.raft.read(|view| view.tree_with_due_containers(self.raft.log_time()))
                 && Box::pin(

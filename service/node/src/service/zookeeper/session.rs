@@ -135,7 +135,7 @@ impl TreeSession {
             op.names_certificate()
                 || matches!(op, ZnodeOp::Create { acl, .. } | ZnodeOp::SetAcl { acl, .. } if acl.iter().any(names_token))
         };
-        if Level::HOLDS <= self.service.raft.cluster_level() || requests.iter().flatten().any(needs_level) {
+        if self.service.raft.cluster_level() >= Level::HOLDS || requests.iter().flatten().any(needs_level) {
             return self.identities();
         }
         self.digests.iter().map(|own| Identity::new("digest", &own.id)).collect()

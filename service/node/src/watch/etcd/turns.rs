@@ -97,7 +97,7 @@ impl EtcdWatchers {
     pub async fn poll(&mut self) -> Option<EtcdUpdate> {
         let mut examined = 0;
         while let Some(id) = self.next_turn() {
-            if EXAMINED_PER_TURN <= examined {
+            if examined >= EXAMINED_PER_TURN {
                 examined = 0;
                 tokio::task::yield_now().await;
             }

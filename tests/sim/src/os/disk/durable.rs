@@ -67,7 +67,7 @@ impl Durable {
             self.listings.values().flat_map(|it| it.entries.values()).map(|it| it.number).collect();
         // Closes the files of the directories that cannot come back.
         self.listings.retain(|number, it| {
-            named.contains(number) || it.dir.file.metadata().is_ok_and(|dir| 0 < dir.nlink())
+            named.contains(number) || it.dir.file.metadata().is_ok_and(|dir| dir.nlink() > 0)
         });
     }
 

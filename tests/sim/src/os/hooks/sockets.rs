@@ -15,7 +15,7 @@ use crate::os::{Kernel, disk, ms, with};
 
 fn descriptor(kernel: &mut Kernel, id: SocketId) -> c_int {
     let fd = unsafe { real::eventfd(0, libc::EFD_CLOEXEC | libc::EFD_NONBLOCK) };
-    assert!(0 <= fd, "too many open files");
+    assert!(fd >= 0, "too many open files");
     kernel.sockets.descriptors.insert(fd, id);
     fd
 }

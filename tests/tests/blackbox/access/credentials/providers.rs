@@ -24,7 +24,7 @@ fn claims_of(server: &MockIssuer, issuer: &str) -> Value {
 async fn wait_keys(cluster: &Cluster) -> Result<()> {
     poll("the keys of the API server", TIMEOUT, async || {
         match cluster.status(0).await.ok().and_then(|status| status.access?.kubernetes) {
-            Some(keys) if 0 < keys.keys => Polled::Ready(()),
+            Some(keys) if keys.keys > 0 => Polled::Ready(()),
             keys => Polled::NotYet(format!("{keys:?}")),
         }
     })
@@ -149,6 +149,6 @@ async fn a_key_that_only_the_issuer_publishes_is_fetched_when_a_token_needs_it()
     cluster.wait_serving().await?;
     accepted(whoami(&cluster, 0, &next.sign(&claims_of(&server, &issuer))), WORKER).await?;
     accepted(whoami(&cluster, 0, &token), WORKER).await?;
-    assert!(1 < server.requests(&discovery), "a key from the issuer is kept current");
+    assert!(server.requests(&discovery) > 1, "a key from the issuer is kept current");
     Ok(())
 }

@@ -18,7 +18,7 @@ const WORKER: &str = "sa:billing/worker";
 async fn wait_outage(cluster: &Cluster, node: usize, is_down: bool) -> Result<()> {
     poll("the state of the API server", TIMEOUT, async || {
         match cluster.status(node).await.ok().and_then(|status| status.access?.kubernetes) {
-            Some(keys) if 0 < keys.keys && keys.unreachable_since.is_some() == is_down => Polled::Ready(()),
+            Some(keys) if keys.keys > 0 && keys.unreachable_since.is_some() == is_down => Polled::Ready(()),
             keys => Polled::NotYet(format!("{keys:?}")),
         }
     })

@@ -65,7 +65,7 @@ impl Load {
         });
         ensure!(denied.is_none(), "{denied:?}");
         let counts = OperationCounts::of(&history);
-        ensure!(0 < counts.writes && 0 < counts.grants, "too little load: {counts:?}");
+        ensure!(counts.writes > 0 && counts.grants > 0, "too little load: {counts:?}");
         let recording = Recording { history, ..Recording::default() };
         let report = check(&recording, Budget::default());
         ensure!(

@@ -68,7 +68,7 @@ impl GrpcRequest {
             Ok(mut stream) => {
                 (1..self.repeats).for_each(|_| stream.send(self.message.clone()));
                 // A stream reports an error only after its headers.
-                if 1 < self.repeats {
+                if self.repeats > 1 {
                     stream.next().await?;
                 }
                 return Ok(Response { status: 200, error: String::new(), _unread: Box::new(stream) });

@@ -99,9 +99,9 @@ impl<T: Tables> ResultReader<'_, T> {
                 changed.insert(head.to_vec(), key);
             }
             left -= 1;
-            Ok::<_, PlanError>(0 < left)
+            Ok::<_, PlanError>(left > 0)
         })?;
-        Ok((0 < left).then_some(changed))
+        Ok((left > 0).then_some(changed))
     }
 
     /// The heads are right for all keys but the changed ones. Those after the last item are counted, but not decoded.
@@ -187,7 +187,7 @@ impl<T: Tables> ResultReader<'_, T> {
                 };
                 versions.visit(KeyReader::new(Table::ConfigVersion, revision).revision()?, value);
                 left -= 1;
-                Ok::<_, PlanError>(0 < left && versions.steps < long)
+                Ok::<_, PlanError>(left > 0 && versions.steps < long)
             })?;
             if left <= STEPS_PER_SEEK {
                 return Ok(None);
@@ -197,7 +197,7 @@ impl<T: Tables> ResultReader<'_, T> {
                 add(last.item(created)?, &self.budget)?;
                 break;
             }
-            left = left - STEPS_PER_SEEK;
+            left -= STEPS_PER_SEEK;
             long = 2;
             rows = rows.after(key::config_version(namespace, &last.key, Revision::new(u64::MAX)));
             let found = if last.is_found {
