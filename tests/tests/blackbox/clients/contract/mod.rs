@@ -101,9 +101,9 @@ impl ContractCase {
 fn every_rule_has_a_scenario() -> Result<()> {
     let page = std::fs::read_to_string(in_checkout("docs/reference/client-contract.md"))?;
     let sources = [
-        include_str!("contract/requests.rs"),
-        include_str!("contract/holding.rs"),
-        include_str!("contract/sharing.rs"),
+        include_str!("../contract/requests.rs"),
+        include_str!("../contract/holding.rs"),
+        include_str!("../contract/sharing.rs"),
     ]
     .concat();
     let rules: Vec<_> = page.lines().filter_map(|line| line.strip_prefix("### C")?.split_once('.')).collect();
