@@ -7,7 +7,7 @@ use std::time::Duration;
 use holdfast_storage::log_sync::{SYNC_DURATION_US_MAX, SyncStats};
 use parking_lot::Mutex;
 
-use crate::pacing::ApplyLoad;
+use crate::replication::pacing::ApplyLoad;
 
 /// Counters since the process started.
 #[derive(Debug, Default)]

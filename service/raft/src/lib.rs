@@ -10,74 +10,40 @@
 //!                            └───────► state_machine ──► storage::state_db ──► Notice, responses
 //! ```
 
-mod addresses;
 mod applied;
-mod catch_up_tracker;
-mod check_quorum;
 mod codec;
-mod commit_notice;
 mod config;
-mod connectivity;
-mod consistency;
 mod counters;
 mod disk;
-mod export;
-mod fast_failover;
-mod forward;
 mod handle;
-mod hash_tracker;
 mod health;
-mod integrity_scan;
-mod leader_contact;
-mod leader_regression;
-mod level;
-mod locations;
-mod log_clock;
-mod log_regression;
-mod log_store;
 mod membership;
-#[cfg(test)]
-mod membership_test;
-mod network;
-mod pacing;
-mod peers;
-#[cfg(test)]
-mod peers_test;
 #[doc(hidden)]
 pub mod probe;
-mod proposer;
-mod quorum;
-mod read_index;
-mod rebuild;
-mod removal;
-mod restore;
-mod retention;
-mod scrub;
-mod snapshot;
-mod snapshot_receiver;
+mod replication;
+mod snapshots;
 mod start;
 mod state_machine;
 mod status;
 mod tables;
 #[cfg(test)]
 mod tables_test;
-mod transfer;
 mod types;
 
 pub use applied::{AppliedEntry, Notice};
 pub use config::RaftConfig;
 pub use counters::RaftCounters;
 pub use disk::DiskReport;
-pub use export::Export;
-pub use forward::{ForwardError, ForwardHandler};
 pub use handle::{Handle, ProposeError, ReadError};
 pub use health::HealthProblem;
-pub use level::{LevelReport, LevelUnsupported, supported_level};
 pub use membership::MembershipError;
-pub use pacing::Pacer;
-pub use peers::RaftPeers;
-pub use rebuild::RebuildError;
-pub use restore::{EtcdImport, begin_lineage, bootstrap_restored, revision_of, stored_policy};
+pub use membership::level::{LevelReport, LevelUnsupported, supported_level};
+pub use replication::forward::{ForwardError, ForwardHandler};
+pub use replication::pacing::Pacer;
+pub use replication::peers::RaftPeers;
+pub use snapshots::export::Export;
+pub use snapshots::rebuild::RebuildError;
+pub use snapshots::restore::{EtcdImport, begin_lineage, bootstrap_restored, revision_of, stored_policy};
 pub use start::{StartError, StartedRaft, start};
 pub use state_machine::untrimmed::UntrimmedState;
 pub use status::{Membership, Role, Status};

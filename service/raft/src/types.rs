@@ -80,7 +80,7 @@ pub(crate) type TransferLeaderResponse = openraft::raft::TransferLeaderResponse<
 /// The response to a complete snapshot.
 pub(crate) type SnapshotResponse = openraft::raft::SnapshotResponse<TypeConfig>;
 /// A snapshot with its files.
-pub(crate) type StoredSnapshot = openraft::alias::SnapshotOf<TypeConfig, crate::snapshot::SnapshotFiles>;
+pub(crate) type StoredSnapshot = openraft::alias::SnapshotOf<TypeConfig, crate::snapshots::SnapshotFiles>;
 
 /// An [`AppendResult`] as peer protocol 1 carries it: without the positions that the leader knows from its request, and without a
 /// conflict's hint.

@@ -15,7 +15,7 @@ use holdfast_core::{Member, NodeId, Suffrage};
 use holdfast_storage::record::{HEADER_LEN, RecordError, RecordKind};
 use openraft::raft::{StreamAppendError, TransferLeaderError};
 
-use crate::level::supported_level;
+use crate::membership::level::supported_level;
 use crate::types::{
     AppendEntriesRequest, AppendEntriesResponse, Entry, LeaderId, LogId, Membership, Payload, ProposalBytes,
     SnapshotMeta, SnapshotResponse, StoredMembership, StreamAppendResult, TransferLeaderRequest,

@@ -15,7 +15,7 @@ use super::REPORT_TIMEOUT;
 use super::admission::{Limits, VALUE_COPIES};
 use crate::Handle;
 use crate::codec::{Encoded, Malformed, PayloadReader};
-use crate::network::decode_response;
+use crate::replication::network::decode_response;
 
 /// The request for a node's [`SpaceReport`].
 pub(crate) const KIND_SPACE: u8 = 17;

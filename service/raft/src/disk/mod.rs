@@ -30,8 +30,8 @@ use tokio::sync::Notify;
 pub(crate) use self::members::KIND_SPACE;
 use crate::codec::{Encoded, Malformed, PayloadReader};
 use crate::handle::Handle;
-use crate::network::{KIND_DISK, decode_response};
-use crate::retention::LogAdmission;
+use crate::replication::network::{KIND_DISK, decode_response};
+use crate::replication::retention::LogAdmission;
 
 /// The time that a member has to return its disk report, which it serves from memory.
 const REPORT_TIMEOUT: Duration = Duration::from_millis(500);

@@ -16,7 +16,7 @@ use crate::disk::disk_report_of;
 use crate::health::clock::{ClockComparison, ClockReading, ClockSample};
 use crate::health::verdict::{Condition, Conditions, Impairment};
 use crate::health::{CHECK_PERIOD, HealthProblem};
-use crate::network::decode_response;
+use crate::replication::network::decode_response;
 use crate::{DiskReport, Handle, Status};
 
 /// The request for a node's [`HealthReport`].

@@ -13,10 +13,19 @@
 //! All waits are counted in checks, not read from a clock. A process that gets little CPU time runs fewer checks, and does
 //! not mistake its own pauses for a stall.
 
+pub(crate) mod check_quorum;
 mod clock;
+pub(crate) mod consistency;
+pub(crate) mod fast_failover;
+pub(crate) mod hash_tracker;
+pub(crate) mod integrity_scan;
+pub(crate) mod leader_contact;
+pub(crate) mod leader_regression;
 mod leadership;
+pub(crate) mod log_regression;
 mod members;
 mod progress;
+pub(crate) mod quorum;
 mod seeded;
 mod verdict;
 
@@ -38,7 +47,7 @@ pub(crate) use self::members::KIND_HEALTH;
 use self::members::{MemberReports, ProcessClock, condition};
 use self::progress::{LogPositions, Progress, Wait};
 use self::verdict::{Condition, FAST_SYNC_MAX, Impairment, Verdict, judge};
-use crate::network::VOTE_TIMEOUT;
+use crate::replication::network::VOTE_TIMEOUT;
 use crate::types::Vote;
 use crate::{Handle, Role, Status};
 

@@ -5,8 +5,8 @@ use std::io;
 use holdfast_core::domain::{Command, Proposal};
 use openraft::storage::EntryResponder;
 
-use crate::hash_tracker::is_comparison_index;
-use crate::level::supported_level;
+use crate::health::hash_tracker::is_comparison_index;
+use crate::membership::level::supported_level;
 use crate::types::{Payload, TypeConfig};
 
 pub(super) struct DecodedEntry {

@@ -30,15 +30,15 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
 use crate::applied::{AppliedEntry, AppliedPosition, Notice};
-use crate::catch_up_tracker::CatchUpTracker;
 use crate::codec;
 use crate::counters::RaftCounters;
-use crate::hash_tracker::{HASH_KEY, HashTracker, StoredHash};
-use crate::level::supported_level;
-use crate::log_store::LogStore;
-use crate::pacing::ApplyLoad;
+use crate::health::hash_tracker::{HASH_KEY, HashTracker, StoredHash};
+use crate::membership::level::supported_level;
 use crate::probe::{self, RaftStep};
-use crate::snapshot::{
+use crate::replication::log_store::LogStore;
+use crate::replication::pacing::ApplyLoad;
+use crate::snapshots::catch_up_tracker::CatchUpTracker;
+use crate::snapshots::{
     Flush, SnapshotBuilder, SnapshotFiles, SnapshotSource, meta_of, remove_obsolete_incoming, stored,
 };
 use crate::state_machine::decoded::DecodedEntry;

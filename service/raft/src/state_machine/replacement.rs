@@ -14,7 +14,7 @@ use tokio::sync::{mpsc, watch};
 
 use super::{StateMachine, StateMachineParts};
 use crate::applied::{AppliedPosition, Notice};
-use crate::hash_tracker::HashTracker;
+use crate::health::hash_tracker::HashTracker;
 use crate::types::LogId;
 
 impl StateMachine {

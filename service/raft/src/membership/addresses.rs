@@ -18,19 +18,19 @@ use openraft::ChangeMembers;
 
 use crate::codec::{Encoded, Malformed, PayloadReader, put_text};
 use crate::membership::check;
-use crate::network::decode_response;
+use crate::replication::network::decode_response;
 use crate::status::Status;
 use crate::{Handle, MembershipError};
 
 /// The request for a node's [`AdvertisedAddress`] address.
-pub(super) const KIND_ADVERTISED: u8 = 0x32;
+pub(crate) const KIND_ADVERTISED: u8 = 0x32;
 
 /// The time that a process at a member's old address has to respond.
 const OLD_ADDRESS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The peer address that a process advertises.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct AdvertisedAddress(String);
+pub(crate) struct AdvertisedAddress(String);
 
 impl Encoded for AdvertisedAddress {
     const KIND: RecordKind = RecordKind { what: "advertised address", version: 1 };
@@ -129,7 +129,7 @@ impl Handle {
     }
 
     /// Returns the peer address that this process advertises.
-    pub(super) fn advertised(&self) -> AdvertisedAddress {
+    pub(crate) fn advertised(&self) -> AdvertisedAddress {
         AdvertisedAddress(self.inner.advertised.get().cloned().unwrap_or_default())
     }
 

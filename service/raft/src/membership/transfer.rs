@@ -10,8 +10,8 @@ use holdfast_core::NodeId;
 use holdfast_core::membership::{Members, Step, StepRefusal, permit, successors};
 use tokio::time::Instant;
 
-use crate::connectivity::{Connectivity, RankedSuccessors};
 use crate::handle::Handle;
+use crate::membership::connectivity::{Connectivity, RankedSuccessors};
 use crate::membership::{MembershipError, unknown};
 use crate::status::Status;
 
@@ -70,7 +70,7 @@ impl Handle {
     ///
     /// # Errors
     /// `Unknown` when no candidate took over in time.
-    pub(super) async fn transfer_to_first(
+    pub(crate) async fn transfer_to_first(
         &self,
         before: &Status,
         candidates: &[NodeId],

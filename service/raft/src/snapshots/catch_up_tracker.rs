@@ -11,7 +11,7 @@
 //! the log, and after a reconnect it is offered the same files and resumes the transfer.
 //!
 //! A dead or stalled member cannot hold the log for long, because only progress extends its deadline.
-//! [`super::retention`] limits the size of the retained log.
+//! [`crate::replication::retention`] limits the size of the retained log.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -36,7 +36,7 @@ const PROGRESS_GAP_MAX: Duration = Duration::from_secs(10);
 
 /// The members that are catching up.
 #[derive(Debug, Default)]
-pub(super) struct CatchUpTracker {
+pub(crate) struct CatchUpTracker {
     /// The deadline until which the log is kept for each member.
     kept_until: Mutex<BTreeMap<NodeId, Instant>>,
     /// Held while this node builds a snapshot.
@@ -49,19 +49,19 @@ pub(super) struct CatchUpTracker {
 
 impl CatchUpTracker {
     /// Acquires the lock that is held while a snapshot is built.
-    pub(super) async fn build_lock(&self) -> OwnedMutexGuard<()> {
+    pub(crate) async fn build_lock(&self) -> OwnedMutexGuard<()> {
         Arc::clone(&self.build_lock).lock_owned().await
     }
 
     /// Acquires that lock, unless a snapshot is being built.
-    pub(super) fn try_build_lock(&self) -> Option<OwnedMutexGuard<()>> {
+    pub(crate) fn try_build_lock(&self) -> Option<OwnedMutexGuard<()>> {
         Arc::clone(&self.build_lock).try_lock_owned().ok()
     }
 
     /// Registers a member that is about to be sent a snapshot, which defers new builds. Waits for a running build and
     /// returns whether there was one. The member then needs that newer snapshot, because the log will be purged up to
     /// it.
-    pub(super) async fn register(&self, member: NodeId, now: Instant) -> bool {
+    pub(crate) async fn register(&self, member: NodeId, now: Instant) -> bool {
         self.kept_until.lock().entry(member).or_insert(now + FIRST_CONTACT_TIMEOUT);
         let is_idle = self.build_lock.try_lock().is_ok();
         if !is_idle {
@@ -71,12 +71,12 @@ impl CatchUpTracker {
     }
 
     /// Records that a member received part of a snapshot.
-    pub(super) fn record_snapshot_progress(&self, member: NodeId, now: Instant) {
+    pub(crate) fn record_snapshot_progress(&self, member: NodeId, now: Instant) {
         self.kept_until.lock().insert(member, now + SILENCE_MAX);
     }
 
     /// Records that a member acknowledged the log up to `last`, when the commit index was `committed`.
-    pub(super) fn acknowledged(
+    pub(crate) fn acknowledged(
         &self,
         member: NodeId,
         last: Option<u64>,
@@ -92,28 +92,28 @@ impl CatchUpTracker {
     }
 
     /// Whether any member is catching up.
-    pub(super) fn is_any_catching_up(&self, now: Instant) -> bool {
+    pub(crate) fn is_any_catching_up(&self, now: Instant) -> bool {
         let mut kept_until = self.kept_until.lock();
         kept_until.retain(|_, until| now < *until);
         !kept_until.is_empty()
     }
 
     /// Whether any of them has recently received part of a snapshot or acknowledged entries.
-    pub(super) fn is_progressing(&self, now: Instant) -> bool {
+    pub(crate) fn is_progressing(&self, now: Instant) -> bool {
         self.kept_until.lock().values().any(|until| now + SILENCE_MAX < *until + PROGRESS_GAP_MAX)
     }
 
-    pub(super) fn is_over_budget(&self) -> bool {
+    pub(crate) fn is_over_budget(&self) -> bool {
         self.is_over_budget.load(Ordering::Relaxed)
     }
 
-    pub(super) fn set_over_budget(&self, is_over: bool) {
+    pub(crate) fn set_over_budget(&self, is_over: bool) {
         self.is_over_budget.store(is_over, Ordering::Relaxed);
     }
 
     /// Fails the replication of entries up to `index`, whose purge must have been requested. openraft postpones a purge for
     /// as long as a member keeps acknowledging older entries; after a failure it purges, and sends that member a snapshot.
-    pub(super) fn interrupt_replication_up_to(&self, index: u64) {
+    pub(crate) fn interrupt_replication_up_to(&self, index: u64) {
         self.interrupted_up_to.send_replace(Some(index));
     }
 
@@ -121,7 +121,7 @@ impl CatchUpTracker {
     ///
     /// # Errors
     /// That of the call, or a network error for the interruption.
-    pub(super) async fn unless_interrupted<T>(
+    pub(crate) async fn unless_interrupted<T>(
         &self,
         request: &AppendEntriesRequest,
         call: impl Future<Output = Result<T, RPCError<TypeConfig>>>,

@@ -13,10 +13,10 @@ use tempfile::TempDir;
 use tokio_util::sync::CancellationToken;
 
 use crate::RaftConfig;
-use crate::network::{KIND_APPEND, KIND_PRE_VOTE, SnapshotHeader, decode_response};
-use crate::peers::RaftPeers;
-use crate::rebuild::KIND_REBUILD;
-use crate::snapshot::SnapshotFiles;
+use crate::replication::network::{KIND_APPEND, KIND_PRE_VOTE, SnapshotHeader, decode_response};
+use crate::replication::peers::RaftPeers;
+use crate::snapshots::SnapshotFiles;
+use crate::snapshots::rebuild::KIND_REBUILD;
 use crate::types::{
     AppendEntriesRequest, AppendEntriesResponse, Entry, Payload, ProposalBytes, SnapshotResponse, Vote,
     VoteRequest, VoteResponse, log_id,

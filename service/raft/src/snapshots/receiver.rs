@@ -23,7 +23,7 @@ use crate::disk::FULL_BACKOFF;
 const REPLACE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Receives snapshots.
-pub(super) struct SnapshotReceiver {
+pub(crate) struct SnapshotReceiver {
     data: Arc<DataDir>,
     store: Arc<SnapshotStore>,
     counters: Arc<RaftCounters>,
@@ -41,7 +41,7 @@ struct IncomingTransfer {
 }
 
 /// Exclusive access to the incoming snapshot. The node reports the snapshot's progress while it is held.
-pub(super) struct ReceivePermit {
+pub(crate) struct ReceivePermit {
     counters: Arc<RaftCounters>,
     _permit: OwnedSemaphorePermit,
 }
@@ -53,7 +53,7 @@ impl Drop for ReceivePermit {
 }
 
 impl SnapshotReceiver {
-    pub(super) fn new(data: Arc<DataDir>, store: Arc<SnapshotStore>, counters: Arc<RaftCounters>) -> Self {
+    pub(crate) fn new(data: Arc<DataDir>, store: Arc<SnapshotStore>, counters: Arc<RaftCounters>) -> Self {
         Self { data, store, counters, permits: Arc::new(Semaphore::new(1)), current: Mutex::default() }
     }
 
@@ -62,7 +62,7 @@ impl SnapshotReceiver {
     ///
     /// # Errors
     /// A message for the sender.
-    pub(super) async fn begin(
+    pub(crate) async fn begin(
         &self,
         manifest: Bytes,
         files: &[FileSpec],
@@ -106,7 +106,7 @@ impl SnapshotReceiver {
     }
 
     /// Records the number of bytes received so far.
-    pub(super) fn advance(&self, bytes: u64) {
+    pub(crate) fn advance(&self, bytes: u64) {
         self.counters.snapshot_advanced(bytes);
         self.make_room();
     }
@@ -120,7 +120,7 @@ impl SnapshotReceiver {
     }
 
     /// Ends an incomplete transfer. Its files are kept for the next one.
-    pub(super) fn abort(&self) {
+    pub(crate) fn abort(&self) {
         drop(self.current.lock().take());
     }
 
@@ -128,7 +128,7 @@ impl SnapshotReceiver {
     ///
     /// # Errors
     /// When a file is damaged. Only that file has to be sent again.
-    pub(super) async fn take_verified(
+    pub(crate) async fn take_verified(
         &self,
     ) -> Result<(IncomingSnapshot, ReceivePermit), Box<dyn std::error::Error + Send + Sync>> {
         let transfer = self.current.lock().take().ok_or("snapshot transfer was aborted")?;
@@ -138,7 +138,7 @@ impl SnapshotReceiver {
     }
 
     /// Removes the files of an incoming snapshot that openraft did not install, if any.
-    pub(super) async fn clear(&self) {
+    pub(crate) async fn clear(&self) {
         let store = Arc::clone(&self.store);
         let cleared = tokio::task::spawn_blocking(move || store.forget_incoming(|_| true)).await;
         if let Err(error) = cleared {

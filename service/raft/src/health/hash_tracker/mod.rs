@@ -25,7 +25,7 @@ use crate::codec::{self, Encoded, Malformed, PayloadReader};
 use crate::tables::RAFT_ROWS;
 
 /// The key of the [`StoredHash`].
-pub(super) const HASH_KEY: [u8; 2] = [RAFT_ROWS, b'h'];
+pub(crate) const HASH_KEY: [u8; 2] = [RAFT_ROWS, b'h'];
 /// The key of the marker of an inconsistent state. Only replacing the state removes it.
 const INCONSISTENT_KEY: [u8; 2] = [RAFT_ROWS, b'w'];
 const INCONSISTENT_MARKER: RecordKind = RecordKind { what: "state inconsistency marker", version: 1 };
@@ -38,21 +38,21 @@ const PERIODIC_HASHES_MAX: usize = 32;
 const LATEST_HASHES_MAX: usize = 16;
 
 /// Whether all members end a batch with this entry and record their hash there.
-pub(super) const fn is_comparison_index(index: u64) -> bool {
+pub(crate) const fn is_comparison_index(index: u64) -> bool {
     index.is_multiple_of(COMPARISON_INTERVAL)
 }
 
 /// The state hash, as stored in the state.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct StoredHash {
+pub(crate) struct StoredHash {
     /// The log index after which hashing started. Hashes with different base indexes are not comparable.
     base_index: u64,
-    pub(super) hash: StateHash,
+    pub(crate) hash: StateHash,
 }
 
 impl StoredHash {
     /// Loads the hash of a state whose last applied index is `applied`, or computes it if none is stored.
-    pub(super) fn load(state: &StateDb, applied: Option<u64>) -> Result<Self, StorageError> {
+    pub(crate) fn load(state: &StateDb, applied: Option<u64>) -> Result<Self, StorageError> {
         if let Some(row) = state.get(&HASH_KEY)? {
             let damaged = |source| StorageError::Record { path: state.path().to_owned(), source };
             return codec::decode(&HASH_KEY, &row.into()).map_err(damaged);
@@ -64,7 +64,7 @@ impl StoredHash {
     }
 
     /// Updates the hash with a batch. `own` is the batch's own contribution, and `before` the state without the batch.
-    pub(super) fn follow(
+    pub(crate) fn follow(
         &mut self,
         before: &impl Tables,
         own: StateHash,
@@ -95,7 +95,7 @@ impl Encoded for StoredHash {
 ///
 /// # Errors
 /// When rows cannot be read. This does not fail the database permanently, so that the state can still be rebuilt.
-pub(super) fn scan_rows(
+pub(crate) fn scan_rows(
     view: &StateView<'_>,
     mut should_continue: impl FnMut() -> bool,
 ) -> Result<Option<Recount>, StorageError> {
@@ -112,7 +112,7 @@ pub(super) fn scan_rows(
 }
 
 /// Returns whether the rows match the stored hash, or `None` if the scan was stopped.
-pub(super) fn verify_rows(
+pub(crate) fn verify_rows(
     view: &StateView<'_>,
     should_continue: impl FnMut() -> bool,
 ) -> Result<Option<bool>, StorageError> {
@@ -124,11 +124,11 @@ pub(super) fn verify_rows(
 
 /// The state hashes that a node reports to its peers.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct HashReport {
+pub(crate) struct HashReport {
     /// As [`StoredHash::base_index`].
-    pub(super) base_index: u64,
+    pub(crate) base_index: u64,
     /// The hashes, comparable between nodes with the same base index.
-    pub(super) testimony: Testimony,
+    pub(crate) testimony: Testimony,
 }
 
 impl Encoded for HashReport {
@@ -195,7 +195,7 @@ impl HashHistory {
 }
 
 /// Shared by the state machine, the consistency check and the integrity scan.
-pub(super) struct HashTracker {
+pub(crate) struct HashTracker {
     state: StateHandle,
     history: Mutex<HashHistory>,
     withdrawn: watch::Sender<bool>,
@@ -203,7 +203,7 @@ pub(super) struct HashTracker {
 
 impl HashTracker {
     /// Creates the tracker for a state machine that is about to be loaded.
-    pub(super) fn new(state: StateHandle) -> Self {
+    pub(crate) fn new(state: StateHandle) -> Self {
         Self { state, history: Mutex::default(), withdrawn: watch::Sender::new(false) }
     }
 
@@ -213,13 +213,13 @@ impl HashTracker {
 
     /// Clears the history before the state is replaced. Results obtained between this call and [`Self::load`] apply to
     /// neither state.
-    pub(super) fn reset(&self) {
+    pub(crate) fn reset(&self) {
         let mut history = self.history();
         *history = HashHistory { generation: history.generation + 1, ..HashHistory::default() };
     }
 
     /// Starts tracking a state that has become the current one.
-    pub(super) fn load(
+    pub(crate) fn load(
         &self,
         state: &StateDb,
         applied: Option<u64>,
@@ -237,12 +237,12 @@ impl HashTracker {
     }
 
     /// Records the hash after a batch that ended at `index`.
-    pub(super) fn record(&self, index: u64, stored: StoredHash) {
+    pub(crate) fn record(&self, index: u64, stored: StoredHash) {
         self.history().record(index, stored.hash);
     }
 
     /// Returns the generation of the current state and its report.
-    pub(super) fn report(&self) -> (u64, HashReport) {
+    pub(crate) fn report(&self) -> (u64, HashReport) {
         let history = self.history();
         let hashes = history.periodic.iter().chain(&history.latest).copied().collect();
         let testimony = Testimony { is_damaged: history.is_damaged, hashes };
@@ -250,20 +250,20 @@ impl HashTracker {
     }
 
     /// Returns the generation of the current state and its database.
-    pub(super) fn current_state(&self) -> (u64, Arc<StateDb>) {
+    pub(crate) fn current_state(&self) -> (u64, Arc<StateDb>) {
         let history = self.history();
         (history.generation, self.state.current())
     }
 
     /// Marks the state of this generation as damaged. Returns whether that changed anything.
-    pub(super) fn mark_damaged(&self, generation: u64) -> bool {
+    pub(crate) fn mark_damaged(&self, generation: u64) -> bool {
         let mut history = self.history();
         history.generation == generation && !std::mem::replace(&mut history.is_damaged, true)
     }
 
     /// Withdraws the node from service until the state of this generation is replaced. Returns whether that changed
     /// anything. Blocks.
-    pub(super) fn withdraw(&self, generation: u64) -> Result<bool, StorageError> {
+    pub(crate) fn withdraw(&self, generation: u64) -> Result<bool, StorageError> {
         let state = {
             // The lock prevents a replacement, which would put the marker into the new state.
             let history = self.history();
@@ -281,12 +281,12 @@ impl HashTracker {
     }
 
     /// Whether the node is out of service.
-    pub(super) fn is_withdrawn(&self) -> bool {
+    pub(crate) fn is_withdrawn(&self) -> bool {
         *self.withdrawn.borrow()
     }
 
     /// Subscribes to [`Self::is_withdrawn`].
-    pub(super) fn watch_withdrawn(&self) -> watch::Receiver<bool> {
+    pub(crate) fn watch_withdrawn(&self) -> watch::Receiver<bool> {
         self.withdrawn.subscribe()
     }
 }

@@ -40,15 +40,15 @@ const IDLE_YIELDS_MAX: usize = 3;
 
 /// Queues proposals and appends them in groups.
 #[derive(Debug, Default)]
-pub(super) struct Proposer {
+pub(crate) struct Proposer {
     queue: Mutex<ProposalQueue>,
     /// Notified when a proposal is queued.
-    pub(super) queued: Notify,
+    pub(crate) queued: Notify,
 }
 
 /// The priority of a proposal in the queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum ProposalPriority {
+pub(crate) enum ProposalPriority {
     /// Before new work, because it frees something that other clients may be waiting for.
     High,
     /// In order of arrival.
@@ -95,7 +95,7 @@ struct QueuedProposal {
 
 /// A submitted proposal. Dropping it removes it from the queue, if it is still there.
 #[must_use = "a proposal that is dropped may never be made"]
-pub(super) struct PendingProposal<'a> {
+pub(crate) struct PendingProposal<'a> {
     proposer: &'a Proposer,
     ticket: u64,
     response: oneshot::Receiver<Result<Applied, ProposeError>>,
@@ -103,7 +103,7 @@ pub(super) struct PendingProposal<'a> {
 
 impl Proposer {
     /// Queues an encoded proposal.
-    pub(super) fn propose(
+    pub(crate) fn propose(
         self: &Arc<Self>,
         raft: &HoldfastRaft,
         proposal: Bytes,
@@ -148,7 +148,7 @@ impl Proposer {
     }
 
     /// Rejects all queued proposals after a quorum loss. None of them is appended.
-    pub(super) fn reject_queued(&self) {
+    pub(crate) fn reject_queued(&self) {
         let refused: Vec<QueuedProposal> = {
             let mut queue = self.queue.lock();
             queue.bytes = 0;
@@ -184,13 +184,13 @@ impl Proposer {
 
 impl PendingProposal<'_> {
     /// Waits until the entry is committed and applied on this node.
-    pub(super) async fn outcome(&mut self) -> Result<Applied, ProposeError> {
+    pub(crate) async fn outcome(&mut self) -> Result<Applied, ProposeError> {
         let stopped = || ProposeError::Unknown { reason: "Raft has stopped".to_owned() };
         (&mut self.response).await.unwrap_or_else(|_| Err(stopped()))
     }
 
     /// Removes the proposal from the queue. Returns `true` if it was still queued, and so will never be appended.
-    pub(super) fn cancel(&self) -> bool {
+    pub(crate) fn cancel(&self) -> bool {
         let mut queue = self.proposer.queue.lock();
         let ProposalQueue { high, normal, bytes, .. } = &mut *queue;
         let taken = [high, normal].into_iter().find_map(|lane| {
@@ -242,7 +242,7 @@ async fn write_groups(proposer: Arc<Proposer>, raft: HoldfastRaft) {
 }
 
 /// Converts the result of a Raft write.
-pub(super) fn outcome(
+pub(crate) fn outcome(
     result: Result<WriteResult<TypeConfig>, Fatal<TypeConfig>>,
 ) -> Result<Applied, ProposeError> {
     let unknown = |reason: String| Err(ProposeError::Unknown { reason });

@@ -8,7 +8,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::Handle;
 use crate::counters::RaftCounters;
-use crate::hash_tracker::{HashTracker, verify_rows};
+use crate::health::hash_tracker::{HashTracker, verify_rows};
 
 /// The time that the scan runs between two pauses.
 const WORK_SLICE: Duration = Duration::from_millis(4);

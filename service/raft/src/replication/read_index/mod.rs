@@ -20,23 +20,23 @@ use crate::handle::stopped;
 type ReadIndexResult<T> = Result<T, ReadError>;
 
 /// The reads that wait for a round. The queue needs no bound of its own: each read belongs to a waiting client request.
-pub(super) type ReadIndexRequests<T> = mpsc::UnboundedReceiver<oneshot::Sender<ReadIndexResult<T>>>;
+pub(crate) type ReadIndexRequests<T> = mpsc::UnboundedReceiver<oneshot::Sender<ReadIndexResult<T>>>;
 
 /// Queues reads for the next round.
 #[derive(Debug)]
-pub(super) struct ReadIndexBatcher<T> {
+pub(crate) struct ReadIndexBatcher<T> {
     sender: mpsc::UnboundedSender<oneshot::Sender<ReadIndexResult<T>>>,
 }
 
 impl<T: Copy> ReadIndexBatcher<T> {
     /// Returns the batcher and the queue to pass to [`run`].
-    pub(super) fn new() -> (Self, ReadIndexRequests<T>) {
+    pub(crate) fn new() -> (Self, ReadIndexRequests<T>) {
         let (sender, requests) = mpsc::unbounded_channel();
         (Self { sender }, requests)
     }
 
     /// Waits for a round that begins after this call.
-    pub(super) async fn confirm(&self) -> ReadIndexResult<T> {
+    pub(crate) async fn confirm(&self) -> ReadIndexResult<T> {
         let (response, confirmed) = oneshot::channel();
         self.sender.send(response).map_err(|_| stopped())?;
         confirmed.await.unwrap_or_else(|_| Err(stopped()))
@@ -44,7 +44,7 @@ impl<T: Copy> ReadIndexBatcher<T> {
 }
 
 /// Runs rounds back to back while reads are waiting. Returns when the [`ReadIndexBatcher`] is dropped.
-pub(super) async fn run<T: Copy>(
+pub(crate) async fn run<T: Copy>(
     mut requests: ReadIndexRequests<T>,
     round: impl AsyncFn() -> ReadIndexResult<T>,
 ) {

@@ -20,7 +20,7 @@ use holdfast_storage::sticky_error::StorageError;
 use tokio::sync::watch;
 
 use crate::Handle;
-use crate::log_store::LogStore;
+use crate::replication::log_store::LogStore;
 use crate::types::{AppendEntriesResponse, LogId};
 
 /// The time that a conflict waits for the first heartbeat. A leader sends none while it transfers its leadership, and may need this
@@ -28,14 +28,14 @@ use crate::types::{AppendEntriesResponse, LogId};
 const HEARTBEAT_WAIT: Duration = Duration::from_secs(2);
 
 /// Checks openraft's responses before they are sent to the leader.
-pub(super) struct LogRegressionCheck {
+pub(crate) struct LogRegressionCheck {
     log: LogStore,
     /// Whether a heartbeat has matched the log since this process started.
     has_passed: watch::Sender<bool>,
 }
 
 impl LogRegressionCheck {
-    pub(super) fn new(log: LogStore) -> Self {
+    pub(crate) fn new(log: LogStore) -> Self {
         Self { log, has_passed: watch::Sender::default() }
     }
 
@@ -43,7 +43,7 @@ impl LogRegressionCheck {
     ///
     /// # Errors
     /// When the log lacks that entry. The log has then failed permanently, and the response must not be sent.
-    pub(super) async fn heartbeat(
+    pub(crate) async fn heartbeat(
         &self,
         matching: Option<LogId>,
         response: &AppendEntriesResponse,
@@ -63,7 +63,7 @@ impl LogRegressionCheck {
     /// Waits until the response to an append may be sent. Conflicts are normal while a leader searches for the point
     /// where two logs diverge. Only a heartbeat distinguishes that from a loss, so a conflict waits for the first
     /// heartbeat.
-    pub(super) async fn append(&self, response: &AppendEntriesResponse) {
+    pub(crate) async fn append(&self, response: &AppendEntriesResponse) {
         if *response == AppendEntriesResponse::Conflict {
             let wait = if active(SeededBug::TransferNeverEnds) { Duration::MAX } else { HEARTBEAT_WAIT };
             let mut has_passed = self.has_passed.subscribe();

@@ -21,14 +21,14 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::Handle;
-use crate::hash_tracker::{HashReport, HashTracker};
-use crate::leader_regression::RefusedLeader;
-use crate::network::decode_response;
-use crate::rebuild::Rebuilds;
+use crate::health::hash_tracker::{HashReport, HashTracker};
+use crate::health::leader_regression::RefusedLeader;
+use crate::replication::network::decode_response;
+use crate::snapshots::rebuild::Rebuilds;
 use crate::status::{Role, Status};
 
 /// The request for a node's [`HashReport`].
-pub(super) const KIND_HASH_REPORT: u8 = 0x20;
+pub(crate) const KIND_HASH_REPORT: u8 = 0x20;
 
 /// The interval between two checks.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -41,20 +41,20 @@ const STEP_DOWN_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 const LEADERLESS_LEASES: u64 = 5;
 
 /// The results of the consistency check for all members, including this node.
-pub(super) struct ConsistencyCheck {
-    pub(super) hash_tracker: Arc<HashTracker>,
-    pub(super) rebuilds: Rebuilds,
-    pub(super) refused_leader: RefusedLeader,
+pub(crate) struct ConsistencyCheck {
+    pub(crate) hash_tracker: Arc<HashTracker>,
+    pub(crate) rebuilds: Rebuilds,
+    pub(crate) refused_leader: RefusedLeader,
     results: Mutex<BTreeMap<NodeId, Standing>>,
 }
 
 impl ConsistencyCheck {
-    pub(super) fn new(hash_tracker: Arc<HashTracker>, rebuilds: Rebuilds) -> Self {
+    pub(crate) fn new(hash_tracker: Arc<HashTracker>, rebuilds: Rebuilds) -> Self {
         Self { hash_tracker, rebuilds, refused_leader: RefusedLeader::default(), results: Mutex::default() }
     }
 
     /// Discards the result for a member whose state was replaced.
-    pub(super) fn clear_result(&self, node: NodeId) {
+    pub(crate) fn clear_result(&self, node: NodeId) {
         self.results.lock().remove(&node);
     }
 
@@ -159,12 +159,12 @@ impl Handle {
     }
 
     /// Whether this node may campaign before its election timeout.
-    pub(super) fn may_lead(&self) -> bool {
+    pub(crate) fn may_lead(&self) -> bool {
         self.may_campaign() && !self.inner.health.is_slow()
     }
 
     /// Returns `members` with the inconsistent ones marked as not live, which excludes them as successors.
-    pub(super) fn without_inconsistent(&self, members: &Members) -> Members {
+    pub(crate) fn without_inconsistent(&self, members: &Members) -> Members {
         let results = self.consistency().results.lock();
         let mut fit = members.clone();
         fit.live.retain(|node| results.get(node) != Some(&Standing::Differs));

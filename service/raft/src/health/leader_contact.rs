@@ -1,6 +1,6 @@
 //! Detects a silent leader: one whose process is frozen, whose host has lost power, or that is partitioned.
 //!
-//! openraft waits for the lease and then for an election timeout. A follower starts a [fast failover](crate::fast_failover)
+//! openraft waits for the lease and then for an election timeout. A follower starts a [fast failover](crate::health::fast_failover)
 //! after half of that time, provided that the leader's messages have been regular. After a long gap between two of them, a
 //! stall is more likely than a failure, and the full time applies for a while.
 
@@ -19,7 +19,7 @@ const IRREGULAR_PERIOD: Duration = Duration::from_secs(30);
 
 /// The appends and heartbeats that this node has received.
 #[derive(Debug)]
-pub(super) struct LeaderContact {
+pub(crate) struct LeaderContact {
     timeout: Duration,
     history: Mutex<ContactHistory>,
 }
@@ -33,7 +33,7 @@ struct ContactHistory {
 }
 
 impl LeaderContact {
-    pub(super) fn new(config: &RaftConfig) -> Self {
+    pub(crate) fn new(config: &RaftConfig) -> Self {
         let timeout = Duration::from_millis(config.election_ms_min + config.election_ms_max) / 2;
         Self { timeout, history: Mutex::default() }
     }
@@ -61,7 +61,7 @@ impl LeaderContact {
 
 impl Handle {
     /// Records an append or heartbeat from a leader.
-    pub(super) fn record_leader_contact(&self, leadership: Vote) {
+    pub(crate) fn record_leader_contact(&self, leadership: Vote) {
         self.inner
             .leader_contact
             .record(leadership, Instant::now(), || self.raft.metrics().borrow_watched().vote);

@@ -1,5 +1,12 @@
 //! Snapshots of the state: built from a checkpoint, sent as files, installed as a whole.
 
+pub(crate) mod catch_up_tracker;
+pub(crate) mod export;
+pub(crate) mod rebuild;
+pub(crate) mod receiver;
+pub(crate) mod restore;
+pub(crate) mod scrub;
+
 use std::io;
 use std::sync::Arc;
 
@@ -10,9 +17,9 @@ use holdfast_storage::state_db::{StateHandle, StateView};
 use openraft::storage::RaftSnapshotBuilder;
 use tokio::sync::OwnedMutexGuard;
 
-use crate::catch_up_tracker::CatchUpTracker;
 use crate::codec;
 use crate::counters::RaftCounters;
+use crate::snapshots::catch_up_tracker::CatchUpTracker;
 use crate::state_machine::applied_row;
 use crate::types::{LogId, SnapshotMeta, StoredSnapshot, TypeConfig};
 
@@ -38,7 +45,7 @@ impl SnapshotFiles {
     ///
     /// # Errors
     /// When the snapshot was received and is not installed yet.
-    pub(super) fn to_send(&self) -> io::Result<OutgoingSnapshot> {
+    pub(crate) fn to_send(&self) -> io::Result<OutgoingSnapshot> {
         match self {
             Self::Local(snapshot) => {
                 let files = snapshot.files().iter().map(|file| SourceFile {
@@ -53,7 +60,7 @@ impl SnapshotFiles {
     }
 
     /// Marks the snapshot for verification, because one of its files is damaged.
-    pub(super) fn mark_suspect(&self) {
+    pub(crate) fn mark_suspect(&self) {
         match self {
             Self::Local(snapshot) => snapshot.mark_unverified(),
             // A received snapshot is always verified before use.
@@ -63,29 +70,29 @@ impl SnapshotFiles {
 }
 
 /// A snapshot to send to another node.
-pub(super) struct OutgoingSnapshot {
-    pub(super) manifest: Bytes,
-    pub(super) files: Vec<SourceFile>,
+pub(crate) struct OutgoingSnapshot {
+    pub(crate) manifest: Bytes,
+    pub(crate) files: Vec<SourceFile>,
 }
 
 /// The inputs for building snapshots of the live state.
 #[derive(Clone)]
-pub(super) struct SnapshotSource {
-    pub(super) state: StateHandle,
-    pub(super) store: Arc<SnapshotStore>,
-    pub(super) catch_up_tracker: Arc<CatchUpTracker>,
-    pub(super) counters: Arc<RaftCounters>,
+pub(crate) struct SnapshotSource {
+    pub(crate) state: StateHandle,
+    pub(crate) store: Arc<SnapshotStore>,
+    pub(crate) catch_up_tracker: Arc<CatchUpTracker>,
+    pub(crate) counters: Arc<RaftCounters>,
 }
 
 impl SnapshotSource {
     /// Returns a builder, after waiting for any running build.
-    pub(super) async fn builder(self) -> SnapshotBuilder {
+    pub(crate) async fn builder(self) -> SnapshotBuilder {
         let build_lock = self.catch_up_tracker.build_lock().await;
         SnapshotBuilder { source: self, build_lock: Some(build_lock) }
     }
 
     /// Returns a builder, or `None` while another build is running.
-    pub(super) fn try_builder(self) -> Option<SnapshotBuilder> {
+    pub(crate) fn try_builder(self) -> Option<SnapshotBuilder> {
         let build_lock = self.catch_up_tracker.try_build_lock()?;
         Some(SnapshotBuilder { source: self, build_lock: Some(build_lock) })
     }
@@ -108,13 +115,13 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
 
 /// Whether a snapshot includes the rows that are only in memory. Their flush may have to wait for disk space.
 #[derive(Clone, Copy)]
-pub(super) enum Flush {
+pub(crate) enum Flush {
     First,
     Never,
 }
 
 impl SnapshotBuilder {
-    pub(super) async fn build(&mut self, flush: Flush) -> io::Result<Arc<Snapshot>> {
+    pub(crate) async fn build(&mut self, flush: Flush) -> io::Result<Arc<Snapshot>> {
         let _build_lock = self.build_lock.take();
         let SnapshotSource { state: live, store: snapshots, counters, .. } = &self.source;
         let snapshot = loop {
@@ -153,17 +160,17 @@ impl SnapshotBuilder {
 }
 
 /// Removes a partly received snapshot that does not reach beyond `last`. Blocks.
-pub(super) fn remove_obsolete_incoming(store: &SnapshotStore, last: Option<LogId>) {
+pub(crate) fn remove_obsolete_incoming(store: &SnapshotStore, last: Option<LogId>) {
     store.forget_incoming(|meta| meta_of(meta).map_or(true, |incoming| incoming.last_log_id <= last));
 }
 
 /// Converts a stored snapshot to openraft's type.
-pub(super) fn stored(snapshot: Arc<Snapshot>) -> io::Result<StoredSnapshot> {
+pub(crate) fn stored(snapshot: Arc<Snapshot>) -> io::Result<StoredSnapshot> {
     let meta = meta_of(snapshot.meta())?;
     Ok(StoredSnapshot { meta, snapshot: SnapshotFiles::Local(snapshot) })
 }
 
 /// Decodes the snapshot metadata of a manifest.
-pub(super) fn meta_of(meta: &Bytes) -> io::Result<SnapshotMeta> {
+pub(crate) fn meta_of(meta: &Bytes) -> io::Result<SnapshotMeta> {
     codec::decode(&[], meta).map_err(io::Error::other)
 }

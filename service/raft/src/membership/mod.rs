@@ -3,6 +3,15 @@
 //! Each change adds or removes one voter, which takes one entry. Leaders of 0.2.0 and earlier use joint consensus: one entry
 //! with both voter sets, then one with only the new set. If such a leader crashes between them, the next one writes the second.
 
+pub(crate) mod addresses;
+pub(crate) mod connectivity;
+pub(crate) mod level;
+pub(crate) mod locations;
+#[cfg(test)]
+mod membership_test;
+pub(crate) mod removal;
+pub(crate) mod transfer;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +28,7 @@ use tokio::time::Instant;
 
 use crate::ReadError;
 use crate::handle::{Handle, IN_FLIGHT_MAX};
-use crate::level::{LevelUnsupported, raft_leader_id};
+use crate::membership::level::{LevelUnsupported, raft_leader_id};
 use crate::state_machine::leader_of;
 use crate::status::{Role, Status};
 use crate::types::{LogId, Payload, TypeConfig};
@@ -68,7 +77,7 @@ pub enum MembershipError {
     },
 }
 
-pub(super) fn unknown(reason: impl ToString) -> MembershipError {
+pub(crate) fn unknown(reason: impl ToString) -> MembershipError {
     MembershipError::Unknown { reason: reason.to_string() }
 }
 
@@ -161,7 +170,7 @@ impl Handle {
         self.change(Step::Remove(id), remove, expected).await
     }
 
-    pub(super) fn leading(&self) -> Result<Arc<Status>, MembershipError> {
+    pub(crate) fn leading(&self) -> Result<Arc<Status>, MembershipError> {
         let status = self.status();
         if status.leading.is_some() { Ok(status) } else { Err(MembershipError::NotLeading) }
     }
@@ -170,7 +179,7 @@ impl Handle {
     /// member is live if it has acknowledged the leader since this call, and stores the entries that were committed before it.
     /// A rejection that an acknowledgement could lift
     /// is retried briefly.
-    pub(super) async fn permitted<T>(
+    pub(crate) async fn permitted<T>(
         &self,
         decide: impl Fn(&Status, &Members) -> Result<T, MembershipError>,
     ) -> Result<(Arc<Status>, T), MembershipError> {
@@ -226,7 +235,7 @@ impl Handle {
         Ok(Members { committed: observed.committed && is_applied, removed, ..observed })
     }
 
-    pub(super) async fn change(
+    pub(crate) async fn change(
         &self,
         step: Step,
         change: impl FnOnce(&Status) -> ChangeMembers<NodeId, Member>,
@@ -359,7 +368,7 @@ impl Handle {
 
 /// Returns the members as seen in the status alone, without reading the state. A member is live if it has acknowledged
 /// the leader after `since`.
-pub(super) fn observed_members(status: &Status, since: Instant) -> Members {
+pub(crate) fn observed_members(status: &Status, since: Instant) -> Members {
     Members {
         leader: status.node,
         voter_sets: status.membership.voter_sets.clone(),
@@ -383,7 +392,7 @@ fn is_half_done(status: &Status) -> bool {
 
 /// Checks a step against the expected membership and then against the rules. Returns the log id of the membership that
 /// it changes.
-pub(super) fn check(
+pub(crate) fn check(
     step: Step,
     expected: &str,
     status: &Status,
@@ -401,7 +410,7 @@ pub(super) fn check(
 }
 
 /// Formats a log id for clients.
-pub(super) fn log_id_text(id: &LogId) -> String {
+pub(crate) fn log_id_text(id: &LogId) -> String {
     let leader = id.committed_leader_id();
     format!("{}-{}-{}", leader.term, leader.node_id, id.index())
 }
@@ -412,7 +421,7 @@ fn parse_log_id(text: &str) -> Option<LogId> {
     let term = parts.next()?;
     let node = parts.next()?;
     let index = parts.next()?;
-    Some(super::types::log_id(term.parse().ok()?, node.parse().ok()?, index.parse().ok()?))
+    Some(crate::types::log_id(term.parse().ok()?, node.parse().ok()?, index.parse().ok()?))
 }
 
 #[cfg(test)]

@@ -29,15 +29,15 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use crate::hash_tracker::{HashReport, verify_rows};
-use crate::network::{SnapshotHeader, decode_response};
-use crate::snapshot::{OutgoingSnapshot, SnapshotSource};
+use crate::health::hash_tracker::{HashReport, verify_rows};
+use crate::replication::network::{SnapshotHeader, decode_response};
+use crate::snapshots::{OutgoingSnapshot, SnapshotSource};
 use crate::state_machine::StateMachine;
 use crate::types::SnapshotResponse;
 use crate::{Handle, MembershipError, codec};
 
 /// The request to treat the next snapshot as a rebuild.
-pub(super) const KIND_REBUILD: u8 = 0x21;
+pub(crate) const KIND_REBUILD: u8 = 0x21;
 
 /// The time that a member has to respond to that request.
 const PREPARE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -81,15 +81,15 @@ pub enum RebuildError {
 type RebuildOutcome = Option<Result<(), RebuildError>>;
 
 /// The rebuilds that this node sends as leader, or expects as a member.
-pub(super) struct Rebuilds {
-    pub(super) source: SnapshotSource,
+pub(crate) struct Rebuilds {
+    pub(crate) source: SnapshotSource,
     in_progress: Mutex<BTreeMap<NodeId, watch::Receiver<RebuildOutcome>>>,
     /// Whether the next incoming snapshot is for a rebuild.
     is_expecting: AtomicBool,
 }
 
 impl Rebuilds {
-    pub(super) fn new(source: SnapshotSource) -> Self {
+    pub(crate) fn new(source: SnapshotSource) -> Self {
         Self { source, in_progress: Mutex::default(), is_expecting: AtomicBool::new(false) }
     }
 
@@ -102,12 +102,12 @@ impl Rebuilds {
     }
 
     /// Marks the next incoming snapshot as a rebuild.
-    pub(super) fn expect_snapshot(&self) {
+    pub(crate) fn expect_snapshot(&self) {
         self.is_expecting.store(true, Ordering::Relaxed);
     }
 
     /// Returns and clears the mark that [`Self::expect_snapshot`] sets.
-    pub(super) fn take_expectation(&self) -> bool {
+    pub(crate) fn take_expectation(&self) -> bool {
         self.is_expecting.swap(false, Ordering::Relaxed)
     }
 }
@@ -226,7 +226,7 @@ impl Handle {
 
     /// Whether replication commits entry `last` on this node in time for a rebuild. If not, the leader may have purged
     /// the missing entries. The snapshot must then go to openraft, which replaces the state as well.
-    pub(super) async fn commits_soon(&self, last: u64) -> io::Result<bool> {
+    pub(crate) async fn commits_soon(&self, last: u64) -> io::Result<bool> {
         if tokio::time::timeout(COMMIT_TIMEOUT, self.wait_applied(last)).await.is_ok() {
             return Ok(true);
         }
@@ -238,7 +238,7 @@ impl Handle {
     ///
     /// # Errors
     /// The state is unchanged, unless the error is fatal and stops the node.
-    pub(super) async fn replace_state(
+    pub(crate) async fn replace_state(
         &self,
         data: Arc<DataDir>,
         store: Arc<SnapshotStore>,

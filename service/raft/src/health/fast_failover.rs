@@ -2,7 +2,7 @@
 //!
 //! A follower neither campaigns nor votes while its leader's lease lasts, so that a badly connected node cannot disrupt
 //! a healthy cluster. When the leader's process exits, its kernel closes its connections and refuses new ones. A
-//! follower that observes both does not wait for the lease, nor does one that finds the leader [silent](crate::leader_contact).
+//! follower that observes both does not wait for the lease, nor does one that finds the leader [silent](crate::health::leader_contact).
 //!
 //! ```text
 //!   connection closed ─▶ dial: refused? ─▶ suspend the lease ─▶ jitter ─▶ pre-vote ─▶ election
@@ -31,7 +31,7 @@ const ELECTION_JITTER_MS_MAX: u64 = 40;
 
 /// The leadership whose lease is disabled in openraft, and the time of its last heartbeat since then.
 #[derive(Debug, Default)]
-pub(super) struct SuspendedLease(Mutex<Option<(Vote, Option<Instant>)>>);
+pub(crate) struct SuspendedLease(Mutex<Option<(Vote, Option<Instant>)>>);
 
 impl SuspendedLease {
     fn lock(&self) -> MutexGuard<'_, Option<(Vote, Option<Instant>)>> {
@@ -39,21 +39,21 @@ impl SuspendedLease {
     }
 
     /// Records a heartbeat. Appends do not count: those of a dead leader may still be in the socket's buffer.
-    pub(super) fn renew(&self, leadership: Vote) {
+    pub(crate) fn renew(&self, leadership: Vote) {
         if let Some((_, renewed)) = self.lock().as_mut().filter(|(suspended, _)| *suspended == leadership) {
             *renewed = Some(Instant::now());
         }
     }
 
     /// Ends the lease, because the leader transfers its leadership.
-    pub(super) fn end(&self) {
+    pub(crate) fn end(&self) {
         *self.lock() = None;
     }
 }
 
 impl Handle {
     /// Rejects a vote or pre-vote while a leader whose lease was suspended is sending heartbeats, unless it is unfit.
-    pub(super) fn reject_under_lease(&self, request: &VoteRequest) -> Option<VoteResponse> {
+    pub(crate) fn reject_under_lease(&self, request: &VoteRequest) -> Option<VoteResponse> {
         let (vote, renewed) = (*self.inner.suspended_lease.lock())?;
         let lease = Duration::from_millis(self.raft.config().election_timeout_max);
         let is_valid = renewed?.elapsed() < lease && self.raft.metrics().borrow_watched().vote == vote;
@@ -63,7 +63,7 @@ impl Handle {
     }
 
     /// Starts a fast failover if the leader's host refuses connections to it.
-    pub(super) async fn replace_exited_leader(&self) {
+    pub(crate) async fn replace_exited_leader(&self) {
         let status = self.status();
         let Some(leader) = status.leader.filter(|leader| *leader != status.node) else { return };
         let Some(member) = status.membership.members.get(&leader) else { return };
@@ -73,7 +73,7 @@ impl Handle {
     }
 
     /// Campaigns because the leader `gone` seems to have failed. Does nothing if another node leads.
-    pub(super) async fn start_fast_failover(&self, gone: NodeId, reason: &str) {
+    pub(crate) async fn start_fast_failover(&self, gone: NodeId, reason: &str) {
         if let Some(vote) = self.suspend_lease(gone).await {
             tracing::info!(leader = %gone, "{reason}; starting fast failover");
             self.campaign_against(vote).await;
@@ -88,7 +88,7 @@ impl Handle {
     }
 
     /// Suspends the lease of `leader`, and returns its leadership. Does nothing if another node leads.
-    pub(super) async fn suspend_lease(&self, leader: NodeId) -> Option<Vote> {
+    pub(crate) async fn suspend_lease(&self, leader: NodeId) -> Option<Vote> {
         let vote = self.vote_for(leader)?;
         *self.inner.suspended_lease.lock() = Some((vote, None));
         // openraft disables the lease when it handles a transfer to another node.
@@ -97,7 +97,7 @@ impl Handle {
     }
 
     /// Starts a pre-vote after a random delay, unless the leadership has changed by then.
-    pub(super) async fn campaign_against(&self, leadership: Vote) {
+    pub(crate) async fn campaign_against(&self, leadership: Vote) {
         tokio::time::sleep(Duration::from_millis(rand::random_range(0..=ELECTION_JITTER_MS_MAX))).await;
         if self.vote_for(leadership.leader_id.node_id) == Some(leadership) && self.may_lead() {
             // Fails only during shutdown.

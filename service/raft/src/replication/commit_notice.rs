@@ -17,20 +17,20 @@ use crate::types::AppendEntriesRequest;
 
 /// When a commit index is held back, and for how long.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Holding {
+pub(crate) struct Holding {
     /// Writes follow each other closely if the last two appends were less than this apart.
     dense_interval: Duration,
     hold_max: Duration,
 }
 
 impl Holding {
-    pub(super) const DEFAULT: Self =
+    pub(crate) const DEFAULT: Self =
         Self { dense_interval: Duration::from_millis(5), hold_max: Duration::from_millis(1) };
 }
 
 /// The commit indexes that followers must learn at once.
 #[derive(Debug, Default)]
-pub(super) struct UrgentCommits {
+pub(crate) struct UrgentCommits {
     all: Option<u64>,
     by_follower: BTreeMap<NodeId, u64>,
 }
@@ -54,7 +54,7 @@ struct Appends<S> {
 }
 
 /// Drops each request without entries that another request follows soon. The later one has the same or a newer commit index.
-pub(super) fn coalesce(
+pub(crate) fn coalesce(
     requests: impl Stream<Item = AppendEntriesRequest> + Unpin + Send,
     follower: NodeId,
     urgent: watch::Receiver<UrgentCommits>,

@@ -27,9 +27,9 @@ use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 
 use crate::codec::{self, Encoded};
-use crate::level::supported_level;
-use crate::log_clock::LogClock;
+use crate::membership::level::supported_level;
 use crate::probe::{self, RaftStep};
+use crate::replication::log_clock::LogClock;
 use crate::types::{Entry, LeaderId, LogId, TypeConfig, Vote};
 
 /// A read for replication or apply returns at most this many bytes plus one entry, which is itself at most 4 MiB.
@@ -74,7 +74,7 @@ impl LogStore {
     }
 
     /// The database.
-    pub(super) fn db(&self) -> Arc<LogDb> {
+    pub(crate) fn db(&self) -> Arc<LogDb> {
         Arc::clone(&self.db)
     }
 
@@ -100,7 +100,7 @@ impl LogStore {
     /// Durably records that the log lacks an entry that this node acknowledged, and fails the log: it accepts no more
     /// votes or entries, and cannot be opened again. Completes even if the caller is cancelled. Returns the log's first
     /// failure.
-    pub(super) async fn fail_as_reverted(&self, acknowledged: LogId) -> StorageError {
+    pub(crate) async fn fail_as_reverted(&self, acknowledged: LogId) -> StorageError {
         let row = MetaRow::Acknowledged;
         if let Err(error) = self.db.put_meta(row, &codec::encode(row.key(), &acknowledged)) {
             return error;
@@ -142,13 +142,13 @@ impl LogStore {
     }
 
     /// Returns the last saved vote.
-    pub(super) fn vote(&self) -> io::Result<Option<Vote>> {
+    pub(crate) fn vote(&self) -> io::Result<Option<Vote>> {
         self.sticky_error().check()?;
         Ok(*self.vote.lock())
     }
 
     /// Returns the id of the last purged entry.
-    pub(super) fn purged(&self) -> io::Result<Option<LogId>> {
+    pub(crate) fn purged(&self) -> io::Result<Option<LogId>> {
         self.read_meta(MetaRow::Purged)
     }
 

@@ -1,4 +1,4 @@
-//! Detects a leader that lacks committed entries, which a member with a [regressed log](crate::log_regression) can help to
+//! Detects a leader that lacks committed entries, which a member with a [regressed log](crate::health::log_regression) can help to
 //! elect.
 //!
 //! A node that has those entries is the intact one, and may hold their only copy. It refuses that leader's messages, stays
@@ -26,14 +26,14 @@ const REFUSAL_BACKOFF: Duration = Duration::from_secs(1);
      that leader; keep this data directory, stop the clients, and restore a new cluster from `holdfast backup \
      --stale` of this node or from a backup of the leader"
 )]
-pub(super) struct LeaderRegressed {
+pub(crate) struct LeaderRegressed {
     leader: NodeId,
     index: u64,
 }
 
 /// The last leadership that was found to lack a committed entry.
 #[derive(Debug, Default)]
-pub(super) struct RefusedLeader(Mutex<Option<(Vote, LeaderRegressed)>>);
+pub(crate) struct RefusedLeader(Mutex<Option<(Vote, LeaderRegressed)>>);
 
 impl Handle {
     fn refused(&self) -> MutexGuard<'_, Option<(Vote, LeaderRegressed)>> {
@@ -46,14 +46,14 @@ impl Handle {
     }
 
     /// Fails if this node has refused a leader, and has applied no entry of a later one.
-    pub(super) fn check_same_history(&self) -> Result<(), LeaderRegressed> {
+    pub(crate) fn check_same_history(&self) -> Result<(), LeaderRegressed> {
         let refused = *self.refused();
         let refused = refused.filter(|(refused, _)| self.applied_leader() < Some(refused.leader_id));
         refused.map_or(Ok(()), |(_, error)| Err(error))
     }
 
     /// Whether this node has applied an entry of the current leader, which shows that their logs match.
-    pub(super) fn matches_leader(&self) -> bool {
+    pub(crate) fn matches_leader(&self) -> bool {
         let status = self.status();
         if status.leading.is_some() {
             return !self.has_lost_quorum();
@@ -63,7 +63,7 @@ impl Handle {
     }
 
     /// Fails if [`Self::check_leader_log`] has refused `leadership`.
-    pub(super) async fn check_not_refused(&self, leadership: Vote) -> Result<(), LeaderRegressed> {
+    pub(crate) async fn check_not_refused(&self, leadership: Vote) -> Result<(), LeaderRegressed> {
         let Some((_, error)) = self.refused().filter(|(refused, _)| *refused == leadership) else {
             return Ok(());
         };
@@ -73,7 +73,7 @@ impl Handle {
 
     /// Checks that a leader whose log has the entries `ids` can also have all that this node knows to be committed.
     /// openraft takes that for granted, and would continue with a state that differs from the leader's.
-    pub(super) async fn check_leader_log(
+    pub(crate) async fn check_leader_log(
         &self,
         leadership: Vote,
         ids: impl IntoIterator<Item = LogId>,

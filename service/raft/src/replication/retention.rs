@@ -6,7 +6,7 @@
 //! | Bytes of log | Action |
 //! |---|---|
 //! | 1 unit before the snapshot | Older entries are purged. |
-//! | 1 unit after the snapshot | A snapshot is taken, unless a member is [catching up](super::catch_up_tracker). |
+//! | 1 unit after the snapshot | A snapshot is taken, unless a member is [catching up](crate::snapshots::catch_up_tracker). |
 //! | Half the budget after the snapshot | While that member makes progress, large writes are throttled. |
 //! | The budget after the snapshot | A snapshot is taken regardless. |
 //! | The budget and 2 units in total | Replication to members that still block a purge is interrupted. |
@@ -21,7 +21,7 @@ use tokio::time::Instant;
 
 use crate::Handle;
 use crate::RaftConfig;
-use crate::snapshot::{SnapshotSource, meta_of};
+use crate::snapshots::{SnapshotSource, meta_of};
 
 const BUDGET_UNITS: u64 = 8;
 const INTERRUPT_UNITS: u64 = 2;
@@ -37,7 +37,7 @@ const CHECK_PERIOD: Duration = Duration::from_secs(1);
 
 /// The size limit and the throttle for new log entries.
 #[derive(Debug, Default)]
-pub(super) struct LogAdmission(Mutex<LogLimits>);
+pub(crate) struct LogAdmission(Mutex<LogLimits>);
 
 #[derive(Debug, Default)]
 struct LogLimits {
@@ -85,12 +85,12 @@ impl Handle {
     }
 
     /// Whether the log has to be purged before it may grow.
-    pub(super) fn is_log_full(&self) -> bool {
+    pub(crate) fn is_log_full(&self) -> bool {
         self.inner.disks.log.is_full(self.log_bytes())
     }
 
     /// Whether the leader may append an entry of this size for new work.
-    pub(super) fn log_admits(&self, entry_bytes: usize) -> bool {
+    pub(crate) fn log_admits(&self, entry_bytes: usize) -> bool {
         !self.is_log_full() && self.inner.disks.log.passes_throttle(entry_bytes, Instant::now())
     }
 

@@ -18,11 +18,11 @@ use tokio::time::Instant;
 use crate::Handle;
 use crate::codec::{self, Encoded, Malformed, PayloadReader, put_len};
 use crate::membership::observed_members;
-use crate::network::{KIND_DISK, decode_response};
+use crate::replication::network::{KIND_DISK, decode_response};
 use crate::status::Status;
 
 /// The request to call a [`NodeSet`]. The response lists the nodes that responded.
-pub(super) const KIND_CONNECTIVITY: u8 = 0x30;
+pub(crate) const KIND_CONNECTIVITY: u8 = 0x30;
 
 /// A voter that has not acknowledged the leader for this long is not asked.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
@@ -33,7 +33,7 @@ const REPORT_TIMEOUT: Duration = Duration::from_millis(1_200);
 
 /// A set of nodes on the wire.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct NodeSet(BTreeSet<NodeId>);
+pub(crate) struct NodeSet(BTreeSet<NodeId>);
 
 impl Encoded for NodeSet {
     const KIND: RecordKind = RecordKind { what: "node list", version: 1 };
@@ -50,7 +50,7 @@ impl Encoded for NodeSet {
 
 /// The live voters that a successor can connect to. Smaller is better.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Connectivity {
+pub(crate) enum Connectivity {
     /// All of them.
     All,
     /// The successor runs a version that cannot report them.
@@ -60,14 +60,14 @@ pub(super) enum Connectivity {
 }
 
 /// The possible successors of a leader, the best first.
-pub(super) type RankedSuccessors = Vec<(NodeId, Connectivity)>;
+pub(crate) type RankedSuccessors = Vec<(NodeId, Connectivity)>;
 
 /// The nodes that each live voter reached, if it can report them. The leader is not among the keys.
 type ConnectivityReports = BTreeMap<NodeId, Option<NodeSet>>;
 
 impl Handle {
     /// Returns the voters that can take over from this leader, the best first.
-    pub(super) async fn ranked_successors(&self) -> RankedSuccessors {
+    pub(crate) async fn ranked_successors(&self) -> RankedSuccessors {
         let reports = self.collect_reports(&self.status()).await;
         let status = self.status();
         let members = Members {
@@ -106,7 +106,7 @@ impl Handle {
 
     /// Returns those of `nodes` that respond to this node on both connections that a leader needs. A node that waits for
     /// its disk or its state machine reports none, which excludes it as a successor.
-    pub(super) async fn reachable(&self, nodes: NodeSet) -> NodeSet {
+    pub(crate) async fn reachable(&self, nodes: NodeSet) -> NodeSet {
         if self.inner.health.is_slow() {
             return NodeSet(BTreeSet::new());
         }

@@ -11,7 +11,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
 use crate::Handle;
-use crate::snapshot::Flush;
+use crate::snapshots::Flush;
 
 /// The interval at which the node looks for a new erasure.
 const CHECK_PERIOD: Duration = Duration::from_secs(1);

@@ -14,23 +14,23 @@ use holdfast_storage::snapshot_store::SnapshotStore;
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio_util::sync::CancellationToken;
 
-use crate::addresses::KIND_ADVERTISED;
 use crate::codec;
-use crate::connectivity::KIND_CONNECTIVITY;
-use crate::consistency::KIND_HASH_REPORT;
 use crate::disk::{FULL_BACKOFF, KIND_SPACE};
-use crate::forward::{self, ForwardHandler, KIND_FORWARD};
 use crate::health::KIND_HEALTH;
-use crate::level::{KIND_LEVEL, supported_level};
-use crate::locations::KIND_LOCATIONS;
-use crate::log_regression::LogRegressionCheck;
-use crate::network::{
+use crate::health::consistency::KIND_HASH_REPORT;
+use crate::health::log_regression::LogRegressionCheck;
+use crate::membership::addresses::KIND_ADVERTISED;
+use crate::membership::connectivity::KIND_CONNECTIVITY;
+use crate::membership::level::{KIND_LEVEL, supported_level};
+use crate::membership::locations::KIND_LOCATIONS;
+use crate::replication::forward::{self, ForwardHandler, KIND_FORWARD};
+use crate::replication::network::{
     KIND_APPEND, KIND_DISK, KIND_PRE_VOTE, KIND_TRANSFER, KIND_VOTE, SnapshotHeader, encode_error,
     encode_response,
 };
-use crate::rebuild::KIND_REBUILD;
-use crate::snapshot::{SnapshotFiles, meta_of};
-use crate::snapshot_receiver::SnapshotReceiver;
+use crate::snapshots::rebuild::KIND_REBUILD;
+use crate::snapshots::receiver::SnapshotReceiver;
+use crate::snapshots::{SnapshotFiles, meta_of};
 use crate::types::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StoredSnapshot, VoteRequest,
 };

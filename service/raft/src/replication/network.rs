@@ -19,11 +19,11 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::catch_up_tracker::CatchUpTracker;
 use crate::codec::{self, Encoded, Malformed, PayloadReader};
-use crate::commit_notice::{Holding, UrgentCommits, coalesce};
 use crate::disk::disk_report_of;
-use crate::snapshot::{OutgoingSnapshot, SnapshotFiles};
+use crate::replication::commit_notice::{Holding, UrgentCommits, coalesce};
+use crate::snapshots::catch_up_tracker::CatchUpTracker;
+use crate::snapshots::{OutgoingSnapshot, SnapshotFiles};
 use crate::types::{
     AppendEntriesRequest, AppendEntriesResponse, AppendResult, LogId, SnapshotResponse,
     TransferLeaderRequest, TransferLeaderResponse, TypeConfig, Vote, VoteRequest, VoteResponse,
@@ -62,7 +62,7 @@ pub(crate) struct ConnectionFactory {
 
 impl ConnectionFactory {
     /// Creates the factory of one node.
-    pub(super) fn new(
+    pub(crate) fn new(
         pool: PeerPool,
         node: NodeId,
         catch_up_tracker: Arc<CatchUpTracker>,
@@ -356,7 +356,7 @@ pub(crate) fn encode_error(reason: &dyn std::fmt::Display) -> Bytes {
 ///
 /// # Errors
 /// The peer's error, or a decoding error.
-pub(super) fn decode_response<T: Encoded>(response: &Bytes) -> Result<T, AnyError> {
+pub(crate) fn decode_response<T: Encoded>(response: &Bytes) -> Result<T, AnyError> {
     match response.first() {
         Some(&RESPONSE_OK) => codec::decode(&[], &response.slice(1..)).map_err(|error| AnyError::new(&error)),
         Some(&RESPONSE_ERROR) => Err(AnyError::error(String::from_utf8_lossy(&response[1..]).into_owned())),

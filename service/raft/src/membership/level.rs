@@ -24,13 +24,14 @@ use tokio::sync::{Notify, OwnedRwLockReadGuard, RwLock, watch};
 use tokio::time::Instant;
 
 use crate::codec::{Encoded, Malformed, PayloadReader};
-use crate::network::decode_response;
+use crate::replication::network::decode_response;
+use crate::replication::proposer;
 use crate::status::Status;
 use crate::types::{self, ProposalBytes};
-use crate::{Handle, MembershipError, ProposeError, proposer};
+use crate::{Handle, MembershipError, ProposeError};
 
 /// The request for the highest level that a node supports.
-pub(super) const KIND_LEVEL: u8 = 0x50;
+pub(crate) const KIND_LEVEL: u8 = 0x50;
 
 /// The time that a member has to report its level. Connecting, the handshake and the call take four round trips.
 const LEVEL_REPORT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -45,7 +46,7 @@ pub fn supported_level() -> Level {
 }
 
 /// Returns the level that `command` needs.
-pub(super) fn level_of(command: &Command) -> Level {
+pub(crate) fn level_of(command: &Command) -> Level {
     let is_seeded = active(SeededBug::NextLevel)
         && matches!(command.inner(), Command::PutConfig(put) if put.key.as_str().starts_with("next-level/"));
     if is_seeded { supported_level() } else { command.level() }
@@ -132,7 +133,7 @@ struct LevelPoll {
 
 /// The level negotiation of one node.
 #[derive(Debug, Default)]
-pub(super) struct Levels {
+pub(crate) struct Levels {
     requested: Notify,
     latest: watch::Sender<LevelPoll>,
     /// Held exclusively by a raise, and shared by additions of members.
@@ -142,7 +143,7 @@ pub(super) struct Levels {
 impl Levels {
     /// Polls the members on request, and periodically on the leader, until Raft stops. Concurrent requests share one poll,
     /// so clients cannot crowd heartbeats out of the control connections.
-    pub(super) async fn run(self: Arc<Self>, pool: PeerPool, mut status: watch::Receiver<Arc<Status>>) {
+    pub(crate) async fn run(self: Arc<Self>, pool: PeerPool, mut status: watch::Receiver<Arc<Status>>) {
         let current = status.clone();
         let polling = async {
             loop {
@@ -187,7 +188,7 @@ async fn request_report(pool: &PeerPool, peer: &Peer, node: NodeId, member: &Mem
 }
 
 /// Returns Raft's form of a leadership.
-pub(super) fn raft_leader_id(leader: LeaderId) -> types::LeaderId {
+pub(crate) fn raft_leader_id(leader: LeaderId) -> types::LeaderId {
     types::LeaderId { term: leader.term.0, node_id: leader.node }
 }
 
@@ -289,7 +290,7 @@ impl Handle {
 
     /// Checks that the nodes that are about to be added support the cluster's level. The level cannot rise on this leader
     /// while the guard is held.
-    pub(super) async fn check_joining(
+    pub(crate) async fn check_joining(
         &self,
         nodes: &BTreeMap<NodeId, Member>,
     ) -> Result<OwnedRwLockReadGuard<()>, MembershipError> {
@@ -323,7 +324,7 @@ mod tests {
 
     use super::{LevelReport, LevelUnsupported};
     use crate::codec;
-    use crate::log_store::LogStore;
+    use crate::replication::log_store::LogStore;
     use crate::types::{Entry, Payload, ProposalBytes, log_id};
 
     #[tokio::test]

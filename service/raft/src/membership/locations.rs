@@ -17,18 +17,18 @@ use tokio::task::JoinSet;
 
 use crate::Handle;
 use crate::codec::{self, Encoded, Malformed, PayloadReader, put_len, put_text};
-use crate::network::decode_response;
+use crate::replication::network::decode_response;
 use crate::status::Role;
 
 /// An exchange of [`MemberLocations`]. Only the leader's request has any.
-pub(super) const KIND_LOCATIONS: u8 = 0x31;
+pub(crate) const KIND_LOCATIONS: u8 = 0x31;
 
 /// The interval of the leader's reports while nothing changes, and the timeout of each.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The peer addresses at which a node last connected to the members that have DNS names.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct MemberLocations(Vec<(NodeId, SocketAddr)>);
+pub(crate) struct MemberLocations(Vec<(NodeId, SocketAddr)>);
 
 impl Encoded for MemberLocations {
     const KIND: RecordKind = RecordKind { what: "member locations", version: 1 };
@@ -50,7 +50,7 @@ impl Encoded for MemberLocations {
 
 impl Handle {
     /// Records the leader's report, and returns this node's.
-    pub(super) fn exchange_locations(&self, MemberLocations(locations): MemberLocations) -> MemberLocations {
+    pub(crate) fn exchange_locations(&self, MemberLocations(locations): MemberLocations) -> MemberLocations {
         for (node, at) in locations {
             self.inner.pool.note_address(node, AddressSource::Reported, at);
         }
@@ -58,7 +58,7 @@ impl Handle {
     }
 
     /// Calls all members whenever the membership or an address changes, and periodically while there is something to report.
-    pub(super) async fn report_locations(&self) {
+    pub(crate) async fn report_locations(&self) {
         let pool = &self.inner.pool;
         let mut watch = self.watch_status();
         let mut address_book = pool.address_book().subscribe();
