@@ -2,13 +2,16 @@
 //!
 //! [`Node`] starts and stops it. Front ends call its [`Service`](service::Service), and depend on no crate below this one.
 
+mod admission;
 pub mod audit;
 pub mod auth;
 pub mod backup;
 pub mod config;
+mod error;
 pub mod front_end;
 mod gossip;
 mod leases;
+mod meter;
 pub mod metrics;
 mod node;
 mod ready;

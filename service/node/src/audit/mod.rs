@@ -27,7 +27,7 @@ use self::queue::Queue;
 use crate::auth::Authenticated;
 pub use crate::config::AuditLevel;
 use crate::config::NodeConfig;
-use crate::service::ServiceError;
+use crate::error::ServiceError;
 
 /// The longest resource or reason in a line. The rest is cut off.
 const TEXT_BYTES_MAX: usize = 4 << 10;

@@ -13,8 +13,8 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 
+use crate::admission::Share;
 use crate::front_end::Activity;
-use crate::service::Share;
 
 /// In the enforced mode, the most connections from one IP address that have not authenticated yet.
 const UNIDENTIFIED_PER_ADDRESS_MAX: usize = 256;

@@ -5,7 +5,6 @@
 //! private to this crate, so no front end can skip one of these steps.
 
 mod acquire;
-mod admission;
 mod ages;
 mod apis;
 mod authorization;
@@ -14,7 +13,6 @@ mod browse;
 mod caller;
 mod cluster;
 mod compaction;
-mod error;
 mod etcd;
 mod forward;
 mod history;
@@ -23,7 +21,6 @@ mod kv;
 mod leadership;
 mod local_apply;
 mod locks;
-mod meter;
 mod namespaces;
 mod policy;
 mod prefix;
@@ -57,11 +54,6 @@ use tokio::sync::Notify;
 use tokio::sync::watch::Receiver;
 
 pub use self::acquire::{Acquired, Acquisition, Positions, Tokens};
-pub use self::admission::{
-    Account, Admission, Allowance, AllowanceKind, Charge, Demand, Limit, Permit, Priority, SMALL_BYTES_MAX,
-    Share,
-};
-pub(crate) use self::admission::{Lane, run_holding};
 pub use self::apis::Api;
 pub(crate) use self::apis::Apis;
 pub(crate) use self::backup::BackupPermits;
@@ -72,7 +64,6 @@ pub use self::browse::{
 };
 pub use self::caller::{Caller, Relay, RelayTarget};
 pub use self::cluster::{AsJson, ClusterAdmin, MemberChange};
-pub use self::error::{ClusterRefusal, ServiceError};
 pub(crate) use self::etcd::OwnWrites;
 pub use self::etcd::{EtcdMember, EtcdStatus, GetLease, LeaseInfo, ListEtcdLocks, ListLeases, WatchSlot};
 pub(crate) use self::forward::Forwarder;
@@ -82,7 +73,6 @@ pub use self::kv::{
     ConfigVersions, GetConfig, GetHistory, KeyHistory, KeyWrite, ListConfig, TxnOutcome, WriteOptions,
 };
 pub use self::locks::{ForceReleased, GetClaim, GetLock, GetLockSet, ListLocks, LockAdmin, LockInfo};
-pub(crate) use self::meter::{Meter, Metered};
 pub use self::namespaces::{GetNamespace, ListNamespaces};
 pub use self::policy::{AccessAdmin, RecordChange, SelfInfo};
 pub use self::prefix::{DiffPrefix, GetPrefixHistory};
@@ -99,18 +89,24 @@ pub use self::schema::{GetSchema, ListSchemas, SchemaBound, Violation, run_schem
 pub use self::sessions::{GetSession, ListSessions, SessionInfo};
 pub use self::watch::{InitialState, OpenWatch, WatchFrom};
 pub use self::zookeeper::{GetZnode, TreeSession, TreeStatus};
+pub use crate::admission::{
+    Account, Admission, Allowance, AllowanceKind, Charge, Demand, Limit, Permit, Priority, SMALL_BYTES_MAX,
+    Share,
+};
+pub(crate) use crate::admission::{Lane, run_holding};
 use crate::audit::Audit;
 use crate::auth::Authenticator;
 use crate::config::NodeConfig;
+use crate::error::Result;
+pub use crate::error::{ClusterRefusal, ServiceError};
 use crate::gossip::GossipSnapshot;
 use crate::leases::Leases;
 pub use crate::leases::Renewed;
+pub(crate) use crate::meter::{Meter, Metered};
 use crate::metrics::Metrics;
 use crate::ready::Readiness;
 use crate::waits::Waits;
 use crate::watch::{Feed, TreeFeed};
-
-type Result<T> = std::result::Result<T, ServiceError>;
 
 /// A result, and the revision of the store that it reflects.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

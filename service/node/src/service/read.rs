@@ -19,8 +19,8 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 
+use crate::meter::{Meter, Metered};
 use crate::service::forward::{Lane, Operation, Tagged};
-use crate::service::meter::{Meter, Metered};
 use crate::service::request::AccessRequest;
 use crate::service::route::{Effect, Executor};
 use crate::service::{Caller, LockInfo, Result, Revised, Service, ServiceError};

@@ -22,7 +22,7 @@ use holdfast_raft::{ProposeError, ReadError, Status};
 use holdfast_runtime::seeded_bugs::{self, SeededBug};
 use tokio::time::Instant;
 
-use crate::service::error::REMOVED;
+use crate::error::REMOVED;
 use crate::service::forward::{NO_RESPONSE, Operation, Ping};
 use crate::service::leadership::leadership;
 use crate::service::{Caller, RelayTarget, Result, Service, ServiceError};

@@ -21,7 +21,8 @@ use holdfast_core::domain::ConfigEntry;
 use holdfast_runtime::drain::Drain;
 use tokio::time::Instant;
 
-use crate::service::{Charge, Lane, Permit, SMALL_BYTES_MAX, ServiceError, run_holding};
+use crate::admission::{Charge, Lane, Permit, SMALL_BYTES_MAX, run_holding};
+use crate::error::ServiceError;
 use crate::watch::commit::CommittedRevision;
 use crate::watch::counters::{EndKind, FrameKind};
 use crate::watch::feed::{Feed, RingRead, StreamPermit};

@@ -14,7 +14,9 @@ use holdfast_raft::Handle;
 use tokio::time::Instant;
 
 pub use self::turns::EtcdWatchers;
-use crate::service::{Lane, Meter, Metered, Permit, ServiceError, run_holding};
+use crate::admission::{Lane, Permit, run_holding};
+use crate::error::ServiceError;
+use crate::meter::{Meter, Metered};
 use crate::watch::commit::{CommittedRevision, SharedChange, commits};
 use crate::watch::feed::{Feed, RingRead};
 

@@ -173,7 +173,7 @@ mod tests {
     use holdfast_core::znode::EventKind;
 
     use super::*;
-    use crate::service::{Admission, AllowanceKind};
+    use crate::admission::{Admission, AllowanceKind};
 
     fn change(feed: &TreeFeed, revision: u64) {
         let event = ZnodeEvent { kind: EventKind::DataChanged, path: "/a".to_owned(), acl: Vec::new() };

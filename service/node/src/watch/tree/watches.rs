@@ -10,7 +10,8 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use super::{Batch, ConnectionId, PathHash, TreeFeed, UNSENT_BATCHES_MAX};
-use crate::service::{Allowance, ServiceError};
+use crate::admission::Allowance;
+use crate::error::ServiceError;
 
 /// The memory of a watched path, here and in the feed.
 const WATCH_BYTES: usize = 128;

@@ -25,7 +25,7 @@ use self::{
     pool::{Pool, Pools},
 };
 pub(crate) use self::{permit::run_holding, pool::Lane};
-use crate::service::{Result, ServiceError};
+use crate::error::{Result, ServiceError};
 
 /// Bodies and responses up to this size are not counted, because their number is bounded.
 pub const SMALL_BYTES_MAX: usize = 8 << 10;
@@ -112,7 +112,7 @@ pub enum Priority {
 #[must_use]
 pub struct Demand {
     priority: Priority,
-    pub(super) is_for_locks: bool,
+    pub(crate) is_for_locks: bool,
     body_bytes: usize,
     timeout: Duration,
 }
@@ -214,7 +214,7 @@ impl Admission {
     }
 
     /// Returns the permit of work that needs no admission here: a watch, or a request that another node admitted.
-    pub(super) fn forwarded(self: &Arc<Self>, account: Option<&Account>) -> Permit {
+    pub(crate) fn forwarded(self: &Arc<Self>, account: Option<&Account>) -> Permit {
         self.permit(account, Demand::new(Priority::Exempt, 0))
     }
 }

@@ -9,7 +9,9 @@ use serde::{Deserialize, Serialize};
 use crate::auth::Denial;
 use crate::service::Violation;
 
-pub(super) const REMOVED: &str = "this node was removed from its cluster and no longer serves requests; \
+pub(crate) type Result<T> = std::result::Result<T, ServiceError>;
+
+pub(crate) const REMOVED: &str = "this node was removed from its cluster and no longer serves requests; \
                                   nothing was changed; use another node";
 const WITHDRAWN: &str = "this node is out of service because its state differs from the quorum's; \
                          nothing was changed; use another node";
@@ -115,19 +117,19 @@ impl ServiceError {
         Self::ShuttingDown(SHUTTING_DOWN.to_owned())
     }
 
-    pub(super) fn no_leader(detail: &str) -> Self {
+    pub(crate) fn no_leader(detail: &str) -> Self {
         Self::NoLeader(detail.to_owned())
     }
 
-    pub(super) fn not_leading() -> Self {
+    pub(crate) fn not_leading() -> Self {
         Self::no_leader("this node is not the leader; nothing was changed")
     }
 
-    pub(super) fn unknown(detail: impl Into<String>, replayable: bool) -> Self {
+    pub(crate) fn unknown(detail: impl Into<String>, replayable: bool) -> Self {
         Self::OutcomeUnknown { detail: detail.into(), replayable }
     }
 
-    pub(super) fn closed(drain: &Drain) -> Self {
+    pub(crate) fn closed(drain: &Drain) -> Self {
         let detail = match (drain.is_removed(), drain.is_withdrawn()) {
             (true, _) => REMOVED,
             (false, true) => WITHDRAWN,
@@ -137,12 +139,12 @@ impl ServiceError {
     }
 
     /// Reports a result that the command cannot have, which is a bug.
-    pub(super) fn unexpected(outcome: &Success) -> Self {
+    pub(crate) fn unexpected(outcome: &Success) -> Self {
         tracing::error!(?outcome, "internal error: command returned an unexpected result type");
         Self::unknown("internal error: the command returned an unexpected result type", false)
     }
 
-    pub(super) fn of_proposal(error: ProposeError, replayable: bool) -> Self {
+    pub(crate) fn of_proposal(error: ProposeError, replayable: bool) -> Self {
         match error {
             ProposeError::NotLeading => Self::not_leading(),
             ProposeError::NoQuorum => {
@@ -178,12 +180,12 @@ impl ServiceError {
     }
 
     /// Returns whether apply rejected a write because it was not validated against the current schemas.
-    pub(super) fn is_not_validated(&self) -> bool {
+    pub(crate) fn is_not_validated(&self) -> bool {
         matches!(self, Self::Rejected(rejection) if **rejection == Rejection::NotValidated)
     }
 
     /// Returns whether the error is a lack of capacity, which says nothing about an earlier attempt.
-    pub(super) fn is_lack_of_capacity(&self) -> bool {
+    pub(crate) fn is_lack_of_capacity(&self) -> bool {
         let is_limit = |rejection: &Rejection| {
             matches!(
                 rejection,

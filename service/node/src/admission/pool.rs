@@ -10,7 +10,7 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use crate::service::admission::account::Usage;
+use crate::admission::account::Usage;
 
 /// Requests of one class that work. The log takes all waiting proposals in one write, so more would only wait longer.
 const WORK_MAX: usize = 768;

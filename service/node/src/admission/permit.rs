@@ -11,7 +11,8 @@ use tokio_util::sync::CancellationToken;
 use super::account::Usage;
 use super::pool::{Flow, Lane, Pool};
 use super::{Admission, Charge, Demand, Limit, Priority, SMALL_BYTES_MAX};
-use crate::service::{Account, Result, ServiceError};
+use crate::admission::Account;
+use crate::error::{Result, ServiceError};
 
 /// The least time for which an admitted request queues for anything further.
 const RESUME_TIMEOUT: Duration = Duration::from_secs(5);
@@ -25,7 +26,7 @@ pub struct Permit {
     pub(super) admission: Arc<Admission>,
     pub(super) account: Option<Account>,
     pub(super) usage: Arc<Usage>,
-    pub(in crate::service) demand: Demand,
+    pub(crate) demand: Demand,
     /// The end of the time to queue for admission and for the write rates.
     pub(super) deadline: Instant,
     pub(super) held: Mutex<Held>,
@@ -105,7 +106,7 @@ impl Permit {
     }
 
     /// Reserves the wait for a lock, which can last an hour, while the request can still be rejected.
-    pub(in crate::service) fn reserve_wait(&self) -> Result<()> {
+    pub(crate) fn reserve_wait(&self) -> Result<()> {
         self.release_memory();
         if self.take_wait() { Ok(()) } else { Err(self.admission.reject(Limit::Waits)) }
     }
@@ -142,7 +143,7 @@ impl Permit {
         run_holding(permit, move || work(&cancelled)).await
     }
 
-    pub(in crate::service) async fn begin_scan(&self) -> Result<Option<Arc<Charge>>> {
+    pub(crate) async fn begin_scan(&self) -> Result<Option<Arc<Charge>>> {
         if !self.has_scan() {
             // Other scans may be waiting for the memory that this one has reserved.
             let lane = if self.held().response.is_some() { Lane::Response } else { Lane::Decoded };

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use super::pool::{ByLane, POOLS, Pools};
 use super::rate::WriteRates;
 use super::{Admission, Priority};
-use crate::service::Result;
+use crate::error::Result;
 
 /// An account may have one in this many of the node's connections and watches.
 const SHARES: usize = 4;
@@ -74,7 +74,7 @@ impl Admission {
         self.share(account, 0, connections_max, "its share of this node's connections")
     }
 
-    pub(in crate::service) fn share_stream(&self, account: &Account, streams_max: usize) -> Result<Share> {
+    pub(crate) fn share_stream(&self, account: &Account, streams_max: usize) -> Result<Share> {
         self.share(account, 1, streams_max, "its share of this node's watches")
     }
 

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::{Account, Lane, Permit};
-use crate::service::Result;
+use crate::error::Result;
 
 /// An idle account may use this much of its write rates at once.
 const BURST: Duration = Duration::from_secs(1);
@@ -76,7 +76,7 @@ impl Permit {
     }
 
     /// Charges a write to the account's rates, and delays it until it is within them.
-    pub(in crate::service) async fn charge_write(&self, bytes: usize, is_release: bool) -> Result<()> {
+    pub(crate) async fn charge_write(&self, bytes: usize, is_release: bool) -> Result<()> {
         let Some(account) = &self.account else { return Ok(()) };
         let Account { writes_per_second: writes, write_bytes_per_second: rate, .. } = *account;
         let class = if self.demand.is_for_locks { Lane::Lock } else { Lane::Ordinary };

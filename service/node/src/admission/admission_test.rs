@@ -12,7 +12,7 @@ use super::pool::MEMORY_BYTES_MAX;
 use super::{
     Account, Admission, AllowanceKind, Charge, Demand, Lane, Limit, Permit, Pool, Priority, SMALL_BYTES_MAX,
 };
-use crate::service::ServiceError;
+use crate::error::ServiceError;
 
 /// The limits of one account on an idle node.
 const WORK_MAX: usize = 512;

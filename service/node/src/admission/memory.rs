@@ -9,7 +9,7 @@ use holdfast_core::limits::ETCD_RESPONSE_BYTES_MAX;
 use super::account::Usage;
 use super::pool::{Flow, Lane, MEMORY_BYTES_MAX, Pool};
 use super::{Account, Admission, Charge, Limit, Permit, Priority, SMALL_BYTES_MAX};
-use crate::service::Result;
+use crate::error::Result;
 
 /// A larger body of a lock or session request counts as an ordinary one.
 const LOCK_BODY_BYTES_MAX: usize = 64 << 10;
@@ -57,7 +57,7 @@ impl Permit {
     }
 
     /// Returns the memory of the large requests that the account has in flight, this one included.
-    pub(in crate::service) fn account_body_bytes(&self) -> usize {
+    pub(crate) fn account_body_bytes(&self) -> usize {
         self.flow(Pool::Memory, Lane::Body).held().load(std::sync::atomic::Ordering::Relaxed)
     }
 

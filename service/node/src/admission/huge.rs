@@ -7,7 +7,7 @@ use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 use super::Permit;
-use crate::service::Result;
+use crate::error::Result;
 
 /// The instant at which this node may start the next one.
 #[derive(Debug, Default)]
@@ -27,7 +27,7 @@ impl HugeWrites {
 
 impl Permit {
     /// Waits for a turn if a write of this size needs one.
-    pub(in crate::service) async fn turn_for_write(&self, bytes: usize) -> Result<Option<impl Sized>> {
+    pub(crate) async fn turn_for_write(&self, bytes: usize) -> Result<Option<impl Sized>> {
         if bytes <= BATCH_ENTRY_BYTES_MAX {
             return Ok(None);
         }
