@@ -47,7 +47,6 @@ pub mod duration;
 pub mod log_level;
 #[doc(hidden)]
 pub mod terminal;
-pub mod text;
 
 #[cfg(feature = "schema")]
 mod schema;
@@ -59,6 +58,8 @@ pub mod client;
 pub mod draft;
 
 pub use error::{Applied, ErrorCode, Problem};
+#[doc(inline)]
+pub use holdfast_text as text;
 
 // Makes rustdoc compile the examples of the client guide.
 #[cfg(all(doctest, feature = "tls"))]

@@ -42,7 +42,7 @@ pub fn check_syntax(media_type: &str, value: &[u8]) -> Result<(), String> {
     let text = match std::str::from_utf8(value) {
         Ok(text) => text.trim_start_matches('\u{feff}'),
         Err(_) => {
-            decoded = holdfast_api::text::read(value, u64::MAX).map_err(|error| error.to_string())?;
+            decoded = holdfast_text::read(value, u64::MAX).map_err(|error| error.to_string())?;
             &decoded
         }
     };

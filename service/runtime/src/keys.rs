@@ -11,7 +11,7 @@ use std::str::FromStr;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use holdfast_api::text;
+use holdfast_text as text;
 use tokio::task::JoinSet;
 
 use crate::exit::Fatal;

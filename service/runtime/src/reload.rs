@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use holdfast_api::text;
+use holdfast_text as text;
 use sha2::{Digest, Sha256};
 use tokio::sync::watch;
 

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use holdfast_api::text;
+use holdfast_text as text;
 use jiff::Timestamp;
 use rustls::RootCertStore;
 use rustls::pki_types::pem::{self, PemObject};
