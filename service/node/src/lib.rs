@@ -14,6 +14,7 @@ mod leases;
 mod meter;
 pub mod metrics;
 mod node;
+mod pacing;
 mod ready;
 pub mod service;
 mod waits;

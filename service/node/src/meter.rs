@@ -2,62 +2,24 @@
 
 use std::cell::Cell;
 use std::ops::Bound;
-use std::time::{Duration, Instant};
 
 use holdfast_core::domain::{Fault, Row, RowVisitor, Table, Tables, View};
 use holdfast_raft::StateReader;
 use tokio_util::sync::CancellationToken;
 
+use crate::pacing::{self, Timer};
+
 /// The rows that a read may examine on an async worker. A larger one starts again on a blocking thread.
 const INLINE_ROWS_MAX: usize = 1_280;
 /// The bytes that it may read there.
 const INLINE_BYTES_MAX: usize = 4 << 20;
-/// The rows and bytes while slow reads have used up their share of the worker: enough for one key, lock or session.
+/// The rows and bytes on a busy worker: enough for one key, lock or session.
 const BUSY_ROWS_MAX: usize = 32;
 const BUSY_BYTES_MAX: usize = 64 << 10;
-/// A faster read costs its worker no more than the rest of its request does.
-const SLOW_READ: Duration = Duration::from_micros(100);
-/// Slow reads may take one part in this many of a worker's time. The worker also sends heartbeats and renews sessions.
-const SLOW_SHARE_DIVISOR: u32 = 4;
-/// They may use their share of this period at once.
-const SLOW_BURST: Duration = Duration::from_millis(60);
 /// The memory that a decoded row takes besides its bytes.
 const ROW_BYTES: usize = 128;
 /// The rows of a scan that are counted at a time.
 const SCANNED_ROWS_PER_CHECK: usize = 64;
-
-thread_local! {
-    static SLOW_READS: Cell<Share> = const { Cell::new(Share(None)) };
-}
-
-/// The time up to which slow reads have used their share of a worker.
-#[derive(Clone, Copy)]
-struct Share(Option<Instant>);
-
-impl Share {
-    fn is_used_up(self, now: Instant) -> bool {
-        self.0.is_some_and(|until| now + SLOW_BURST < until)
-    }
-
-    fn after_read(self, began: Instant, elapsed: Duration) -> Self {
-        if elapsed < SLOW_READ {
-            return self;
-        }
-        let until = self.0.map_or(began, |until| until.max(began)) + elapsed * SLOW_SHARE_DIVISOR;
-        // Neither a paused process nor many small reads from a slow disk leave a lasting debt.
-        Self(Some(until.min(began + elapsed + SLOW_BURST * SLOW_SHARE_DIVISOR)))
-    }
-}
-
-/// Charges the time from its start until it is dropped to this worker.
-#[derive(Debug)]
-struct InlineTimer(Instant);
-
-impl Drop for InlineTimer {
-    fn drop(&mut self) {
-        SLOW_READS.set(SLOW_READS.get().after_read(self.0, self.0.elapsed()));
-    }
-}
 
 /// The work that one read may still do.
 #[derive(Debug)]
@@ -66,7 +28,7 @@ pub(crate) struct Meter {
     bytes: Cell<usize>,
     cancelled: Option<CancellationToken>,
     is_exceeded: Cell<bool>,
-    _timer: Option<InlineTimer>,
+    _timer: Option<Timer>,
 }
 
 /// Tables whose reads fail once their [`Meter`] has run out.
@@ -89,11 +51,12 @@ impl Meter {
 
     /// Returns the budget of a read on an async worker. Drop it as soon as the read ends.
     pub(crate) fn inline() -> Self {
-        let now = Instant::now();
-        let is_busy = SLOW_READS.get().is_used_up(now);
-        let (rows, bytes) =
-            if is_busy { (BUSY_ROWS_MAX, BUSY_BYTES_MAX) } else { (INLINE_ROWS_MAX, INLINE_BYTES_MAX) };
-        Self { _timer: Some(InlineTimer(now)), ..Self::new(rows, bytes) }
+        let (rows, bytes) = if pacing::is_busy() {
+            (BUSY_ROWS_MAX, BUSY_BYTES_MAX)
+        } else {
+            (INLINE_ROWS_MAX, INLINE_BYTES_MAX)
+        };
+        Self { _timer: Some(Timer::start()), ..Self::new(rows, bytes) }
     }
 
     /// Returns the budget of a read that limits its own size.
@@ -260,30 +223,7 @@ mod tests {
     fn after_a_slow_read_only_small_ones_stay_on_the_worker() {
         let fits = |rows| Meter::inline().take(Table::Session, rows, 0).is_ok();
         assert!(fits(1_000));
-        let later = Instant::now() + Duration::from_secs(3_600);
-        SLOW_READS.set(Share(None).after_read(later, SLOW_BURST));
+        pacing::make_busy();
         assert_eq!((fits(10), fits(1_000)), (true, false));
-    }
-
-    #[test]
-    fn a_burst_uses_up_the_share_for_a_short_time() {
-        let start = Instant::now();
-        let ms = Duration::from_millis;
-        let one = Share(None).after_read(start, ms(15));
-        assert!(!one.is_used_up(start + ms(15)));
-        assert!(one.after_read(start + ms(15), ms(15)).is_used_up(start + ms(30)));
-        assert!(!one.after_read(start, ms(60_000)).is_used_up(start + ms(60_200)));
-    }
-
-    #[test]
-    fn fast_reads_and_occasional_slow_ones_do_not_use_up_the_share() {
-        let mut share = Share(None);
-        let mut now = Instant::now();
-        for read in 0..10_000 {
-            let elapsed = Duration::from_micros(if read % 100 == 0 { 1_000 } else { 50 });
-            share = share.after_read(now, elapsed);
-            now = now + elapsed;
-            assert!(!share.is_used_up(now), "read {read}");
-        }
     }
 }

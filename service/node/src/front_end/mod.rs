@@ -4,10 +4,9 @@ mod activity;
 mod client;
 mod incoming;
 mod limit;
-mod pacing;
 
+pub use crate::pacing::paced;
 pub use activity::{Activity, Exchange};
 pub use client::{Acceptor, ClientConnection, PendingConnection};
 pub use incoming::Accepted;
 pub use limit::{ConnectionLimit, ConnectionSlot, OverflowConnection, raise_open_files};
-pub use pacing::paced;

@@ -4,8 +4,8 @@
 //! The cost of a push does not depend on the number of watchers: it appends to the ring and
 //! notifies one task. That task wakes the streams that are concerned, once for all pushes since it last ran.
 //!
-//! Serving a thousand streams takes milliseconds, during which writes wait for the CPU. The task therefore pauses after such a
-//! wake-up for as long as it took. Writes get half of the time, and each stream sends several revisions at once.
+//! Serving a thousand streams takes milliseconds, during which writes wait for the CPU. The task therefore charges such a
+//! wake-up to the [account of its worker](crate::pacing), and pauses until that is repaid.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -19,6 +19,7 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::Instant;
 
+use crate::pacing::{self, Timer};
 use crate::watch::commit::{CommittedRevision, commits};
 use crate::watch::counters::WatchCounters;
 use crate::watch::index::{Interest, Subscription, WatchIndex};
@@ -36,10 +37,10 @@ const READ_BATCH_MAX: usize = 256;
 const READS_MAX: usize = 2;
 /// Fewer streams are woken without a pause.
 const PAUSE_STREAMS_MIN: usize = 64;
-/// A wake-up that took less time is not followed by a pause: timers are not that precise.
+/// A smaller debt causes no pause: timers are not that precise.
 const PAUSE_MIN: Duration = Duration::from_millis(2);
-/// The longest pause between two wake-ups.
-const PAUSE_MAX: Duration = Duration::from_millis(50);
+/// The longest wait for the streams of one wake-up.
+const WAKE_UP_TIME_MAX: Duration = Duration::from_millis(50);
 
 /// The capacity of a ring.
 #[derive(Debug, Clone, Copy)]
@@ -154,12 +155,14 @@ impl Feed {
     pub async fn wake(self) {
         loop {
             self.inner.pushed.notified().await;
-            let began = Instant::now();
+            // The poll of one stream is too short to be charged, so they are charged together.
+            let timer = Timer::start();
             if self.wake_concerned() >= PAUSE_STREAMS_MIN {
-                self.wait_for_streams(began + PAUSE_MAX).await;
-                let spent = began.elapsed();
-                if spent >= PAUSE_MIN {
-                    tokio::time::sleep(spent.min(PAUSE_MAX)).await;
+                self.wait_for_streams(Instant::now() + WAKE_UP_TIME_MAX).await;
+                drop(timer);
+                let debt = pacing::debt();
+                if debt >= PAUSE_MIN {
+                    tokio::time::sleep(debt).await;
                 }
             }
         }
