@@ -12,13 +12,13 @@ mod config;
 mod context;
 mod cookie;
 mod error;
+mod force_release;
 mod format;
 mod frame;
 mod locks;
 mod offload;
 mod overview;
 mod provider;
-mod release;
 mod rollouts;
 mod sessions;
 mod sign_in;
@@ -39,7 +39,7 @@ pub fn routes(service: Arc<Service>) -> Router {
         .route("/console/", get(overview::show))
         .route("/console/locks", get(locks::list))
         .route("/console/lock", get(locks::show))
-        .route("/console/force-release", get(release::confirm).post(release::execute))
+        .route("/console/force-release", get(force_release::confirm).post(force_release::execute))
         .route("/console/config", get(config::show))
         .route("/console/edit", get(config::edit::open).post(config::edit::submit))
         .route("/console/version", get(config::history::version))

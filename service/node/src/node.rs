@@ -164,7 +164,7 @@ impl Node {
             apis: Apis::default(),
             validators: Default::default(),
             consumers: Default::default(),
-            release_waiters: Default::default(),
+            config_release_waiters: Default::default(),
             leader_changed: Notify::new(),
             metrics,
             gossip: gossip_snapshot,

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, OnceLock};
 
-use crate::{releases, secrets};
+use crate::{config_releases, secrets};
 use axum::Router;
 use axum::extract::{Request, State};
 use axum::http::{HeaderValue, StatusCode};
@@ -94,10 +94,10 @@ pub(crate) fn routes() -> Vec<(String, MethodRouter<Arc<App>>)> {
         at(&format!("{namespace}/prefix/rollback"), post(prefix::rollback)),
         at(&format!("{namespace}/schema"), get(schemas::get).put(schemas::put).delete(schemas::delete)),
         at(&format!("{namespace}/schemas"), get(schemas::list)),
-        at(&format!("{namespace}/releases"), get(releases::list).post(releases::create)),
-        at(&format!("{namespace}/release"), get(releases::get).delete(releases::delete)),
-        at(&format!("{namespace}/rollout"), get(releases::status).post(releases::roll_out)),
-        at(&format!("{namespace}/consumers"), post(releases::report)),
+        at(&format!("{namespace}/releases"), get(config_releases::list).post(config_releases::create)),
+        at(&format!("{namespace}/release"), get(config_releases::get).delete(config_releases::delete)),
+        at(&format!("{namespace}/rollout"), get(config_releases::status).post(config_releases::roll_out)),
+        at(&format!("{namespace}/consumers"), post(config_releases::report)),
         at(&format!("{namespace}/secrets"), get(secrets::list).post(secrets::mark)),
         at(&format!("{namespace}/znodes"), post(crate::znodes::import)),
         at(&format!("{namespace}/erase"), post(retention::erase)),

@@ -7,7 +7,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::pool::{ByLane, POOLS, Pools};
+use super::pool::{ByPurpose, POOLS, Pools};
 use super::rate::WriteRates;
 use super::{Admission, Priority};
 use crate::error::Result;
@@ -38,7 +38,7 @@ impl Account {
 pub(super) struct Usage {
     pub(super) name: Arc<str>,
     pub(super) pools: Pools,
-    pub(super) held: [ByLane<AtomicUsize>; POOLS.len()],
+    pub(super) held: [ByPurpose<AtomicUsize>; POOLS.len()],
     pub(super) rates: WriteRates,
     /// Its connections and its watches.
     counts: [AtomicUsize; 2],

@@ -10,7 +10,8 @@ use tokio::time::Instant;
 use super::Priority::{Admin, Exempt, Normal};
 use super::pool::MEMORY_BYTES_MAX;
 use super::{
-    Account, Admission, AllowanceKind, Charge, Demand, Lane, Limit, Permit, Pool, Priority, SMALL_BYTES_MAX,
+    Account, Admission, AllowanceKind, Charge, Demand, Limit, Permit, Pool, Priority, Purpose,
+    SMALL_BYTES_MAX,
 };
 use crate::error::ServiceError;
 
@@ -18,8 +19,15 @@ use crate::error::ServiceError;
 const WORK_MAX: usize = 512;
 const WAITING_MAX: usize = 10_000;
 const BODIES_BYTES_MAX: usize = 32 << 20;
-const LANES: [Lane; 7] =
-    [Lane::Body, Lane::Decoded, Lane::Response, Lane::Watch, Lane::Ordinary, Lane::Lock, Lane::Renewal];
+const PURPOSES: [Purpose; 7] = [
+    Purpose::Body,
+    Purpose::Decoded,
+    Purpose::Response,
+    Purpose::Watch,
+    Purpose::Ordinary,
+    Purpose::Lock,
+    Purpose::Renewal,
+];
 
 async fn admit_many(
     admission: &Arc<Admission>,
@@ -186,11 +194,11 @@ async fn permit(admission: &Arc<Admission>, name: &str) -> Permit {
     admission.admit_for(Some(&account(name)), Normal, 0).await.unwrap()
 }
 
-/// Takes all that an account gets in some lanes.
-fn exhaust(permit: &Permit, pool: Pool, lanes: &[Lane], units: usize) -> Vec<Charge> {
-    lanes
+/// Takes all that an account gets in some purposes.
+fn exhaust(permit: &Permit, pool: Pool, purposes: &[Purpose], units: usize) -> Vec<Charge> {
+    purposes
         .iter()
-        .flat_map(|lane| std::iter::from_fn(move || permit.flow(pool, *lane).try_take(units)))
+        .flat_map(|purpose| std::iter::from_fn(move || permit.flow(pool, *purpose).try_take(units)))
         .collect()
 }
 
@@ -199,14 +207,17 @@ async fn an_account_uses_an_idle_node_and_still_leaves_room_for_the_next() {
     let admission = Arc::default();
     let shop = permit(&admission, "shop").await;
     let billing = permit(&admission, "billing").await;
-    assert_eq!(exhaust(&shop, Pool::Memory, &[Lane::Response], 1 << 20).len(), 128);
-    for first in 0..LANES.len() {
-        let mut lanes = LANES;
-        lanes.rotate_left(first);
-        let _all = exhaust(&shop, Pool::Memory, &lanes, 1 << 20);
-        assert!(LANES.iter().all(|lane| billing.try_take_memory(*lane, 22 << 20).is_some()), "{lanes:?}");
+    assert_eq!(exhaust(&shop, Pool::Memory, &[Purpose::Response], 1 << 20).len(), 128);
+    for first in 0..PURPOSES.len() {
+        let mut purposes = PURPOSES;
+        purposes.rotate_left(first);
+        let _all = exhaust(&shop, Pool::Memory, &purposes, 1 << 20);
+        assert!(
+            PURPOSES.iter().all(|purpose| billing.try_take_memory(*purpose, 22 << 20).is_some()),
+            "{purposes:?}"
+        );
     }
-    let _all = [Pool::Work, Pool::Waits].map(|pool| exhaust(&shop, pool, &[Lane::Ordinary], 1));
+    let _all = [Pool::Work, Pool::Waits].map(|pool| exhaust(&shop, pool, &[Purpose::Ordinary], 1));
     assert!(shop.reserve_wait().is_err() && permit(&admission, "billing").await.reserve_wait().is_ok());
     let refused =
         admission.admit_demand(Some(&account("shop")), Demand::new(Normal, 0).within(DEADLINE)).await;
@@ -219,9 +230,9 @@ async fn no_number_of_accounts_takes_what_locks_and_renewals_need() {
     let mut all = Vec::new();
     for name in (0..100).map(|number| number.to_string()) {
         let greedy = admission.forwarded(Some(&account(&name)));
-        all.extend(exhaust(&greedy, Pool::Memory, &LANES, 1 << 20));
+        all.extend(exhaust(&greedy, Pool::Memory, &PURPOSES, 1 << 20));
         all.extend(
-            [Pool::Work, Pool::Threads].into_iter().flat_map(|pool| exhaust(&greedy, pool, &LANES, 1)),
+            [Pool::Work, Pool::Threads].into_iter().flat_map(|pool| exhaust(&greedy, pool, &PURPOSES, 1)),
         );
     }
     let shop = account("shop");
@@ -232,7 +243,7 @@ async fn no_number_of_accounts_takes_what_locks_and_renewals_need() {
     all.extend(
         [(Pool::Memory, 4 << 10), (Pool::Threads, 1), (Pool::LockWork, 1)]
             .into_iter()
-            .flat_map(|(pool, units)| exhaust(&lock, pool, &[Lane::Lock], units)),
+            .flat_map(|(pool, units)| exhaust(&lock, pool, &[Purpose::Lock], units)),
     );
     assert!(admission.allowance(Some(&shop), AllowanceKind::Renewal).try_resize(1 << 20));
     admission.admit_for(Some(&shop), Exempt, 0).await.unwrap().offload(|| ()).await.unwrap();
@@ -243,7 +254,7 @@ async fn the_account_that_has_cost_least_goes_first() {
     for names in [["a", "b"], ["b", "a"]] {
         let admission = Arc::<Admission>::default();
         let [costly, cheap] = names
-            .map(|name| admission.forwarded(Some(&account(name))).flow(Pool::LargeResult, Lane::Response));
+            .map(|name| admission.forwarded(Some(&account(name))).flow(Pool::LargeResult, Purpose::Response));
         let held = costly.clone().try_take(1).unwrap();
         let mut again = Box::pin(costly.take(1));
         let mut first = Box::pin(cheap.take(1));
@@ -341,7 +352,7 @@ fn an_account_has_a_share_of_the_watches_and_only_idle_accounts_are_forgotten() 
 async fn a_watch_waits_while_its_queue_moves_and_no_longer() {
     const STALL: Duration = Duration::from_millis(300);
     let permit = Arc::new(Admission::default()).forwarded(None);
-    let take = || permit.flow(Pool::Memory, Lane::Watch).take_in_turn(MEMORY_BYTES_MAX, STALL);
+    let take = || permit.flow(Pool::Memory, Purpose::Watch).take_in_turn(MEMORY_BYTES_MAX, STALL);
     let readers = (0..60).map(|_| async {
         let charge = take().await;
         tokio::time::sleep(STALL / 30).await;

@@ -7,7 +7,7 @@ use holdfast_core::domain::{EtcdLimit, Rejection};
 use holdfast_core::limits::ETCD_RESPONSE_BYTES_MAX;
 
 use super::account::Usage;
-use super::pool::{Flow, Lane, MEMORY_BYTES_MAX, Pool};
+use super::pool::{Flow, MEMORY_BYTES_MAX, Pool, Purpose};
 use super::{Account, Admission, Charge, Limit, Permit, Priority, SMALL_BYTES_MAX};
 use crate::error::Result;
 
@@ -22,22 +22,22 @@ const WATCH_STALL_TIMEOUT: Duration = Duration::from_secs(10);
 impl Permit {
     pub(super) fn body_flow(&self) -> Flow {
         let is_urgent = self.demand.is_for_locks && self.demand.body_bytes <= LOCK_BODY_BYTES_MAX;
-        self.flow(Pool::Memory, if is_urgent { Lane::Lock } else { Lane::Body })
+        self.flow(Pool::Memory, if is_urgent { Purpose::Lock } else { Purpose::Body })
     }
 
-    pub(crate) fn try_take_memory(&self, lane: Lane, bytes: usize) -> Option<Charge> {
-        self.flow(Pool::Memory, lane).try_take(bytes)
+    pub(crate) fn try_take_memory(&self, purpose: Purpose, bytes: usize) -> Option<Charge> {
+        self.flow(Pool::Memory, purpose).try_take(bytes)
     }
 
     /// Waits for the memory of a watch's page, for as long as other watches get theirs.
     pub(crate) fn take_watch_memory(&self, bytes: usize) -> impl Future<Output = Option<Charge>> + use<> {
-        self.flow(Pool::Memory, Lane::Watch).take_in_turn(bytes, WATCH_STALL_TIMEOUT)
+        self.flow(Pool::Memory, Purpose::Watch).take_in_turn(bytes, WATCH_STALL_TIMEOUT)
     }
 
     /// Waits for memory, unless it is too little to count.
-    async fn take_memory(&self, lane: Lane, bytes: usize) -> Result<Option<Charge>> {
+    async fn take_memory(&self, purpose: Purpose, bytes: usize) -> Result<Option<Charge>> {
         Ok(if bytes > SMALL_BYTES_MAX {
-            Some(Box::pin(self.take(Pool::Memory, lane, bytes)).await?)
+            Some(Box::pin(self.take(Pool::Memory, purpose, bytes)).await?)
         } else {
             None
         })
@@ -58,38 +58,38 @@ impl Permit {
 
     /// Returns the memory of the large requests that the account has in flight, this one included.
     pub(crate) fn account_body_bytes(&self) -> usize {
-        self.flow(Pool::Memory, Lane::Body).held().load(std::sync::atomic::Ordering::Relaxed)
+        self.flow(Pool::Memory, Purpose::Body).held().load(std::sync::atomic::Ordering::Relaxed)
     }
 
     /// Waits for the memory to receive one message of a stream.
     #[deprecated(note = "use an `Allowance`")]
     pub async fn take_body(&self, bytes: usize) -> Result<Charge> {
-        self.take(Pool::Memory, Lane::Body, bytes).await
+        self.take(Pool::Memory, Purpose::Body, bytes).await
     }
 
     /// Waits for the memory that decoding the request will allocate, in place of an earlier reservation.
     pub async fn reserve_decoded(&self, bytes: usize) -> Result<()> {
         self.held().decoded = None;
-        self.take_memory(Lane::Decoded, bytes).await.map(|charge| self.held().decoded = charge)
+        self.take_memory(Purpose::Decoded, bytes).await.map(|charge| self.held().decoded = charge)
     }
 
     /// Waits for the memory of a response that is yet to be read, in place of an earlier reservation.
     pub async fn reserve_response(&self, bytes: usize) -> Result<()> {
         self.held().response = None;
-        self.take_memory(Lane::Response, bytes).await.map(|charge| self.held().response = charge)
+        self.take_memory(Purpose::Response, bytes).await.map(|charge| self.held().response = charge)
     }
 
     /// Like [`Self::reserve_response`], but does not wait. Returns whether there was capacity.
     pub fn try_reserve_response(&self, bytes: usize) -> bool {
         self.held()
             .response
-            .get_or_insert_with(|| self.flow(Pool::Memory, Lane::Response).empty())
+            .get_or_insert_with(|| self.flow(Pool::Memory, Purpose::Response).empty())
             .try_resize(bytes)
     }
 
     /// Waits for the memory of a response, and counts it until the result is dropped.
     pub async fn take_response(&self, bytes: usize) -> Result<Charge> {
-        self.take(Pool::Memory, Lane::Response, bytes).await
+        self.take(Pool::Memory, Purpose::Response, bytes).await
     }
 
     /// Like [`Self::take_response`], but uses the reservation, and returns `None` rather than wait.
@@ -141,7 +141,7 @@ impl Permit {
         }
         self.end_scan();
         self.held().response = None;
-        let turn = Box::pin(self.take(Pool::LargeResult, Lane::Response, 1)).await?;
+        let turn = Box::pin(self.take(Pool::LargeResult, Purpose::Response, 1)).await?;
         let found = Box::pin(read(usize::try_from(ETCD_RESPONSE_BYTES_MAX).unwrap_or(usize::MAX))).await?;
         let (result, bytes) = found.ok_or(Rejection::EtcdTooLarge(EtcdLimit::Bytes))?;
         if bytes > MEMORY_BYTES_MAX / 3 || !self.try_reserve_response(bytes) {
@@ -170,13 +170,13 @@ pub enum AllowanceKind {
 pub struct Allowance(Arc<Admission>, Charge);
 
 fn empty(usage: Arc<Usage>, kind: AllowanceKind) -> Charge {
-    let lane = match kind {
-        AllowanceKind::Call => Lane::Ordinary,
-        AllowanceKind::LockCall => Lane::Lock,
-        AllowanceKind::Login => Lane::Body,
-        AllowanceKind::Renewal => Lane::Renewal,
+    let purpose = match kind {
+        AllowanceKind::Call => Purpose::Ordinary,
+        AllowanceKind::LockCall => Purpose::Lock,
+        AllowanceKind::Login => Purpose::Body,
+        AllowanceKind::Renewal => Purpose::Renewal,
     };
-    Flow { usage, pool: Pool::Memory, lane }.empty()
+    Flow { usage, pool: Pool::Memory, purpose }.empty()
 }
 
 impl Admission {

@@ -24,7 +24,7 @@ use self::{
     account::Usage,
     pool::{Pool, Pools},
 };
-pub(crate) use self::{permit::run_holding, pool::Lane};
+pub(crate) use self::{permit::run_holding, pool::Purpose};
 use crate::error::{Result, ServiceError};
 
 /// Bodies and responses up to this size are not counted, because their number is bounded.
@@ -197,12 +197,12 @@ impl Admission {
 
     /// Returns the bytes of the large request bodies that are being received or processed.
     pub fn body_bytes(&self) -> usize {
-        self.pools[Pool::Memory as usize].lock().units[Lane::Body as usize]
+        self.pools[Pool::Memory as usize].lock().units[Purpose::Body as usize]
     }
 
     /// Returns the bytes of the large responses that clients have not read yet.
     pub fn response_bytes(&self) -> usize {
-        self.pools[Pool::Memory as usize].lock().units[Lane::Response as usize]
+        self.pools[Pool::Memory as usize].lock().units[Purpose::Response as usize]
     }
 
     pub(crate) fn rejected(&self, limit: Limit) -> u64 {

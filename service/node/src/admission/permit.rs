@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::account::Usage;
-use super::pool::{Flow, Lane, Pool};
+use super::pool::{Flow, Pool, Purpose};
 use super::{Admission, Charge, Demand, Limit, Priority, SMALL_BYTES_MAX};
 use crate::admission::Account;
 use crate::error::{Result, ServiceError};
@@ -59,8 +59,8 @@ impl Permit {
         self.held.lock()
     }
 
-    pub(super) fn flow(&self, pool: Pool, lane: Lane) -> Flow {
-        Flow { usage: Arc::clone(&self.usage), pool, lane }
+    pub(super) fn flow(&self, pool: Pool, purpose: Purpose) -> Flow {
+        Flow { usage: Arc::clone(&self.usage), pool, purpose }
     }
 
     async fn queue(&self, flow: Flow, units: usize, until: Instant) -> Result<Charge> {
@@ -69,19 +69,19 @@ impl Permit {
         }
         self.begin_wait();
         let taken = Box::pin(tokio::time::timeout_at(until, flow.clone().take(units))).await;
-        taken.ok().flatten().ok_or_else(|| match (&self.account, flow.pool, flow.lane) {
+        taken.ok().flatten().ok_or_else(|| match (&self.account, flow.pool, flow.purpose) {
             (Some(account), ..) if flow.account_held() > 0 => {
                 self.admission.reject_account(account, "its share of this node's capacity")
             }
             (_, Pool::Work | Pool::LockWork | Pool::Threads, _) => self.admission.reject(Limit::Work),
-            (.., Lane::Response | Lane::Watch) => self.admission.reject(Limit::Responses),
+            (.., Purpose::Response | Purpose::Watch) => self.admission.reject(Limit::Responses),
             _ => self.admission.reject(Limit::Bodies),
         })
     }
 
     /// Takes further units, and queues for them without the work permit.
-    pub(super) async fn take(&self, pool: Pool, lane: Lane, units: usize) -> Result<Charge> {
-        let charge = self.queue(self.flow(pool, lane), units, self.resume_deadline()).await?;
+    pub(super) async fn take(&self, pool: Pool, purpose: Purpose, units: usize) -> Result<Charge> {
+        let charge = self.queue(self.flow(pool, purpose), units, self.resume_deadline()).await?;
         self.begin_work(self.resume_deadline()).await.map(|()| charge)
     }
 
@@ -93,7 +93,7 @@ impl Permit {
         let Demand { priority, is_for_locks, .. } = self.demand;
         if priority != Priority::Exempt && self.held().work.is_none() {
             let pool = if is_for_locks || priority == Priority::Admin { Pool::LockWork } else { Pool::Work };
-            self.held().work = Some(self.queue(self.flow(pool, Lane::Ordinary), 1, until).await?);
+            self.held().work = Some(self.queue(self.flow(pool, Purpose::Ordinary), 1, until).await?);
         }
         self.held().waiting = None;
         Ok(())
@@ -101,7 +101,7 @@ impl Permit {
 
     fn take_wait(&self) -> bool {
         let mut held = self.held();
-        held.wait = held.wait.take().or_else(|| self.flow(Pool::Waits, Lane::Ordinary).try_take(1));
+        held.wait = held.wait.take().or_else(|| self.flow(Pool::Waits, Purpose::Ordinary).try_take(1));
         held.wait.is_some()
     }
 
@@ -146,8 +146,8 @@ impl Permit {
     pub(crate) async fn begin_scan(&self) -> Result<Option<Arc<Charge>>> {
         if !self.has_scan() {
             // Other scans may be waiting for the memory that this one has reserved.
-            let lane = if self.held().response.is_some() { Lane::Response } else { Lane::Decoded };
-            self.held().scan = Some(Arc::new(self.take(Pool::Threads, lane, 1).await?));
+            let purpose = if self.held().response.is_some() { Purpose::Response } else { Purpose::Decoded };
+            self.held().scan = Some(Arc::new(self.take(Pool::Threads, purpose, 1).await?));
         }
         Ok(self.held().scan.clone())
     }
@@ -164,13 +164,13 @@ impl Permit {
 
     /// Runs milliseconds of work on a blocking thread. It waits only for such work of its own account and class.
     pub async fn offload<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Result<T> {
-        let lane = if self.demand.priority == Priority::Exempt { Lane::Renewal } else { Lane::Lock };
-        run_holding(self.take_thread(lane).await, work).await
+        let purpose = if self.demand.priority == Priority::Exempt { Purpose::Renewal } else { Purpose::Lock };
+        run_holding(self.take_thread(purpose).await, work).await
     }
 
     /// Waits for a thread's permit without a deadline.
-    pub(crate) async fn take_thread(&self, lane: Lane) -> Option<Charge> {
-        self.flow(Pool::Threads, lane).take(1).await
+    pub(crate) async fn take_thread(&self, purpose: Purpose) -> Option<Charge> {
+        self.flow(Pool::Threads, purpose).take(1).await
     }
 }
 

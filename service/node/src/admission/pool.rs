@@ -20,7 +20,7 @@ const WAITING_MAX: usize = 15_000;
 const THREADS_MAX: usize = 6;
 /// The memory of requests and responses.
 pub(super) const MEMORY_BYTES_MAX: usize = 384 << 20;
-/// The memory that an account has in each lane, whatever it holds in the others.
+/// The memory that an account has in each purpose, whatever it holds in the others.
 const LANE_BYTES_MIN: usize = 8 << 20;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,7 +34,7 @@ pub(super) enum Pool {
     LargeResult,
 }
 
-/// For each pool, its size and the minimum of an account in one lane.
+/// For each pool, its size and the minimum of an account in one purpose.
 pub(super) const POOLS: [(usize, usize); 6] = [
     (WORK_MAX, 0),
     (WORK_MAX, 0),
@@ -46,7 +46,7 @@ pub(super) const POOLS: [(usize, usize); 6] = [
 
 /// The purpose of a charge: a request of one of the three classes, or a later stage of it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Lane {
+pub(crate) enum Purpose {
     Renewal,
     Lock,
     Ordinary,
@@ -57,25 +57,25 @@ pub(crate) enum Lane {
 }
 
 pub(super) type Pools = Arc<[Mutex<PoolState>; POOLS.len()]>;
-pub(super) type ByLane<T> = [T; Lane::Watch as usize + 1];
+pub(super) type ByPurpose<T> = [T; Purpose::Watch as usize + 1];
 type Queue = VecDeque<(usize, oneshot::Sender<Charge>)>;
 
-/// The use of one pool, and its queues by account and lane.
+/// The use of one pool, and its queues by account and purpose.
 #[derive(Debug, Default)]
 pub(super) struct PoolState {
     used: usize,
-    pub(super) units: ByLane<usize>,
+    pub(super) units: ByPurpose<usize>,
     /// The number of grants from the queues, which shows whether they move.
-    grants: ByLane<u64>,
-    queues: BTreeMap<(Arc<str>, Lane), (Flow, Queue)>,
+    grants: ByPurpose<u64>,
+    queues: BTreeMap<(Arc<str>, Purpose), (Flow, Queue)>,
 }
 
-/// One account's use of one lane of a pool.
+/// One account's use of one purpose of a pool.
 #[derive(Debug, Clone)]
 pub(super) struct Flow {
     pub(super) usage: Arc<Usage>,
     pub(super) pool: Pool,
-    pub(super) lane: Lane,
+    pub(super) purpose: Purpose,
 }
 
 impl Flow {
@@ -85,7 +85,7 @@ impl Flow {
 
     /// Returns what it holds, which changes only while its pool is locked.
     pub(super) fn held(&self) -> &AtomicUsize {
-        &self.usage.held[self.pool as usize][self.lane as usize]
+        &self.usage.held[self.pool as usize][self.purpose as usize]
     }
 
     pub(super) fn account_held(&self) -> usize {
@@ -94,7 +94,7 @@ impl Flow {
 
     /// Adds the copies of a body: the log, replication and apply each make one.
     fn weight(&self, units: usize) -> usize {
-        units + if self.lane == Lane::Body { 3 * units.min(BATCH_ENTRY_BYTES_MAX) } else { 0 }
+        units + if self.purpose == Purpose::Body { 3 * units.min(BATCH_ENTRY_BYTES_MAX) } else { 0 }
     }
 
     /// Returns whether it may take `more`. Nothing can be taken back, so an account always leaves a part for the next one.
@@ -102,13 +102,15 @@ impl Flow {
         let (size, minimum) = POOLS[self.pool as usize];
         let held = self.held().load(Relaxed);
         let is_modest = held + more <= minimum;
-        // A request waits only for a later lane than it holds, so admitting one to an empty lane rules out a deadlock.
-        state.units[self.lane as usize] == 0
-            || (is_modest && self.lane <= Lane::Lock)
-            || size.checked_sub(state.used + more).is_some_and(|free| match self.lane {
+        // A request waits only for a later purpose than it holds, so admitting one to an empty purpose rules out a deadlock.
+        state.units[self.purpose as usize] == 0
+            || (is_modest && self.purpose <= Purpose::Lock)
+            || size.checked_sub(state.used + more).is_some_and(|free| match self.purpose {
                 _ if is_modest => held <= free,
-                Lane::Renewal | Lane::Lock | Lane::Ordinary => self.account_held() <= 2 * free,
-                Lane::Body | Lane::Decoded | Lane::Response | Lane::Watch => self.account_held() <= free / 2,
+                Purpose::Renewal | Purpose::Lock | Purpose::Ordinary => self.account_held() <= 2 * free,
+                Purpose::Body | Purpose::Decoded | Purpose::Response | Purpose::Watch => {
+                    self.account_held() <= free / 2
+                }
             })
     }
 
@@ -131,7 +133,7 @@ impl Flow {
             let mut state = self.state();
             let entry = state
                 .queues
-                .entry((Arc::clone(&self.usage.name), self.lane))
+                .entry((Arc::clone(&self.usage.name), self.purpose))
                 .or_insert_with(|| (self.clone(), Queue::new()));
             entry.1.push_back((units.min(MEMORY_BYTES_MAX), sender));
             dispatch(state);
@@ -139,9 +141,9 @@ impl Flow {
         granted.await.ok()
     }
 
-    /// Like [`Self::take`], however long the queue is. Gives up only if its lane stands still for `stall_max`.
+    /// Like [`Self::take`], however long the queue is. Gives up only if its purpose stands still for `stall_max`.
     pub(super) async fn take_in_turn(self, units: usize, stall_max: Duration) -> Option<Charge> {
-        let grants = || self.state().grants[self.lane as usize];
+        let grants = || self.state().grants[self.purpose as usize];
         let mut taking = std::pin::pin!(self.clone().take(units));
         loop {
             let before = grants();
@@ -154,7 +156,7 @@ impl Flow {
     }
 
     fn record(&self, state: &mut PoolState, from: usize, to: usize) {
-        state.units[self.lane as usize] = state.units[self.lane as usize] + to - from;
+        state.units[self.purpose as usize] = state.units[self.purpose as usize] + to - from;
         state.used = state.used + self.weight(to) - self.weight(from);
         self.held().store(self.held().load(Relaxed) + self.weight(to) - self.weight(from), Relaxed);
     }
@@ -176,11 +178,11 @@ fn dispatch(mut state: MutexGuard<'_, PoolState>) {
         };
         let first = state
             .queues
-            .get_mut(&(Arc::clone(&flow.usage.name), flow.lane))
+            .get_mut(&(Arc::clone(&flow.usage.name), flow.purpose))
             .and_then(|(_, queue)| queue.pop_front());
         let Some((units, sender)) = first else { break };
         flow.record(&mut state, 0, units);
-        state.grants[flow.lane as usize] += 1;
+        state.grants[flow.purpose as usize] += 1;
         granted.push((sender, Charge { flow, units, since: Instant::now() }));
     }
     // Dropping the charge of a cancelled request locks the pool again.
@@ -231,8 +233,9 @@ impl Charge {
 
     /// Returns whether a request of its account, or of one that holds less, waits for such units.
     pub fn is_contended(&self) -> bool {
-        let competes =
-            |other: &Flow| other.lane == self.flow.lane && other.account_held() <= self.flow.account_held();
+        let competes = |other: &Flow| {
+            other.purpose == self.flow.purpose && other.account_held() <= self.flow.account_held()
+        };
         self.flow.state().queues.values().any(|(other, _)| competes(other))
     }
 }

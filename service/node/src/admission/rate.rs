@@ -7,7 +7,7 @@ use holdfast_runtime::throttle::Throttle;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::{Account, Lane, Permit};
+use super::{Account, Permit, Purpose};
 use crate::error::Result;
 
 /// An idle account may use this much of its write rates at once.
@@ -36,7 +36,7 @@ impl WriteRates {
     }
 
     /// Waits until a write is within the rates, and only then charges it, so that one larger than the burst passes too.
-    async fn charge(&self, account: &Account, class: Lane, bytes: usize) {
+    async fn charge(&self, account: &Account, class: Purpose, bytes: usize) {
         let _turn = self.turns[class as usize].lock().await;
         let (by_writes, by_bytes) = self.used.lock()[class as usize];
         let delay = by_writes.max(by_bytes).saturating_duration_since(Instant::now() + BURST);
@@ -50,7 +50,7 @@ impl WriteRates {
         let now = Instant::now();
         let time =
             |units: u64, rate: u64| Duration::from_nanos(units.saturating_mul(1_000_000_000) / rate.max(1));
-        let (last, factor) = if class == Lane::Renewal { (class, 2) } else { (Lane::Ordinary, 1) };
+        let (last, factor) = if class == Purpose::Renewal { (class, 2) } else { (Purpose::Ordinary, 1) };
         for used in &mut used[class as usize..=last as usize] {
             used.0 = used.0.max(now) + time(1, account.writes_per_second) / factor;
             used.1 = used.1.max(now) + time(bytes as u64, account.write_bytes_per_second);
@@ -79,9 +79,12 @@ impl Permit {
     pub(crate) async fn charge_write(&self, bytes: usize, is_release: bool) -> Result<()> {
         let Some(account) = &self.account else { return Ok(()) };
         let Account { writes_per_second: writes, write_bytes_per_second: rate, .. } = *account;
-        let class = if self.demand.is_for_locks { Lane::Lock } else { Lane::Ordinary };
-        let mut charged =
-            Box::pin(self.usage.rates.charge(account, if is_release { Lane::Renewal } else { class }, bytes));
+        let class = if self.demand.is_for_locks { Purpose::Lock } else { Purpose::Ordinary };
+        let mut charged = Box::pin(self.usage.rates.charge(
+            account,
+            if is_release { Purpose::Renewal } else { class },
+            bytes,
+        ));
         let until = self.deadline.max(Instant::now() + REJECTION_DELAY);
         // An account that may not write can still release what it holds.
         if !is_release && writes.min(rate) == 0 {
@@ -104,7 +107,7 @@ impl Permit {
 mod tests {
     use futures_util::FutureExt as _;
 
-    use super::Lane::{Lock, Ordinary, Renewal};
+    use super::Purpose::{Lock, Ordinary, Renewal};
     use super::{Account, Duration, Instant, WriteRates};
 
     fn shop() -> (Account, WriteRates) {

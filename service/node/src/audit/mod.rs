@@ -3,11 +3,11 @@
 //! A line names the caller, the action and the resource, and never has a value or a credential. A blocked output stops only
 //! administrative actions; other lines are dropped and counted.
 
+mod config_releases;
 mod force_release;
 mod output;
 mod policy_change;
 mod queue;
-mod releases;
 
 use std::fmt;
 use std::net::SocketAddr;

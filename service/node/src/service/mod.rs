@@ -13,6 +13,7 @@ mod browse;
 mod caller;
 mod cluster;
 mod compaction;
+mod config_releases;
 mod etcd;
 mod forward;
 mod history;
@@ -25,7 +26,6 @@ mod namespaces;
 mod policy;
 mod prefix;
 mod read;
-mod releases;
 mod report;
 mod request;
 mod revocation;
@@ -64,6 +64,10 @@ pub use self::browse::{
 };
 pub use self::caller::{Caller, Relay, RelayTarget};
 pub use self::cluster::{AsJson, ClusterAdmin, MemberChange};
+pub use self::config_releases::{
+    ConfigState, Delivery, GetRelease, GetReleaseStatus, ListReleases, REPORT_WAIT_MS_MAX, default_pause_ms,
+    merge_layers,
+};
 pub(crate) use self::etcd::OwnWrites;
 pub use self::etcd::{EtcdMember, EtcdStatus, GetLease, LeaseInfo, ListEtcdLocks, ListLeases, WatchSlot};
 pub(crate) use self::forward::Forwarder;
@@ -77,10 +81,6 @@ pub use self::namespaces::{GetNamespace, ListNamespaces};
 pub use self::policy::{AccessAdmin, RecordChange, SelfInfo};
 pub use self::prefix::{DiffPrefix, GetPrefixHistory};
 pub use self::read::{PageRequest, Query, ReadMode};
-pub use self::releases::{
-    ConfigState, Delivery, GetRelease, GetReleaseStatus, ListReleases, REPORT_WAIT_MS_MAX, default_pause_ms,
-    merge_layers,
-};
 pub(crate) use self::report::DenialLog;
 pub use self::report::{Report, ReportRow};
 pub use self::revocation::record_time_now_ms;
@@ -93,7 +93,6 @@ pub use crate::admission::{
     Account, Admission, Allowance, AllowanceKind, Charge, Demand, Limit, Permit, Priority, SMALL_BYTES_MAX,
     Share,
 };
-pub(crate) use crate::admission::{Lane, run_holding};
 use crate::audit::Audit;
 use crate::auth::Authenticator;
 use crate::config::NodeConfig;
@@ -102,7 +101,7 @@ pub use crate::error::{ClusterRefusal, ServiceError};
 use crate::gossip::GossipSnapshot;
 use crate::leases::Leases;
 pub use crate::leases::Renewed;
-pub(crate) use crate::meter::{Meter, Metered};
+use crate::meter::Meter;
 use crate::metrics::Metrics;
 use crate::ready::Readiness;
 use crate::waits::Waits;
@@ -129,8 +128,8 @@ pub struct Service {
     pub(crate) waits: Waits,
     pub(crate) feed: Feed,
     pub(crate) tree_feed: Arc<TreeFeed>,
-    pub(crate) consumers: releases::Consumers,
-    pub(crate) release_waiters: releases::ReleaseWaiters,
+    pub(crate) consumers: config_releases::Consumers,
+    pub(crate) config_release_waiters: config_releases::ConfigReleaseWaiters,
     pub(crate) etcd_writes: OwnWrites,
     pub(crate) apis: Apis,
     pub(crate) drain: Drain,

@@ -21,7 +21,7 @@ use holdfast_core::domain::ConfigEntry;
 use holdfast_runtime::drain::Drain;
 use tokio::time::Instant;
 
-use crate::admission::{Charge, Lane, Permit, SMALL_BYTES_MAX, run_holding};
+use crate::admission::{Charge, Permit, Purpose, SMALL_BYTES_MAX, run_holding};
 use crate::error::ServiceError;
 use crate::watch::commit::CommittedRevision;
 use crate::watch::counters::{EndKind, FrameKind};
@@ -431,7 +431,7 @@ impl<P: HistorySource> WatchStream<P> {
         let frame = self.next().await?;
         match (&frame, &self.memory) {
             (WatchFrame::State { .. }, Some(permit)) if self.page_charge.is_some() => {
-                run_holding(Box::pin(permit.take_thread(Lane::Watch)).await, || encode(frame)).await.ok()
+                run_holding(Box::pin(permit.take_thread(Purpose::Watch)).await, || encode(frame)).await.ok()
             }
             _ => Some(encode(frame)),
         }
@@ -473,7 +473,7 @@ impl<P: HistorySource> WatchStream<P> {
             && bytes > SMALL_BYTES_MAX
             && self.page_charge.is_none()
         {
-            self.page_charge = memory.try_take_memory(Lane::Watch, PAGE_COPIES * bytes);
+            self.page_charge = memory.try_take_memory(Purpose::Watch, PAGE_COPIES * bytes);
             if self.page_charge.is_none() {
                 self.memory_wait = Some(Box::pin(memory.take_watch_memory(PAGE_COPIES * bytes)));
                 return Ok(None);

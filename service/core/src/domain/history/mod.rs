@@ -5,9 +5,9 @@
 //! that each key loses its oldest versions first, and raises the compacted revision of that one namespace.
 
 mod compactor;
+mod config_release;
 mod erase;
 mod preview;
-mod release;
 mod retention;
 mod rollout;
 mod rollout_record;
@@ -17,9 +17,11 @@ mod trim;
 use serde::{Deserialize, Serialize};
 
 pub use self::compactor::Compactor;
+pub use self::config_release::{
+    NewRelease, Release, ReleaseAction, ReleaseCommand, ReleaseRejection, Releases,
+};
 pub use self::erase::{Erase, EraseCursor, Erased};
 pub use self::preview::DueVersions;
-pub use self::release::{NewRelease, Release, ReleaseAction, ReleaseCommand, ReleaseRejection, Releases};
 pub(crate) use self::retention::ClusterHistory;
 pub use self::retention::{Retention, RetentionRules};
 pub use self::rollout::{Rollout, RolloutAction, RolloutStep, Withdrawal};

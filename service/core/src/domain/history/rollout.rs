@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::release::{ReleaseRejection, Releases};
+use super::config_release::{ReleaseRejection, Releases};
 use super::rollout_record::Cohort;
 use crate::Revision;
 

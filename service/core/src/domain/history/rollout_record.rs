@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::release::{ReleaseAction, ReleaseCommand, Releases};
+use super::config_release::{ReleaseAction, ReleaseCommand, Releases};
 use super::rollout::RolloutAction;
 use crate::domain::entry::Entry;
 use crate::domain::tables::{key, record};

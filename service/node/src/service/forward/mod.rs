@@ -129,7 +129,7 @@ operations! {
     15 => read::RefreshKeys,
     16 => report::ListDenials,
     17 => super::local_apply::ProposeForFollower,
-    18 => super::releases::RecordReport,
+    18 => super::config_releases::RecordReport,
     19 => acquire::Requeue,
     20 => holds::CloseLock,
     21 => super::apis::GetSettings,

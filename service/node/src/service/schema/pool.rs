@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Semaphore, oneshot};
 
 use crate::service::schema::Violation;
-use crate::service::schema::worker::{Document, Limit, Request, Response, WORKER_BYTES_MAX, Worker};
+use crate::service::schema::worker::{Document, Request, Response, WORKER_BYTES_MAX, Worker, WorkerLimit};
 use crate::service::{Result, ServiceError};
 
 /// The worker processes of a node.
@@ -132,7 +132,7 @@ impl Workers {
         };
         let response = match idle.map(&mut call) {
             // An idle worker may have been killed, and the schemas of its earlier jobs count towards its memory.
-            None | Some(Err(_) | Ok(Response::Stopped { limit: Limit::Memory, .. })) => {
+            None | Some(Err(_) | Ok(Response::Stopped { limit: WorkerLimit::Memory, .. })) => {
                 Worker::start().and_then(call)
             }
             Some(response) => response,

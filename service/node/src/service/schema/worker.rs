@@ -70,16 +70,16 @@ pub(super) enum Response {
     /// The schema does not compile, for this reason.
     Invalid(String),
     /// The worker reached a limit at the value with this index, and exits.
-    Stopped { limit: Limit, value: usize },
+    Stopped { limit: WorkerLimit, value: usize },
 }
 
 #[derive(Clone, Copy, Serialize, Deserialize)]
-pub(super) enum Limit {
+pub(super) enum WorkerLimit {
     Memory,
     CpuTime,
 }
 
-impl fmt::Display for Limit {
+impl fmt::Display for WorkerLimit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Memory => write!(f, "{} MiB of memory", WORKER_BYTES_MAX >> 20),
@@ -209,11 +209,11 @@ fn execute(
     Ok(violations.take(request.violations_max).collect())
 }
 
-fn exceeded(started: Duration, bytes_max: u64) -> Option<Limit> {
+fn exceeded(started: Duration, bytes_max: u64) -> Option<WorkerLimit> {
     if bytes_max < memory() {
-        return Some(Limit::Memory);
+        return Some(WorkerLimit::Memory);
     }
-    (started + CPU_TIME_MAX < cpu_time()).then_some(Limit::CpuTime)
+    (started + CPU_TIME_MAX < cpu_time()).then_some(WorkerLimit::CpuTime)
 }
 
 /// Returns the resident memory of this process that is not backed by a file. Some sandboxes report only the total.

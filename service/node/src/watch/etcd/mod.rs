@@ -14,7 +14,7 @@ use holdfast_raft::Handle;
 use tokio::time::Instant;
 
 pub use self::turns::EtcdWatchers;
-use crate::admission::{Lane, Permit, run_holding};
+use crate::admission::{Permit, Purpose, run_holding};
 use crate::error::ServiceError;
 use crate::meter::{Meter, Metered};
 use crate::watch::commit::{CommittedRevision, SharedChange, commits};
@@ -298,7 +298,7 @@ impl EtcdWatcher {
     ) -> Result<Option<EventBatch>> {
         let Self { cursor, created, .. } = *self;
         let earlier = raft.untrimmed_since(cursor.next()).ok_or(ServiceError::WatchCompacted(cursor))?;
-        let permits = (self.permit.take_thread(Lane::Watch).await, feed.reads().acquire_owned().await);
+        let permits = (self.permit.take_thread(Purpose::Watch).await, feed.reads().acquire_owned().await);
         let watch = Arc::clone(&self.watch);
         let reading = run_holding(permits, move || {
             let meter = Meter::new(usize::MAX, bytes_max);
@@ -318,7 +318,7 @@ impl EtcdWatcher {
         bytes_max: usize,
         read: impl FnOnce(&View<'_, Metered<'_>>) -> Result<EventBatch> + Send + 'static,
     ) -> Result<Option<EventBatch>> {
-        let permits = (self.permit.take_thread(Lane::Watch).await, feed.reads().acquire_owned().await);
+        let permits = (self.permit.take_thread(Purpose::Watch).await, feed.reads().acquire_owned().await);
         let raft = raft.clone();
         let meter = Meter::new(usize::MAX, bytes_max);
         let reading = run_holding(permits, move || {

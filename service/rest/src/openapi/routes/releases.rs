@@ -8,8 +8,8 @@ use holdfast_api::releases::{
 use serde_json::json;
 
 use super::golden;
+use crate::config_releases::ReleaseQuery;
 use crate::openapi::route::Route;
-use crate::releases::ReleaseQuery;
 
 pub(super) fn routes() -> Vec<Route> {
     const RELEASES: &str = "/v1/namespaces/{namespace}/releases";

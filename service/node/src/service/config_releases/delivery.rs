@@ -30,7 +30,7 @@ const COHORT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// For each prefix on which reports wait, the revision of the last change to its releases.
 #[derive(Default)]
-pub(crate) struct ReleaseWaiters(Mutex<BTreeMap<PrefixId, watch::Sender<Revision>>>);
+pub(crate) struct ConfigReleaseWaiters(Mutex<BTreeMap<PrefixId, watch::Sender<Revision>>>);
 
 /// The response to a report.
 #[derive(Default)]
@@ -85,7 +85,7 @@ impl Service {
         };
         self.reach(changed).await?;
         let id = (namespace.clone(), prefix.clone());
-        let waiters = &self.release_waiters.0;
+        let waiters = &self.config_release_waiters.0;
         let changes =
             waiters.lock().entry(id.clone()).or_insert_with(|| watch::Sender::new(Revision::MAX)).subscribe();
         let mut changes = scopeguard::guard(changes, |changes| {
@@ -207,11 +207,11 @@ impl Service {
     pub(crate) async fn wake_consumers(self: Arc<Self>) {
         let mut changes = self.raft.watch_releases();
         while changes.changed().await.is_ok() {
-            let ids: Vec<_> = self.release_waiters.0.lock().keys().cloned().collect();
+            let ids: Vec<_> = self.config_release_waiters.0.lock().keys().cloned().collect();
             for id in ids {
                 // A failed read stops the node.
                 if let Ok(releases) = self.raft.read(|view| view.releases(&id.0, &id.1))
-                    && let Some(sender) = self.release_waiters.0.lock().get(&id)
+                    && let Some(sender) = self.config_release_waiters.0.lock().get(&id)
                 {
                     sender.send_if_modified(|known| {
                         std::mem::replace(known, releases.revision) != releases.revision

@@ -27,7 +27,7 @@ use holdfast_core::{LogTime, NamespaceName};
 
 pub(crate) use self::consumers::Consumers;
 pub(super) use self::consumers::RecordReport;
-pub(crate) use self::delivery::ReleaseWaiters;
+pub(crate) use self::delivery::ConfigReleaseWaiters;
 pub use self::delivery::{Delivery, REPORT_WAIT_MS_MAX};
 pub use self::draft::{ConfigState, merge_layers};
 pub use self::queries::{GetRelease, ListReleases};

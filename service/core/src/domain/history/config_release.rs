@@ -318,7 +318,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         let mut items = Vec::new();
         let subject = match action {
             ReleaseAction::Create(release) => {
-                items = self.add_release(command, release, &mut new)?;
+                items = self.add_config_release(command, release, &mut new)?;
                 new.named(None)?.clone()
             }
             ReleaseAction::Delete(None) => std::mem::take(&mut new).named(None)?.clone(),
@@ -348,7 +348,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         }
         if new != old || matches!(action, ReleaseAction::SetCohort { .. }) {
             new.revision = self.take_revision();
-            self.store_releases(command, &subject.name, &new)?;
+            self.store_config_releases(command, &subject.name, &new)?;
             self.set_row(
                 Table::ReleasedPrefixes,
                 key::namespace(namespace),
@@ -367,7 +367,7 @@ impl<T: Tables> Entry<'_, '_, T> {
     }
 
     /// Writes the rows of a prefix after a command on the named release.
-    fn store_releases(
+    fn store_config_releases(
         &mut self,
         command: &ReleaseCommand,
         release: &str,
@@ -392,14 +392,14 @@ impl<T: Tables> Entry<'_, '_, T> {
             {
                 releases.revision = self.meta.revision;
                 let command = ReleaseCommand { namespace, prefix, action: ReleaseAction::Rollout(abort) };
-                self.store_releases(&command, &withdrawal.release, &releases)?;
+                self.store_config_releases(&command, &withdrawal.release, &releases)?;
             }
         }
         Ok(())
     }
 
     /// Adds a release of the next revision, drops the oldest ones, and returns its items.
-    fn add_release(
+    fn add_config_release(
         &self,
         command: &ReleaseCommand,
         new: &NewRelease,
