@@ -62,7 +62,7 @@ pub enum ErrorCode {
     LockModeConflict,
     /// Queueing the claim would cause a deadlock.
     WouldDeadlock,
-    /// The namespace still has keys, claims or active lock delays, or is the default namespace.
+    /// The namespace still has keys, releases, claims, holds or active lock delays, or is the default namespace.
     NamespaceNotEmpty,
     /// An earlier request with this idempotency key is still in progress.
     IdempotencyInFlight,

@@ -293,7 +293,7 @@ fn describe(rejection: Rejection) -> ApiError {
         ),
         Rejection::NamespaceNotEmpty => ApiError::new(
             Code::NamespaceNotEmpty,
-            "the namespace still has keys, claims, holds or active lock delays, or is the default namespace",
+            "the namespace still has keys, releases, claims, holds or active lock delays, or is the default namespace",
         ),
         Rejection::TooManyNamespaces { max } => bound("namespaces", max),
         Rejection::SessionNotFound => {

@@ -148,7 +148,7 @@ enum Command {
     ///
     /// Works offline. Keys are restored with their revisions and history. All sessions end,
     /// along with their claims and ephemeral keys, so no lock is held afterwards. No revision
-    /// or fencing token is ever issued twice.
+    /// or fencing token is issued twice, except with --move if the old cluster has gone on.
     ///
     /// Start the node with `holdfast serve`, then start the other nodes on empty data
     /// directories and add them with `holdfast cluster add --wait`.
