@@ -49,7 +49,7 @@ help:
 	@echo 'docs/internals/development.md has the whole table.'
 
 run:
-	@$(IN_ENV) .ci/build $(SELECTION) --bin holdfast
+	@$(IN_ENV) .ci/build-to-run $(SELECTION) --bin holdfast
 	@.ci/run-holdfast dev --data-dir .holdfast
 
 test:

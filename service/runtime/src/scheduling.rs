@@ -20,6 +20,10 @@ pub fn node_runtime() -> std::io::Result<Runtime> {
         let cpus = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
         builder.worker_threads((cpus - 1).max(1));
     }
+    if cfg!(debug_assertions) {
+        // Without optimization, as in a first `make run`, the frames of nested futures are several times larger.
+        builder.thread_stack_size(16 << 20);
+    }
     builder.enable_all().build()
 }
 
