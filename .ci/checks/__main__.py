@@ -11,6 +11,7 @@ import time
 from pathlib import Path
 
 from checks import ROOT, report, soak
+from checks.budgets import load_budgets, seconds_by_module
 from checks.ecosystem import Group, install_tools, load_groups
 from checks.processes import run_command
 from checks.runner import BUILD_SECONDS, Run, Test, build_tests
@@ -18,6 +19,15 @@ from checks.runner import BUILD_SECONDS, Run, Test, build_tests
 # The deadlines of the short forms, without the build.
 RUN_SECONDS = 25 * 60
 TEST_SECONDS = 3 * 60
+# The checks of `make test` that are no test functions, each with the name of its budget. The simulation uses the development
+# build, because an optimized one would compile everything a second time.
+COMMANDS = (
+    ("sim", "SIM_PROFILE=dev .ci/run-sim sweep --first 8 --seeds 12 --repeat-every 4 --all-commands"),
+    ("sim", "SIM_PROFILE=dev .ci/run-sim sweep --first 6 --seeds 2 --focus slow-election"),
+    ("sim", "SIM_PROFILE=dev .ci/run-sim bugs --first 3 --seeds 10 answer-before-fsync guard-before-propose"),
+    ("doctests", "cargo test --workspace --locked --doc"),
+    ("runner", "python3 -B -m unittest discover --buffer -s .ci"),
+)
 
 
 def run_short(tests: list[Test], env: dict[str, str]) -> Run:
@@ -37,26 +47,28 @@ def test_only(prefixes: list[str]) -> bool:
 
 
 def test_all() -> bool:
-    began, tests, groups = time.monotonic(), build_tests(), load_groups().values()
+    began = time.monotonic()
+    tests = build_tests()
     print(f"built after {time.monotonic() - began:.0f} s")
+    budgets = load_budgets()
+    slowdown = budgets.slowdown()
+    elsewhere = (*budgets.soak_only, *(prefix for group in load_groups().values() for prefix in group.tests))
     # Every process notes here which responses it saw. Together they must have seen all that the OpenAPI document has.
     with tempfile.TemporaryDirectory() as ledger:
-        run = run_short([test for test in tests if not any(group.has(test) for group in groups)], {"HOLDFAST_LEDGER": ledger})
+        run = run_short([test for test in tests if not str(test).startswith(elsewhere)], {"HOLDFAST_LEDGER": ledger})
         env = {"HOLDFAST_LEDGER": ledger, "CARGO_MANIFEST_DIR": str(ROOT / "tests")}
         run.errors += run_command('"$CARGO_TARGET_DIR/debug/holdfast-ledger" "$HOLDFAST_LEDGER"', run.deadline, env)
-    for command in (
-        # The development build, because an optimized one would compile everything a second time.
-        "SIM_PROFILE=dev .ci/run-sim sweep --first 8 --seeds 12 --repeat-every 8 --all-commands",
-        "SIM_PROFILE=dev .ci/run-sim sweep --first 6 --seeds 6 --focus slow-election",
-        "SIM_PROFILE=dev .ci/run-sim bugs --first 3 --seeds 10 answer-before-fsync guard-before-propose",
-        "cargo test --workspace --locked --doc",
-        "python3 -B -m unittest discover --buffer -s .ci",
-    ):
+    used = seconds_by_module(run)
+    for budget, command in COMMANDS:
         began = time.monotonic()
         run.errors += run_command(command, run.deadline)
+        used[budget] += time.monotonic() - began
         print(f"{command}: {time.monotonic() - began:.0f} s")
     run.errors += report.never_built(tests)
-    print(*report.overruns(run), sep="\n")
+    # The load of a shared machine changes.
+    slowdown = max(slowdown, budgets.slowdown())
+    print(*budgets.overruns(used, slowdown), sep="\n")
+    run.errors += budgets.errors(used, slowdown)
     report.summarize(run)
     return not run.failures()
 

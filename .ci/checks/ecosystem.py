@@ -47,7 +47,10 @@ def files(paths: Iterable[str], root: Path = ROOT) -> list[str]:
 def load_groups() -> dict[str, Group]:
     table = tomllib.loads((ROOT / "tests/ecosystem.toml").read_text())
     shared = table.pop("paths")
-    return {name: Group(name, **{**entry, "paths": shared + entry["paths"]}) for name, entry in table.items()}
+    groups = {name: Group(name, **entry) for name, entry in table.items()}
+    for group in groups.values():
+        group.paths += shared + [command.split()[0] for command in group.install]
+    return groups
 
 
 def prepare(command: str) -> str:

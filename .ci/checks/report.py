@@ -1,9 +1,8 @@
-"""Sums up a run of tests: times, budgets, and tests that no binary contains."""
+"""Sums up a run of tests: times, and tests that no binary contains."""
 
 import os
 import re
-import tomllib
-from collections import Counter, defaultdict
+from collections import Counter
 from collections.abc import Iterable
 from pathlib import Path
 
@@ -20,18 +19,6 @@ def never_built(tests: Iterable[Test]) -> list[str]:
     declared = [(name, file.relative_to(ROOT)) for file in files for name in DECLARED.findall(file.read_text())]
     missing = Counter(name for name, _ in declared) - Counter(test.name.rsplit("::", 1)[-1] for test in tests)
     return [f"{name} in {file} is in no test binary" for name, file in declared if name in missing]
-
-
-def overruns(run: Run) -> list[str]:
-    budgets = tomllib.loads((ROOT / "tests/budgets.toml").read_text())
-    used: defaultdict[str, float] = defaultdict(float)
-    for test, result in run.results.items():
-        used[str(test).split("::")[0]] += result.seconds * result.share
-    return [
-        f"over its budget of {budget} s: {module} took {seconds:.0f} s"
-        for module, seconds in used.items()
-        if (budget := budgets.get(module, budgets["default"])) < seconds
-    ]
 
 
 def summarize(run: Run) -> None:

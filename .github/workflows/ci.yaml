@@ -8,6 +8,10 @@ permissions:
   contents: read
 jobs:
   checks:
+    strategy:
+      fail-fast: false
+      matrix:
+        targets: [verify manual, test, test-ecosystem]
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     # The tests create disks and networks, and install Debian's packages.
@@ -19,10 +23,16 @@ jobs:
       - uses: dtolnay/rust-toolchain@master
         with: {toolchain: "1.95", components: "clippy, rustfmt"}
       - uses: mamba-org/setup-micromamba@v2
-      - run: make verify
-      - run: make test
-      - run: make test-ecosystem
-      - run: make manual
+      - uses: actions/cache@v4
+        with:
+          path: |
+            ~/.cache/holdfast
+            /usr/local/cargo/registry
+          key: ${{ matrix.targets }}-${{ hashFiles('Cargo.lock', '.ci/tools/*') }}
+          restore-keys: ${{ matrix.targets }}-
+      - run: make ${{ matrix.targets }}
+        # The incremental state would not fit a repository's quota of caches.
+        env: {CARGO_INCREMENTAL: "0"}
   advisories:
     runs-on: ubuntu-24.04
     timeout-minutes: 15

@@ -8,6 +8,7 @@ from pathlib import Path
 from unittest import mock
 
 from checks import ROOT
+from checks.budgets import Budgets, load_budgets
 from checks.ecosystem import Group, files, git, load_groups
 from checks.parts import Part, Record, by_urgency, load_parts, load_records, owners, save_record
 from checks.runner import build_tests
@@ -48,6 +49,13 @@ class TablesTest(unittest.TestCase):
             self.assertEqual([prefix for prefix in entry.tests if not any(name.startswith(prefix) for name in self.names)], [])
             self.assertEqual([path for path in entry.paths if not files([path])], [])
 
+    def test_every_test_that_is_left_to_the_soak_runs_there_without_a_condition(self):
+        parts = {part.name: part for part in self.parts}
+        for prefix in load_budgets().soak_only:
+            running = [parts[part] for name in self.names if name.startswith(prefix) for part in owners(name, self.parts)]
+            self.assertTrue(running, prefix)
+            self.assertFalse([part.name for part in running if part.only_after_changes or part.releases], prefix)
+
     def test_no_part_takes_more_than_15_minutes(self):
         self.assertEqual([part.name for part in self.parts if part.minutes > 15], [])
 
@@ -68,6 +76,14 @@ class ChoiceTest(unittest.TestCase):
         self.assertEqual({name: record.failures for name, record in records.items()}, {"bad": "false", "good": "-", "old": "-"})
         self.assertEqual([part.name for part in by_urgency(parts, records)], ["bad", "long", "old", "good"])
         self.assertEqual([commits_since(parts[2], records[name]) for name in ("good", "old")], [0, None])
+
+    def test_an_overrun_of_the_sum_fails_unless_the_machine_is_that_much_slower(self):
+        budgets = Budgets(1, [], {"a": 10, "others": 10})
+        self.assertEqual(budgets.errors({"a": 25, "b": 5}, 1), [])
+        used = {"a": 10, "b": 7, "c": 7, "d": 7}
+        self.assertEqual(budgets.overruns(used, 1), ["over its budget of 10 s: others took 21 s"])
+        self.assertEqual(budgets.errors(used, 1), ["the tests took 31 s, but tests/budgets.toml allows 30 s"])
+        self.assertEqual(budgets.errors(used, 1.1), [])
 
     def test_a_pass_counts_until_a_listed_file_changes(self):
         self.enterContext(mock.patch.dict(os.environ, CARGO_TARGET_DIR=str(self.folder)))

@@ -8,6 +8,7 @@ use std::time::Instant;
 use anyhow::{Context, Result};
 use clap::ValueEnum;
 use holdfast_runtime::seeded_bugs::SeededBug;
+use parking_lot::Mutex;
 use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 use strum::VariantArray;
 use tracing_subscriber::filter::Targets;
@@ -44,7 +45,7 @@ pub struct SweepOptions {
     /// Runs every Nth seed twice, and compares the trace hashes.
     #[arg(long, value_name = "N", default_value_t = 10)]
     repeat_every: u64,
-    /// Fails unless every command was sent, however short the sweep is.
+    /// Fails unless every command was sent, however short the sweep is. Ends once that holds and a seed has run twice.
     #[arg(long)]
     all_commands: bool,
 }
@@ -127,11 +128,13 @@ pub fn sweep(options: &SweepOptions, focus: Option<Focus>) -> Result<bool> {
     let first = options.first.unwrap_or_else(|| rand::random::<u32>().into());
     let began = Instant::now();
     println!("Simulating seeds from {first} on.");
+    let unsent = Mutex::new(Goal::VARIANTS.iter().filter(|goal| goal.is_command()).collect::<Vec<_>>());
     let run = |number: u64| {
         let seed = first.wrapping_add(number);
         let began = Instant::now();
         let mut result = run_seed(seed, focus, None, None)?;
         let cost = began.elapsed().as_secs_f64();
+        unsent.lock().retain(|goal| result.reached.get(*goal).is_none_or(|count| *count == 0));
         let is_repeated = (number + 1).is_multiple_of(options.repeat_every);
         if is_repeated && run_seed(seed, focus, None, None)?.trace_hash != result.trace_hash {
             result.failure =
@@ -148,7 +151,8 @@ pub fn sweep(options: &SweepOptions, focus: Option<Focus>) -> Result<bool> {
     };
     let runs = on_all_cpus(|number| {
         let has_time = options.minutes.is_none_or(|minutes| began.elapsed().as_secs_f64() < minutes * 60.0);
-        (has_time && options.seeds.is_none_or(|seeds| number < seeds)).then(|| run(number))
+        let is_done = options.all_commands && number >= options.repeat_every && unsent.lock().is_empty();
+        (has_time && !is_done && options.seeds.is_none_or(|seeds| number < seeds)).then(|| run(number))
     })?;
     anyhow::ensure!(!runs.is_empty(), "no seed was run: --seeds and --minutes must be above zero");
 

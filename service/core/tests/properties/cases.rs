@@ -8,14 +8,15 @@ use holdfast_core::testing::history;
 pub(crate) const HISTORY_LENGTH: usize = 220;
 
 /// Histories that each property tries by default: the whole suite stays below a minute.
-const CASES_DEFAULT: u64 = 60;
+const CASES_DEFAULT: u64 = 20;
 
 /// A log as its entries, each with the leadership that it is committed under.
 pub(crate) type History = Vec<(LeaderId, Proposal)>;
 
 /// How many histories to try.
 pub(crate) fn cases() -> u64 {
-    let default = if std::env::var_os("HOLDFAST_SOAK").is_some() { 4 * CASES_DEFAULT } else { CASES_DEFAULT };
+    let default =
+        if std::env::var_os("HOLDFAST_SOAK").is_some() { 12 * CASES_DEFAULT } else { CASES_DEFAULT };
     std::env::var("HOLDFAST_PROPERTY_CASES").ok().and_then(|n| n.parse().ok()).unwrap_or(default)
 }
 

@@ -1,7 +1,7 @@
 //! Properties of the state machine over random histories: it matches the naive model regardless of
 //! batch boundaries, and its events satisfy the guarantees of the lock service.
 //!
-//! `HOLDFAST_PROPERTY_CASES` sets how many histories each property tries (default 60, and 240 in the soak).
+//! `HOLDFAST_PROPERTY_CASES` sets how many histories each property tries (default 20, and 240 in the soak).
 
 mod authorize;
 mod batching;
