@@ -82,6 +82,7 @@ impl<'a> Client<'a> {
                 request(Caller::new(authenticated, Arc::new(permit))).await
             };
             let result = attempt.await;
+            // An overload has changed nothing, so even a write can be repeated. After another error, it may have been applied.
             if !matches!(result, Err(ServiceError::Overloaded(_)))
                 || first_rejection.get_or_insert_with(Instant::now).elapsed() >= OVERLOAD_TIMEOUT
             {

@@ -71,8 +71,10 @@ impl ZookeeperApi {
         let (mut stream, connection) =
             pending.establish(socket, HANDSHAKE_TIMEOUT).await.ok_or("no handshake")?;
         let client = Client::unknown(self, &connection);
+
         let deadline = Instant::now() + if is_enforced { LOGIN_TIMEOUT } else { HANDSHAKE_TIMEOUT };
         let start = timeout_at(deadline, stream.read_u32()).await??;
+        // Read as a length, four letters far exceed any handshake, so the two cannot be confused.
         if start.to_be_bytes().iter().all(u8::is_ascii_lowercase) {
             return finish(stream, self.word(&start.to_be_bytes(), &client).await.as_bytes()).await;
         }
@@ -82,6 +84,8 @@ impl ZookeeperApi {
         let mut frame = vec![0; start as usize];
         timeout_at(deadline, stream.read_exact(&mut frame)).await??;
         let mut request = ConnectRequest::take(&mut frame.into())?;
+
+        // Above the connection limit, a client may still resume its session, so that it does not lose its locks.
         if is_overflow && request.session.id == 0 {
             return Err(self.service.admission().reject(Limit::Connections).into());
         }
@@ -91,6 +95,7 @@ impl ZookeeperApi {
         if !self.is_serving() {
             return Err("this node is out of service, or its tree is not ready".into());
         }
+
         negotiate(&mut request);
         // It is never closed as idle. A silent client loses it with its session.
         let _exchange = connection.activity().begin_exchange();
@@ -136,6 +141,7 @@ impl Client<'_> {
                 request.session.timeout_ms = i32::try_from(started.session.timeout_ms).unwrap_or(i32::MAX);
                 Ok(Greeting { frames: handshake_response(&request.session), started: Some(started) })
             }
+            // A client gives up an expired session for good. Any other error only closes the connection, so that it retries.
             Err(error) if error == Rejection::SessionNotFound.into() => Ok(Greeting::expired(request)),
             Err(error) => Err(error.into()),
         }
@@ -184,6 +190,7 @@ impl Client<'_> {
         has_token: bool,
     ) -> Result<Started, ServiceError> {
         self.connection.activity().protect();
+        // This is read before the proposal, so that it is not later than the start of the session's timeout.
         let mut renewed_at = Instant::now();
         let action = &action;
         let password = &password;
@@ -199,6 +206,8 @@ impl Client<'_> {
         };
         let connected = self.run(Demand::new(Priority::Normal, 0).for_locks(true), connect).await;
         let mut session = connected.inspect_err(|error| self.warn_of(error))?;
+
+        // The client takes the handshake response as proof of a full timeout, so a resumed session is renewed first.
         if matches!(action, TreeAction::Resume { .. }) {
             renewed_at = renew(self, session.id).await?;
         }
@@ -236,9 +245,11 @@ async fn serve_session(
     last_zxid: i64,
 ) -> Result<()> {
     let (reader, writer) = tokio::io::split(stream);
+    // The window in `input` bounds this queue.
     let (sender, queue) = mpsc::unbounded_channel();
     let closed = session.closed();
     let output = Output::new(writer, client, &session, last_zxid, renewed_at);
+
     let reading = async {
         output.send(&greeting, None, true).await?;
         let Err(reason) = input::read(reader, client, &output, sender).await;
@@ -247,6 +258,7 @@ async fn serve_session(
         // The worker ends after the requests that came before.
         std::future::pending().await
     };
+
     let result = {
         let mut working = pin!(Worker::new(client, &output, session, queue).run());
         let drain = client.service.drain();
@@ -260,6 +272,7 @@ async fn serve_session(
                 result = output.keep_renewing() => result,
                 result = output.respond_to_pings() => result,
             };
+            // The end of the session that the client asked for also gets here. The worker needs time to send its response.
             if output.is_ending() {
                 tokio::time::sleep(HANDSHAKE_TIMEOUT).await;
             }
@@ -271,6 +284,7 @@ async fn serve_session(
             result = &mut working => result,
         }
     };
+
     timeout(HANDSHAKE_TIMEOUT, output.close()).await?;
     result
 }

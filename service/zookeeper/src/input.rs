@@ -60,10 +60,13 @@ pub(crate) async fn read(
         let header = &mut Bytes::from_owner(reader.read_u64().await?.to_be_bytes());
         let xid = i32::take(header)?;
         let op = Op::from_repr(i32::take(header)?);
+        // A ping takes no share of the window, so it does not wait for the responses to earlier requests.
         if op == Some(Op::Ping) && bytes == 0 {
             output.ping();
             continue;
         }
+
+        // The socket is not read while this waits for capacity, so the node renews the session without the client's pings.
         let waiting = output.begin_wait();
         // Only a request that waits behind others is counted. Without memory, it waits until it is alone.
         let is_alone = window.available_permits() == WINDOW_BYTES_MAX as usize;
@@ -81,12 +84,15 @@ pub(crate) async fn read(
         };
         // Now it is the node that waits for the client.
         drop(waiting);
+
+        // One deadline covers all parts, so that a slow sender cannot hold the memory indefinitely.
         let mut body = vec![0; bytes];
         let deadline = Instant::now() + FRAME_TIMEOUT;
         for part in body.chunks_mut(PART_BYTES) {
             output.saw_input();
             timeout_at(deadline, reader.read_exact(part)).await??;
         }
+
         let request = op.ok_or(Code::UNIMPLEMENTED).and_then(|op| Request::take_body(op, &mut body.into()));
         let frame = Frame {
             xid,

@@ -53,6 +53,7 @@ pub(crate) async fn start(
         client.warn("it has no TLS, which this node requires unless it has --zookeeper-allow-plaintext");
         return Err("it has no TLS".into());
     }
+
     let mut deadline = Instant::now() + LOGIN_TIMEOUT;
     let mut login = Login { client, stream, owner: None, identities: Vec::new(), failure: None };
     if request.session.id == 0 {
@@ -66,6 +67,7 @@ pub(crate) async fn start(
             Err(error) => return Err(error.into()),
         }
     }
+
     let waited = timeout_at(deadline, login.wait_for_token(request, deadline)).await;
     if !matches!(waited, Ok(Ok(_))) {
         client.warn(
@@ -76,6 +78,7 @@ pub(crate) async fn start(
         );
     }
     let (xid, authenticated) = waited??;
+
     let password = password_of(request);
     let action = match login.owner {
         Some(_) => resumption(request),
@@ -116,6 +119,7 @@ impl Login<'_> {
         let (owner, timeout_ms) = recorded.ok_or_else(unknown)?;
         self.owner = Some(owner.requester.clone());
         request.session.timeout_ms = i32::try_from(timeout_ms).unwrap_or(i32::MAX);
+        // This is a separate client, because the connection must not get the owner's rights before it presents a token.
         let as_owner = Client { authenticated: owner.into(), ..*self.client };
         Ok(renew(&as_owner, request.session.id).await? + Duration::from_millis(timeout_ms / 3))
     }
@@ -134,6 +138,7 @@ impl Login<'_> {
             }
             self.stream.write_all(&unsent).await?;
             self.stream.flush().await?;
+
             let length = self.stream.read_u32().await? as usize;
             let mut memory =
                 self.client.service.admission().allowance(Some(&Account::anonymous()), AllowanceKind::Login);
@@ -143,6 +148,7 @@ impl Login<'_> {
             let mut frame = vec![0; length];
             self.stream.read_exact(&mut frame).await?;
             let frame = &mut Bytes::from(frame);
+
             let xid = i32::take(frame)?;
             let code = match Op::from_repr(i32::take(frame)?) {
                 Some(Op::Auth) => match self.try_password(&Request::take_body(Op::Auth, frame)?).await? {

@@ -58,6 +58,7 @@ struct Contact {
 /// Renews a session, and returns the instant from which its timeout counts at the earliest.
 pub(crate) async fn renew(client: &Client<'_>, session: i64) -> Result<Instant, ServiceError> {
     let renewing = client.run(Demand::new(Priority::Exempt, 0).for_locks(true), |caller| async move {
+        // This is read before the request, because the leader restarts the timeout at some unknown later moment.
         let began = Instant::now();
         client.service.keepalive(&caller, SessionId::zookeeper(session)).await.map(|_| began)
     });
@@ -146,8 +147,11 @@ impl<'a> Output<'a> {
             if Instant::now() < next {
                 tokio::time::sleep_until(next).await;
             }
+
+            // The flag is cleared first, so that a frame that arrives during this renewal causes another.
             self.is_due.store(false, Relaxed);
             self.renewed_at.send_replace(renew(self.client, self.session).await?);
+
             let contact = self.contact.lock();
             if Arc::strong_count(&contact.waits) > 1 {
                 self.request_renewal();
@@ -185,10 +189,12 @@ impl<'a> Output<'a> {
     async fn write(&self, writer: &mut WriteHalf<Stream>, frames: &[u8], is_requested: bool) -> Result<()> {
         let is_exempt = self.is_ending() || seeded_bugs::active(SeededBug::ZookeeperReplyWithoutRenewal);
         let mut renewed_at = self.renewed_at.subscribe();
+        // The caller holds the writer, so no other frame can overtake these while they wait for a renewal.
         while !is_exempt && self.session_timeout / 3 < renewed_at.borrow_and_update().elapsed() {
             if is_requested || self.may_be_idle() {
                 self.request_renewal();
             }
+            // This cannot fail, because `self` owns the sender.
             drop(renewed_at.changed().await);
         }
         self.contact.lock().sent_at = Instant::now();
@@ -200,6 +206,7 @@ impl<'a> Output<'a> {
     pub(crate) async fn close(&self) {
         drop(self.writer.lock().await.0.shutdown().await);
         if self.is_due.load(Relaxed) && !self.is_ending() {
+            // A failure is safe to ignore: no frame was sent that relies on this renewal.
             drop(renew(self.client, self.session).await);
         }
     }

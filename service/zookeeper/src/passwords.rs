@@ -38,6 +38,7 @@ impl<'a> Digest<'a> {
         };
         let id = format!("{user}:{}", base64::prelude::BASE64_STANDARD.encode(hash));
         let identity = Identity::new(if is_token { Identity::TOKEN } else { "digest" }, &id);
+
         identities.retain(|known| *known != identity);
         // Clients cannot forget a token that they have replaced.
         if identities.len() == IDENTITIES_MAX
@@ -85,6 +86,8 @@ impl Worker<'_> {
         if !replaces(&new.requester, &old) {
             return Ok(());
         }
+
+        // An admin token on another subject's session applies to this connection only. The session does not record it.
         let is_owner = old.actor == Actor::Anonymous || old.subject() == new.requester.subject();
         self.session.set_client(new.clone());
         self.client.accept(new)?;

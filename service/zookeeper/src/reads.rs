@@ -52,6 +52,8 @@ impl Worker<'_> {
     pub(crate) async fn read_one(&mut self, request: &Request) -> Result<Response> {
         let read = read_of(request);
         let kind = if read.0 == ZnodeRead::Children { WatchKind::Children } else { WatchKind::Data };
+        // The watch is prepared before the read, so that it misses no later change. It is set only after the events up
+        // to the read's revision, so that no earlier change fires it.
         if request.watch && !self.session.prepare_watch(&request.path, kind) {
             return Ok(Code::BAD_ARGUMENTS.into());
         }
@@ -80,6 +82,7 @@ impl Worker<'_> {
         if !matches!(request.mode, 0 | 1) || !self.session.prepare_watch(&request.path, kind) {
             return Ok(Code::BAD_ARGUMENTS);
         }
+        // The empty read fixes the revision after which the watch fires.
         self.read(&[]).await?;
         self.session.finish_watch(&request.path, kind, true);
         Ok(Code::OK)
@@ -95,10 +98,12 @@ impl Worker<'_> {
             5 => &[Recursive],
             _ => return Ok(Code::MALFORMED),
         };
+        // Changes that are already applied fire their watches before those are checked or removed.
         self.advance(self.client.service.revision()).await?;
         let found = kinds
             .iter()
             .filter(|kind| self.session.find_watch(&request.path, **kind, request.op == Op::RemoveWatches));
+        // `count` visits every kind. Stopping at the first match would leave the other watches in place.
         Ok(if found.count() == 0 { Code::NO_WATCHER } else { Code::OK })
     }
 
@@ -121,6 +126,7 @@ impl Worker<'_> {
                     .read(&paths.iter().map(|path| (ZnodeRead::Unchecked, path.clone())).collect::<Vec<_>>())
                     .await?;
                 for (path, result) in paths.iter().zip(results) {
+                    // The read has skipped the ACL, so it is checked here before an event reveals a change.
                     let is_readable =
                         result.iter().all(|found| self.session.access().check(&found.acl, Acl::READ).is_ok());
                     let missed = match (awaited, result.map(|found| found.stat)) {

@@ -39,6 +39,7 @@ pub(crate) fn code_of(error: ServiceError) -> Result<Code> {
         ServiceError::Rejected(rejection) if matches!(*rejection, Rejection::Denied(_)) => Ok(Code::NO_AUTH),
         ServiceError::DiskReserve => Ok(Code::QUOTA_EXCEEDED),
         ServiceError::TooLarge(_) => Ok(Code::BAD_ARGUMENTS),
+        // The outcome may be unknown, which the protocol can express only as a lost connection.
         error => Err(error.into()),
     }
 }
@@ -56,6 +57,7 @@ impl<'a> Worker<'a> {
 
     pub(crate) async fn run(mut self) -> Result<()> {
         loop {
+            // This request has left the queue already, so it goes before all that are still there.
             if let Some(frame) = self.next.take() {
                 self.execute(frame).await?;
                 continue;
@@ -116,6 +118,7 @@ impl<'a> Worker<'a> {
                 response.path.clone_from(&request.path);
             }
             Op::CloseSession => {
+                // This comes first, because the end of the session would otherwise close the connection before the response.
                 self.output.begin_end();
                 let session = &self.session;
                 let demand = Demand::new(Priority::Exempt, 0).for_locks(true);
@@ -183,6 +186,7 @@ impl<'a> Worker<'a> {
             .metrics()
             .request_ended(RequestLabels::new("POST", route, status), frame.received_at.elapsed());
         self.client.api.traffic.respond(frame.received_at.elapsed());
+        // The charge is held until the flush has sent the response that it accounts for.
         let charge = self.charge.take();
         if charge.is_some() || self.unsent.len() > SMALL_BYTES_MAX { self.flush().await } else { Ok(()) }
     }

@@ -91,7 +91,9 @@ fn response(request: &Request, result: Result<Vec<(String, Stat)>, (usize, Code)
 impl Worker<'_> {
     /// Executes a write together with those that wait directly behind it.
     pub(crate) async fn write_batch(&mut self, first: Box<Frame>, ops: Vec<ZnodeOp>) -> Result<()> {
+        // Earlier responses must not wait for this commit.
         self.flush().await?;
+
         let mut count = ops.len();
         let mut frames = vec![first];
         let mut batch = vec![ops];
@@ -104,6 +106,7 @@ impl Worker<'_> {
             && bytes < bytes_max
             && let Ok(frame) = self.queue.try_recv()
         {
+            // Any other request ends the batch, because it must not see the writes that were sent after it.
             let Some(ops) = operations(&frame) else {
                 self.next = Some(frame);
                 break;
@@ -113,6 +116,8 @@ impl Worker<'_> {
             frames.push(frame);
             batch.push(ops);
         }
+
+        // A batch that is rejected with a code has changed nothing, so its requests can be sent again.
         if self.write(&frames, &batch).await?.is_err() {
             // Some may pass by themselves, such as deletes on a full disk.
             for (frame, ops) in frames.chunks(1).zip(batch.chunks(1)) {
@@ -148,6 +153,7 @@ impl Worker<'_> {
                 result: Err((0, self.code_of_write(error, batch)?)),
             }],
         };
+
         for (frame, ZnodeOutcome { revision, result }) in frames.iter().zip(outcomes) {
             self.advance(revision).await?;
             self.respond(frame, &response(frame.request.as_ref().map_err(|code| *code)?, result)).await?;

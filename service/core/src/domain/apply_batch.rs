@@ -40,6 +40,7 @@ impl<'a, T: Tables> Batch<'a, T> {
     /// [`Fault`] if the store cannot continue. The batch must then be dropped, because it may hold
     /// a partly applied entry.
     pub fn apply(&mut self, leader: LeaderId, proposal: &Proposal) -> Result<Applied, Fault> {
+        // This is a fault and not a rejection, because members with a newer build do apply the entry.
         proposal.level.check(self.machine.supported)?;
         self.entry().run(leader, proposal)
     }

@@ -24,7 +24,7 @@ pub(crate) struct Entry<'e, 'a, T> {
     pub(crate) oldest: &'e mut OldestTimes,
     pub(crate) shortcuts: &'e mut Shortcuts,
     pub(crate) events: Vec<Event>,
-    /// Locks that lost a claim. Their waiters are granted only after all removals of the entry.
+    /// Locks that may admit a waiter now. Their waiters are granted only after all removals of the entry.
     pub(crate) unsettled: BTreeSet<LockRef>,
     pub(crate) bugs: SeededBugs,
     /// A seeded bug: the metadata at the start of the batch, for the checks of a write.
@@ -51,19 +51,25 @@ impl<'a, T: Tables> Entry<'_, 'a, T> {
         if !self.meta.is_founded() && !matches!(command, Command::Found { .. }) {
             return Ok(self.finish(Err(Rejection::NotFounded)));
         }
+
+        // Neither goes back, whatever a new leader proposes. Apply has no other clock, so all members see the same time.
         self.meta.level = self.meta.level.max(*level);
         self.meta.time = self.meta.time.max(*time);
+
         // A replay is authorized like its first attempt, so that a stored response does not outlive the right to it.
         let decided = match (self.check_requester(command)?, replay) {
             (Some(rejection), _) => Some(Err(rejection)),
             (None, Some(replay)) => self.replayed(replay)?,
             (None, None) => None,
         };
+
+        // Due delays end first, so that the command sees those locks open, or granted to their waiters.
         self.end_due_lock_delays()?;
         let outcome = match decided {
             Some(outcome) => outcome,
             None => self.execute_accounted(leader, command, replay.as_ref())?,
         };
+
         self.log_events();
         self.drop_old()?;
         self.keep_newest_revision_watchable();

@@ -10,7 +10,7 @@ use crate::domain::shortcuts::Shortcuts;
 use crate::domain::tables::overlay::Overlay;
 use crate::domain::{Fault, LEVEL, Level, Meta, Table, Tables, View, tables::key, tables::record};
 
-/// Applies entries. It holds only the decoded [`Meta`] row, the policy, and bounds derived from the
+/// Applies entries. It holds only the decoded [`Meta`] row, the policy, and bounds and caches derived from the
 /// tables. All state is in the tables, so a machine is reloaded whenever they are replaced.
 #[derive(Debug, Clone)]
 pub struct Machine {

@@ -56,12 +56,14 @@ impl<T: Tables> Entry<'_, '_, T> {
         let Some(stored) = self.rows.read::<Replay>(Table::Replay, &key)? else {
             return Ok(None);
         };
+        // An expired record can still exist, because each entry deletes only a few.
         if self.meta.settings.replay_ms <= self.meta.time.ms_since(stored.time) {
             return Ok(None);
         }
         if stored.fingerprint != replay.fingerprint {
             return Ok(Some(Err(Rejection::ReplayKeyReused)));
         }
+        // The command has run, so it must not run again even though its response is gone.
         let Some(answer) = stored.answer else {
             return Ok(Some(Err(Rejection::ReplayAnswerNotKept)));
         };

@@ -4,6 +4,7 @@
 //! sessions exist in a copy of the store. The first entry of a restored store therefore ends all
 //! sessions, with everything that they own. Config and its history are kept, and so are tombstones
 //! and idempotency records. The policy is kept without its static tokens, managed bindings and issuer keys.
+//! Rollouts in progress are withdrawn, because they may have been aborted after the backup.
 //!
 //! ```text
 //!   rows of the backup ──▶ restore ──▶ restore ──▶ … ──▶ an ordinary store, at the first revision of its history
@@ -49,12 +50,14 @@ impl<T: Tables> Batch<'_, T> {
             self.meta.revision <= lineage.revision,
             "the restored revision is lower than the backup's revision"
         );
+
         self.meta.cluster_id = Some(lineage.cluster_id.clone());
         self.meta.history_id = lineage.history_id;
         self.meta.revision = lineage.revision;
         // The old store's writes after the backup are missing, so earlier revisions can be neither
         // watched nor listed.
         self.meta.compacted_revision = lineage.revision;
+
         let more = self.entry().end_all()?;
         if !more {
             self.entry().withdraw_restored_rollouts()?;

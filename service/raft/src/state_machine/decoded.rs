@@ -19,6 +19,7 @@ impl DecodedEntry {
     pub(super) fn new(entry: EntryResponder<TypeConfig>) -> io::Result<Self> {
         let proposal = match &entry.0.payload {
             Payload::Normal(bytes) => {
+                // An entry that cannot be decoded stops the node. Skipping it would make this state diverge from the others.
                 Some(Proposal::decode_up_to(&bytes.0, supported_level()).map_err(io::Error::other)?)
             }
             Payload::Blank | Payload::Membership(_) => None,
@@ -43,7 +44,8 @@ impl DecodedEntry {
         self.proposal.as_ref().is_some_and(|proposal| proposal.command.has_long_apply())
     }
 
-    /// A long entry ends its batch, so that later ones are applied on an async worker again.
+    /// A long entry ends its batch, so that later ones are applied on an async worker again. So does an entry at which
+    /// members compare their hashes, because a hash is recorded only at the end of a batch.
     pub(super) fn ends_batch(&self) -> bool {
         self.has_long_apply() || is_comparison_index(self.entry.0.log_id.index())
     }

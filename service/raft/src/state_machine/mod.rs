@@ -237,18 +237,23 @@ impl StateMachine {
     async fn apply_entries(&mut self, entries: Vec<DecodedEntry>) -> io::Result<()> {
         let Some(last) = entries.last() else { return Ok(()) };
         let is_long = last.has_long_apply();
+
+        // The other members can commit an entry before this one has synced it.
         self.wait_flushed(last.entry.0.log_id.index()).await?;
         if entries[0].is_awaited_elsewhere() {
             // Lets the commit index leave first, in case the next holder waits on a follower. Releases lead their group.
             tokio::task::yield_now().await;
         }
+
         let mut entries = entries.into_iter();
         while entries.len() > 0 {
-            // The receiver is gone only during shutdown.
+            // The slot is reserved here because `write_batch` cannot wait for one. There is no receiver during shutdown,
+            // or for a shadow state.
             let permit = self.notices.clone().reserve_owned().await.ok();
             if entries.as_slice()[0].trims_recent(self.machine.meta().revision) {
                 self.keep_untrimmed();
             }
+
             let bytes;
             if is_long {
                 let mut moved = self.hand_over();
@@ -259,6 +264,7 @@ impl StateMachine {
             } else {
                 bytes = self.write_batch(&mut entries, permit)?;
             }
+
             write_back::if_due(&self.state.current()).await?;
             if bytes >= APPLY_BYTES_MAX {
                 // Events hold the written values, so large ones must not pile up in the channel.
@@ -312,6 +318,8 @@ impl StateMachine {
         let mut load = ApplyLoad::default();
         let mut background_since = None;
         let mut changes_releases = false;
+
+        // A deletion of recent versions must begin a batch, so that the view that is kept for it has all earlier entries.
         while batch.bytes() < APPLY_BYTES_MAX
             && (commands.is_empty()
                 || entries.as_slice().first().is_none_or(|next| !next.trims_recent(before)))
@@ -354,14 +362,18 @@ impl StateMachine {
             self.last_applied = Some(entry.log_id);
             responses.extend(responder.map(|responder| (responder, response)));
         }
+
         let own_hash = batch.hash();
         let bytes = batch.bytes();
         let mut changes = batch.finish();
         lose_row(SeededBug::RowLost, &self.data, &mut changes);
         let hashing = Instant::now();
+        // The hash subtracts the old rows, so it must be updated while `reader` still shows them.
         self.hash.follow(&reader, own_hash, &changes).map_err(io::Error::other)?;
         let hashed = hashing.elapsed();
         lose_row(SeededBug::RowUnwritten, &self.data, &mut changes);
+
+        // The log id and the hash are in the same atomic write as the rows, so that a restart applies no entry twice.
         let applied =
             SnapshotMeta { last_log_id: self.last_applied, last_membership: self.membership.clone() };
         let own = [
@@ -375,16 +387,21 @@ impl StateMachine {
                 own.iter().for_each(|(key, value)| add(key, Some(value)));
             })?;
         } else {
+            // Ingestion needs ascending keys. Those of `own` are in order, and sort after all tables.
             state.ingest(
                 tables::rows(changes).chain(own.map(|(key, value)| (key.to_vec(), Some(value.into())))),
             )?;
         }
+
         load.background = background_since.map(|since| since.elapsed()).unwrap_or_default();
         load.count_changes(&events);
         self.counters.applied(begun.elapsed(), hashed, load);
         if let Some(last) = self.last_applied {
             self.hash_tracker.record(last.index(), self.hash);
         }
+
+        // The position is published after the write, so that a read that waited for it finds the rows. The responses go
+        // last, so that a client that gets one finds its revision published.
         self.publish();
         if changes_releases {
             self.releases_changed.send_replace(());
@@ -455,6 +472,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         while let Some(first) = entries.next().await {
             let mut batch = vec![DecodedEntry::new(first?)?];
             let mut bytes = batch[0].bytes();
+            // A batch takes only the entries that are ready, so it never waits to be filled.
             while batch.len() < BATCH_ENTRIES_MAX
                 && bytes < APPLY_BYTES_MAX
                 && !batch.last().is_some_and(DecodedEntry::ends_batch)
@@ -464,6 +482,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 bytes += next.bytes();
                 batch.push(next);
             }
+
             let is_full = batch.last().is_some_and(DecodedEntry::ends_batch);
             self.apply_entries(batch).await?;
             if is_full {
@@ -491,6 +510,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, files: SnapshotFiles) -> Result<(), io::Error> {
         self.log.wait_synced().await?;
+
         let store = Arc::clone(&self.snapshots);
         let data = Arc::clone(&self.data);
         let (installed, snapshot) = tokio::task::spawn_blocking(move || {
@@ -498,6 +518,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 SnapshotFiles::Local(snapshot) => snapshot,
                 SnapshotFiles::Received(incoming) => store.accept(incoming).map_err(io::Error::other)?,
             };
+            // The trial load keeps the data directory from switching to a state that this build cannot read.
             let state = SnapshotStore::install(&snapshot, &data, |state| load_machine(state).map(drop));
             state.map(|state| (state, snapshot)).map_err(io::Error::other)
         })
@@ -507,6 +528,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         if contained != *meta {
             return Err(io::Error::other("snapshot contents do not match the metadata from the sender"));
         }
+
         self.switch_to(installed.into())?;
         self.counters.snapshot_installed();
         probe::report(|| RaftStep::SnapshotInstalled { index: self.last_applied.map_or(0, |id| id.index) });

@@ -71,12 +71,14 @@ impl StateMachine {
     /// # Errors
     /// The old state stays live, unless its database was marked as failed, which stops the node.
     pub(crate) async fn take_over(&mut self, mut other: Self, snapshot: Arc<Snapshot>) -> io::Result<()> {
+        // The state has no write-ahead log, so it is flushed before the data directory points to it.
         let ready = other.catch_up_and_flush(self.last_applied).await;
         let state = other.state.current();
         if let Err(error) = ready {
             state.retire();
             return Err(error);
         }
+
         let data = Arc::clone(&self.data);
         let snapshots = Arc::clone(&self.snapshots);
         let next = Arc::clone(&state);

@@ -162,6 +162,7 @@ impl Buffer {
                 RwLockWriteGuard::bump(&mut rows);
             }
         });
+        // The whole batch becomes visible here. Readers that got the lock in between have ignored its changes.
         rows.complete = rows.changes.len();
     }
 
@@ -183,6 +184,7 @@ impl Buffer {
     /// Passes the last change of each key to `read`, in key order. It delays writes, but no read.
     pub(super) fn read_sorted<T>(&self, read: impl FnOnce(&[ChangedRow<'_>]) -> T) -> T {
         let rows = self.rows.read();
+        // It sorts an order of its own, because locking the shared one would block scans meanwhile.
         let mut order = Order::default();
         order.follow(&rows);
         let mut sorted = Vec::with_capacity(rows.keys.len());
@@ -211,6 +213,7 @@ impl Buffer {
             let found = found.map(|(key, value)| (key.to_vec(), value.map(<[u8]>::to_vec)));
             let page: Vec<_> =
                 if span.is_back { found.rev().take(limit).collect() } else { found.take(limit).collect() };
+            // The next page continues by key, because writes in between shift the order. A zero byte gives the next key.
             reached = Some([page.last()?.0.as_slice(), if span.is_back { &[][..] } else { &[0] }].concat());
             limit = PAGE_ROWS_MAX.min(2 * limit);
             Some(page)
@@ -229,6 +232,7 @@ impl Buffer {
         if own.peek().is_none() {
             return below(visit);
         }
+
         let mut merge = |key: &[u8], value: &[u8]| {
             while let Some((changed, new)) =
                 own.next_if(|(own, _)| if span.is_back { *key <= **own } else { **own <= *key })
@@ -236,18 +240,21 @@ impl Buffer {
                 if let Some(new) = new {
                     visit(&changed, &new)?;
                 }
+                // The change hides the row below, also if it is a delete.
                 if changed == key {
                     return ControlFlow::Continue(());
                 }
             }
             visit(key, value)
         };
+
         let mut flow = ControlFlow::Continue(());
         below(&mut |key, value| {
             flow = merge(key, value);
             flow
         })?;
         if flow.is_continue() {
+            // The result only says whether the visitor stopped early.
             let _ = own
                 .filter_map(|(key, value)| Some((key, value?)))
                 .try_for_each(|(key, value)| visit(&key, &value));

@@ -51,6 +51,7 @@ impl StateDb {
         &self,
         rows: impl IntoIterator<Item = (Vec<u8>, Option<Vec<u8>>)>,
     ) -> Result<(), StorageError> {
+        // Buffered rows are older. If they stayed, they would hide these rows and later overwrite them.
         self.write_back()?;
         self.ingest_files([rows])
     }
@@ -72,6 +73,7 @@ impl StateDb {
         if newest.len() >= LEVEL_0_FILES_MAX || i32::try_from(lower.len()).ok()? >= OPEN_FILES_MAX * 3 / 4 {
             return None;
         }
+
         let mut files = Vec::new();
         let mut taken = 0;
         let mut at = 0;
@@ -111,6 +113,7 @@ impl StateDb {
         let options = options();
         let sequence = before.sequence_number() + 1;
         let mut paths = Vec::new();
+
         let ingest = || {
             // The state on disk must stay a prefix of the applied entries.
             self.db.flush()?;
@@ -119,6 +122,7 @@ impl StateDb {
                 let path = self.path().join(format!("{FILE}{}", paths.len()));
                 file.open(&path)?;
                 for (key, value) in rows {
+                    // `None` only evicts the row. It does not record it as absent.
                     self.cache.write(key.as_ref(), None, sequence);
                     self.ranges.write(key.as_ref(), value.as_ref().map(K::as_ref), sequence);
                     match value {
@@ -133,6 +137,7 @@ impl StateDb {
             moving.set_move_files(true);
             self.db.ingest_external_file_opts(&moving, paths)
         };
+
         remove_leftovers(self.path()).map_err(|error| self.sticky_error.fail(error))?;
         ingest().map_err(|error| self.fail(ACTION, &error))
     }

@@ -55,6 +55,7 @@ impl KeptViews {
 
 fn buffered_bytes(views: &BTreeMap<u64, KeptView>) -> usize {
     let buffers = views.values().flat_map(|kept| kept.view().layers.buffers());
+    // Views share buffers, and each must count only once.
     let distinct: BTreeMap<_, _> = buffers.map(|buffer| (Arc::as_ptr(buffer), buffer)).collect();
     distinct.values().map(|buffer| buffer.bytes()).sum()
 }

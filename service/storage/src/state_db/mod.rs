@@ -66,7 +66,7 @@ pub struct StateDb {
     buffers: RwLock<Buffers>,
     /// Held while a batch is added to the active buffer, so that it is not frozen meanwhile.
     adding: Mutex<()>,
-    /// Held while a buffer is frozen.
+    /// Held during a whole write-back, so that buffers reach the database in order. It is locked before `adding` and `writing`.
     writing_back: Mutex<ingest::BulkLoad>,
     /// Held during a write to the database, which needs to know its sequence number beforehand.
     writing: Mutex<()>,
@@ -146,6 +146,7 @@ impl StateDb {
     /// When the database fails or has failed; damage counts.
     pub fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
         self.sticky_error.check()?;
+        // Rows move from the buffers to the database, so reading in that order cannot miss one during a write-back.
         if let Some(value) = self.buffers.read().live().get(key) {
             return Ok(value);
         }
@@ -164,6 +165,7 @@ impl StateDb {
         K: AsRef<[u8]>,
         V: AsRef<[u8]>,
     {
+        // Buffered rows are older. If they stayed, they would hide these rows and later overwrite them.
         self.write_back()?;
         self.store(rows, BATCH_CAPACITY_BYTES)
     }
@@ -177,6 +179,7 @@ impl StateDb {
         let mut batch = WriteBatch::with_capacity_bytes(bytes);
         let _writing = self.writing.lock();
         let sequence = self.db.latest_sequence_number() + 1;
+        // The caches are updated first. Otherwise a reader at the new sequence number could get an old row from them.
         for (key, value) in rows {
             self.cache.write(key.as_ref(), value.as_ref().map(V::as_ref), sequence);
             self.ranges.write(key.as_ref(), value.as_ref().map(V::as_ref), sequence);
@@ -185,6 +188,7 @@ impl StateDb {
                 None => batch.delete(key),
             }
         }
+        // A failure must be sticky, because the caches already have these rows.
         self.db.write_without_wal(batch).map_err(|error| self.fail("write the state", &error))
     }
 
@@ -222,6 +226,7 @@ impl StateDb {
 
     fn scan_live(&self, span: Span<'_>, visit: &mut Visitor<'_>) -> Result<(), StorageError> {
         self.sticky_error.check()?;
+        // The layers are taken before the iterator, so that a concurrent write-back cannot hide rows from both.
         let layers = self.buffers.read().fixed();
         let database = |visit: &mut Visitor<'_>| {
             iterate(self.db.raw_iterator_opt(bounded(span)), span, visit)
@@ -308,6 +313,7 @@ fn iterate(
     while iterator.item().is_some_and(|(key, value)| visit(key, value).is_continue()) {
         if span.is_back { iterator.prev() } else { iterator.next() }
     }
+    // An iterator that fails looks like one that has reached its end.
     iterator.status()
 }
 
@@ -452,6 +458,7 @@ impl StateHandle {
     pub fn replace(&self, state: impl Into<Arc<StateDb>>) {
         let state = state.into();
         let before = std::mem::replace(&mut *self.live.write(), state);
+        // The kept views are of the previous state, and would keep its directory on disk.
         self.kept.release_through(u64::MAX);
         before.retire();
     }

@@ -90,6 +90,7 @@ impl CachedRange {
         let old = self.rows.insert(key.into(), (sequence, value.map(Box::from))).and_then(|(_, old)| old);
         self.bytes = self.bytes + row_bytes(key, value) - row_bytes(key, old.as_deref());
         self.undo.push_back((sequence, key.into(), old));
+        // Shortening sets `since`, which would let readers into a copy that is still being loaded.
         if self.since.is_some() {
             self.shorten_undo(UNDO_MAX);
         }
@@ -130,6 +131,7 @@ impl RangeCache {
         mut visit: impl FnMut(&[u8], &[u8]) -> ControlFlow<()>,
     ) -> Option<Vec<u8>> {
         loop {
+            // The copy is looked up for each page, because writes in between may have evicted it or moved `since` past `at`.
             let ranges = self.ranges.read();
             let covers = |range: &&CachedRange| {
                 range.start <= start && start < range.end && range.since.is_some_and(|since| since <= at)
@@ -140,6 +142,7 @@ impl RangeCache {
             *range.used.lock() = Instant::now();
             let mut rows = range.rows.range::<[u8], _>((Bound::Included(&*start), Bound::Excluded(end)));
             for (key, (written, newest)) in rows.by_ref().take(ROWS_PER_LOCK) {
+                // The first write after `at` has replaced the value that this reader must see.
                 let undone = || {
                     range
                         .undo
@@ -198,6 +201,7 @@ impl StateView<'_> {
         if !is_one_table || IS_VISITING.replace(true) {
             return self.scan_database(start, end, visit);
         }
+
         let mut scanned = Scanned::default();
         let rest =
             self.state.ranges.scan(start.to_vec(), end, self.snapshot.sequence_number(), |key, value| {
@@ -206,6 +210,7 @@ impl StateView<'_> {
             });
         IS_VISITING.set(false);
         let Some(rest) = rest else { return Ok(()) };
+
         scanned.next = rest;
         let began = Instant::now();
         let mut is_sparse = false;
@@ -214,6 +219,7 @@ impl StateView<'_> {
             self.continue_scan(&mut scanned, end, 0, &mut visit)?;
             is_sparse = SPARSE.1 <= resumed.elapsed();
         }
+
         let is_large =
             start[0] == Table::ConfigHead.number() && !scanned.is_stopped && began.elapsed() >= SCAN_TIME_MIN;
         if is_sparse || is_large {
@@ -252,6 +258,8 @@ impl StateView<'_> {
     fn copy(&self, start: &[u8], end: &[u8], bytes: usize) -> Result<(), StorageError> {
         let state = self.state;
         let cache = &self.state.ranges;
+        // With `writing` held, every write is either in the snapshot below or recorded in the reserved range. A copy is
+        // optional, so the reader waits for neither lock.
         let (Some(_loading), Some(writing)) = (cache.loading.try_lock(), state.writing.try_lock()) else {
             return Ok(());
         };
@@ -262,6 +270,7 @@ impl StateView<'_> {
         let mut rows = Vec::new();
         let mut bytes = 0;
         drop(writing);
+
         // A failure is sticky, so nothing reads the unfinished copy.
         base.scan_database(start, end, |key, value| {
             bytes += row_bytes(key, Some(value));
@@ -269,7 +278,10 @@ impl StateView<'_> {
             ControlFlow::Continue(())
         })?;
         let rows = rows.into_iter().collect();
+
+        // `loading` ensures that the only unfinished range is this one. A write may have evicted it meanwhile.
         if let Some(range) = cache.ranges.write().iter_mut().find(|range| range.since.is_none()) {
+            // The writes that were recorded during the scan are newer than the scanned rows, and replace them.
             for (key, row) in std::mem::replace(&mut range.rows, rows) {
                 bytes -=
                     row_bytes(&key, range.rows.insert(key.clone(), row).and_then(|(_, old)| old).as_deref());

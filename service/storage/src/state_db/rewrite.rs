@@ -35,6 +35,7 @@ impl StateDb {
     /// Rewrites all files while writes go on, [in steps](Self::compact_in_steps) if space is short. Blocks. Returns whether none
     /// of the earlier files is in use any more.
     pub fn rewrite(&self, before_step: impl FnMut()) -> Result<bool, StorageError> {
+        // A delete that is still in memory would not remove its row from the files.
         self.flush()?;
         let Ok(before) = self.db.live_files() else { return Ok(false) };
         if self.maintenance().compactions() == Compactions::Stepwise {

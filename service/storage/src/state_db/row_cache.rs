@@ -96,6 +96,8 @@ impl RowCache {
         if let Some(value) = self.shard(key).get(key, at) {
             return Ok(value);
         }
+
+        // No lock is held during this read, so a write may make its result stale.
         let value = read()?;
         let mut shard = self.shard(key);
         // Checked under the lock: a write that begins later replaces this row.
@@ -111,6 +113,7 @@ impl RowCache {
         if caching == Caching::Never {
             return;
         }
+        // This must precede the change of the shard, or a concurrent miss could put the old value back.
         if self.last_write.load(Ordering::Relaxed) != sequence {
             self.last_write.store(sequence, Ordering::SeqCst);
         }
@@ -137,6 +140,7 @@ impl Generations {
 
     fn put(&mut self, key: &[u8], value: Option<&[u8]>, since: u64) {
         if value.is_some_and(|value| value.len() > ROW_BYTES_MAX) {
+            // An earlier, smaller value must not stay cached.
             return self.remove(key);
         }
         let row = CachedRow { value: value.map(<[u8]>::to_vec), since };

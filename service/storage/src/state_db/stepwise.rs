@@ -70,6 +70,7 @@ impl CompactionPass {
             }
             return Some(Step { own: flushed, merged: Vec::new(), level: 1 });
         }
+
         let Some(first) = (1..LAST_LEVEL).find_map(|level| open(level).next()) else {
             return due(LAST_LEVEL).next().map(|file| Step {
                 own: vec![file],
@@ -88,6 +89,7 @@ impl CompactionPass {
         if can_be_cut && budget < size(&own) + size(&lower[range.clone()]) {
             return Some(Step { own, merged: Vec::new(), level: first.level });
         }
+
         for next in open(first.level).skip(1).take_while(|next| table(next) == table(first)) {
             if budget < size(&own) + size(&[next]) + size(&lower[start..end_of(next)]) {
                 break;
@@ -160,6 +162,7 @@ impl StateDb {
             if self.dir.is_retired() || self.sticky_error.check().is_err() {
                 return false;
             }
+
             // A read keeps the replaced files. Further steps would then only use up space.
             let kept = number(&self.db, properties::TOTAL_SST_FILES_SIZE)
                 .saturating_sub(size(&Vec::from_iter(&files)));
@@ -170,6 +173,7 @@ impl StateDb {
                 std::thread::sleep(POLL_PERIOD);
                 continue;
             }
+
             let names: Vec<_> = own.iter().chain(&merged).map(|file| file.name.as_str()).collect();
             let below = files.iter().filter(|file| level < file.level);
             let mut cuts: Vec<_> = below.filter_map(|file| file.start_key.as_deref()).collect();

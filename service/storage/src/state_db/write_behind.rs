@@ -108,6 +108,7 @@ impl StateDb {
     ) -> Result<(), StorageError> {
         self.sticky_error.check()?;
         let _adding = self.adding.lock();
+        // `adding` keeps this buffer active, so `buffers` need not stay locked during a large batch.
         let active = Arc::clone(&self.buffers.read().layers.active);
         active.write(rows);
         Ok(())
@@ -118,6 +119,7 @@ impl StateDb {
         let Buffers { layers: Layers { active, .. }, active_since, is_announced, is_requested } =
             &*self.buffers.read();
         let bytes = active.bytes();
+        // Unlike the others, this is returned every time, because it bounds the memory when the disk is slow.
         if bytes >= BUFFER_BYTES / 2 * 3 {
             return Some(WriteBack::Await);
         }
@@ -140,10 +142,13 @@ impl StateDb {
         if frozen.changes() == 0 {
             return Ok(());
         }
+
         let next = Buffers::new(Some(Arc::clone(&frozen)));
+        // The swap waits for a batch that is being added. That batch would be lost if it were completed after the sort below.
         let adding = self.adding.lock();
         *self.buffers.write() = next;
         drop(adding);
+
         let bytes = frozen.bytes();
         frozen.read_sorted(|rows| {
             let files = self.files_of_bulk_load(rows);
@@ -152,6 +157,8 @@ impl StateDb {
                 _ => self.store(rows.iter().copied(), bytes),
             }
         })?;
+
+        // Readers need the frozen buffer until the database has all its rows.
         self.buffers.write().layers.frozen = None;
         Ok(())
     }

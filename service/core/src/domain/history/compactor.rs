@@ -55,11 +55,13 @@ impl Compactor {
     /// Starts a round that enforces the retention at the replicated time `now`.
     pub fn begin(&mut self, view: &View<'_, impl Tables>, now: LogTime) -> Result<(), Fault> {
         let generation = view.cluster_history()?.generation;
+        // Under a changed retention, versions that the cursors have passed may be due.
         if std::mem::replace(&mut self.generation, generation) != generation {
             self.cursors.clear();
         }
         self.count(view)?;
         self.cursors.retain(|(namespace, _), _| self.bytes.contains_key(namespace));
+
         let rules: Vec<_> =
             self.bytes.keys().map(|namespace| view.retention(Some(namespace))).collect::<Result<_, _>>()?;
         let wanted = self.bytes.values().zip(&rules).map(|(bytes, rules)| rules.bytes.min(*bytes));
@@ -134,12 +136,14 @@ impl Compactor {
     ) -> Result<Option<Vec<Trim>>, Fault> {
         let starts = self.goals.keys().map(|id| self.cursors.get(id).map_or(&[][..], |cursor| &cursor.row));
         let Some(start) = starts.min().map(<[u8]>::to_vec) else { return Ok(None) };
+        // The round ends at the revision that it has counted, so that new writes cannot prolong it.
         let end = key::revision_prefix(self.counted.next());
         let mut trims = BTreeMap::new();
         let mut next = None;
         let mut rows = 0;
         let mut bytes = 0;
         let mut key_bytes = 0;
+
         record::scan(
             view.tables(),
             Table::Superseded,
@@ -176,6 +180,8 @@ impl Compactor {
                 Ok(true)
             },
         )?;
+
+        // The scan began at the earliest cursor. One that is further ahead must not move back.
         let reached = next.as_ref().unwrap_or(&end);
         for id in self.goals.keys() {
             let cursor = self.cursors.entry(id.clone()).or_default();

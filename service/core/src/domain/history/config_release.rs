@@ -341,11 +341,14 @@ impl<T: Tables> Entry<'_, '_, T> {
                 old.get(new.change_rollout(action)?).ok_or(ReleaseRejection::NotFound)?.clone()
             }
         };
+
         sizes.insert(prefix.clone(), new.bytes());
         sizes.retain(|_, bytes| *bytes > 0);
         if sizes.len() > RELEASED_PREFIXES_MAX || sizes.values().sum::<u64>() > RELEASED_BYTES_MAX {
             return Err(ReleaseRejection::NamespaceFull.into());
         }
+
+        // The cohort is in another row, but its change takes a revision too, which voids decisions based on the old one.
         if new != old || matches!(action, ReleaseAction::SetCohort { .. }) {
             new.revision = self.take_revision();
             self.store_config_releases(command, &subject.name, &new)?;
@@ -416,11 +419,15 @@ impl<T: Tables> Entry<'_, '_, T> {
                 Err(_) => break candidate,
             }
         };
+
         let (items, bytes) = self.view().copy_layers(&command.namespace, prefixes.iter())?;
+        // The caller takes this revision after its last check, and stores the items under it.
         let revision = self.meta.revision.next();
         let time = self.meta.time;
         let keys = items.len() as u64;
+
         releases.keep = keep.or(releases.keep);
+        // Whatever `keep` is, consumers need the releases in use, and a rollback needs the previous one.
         let needed: Vec<_> = releases.in_use().chain(releases.previous()).collect();
         let mut newer = releases.kept.len() as u64 + 1;
         let keep = releases.keep.unwrap_or(RELEASES_KEPT_DEFAULT);

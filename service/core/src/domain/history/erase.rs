@@ -116,6 +116,8 @@ impl<T: Tables> Entry<'_, '_, T> {
                     response.fill(0);
                     postcard::to_slice(&Outcome::Err(Rejection::ReplayAnswerNotKept), response)
                         .expect("an item is longer than a rejection");
+                    // The record stays, so that a retry does not run again. It is deleted first because the state hash
+                    // requires that rows of this table are written only while absent.
                     self.rows.delete(Table::Replay, row.clone());
                     self.rows.put(Table::Replay, row, &stored);
                 }

@@ -1,5 +1,5 @@
 //! The config history from cluster level 4 on: retention that can be changed, for the cluster and for each namespace,
-//! erasing, and releases.
+//! erasing, releases with their rollouts, and secret prefixes.
 //!
 //! The leader's [`Compactor`] decides which versions are due, and names their keys in a [`Trim`]. Apply only guarantees
 //! that each key loses its oldest versions first, and raises the compacted revision of that one namespace.

@@ -88,6 +88,7 @@ impl<T: Tables> View<'_, T> {
             *sizes.entry(at.namespace).or_default() += superseded.bytes;
             Ok(())
         })?;
+
         let mut histories = BTreeMap::new();
         for (namespace, bytes) in sizes {
             let rules = self.retention_after(Some(&namespace), changed, changes)?;
@@ -97,6 +98,7 @@ impl<T: Tables> View<'_, T> {
         let wanted = histories.values().map(|(bytes, rules, _)| rules.bytes.min(*bytes));
         let share = fair_share(wanted.collect(), self.retention_after(None, changed, changes)?.bytes);
         histories.retain(|namespace, _| changed.is_none_or(|changed| changed == namespace));
+
         let mut due = DueVersions::default();
         let mut lookups = 0;
         self.each_superseded(|at, superseded| {

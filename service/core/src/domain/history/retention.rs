@@ -120,6 +120,7 @@ impl<T: Tables> Entry<'_, '_, T> {
                 Some(row) => self.rows.delete(Table::Retention, row),
                 None => cluster.retention = new,
             }
+            // This voids the trims in flight, which could delete versions that the new retention keeps.
             cluster.generation += 1;
             self.rows.put(Table::Retention, key::CLUSTER_HISTORY.to_vec(), &cluster);
         }

@@ -126,11 +126,13 @@ impl Releases {
                     // There is nothing to go back to.
                     self.current = Some(release);
                 } else {
+                    // A partial percentage cannot begin before the leader has chosen its consumers.
                     let begun = usize::from(!matches!(steps[0], RolloutStep::Percent(..100)));
                     self.rollout = Some(Rollout { release, steps, pause_ms: *pause_ms, begun, rank: None });
                 }
                 release
             }
+            // The rank only grows, so that no step takes the release away from a consumer.
             (Advance { rank, .. }, Some(old)) if old.begun < old.steps.len() => {
                 self.rollout
                     .insert(Rollout { begun: old.begun + 1, rank: old.rank.max(*rank), ..old })

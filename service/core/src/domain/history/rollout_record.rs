@@ -91,6 +91,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         release: &str,
         releases: &Releases,
     ) -> Result<(), Fault> {
+        // Below that level, a member may run a build without these tables, and all members must write the same rows.
         if self.meta.level < Level::HOLDS {
             return Ok(());
         }
@@ -100,6 +101,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         if releases.kept.is_empty() {
             return self.set_row(Table::RolloutHistory, row, None::<()>);
         }
+
         let kind = match (action.rollout(), &releases.rollout) {
             (None, _) | (Some(RolloutAction::Advance { .. }), Some(_)) => return Ok(()),
             (Some(RolloutAction::Start { .. }), Some(_)) => RolloutEventKind::Started,

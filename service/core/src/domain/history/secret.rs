@@ -1,4 +1,5 @@
-//! The prefixes that are marked secret. The mark only tells the console and the CLI to mask values.
+//! The prefixes that are marked secret. The console and the CLI mask their values, and files that are synced from them are
+//! private by default. The mark does not restrict reads.
 
 use std::collections::BTreeSet;
 

@@ -98,6 +98,7 @@ impl<T: Tables> View<'_, T> {
         }
         let mut oldest = self.compacted_revision(namespace)?;
         if from < oldest && meta.level >= Level::HISTORY {
+            // Each enclosing folder gives an upper bound, which a hash collision can only raise. So the lowest one is safe.
             for row in folder_rows(namespace, prefix.as_bytes()) {
                 let own: Option<Revision> = record::read(self.tables(), Table::CompactedFolder, &row)?;
                 oldest = oldest.min(own.unwrap_or_default().max(meta.compacted_revision));
@@ -117,6 +118,7 @@ impl<T: Tables> Entry<'_, '_, T> {
                 more = more || self.trim_key(namespace, key, *up_to, *keep, &mut trimmed)?;
             }
         }
+        // This happens in the entry that deletes, so that no read takes a trimmed version for an absent key.
         self.raise_compacted(namespace, &trimmed)?;
         Ok(Success::Trimmed { versions: trimmed.versions, bytes: trimmed.bytes, more })
     }
@@ -189,15 +191,18 @@ impl<T: Tables> Entry<'_, '_, T> {
         if trimmed.versions >= TRIM_VERSIONS_MAX || trimmed.bytes >= TRIM_BYTES_MAX {
             return Ok(true);
         }
+
         self.delete_version(at, &superseded)?;
         let Superseded { version, bytes, by_delete, time: _ } = superseded;
         for revision in std::iter::once(version).chain(by_delete.then_some(at.revision)) {
             let row = key::config_by_revision(revision, &at.namespace, &at.key);
+            // Up to the store's compacted revision the row may be gone, and deleting an absent one would corrupt the state hash.
             if self.meta.compacted_revision < revision || self.rows.get(Table::ConfigChange, &row)?.is_some()
             {
                 self.rows.delete(Table::ConfigChange, row);
             }
         }
+
         trimmed.versions += 1;
         trimmed.bytes += bytes;
         trimmed.compacted = trimmed.compacted.max(at.revision);

@@ -24,8 +24,10 @@ impl<T: Tables> Entry<'_, '_, T> {
         if !matches!(write, KeyWrite::Etcd(..)) {
             self.check_owners(&changes)?;
         }
+
         let before = self.meta.revision;
         let mut written = None;
+        // Nothing undoes the rows of a rejected command, so every check must precede the first change, which this may make.
         let mut revision = self.write_as_znode(write, &changes)?;
         if let KeyWrite::Txn(txn) = write {
             return self.run_txn(txn, branches[0], changes);
@@ -33,6 +35,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         for change in changes {
             written = self.make_change(write.namespace(), change, &mut revision)?;
         }
+
         Ok(match (write, written) {
             (KeyWrite::Batch(_) | KeyWrite::RollbackPrefix(_), _) => {
                 Success::Batch(BatchOutcome { revision, ..counts })

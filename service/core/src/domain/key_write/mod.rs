@@ -183,6 +183,7 @@ impl<T: Tables> View<'_, T> {
         let (changes, rejection, restored, rows_scanned, counts, branches, deleted) = Default::default();
         let mut plan =
             WritePlan { write, changes, rejection, restored, rows_scanned, counts, branches, deleted };
+        // The rejection is only recorded here, because those of the earlier checks take precedence.
         if let Err(rejection) = split_fault(self.plan_changes(&mut plan))? {
             plan.changes = Vec::new();
             plan.rejection = Some(rejection);

@@ -129,6 +129,8 @@ impl<T: Tables> Entry<'_, '_, T> {
         if let Some(refusal) = check_permits(*mode) {
             return Ok(Err(refusal));
         }
+
+        // A retry is recognized before the limits are checked, so that a full queue or session cannot hide its grant.
         match known(self.rows, claim_ref)? {
             Some(KnownClaim::Live(claim)) if claim.is_asked_by(acquire) => {
                 return self.status(claim_ref, claim).map(Ok);
@@ -143,6 +145,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         if let Some(refusal) = self.check_ids()? {
             return Ok(Err(refusal));
         }
+
         let lock = self.lock(&claim_ref.lock)?.unwrap_or_default();
         if let Some(refusal) = check_kind(&claim_ref.lock.lock, &lock, *mode) {
             return Ok(Err(refusal));
@@ -167,9 +170,11 @@ impl<T: Tables> Entry<'_, '_, T> {
         if let Some(refusal) = self.check_queue(&lock) {
             return Ok(Err(refusal));
         }
+
         if at_once {
             return self.begin_held(acquire, lock).map(Ok);
         }
+        // A session that this claim creates owns nothing yet, so it cannot close a cycle.
         if let ClaimOwner::Session(session) = owner {
             let wanted = BTreeMap::from([(claim_ref.lock.lock.clone(), *mode)]);
             if let Some(refusal) = self.check_deadlock(session, &claim_ref.lock.namespace, &wanted)? {
@@ -212,6 +217,7 @@ impl<T: Tables> Entry<'_, '_, T> {
     /// creates, if any.
     fn begin_held(&mut self, acquire: &Acquire, mut lock: Lock) -> Result<Success, Fault> {
         let revision = self.take_revision();
+        // Tokens are revisions, so they keep growing even after the row of an idle lock was deleted.
         let token = FencingToken::of_grant(revision);
         self.mark_in_use(&mut lock);
         self.hold(&acquire.claim, &mut lock, acquire.mode, token);
@@ -344,6 +350,7 @@ impl<T: Tables> Entry<'_, '_, T> {
             Some(KnownClaim::Ended(_)) => return Ok(Ok(Success::Released)),
             None => {}
         }
+
         if let Some(refusal) = self.check_ids()? {
             return Ok(Err(refusal));
         }
@@ -360,6 +367,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         if self.namespace(&lock.namespace)?.is_none() {
             return Ok(Err(Rejection::NamespaceNotFound));
         }
+        // A hold can exist without a claim. Lifting it writes rows, so the command must then succeed.
         let lifted = self.lift_hold(lock, token)?;
         let Some(claim) = self.claim_with_token(lock, token)? else {
             if let Some((claim, session)) = lifted {
@@ -371,6 +379,7 @@ impl<T: Tables> Entry<'_, '_, T> {
             held.extend(of_hold.filter(|token| !held.contains(token)));
             return Ok(Err(Rejection::TokenMismatch { held }));
         };
+
         let claim_ref = ClaimRef { lock: lock.clone(), claim };
         let Some(claim) = self.claim(&claim_ref)? else {
             let key = key::claim(&claim_ref);
@@ -471,12 +480,15 @@ impl<T: Tables> Entry<'_, '_, T> {
             }
             ClaimTarget::Set(_) => None,
         };
+
         self.update_namespace(&claim_ref.lock.namespace, |namespace| namespace.claims -= 1)?;
         self.meta.counters.claims -= 1;
         if let Some(session) = session.as_mut() {
             session.owned -= 1;
             session.claims.remove(self.rows, &claim.session, claim_ref)?;
         }
+
+        // A session that the claim created ends with it, so that tombstone goes to the age index at once.
         match session {
             Some(session) if claim.own_ttl_ms.is_none() => {
                 self.tombstone_claim_of_session(
@@ -524,8 +536,10 @@ impl<T: Tables> Entry<'_, '_, T> {
                 None
             }
         };
+
         lock.forget_kind();
         self.put_lock(lock_ref, &lock);
+        // No waiter is granted yet, because this entry may end it too. A waiter that leaves can also unblock those behind it.
         self.unsettled.insert(lock_ref.clone());
         Ok(token)
     }

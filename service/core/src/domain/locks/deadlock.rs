@@ -38,6 +38,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         if !self.is_waited_for(session, &wanted)? {
             return Ok(None);
         }
+        // If the graph is too large, the claim is admitted unchecked. The limit is a count, so all members decide alike.
         let Some(mut graph) = self.wait_graph(session, wanted)? else {
             return Ok(None);
         };
@@ -47,6 +48,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         if graph.reduce() {
             return Ok(None);
         }
+
         let mut stuck = Vec::new();
         for (session, LockRef { namespace, lock }) in graph.stuck() {
             let session_name = self.session(&session)?.map(|row| row.spec.name).unwrap_or_default();
@@ -109,6 +111,7 @@ impl<T: Tables> Entry<'_, '_, T> {
                 return Ok(None);
             }
         }
+        // `reduce` and `stuck` rely on the new wait being the last one.
         graph.add_wanted(session, wanted);
         Ok(Some(graph))
     }
@@ -152,11 +155,13 @@ impl<T: Tables> Entry<'_, '_, T> {
             graph.locks.insert(lock_ref.clone(), GraphLock::of(&lock));
             self.visit_holders(lock_ref, &lock, graph, todo)?;
         }
+
         let mut range = lock.queue_range(lock_ref);
         let mut unseen = lock.queued;
         if let Some(last) = up_to {
             range = range.up_to(key::queue(lock_ref, last));
         }
+        // A later visit continues where the last one ended, so that each waiter is added once and in queue order.
         if let Some(GraphLock { queue, visited_to: Some(last), .. }) = graph.locks.get(lock_ref) {
             if up_to.is_some_and(|up_to| up_to <= *last) {
                 return Ok(());

@@ -17,6 +17,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         let ClaimStatus::Held { token, .. } = claim.status else {
             return Ok(Err(Rejection::CannotDowngrade));
         };
+        // A retry finds the claim shared already, and succeeds.
         if claim.target == ClaimTarget::Lock(LockMode::Shared) {
             return Ok(Ok(Success::Done));
         }
@@ -25,12 +26,14 @@ impl<T: Tables> Entry<'_, '_, T> {
         {
             return Ok(Err(Rejection::CannotDowngrade));
         }
+
         claim.target = ClaimTarget::Lock(LockMode::Shared);
         self.put_claim(claim_ref, &claim);
         let mut lock = self.used_lock(&claim_ref.lock)?;
         // It was the only holder.
         lock.taken = LockMode::Shared.units();
         self.put_lock(&claim_ref.lock, &lock);
+        // Readers at the head of the queue fit now.
         self.unsettled.insert(claim_ref.lock.clone());
         let revision = self.take_revision();
         self.emit(

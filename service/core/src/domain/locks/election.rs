@@ -41,6 +41,7 @@ impl<T: Tables> Entry<'_, '_, T> {
                 "the claim is missing but is listed as the election leader",
             ));
         };
+
         let revision = self.take_revision();
         let value = value.clone();
         let content_type = content_type.clone();

@@ -83,6 +83,7 @@ impl<T: Tables> Entry<'_, '_, T> {
     }
 
     fn holds_or_new(&self, lock_ref: &LockRef, lock: &Lock) -> Result<Holds, Fault> {
+        // Without a row, the lock can only be closed by a lock delay, which must survive the lifting of the new hold.
         let new = Holds { maintenance: None, minimum: None, delay_until: lock.delay_until };
         Ok(self.holds(lock_ref)?.unwrap_or(new))
     }
@@ -185,13 +186,16 @@ impl<T: Tables> Entry<'_, '_, T> {
         min_hold_ms: u64,
     ) -> Result<(), Fault> {
         let ClaimStatus::Held { token, since } = claim.status else { return Ok(()) };
+        // The hold counts from the grant, so a retry does not extend it.
         let until = since.after_ms(min_hold_ms);
         if until <= self.meta.time {
             return Ok(());
         }
+        // Below that level, a member may run a build without the table, and all members must write the same rows.
         if !self.has_hold_tables() {
             return self.delay_lock(&claim_ref.lock, lock, until);
         }
+
         let mut holds = self.holds_or_new(&claim_ref.lock, lock)?;
         if holds.minimum.as_ref().is_some_and(|running| running.until >= until) {
             return Ok(());
@@ -223,6 +227,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         {
             return Ok(Err(rejection));
         }
+
         let token = FencingToken::of_grant(self.take_revision());
         let hold =
             Hold { kind: HoldKind::Maintenance { reason: reason.clone() }, token, by: by.clone(), until };

@@ -69,6 +69,7 @@ impl Holders {
             self.others -= 1;
             return Ok(());
         };
+        // The next holder is read before the removal, because that scan starts after the last inline token.
         if self.others != 0 {
             let Some(next) = self.following(rows, lock, 1)?.pop() else {
                 let what = "its holder count includes missing claims";

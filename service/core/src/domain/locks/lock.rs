@@ -76,13 +76,14 @@ pub(crate) struct PositionRow {
 }
 
 impl Lock {
-    /// Returns whether a claim is compatible with the holders, and no lock delay runs.
+    /// Returns whether a claim is compatible with the holders, and no lock delay or hold runs.
     pub(crate) const fn admits(&self, mode: LockMode) -> bool {
         self.delay_until.is_none() && self.taken.saturating_add(mode.units()) <= mode.kind().units()
     }
 
     /// Returns whether a new claim is granted immediately.
     pub(crate) const fn admits_at_once(&self, mode: LockMode) -> bool {
+        // A claim that fits still queues behind any waiter. Otherwise readers could starve a writer.
         self.queued == 0 && self.admits(mode)
     }
 
@@ -339,6 +340,7 @@ impl<T: Tables> Entry<'_, '_, T> {
                 }
                 self.grant_head(&mut lock, head)?;
             }
+            // `grant_set` has rewritten the row and marked the lock as unsettled. `lock` is stale and must not be written.
             if recheck {
                 continue;
             }
@@ -394,6 +396,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         self.hold(&claim_ref, lock, mode, token);
         claim.status = ClaimStatus::Held { token, since: self.meta.time };
         self.put_claim(&claim_ref, &claim);
+        // The hold starts in the entry of the grant, so it is in force even if the holder fails at once.
         if let Some(min_hold_ms) = self.take_queued_hold(&claim_ref)? {
             self.begin_minimum_hold(&claim_ref, &claim, lock, min_hold_ms)?;
         }

@@ -33,7 +33,9 @@ impl<T: Tables> Entry<'_, '_, T> {
         if let Some(refusal) = locks.values().find_map(|mode| check_permits(*mode)) {
             return Ok(Err(refusal));
         }
+
         let set_ref = ClaimRef::lock_set(namespace.clone(), claim.clone());
+        // A retry is recognized before the capacity checks, which its first attempt may have exhausted.
         match known(self.rows, &set_ref)? {
             Some(KnownClaim::Live(set)) => {
                 return if set.session == *session && set.target == ClaimTarget::Set(locks.clone()) {
@@ -48,12 +50,15 @@ impl<T: Tables> Entry<'_, '_, T> {
         if let Some(refusal) = self.check_ids_of_set(&set_ref, locks)? {
             return Ok(Err(refusal));
         }
+        // The set's own claim counts besides its parts.
         if let Some(refusal) = self.check_owned(session, locks.len() as u64 + 1)? {
             return Ok(Err(refusal));
         }
         if let Some(refusal) = self.check_ids()? {
             return Ok(Err(refusal));
         }
+
+        // Every lock is checked before any is changed, so that a rejection leaves no part behind.
         let mut at_once = true;
         for (name, mode) in locks {
             let lock_ref = set_ref.of_lock(name).lock;
@@ -80,6 +85,7 @@ impl<T: Tables> Entry<'_, '_, T> {
                 return Ok(Err(refusal));
             }
         }
+
         if at_once {
             return self.begin_set_held(acquire, &set_ref).map(Ok);
         }
@@ -128,6 +134,7 @@ impl<T: Tables> Entry<'_, '_, T> {
             tokens.insert(name.clone(), token);
             last = token;
         }
+
         let status = ClaimStatus::Held { token: last, since };
         self.begin_of_set(acquire, set_ref, ClaimTarget::Set(acquire.locks.clone()), status)?;
         self.own_set(acquire, set_ref)?;
@@ -138,6 +145,7 @@ impl<T: Tables> Entry<'_, '_, T> {
     }
 
     fn begin_set_queued(&mut self, acquire: &AcquireSet, set_ref: &ClaimRef) -> Result<Success, Fault> {
+        // All parts share one revision, so any two sets are in the same order in every queue that they share.
         let enqueued = self.take_revision();
         let since = self.meta.time;
         let (wait_ms, keep_waiting) = match acquire.if_held {
@@ -162,6 +170,7 @@ impl<T: Tables> Entry<'_, '_, T> {
             let queued = Change::ClaimQueued { claim, session, mode: *mode, wait_ms, keep_waiting };
             self.emit(enqueued, queued);
         }
+
         let status = ClaimStatus::Queued { enqueued, since, wait_ms, keep_waiting };
         self.begin_of_set(acquire, set_ref, ClaimTarget::Set(acquire.locks.clone()), status)?;
         self.own_set(acquire, set_ref)?;
@@ -203,6 +212,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         let ClaimTarget::Set(locks) = set.target.clone() else {
             return Err(Fault::damaged(Table::Claim, &key::claim(&set_ref), "the claim is not a lock set"));
         };
+
         let mut heads = Vec::new();
         for (name, mode) in &locks {
             let lock_ref = set_ref.of_lock(name).lock;
@@ -214,6 +224,8 @@ impl<T: Tables> Entry<'_, '_, T> {
             }
             heads.push((lock, first));
         }
+
+        // Only now that all parts fit is any granted. A set that held some locks while it waited could deadlock.
         let mut last = FencingToken::default();
         for (mut lock, part) in heads {
             let lock_ref = part.claim_ref.lock.clone();

@@ -19,9 +19,11 @@ impl<T: Tables> Entry<'_, '_, T> {
     pub(crate) fn expire(&mut self, leader: LeaderId, expire: &Expire) -> Result<Outcome, Fault> {
         let Expire { leader: proposer, sessions, waits } = expire;
         let leader = if self.bugs().expiry_without_leader_check { *proposer } else { leader };
+        // Deadlines are in the memory of one leadership. Under another, these sessions may have been renewed since.
         if *proposer != leader {
             return Ok(Ok(Success::ExpireVoid));
         }
+
         let mut revision = SharedRevision::default();
         let ended = self.expire_sessions(sessions, &mut revision)?;
         let timed_out = self.expire_waits(waits, &mut revision)?;
@@ -42,11 +44,13 @@ impl<T: Tables> Entry<'_, '_, T> {
             } else {
                 create_revision
             };
+            // The id may have been reused by a newer session, which has its own deadline.
             if session.create_revision != *create_revision {
                 continue;
             }
             owned += session.owned;
             let full = ended >= EXPIRE_SESSIONS_MAX as u64 || owned > EXPIRE_OWNED_MAX;
+            // The first session always ends, or one that exceeds the limit by itself would never expire.
             if full && ended > 0 {
                 break;
             }

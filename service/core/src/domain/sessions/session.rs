@@ -53,6 +53,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         if id.is_reserved() {
             return Ok(Err(Rejection::SessionExists));
         }
+        // A retry is recognized before the limits are checked, because it adds no session.
         if let Some(Session { spec: known, create_revision, .. }) = self.session(id)? {
             let again = Success::Session { create_revision, spec: known, created: false };
             let same = matches!(&again, Success::Session { spec: known, .. } if known == spec);
@@ -67,6 +68,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         if let Some(refusal) = self.check_ids()? {
             return Ok(Err(refusal));
         }
+
         let create_revision = self.take_revision();
         let session = self.add_session(id, spec.clone(), create_revision, None);
         self.put_session(id, &session);
@@ -162,6 +164,8 @@ impl<T: Tables> Entry<'_, '_, T> {
         if id.is_reserved() || self.session_tombstone(id)?.is_some() {
             return Ok(Ok(Success::SessionEnded));
         }
+
+        // An unknown id gets a tombstone, so that a delayed request cannot create the session afterwards.
         if let Some(refusal) = self.check_ids()? {
             return Ok(Err(refusal));
         }
@@ -180,6 +184,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         reason: EndReason,
         revision: Revision,
     ) -> Result<(), Fault> {
+        // All claims are read before any is removed, because the parts of a removed set would look missing.
         let mut claims = Vec::new();
         for claim_ref in session.claims.take(self.rows, id)? {
             let Some(claim) = self.claim(&claim_ref)? else {
@@ -198,6 +203,7 @@ impl<T: Tables> Entry<'_, '_, T> {
             let reason = reason_of_owned(reason, &claim);
             self.remove_claim(&claim_ref, &claim, Some(&mut session), reason, revision)?;
         }
+
         // The remaining owned items are keys.
         let keys = if session.owned == 0 { Vec::new() } else { keys_of(self.rows, id)? };
         if let Some(number) = id.as_zookeeper() {
@@ -215,9 +221,11 @@ impl<T: Tables> Entry<'_, '_, T> {
             self.rows.delete(Table::SessionKey, key::session_key(id, &namespace, &key));
             self.remove_value(&namespace, &key, &head, revision, true)?;
         }
+
         self.rows.delete(Table::Session, key::session(id));
         self.meta.counters.sessions -= 1;
         self.discharge_session(id)?;
+        // This must follow the removal of the claims, which has added to the session's tombstones.
         self.age_claims_of(id, &session, revision);
         if id.owns_only_keys() {
             // The id of a lease may be granted again, and that of a ZooKeeper session never repeats.

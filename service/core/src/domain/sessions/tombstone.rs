@@ -141,6 +141,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         if self.meta.counters.tombstones < max {
             return Ok(None);
         }
+        // At the limit, a new id is accepted only if the oldest tombstone is old enough to be dropped for it.
         let full = match self.oldest_aged(Index::Tombstones)? {
             Some(oldest) => self.meta.time.ms_since(oldest.time) < self.meta.settings.tombstone_ms_min,
             None => false,
@@ -258,6 +259,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         let settings = &self.meta.settings;
         let age_ms = self.meta.time.ms_since(time);
         let wanted = settings.tombstone_ms <= age_ms || settings.tombstones_max < count;
+        // The minimum age holds even above the limit, or a delayed request could bring an ended claim back.
         count > 0 && wanted && settings.tombstone_ms_min <= age_ms
     }
 

@@ -67,6 +67,7 @@ impl ZnodeAccess {
                 acl.extend(digests.chain(self.subject()).map(|identity| Acl { identity, ..*entry }));
                 require(before < acl.len(), Code::INVALID_ACL)?;
             } else if self.is_token(&entry.identity) {
+                // The subject is stored, so that the ACL still matches after the token is replaced.
                 acl.push(Acl { identity: self.subject().ok_or(Code::INVALID_ACL)?, ..*entry });
             } else {
                 let Acl { identity, .. } = entry;
@@ -75,6 +76,7 @@ impl ZnodeAccess {
                 acl.push(entry.clone());
             }
         }
+        // The length is checked again, because `auth` can expand to several entries.
         require(acl.len() <= ZNODE_ACL_MAX, Code::BAD_ARGUMENTS).map(|()| acl)
     }
 }

@@ -38,10 +38,12 @@ impl<'a, T: Tables> Entry<'_, 'a, T> {
         let TreeCommand { namespace, unix_ms, action } = command;
         let stored = self.view().tree(namespace)?;
         let mut tree = stored.clone().unwrap_or_default();
+        // The wall clock comes from the entry, so that all members store the same times.
         let offset = unix_ms.saturating_sub_unsigned(self.meta.time.as_ms());
         if offset.abs_diff(tree.clock_offset_ms) > CLOCK_ERROR_MS_MAX {
             tree.clock_offset_ms = offset;
         }
+
         let success = match action {
             TreeAction::Create if stored.is_some() => Success::Done,
             TreeAction::Create => self.create_tree(namespace, &tree)?,
@@ -51,6 +53,7 @@ impl<'a, T: Tables> Entry<'_, 'a, T> {
             _ if stored.is_none() => return Err(TreeRejection::NoTree.into()),
             TreeAction::Import(step) => self.import(namespace, &mut tree, step)?,
             TreeAction::DeleteContainers => self.delete_containers(namespace, &mut tree)?,
+            // The order of the arms matters: an unfinished import blocks all actions below.
             _ if tree.import.is_some() => return Err(TreeRejection::Importing.into()),
             TreeAction::Connect { timeout_ms, password_hash } => {
                 let session = zxid(self.meta.revision.next());
@@ -74,11 +77,13 @@ impl<'a, T: Tables> Entry<'_, 'a, T> {
             }
             TreeAction::Resume { session, password_hash, last_zxid } => {
                 let known = self.view().tree_session(namespace, *session)?;
+                // A client that has seen a later zxid knows a history that this store lacks.
                 if known.is_none_or(|known| known.password_hash != *password_hash)
                     || zxid(self.meta.revision) < *last_zxid
                 {
                     return Err(Rejection::SessionNotFound.into());
                 }
+                // This revision numbers the new connection, and so fences the writes that the old one still has in flight.
                 let revision = self.take_revision();
                 self.emit(
                     revision,
@@ -95,6 +100,7 @@ impl<'a, T: Tables> Entry<'_, 'a, T> {
                 Success::Znodes(outcomes.collect::<Result<_, _>>()?)
             }
         };
+
         if stored.as_ref() != Some(&tree) {
             self.rows.put(Table::Tree, key::namespace(namespace), &tree);
         }
@@ -155,6 +161,7 @@ impl<'a, T: Tables> Entry<'_, 'a, T> {
                 Err(code) => return failed(results.len(), code),
             }
         }
+
         let write = draft.finish()?;
         if has_quota && self.view().exceeded_by_changes(self.policy, namespace, &write.keys)?.is_some() {
             return failed(0, Code::QUOTA_EXCEEDED);
@@ -174,6 +181,7 @@ impl<'a, T: Tables> Entry<'_, 'a, T> {
             tree.containers_from = reader.time()?;
             let path = reader.last()?;
             let container = draft.known(path)?.container.as_mut().ok_or_else(|| reader.damaged())?;
+            // The index row may be outdated: the container can have had children since. It then moves or is dropped.
             container.indexed = container.expires;
             if container.expires.is_some_and(|expires| expires <= now) {
                 draft.remove(path)?;
@@ -185,10 +193,12 @@ impl<'a, T: Tables> Entry<'_, 'a, T> {
     /// Writes a draft, and takes its revision.
     pub(super) fn write_tree(&mut self, namespace: &NamespaceName, write: TreeWrite) -> Result<(), Fault> {
         let TreeWrite { revision, nodes, keys, events } = write;
+        // At the end of a session, the caller has taken the revision already.
         self.meta.revision = self.meta.revision.max(revision);
         for change in keys {
             self.make_change(namespace, change, &mut Some(revision))?;
         }
+
         let mut toggled: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
         for (path, DraftNode { stored, now, .. }) in nodes.iter().filter(|(_, node)| node.stored != node.now)
         {
@@ -204,10 +214,13 @@ impl<'a, T: Tables> Entry<'_, 'a, T> {
                 toggled.entry(parent).or_default().insert(name);
             }
         }
+
+        // The lists follow the rows of the znodes, because rebuilding one scans those rows.
         for (path, names) in toggled {
             let list = self.list_children(namespace, path, &nodes[path], names)?;
             self.set_row(Table::ZnodeChildren, key::text_prefix(namespace, path), list)?;
         }
+
         for event in events {
             self.emit(
                 revision,
@@ -236,6 +249,7 @@ impl<'a, T: Tables> Entry<'_, 'a, T> {
         let mut list = String::with_capacity(now.name_bytes);
         let mut add = |name: &str| list.extend([name, "/"]);
         if let Some(old) = old {
+            // A toggled name that is in the old list was deleted. The remaining ones were created.
             old.split_terminator('/').filter(|name| !toggled.remove(*name)).for_each(&mut add);
             toggled.into_iter().for_each(add);
         } else if now.name_bytes <= CHILD_LIST_BYTES_MAX / 2 {

@@ -66,6 +66,7 @@ impl Znode {
     pub(super) const fn count_children(&mut self, created: i32, added: i32) {
         self.creations = self.creations.wrapping_add(created);
         self.stat.num_children += added;
+        // `cversion` counts creations and deletions, and the deletions are the creations less the remaining children.
         self.stat.cversion = self.creations.wrapping_mul(2).wrapping_sub(self.stat.num_children);
     }
 }
@@ -184,6 +185,7 @@ impl<'a, T: Tables> Draft<'a, T> {
         let acl = access.resolve(acl, self.level)?;
         let parent_path = parent_and_name(path).map_or("/", |(parent, _)| parent);
         let parent = self.permitted(parent_path, access, Acl::CREATE)?;
+        // The path is validated only with its sequence number, so a sequential one may end in a slash.
         let path = if mode & flags::SEQUENTIAL == 0 {
             path.to_owned()
         } else {
@@ -194,6 +196,7 @@ impl<'a, T: Tables> Draft<'a, T> {
         require(is_valid_path(&path), Code::BAD_ARGUMENTS)?;
         require(self.get(&path)?.is_none(), Code::NODE_EXISTS)?;
         require(is_persistent, Code::EPHEMERAL_PARENT)?;
+
         let zxid = zxid(self.revision);
         let now = self.unix_ms;
         let mut stat =
@@ -204,6 +207,7 @@ impl<'a, T: Tables> Draft<'a, T> {
         }
         let container = (mode == flags::CONTAINER).then(Container::default);
         let stat = self.insert(&path, Znode { stat, acl, container, ..Znode::default() }, data)?;
+
         let parent = self.known(parent_path)?;
         parent.count_children(1, 0);
         parent.stat.pzxid = zxid;
@@ -245,6 +249,7 @@ impl<'a, T: Tables> Draft<'a, T> {
     /// Deletes a znode that has no children.
     pub(super) fn remove(&mut self, path: &str) -> Result<(), Fault> {
         let (parent_path, name) = parent_and_name(path).unwrap_or_default();
+        // The event takes the znode's ACL, so it is emitted while the znode exists.
         self.emit(EventKind::Deleted, path)?;
         self.load(path)?.now = None;
         let pzxid = zxid(self.revision);

@@ -44,6 +44,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         tree: &mut Tree,
         zxid: u64,
     ) -> Result<Success, PlanError> {
+        // The revision never goes back, so an import must leave enough revisions for later writes.
         if Revision::MAX.as_u64() / 2 < zxid {
             return Err(TreeRejection::ZxidTooHigh.into());
         }
@@ -53,6 +54,8 @@ impl<T: Tables> Entry<'_, '_, T> {
         if tree.import.is_none() && SYSTEM.len() < rows.len() {
             return Err(TreeRejection::NotEmpty.into());
         }
+
+        // Every later zxid must exceed the imported ones, which clients may use as fencing tokens.
         self.meta.revision = self.meta.revision.max(Revision::new(zxid));
         let mut draft = self.draft(namespace, tree);
         for (row, _) in &rows {
@@ -75,6 +78,7 @@ impl<T: Tables> Draft<'_, T> {
         require(is_valid_path(path) && is_past && stat.ephemeral_owner == 0, Code::BAD_ARGUMENTS)?;
         // `cversion` has overflowed from 2^30 creations on.
         let creations = (stat.cversion.wrapping_add(stat.num_children).cast_unsigned() / 2).cast_signed();
+        // The children are counted again as they are inserted.
         let stat = Stat { num_children: 0, ..*stat };
         let acl = ZnodeAccess::SERVER.resolve(acl, self.level)?;
         let mut node = Znode { stat, acl, creations, ..Znode::default() };
@@ -83,6 +87,7 @@ impl<T: Tables> Draft<'_, T> {
             require(self.get(path)?.is_none(), Code::NODE_EXISTS)?;
             node.count_children(0, 0);
         } else {
+            // The root exists already, and keeps its children.
             let root = self.known(path)?;
             node.name_bytes = root.name_bytes;
             node.count_children(0, root.stat.num_children);

@@ -49,6 +49,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         // It can own no other keys.
         let Some((namespace, _)) = keys.first() else { return Ok(()) };
         let mut draft = self.draft(namespace, &self.view().tree(namespace)?.unwrap_or_default());
+        // The znodes go at the revision that ends the session, like their keys.
         draft.revision = revision;
         keys.iter().try_for_each(|(_, key)| draft.remove(key.as_str()))?;
         self.write_tree(namespace, draft.without_keys())

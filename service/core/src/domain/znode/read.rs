@@ -75,6 +75,7 @@ impl<T: Tables> View<'_, T> {
             self.each_suffix(Table::SessionKey, rows.concat(), |rest| add([path, rest].concat()))?;
             return Ok(found);
         }
+
         let mut node = self.znode(namespace, path)?.ok_or(Code::NO_NODE)?;
         if read != ZnodeRead::Unchecked {
             access
@@ -89,6 +90,7 @@ impl<T: Tables> View<'_, T> {
                 found.data = Some(self.config_get(namespace, &key)?.ok_or_else(missing)?.value);
             }
             ZnodeRead::Acl => {
+                // A digest allows guessing its password offline, so only a client that may change the ACL sees it.
                 if access.check(&node.acl, Acl::ADMIN).is_err() {
                     let digests = node
                         .acl
