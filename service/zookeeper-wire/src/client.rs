@@ -59,10 +59,18 @@ impl Client {
 impl<S: AsyncRead + AsyncWrite + Unpin> Client<S> {
     /// Opens or resumes a session. The error for an expired one is of the kind [`ErrorKind::NotFound`].
     pub async fn handshake(mut stream: S, resume: ConnectRequest) -> Result<Self> {
-        let (mut out, events, received, pending) = Default::default();
+        let mut out = Vec::new();
         put_frame(&mut out, |out| resume.put(out));
         stream.write_all(&out).await?;
-        let mut client = Self { stream, resume, events, heartbeats: 0, received, pending, xid: 0 };
+        let mut client = Self {
+            stream,
+            resume,
+            events: VecDeque::new(),
+            heartbeats: 0,
+            received: BytesMut::new(),
+            pending: VecDeque::new(),
+            xid: 0,
+        };
         let frame = &mut client.frame().await?;
         client.resume.session = i32::take(frame).and_then(|_| Session::take(frame)).map_err(malformed)?;
         if client.resume.session.timeout_ms <= 0 {

@@ -29,6 +29,8 @@ pub(crate) const TIMEOUT_MS_MAX: i32 = 3_600_000;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The first frame of a connection.
 const HANDSHAKE_BYTES_MAX: usize = 1_024;
+/// The first field of the response to a handshake.
+const PROTOCOL_VERSION: i32 = 0;
 
 /// The end of a handshake: the frames to send, and the session unless the connection closes after them.
 pub(crate) struct Greeting {
@@ -221,7 +223,7 @@ impl Client<'_> {
 pub(crate) fn handshake_response(session: &Session) -> Vec<u8> {
     let mut out = Vec::new();
     put_frame(&mut out, |out| {
-        0_i32.put(out);
+        PROTOCOL_VERSION.put(out);
         session.put(out);
     });
     out

@@ -25,6 +25,9 @@ const REQUEST_BYTES: u32 = 1_024;
 const DECODED_FACTOR: usize = 6;
 /// Each part of a large frame is a sign of life.
 const PART_BYTES: usize = 64 << 10;
+/// The xid and the operation code at the start of a request.
+const HEADER_BYTES: u32 = 8;
+const READ_BUFFER_BYTES: usize = 4 << 10;
 /// The time to receive one frame, or to send a response.
 pub(crate) const FRAME_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -44,7 +47,7 @@ pub(crate) async fn read(
     output: &Output<'_>,
     queue: mpsc::UnboundedSender<Box<Frame>>,
 ) -> Result<Infallible> {
-    let mut reader = BufReader::with_capacity(4 << 10, reader);
+    let mut reader = BufReader::with_capacity(READ_BUFFER_BYTES, reader);
     let window = Arc::new(Semaphore::new(WINDOW_BYTES_MAX as usize));
     loop {
         let length = reader.read_u32().await?;
@@ -56,7 +59,7 @@ pub(crate) async fn read(
             );
             return Err("a frame is too large".into());
         }
-        let bytes = length.checked_sub(8).ok_or("a frame has no header")? as usize;
+        let bytes = length.checked_sub(HEADER_BYTES).ok_or("a frame has no header")? as usize;
         let header = &mut Bytes::from_owner(reader.read_u64().await?.to_be_bytes());
         let xid = i32::take(header)?;
         let op = Op::from_repr(i32::take(header)?);

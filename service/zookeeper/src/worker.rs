@@ -51,8 +51,17 @@ impl<'a> Worker<'a> {
         session: TreeSession,
         queue: UnboundedReceiver<Box<Frame>>,
     ) -> Self {
-        let (next, revision, unsent, unsent_zxid, charge) = Default::default();
-        Self { client, output, session, queue, next, revision, unsent, unsent_zxid, charge }
+        Self {
+            client,
+            output,
+            session,
+            queue,
+            next: None,
+            revision: Revision::default(),
+            unsent: Vec::new(),
+            unsent_zxid: None,
+            charge: None,
+        }
     }
 
     pub(crate) async fn run(mut self) -> Result<()> {
@@ -172,7 +181,10 @@ impl<'a> Worker<'a> {
     }
 
     pub(crate) async fn respond(&mut self, frame: &Frame, response: &Response) -> Result<()> {
-        response.encode(frame.xid, *self.unsent_zxid.insert(zxid(self.revision)), &mut self.unsent);
+        let zxid = zxid(self.revision);
+        self.unsent_zxid = Some(zxid);
+        response.encode(frame.xid, zxid, &mut self.unsent);
+
         let status = match response.error() {
             Code::OK => 200,
             Code::NO_AUTH | Code::AUTH_FAILED | Code::QUOTA_EXCEEDED => 403,

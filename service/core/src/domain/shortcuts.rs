@@ -39,7 +39,8 @@ impl Shortcuts {
         kept: u64,
     ) -> Option<[Revision; 2]> {
         if self.versions_bytes > VERSIONS_BYTES_MAX {
-            (self.versions, self.versions_bytes) = Default::default();
+            self.versions.clear();
+            self.versions_bytes = 0;
         }
         let (known, revisions) = self.versions.entry(crc32c::crc32c(row)).or_default();
         let capacity = revisions.capacity();

@@ -29,7 +29,8 @@ const ROWS_PER_LOCK: usize = 256;
 /// A range of config keys is copied after a scan of it took this long. Test builds copy all, so that every test covers the cache.
 const SCAN_TIME_MIN: Duration = Duration::from_micros(if cfg!(debug_assertions) { 0 } else { 100 });
 /// Any range is copied after a scan has skipped more dead rows than this in one step, and then taken this long.
-const SPARSE: (u64, Duration) = (16, Duration::from_micros(200));
+const SPARSE_DEAD_ROWS: u64 = 16;
+const SPARSE_SCAN_TIME: Duration = Duration::from_micros(200);
 /// A copy that was unused for this long gives way to a new one.
 const IDLE_TIME: Duration = Duration::from_secs(10);
 
@@ -175,14 +176,13 @@ impl RangeCache {
             return false;
         }
         ranges.retain(stays);
-        let (rows, undo, since, bytes) = Default::default();
         ranges.push(CachedRange {
             start: start.to_vec(),
             end: end.to_vec(),
-            rows,
-            undo,
-            since,
-            bytes,
+            rows: BTreeMap::new(),
+            undo: VecDeque::new(),
+            since: None,
+            bytes: 0,
             used: Mutex::new(Instant::now()),
         });
         true
@@ -214,10 +214,10 @@ impl StateView<'_> {
         scanned.next = rest;
         let began = Instant::now();
         let mut is_sparse = false;
-        if !self.continue_scan(&mut scanned, end, SPARSE.0, &mut visit)? {
+        if !self.continue_scan(&mut scanned, end, SPARSE_DEAD_ROWS, &mut visit)? {
             let resumed = Instant::now();
             self.continue_scan(&mut scanned, end, 0, &mut visit)?;
-            is_sparse = SPARSE.1 <= resumed.elapsed();
+            is_sparse = SPARSE_SCAN_TIME <= resumed.elapsed();
         }
 
         let is_large =

@@ -20,8 +20,8 @@ use crate::sticky_error::StorageError;
 const BUFFER_BYTES: usize = 8 << 20;
 /// So is one of this age with this many changes, because it slows down scans. Test builds write early, so
 /// that every test reads from all layers.
-const DUE: (Duration, usize) =
-    if cfg!(debug_assertions) { (Duration::ZERO, 200) } else { (Duration::from_secs(1), 1_000) };
+const DUE_AGE: Duration = if cfg!(debug_assertions) { Duration::ZERO } else { Duration::from_secs(1) };
+const DUE_CHANGES: usize = if cfg!(debug_assertions) { 200 } else { 1_000 };
 
 /// The action that the writer must take for [`StateDb::write_back`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -124,13 +124,14 @@ impl StateDb {
             return Some(WriteBack::Await);
         }
         let is_full = bytes >= BUFFER_BYTES;
-        let left = DUE.0.saturating_sub(active_since.elapsed());
+        let left = DUE_AGE.saturating_sub(active_since.elapsed());
         let (is_known, due) = if is_full || left.is_zero() {
             (is_requested, WriteBack::Start)
         } else {
             (is_announced, WriteBack::AskAgainAfter(left))
         };
-        ((is_full || DUE.1 <= active.changes()) && !is_known.swap(true, Ordering::Relaxed)).then_some(due)
+        let is_worth_writing = is_full || DUE_CHANGES <= active.changes();
+        (is_worth_writing && !is_known.swap(true, Ordering::Relaxed)).then_some(due)
     }
 
     /// Moves all rows that were written before this call to the database. Blocks, while reads and writes go on.
@@ -243,7 +244,9 @@ mod tests {
         let start = key(random);
         let end = key(random);
         let limit = 1 << random.random_range(0..8);
-        let (mut forward, mut back, mut all) = Default::default();
+        let mut forward = Vec::new();
+        let mut back = Vec::new();
+        let mut all = Vec::new();
         let value = if let Some(view) = view {
             view.sweep(&[0xff], first(usize::MAX, &mut all)).unwrap();
             assert_eq!(all, Vec::from_iter(model.clone()));

@@ -59,8 +59,14 @@ impl Clients {
         let nodes = addresses
             .map(|address| Ok(GrpcClient::plain(address)?.requiring_leader()))
             .collect::<Result<_>>()?;
-        let (is_held, grants, recorder, stop) = Default::default();
-        Ok(Self { nodes, seed: soak::seed(SEED)?, recorder, is_held, grants, stop })
+        Ok(Self {
+            nodes,
+            seed: soak::seed(SEED)?,
+            recorder: Recorder::default(),
+            is_held: AtomicBool::new(false),
+            grants: AtomicUsize::new(0),
+            stop: CancellationToken::new(),
+        })
     }
 
     async fn goes_on(&self) -> bool {

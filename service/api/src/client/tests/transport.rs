@@ -249,8 +249,12 @@ async fn a_full_disk_after_a_lost_response_leaves_the_outcome_unknown() {
 async fn an_older_node_or_a_new_schema_after_a_lost_response_leaves_the_outcome_unknown() {
     let invalid = |detail| Problem::new(ErrorCode::InvalidField, detail);
     let mut unfit = invalid("the value does not fit");
-    let (key, prefix, pointer, message) = Default::default();
-    unfit.violation = Some(Box::new(crate::config::SchemaViolation { key, prefix, pointer, message }));
+    unfit.violation = Some(Box::new(crate::config::SchemaViolation {
+        key: String::new(),
+        prefix: String::new(),
+        pointer: String::new(),
+        message: String::new(),
+    }));
     for (rejection, is_unsupported) in [
         (Problem::new(ErrorCode::RouteNotFound, "no route matches"), true),
         (invalid("query: Failed to deserialize query string: message: unknown field `message`"), true),

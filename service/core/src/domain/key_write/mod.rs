@@ -180,9 +180,16 @@ impl<T: Tables> View<'_, T> {
     /// Plans a command, if it writes keys.
     pub(crate) fn plan<'c>(&self, command: &'c Command) -> Result<Option<WritePlan<'c>>, Fault> {
         let Some(write) = command.key_write() else { return Ok(None) };
-        let (changes, rejection, restored, rows_scanned, counts, branches, deleted) = Default::default();
-        let mut plan =
-            WritePlan { write, changes, rejection, restored, rows_scanned, counts, branches, deleted };
+        let mut plan = WritePlan {
+            write,
+            changes: Vec::new(),
+            rejection: None,
+            restored: Vec::new(),
+            rows_scanned: 0,
+            counts: BatchOutcome::default(),
+            branches: Vec::new(),
+            deleted: Vec::new(),
+        };
         // The rejection is only recorded here, because those of the earlier checks take precedence.
         if let Err(rejection) = split_fault(self.plan_changes(&mut plan))? {
             plan.changes = Vec::new();

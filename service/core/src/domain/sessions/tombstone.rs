@@ -90,13 +90,19 @@ pub(crate) const CLASS_TOMBSTONES: u8 = 1;
 /// The part that holds idle locks.
 pub(crate) const CLASS_IDLE_LOCKS: u8 = 2;
 
+/// The stored byte for each kind of [`AgedItem`]. The claims of a session must sort before the session itself.
+const KIND_SESSION_CLAIMS: u8 = 1;
+const KIND_CLAIM: u8 = 2;
+const KIND_SESSION: u8 = 3;
+const KIND_LOCK: u8 = 4;
+
 impl Age {
     pub(crate) fn key(&self) -> Vec<u8> {
         let (class, kind, rest) = match &self.aged {
-            AgedItem::SessionClaims(id) => (CLASS_TOMBSTONES, 1, key::session(id)),
-            AgedItem::Claim(claim) => (CLASS_TOMBSTONES, 2, key::claim(claim)),
-            AgedItem::Session(id) => (CLASS_TOMBSTONES, 3, key::session(id)),
-            AgedItem::Lock(lock) => (CLASS_IDLE_LOCKS, 4, key::lock(lock)),
+            AgedItem::SessionClaims(id) => (CLASS_TOMBSTONES, KIND_SESSION_CLAIMS, key::session(id)),
+            AgedItem::Claim(claim) => (CLASS_TOMBSTONES, KIND_CLAIM, key::claim(claim)),
+            AgedItem::Session(id) => (CLASS_TOMBSTONES, KIND_SESSION, key::session(id)),
+            AgedItem::Lock(lock) => (CLASS_IDLE_LOCKS, KIND_LOCK, key::lock(lock)),
         };
         let mut bytes = vec![class];
         bytes.extend_from_slice(&self.time.as_ms().to_be_bytes());
@@ -112,10 +118,10 @@ impl Age {
         let time = reader.time()?;
         let revision = reader.revision()?;
         let aged = match (class, reader.byte()?) {
-            (CLASS_TOMBSTONES, 1) => AgedItem::SessionClaims(reader.last_session()?),
-            (CLASS_TOMBSTONES, 2) => AgedItem::Claim(reader.last_claim()?),
-            (CLASS_TOMBSTONES, 3) => AgedItem::Session(reader.last_session()?),
-            (CLASS_IDLE_LOCKS, 4) => AgedItem::Lock(reader.last_lock()?),
+            (CLASS_TOMBSTONES, KIND_SESSION_CLAIMS) => AgedItem::SessionClaims(reader.last_session()?),
+            (CLASS_TOMBSTONES, KIND_CLAIM) => AgedItem::Claim(reader.last_claim()?),
+            (CLASS_TOMBSTONES, KIND_SESSION) => AgedItem::Session(reader.last_session()?),
+            (CLASS_IDLE_LOCKS, KIND_LOCK) => AgedItem::Lock(reader.last_lock()?),
             (_, _) => return Err(reader.damaged()),
         };
         Ok(Self { time, revision, aged })

@@ -11,6 +11,8 @@ use crate::{NamespaceName, Revision};
 
 /// The largest command that fits an entry of level 4, together with its requester.
 const LEVEL_4_BYTES: usize = BATCH_ENTRY_BYTES_MAX - (64 << 10);
+/// The bytes that an operation counts for, besides its path, data and ACL.
+const OP_OVERHEAD_BYTES: usize = 64;
 
 /// A command for one tree.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -238,7 +240,7 @@ impl TreeCommand {
 
     /// Returns the bytes that count against a write rate. Each operation rewrites a row, however small it is.
     pub(crate) fn sent_bytes(&self) -> usize {
-        self.ops().map(|op| 64 + op.bytes()).sum()
+        self.ops().map(|op| OP_OVERHEAD_BYTES + op.bytes()).sum()
     }
 
     pub(crate) fn has_long_apply(&self) -> bool {

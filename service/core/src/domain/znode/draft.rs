@@ -22,6 +22,13 @@ const CONTAINER_MS: u64 = 30_000;
 pub(super) const CHILD_LIST_BYTES_MAX: usize = 8 << 10;
 /// The paths, ACLs and lists that one request may touch, and those of one session's ephemeral znodes.
 const TOUCHED_BYTES_MAX: usize = 32 << 20;
+/// The expected version that matches every version.
+pub(super) const ANY_VERSION: i32 = -1;
+/// The create modes with a TTL, which are not supported.
+const MODE_TTL: i32 = 5;
+const MODE_SEQUENTIAL_TTL: i32 = 6;
+/// The digits of the number that a sequential znode's name ends with.
+const SEQUENCE_DIGITS: usize = 10;
 
 /// A znode that a draft has read.
 #[derive(Debug)]
@@ -54,12 +61,13 @@ pub(super) struct TreeWrite {
 }
 
 const fn check_version(expected: i32, version: i32) -> Result<(), Code> {
-    require(expected == -1 || expected == version, Code::BAD_VERSION)
+    require(expected == ANY_VERSION || expected == version, Code::BAD_VERSION)
 }
 
 /// Versions wrap, and skip the one that matches any.
 const fn next_version(version: i32) -> i32 {
-    if version == -2 { 0 } else { version.wrapping_add(1) }
+    let next = version.wrapping_add(1);
+    if next == ANY_VERSION { 0 } else { next }
 }
 
 impl Znode {
@@ -135,7 +143,8 @@ impl<'a, T: Tables> Draft<'a, T> {
             }
             ZnodeOp::Delete { path, version } => {
                 require(!SYSTEM.contains(&&**path) && !path.contains('\0'), Code::BAD_ARGUMENTS)?;
-                self.permitted(parent_and_name(path).ok_or(Code::BAD_ARGUMENTS)?.0, access, Acl::DELETE)?;
+                let (parent, _) = parent_and_name(path).ok_or(Code::BAD_ARGUMENTS)?;
+                self.permitted(parent, access, Acl::DELETE)?;
                 let stat = self.get(path)?.ok_or(Code::NO_NODE)?.stat;
                 check_version(*version, stat.version)?;
                 require(stat.num_children == 0, Code::NOT_EMPTY)?;
@@ -176,8 +185,7 @@ impl<'a, T: Tables> Draft<'a, T> {
         mode: i32,
         access: &ZnodeAccess,
     ) -> Result<(String, Stat), OpError> {
-        // These two have a TTL.
-        require(!matches!(mode, 5 | 6), Code::UNIMPLEMENTED)?;
+        require(!matches!(mode, MODE_TTL | MODE_SEQUENTIAL_TTL), Code::UNIMPLEMENTED)?;
         require(
             (0..=flags::CONTAINER).contains(&mode) && path.contains('/') && !path.contains('\0'),
             Code::BAD_ARGUMENTS,
@@ -189,9 +197,10 @@ impl<'a, T: Tables> Draft<'a, T> {
         let path = if mode & flags::SEQUENTIAL == 0 {
             path.to_owned()
         } else {
-            format!("{path}{:010}", parent.creations)
+            format!("{path}{:0width$}", parent.creations, width = SEQUENCE_DIGITS)
         };
         let is_persistent = parent.stat.ephemeral_owner == 0;
+        // Its deletion emits two events, each with a path and an ACL: its own and its parent's.
         let bytes = 2 * path.len() + Acl::bytes(&acl) + Acl::bytes(&parent.acl);
         require(is_valid_path(&path), Code::BAD_ARGUMENTS)?;
         require(self.get(&path)?.is_none(), Code::NODE_EXISTS)?;

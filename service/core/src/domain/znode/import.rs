@@ -13,6 +13,9 @@ use crate::limits::PAGE_ROWS_MAX;
 use crate::znode::{Code, Stat};
 use crate::{NamespaceName, Revision};
 
+/// The part of a path that a rejection quotes.
+const QUOTED_PATH_CHARS: usize = 256;
+
 impl<T: Tables> Entry<'_, '_, T> {
     pub(super) fn import(
         &mut self,
@@ -29,8 +32,10 @@ impl<T: Tables> Entry<'_, '_, T> {
         }
         let mut draft = self.draft(namespace, tree);
         for znode in znodes {
-            let invalid =
-                |code| TreeRejection::InvalidZnode { path: znode.path.chars().take(256).collect(), code };
+            let invalid = |code| TreeRejection::InvalidZnode {
+                path: znode.path.chars().take(QUOTED_PATH_CHARS).collect(),
+                code,
+            };
             split(draft.import(znode, import))?.map_err(invalid)?;
         }
         self.write_tree(namespace, draft.finish()?)?;

@@ -1,5 +1,6 @@
 //! Keeps a tree in step with the commands that know only keys and sessions.
 
+use super::draft::ANY_VERSION;
 use super::{TreeRejection, ZnodeAccess, ZnodeOp, split};
 use crate::domain::entry::Entry;
 use crate::domain::key_write::{KeyChange, KeyWrite};
@@ -26,7 +27,8 @@ impl<T: Tables> Entry<'_, '_, T> {
         else {
             return Err(TreeRejection::OtherWriter.into());
         };
-        let op = ZnodeOp::SetData { path: key.to_string(), data: Some(new.value.clone()), version: -1 };
+        let op =
+            ZnodeOp::SetData { path: key.to_string(), data: Some(new.value.clone()), version: ANY_VERSION };
         let mut draft = self.draft(namespace, &tree);
         if !split(draft.run(&op, &ZnodeAccess::SERVER))?.is_ok_and(|(_, stat)| stat.ephemeral_owner == 0) {
             return Err(TreeRejection::OtherWriter.into());

@@ -23,8 +23,12 @@ impl Model {
                     return Err(Rejection::SessionExists);
                 }
                 self.check_room_for_session()?;
-                let (name, labels) = Default::default();
-                let spec = SessionSpec { ttl_ms: *ttl_ms, name, labels, lock_delay_ms: 0 };
+                let spec = SessionSpec {
+                    ttl_ms: *ttl_ms,
+                    name: String::new(),
+                    labels: BTreeMap::new(),
+                    lock_delay_ms: 0,
+                };
                 let create_revision = self.take_revision();
                 self.begin_session(id, spec.clone(), None, create_revision, events);
                 Ok(Success::Session { create_revision, spec, created: true })
