@@ -108,7 +108,8 @@ fn tenants_and_certificates_restart_no_pod_and_an_opened_cluster_gets_its_old_te
     let mut desired = desired("secured");
     let hash = desired.spec_hash.clone();
     let security = desired.security.as_mut().unwrap();
-    (security.tenants, security.tls) = Default::default();
+    security.tenants = Default::default();
+    security.tls = Default::default();
     let mode = security.mode;
     desired.set_mode(Some(mode));
     assert_eq!(desired.spec_hash, hash);

@@ -178,7 +178,8 @@ impl ImportArgs {
             }
             if bytes + size > STEP_BYTES {
                 client.import_znodes(namespace, &step).await.map_err(failed)?;
-                (step.znodes, bytes) = Default::default();
+                step.znodes.clear();
+                bytes = 0;
             }
             bytes += size.max(STEP_BYTES / 1_000);
             step.znodes.push(znode);
