@@ -182,11 +182,13 @@ impl Leases {
                             handle.announce_commit();
                         }
                         activity.on_applied(&entries, &events);
+                        // The tree feed goes first, because it removes the changes of trees from `events`.
                         tree_feed.push(&mut events, revision);
                         feed.push(events, revision);
                     }
                     Some(Notice::Replaced) => {
                         waits.close_all();
+                        // A snapshot has no events, so the deadlines are discarded. If this node leads, they are rebuilt below.
                         self.lead(&handle, None);
                         waits.on_replaced();
                         tree_feed.replace(handle.applied().revision);
@@ -199,6 +201,7 @@ impl Leases {
             }
             let leading = status.borrow_and_update().leading;
             if leading != self.current().leadership {
+                // The waits close before the rebuild, so that dropping them does not change the counts of the new deadlines.
                 waits.close_all();
                 self.lead(&handle, leading);
             }
@@ -215,6 +218,7 @@ impl Leases {
             }
         }
         drop(current);
+        // The revision is published last, because `wait_followed` promises that the deadlines include it.
         self.inner.followed.send_modify(|followed| followed.revision = followed.revision.max(revision));
     }
 
@@ -224,6 +228,7 @@ impl Leases {
             let now_ms = self.now_ms();
             handle.read(|view| Ok((leader, view.meta()?.revision, Deadlines::rebuild(view, now_ms)?)))
         });
+
         let mut current = self.current();
         let outdated =
             current.pending.take().filter(|_| seeded_bugs::active(SeededBug::ExpiryWithoutLeaderCheck));
@@ -279,6 +284,7 @@ impl Leases {
     ) -> Result<Option<Renewed>, ServiceError> {
         let handle = &leader.raft;
         loop {
+            // The count is read before the renewal is tried, so an expiry that settles in between still ends the wait below.
             let mut followed = self.inner.followed.subscribe();
             let settled = followed.borrow_and_update().settled;
             let committed = if seeded_bugs::active(SeededBug::KeepaliveFromMemory) {
@@ -290,6 +296,8 @@ impl Leases {
             // A follower may have applied more than this node, and shown that to a client.
             let is_current = handle.wait_applied_for(committed, APPLY_TIMEOUT).await;
             let (claims, revision) = leader.read_owned(requester, session, renewable).await?;
+
+            // The deadlines lag the state, and may not have the session that was just read.
             self.wait_followed(handle, revision).await?;
             let renewal = self.current().deadlines.renew(session, received_at_ms);
             match renewal {
@@ -345,11 +353,13 @@ impl Leases {
         loop {
             let wake = self.next_check();
             tokio::time::sleep_until(wake).await;
+            // This precedes `due`, or sessions would expire whose keepalives are still unread because of the stall.
             self.move_by_stall(wake.elapsed());
             let Some(leader) = handle.status().leading else {
                 last_tick = Instant::now();
                 continue;
             };
+
             let due = self.due(leader);
             if let Some(expire) = due {
                 let postponed = handle.sessions_without_space(&expire.sessions).await;
@@ -412,6 +422,7 @@ impl Leases {
         if sessions.is_empty() || !current.pending.as_ref().is_some_and(is_unsent) {
             return Some(expire);
         }
+
         for session in sessions {
             current.deadlines.postpone(session, due_ms);
         }
@@ -419,6 +430,7 @@ impl Leases {
         let left = Some(expire).filter(|expire| !expire.sessions.is_empty() || !expire.waits.is_empty());
         current.pending = left.clone().map(|expire| PendingExpiry { expire, is_unknown: false });
         drop(current);
+        // This wakes the keepalives that wait for the postponed sessions, which are renewable again.
         self.inner.followed.send_modify(|followed| followed.settled += 1);
         left
     }
@@ -429,6 +441,8 @@ impl Leases {
                 if let Ok(ended) = &applied.outcome {
                     tracing::debug!(?ended, "applied expiry");
                 }
+                // Settling makes the surviving sessions renewable. The deadlines must first have seen the entry's events, or a
+                // keepalive could be acknowledged for a session that has ended.
                 if self.wait_followed(handle, applied.revision).await.is_ok() {
                     self.settled(&expire);
                 } else {

@@ -25,6 +25,7 @@ const RENEW_TIMEOUT: Duration = Duration::from_secs(3);
 #[derive(Clone, Default)]
 pub(crate) struct Waits {
     waiters: Arc<Mutex<BTreeMap<ClaimRef, Vec<Arc<Notify>>>>>,
+    /// Dropping a request locks the deadlines in `Leases`, so this must never be locked while those are.
     counted: Arc<Mutex<BTreeMap<ClaimRef, Vec<CountedRequest>>>>,
 }
 
@@ -66,6 +67,7 @@ impl Waits {
     pub(crate) fn open(&self, claim: ClaimRef, id: u64, wait: OpenWait) {
         let mut counted = self.counted.lock();
         let requests = counted.entry(claim).or_default();
+        // `wait` is open before the old one is dropped, so the claim's wait time does not start to run during a renewal.
         requests.retain(|request| request.id != id);
         requests.push(CountedRequest { id, until: Instant::now() + RENEW_TIMEOUT, _wait: wait });
     }
@@ -100,6 +102,7 @@ impl Waits {
     /// Returns whether this node, as the leader, counts a request for another claim of the same lock.
     pub(crate) fn has_rival(&self, claim: &ClaimRef) -> bool {
         let counted = self.counted.lock();
+        // Claims sort by their lock first, so those of one lock are adjacent.
         let neighbors = [counted.range(..claim).next_back(), counted.range(claim..).next()];
         neighbors.into_iter().flatten().any(|(other, _)| other.lock == claim.lock && other != claim)
     }
@@ -112,6 +115,7 @@ impl Waits {
             | Change::SetGranted { claim, .. }
             | Change::ClaimEnded { claim, .. } = &event.change
             {
+                // `notify_one` stores the wakeup for a waiter that is not waiting yet. `notify_waiters` would lose it.
                 self.waiters.lock().get(claim).into_iter().flatten().for_each(|notify| notify.notify_one());
                 is_awaited |= self.counted.lock().remove(claim).is_some();
             }

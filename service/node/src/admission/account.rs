@@ -79,6 +79,7 @@ impl Admission {
     }
 
     fn share(&self, account: &Account, index: usize, node_max: usize, exceeded: &str) -> Result<Share> {
+        // The share exists before the check, so that dropping it undoes the increment after a rejection.
         let share = Share(self.usage(Some(account), Priority::Normal), index);
         let fits = share.0.counts[index].fetch_add(1, Relaxed) < node_max.div_ceil(SHARES);
         if fits { Ok(share) } else { Err(self.reject_account(account, exceeded)) }
@@ -92,13 +93,16 @@ impl Admission {
         if let Some(usage) = all.get(name) {
             return Arc::clone(usage);
         }
+
         let now = Instant::now();
         if all.len() == all.capacity() {
+            // An account that is in use or has a rate debt must stay, or its next request would start with a fresh quota.
             all.retain(|_, usage| Arc::strong_count(usage) > 1 || !usage.rates.is_unused(now));
             // The next scan comes after as many insertions as this one visited accounts.
             let active = all.len();
             all.reserve(active);
         }
+
         let (held, counts) = Default::default();
         let cost = Mutex::new((Duration::ZERO, now));
         let pools = Arc::clone(&self.pools);

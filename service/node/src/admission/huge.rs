@@ -16,6 +16,7 @@ pub(super) struct HugeWrites(Mutex<Option<Instant>>);
 impl HugeWrites {
     /// Waits for a turn, which lasts until the result is dropped. A pause of the same length follows it.
     async fn turn(&self) -> impl Sized {
+        // The lock is held through the pause and the write, so writes take their turns in the order of arrival.
         let next = self.0.lock().await;
         if let Some(next) = *next {
             tokio::time::sleep_until(next).await;

@@ -75,6 +75,7 @@ impl Permit {
 
     /// Waits for the memory of a response that is yet to be read, in place of an earlier reservation.
     pub async fn reserve_response(&self, bytes: usize) -> Result<()> {
+        // The old reservation is returned first, or the request could wait for memory that it holds itself.
         self.held().response = None;
         self.take_memory(Purpose::Response, bytes).await.map(|charge| self.held().response = charge)
     }
@@ -134,17 +135,21 @@ impl Permit {
             if bytes <= SMALL_BYTES_MAX || self.try_reserve_response(bytes) {
                 return Ok(result);
             }
+            // The result is not charged, so it must not stay in memory during the wait.
             drop(result);
             self.end_scan();
             // The result may grow meanwhile.
             self.reserve_response(bytes + bytes / 4).await?;
         }
+
+        // The size is unknown until the result is read, so only one request at a time may read one this large.
         self.end_scan();
         self.held().response = None;
         let turn = Box::pin(self.take(Pool::LargeResult, Purpose::Response, 1)).await?;
         let found = Box::pin(read(usize::try_from(ETCD_RESPONSE_BYTES_MAX).unwrap_or(usize::MAX))).await?;
         let (result, bytes) = found.ok_or(Rejection::EtcdTooLarge(EtcdLimit::Bytes))?;
         if bytes > MEMORY_BYTES_MAX / 3 || !self.try_reserve_response(bytes) {
+            // A result that is not charged keeps the turn until it is sent, so at most one exists outside the budget.
             self.held().response = Some(turn);
         }
         Ok(result)

@@ -67,6 +67,7 @@ impl Permit {
         if let Some(charge) = flow.clone().try_take(units) {
             return Ok(charge);
         }
+        // The work permit is returned before queuing: the requests that hold these units may need one to finish.
         self.begin_wait();
         let taken = Box::pin(tokio::time::timeout_at(until, flow.clone().take(units))).await;
         taken.ok().flatten().ok_or_else(|| match (&self.account, flow.pool, flow.purpose) {
@@ -145,7 +146,8 @@ impl Permit {
 
     pub(crate) async fn begin_scan(&self) -> Result<Option<Arc<Charge>>> {
         if !self.has_scan() {
-            // Other scans may be waiting for the memory that this one has reserved.
+            // Other scans may hold threads while they wait for the memory that this one has reserved. A separate purpose keeps
+            // this one from waiting for their threads in turn.
             let purpose = if self.held().response.is_some() { Purpose::Response } else { Purpose::Decoded };
             self.held().scan = Some(Arc::new(self.take(Pool::Threads, purpose, 1).await?));
         }

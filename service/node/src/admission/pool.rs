@@ -20,7 +20,7 @@ const WAITING_MAX: usize = 15_000;
 const THREADS_MAX: usize = 6;
 /// The memory of requests and responses.
 pub(super) const MEMORY_BYTES_MAX: usize = 384 << 20;
-/// The memory that an account has in each purpose, whatever it holds in the others.
+/// The memory that an account has for each purpose, whatever it holds for the others.
 const LANE_BYTES_MIN: usize = 8 << 20;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,7 +34,7 @@ pub(super) enum Pool {
     LargeResult,
 }
 
-/// For each pool, its size and the minimum of an account in one purpose.
+/// For each pool, in the order of [`Pool`]: its size, and the minimum that an account has for each purpose.
 pub(super) const POOLS: [(usize, usize); 6] = [
     (WORK_MAX, 0),
     (WORK_MAX, 0),
@@ -45,6 +45,8 @@ pub(super) const POOLS: [(usize, usize); 6] = [
 ];
 
 /// The purpose of a charge: a request of one of the three classes, or a later stage of it.
+///
+/// The order matters: `Flow::fits` compares purposes, the first three index the write rates, and `Watch` must be last.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Purpose {
     Renewal,
@@ -70,7 +72,7 @@ pub(super) struct PoolState {
     queues: BTreeMap<(Arc<str>, Purpose), (Flow, Queue)>,
 }
 
-/// One account's use of one purpose of a pool.
+/// One account's use of a pool for one purpose.
 #[derive(Debug, Clone)]
 pub(super) struct Flow {
     pub(super) usage: Arc<Usage>,
@@ -102,7 +104,8 @@ impl Flow {
         let (size, minimum) = POOLS[self.pool as usize];
         let held = self.held().load(Relaxed);
         let is_modest = held + more <= minimum;
-        // A request waits only for a later purpose than it holds, so admitting one to an empty purpose rules out a deadlock.
+        // A request waits only for a later purpose than those it holds units for. Always admitting one request for a purpose
+        // that holds nothing therefore rules out a deadlock.
         state.units[self.purpose as usize] == 0
             || (is_modest && self.purpose <= Purpose::Lock)
             || size.checked_sub(state.used + more).is_some_and(|free| match self.purpose {
@@ -126,7 +129,8 @@ impl Flow {
 
     /// Waits for units, behind the earlier requests of this flow.
     pub(super) async fn take(self, units: usize) -> Option<Charge> {
-        // A request that is cancelled may have held up smaller ones.
+        // A request that is cancelled may have held up smaller ones. The guard is declared before the receiver, so that it
+        // runs after the receiver is dropped and sees the request as cancelled.
         let _on_drop = scopeguard::guard((), |()| dispatch(self.state()));
         let (sender, granted) = oneshot::channel();
         {
@@ -141,7 +145,8 @@ impl Flow {
         granted.await.ok()
     }
 
-    /// Like [`Self::take`], however long the queue is. Gives up only if its purpose stands still for `stall_max`.
+    /// Like [`Self::take`], however long the queue is. Gives up only if no queued request for its purpose is granted for
+    /// `stall_max`.
     pub(super) async fn take_in_turn(self, units: usize, stall_max: Duration) -> Option<Charge> {
         let grants = || self.state().grants[self.purpose as usize];
         let mut taking = std::pin::pin!(self.clone().take(units));
@@ -170,12 +175,14 @@ fn dispatch(mut state: MutexGuard<'_, PoolState>) {
             queue.drain(..queue.iter().take_while(|(_, sender)| sender.is_closed()).count());
             !queue.is_empty()
         });
+
         let ready = state.queues.values().filter(|(flow, queue)| flow.fits(&state, flow.weight(queue[0].0)));
         let Some(flow) =
             ready.map(|(flow, _)| flow).min_by_key(|flow| flow.usage.add_cost(Duration::ZERO)).cloned()
         else {
             break;
         };
+
         let first = state
             .queues
             .get_mut(&(Arc::clone(&flow.usage.name), flow.purpose))
@@ -185,6 +192,7 @@ fn dispatch(mut state: MutexGuard<'_, PoolState>) {
         state.grants[flow.purpose as usize] += 1;
         granted.push((sender, Charge { flow, units, since: Instant::now() }));
     }
+
     // Dropping the charge of a cancelled request locks the pool again.
     drop(state);
     granted.into_iter().for_each(|(sender, charge)| drop(sender.send(charge)));
@@ -244,6 +252,7 @@ impl Drop for Charge {
     #[expect(clippy::cast_precision_loss, reason = "it is an estimate")]
     fn drop(&mut self) {
         let part = self.units as f64 / POOLS[self.flow.pool as usize].0 as f64;
+        // The cost comes first, because returning the units dispatches the queues, which are ranked by cost.
         self.flow.usage.add_cost(self.since.elapsed().mul_f64(part));
         self.try_resize(0);
     }

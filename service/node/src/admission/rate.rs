@@ -46,11 +46,14 @@ impl WriteRates {
             let used = &mut self.used.lock()[class as usize];
             used.0 = used.0.max(by_bytes);
         }
+
+        // Nothing is awaited from here on, so a write that is cancelled while it waits is not charged.
         let mut used = self.used.lock();
         let now = Instant::now();
         let time =
             |units: u64, rate: u64| Duration::from_nanos(units.saturating_mul(1_000_000_000) / rate.max(1));
         let (last, factor) = if class == Purpose::Renewal { (class, 2) } else { (Purpose::Ordinary, 1) };
+        // For a lock, the range also covers `Ordinary`, which follows it in `Purpose`.
         for used in &mut used[class as usize..=last as usize] {
             used.0 = used.0.max(now) + time(1, account.writes_per_second) / factor;
             used.1 = used.1.max(now) + time(bytes as u64, account.write_bytes_per_second);
@@ -85,6 +88,7 @@ impl Permit {
             if is_release { Purpose::Renewal } else { class },
             bytes,
         ));
+
         let until = self.deadline.max(Instant::now() + REJECTION_DELAY);
         // An account that may not write can still release what it holds.
         if !is_release && writes.min(rate) == 0 {

@@ -48,6 +48,7 @@ impl Operation for ProposeForFollower {
         // If the entry is the next one, the follower applies it at the same time as the leader.
         leader.raft.announce_commit_to(self.follower, applied_index() + 1);
         let applied = self.propose.execute(leader, requester).await?;
+        // This is read after the leader has applied the entry, so it is at least the entry's index.
         let index = applied_index();
         leader.raft.announce_commit_to(self.follower, index);
         leader.announce_release(&self.propose.command);
@@ -67,17 +68,21 @@ impl Service {
             let write = &ProposeForFollower { propose, follower: self.node_id() };
             let audited = self.authorize(caller, AccessRequest::Write(&write.propose.command)).await?;
             let _turn = caller.permit.turn_for_write(write.propose.command.sent_bytes()).await?;
+
             let written = self.route(caller, write.effect(), |executor| async move {
                 match executor {
                     Executor::Local(_) => {
                         let applied = self.call(caller, executor, &write.propose).await?;
                         self.announce_release(&write.propose.command);
+                        // The leader has applied the entry already, so there is no index to wait for.
                         Ok((applied, 0))
                     }
                     Executor::Remote { .. } => self.call(caller, executor, write).await,
                 }
             });
             let written = written.await;
+
+            // The audit record comes before the wait, because the write has happened even if this node fails to apply it in time.
             let (applied, index) = match (&write.propose.command, &written) {
                 (Command::Tree(tree), Ok((Revised { value: Success::Znodes(outcomes), .. }, _))) => {
                     audited.finish_znode_writes(tree, outcomes);
@@ -112,6 +117,7 @@ impl Service {
         if self.raft.wait_applied_for(index, APPLY_TIMEOUT).await && !self.raft.is_withdrawn() {
             return Ok(());
         }
+        // The write may be committed, so the error must not say that nothing was changed or invite a retry.
         Err(ServiceError::unknown("this node lags behind the leader", false))
     }
 }

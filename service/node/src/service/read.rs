@@ -158,6 +158,7 @@ pub(super) struct LogPosition {
 impl LogPosition {
     fn of(leader: &Service) -> Self {
         let applied = leader.raft.applied();
+        // The follower is about to wait for this index, and must not wait for a heartbeat to learn that it is committed.
         leader.raft.announce_commit();
         Self { index: applied.index.unwrap_or(0), revision: applied.revision, now: leader.raft.log_time() }
     }
@@ -278,12 +279,15 @@ impl Service {
             self.raft.confirm_leadership().await?;
             return self.read_local(caller, None, query).await;
         };
+
         if replicates && !Q::NEEDS_DEADLINES {
             let LogPosition { index, now, .. } = self.call(caller, executor, &ReadIndex).await?;
+            // The state of a withdrawn node differs from that of the quorum, even at the right index.
             if self.raft.wait_applied_for(index, CATCH_UP_TIMEOUT).await && !self.raft.is_withdrawn() {
                 return self.read_local(caller, Some(now), query).await;
             }
         }
+
         // This also bounds the memory for results in transit.
         if query.is_scan(self) {
             caller.permit.begin_scan().await?;
@@ -352,6 +356,7 @@ impl Service {
         let request = query.request();
         let result = self
             .read_metered(meter, now, |state| state.read_as(requester, &request, |state| query.run(state)));
+        // A query that ran out of budget has not read everything, so its result is discarded even if it is an error.
         (!meter.is_exceeded()).then_some(result)
     }
 
@@ -385,6 +390,7 @@ impl Service {
     ) -> Result<Revised<T>> {
         let now = now.unwrap_or_else(|| self.log_time());
         self.raft.read(|view| {
+            // The revision comes from the same view as the rows, so a watch that starts after it misses no change.
             let meta = view.meta()?;
             let result = meter.read(view, |view| {
                 read(&StateAt {
@@ -412,6 +418,7 @@ impl Service {
     /// Returns a log index that includes every write that was acknowledged before this call.
     pub(super) async fn read_index(&self, caller: &Caller, executor: Executor) -> Result<u64> {
         match executor {
+            // The confirmation also waits until the leader has applied all committed entries, so index 0 suffices.
             Executor::Local(_) => Ok(self.raft.confirm_leadership().await.map(|()| 0)?),
             Executor::Remote { .. } => Ok(self.call(caller, executor, &ReadIndex).await?.index),
         }
@@ -474,6 +481,7 @@ impl Service {
         }
         let wanted = revision.as_u64();
         tokio::select! {
+            // A node that has the revision succeeds even if it is behind or closing.
             biased;
             reached = self.raft.wait_revision(wanted) => return Ok(reached?),
             () = self.drain.behind() => {}

@@ -121,15 +121,18 @@ impl Service {
         };
         let mut pause = PAUSE_MIN;
         let mut may_use_gossip = true;
+
         loop {
             let now = self.raft.status();
             if let Some(error) = self.unavailable() {
                 return Err(lost_response.unwrap_or(error));
             }
+
             *caller.server() = None;
             let result = if let Some(leader) = now.leading {
                 self.until_isolated(effect, pin!(attempt(Executor::Local(leader)))).await
             } else if caller.is_relayed {
+                // The node that relayed the request retries it. Passing it on from here could form a loop.
                 Err(ServiceError::not_leading())
             } else {
                 let repeats = lost_response.is_some();
@@ -137,10 +140,14 @@ impl Service {
                 Box::pin(self.attempt_remote(caller, effect, &now, &mut may_use_gossip, repeats, &attempt))
                     .await
             };
+
             let error = match result {
                 Err(error) if !caller.is_relayed => self.naming_slow_disk(error),
                 result => return result,
             };
+
+            // Only an error that changed nothing may always be retried. Once a response is lost, an error of a later attempt must
+            // not hide that the outcome is unknown.
             let term = last_term.load(Ordering::Relaxed);
             let timeout = if let ServiceError::NoLeader(_)
             | ServiceError::ShuttingDown(_)
@@ -157,6 +164,7 @@ impl Service {
                     return Err(lost_response.unwrap_or(error));
                 }
                 lost_response = Some(ServiceError::unknown(detail, true));
+                // A leader of an older release accepts no term, so an attempt sent to it may execute in any later one.
                 pending_until =
                     pending_until.max(if self.forwarder.is_bound_to(term) { term } else { u64::MAX });
                 REPLAY_TIMEOUT
@@ -170,6 +178,8 @@ impl Service {
                     .filter(|_| is_undecided && effect != Effect::ReadOnly)
                     .unwrap_or(error));
             };
+
+            // The deadline is checked again after the pause: regaining the work permit takes time, and a late replay is unsafe.
             let may_retry = || Instant::now() < base + timeout;
             // The pause is limited, because the cause of the error may also have been a broken connection.
             let new_leader = self.wait_for_leadership(|next| leadership(next) != leadership(&now));
@@ -252,6 +262,7 @@ impl Service {
         let term = gossiped_term.unwrap_or(status.term);
         let replicates = gossiped_term.is_none();
         let until = if let Effect::WaitsUntil(until) = effect { Some(until) } else { None };
+
         let attempt = pin!(async {
             match attempt(Executor::Remote { node, term, replicates }).await {
                 Err(ServiceError::Unsupported) => {
@@ -269,6 +280,7 @@ impl Service {
                 result => result,
             }
         });
+
         let deposed = async {
             self.wait_for_leadership(|now| term < now.term && now.leader.is_some()).await;
             if effect == Effect::Once {
@@ -277,6 +289,7 @@ impl Service {
         };
         let deadline = until.map_or_else(Instant::now, |until| until.max(Instant::now())) + ATTEMPT_TIMEOUT;
         let detail = tokio::select! {
+            // A response that has arrived takes precedence, because every other branch leaves the outcome unknown.
             biased;
             result = attempt => return result,
             () = self.becomes_isolated() => "this node lost contact with the leader during the request",

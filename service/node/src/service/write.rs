@@ -38,6 +38,7 @@ impl Propose {
     /// Returns the command for the log, before its validation.
     async fn prepare(&self, leader: &Service) -> Result<Command> {
         let mut command = self.command.clone();
+        // The wall clock is read here and travels in the entry, so that all replicas apply the same time.
         leader.date_record(&mut command);
         if let Command::Tree(tree) = &mut command {
             Box::pin(leader.prepare_tree_command(tree)).await;
@@ -107,7 +108,7 @@ impl Operation for Propose {
     async fn execute(&self, leader: &Service, requester: &Requester) -> Result<Revised<Success>> {
         if !leader.may_have_schema(&self.command)? {
             match leader.propose(requester, self.prepare(leader).await?, self.replay, self.effect()).await {
-                // A schema was bound meanwhile.
+                // A schema was bound meanwhile. The rejection is not stored under the idempotency key, so a retry is safe.
                 Err(error) if error.is_not_validated() => {}
                 result => return result,
             }
@@ -177,6 +178,7 @@ impl Service {
         {
             self.raft.announce_next_commit();
         }
+
         // In mode `permissive`, writes must work beside members that do not support the policy yet.
         let has_level = self.is_policy_ready() || command.level() > Level::FIRST;
         let writes_keys = command.written_namespace().is_some()
@@ -187,6 +189,7 @@ impl Service {
         } else if has_level || requester.is_enforced {
             command = command.on_behalf_of(requester);
         }
+
         let applied = self.raft.propose(command, replay).await;
         let applied = applied.map_err(|error| ServiceError::of_proposal(error, effect != Effect::Once))?;
         match applied.outcome {

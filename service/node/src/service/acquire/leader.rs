@@ -78,6 +78,7 @@ impl Operation for Enqueue {
     type Output = Revised<Acquired>;
 
     fn effect(&self) -> Effect {
+        // The claim id identifies a repeated request, so it needs no idempotency key.
         Effect::Idempotent
     }
 
@@ -106,6 +107,7 @@ impl Enqueue {
         let received_at_ms = leader.leases.now_ms();
         let Revised { value, revision } =
             leader.propose(requester, self.acquisition.command(), None, self.effect()).await?;
+
         let mut value = leader.acquired(value)?;
         match &mut value {
             // The deadlines follow the state a moment later, and a new session has its whole TTL.
@@ -156,6 +158,7 @@ impl Operation for Requeue {
 
     async fn execute(&self, leader: &Service, requester: &Requester) -> Result<Revised<Acquired>> {
         let release = |claim| leader.propose(requester, Command::Release { claim }, None, self.effect());
+        // `biased` polls the release first, so that it is proposed ahead of the claim.
         match tokio::join!(biased; release(self.released.clone()), self.enqueue.propose(leader, requester)) {
             (Ok(_), acquired) | (Err(_), acquired @ Err(ServiceError::OutcomeUnknown { .. })) => acquired,
             (Err(error), Err(_)) => Err(error),
@@ -234,6 +237,8 @@ impl Operation for EndWait {
             leader.raft.confirm_leadership().await?;
             return leader.read_state(None, |state| state.acquired(&self.wait.claim));
         }
+
+        // The log orders the cancellation against a grant. If the grant came first, the client holds the lock and must learn it.
         let applied =
             leader.raft.propose(Command::CancelWait(self.wait.clone()), None).await.map_err(|error| {
                 let detail =

@@ -213,6 +213,7 @@ impl Service {
         if let Some(released) = released {
             let both = Requeue { released: released.clone(), enqueue };
             match Box::pin(self.call(caller, executor, &both)).await {
+                // The leader runs an older release and has executed neither part, so they can be sent one by one.
                 Err(ServiceError::Unsupported) => enqueue = both.enqueue,
                 result => return result,
             }
@@ -241,8 +242,10 @@ impl Service {
             let tried: BoxFuture<'_, _> = Box::pin(self.route(caller, Effect::Idempotent, attempt));
             return tried.await;
         }
+
         // Once its claim is queued, the request cannot be rejected.
         caller.permit.reserve_wait()?;
+        // The deadline is fixed before the first attempt, so a change of leader does not restart the wait.
         let until = Instant::now() + wait;
         let acquisition = &acquisition;
         let attempt = |executor| self.acquire_and_wait(caller, executor, acquisition, released, until);
@@ -277,10 +280,13 @@ impl Service {
     ) -> Result<Revised<Acquired>> {
         let claim = acquisition.claim();
         let id = rand::random();
+        // This is read before the request is sent, so that the remaining time derived from it is never too long.
         let asked_at = Instant::now();
+        // Both subscriptions precede the proposal, so that no grant or policy change is missed while it is in flight.
         let waiter = self.waits.register(claim.clone());
         let mut policy = self.raft.watch_policy();
         policy.mark_unchanged();
+
         let first = self
             .enqueue(
                 caller,
@@ -290,6 +296,7 @@ impl Service {
             )
             .await?;
         let Acquired::Queued { session, enqueued, remaining_ms, .. } = first.value else { return Ok(first) };
+
         caller.permit.begin_wait();
         let is_own_session = acquisition.own_ttl_ms().is_some();
         let request = OpenRequest { id, wait: WaitRef { claim, enqueued }, session, is_own_session };
@@ -304,6 +311,7 @@ impl Service {
             }
             () = self.drain.closing() => "node is shutting down; the claim stays queued",
         };
+        // The claim is queued, so this must not be a rejection. A retry with the same claim id keeps its position.
         Err(ServiceError::unknown(detail, true))
     }
 }
@@ -331,6 +339,7 @@ impl LockWait<'_> {
     ) -> Result<Revised<Acquired>> {
         let Self { service, caller, executor, .. } = *self;
         let own_ttl = acquisition.own_ttl_ms().map(Duration::from_millis);
+        // Only these renewals keep the claim's own session alive, so several must fit in its TTL.
         let period = own_ttl.map_or(RENEW_PERIOD, |ttl| RENEW_PERIOD.min(ttl / 3));
         loop {
             tokio::select! {
@@ -352,11 +361,14 @@ impl LockWait<'_> {
                 }
                 () = tokio::time::sleep_until(until.min(lease.0 + period)) => {}
             }
+
+            // Only the leader can end the wait, because it may have granted the claim in an entry that this node lacks.
             let asked_at = Instant::now();
             if until <= asked_at {
                 let end = EndWait { wait: self.request.wait.clone(), cancel: !acquisition.wait().1 };
                 return service.call(caller, executor, &end).await.map_err(interrupted);
             }
+
             let renew = RenewWait(self.request.clone());
             match service.call(caller, executor, &renew).await {
                 Ok(WaitProgress::Queued { remaining_ms }) => lease = (asked_at, remaining_ms),

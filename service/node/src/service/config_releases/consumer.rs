@@ -26,6 +26,7 @@ pub(super) struct Consumer {
     pub(super) error_revision: u64,
 }
 
+/// Hashes a name or an id. The replicated state stores the results, so all nodes and versions must compute the same.
 pub(super) fn hash(text: &str) -> u64 {
     Sha256::digest(text)[..8].iter().fold(0, |hash, byte| hash << 8 | u64::from(*byte))
 }

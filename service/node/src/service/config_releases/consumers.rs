@@ -77,6 +77,7 @@ impl Service {
     /// Returns the consumers that have reported during this node's current leadership.
     pub(super) fn registry(&self) -> MutexGuard<'_, Registry> {
         let mut registry = self.consumers.registry.lock();
+        // The leadership is read under the lock, so a caller with an outdated one cannot reset a newer registry.
         let leadership = self.raft.status().leading;
         if registry.leadership != leadership {
             *registry = Registry { leadership, ..Registry::default() };
@@ -130,17 +131,20 @@ impl Registry {
         if old.is_some_and(|old| order(report) < order(&old.report)) {
             return false;
         }
+
         let consumer = Consumer::new(report.clone(), old.map(Arc::as_ref), Instant::now());
         let freed = old.map_or(0, |old| old.bytes());
         let used = self.bytes.entry(namespace.clone()).or_default();
         let namespace_bytes = *used + consumer.bytes() - freed;
         let total_bytes = self.total_bytes + consumer.bytes() - freed;
         if namespace_bytes > NAMESPACE_REPORTS_BYTES_MAX || total_bytes > REPORTS_BYTES_MAX {
+            // The list is now incomplete, so no step may pass: the unlisted consumer could be the one that fails.
             if self.overflows.insert(id.0, consumer.seen_at + CONSUMER_TTL).is_none() {
                 tracing::warn!(%namespace, "too many consumers of config to list; the rollouts of the namespace wait");
             }
             return false;
         }
+
         *used = namespace_bytes;
         self.total_bytes = total_bytes;
         self.by_prefix.entry(id).or_default().insert(report.id.clone(), Arc::new(consumer));
@@ -180,6 +184,7 @@ impl Operation for RecordReport {
     type Output = Revision;
 
     fn effect(&self) -> Effect {
+        // A report changes only the leader's memory, and `record` ignores an outdated one, so it is safe to repeat.
         Effect::ReadOnly
     }
 
@@ -189,6 +194,7 @@ impl Operation for RecordReport {
 
     async fn execute(&self, leader: &Service, _: &Requester) -> Result<Revision> {
         let Self(namespace, AsJson(report)) = self;
+        // A deposed leader must not accept the report, or the current one would take the consumer for silent.
         leader.raft.confirm_leadership().await?;
         let (found, changed) =
             leader.raft.read(|view| Ok((view.namespace(namespace)?, view.releases_changed()?)))?;

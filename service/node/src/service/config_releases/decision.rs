@@ -51,9 +51,11 @@ pub(super) enum Cause {
 }
 
 pub(super) fn decide(situation: &Situation<'_>) -> Decision {
+    // Failures come first: the checks below ignore silent consumers, so a step could pass although one has died.
     if let Some(withdrawal) = situation.failure().or_else(|| situation.death()) {
         return withdrawal;
     }
+
     let awaited = situation.awaited();
     if let Some(what) = &awaited
         && situation.step_began + situation.deadline <= situation.now
@@ -65,6 +67,7 @@ pub(super) fn decide(situation: &Situation<'_>) -> Decision {
         );
         return Decision::Withdraw(Cause::Deadline, reason);
     }
+
     // A share must be full before its step can pass.
     if let Some(cohort) = situation.changed_cohort() {
         return Decision::SetCohort(cohort);
@@ -202,6 +205,7 @@ impl Situation<'_> {
         if let Some(pending) = name(required().filter(|it| !self.has_applied(it))) {
             return Some(format!("{pending} to apply the release and pass any health check"));
         }
+
         let needs_consumer = self.running().next().is_some()
             || (self.has_current && self.rollout.steps.len() > 1)
             || self.cohort.is_some_and(|cohort| cohort.has_delivered)
@@ -215,6 +219,7 @@ impl Situation<'_> {
         if own().next().is_none() && !self.consumers.iter().any(stands_in) {
             return Some(format!("a running consumer that the step {step} selects"));
         }
+
         if self.now < end {
             return Some(format!("the pause to end in {}", brief(end - self.now)));
         }
@@ -255,6 +260,7 @@ impl Situation<'_> {
                 cohort.witnesses.insert(consumer.instance);
             }
         }
+        // With an incomplete list, this would replace live consumers that have not reported to this leader yet.
         if let Some(&RolloutStep::Percent(percent @ ..100)) = self.step().filter(|_| self.is_complete) {
             self.fill_share(&mut cohort, percent);
         }

@@ -75,6 +75,7 @@ impl Service {
         for prefix in &report.prefixes {
             self.require(caller, AccessRequest::Prefix(namespace, Resource::Keys, prefix)).await?;
         }
+
         let changed = if report.stale {
             self.check_has_state().map(|()| Revision::ZERO)
         } else {
@@ -83,18 +84,24 @@ impl Service {
         let Some(prefix) = report.prefixes.last().filter(|_| report.released) else {
             return Ok(self.revised(Delivery::default()));
         };
+        // A node that lags could otherwise deliver a release that has been withdrawn.
         self.reach(changed).await?;
+
+        // The subscription precedes the first read of the assignment, so no change is missed. No releases have the initial
+        // revision, so the first update always wakes the report.
         let id = (namespace.clone(), prefix.clone());
         let waiters = &self.config_release_waiters.0;
         let changes =
             waiters.lock().entry(id.clone()).or_insert_with(|| watch::Sender::new(Revision::MAX)).subscribe();
         let mut changes = scopeguard::guard(changes, |changes| {
+            // The lock keeps another report from subscribing between the check and the removal.
             let mut waiters = waiters.lock();
             drop(changes);
             if waiters.get(&id).is_some_and(watch::Sender::is_closed) {
                 waiters.remove(&id);
             }
         });
+
         let mut was_provisional = false;
         loop {
             let assigned = self.assigned(&id, report)?;
@@ -115,6 +122,7 @@ impl Service {
                     assigned.pause_ms.map_or(u64::MAX, |pause_ms| EVIDENCE_PERIOD_MS_MIN.max(pause_ms / 20));
                 Duration::from_millis(report.wait_ms.min(period_ms))
             };
+
             if wait <= began.elapsed() {
                 if report.leaving && assigned.is_witness {
                     return Err(ServiceError::no_leader(
@@ -123,6 +131,7 @@ impl Service {
                 }
                 return Ok(self.revised(assigned.delivery(None)));
             }
+
             was_provisional = assigned.pause_ms.is_some();
             let waiting = async {
                 tokio::select! {
@@ -185,13 +194,16 @@ impl Service {
                 // The leader is slow, has no room for the report, or has changed.
                 tell_leader(false).await?;
             }
+            // The release may have been withdrawn during the wait.
             if self.assigned(id, report)?.revision != assigned.revision {
                 return Ok(None);
             }
         }
+
         let query =
             GetRelease { namespace: namespace.clone(), prefix: prefix.clone(), name: assigned.name.clone() };
         match self.read(caller, ReadMode::Stale, query).await {
+            // The query is by name, which another release may have taken since the assignment was read.
             Ok(contents) if contents.value.0.0.revision == assigned.revision => Ok(Some(contents.value)),
             other => {
                 caller.permit.end_scan();

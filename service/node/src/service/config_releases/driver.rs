@@ -80,10 +80,12 @@ impl Service {
                 () = self.consumers.reported.notified() => {}
                 () = sleep(SWEEP_PERIOD), if !is_idle => {}
             }
+
+            // An idle leader does not confirm its leadership, so that gap does not show that consumers were unable to report.
             if is_idle {
                 heard_at = Instant::now();
             }
-            // Recording a report needs the same confirmation.
+            // Recording a report needs the same confirmation. Without it, silence is no evidence that a consumer has died.
             if self.raft.confirm_leadership().await.is_ok() {
                 if heard_at.elapsed() > DEAF_TIME {
                     self.registry().listen_anew();
@@ -117,7 +119,9 @@ impl Service {
             }
             tokio::task::yield_now().await;
         }
+
         for error in futures_util::future::join_all(proposals).await.into_iter().filter_map(Result::err) {
+            // The next round decides again. A proposal with an unknown outcome cannot apply twice, because it names its state.
             tracing::debug!(?error, "failed to change a rollout; retrying");
         }
     }
@@ -141,6 +145,7 @@ impl Service {
         let deadline_ms = progress.deadline_ms.unwrap_or(3 * rollout.pause_ms + DEADLINE_MARGIN_MS);
         driven.deadline = progress.step_began.after_ms(deadline_ms);
         let step_age = Duration::from_millis(time.ms_since(progress.step_began));
+
         let mut consumers = registry.of(id);
         consumers.retain(|it| it.report.released);
         let situation = Situation {
@@ -154,6 +159,7 @@ impl Service {
             deadline: Duration::from_millis(deadline_ms),
             now,
         };
+        // Every report needs this lock, and the decision visits all consumers.
         drop(registry);
         decide(&situation)
     }
@@ -176,6 +182,7 @@ impl Service {
         };
         let resource = AccessRequest::Prefix(namespace, holdfast_core::access::Resource::Keys, prefix);
         let counters = &self.consumers.counters;
+
         match decision {
             Decision::Wait(what) => {
                 self.registry()

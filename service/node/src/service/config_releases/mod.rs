@@ -57,9 +57,11 @@ impl Service {
         if let ReleaseAction::Create(release) = &mut command.action {
             release.caller.clone_from(&subject);
         }
+
         let proposal = |command| Propose::new(Command::History(HistoryCommand::Release(command)), replay);
         let plain = proposal(command.clone());
         let audited = self.authorize(caller, AccessRequest::Write(&plain.command)).await?;
+
         let written = async {
             // Only a start needs level 5, for its cohort. While a member lacks the level, it does without.
             if let Some(action) = command.action.rollout().cloned()
@@ -72,6 +74,7 @@ impl Service {
                 });
                 command.action = ReleaseAction::Recorded { action, author, deadline_ms };
                 match self.write_on_leader(caller, &proposal(command)).await {
+                    // Nothing was changed, so the plain command may follow. It has no deadline, so a request with one must fail.
                     Err(ServiceError::Cluster(ClusterRefusal::MembersLackLevel, _))
                         if deadline_ms.is_none() => {}
                     result => return result,
@@ -79,6 +82,7 @@ impl Service {
             }
             self.write_on_leader(caller, &plain).await
         };
+
         let result = written.await.and_then(|Revised { value, revision }| {
             let Success::Release(release) = value else { return Err(ServiceError::unexpected(&value)) };
             Ok(Revised { value: release_view(&release, self.raft.applied().time), revision })

@@ -21,6 +21,7 @@ pub struct GetReleaseStatus(pub NamespaceName, pub String);
 impl Query for GetReleaseStatus {
     type Output = AsJson<api::ReleaseStatus>;
     const IS_SCAN: bool = true;
+    // Only the leader knows the consumers, and this makes it execute a linearizable read itself.
     const NEEDS_DEADLINES: bool = true;
 
     fn request(&self) -> AccessRequest<'_> {

@@ -135,13 +135,16 @@ impl LeaderLink {
         if self.unsupported_until.lock().is_some_and(|until| Instant::now() < until) {
             return Err(ForwardError::Unsupported);
         }
+
         let is_large = operation.len() > SMALL_OPERATION_BYTES_MAX;
         let lane = if is_large && matches!(lane, Lane::Lock | Lane::Write) { Lane::Bulk } else { lane };
+        // The permit is held until the response arrives. Its size is capped, or a larger operation would never get one.
         let mut _window = None;
         if is_large {
             let bytes = u32::try_from(operation.len().min(BULK_BYTES_MAX)).unwrap_or(u32::MAX);
             _window = self.bulk_bytes.acquire_many(bytes).await.ok();
         }
+
         let (sender, result) = oneshot::channel();
         Arc::clone(&self).enqueue(lane, (operation, request_id, Some(sender)));
         result.await.unwrap_or(Err(ForwardError::NoResponse))
@@ -169,12 +172,13 @@ impl LeaderLink {
                 self.take_batch(lane).into_iter().collect();
             let is_shared = lane == Lane::ReadIndex;
             if is_shared && !operations.is_empty() {
-                // The vote must be read after the batch is closed.
+                // The vote must be read after the batch is closed: it confirms the leader only for reads that arrived before it.
                 operations = vec![match self.raft.last_vote() {
                     Some((follower, vote)) => encode_operation(&FollowerReadIndex { follower, vote }),
                     None => encode_operation(&ReadIndex),
                 }];
             }
+
             if !operations.is_empty() {
                 let response = self
                     .exchange(&ForwardedCall::Batch {
@@ -191,6 +195,8 @@ impl LeaderLink {
                     drop(result.map(|result| result.send(forwarded)));
                 }
             }
+
+            // The check and the exit share one lock with `enqueue`, so no operation is left without a sender.
             let mut queue = self.lanes[lane as usize].lock();
             if queue.waiting.is_empty() || queue.is_gathering {
                 queue.senders -= 1;
@@ -223,11 +229,13 @@ impl LeaderLink {
             && bytes < BATCH_BYTES_MAX
             && let Some((operation, request_id, result)) = queue.waiting.pop_front()
         {
+            // The operation of a cancelled request is dropped. A notification has no receiver, and is always sent.
             if !result.as_ref().is_some_and(oneshot::Sender::is_closed) {
                 bytes += operation.len();
                 batch.push((operation, request_id, result));
             }
         }
+
         queue.is_gathering = false;
         self.start_sender(lane, &mut queue);
         batch

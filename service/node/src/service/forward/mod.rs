@@ -306,6 +306,7 @@ impl Service {
                 if level >= Level::HOLDS && level > self.raft.cluster_level() {
                     Box::pin(self.check_leader_level(node, level)).await?;
                 }
+
                 let mut lane = operation.lane();
                 if lane == Lane::Write && operation.needs_preparation(self) {
                     lane = Lane::Bulk;
@@ -315,6 +316,7 @@ impl Service {
                 if seeded_bugs::active(SeededBug::LocksShareWriteLane) {
                     lane = operation.lane();
                 }
+
                 let requester = caller.requester();
                 let request_id = caller.request_id.clone();
                 let (result, revision) =
@@ -354,6 +356,7 @@ impl Service {
         requester: &Requester,
         request_id: Option<String>,
     ) -> (Result<O::Output>, Option<Revision>) {
+        // This repeats at most once, without the term. That is safe, because `Unsupported` means that nothing was executed.
         loop {
             let is_bound = operation.effect() != Effect::ReadOnly && self.forwarder.is_bound_to(term);
             let mut request = encode_request(requester, operation);
@@ -385,6 +388,7 @@ impl Service {
         let mut current = self.forwarder.link.lock();
         match &*current {
             Some(link) if (link.leader, link.term) == (leader, term) => Arc::clone(link),
+            // A late request to a former leader must not replace the queues to the current one.
             Some(link) if term < link.term => Arc::new(LeaderLink::new(self.raft.clone(), leader, term)),
             Some(_) | None => {
                 Arc::clone(current.insert(Arc::new(LeaderLink::new(self.raft.clone(), leader, term))))

@@ -66,6 +66,7 @@ impl Service {
         let remainders = &self.forwarder.remainders;
         let response = match postcard::from_bytes(payload).ok()? {
             ForwardedCall::Batch { operations, request_ids } => {
+                // A follower matches results to operations by position. Running them concurrently lets writes share a commit.
                 let running: FuturesOrdered<_> =
                     operations.iter().map(|operation| dispatch(self, operation)).collect();
                 let results = running.collect().await;
@@ -94,12 +95,15 @@ pub(super) async fn execute<O: Operation>(
         if !O::NEEDS_LEADER {
             return operation.execute(leader, &requester).await;
         }
+
         if operation.lane() != Lane::Admin {
             leader.check_open()?;
         }
         if let Some(error) = leader.unavailable() {
             return Err(error);
         }
+
+        // The term is checked here and again at each proposal, because the leadership can change while the operation waits.
         let term = leader.raft.status().leading.map(|leadership| leadership.term.0);
         let term = term.filter(|term| sent_in.is_none_or(|sent_in| sent_in == *term));
         let term = term.ok_or_else(ServiceError::not_leading)?;

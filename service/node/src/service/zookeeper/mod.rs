@@ -99,6 +99,7 @@ impl Service {
         {
             self.raft.wait_for_next_proposal(QUEUED_CLAIM_DELAY_MAX).await;
         }
+        // The time travels in the entry, so that all replicas store the same one.
         command.unix_ms = jiff::Timestamp::now().as_millisecond();
     }
 

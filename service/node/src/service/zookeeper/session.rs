@@ -83,16 +83,19 @@ impl TreeSession {
         let Success::Connected { session: id, connection } = outcome else {
             return Err(ServiceError::unexpected(&outcome));
         };
+
         let memory =
             service.admission.allowance(service.account(caller.requester()).as_ref(), AllowanceKind::Call);
         let watches = TreeWatches::new(&service.tree_feed, (id, connection), memory);
-        // From here on, the feed reports its end.
+        // From here on, the feed reports the end of the connection. This check must follow the subscription, to catch a
+        // session that has ended or moved before it.
         service.raft.read(|view| view.check_connection(namespace, id, connection))??;
         let Some(SessionState::Live(live)) =
             service.raft.read(|view| view.session(&SessionId::zookeeper(id)))?
         else {
             return Err(Rejection::SessionNotFound.into());
         };
+
         let service = Arc::clone(service);
         let client = caller.authenticated.clone();
         let namespace = namespace.clone();
@@ -163,6 +166,7 @@ impl TreeSession {
     /// Runs requests as one log entry. Entries can overtake each other, so a session must have only one in flight.
     pub async fn write(&self, caller: &Caller, requests: Vec<Vec<ZnodeOp>>) -> Result<Vec<ZnodeOutcome>> {
         self.service.recheck(&self.client)?;
+        // The state machine checks the connection number, which fences a delayed write once the session has moved.
         let connection = if seeded_bugs::active(SeededBug::ZookeeperNoConnectionNumber) {
             Revision::MAX
         } else {
@@ -198,6 +202,7 @@ impl TreeSession {
         service.recheck(&self.client)?;
         let audited = service.begin(caller, whole_tree(&self.namespace));
         let reads = &Arc::new(Reads { namespace: self.namespace.clone(), access: self.access(), reads });
+
         let reading = caller.permit.read_result(|_| async move {
             {
                 let meter = Meter::inline();
@@ -206,6 +211,7 @@ impl TreeSession {
                     return inline;
                 }
             }
+
             let reads = Arc::clone(reads);
             let service = Arc::clone(service);
             let requester = caller.requester().clone();
@@ -215,6 +221,7 @@ impl TreeSession {
             caller.permit.end_scan();
             found?
         });
+
         match reading.await {
             Ok(results) if !results.value.is_empty() => {
                 audited.finish_znode_reads(&self.namespace, &reads.reads, &results);
@@ -247,6 +254,7 @@ impl TreeSession {
     /// Returns the next event up to a revision that this node has applied. After an error, the connection must close.
     pub async fn next_event(&mut self, up_to: Revision) -> Result<Option<(Revision, ZnodeEvent)>> {
         while let Some((revision, event)) = self.watches.next(up_to).await? {
+            // A watch outlives the request that set it, so the credential and the policy are checked for every event.
             if self.client.requester.is_enforced {
                 self.service.recheck(&self.client)?;
                 self.service.decide(&self.client.requester, &whole_tree(&self.namespace))??;

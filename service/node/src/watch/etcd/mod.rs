@@ -205,7 +205,9 @@ impl EtcdWatcher {
         if limit.is_some_and(|limit| limit <= self.cursor) {
             return Ok((Vec::new(), false));
         }
+
         let this = &*self;
+        // This runs again after a wait for memory, so it must not move the cursor.
         let fetch = |bytes_max| async move {
             let mut examined = 0;
             let mut fetched = this.fetch(feed, raft, limit, bytes_max, &mut examined).await;
@@ -226,10 +228,13 @@ impl EtcdWatcher {
                 fetched => break fetched?,
             }
         };
+
         *examined += changes;
+        // The events before the deletion of the namespace are delivered first. The next call then finds it again.
         if batch.is_gone && batch.events.is_empty() {
             return Err(Rejection::NamespaceNotFound.into());
         }
+        // A watcher may start at a future revision, and its cursor must not move back to the present.
         self.cursor = self.cursor.max(batch.up_to);
         self.replaced = replaced;
         Ok((batch.events, has_more))
@@ -255,6 +260,7 @@ impl EtcdWatcher {
             }
             RingRead::Commits { .. } | RingRead::Behind { .. } => {
                 feed.counters().count_page();
+                // The count is read before the state, so that a snapshot that is installed in between is noticed.
                 let replaced = feed.replaced();
                 let read = self.read_state(feed, raft, bytes_max, move |view| {
                     page(view, &watch, created, cursor, limit)
@@ -262,6 +268,7 @@ impl EtcdWatcher {
                 return Ok(Box::pin(read).await?.map(|batch| (batch, true, replaced)));
             }
         };
+
         *examined += commits.iter().map(|commit| commit.changes.len()).sum::<usize>();
         let mut batch = select(&watch, &commits, up_to, limit);
         if watch.prev_kv && !batch.events.is_empty() {
@@ -284,6 +291,7 @@ impl EtcdWatcher {
             let Some(completed) = completed else { return Ok(None) };
             batch = completed;
         }
+
         let has_more = !at_head || batch.up_to < up_to || limit.is_some();
         Ok(Some((batch, has_more, self.replaced)))
     }
@@ -374,6 +382,7 @@ fn add_previous(
     let mut last = Revision::ZERO;
     for at in 0..batch.events.len() {
         let event = &mut batch.events[at];
+        // A batch ends only between revisions, because the cursor cannot point into one.
         if bytes >= UPDATE_BYTES && last < event.revision {
             batch.events.truncate(at);
             return Ok(EventBatch { up_to: last, is_gone: false, ..batch });
@@ -400,6 +409,7 @@ fn page(
     after: Revision,
     limit: Option<Revision>,
 ) -> Result<EventBatch> {
+    // A namespace that was deleted and created again has another history, which must not continue this watch.
     if view.namespace(&watch.namespace)?.is_none_or(|namespace| namespace.create_revision != created) {
         return Err(Rejection::NamespaceNotFound.into());
     }

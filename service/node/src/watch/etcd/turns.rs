@@ -50,6 +50,7 @@ impl EtcdWatchers {
         self.due.extend(watcher.notify_at().map(|due| (due, id)));
         self.watchers.insert(id, Box::new((watcher, self.feed.subscribe(interest))));
         self.active.insert(id);
+        // The new watcher may start beyond the revision of a pending progress request, so that is chosen again.
         if self.progress_at.is_some() {
             self.request_progress();
         }
@@ -101,9 +102,11 @@ impl EtcdWatchers {
                 examined = 0;
                 tokio::task::yield_now().await;
             }
+
             let (watcher, subscription) = &mut **self.watchers.get_mut(&id)?;
             subscription.resume(&mut watcher.cursor);
             let advanced = watcher.advance(&self.feed, &self.raft, self.progress_at, &mut examined).await;
+            // Access is checked after the read, which can wait for long, so that no event is sent after a revocation.
             let (events, has_more) = match advanced.and_then(|advanced| (watcher.check)().map(|()| advanced))
             {
                 Ok(advanced) => advanced,
@@ -113,11 +116,14 @@ impl EtcdWatchers {
                     return Some(EtcdUpdate::Ended(id, error));
                 }
             };
+
+            // Parking fails if the feed has moved on since the read. The watcher then stays active, because no wakeup would come.
             if !has_more
                 && (self.progress_at.is_some() || subscription.park(watcher.cursor, watcher.replaced))
             {
                 self.active.remove(&id);
             }
+
             if !events.is_empty() || watcher.notify_at().is_some_and(|due| due <= Instant::now()) {
                 if let Some(due) = watcher.notify_at() {
                     self.due.remove(&(due, id));
@@ -137,7 +143,10 @@ impl EtcdWatchers {
                 }
             }
         }
+
+        // No watcher is active, so each has reported everything up to the requested revision.
         let revision = self.progress_at.take().filter(|_| !self.watchers.is_empty())?;
+        // The watchers stopped at that revision without parking, so the feed would not wake them.
         self.activate_all();
         Some(EtcdUpdate::Progress(revision))
     }

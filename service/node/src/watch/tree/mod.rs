@@ -86,12 +86,15 @@ impl TreeFeed {
         {
             let Change::Tree { namespace, change } = change else { continue };
             match change {
+                // The revision of `replace` can be ahead of the feed. Events up to it must not reach the new connections.
                 _ if self.namespace != Some(namespace) || revision <= delivered => {}
                 TreeChange::Znode(event) => batch.push((revision, event)),
+                // The range excludes `revision`, which is the number of the connection that has resumed the session.
                 TreeChange::Resumed(session) => all.close((session, Revision::ZERO)..(session, revision)),
                 TreeChange::ImportBegan => all.close(FIRST..LAST),
             }
         }
+
         let mut topics = BTreeSet::new();
         for (_, event) in batch.iter().filter(|_| !all.topics.is_empty()) {
             let found =
@@ -100,6 +103,7 @@ impl TreeFeed {
         }
         let concerned = topics.into_iter().flat_map(|topic| all.of(topic)).collect();
         all.deliver(batch, &concerned);
+
         for event in events.iter().filter(|_| !all.connections.is_empty()) {
             if let Change::SessionEnded { id, .. } = &event.change
                 && let Some(session) = id.as_zookeeper()
@@ -107,6 +111,8 @@ impl TreeFeed {
                 all.close((session, Revision::ZERO)..(session, Revision::MAX));
             }
         }
+
+        // This comes last: a connection that sees the revision relies on its queue having all events up to it.
         self.delivered.send_replace(revision.max(delivered));
     }
 
@@ -118,6 +124,7 @@ impl TreeFeed {
     pub(crate) fn replace(&self, revision: Revision) {
         let mut all = self.subscribers.lock();
         all.close(FIRST..LAST);
+        // Dropping the senders makes each connection fail before it sends a response from the new state.
         all.connections.clear();
         self.delivered.send_replace(revision);
     }
@@ -139,12 +146,14 @@ impl Subscribers {
     }
 
     fn deliver(&mut self, batch: Batch, to: &BTreeSet<ConnectionId>) {
+        // The queues hold only weak references, so a slow connection retains no memory. It fails when it reaches a dropped batch.
         while let Some((oldest, bytes)) = self.unsent.front()
             && (Arc::weak_count(oldest) == 0 || self.unsent_bytes > UNSENT_BYTES_MAX)
         {
             self.unsent_bytes -= bytes;
             self.unsent.pop_front();
         }
+
         if to.is_empty() {
             return;
         }

@@ -53,6 +53,7 @@ impl TreeWatches {
         let new = old & !removed | added;
         self.topics.extend((new != 0).then_some((topic, new)));
         if (old == 0) != (new == 0) {
+            // This cannot fail: `prepare` has reserved the memory for a new topic, and shrinking always succeeds.
             self.memory.try_resize(self.topics.len() * WATCH_BYTES);
             let topics = &mut self.feed.subscribers.lock().topics;
             let row = (topic.0, topic.1, self.id);
@@ -102,20 +103,25 @@ impl TreeWatches {
         up_to: Revision,
     ) -> Result<Option<(Revision, ZnodeEvent)>, ServiceError> {
         let missed = || ServiceError::WatchCompacted(up_to);
+        // The feed lags the state. Without this wait, a response could overtake the notification of a change that it shows.
         if !self.topics.is_empty() && *self.feed.delivered.borrow() < up_to {
             drop(self.feed.delivered.subscribe().wait_for(|delivered| up_to <= *delivered).await);
         }
+
         while let Some((weak, from)) = self.current.take().or_else(|| Some((self.queue.try_recv().ok()?, 0)))
         {
             for (at, (revision, event)) in weak.upgrade().ok_or_else(missed)?.iter().enumerate().skip(from) {
                 let is_due = *revision <= up_to;
                 if !is_due || self.fires(event) {
+                    // A later event stays unexamined, because it may fire a watch that the read at `up_to` is about to set.
                     self.current = Some((weak, at + usize::from(is_due)));
                     return Ok(is_due.then(|| (*revision, event.clone())));
                 }
                 tokio::task::coop::consume_budget().await;
             }
         }
+
+        // The feed drops the sender of a connection that has missed events, so an empty queue alone proves nothing.
         if self.queue.is_closed() { Err(missed()) } else { Ok(None) }
     }
 
