@@ -14,6 +14,9 @@ use crate::error::Result;
 
 /// An account may have one in this many of the node's connections and watches.
 const SHARES: usize = 4;
+/// The indexes into `Usage::counts`.
+const CONNECTIONS: usize = 0;
+const WATCHES: usize = 1;
 
 /// The callers that share one quota, and their write rates on each node.
 #[derive(Debug, Clone)]
@@ -71,11 +74,11 @@ impl Admission {
     /// # Errors
     /// The account has its share.
     pub fn share_connection(&self, account: &Account, connections_max: usize) -> Result<Share> {
-        self.share(account, 0, connections_max, "its share of this node's connections")
+        self.share(account, CONNECTIONS, connections_max, "its share of this node's connections")
     }
 
     pub(crate) fn share_stream(&self, account: &Account, streams_max: usize) -> Result<Share> {
-        self.share(account, 1, streams_max, "its share of this node's watches")
+        self.share(account, WATCHES, streams_max, "its share of this node's watches")
     }
 
     fn share(&self, account: &Account, index: usize, node_max: usize, exceeded: &str) -> Result<Share> {
@@ -103,11 +106,14 @@ impl Admission {
             all.reserve(active);
         }
 
-        let (held, counts) = Default::default();
-        let cost = Mutex::new((Duration::ZERO, now));
-        let pools = Arc::clone(&self.pools);
-        let rates = WriteRates::new(now);
-        let usage = Arc::new(Usage { name: name.into(), pools, held, rates, counts, cost });
+        let usage = Arc::new(Usage {
+            name: name.into(),
+            pools: Arc::clone(&self.pools),
+            held: Default::default(),
+            rates: WriteRates::new(now),
+            counts: Default::default(),
+            cost: Mutex::new((Duration::ZERO, now)),
+        });
         Arc::clone(all.entry(name.to_owned()).or_insert(usage))
     }
 }

@@ -232,12 +232,8 @@ impl Service {
         let (wait, _) = acquisition.wait();
         if wait.is_zero() {
             let attempt = |executor| {
-                self.enqueue(
-                    caller,
-                    executor,
-                    Enqueue { acquisition: acquisition.clone(), request: None },
-                    released,
-                )
+                let enqueue = Enqueue { acquisition: acquisition.clone(), request: None };
+                self.enqueue(caller, executor, enqueue, released)
             };
             let tried: BoxFuture<'_, _> = Box::pin(self.route(caller, Effect::Idempotent, attempt));
             return tried.await;
@@ -287,14 +283,8 @@ impl Service {
         let mut policy = self.raft.watch_policy();
         policy.mark_unchanged();
 
-        let first = self
-            .enqueue(
-                caller,
-                executor,
-                Enqueue { acquisition: acquisition.clone(), request: Some(id) },
-                released,
-            )
-            .await?;
+        let enqueue = Enqueue { acquisition: acquisition.clone(), request: Some(id) };
+        let first = self.enqueue(caller, executor, enqueue, released).await?;
         let Acquired::Queued { session, enqueued, remaining_ms, .. } = first.value else { return Ok(first) };
 
         caller.permit.begin_wait();

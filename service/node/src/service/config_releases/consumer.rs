@@ -10,6 +10,9 @@ use tokio::time::Instant;
 pub(super) const CONSUMER_TTL: Duration = Duration::from_secs(20);
 /// The error that a node reports for a consumer to which it must deny a release.
 pub(super) const UNREADABLE: &str = "may not read all prefixes of the release";
+/// The estimated memory of a consumer without its strings, and of each string without its contents.
+const CONSUMER_OVERHEAD_BYTES: usize = 512;
+const TEXT_OVERHEAD_BYTES: usize = 64;
 
 pub(super) struct Consumer {
     pub(super) report: ConsumerReport,
@@ -62,6 +65,6 @@ impl Consumer {
         let ConsumerReport { prefixes, labels, error, name, id, .. } = &self.report;
         let texts =
             prefixes.iter().chain(labels.keys()).chain(labels.values()).chain(error).chain([name, id]);
-        512 + texts.map(|text| 64 + text.len()).sum::<usize>()
+        CONSUMER_OVERHEAD_BYTES + texts.map(|text| TEXT_OVERHEAD_BYTES + text.len()).sum::<usize>()
     }
 }

@@ -90,12 +90,15 @@ impl Service {
     /// of its own would delay the holder's release.
     pub(super) async fn prepare_tree_command(&self, command: &mut TreeCommand) {
         if let TreeAction::Write { requests, .. } = &command.action
-&& let [ops] = &requests[..]
-&& let [ZnodeOp::Create { path, flags: LOCK_FLAGS, .. }] = &ops[..]
-&& let Some((parent, _)) = path.rsplit_once('/')
-&& let Ok(Ok(ZnodeView { stat, .. })) = self.raft.read(|view| view.read_znode(&command.namespace, &ZnodeAccess::SERVER, ZnodeRead::Stat, parent, &mut { usize::MAX }))
-// Unlike a registry that fills up, a lock has lost more children than it has.
-&& (2..stat.cversion / 3).contains(&stat.num_children)
+            && let [ops] = &requests[..]
+            && let [ZnodeOp::Create { path, flags: LOCK_FLAGS, .. }] = &ops[..]
+            && let Some((parent, _)) = path.rsplit_once('/')
+            && let Ok(Ok(ZnodeView { stat, .. })) = self.raft.read(|view| {
+                let mut budget = usize::MAX;
+                view.read_znode(&command.namespace, &ZnodeAccess::SERVER, ZnodeRead::Stat, parent, &mut budget)
+            })
+            // Unlike a registry that fills up, a lock has lost more children than it has.
+            && (2..stat.cversion / 3).contains(&stat.num_children)
         {
             self.raft.wait_for_next_proposal(QUEUED_CLAIM_DELAY_MAX).await;
         }

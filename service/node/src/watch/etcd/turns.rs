@@ -33,8 +33,16 @@ pub struct EtcdWatchers {
 
 impl EtcdWatchers {
     pub(crate) fn new(feed: Feed, raft: Handle) -> Self {
-        let (watchers, wakeups, active, last_turn, due, progress_at) = Default::default();
-        Self { feed, raft, watchers, wakeups, active, last_turn, due, progress_at }
+        Self {
+            feed,
+            raft,
+            watchers: BTreeMap::new(),
+            wakeups: Arc::default(),
+            active: BTreeSet::new(),
+            last_turn: 0,
+            due: BTreeSet::new(),
+            progress_at: None,
+        }
     }
 
     /// Adds a watcher under an id that is not in use.

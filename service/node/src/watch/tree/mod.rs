@@ -56,8 +56,12 @@ const LAST: ConnectionId = (i64::MAX, Revision::MAX);
 
 impl TreeFeed {
     pub(crate) fn new(namespace: Option<NamespaceName>) -> Arc<Self> {
-        let (hashers, subscribers, delivered) = Default::default();
-        Arc::new(Self { namespace, hashers, subscribers, delivered })
+        Arc::new(Self {
+            namespace,
+            hashers: [RandomState::new(), RandomState::new()],
+            subscribers: Mutex::default(),
+            delivered: watch::Sender::default(),
+        })
     }
 
     /// Returns the hashes of the root and the further ancestors of a path, and last its own.

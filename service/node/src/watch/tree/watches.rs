@@ -15,6 +15,8 @@ use crate::error::ServiceError;
 
 /// The memory of a watched path, here and in the feed.
 const WATCH_BYTES: usize = 128;
+/// The distance from the bit of a [`WatchKind`] to the bit that marks such a watch as being prepared.
+const PREPARED_SHIFT: u32 = 4;
 
 /// The kind of a watch. The first two fire once.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -75,13 +77,17 @@ impl TreeWatches {
         let topic = self.topic(path, kind);
         let fits =
             self.topics.contains_key(&topic) || self.memory.try_resize((self.topics.len() + 1) * WATCH_BYTES);
-        self.update(topic, if fits { (kind as u8) << 4 } else { 0 }, 0);
+        self.update(topic, if fits { (kind as u8) << PREPARED_SHIFT } else { 0 }, 0);
         fits
     }
 
     /// Ends a preparation, once the events up to the revision of the read are taken.
     pub(crate) fn finish(&mut self, path: &str, kind: WatchKind, sets_watch: bool) {
-        self.update(self.topic(path, kind), if sets_watch { kind as u8 } else { 0 }, (kind as u8) << 4);
+        self.update(
+            self.topic(path, kind),
+            if sets_watch { kind as u8 } else { 0 },
+            (kind as u8) << PREPARED_SHIFT,
+        );
     }
 
     /// Returns whether a watch exists, and removes it on request.

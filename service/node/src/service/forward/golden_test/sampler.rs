@@ -33,14 +33,13 @@ pub(super) struct Sampler {
 impl Sampler {
     pub(super) fn new(name: &str) -> Self {
         let random = StdRng::seed_from_u64(1);
-        let (path, texts, last_text) = Default::default();
         Self {
             random,
             known: [name.to_owned()].into(),
             chosen: vec![name.to_owned()],
-            path,
-            texts,
-            last_text,
+            path: Vec::new(),
+            texts: HashMap::new(),
+            last_text: Vec::new(),
         }
     }
 
