@@ -21,7 +21,7 @@ const THREADS_MAX: usize = 6;
 /// The memory of requests and responses.
 pub(super) const MEMORY_BYTES_MAX: usize = 384 << 20;
 /// The memory that an account has for each purpose, whatever it holds for the others.
-const LANE_BYTES_MIN: usize = 8 << 20;
+const PURPOSE_BYTES_MIN: usize = 8 << 20;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Pool {
@@ -40,7 +40,7 @@ pub(super) const POOLS: [(usize, usize); 6] = [
     (WORK_MAX, 0),
     (WAITING_MAX, 0),
     (THREADS_MAX, 1),
-    (MEMORY_BYTES_MAX, LANE_BYTES_MIN),
+    (MEMORY_BYTES_MAX, PURPOSE_BYTES_MIN),
     (1, 0),
 ];
 
