@@ -16,7 +16,7 @@ SIM := $(IN_ENV) .ci/run-sim $(if $(FOCUS),--focus='$(FOCUS)')
 
 help:
 	@echo 'make run           Build, and run a three-node cluster on this machine until Ctrl-C.'
-	@echo 'make test          Run the short form of the tests that need no browser, database or Kubernetes.'
+	@echo 'make test          Run the short tests that need no browser, database or Kubernetes.'
 	@echo '                   TESTS=rest::locks,unit/holdfast_raft runs those whose names start that way.'
 	@echo 'make test-ecosystem'
 	@echo '                   Run the tests with Chromium, the Go and Python clients, Patroni, S3, Prometheus and nginx.'
