@@ -91,7 +91,7 @@ async fn one_crash_of_a_process_withdraws_a_release_and_a_requested_restart_does
             &program,
             "trap : HUP; echo started >>starts\n\
              while kill -0 $PPID 2>&-; do\n\
-               sleep 0.1; grep -qs crash conf/mode && mkdir crashed 2>&- && sleep 1 && exit 1\n\
+               sleep 0.1; rm crash 2>&- && exit 1\n\
              done\n",
         )?;
         release_first(&shell)?;
@@ -108,8 +108,10 @@ async fn one_crash_of_a_process_withdraws_a_release_and_a_requested_restart_does
         release(&shell, "better")?;
         shell.text(&config("release rollout app/ --pause 0 --wait=1m"))?;
         release(&shell, "crash")?;
-        let printed = withdrawn(&shell, "--pause 10s")?;
-        ensure!(printed.contains("has ended"), "{signal}: {printed}");
+        shell.text(&config("release rollout app/ --pause 1h"))?;
+        status_shows(&shell, "1 of 1 run v3").await?;
+        fs::write(scratch.path().join("crash"), "")?;
+        status_shows(&shell, "failed while it ran the release").await?;
         contains(&folder.join("mode"), "better").await?;
     }
     Ok(())
