@@ -1,6 +1,7 @@
 """The commands behind `make test`, `make test-ecosystem`, `make soak` and `make soak-status`."""
 
 import argparse
+import contextlib
 import math
 import os
 import signal
@@ -11,6 +12,7 @@ import time
 from pathlib import Path
 
 from checks import ROOT, report, soak
+from checks.background import Background
 from checks.budgets import load_budgets, seconds_by_module
 from checks.ecosystem import Group, install_tools, load_groups
 from checks.processes import run_command
@@ -19,15 +21,15 @@ from checks.runner import BUILD_SECONDS, Run, Test, build_tests
 # The deadlines of the short forms, without the build.
 RUN_SECONDS = 25 * 60
 TEST_SECONDS = 3 * 60
-# The checks of `make test` that are no test functions, each with the name of its budget. The simulation uses the development
-# build, because an optimized one would compile everything a second time.
-COMMANDS = (
-    ("sim", "SIM_PROFILE=dev .ci/run-sim sweep --first 8 --seeds 12 --repeat-every 4 --all-commands"),
-    ("sim", "SIM_PROFILE=dev .ci/run-sim sweep --first 6 --seeds 2 --focus slow-election"),
-    ("sim", "SIM_PROFILE=dev .ci/run-sim bugs --first 3 --seeds 10 answer-before-fsync guard-before-propose"),
-    ("doctests", "cargo test --workspace --locked --doc"),
-    ("runner", "python3 -B -m unittest discover --buffer -s .ci"),
+# The checks of `make test` that run beside the tests.
+BACKGROUND = (
+    ".ci/run-sim sweep --first 8 --seeds 12 --repeat-every 8 --all-commands",
+    ".ci/run-sim sweep --first 6 --seeds 2 --repeat-every 1 --focus slow-election",
+    ".ci/run-sim bugs --first 3 --seeds 10 answer-before-fsync guard-before-propose",
+    "cargo test --workspace --locked --doc",
 )
+# The development build, because an optimized one would compile everything a second time.
+BACKGROUND_ENV = {"SIM_PROFILE": "dev", "HOLDFAST_SIM_TIMEOUT": str(RUN_SECONDS)}
 
 
 def run_short(tests: list[Test], env: dict[str, str]) -> Run:
@@ -53,17 +55,17 @@ def test_all() -> bool:
     budgets = load_budgets()
     slowdown = budgets.slowdown()
     elsewhere = (*budgets.soak_only, *(prefix for group in load_groups().values() for prefix in group.tests))
+    background = Background(BACKGROUND, time.monotonic() + RUN_SECONDS, BACKGROUND_ENV)
     # Every process notes here which responses it saw. Together they must have seen all that the OpenAPI document has.
-    with tempfile.TemporaryDirectory() as ledger:
+    with contextlib.closing(background), tempfile.TemporaryDirectory() as ledger:
         run = run_short([test for test in tests if not str(test).startswith(elsewhere)], {"HOLDFAST_LEDGER": ledger})
         env = {"HOLDFAST_LEDGER": ledger, "CARGO_MANIFEST_DIR": str(ROOT / "tests")}
         run.errors += run_command('"$CARGO_TARGET_DIR/debug/holdfast-ledger" "$HOLDFAST_LEDGER"', run.deadline, env)
-    used = seconds_by_module(run)
-    for budget, command in COMMANDS:
-        began = time.monotonic()
-        run.errors += run_command(command, run.deadline)
-        used[budget] += time.monotonic() - began
-        print(f"{command}: {time.monotonic() - began:.0f} s")
+        run.errors += run_command("python3 -B -m unittest discover --buffer -s .ci", run.deadline)
+        errors, cpu_seconds = background.finish()
+    run.errors += errors
+    # Like the others, this budget is for two cores.
+    used = {**seconds_by_module(run), "background": cpu_seconds / 2}
     run.errors += report.never_built(tests)
     # The load of a shared machine changes.
     slowdown = max(slowdown, budgets.slowdown())

@@ -20,10 +20,12 @@ PR_SET_CHILD_SUBREAPER = 36
 TICK_SECONDS = 0.01
 # The time for the cleanup of a script after SIGTERM, such as removing its Kubernetes.
 GRACE_SECONDS = 60
+# The children that clean up after themselves, and run beside the supervised command.
+SUPERVISORS: set[int] = set()
 
 
 def descendants() -> dict[int, int]:
-    """Returns the process group of each descendant of this process."""
+    """Returns the process group of each descendant of this process, except for other supervisors and theirs."""
     stats = {}
     for entry in filter(str.isdigit, os.listdir("/proc")):
         with contextlib.suppress(OSError):
@@ -31,7 +33,7 @@ def descendants() -> dict[int, int]:
             stats[int(entry)] = (int(parent), int(group))
     found: dict[int, int] = {}
     generation = {os.getpid(): 0}
-    while generation := {pid: group for pid, (parent, group) in stats.items() if parent in generation}:
+    while generation := {pid: group for pid, (parent, group) in stats.items() if parent in generation and pid not in SUPERVISORS}:
         found |= generation
     return found
 

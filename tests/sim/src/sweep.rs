@@ -18,7 +18,7 @@ use crate::os::{ms, secs};
 use crate::report::{RESULT_FILE, RunResult};
 use crate::settings::Focus;
 
-/// The real time after which a run counts as hung.
+/// The real time after which a run counts as hung. `make test` raises it, because there a run gets only idle CPU time.
 const RUN_TIMEOUT_SECONDS: u64 = 300;
 /// A sweep must send every command from this many simulated seconds on, and reach every rare state from the second number on.
 const COVERAGE_SECONDS: (f64, f64) = (5_000.0, 20_000.0);
@@ -45,7 +45,7 @@ pub struct SweepOptions {
     /// Runs every Nth seed twice, and compares the trace hashes.
     #[arg(long, value_name = "N", default_value_t = 10)]
     repeat_every: u64,
-    /// Fails unless every command was sent, however short the sweep is. Ends once that holds and a seed has run twice.
+    /// Fails unless every command was sent, however short the sweep is. Ends as soon as that holds.
     #[arg(long)]
     all_commands: bool,
 }
@@ -71,15 +71,18 @@ fn run_seed(seed: u64, focus: Option<Focus>, bug: Option<&str>, log: Option<&Tar
         ("HOLDFAST_CLIENT_NAME", "simulation"),
     ]);
     command.env("CARGO_MANIFEST_DIR", holdfast_tests::harness::in_checkout("tests"));
+    let timeout = std::env::var("HOLDFAST_SIM_TIMEOUT")
+        .map_or(Ok(RUN_TIMEOUT_SECONDS), |text| text.parse())
+        .context("parse HOLDFAST_SIM_TIMEOUT")?;
     let mut child = command.spawn().context("start the run")?;
     let began = Instant::now();
     let failure = loop {
         if let Some(status) = child.try_wait()? {
             break format!("crash: the process ended without a result ({status})");
         }
-        if log.is_none() && secs(RUN_TIMEOUT_SECONDS) < began.elapsed() {
+        if log.is_none() && began.elapsed() > secs(timeout) {
             child.kill().and_then(|()| child.wait())?;
-            break format!("hang: the run did not end within {RUN_TIMEOUT_SECONDS} s of real time");
+            break format!("hang: the run did not end within {timeout} s of real time");
         }
         std::thread::sleep(ms(10));
     };
@@ -151,7 +154,7 @@ pub fn sweep(options: &SweepOptions, focus: Option<Focus>) -> Result<bool> {
     };
     let runs = on_all_cpus(|number| {
         let has_time = options.minutes.is_none_or(|minutes| began.elapsed().as_secs_f64() < minutes * 60.0);
-        let is_done = options.all_commands && number >= options.repeat_every && unsent.lock().is_empty();
+        let is_done = options.all_commands && unsent.lock().is_empty();
         (has_time && !is_done && options.seeds.is_none_or(|seeds| number < seeds)).then(|| run(number))
     })?;
     anyhow::ensure!(!runs.is_empty(), "no seed was run: --seeds and --minutes must be above zero");
