@@ -5,8 +5,10 @@ process is ended, and the tests that have no result yet run in a new one.
 """
 
 import contextlib
+import functools
 import json
 import os
+import re
 import subprocess
 import time
 from collections.abc import Iterable, Mapping
@@ -22,6 +24,7 @@ BUILD_SECONDS = 45 * 60
 ARGUMENTS = ["-Zunstable-options", "--format=json", "--test-threads=12", "--exact"]
 # libtest writes JSON only as an unstable option.
 ENVIRONMENT = {"RUSTC_BOOTSTRAP": "1", "HOLDFAST_REPORT_CPU": "1"}
+TAKES_SHARE = re.compile(r"^async fn (\w+)(?:(?!^}).)*?cpu::(all|half)", re.MULTILINE | re.DOTALL)
 
 
 @dataclass(frozen=True)
@@ -43,6 +46,17 @@ class Test:
     def __str__(self) -> str:
         """The name that the tables and reports use."""
         return self.name if self.binary.target == "blackbox" else f"unit/{self.binary.target}::{self.name}"
+
+
+@functools.cache
+def large_shares() -> dict[str, str]:
+    """Returns "all" or "half" for the names of the test functions that take so much of the CPUs."""
+    sources = (file.read_text() for file in ROOT.glob("tests/tests/blackbox/**/*.rs"))
+    return dict(found for source in sources for found in TAKES_SHARE.findall(source))
+
+
+def share_of(test: Test) -> str:
+    return large_shares().get(test.name.rpartition("::")[2], "")
 
 
 @dataclass
@@ -93,13 +107,15 @@ class Run:
     def run(self, tests: Iterable[Test]) -> None:
         """Runs one binary after another, so that those which measure time have the machine for themselves."""
         self.results |= {test: Result() for test in tests}
-        for binary in dict.fromkeys(test.binary for test in self.results):
-            while time.monotonic() < self.deadline and self.run_binary(binary):
+        # A test that waits for a large share holds up all behind it, so those with the same share run together.
+        for binary, share in dict.fromkeys((test.binary, share_of(test)) for test in self.results):
+            while time.monotonic() < self.deadline and self.run_binary(binary, share):
                 pass
 
-    def run_binary(self, binary: Binary) -> bool:
+    def run_binary(self, binary: Binary, share: str) -> bool:
         """Runs the tests that have no result. Returns whether a deadline interrupted them."""
-        names = [test.name for test, result in self.results.items() if test.binary == binary and result.outcome == "not run"]
+        left = (test for test, result in self.results.items() if result.outcome == "not run")
+        names = [test.name for test in left if test.binary == binary and share_of(test) == share]
         if not names:
             return False
         env = {**ENVIRONMENT, **self.env, "CARGO_MANIFEST_DIR": str(binary.package)}

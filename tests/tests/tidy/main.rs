@@ -1,4 +1,4 @@
-//! Checks of the project's structure, over the tracked files and the dependency graph.
+//! Checks of the project's structure and style, over the tracked files and the dependency graph.
 //!
 //! Each check is a function that returns violations, and its module tests it on samples that violate it. The tests in this
 //! file run the checks on the repository itself.
