@@ -54,9 +54,11 @@ async fn hang_everywhere(cluster: &Cluster, faults: &HostFaults) -> Result<()> {
     wait_write(cluster, other).await?;
     let removal = shell.run(&["cluster", "remove", cluster.nodes()[other].name(), "--timeout", "3s"])?;
     ensure!(String::from_utf8_lossy(&removal.stderr).contains("only 1 of 2 voters"), "{removal:?}");
-    let transfer =
-        shell.run(&["cluster", "transfer", "--to", cluster.nodes()[last].name(), "--timeout", "500ms"])?;
-    ensure!(!transfer.status.success(), "{transfer:?}");
+    // This waits for the refusal. A request that only timed out could still succeed once the disk recovers.
+    let url = format!("{}/v1/cluster/transfer-leader", cluster.nodes()[leader].api_url());
+    let request = serde_json::json!({ "to": cluster.status(last).await?.this.id });
+    let transfer = cluster.http().post(url).json(&request).send().await?.text().await?;
+    ensure!(transfer.contains("not-caught-up"), "{transfer}");
     faults.hang_syncs(&cluster.nodes()[last], false)?;
     cluster.wait_serving().await?;
     ensure!(cluster.status(leader).await?.term == term, "there was an election");
