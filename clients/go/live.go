@@ -103,7 +103,7 @@ func (l *LiveConfig) Current() *Snapshot { return l.current.Load() }
 // Close stops following. The last config can still be read. Call it, or [Client.Close], also after SIGTERM: during a rollout, an
 // exit without it counts as a death.
 func (l *LiveConfig) Close() {
-	if isPanicking() && l.follower.probation.Load() != nil {
+	if isPanicking() && !l.options.Once && l.follower.probation.Load() != nil {
 		l.follower.note(errors.New("the program panicked"), true)
 	}
 	l.close()

@@ -81,6 +81,9 @@ def test_a_job_that_reads_once_withdraws_no_release(client, http):
         for _ in range(4):
             with client.config("job/", released=True, once=True) as config:
                 assert config["mode"] == "new"
+        with pytest.raises(KeyError), client.config("job/", released=True, once=True) as config:
+            _ = config["missing"]
+        assert not any(it["failed"] for it in status(http, "job/")["consumers"])
         assert first["mode"] == "old"
         assert "rollout" in status(http, "job/")
 

@@ -130,7 +130,7 @@ class Follower:
         if self._transport.pool.on_close.pop(self, None):
             await cancel(*self._tasks)
             crash = crash or self._transport.crash
-            if crash and self._probation:
+            if crash and self._probation and not self._report["once"]:
                 self._note(f"ended with {crash!r}", is_failure=True)
             self._update(leaving=not self._report["failed"])
             with suppress(HoldfastError):
