@@ -42,7 +42,12 @@ pub(super) async fn print(
     let mut changes: Vec<_> = changes
         .filter(|it| !it.from.as_ref().zip(it.to.as_ref()).is_some_and(|(a, b)| is_same(a, b)))
         .collect();
-    secrets.mask(target, &mut changes).await?;
+    let masked = secrets.masked(target).await?;
+    for change in &mut changes {
+        if from.origins(&change.key).chain(to.origins(&change.key)).any(|key| masked.cover(key)) {
+            change.from.iter_mut().chain(&mut change.to).for_each(|item| item.value = None);
+        }
+    }
     let [from, to] =
         [from, to].map(|side| side.release.as_ref().map(|name| format!("@{name}")).unwrap_or_default());
     output::result(target.output, &serde_json::json!({ "changes": changes }), |_| {

@@ -171,7 +171,12 @@ async fn remove(
     }
     for name in names {
         client.delete_release(&target.namespace, prefix, name).await.map_err(failed)?;
-        output::done(target.output, &format!("release {name} is deleted"))?;
+        let done = if name == "*" {
+            "all releases are deleted".to_owned()
+        } else {
+            format!("release {name} is deleted")
+        };
+        output::done(target.output, &done)?;
     }
     Ok(())
 }
@@ -182,6 +187,15 @@ async fn warn_of_contents(target: &ClientTarget, prefix: &str, name: &str) {
     let Ok(release) = read(target, prefix, name).await else { return };
     let merged = ConfigSnapshot::from(release);
     merged.conflicts().iter().for_each(|conflict| output::warning(conflict));
+    let secrets = super::secret::list(target).await.unwrap_or_default();
+    for (name, item) in &merged.items {
+        if !secrets.cover(&item.key) && merged.origins(name).any(|key| secrets.cover(key)) {
+            output::warning(&format!(
+                "{:?} overrides a secret, but its history shows its values; `holdfast config secret add` marks it",
+                item.key
+            ));
+        }
+    }
     for item in merged.items.values().filter(|item| item.session.is_some()) {
         output::warning(&format!("{:?} has a TTL or a session, but never expires in the release", item.key));
     }

@@ -79,6 +79,11 @@ async fn secret_files_are_private_and_a_new_key_renames_no_variable() -> Result<
     ensure!(
         warnings(&shell, &format!("sync app/ {root}/env --once --file .env"), "")?.contains("deprecated")
     );
+    ensure!(warnings(&shell, "release create app/ prod/", "")?.contains("overrides a secret"));
+    shell.text(&config("release rollout prod/"))?;
+    put(&shell, "prod/db/password", "leaked")?;
+    let diff = String::from_utf8(shell.run(&config("release diff prod/"))?.stdout)?;
+    ensure!(diff.contains("db/password") && !diff.contains("leaked"), "{diff}");
     cluster.node_mut(0).stop().await?;
     sync("one --file a.env")?;
     assert_eq!(mode("one/a.env")?, 0o600);
