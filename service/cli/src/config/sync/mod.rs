@@ -54,7 +54,7 @@ pub(super) struct SyncArgs {
     /// Shell command that must accept the new files before they replace the old. {} stands for their directory, or for the --file
     #[arg(long, value_name = "COMMAND")]
     check: Option<String>,
-    /// Time after which --check counts as failed
+    /// Time after which --check counts as failed; also the time that a program has to come back after --signal term
     #[arg(long, value_name = "TIME", default_value = "1m", value_parser = duration::parse)]
     check_timeout: Duration,
     /// Shell command or http:// URL that judges the running program, once a second while a rollout tests its release

@@ -237,7 +237,8 @@ impl<'a> Syncer<'a> {
         if !self.ending.is_empty() {
             // The release is in effect only when the program is back. Until then, no health check counts against it.
             tokio::select! {
-                () = program.restarted(&self.ending) => self.ending.clear(),
+                // One that crashes at its start is never seen, so the checks must begin some time.
+                _ = timeout(self.args.check_timeout, program.restarted(&self.ending)) => self.ending.clear(),
                 () = follower.outdated(snapshot) => {}
             }
         } else if self.args.exec {

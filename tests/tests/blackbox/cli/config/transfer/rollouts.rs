@@ -117,6 +117,25 @@ async fn one_crash_of_a_process_withdraws_a_release_and_a_requested_restart_does
     Ok(())
 }
 
+#[tokio::test]
+async fn a_program_that_does_not_come_back_withdraws_its_release() -> Result<()> {
+    let (_cluster, shell) = node().await?;
+    let scratch = Scratch::new()?;
+    let name = format!("hf{:08x}", rand::random::<u32>());
+    let [folder, log, program] = ["conf", "log", &name].map(|name| scratch.path().join(name));
+    write_program(&program, "while sleep 0.1; do :; done\n")?;
+    release_first(&shell)?;
+    let flags =
+        ["--released", "--process", &name, "--signal=term", "--check-timeout=1s", "--health-failures=1"];
+    let _sync = Running::sync(&shell, &folder, &log, &flags)?;
+    status_shows(&shell, "1 of 1 up to date").await?;
+    let _program = Running(Command::new(&program).spawn()?);
+    release(&shell, "fatal")?;
+    let printed = withdrawn(&shell, "--pause 1h")?;
+    ensure!(printed.contains("no process is named"), "{printed}");
+    Ok(())
+}
+
 /// The node is the release in `HOLDFAST_RELEASE_DIR`, or else this build.
 #[tokio::test]
 async fn health_is_checked_on_a_node_of_any_version() -> Result<()> {
