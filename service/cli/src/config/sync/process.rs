@@ -52,13 +52,15 @@ impl Program {
         ending
     }
 
-    /// Waits until other processes have replaced these.
+    /// Waits until as many other processes have replaced these.
     pub(super) async fn restarted(&self, ending: &[Pid]) {
         loop {
             let found = self.watch_anew();
-            if !found.is_empty() && !found.iter().any(|id| ending.contains(id)) {
+            if found.len() >= ending.len() && !found.iter().any(|id| ending.contains(id)) {
                 return;
             }
+            // If the caller gives up, the end of these counts as a death.
+            self.watched.lock().0 = ending.to_vec();
             sleep(RESTART_POLL_PERIOD).await;
         }
     }

@@ -118,21 +118,25 @@ async fn one_crash_of_a_process_withdraws_a_release_and_a_requested_restart_does
 }
 
 #[tokio::test]
-async fn a_program_that_does_not_come_back_withdraws_its_release() -> Result<()> {
+async fn a_release_is_withdrawn_if_one_of_two_processes_does_not_come_back() -> Result<()> {
     let (_cluster, shell) = node().await?;
     let scratch = Scratch::new()?;
     let name = format!("hf{:08x}", rand::random::<u32>());
     let [folder, log, program] = ["conf", "log", &name].map(|name| scratch.path().join(name));
-    write_program(&program, "while sleep 0.1; do :; done\n")?;
+    write_program(&program, "touch started; while kill -0 $PPID 2>&-; do sleep 0.1; done\n")?;
     release_first(&shell)?;
     let flags =
         ["--released", "--process", &name, "--signal=term", "--check-timeout=1s", "--health-failures=1"];
     let _sync = Running::sync(&shell, &folder, &log, &flags)?;
     status_shows(&shell, "1 of 1 up to date").await?;
-    let _program = Running(Command::new(&program).spawn()?);
+    let supervise = format!("while :; do ./{name}; done 2>&-");
+    let _supervisor =
+        Running(Command::new("sh").args(["-c", &supervise]).current_dir(scratch.path()).spawn()?);
+    contains(&scratch.path().join("started"), "").await?;
+    let _unsupervised = Running(Command::new(&program).current_dir(scratch.path()).spawn()?);
     release(&shell, "fatal")?;
     let printed = withdrawn(&shell, "--pause 1h")?;
-    ensure!(printed.contains("no process is named"), "{printed}");
+    ensure!(printed.contains("failed while it ran the release"), "{printed}");
     Ok(())
 }
 
