@@ -27,7 +27,7 @@ pub(super) struct AgedCluster {
 pub(super) struct AgedClusters(Vec<((SystemKind, AccessControl), AgedCluster)>);
 
 impl AgedClusters {
-    /// Returns a running cluster, with the part of its store aged that the scenario uses.
+    /// Returns a running cluster, which is aged if the scenario needs that.
     pub(super) async fn take(
         &mut self,
         scenario: Scenario,
@@ -35,7 +35,7 @@ impl AgedClusters {
         options: &BenchOptions,
         binaries: &Binaries,
     ) -> Result<AgedCluster> {
-        let is_aged = scenario.is_aged() && !options.new_store;
+        let is_aged = options.ages(scenario);
         let mut cluster =
             if let Some(at) = self.0.iter().position(|(of, _)| is_aged && *of == (kind, control)) {
                 let (_, mut cluster) = self.0.remove(at);
@@ -44,17 +44,18 @@ impl AgedClusters {
                 cluster.system.wait_serving().await?;
                 cluster
             } else {
-                let started =
-                    Box::pin(System::start(kind, control, scenario.shape(options.shape), binaries)).await;
+                let started = Box::pin(System::start(kind, control, scenario, options, binaries)).await;
                 let system = started.with_context(|| format!("start {}", kind.name()))?;
                 AgedCluster { system, has_keys: false, sessions: Vec::new() }
             };
-        let uses_keys = matches!(scenario, Scenario::Put | Scenario::Get | Scenario::Mixed);
-        if is_aged && uses_keys && !cluster.has_keys {
+        // Locks share the store with the history, whose upkeep can slow them down.
+        if is_aged && !cluster.has_keys {
             report::progress(&format!("aging the keys of {}", kind.name()));
             age_keys(&cluster.system).await?;
             cluster.has_keys = true;
-        } else if is_aged && !uses_keys && cluster.sessions.is_empty() {
+        }
+        let uses_locks = !matches!(scenario, Scenario::Put | Scenario::Get | Scenario::Mixed);
+        if is_aged && uses_locks && cluster.sessions.is_empty() {
             report::progress(&format!("aging the locks of {}", kind.name()));
             cluster.sessions = age_locks(&cluster.system).await?;
         }
@@ -67,7 +68,7 @@ impl AgedClusters {
         of: (SystemKind, AccessControl),
         mut cluster: AgedCluster,
     ) -> Result<()> {
-        if cluster.has_keys || !cluster.sessions.is_empty() {
+        if cluster.has_keys {
             (0..cluster.system.pids().len()).try_for_each(|node| cluster.system.pause(node))?;
             self.0.push((of, cluster));
         }

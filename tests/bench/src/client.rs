@@ -31,10 +31,10 @@ impl BenchClient {
     }
 
     /// Writes many keys in one transaction.
-    pub(super) async fn put_all(&mut self, keys: &[String], value: &str) -> Result<()> {
+    pub(super) async fn put_all(&mut self, keys: &[String]) -> Result<()> {
         match self {
-            Self::Holdfast(client) => client.put_all(keys, value).await,
-            Self::Etcd(client) => client.put_all(keys, value).await,
+            Self::Holdfast(client) => client.put_all(keys).await,
+            Self::Etcd(client) => client.put_all(keys).await,
         }
     }
 

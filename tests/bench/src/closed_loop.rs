@@ -1,5 +1,6 @@
 //! Closed-loop load: each client sends its next request when the previous one has completed.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::Result;
@@ -8,6 +9,7 @@ use tokio::time::Instant;
 
 use crate::client::BenchClient;
 use crate::figures::{Figure, Latencies, Measurement, count};
+use crate::state_files;
 use crate::system::{ResourceCounters, System};
 
 /// The measured interval of a load.
@@ -37,6 +39,8 @@ impl Window {
 pub(super) struct RequestStats {
     /// Latencies of the requests that succeeded within the window.
     pub(super) latencies: Latencies,
+    /// Their number in each second of the window.
+    by_second: BTreeMap<u64, usize>,
     /// The number of requests that failed within the window.
     pub(super) failed: usize,
     /// The error of the first failed request.
@@ -51,7 +55,10 @@ impl RequestStats {
             return;
         }
         match result {
-            Ok(()) => self.latencies.record(ended - began),
+            Ok(()) => {
+                self.latencies.record(ended - began);
+                *self.by_second.entry((ended - window.begin).as_secs()).or_default() += 1;
+            }
             Err(error) => {
                 self.failed += 1;
                 self.first_failure.get_or_insert_with(|| format!("{error:#}"));
@@ -59,9 +66,18 @@ impl RequestStats {
         }
     }
 
+    /// Returns the fewest requests that succeeded in a whole second of the window, if it has one.
+    fn worst_second(&self, window: Window) -> Option<usize> {
+        let seconds = 0..(window.end - window.begin).as_secs();
+        seconds.map(|second| self.by_second.get(&second).copied().unwrap_or(0)).min()
+    }
+
     /// Merges the statistics of another client.
     pub(super) fn add(&mut self, other: Self) {
         self.latencies.extend(&other.latencies);
+        for (second, succeeded) in other.by_second {
+            *self.by_second.entry(second).or_default() += succeeded;
+        }
         self.failed += other.failed;
         if self.first_failure.is_none() {
             self.first_failure = other.first_failure;
@@ -114,15 +130,17 @@ pub(super) struct CounterSamples {
     pub(super) after: ResourceCounters,
     /// The memory of the largest node at the end, while the clients are still connected.
     memory_mb: f64,
+    /// The size of the table files that the states of all nodes wrote in between. Zero for etcd.
+    state_bytes: u64,
 }
 
 /// Reads the counters at both ends of a window.
 pub(super) async fn sample_counters(system: &System, window: Window) -> Result<CounterSamples> {
     tokio::time::sleep_until(window.begin).await;
     let before = system.counters().await?;
-    tokio::time::sleep_until(window.end).await;
+    let state_bytes = state_files::written_until(&system.data_dirs(), window.end).await;
     let memory_mb = system.memory_mb()?;
-    Ok(CounterSamples { before, after: system.counters().await?, memory_mb })
+    Ok(CounterSamples { before, after: system.counters().await?, memory_mb, state_bytes })
 }
 
 /// Computes the throughput, latencies and resource usage of a load.
@@ -136,7 +154,7 @@ pub(super) fn measurement(
     let [median, p99, p999] = stats.latencies.quantiles_ms([0.5, 0.99, 0.999]);
     let succeeded = stats.latencies.len();
     let thousands = count(succeeded) / 1e3;
-    let CounterSamples { before, after, memory_mb } = samples;
+    let CounterSamples { before, after, memory_mb, state_bytes } = samples;
     let mut figures = vec![
         (Figure::PerSecond, count(succeeded) / window.seconds()),
         (Figure::MedianMs, median),
@@ -150,6 +168,11 @@ pub(super) fn measurement(
         (Figure::SyncsPerThousand, (after.log_syncs - before.log_syncs) / thousands),
         (Figure::MemoryMb, *memory_mb),
     ];
+    figures.extend(stats.worst_second(window).map(|fewest| (Figure::WorstSecond, count(fewest))));
+    if *state_bytes > 0 {
+        let per_node = *state_bytes as f64 / count(system.data_dirs().len());
+        figures.push((Figure::StateBytes, per_node / count(succeeded)));
+    }
     for (figure, seconds, times) in [
         (Figure::SyncMs, after.sync_seconds - before.sync_seconds, after.log_syncs - before.log_syncs),
         (
@@ -167,6 +190,21 @@ pub(super) fn measurement(
         let hashing = after.hash_seconds - before.hash_seconds;
         figures.push((Figure::StateHashPercent, 100.0 * hashing / applying));
     }
-    let RequestStats { latencies: _, failed, first_failure } = stats;
+    let RequestStats { failed, first_failure, .. } = stats;
     Measurement { case, system: system.kind(), figures, succeeded, failed, first_failure }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_second_without_a_response_is_the_worst_and_a_partial_one_does_not_count() {
+        let mut stats = RequestStats::default();
+        for by_second in [[(0, 5), (1, 2)], [(1, 1), (3, 9)]] {
+            stats.add(RequestStats { by_second: by_second.into(), ..RequestStats::default() });
+        }
+        let worst = |ms| stats.worst_second(Window::after(Duration::ZERO, Duration::from_millis(ms)));
+        assert_eq!([500, 2_500, 4_000].map(worst), [None, Some(3), Some(0)]);
+    }
 }

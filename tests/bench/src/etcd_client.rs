@@ -73,11 +73,10 @@ impl EtcdClient {
         Ok(found.kvs.into_iter().next().with_context(|| format!("no key {key}"))?.value)
     }
 
-    pub(super) async fn put_all(&mut self, keys: &[String], value: &str) -> Result<()> {
-        let value = Bytes::from(value.to_owned());
+    pub(super) async fn put_all(&mut self, keys: &[String]) -> Result<()> {
         let put = |key: &String| PutRequest {
             key: key.clone().into(),
-            value: value.clone(),
+            value: crate::scenario::value().into(),
             ..PutRequest::default()
         };
         let success = keys

@@ -15,6 +15,7 @@ pub(super) const FAILED_SHARE_MAX: f64 = 0.001;
 pub(super) enum Figure {
     Seconds,
     PerSecond,
+    WorstSecond,
     MedianMs,
     P99Ms,
     P999Ms,
@@ -22,6 +23,7 @@ pub(super) enum Figure {
     ServersCpuPerThousand,
     GeneratorCpuPerThousand,
     SyncsPerThousand,
+    StateBytes,
     SyncMs,
     RoundTripMs,
     StateHashPercent,
@@ -55,6 +57,7 @@ impl Figure {
         match self {
             Self::Seconds => "seconds",
             Self::PerSecond => "operations/s",
+            Self::WorstSecond => "operations in the worst second",
             Self::MedianMs => "p50 ms",
             Self::P99Ms => "p99 ms",
             Self::P999Ms => "p99.9 ms",
@@ -62,6 +65,7 @@ impl Figure {
             Self::ServersCpuPerThousand => "servers' CPU s per 1,000",
             Self::GeneratorCpuPerThousand => "generator's CPU s per 1,000",
             Self::SyncsPerThousand => "log fsyncs per 1,000, all nodes",
+            Self::StateBytes => "bytes that a node's state writes for each",
             Self::SyncMs => "mean log fsync ms",
             Self::RoundTripMs => "mean peer round trip ms",
             Self::StateHashPercent => "hash of the state, % of applying",

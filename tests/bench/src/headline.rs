@@ -15,11 +15,13 @@ const MILLION: &str = "load and restart, 1000000 keys";
 
 /// The rows of the table: the published names of the load and of the figure, then the case and the figure that supply it.
 #[rustfmt::skip]
-const ROWS: [(&str, &str, &str, Figure); 21] = [
+const ROWS: [(&str, &str, &str, Figure); 23] = [
     ("Writes, 64 clients", "writes/s", "put, 64 clients", Figure::PerSecond),
     ("Writes, 64 clients", "p99 ms", "put, 64 clients", Figure::P99Ms),
+    ("Writes, 64 clients", "writes in the worst second", "put, 64 clients", Figure::WorstSecond),
     ("Linearizable reads, 64 clients", "reads/s", "get, 64 clients", Figure::PerSecond),
     ("Lock cycles, 64 clients", "cycles/s", "lock and unlock, 64 clients", Figure::PerSecond),
+    ("Lock cycles, 64 clients", "cycles in the worst second", "lock and unlock, 64 clients", Figure::WorstSecond),
     ("Writes, 1 client on a follower", "p50 ms", "put, 1 clients", Figure::MedianMs),
     ("Lock cycles, 1 client on a follower", "p50 ms", "lock and unlock, 1 clients", Figure::MedianMs),
     ("One lock, 16 clients", "handoffs/s", "one lock, 16 clients", Figure::PerSecond),
@@ -55,18 +57,23 @@ pub(super) async fn run(
         ..options.clone()
     };
     let open = with(AccessControl::Open, &[64]);
-    let also_alone = with(AccessControl::Open, &[1, 64]);
+    let alone = with(AccessControl::Open, &[1]);
+    // Two runs, so that each system is first once.
+    let sustained =
+        BenchOptions { seconds: options.sustained_seconds, repeats: options.repeats.min(2), ..open.clone() };
     let enforced = BenchOptions { new_store: true, ..with(AccessControl::Enforced, &[64]) };
     let over_grpc =
         BenchOptions { systems: vec![SystemKind::HoldfastEtcd, SystemKind::Etcd], ..open.clone() };
-    let mut both_apis = also_alone.clone();
+    let mut both_apis = sustained.clone();
     both_apis.systems.push(SystemKind::HoldfastEtcd);
     let mut runs = Vec::new();
     let mut aged = AgedClusters::default();
     for (scenario, options) in [
         (Scenario::Put, &both_apis),
+        (Scenario::Put, &alone),
         (Scenario::Get, &open),
-        (Scenario::LockCycle, &also_alone),
+        (Scenario::LockCycle, &sustained),
+        (Scenario::LockCycle, &alone),
         (Scenario::Contended, &open),
         (Scenario::Watch, &open),
         (Scenario::Sessions, &open),
@@ -80,7 +87,8 @@ pub(super) async fn run(
     ] {
         runs.extend(schedule::measure(scenario, options, binaries, &mut aged).await?);
     }
-    let command = format!("{} --kills {}", options.arguments("--headline"), options.kills);
+    let selection = format!("--headline --sustained-seconds {}", options.sustained_seconds.as_secs_f64());
+    let command = format!("{} --kills {}", options.arguments(&selection), options.kills);
     let command = format!("make bench BENCH=\"{command}\"");
     let summary = Summary { command, machine: machine.line(), rows: comparisons(&runs)? };
     report::output(&summary.markdown())?;
@@ -110,7 +118,10 @@ fn comparisons(runs: &[Measurement]) -> Result<Vec<Comparison>> {
             },
             load: load.to_owned(),
             figure: name.to_owned(),
-            higher_is_better: matches!(figure, Figure::PerSecond | Figure::EventsPerSecond),
+            higher_is_better: matches!(
+                figure,
+                Figure::PerSecond | Figure::WorstSecond | Figure::EventsPerSecond
+            ),
             holdfast: of(holdfast, figure)?,
             etcd: of(SystemKind::Etcd, figure)?,
         });

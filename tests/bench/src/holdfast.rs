@@ -4,11 +4,14 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use holdfast_api::access::Quota;
+use holdfast_api::client::Client;
+use holdfast_api::config::RetentionChange;
 use holdfast_tests::harness::issuer::MockIssuer;
 use holdfast_tests::harness::{Access, AccessMode, Binary, Cluster, NodeOptions, Polled, Security, poll};
 use tokio::task::JoinSet;
 
 use crate::holdfast_client::HoldfastClient;
+use crate::options::AccessControl;
 use crate::slow_disk::SlowDisk;
 use crate::system::NODES;
 
@@ -33,6 +36,13 @@ impl Default for ClusterShape {
     }
 }
 
+/// The API that the measured clients use.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Api {
+    Rest(AccessControl),
+    Etcd,
+}
+
 /// A running cluster.
 pub(super) struct HoldfastCluster {
     pub(super) cluster: Cluster,
@@ -48,11 +58,43 @@ pub(super) struct HoldfastCluster {
 }
 
 impl HoldfastCluster {
-    pub(super) async fn start_open(binary: &Binary, shape: ClusterShape) -> Result<Self> {
+    /// Starts a cluster, and raises it to the highest cluster level of its build.
+    pub(super) async fn start(binary: &Binary, api: Api, shape: ClusterShape, is_aged: bool) -> Result<Self> {
+        // With the default of a minute, a measurement would include either all of the retention's work or none.
+        let args = Vec::from_iter(is_aged.then(|| "--compaction-period-ms=1000".to_owned()));
+        let started = match api {
+            Api::Rest(AccessControl::Open) => Box::pin(Self::start_open(binary, shape, args)).await?,
+            Api::Rest(AccessControl::Enforced) => {
+                Box::pin(Self::start_enforced(binary, shape.network_delay, args)).await?
+            }
+            Api::Etcd => Box::pin(Self::start_for_etcd(binary, args)).await?,
+        };
+        let admin = started.admin()?;
+        let members = admin.cluster_level().await?.value.members;
+        let level = members.iter().find_map(|member| member.supported_level);
+        admin.raise_cluster_level(level.context("no member reports a level")?).await?;
+        Ok(started)
+    }
+
+    fn admin(&self) -> Result<Client> {
+        if self.issuer.is_some() {
+            return self.cluster.admin();
+        }
+        Ok(Client::builder(self.cluster.endpoints()).build()?)
+    }
+
+    /// Sets the size of the superseded versions above which the oldest are deleted.
+    pub(super) async fn limit_history(&self, bytes: u64) -> Result<()> {
+        let mut change = RetentionChange::default();
+        change.bytes = Some(bytes);
+        self.admin()?.set_retention(None, &change).await?;
+        Ok(())
+    }
+
+    async fn start_open(binary: &Binary, shape: ClusterShape, args: Vec<String>) -> Result<Self> {
         let ClusterShape { voters, disk_delay, network_delay } = shape;
         let slow_disk = if disk_delay.is_zero() { None } else { Some(SlowDisk::compile(disk_delay)?) };
-        let options =
-            NodeOptions { args: Vec::new(), env: slow_disk.iter().map(SlowDisk::variable).collect() };
+        let options = NodeOptions { args, env: slow_disk.iter().map(SlowDisk::variable).collect() };
         let (cluster, relays) = if network_delay.is_zero() {
             (Box::pin(Cluster::start_binary(binary, voters, &options)).await?, JoinSet::new())
         } else {
@@ -69,9 +111,9 @@ impl HoldfastCluster {
         })
     }
 
-    pub(super) async fn start_for_etcd(binary: &Binary) -> Result<Self> {
-        let cluster =
-            Box::pin(Cluster::start_binary(binary, NODES, &NodeOptions::default().with_etcd())).await?;
+    async fn start_for_etcd(binary: &Binary, args: Vec<String>) -> Result<Self> {
+        let options = NodeOptions { args, ..NodeOptions::default() }.with_etcd();
+        let cluster = Box::pin(Cluster::start_binary(binary, NODES, &options)).await?;
         cluster.wait_etcd().await?;
         Ok(Self {
             cluster,
@@ -84,10 +126,11 @@ impl HoldfastCluster {
         })
     }
 
-    pub(super) async fn start_enforced(binary: &Binary, network_delay: Duration) -> Result<Self> {
+    async fn start_enforced(binary: &Binary, network_delay: Duration, mut args: Vec<String>) -> Result<Self> {
         let security = Security::generate()?;
         let issuer = MockIssuer::start().await?;
-        let options = NodeOptions { args: issuer.node_flags(), ..NodeOptions::default() }.with_etcd();
+        args.extend(issuer.node_flags());
+        let options = NodeOptions { args, ..NodeOptions::default() }.with_etcd();
         let (cluster, relays) = if network_delay.is_zero() {
             (
                 Cluster::start_secured(binary, NODES, AccessMode::Enforced, &security, &options).await?,

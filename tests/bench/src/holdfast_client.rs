@@ -9,6 +9,7 @@ use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 
 use crate::http::HttpConnection;
+use crate::scenario::value;
 
 const NAMESPACE: &str = "/v1/namespaces/default";
 /// The wait time of a lock request, longer than any measurement.
@@ -58,9 +59,9 @@ impl HoldfastClient {
         self.expect(Method::GET, &path, false, Bytes::new(), &[StatusCode::OK]).await.map(drop)
     }
 
-    pub(super) async fn put_all(&mut self, keys: &[String], value: &str) -> Result<()> {
+    pub(super) async fn put_all(&mut self, keys: &[String]) -> Result<()> {
         let puts: Vec<_> =
-            keys.iter().map(|key| serde_json::json!({ "put": { "key": key, "value": value } })).collect();
+            keys.iter().map(|key| serde_json::json!({ "put": { "key": key, "value": value() } })).collect();
         self.transact(puts).await
     }
 

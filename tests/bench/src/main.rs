@@ -32,6 +32,7 @@ mod scaling;
 mod scenario;
 mod schedule;
 mod slow_disk;
+mod state_files;
 mod summary;
 mod system;
 mod zookeeper;

@@ -72,6 +72,9 @@ pub(super) struct BenchOptions {
     /// Duration of each measurement; `sessions` and `idle` take at least 20 s
     #[arg(long, default_value = "10", value_parser = parse_seconds)]
     pub(super) seconds: Duration,
+    /// Duration of the writes and lock cycles of 64 clients on the aged stores of `--headline`
+    #[arg(long, default_value = "60", value_parser = parse_seconds, requires = "headline")]
+    pub(super) sustained_seconds: Duration,
     /// Duration of the load before each measurement
     #[arg(long, default_value = "2", value_parser = parse_seconds)]
     pub(super) warmup_seconds: Duration,
@@ -181,6 +184,11 @@ impl SystemKind {
 }
 
 impl BenchOptions {
+    /// Returns whether a scenario runs on an aged store.
+    pub(super) fn ages(&self, scenario: Scenario) -> bool {
+        scenario.is_aged() && !self.new_store
+    }
+
     /// Returns each number of clients with each target.
     pub(super) fn loads(&self, clients: &[usize]) -> Vec<(usize, TargetNodes)> {
         clients.iter().flat_map(|number| self.target.iter().map(|target| (*number, *target))).collect()

@@ -9,10 +9,11 @@ use holdfast_tests::harness::{Binary, Metrics};
 use crate::client::BenchClient;
 use crate::etcd::EtcdCluster;
 use crate::etcd_client::EtcdClient;
-use crate::holdfast::{ClusterShape, HoldfastCluster};
+use crate::holdfast::{Api, ClusterShape, HoldfastCluster};
 use crate::holdfast_client::HoldfastClient;
-use crate::options::{AccessControl, SystemKind, TargetNodes};
+use crate::options::{AccessControl, BenchOptions, SystemKind, TargetNodes};
 use crate::process;
+use crate::scenario::Scenario;
 
 /// The number of members of a cluster, unless a [`ClusterShape`] has another.
 pub(super) const NODES: usize = 3;
@@ -62,9 +63,11 @@ impl System {
     pub(super) async fn start(
         kind: SystemKind,
         control: AccessControl,
-        shape: ClusterShape,
+        scenario: Scenario,
+        options: &BenchOptions,
         binaries: &Binaries,
     ) -> Result<Self> {
+        let shape = scenario.shape(options.shape);
         ensure!(
             shape == ClusterShape::default() || matches!(kind, SystemKind::Holdfast | SystemKind::Baseline),
             "only Holdfast can run as {shape:?}"
@@ -72,14 +75,12 @@ impl System {
         let binary =
             binaries.baseline.as_ref().filter(|_| kind == SystemKind::Baseline).unwrap_or(&binaries.holdfast);
         Ok(match kind {
-            SystemKind::Holdfast | SystemKind::Baseline => Self::Holdfast(Box::new(match control {
-                AccessControl::Open => Box::pin(HoldfastCluster::start_open(binary, shape)).await?,
-                AccessControl::Enforced => {
-                    Box::pin(HoldfastCluster::start_enforced(binary, shape.network_delay)).await?
-                }
-            })),
-            SystemKind::HoldfastEtcd => {
-                Self::Holdfast(Box::new(Box::pin(HoldfastCluster::start_for_etcd(&binaries.holdfast)).await?))
+            SystemKind::Holdfast | SystemKind::Baseline | SystemKind::HoldfastEtcd => {
+                let serves_etcd = kind == SystemKind::HoldfastEtcd || scenario == Scenario::Ranges;
+                let api = if serves_etcd { Api::Etcd } else { Api::Rest(control) };
+                Self::Holdfast(Box::new(
+                    HoldfastCluster::start(binary, api, shape, options.ages(scenario)).await?,
+                ))
             }
             SystemKind::Etcd => {
                 let binary = binaries.etcd.as_deref().context("no etcd binary")?;

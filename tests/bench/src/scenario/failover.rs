@@ -94,7 +94,7 @@ async fn first_write(system: &System, failed: usize) -> Result<Instant> {
                 let mut client = system.client(node)?;
                 let acknowledged = acknowledged.clone();
                 let key = key(0);
-                let value = bytes::Bytes::copy_from_slice(value().as_bytes());
+                let value = bytes::Bytes::from(value());
                 probes.spawn(async move {
                     if client.put(&key, value).await.is_ok() {
                         // Only the first counts.

@@ -74,7 +74,7 @@ pub(super) async fn measure_loaded(
     ];
     figures.extend(quiet.figure(Figure::P99Ms).map(|before| (Figure::P99Growth, p99 / before)));
     let succeeded = stats.latencies.len();
-    let RequestStats { latencies: _, failed, first_failure } = stats;
+    let RequestStats { failed, first_failure, .. } = stats;
     let case = format!("put, {WRITERS} clients while a node joins {keys} keys");
     Ok(vec![quiet, Measurement { case, system: system.kind(), figures, succeeded, failed, first_failure }])
 }

@@ -17,10 +17,11 @@ mod requests;
 mod sessions;
 mod watchers;
 
-use std::sync::Arc;
+use std::sync::LazyLock;
 
 use anyhow::Result;
 use clap::ValueEnum;
+use rand::RngExt as _;
 
 pub(super) use self::lock_cycle::age_locks;
 use crate::aged::AgedCluster;
@@ -38,6 +39,8 @@ pub(super) const VALUE_BYTES: usize = 256;
 const KEYS: usize = 10_000;
 /// The versions of each key in an aged store: more than Holdfast retains by count.
 const AGED_VERSIONS: usize = 101;
+/// Holdfast's limit on their size. They just exceed it, so that every further write also deletes a version.
+const AGED_HISTORY_BYTES: u64 = 256 << 20;
 /// Keys per transaction when keys are preloaded.
 const TXN_KEYS: usize = 100;
 
@@ -82,7 +85,7 @@ pub(super) enum Scenario {
     Join,
     /// Like million, followed by a backup and by a node that joins
     Large,
-    /// CPU for pages, old revisions, and puts beside unrelated watchers; needs --systems holdfast-etcd,etcd
+    /// CPU for pages, old revisions, and puts beside unrelated watchers, through the etcd API
     Ranges,
     /// A release for 5,000 consumers, and their status
     Consumers,
@@ -142,10 +145,7 @@ impl Scenario {
         };
         let is_general = !has_tenants
             && !matches!(self, Self::Consumers | Self::Hostile | Self::Overload | Self::Join | Self::Large);
-        let has_api = self != Self::Ranges || matches!(system, SystemKind::HoldfastEtcd | SystemKind::Etcd);
-        has_api
-            && has_control
-            && (is_general || matches!(system, SystemKind::Holdfast | SystemKind::Baseline))
+        has_control && (is_general || matches!(system, SystemKind::Holdfast | SystemKind::Baseline))
     }
 
     /// Returns the cluster that the scenario runs on.
@@ -197,15 +197,21 @@ fn key(number: usize) -> String {
     format!("bench/{number:08}")
 }
 
-/// Returns a random value. It is text, so that neither system has to encode it.
-fn value() -> Arc<str> {
-    use rand::RngExt as _;
-    let mut random = rand::rng();
-    (0..VALUE_BYTES).map(|_| char::from(random.random_range(b'a'..=b'z'))).collect::<String>().into()
+/// Returns a random value, so that no system can compress it together with its neighbors. It is text, so that none has to encode it.
+pub(super) fn value() -> &'static str {
+    static LETTERS: LazyLock<String> = LazyLock::new(|| {
+        let mut random = rand::rng();
+        (0..1 << 20).map(|_| char::from(random.random_range(b'a'..=b'z'))).collect()
+    });
+    let start = rand::rng().random_range(0..LETTERS.len() - VALUE_BYTES);
+    &LETTERS[start..start + VALUE_BYTES]
 }
 
 /// Writes all versions of the keys of an aged store.
 pub(super) async fn age_keys(system: &System) -> Result<()> {
+    if let System::Holdfast(holdfast) = system {
+        holdfast.limit_history(AGED_HISTORY_BYTES).await?;
+    }
     for _ in 0..AGED_VERSIONS {
         load(system, KEYS, 10).await?;
     }
@@ -218,12 +224,11 @@ async fn load(system: &System, keys: usize, writers: usize) -> Result<()> {
     let mut running = tokio::task::JoinSet::new();
     for writer in 0..writers {
         let mut client = system.client(leader)?;
-        let value = value();
         running.spawn(async move {
             let mut first = writer * TXN_KEYS;
             while first < keys {
                 let names: Vec<String> = (first..keys.min(first + TXN_KEYS)).map(key).collect();
-                client.put_all(&names, &value).await?;
+                client.put_all(&names).await?;
                 first += writers * TXN_KEYS;
             }
             anyhow::Ok(())

@@ -110,7 +110,7 @@ fn renewed(system: &System, mut renewals: RequestStats, alive: f64) -> Measureme
         (Figure::ExpiredSessions, count(SESSIONS) - alive / nodes),
     ];
     let succeeded = renewals.latencies.len();
-    let RequestStats { latencies: _, failed, first_failure } = renewals;
+    let RequestStats { failed, first_failure, .. } = renewals;
     let case = "keepalives of 1,000 sessions all the while".to_owned();
     Measurement { case, system: system.kind(), figures, succeeded, failed, first_failure }
 }
@@ -203,7 +203,7 @@ struct OverloadWriter {
 }
 
 async fn overload(leader: SocketAddr, window: Window) -> Result<OverloadStats> {
-    let small = Bytes::copy_from_slice(value().as_bytes());
+    let small = Bytes::from(value());
     let large = Bytes::from(vec![b'x'; LARGE_BYTES]);
     let mut running = JoinSet::new();
     for number in 0..OVERLOAD_WRITERS + LARGE {

@@ -45,7 +45,7 @@ async fn cost(
 }
 
 async fn put(client: &GrpcClient, key: String) -> Result<i64> {
-    let request = PutRequest { key: key.into(), value: value().to_string().into(), ..PutRequest::default() };
+    let request = PutRequest { key: key.into(), value: value().into(), ..PutRequest::default() };
     Ok(client
         .call::<_, PutResponse>("/etcdserverpb.KV/Put", request)
         .await?
@@ -104,10 +104,10 @@ pub(super) async fn measure(system: &System) -> Result<Vec<Measurement>> {
     let jobs =
         |numbers: std::ops::Range<usize>| numbers.map(|number| format!("jobs/{number}")).collect::<Vec<_>>();
     for first in (0..20_000).step_by(100) {
-        writer.put_all(&jobs(first..first + 100), "done").await?;
+        writer.put_all(&jobs(first..first + 100)).await?;
         delete(&client, "jobs/".to_owned(), "jobs0").await?;
     }
-    writer.put_all(&jobs(0..20), &value()).await?;
+    writer.put_all(&jobs(0..20)).await?;
     // etcd is at its best after this.
     let revision = put(&client, "marker".to_owned()).await?;
     client

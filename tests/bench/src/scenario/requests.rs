@@ -1,7 +1,6 @@
 //! Single reads and writes of existing keys.
 
 use anyhow::{Result, ensure};
-use bytes::Bytes;
 use rand::RngExt as _;
 
 use crate::client::BenchClient;
@@ -33,13 +32,12 @@ impl RequestMix {
 pub(super) struct Requests {
     mix: RequestMix,
     keys: usize,
-    value: Bytes,
 }
 
 impl Requests {
     /// Returns requests that choose at random among the first `keys` keys.
     pub(super) fn new(mix: RequestMix, keys: usize) -> Self {
-        Self { mix, keys, value: Bytes::copy_from_slice(value().as_bytes()) }
+        Self { mix, keys }
     }
 }
 
@@ -55,7 +53,7 @@ impl Operation for Requests {
             RequestMix::Both => writes,
         };
         if writes {
-            return client.put(&key(chosen), self.value.clone()).await;
+            return client.put(&key(chosen), value().into()).await;
         }
         let found = client.get(&key(chosen)).await?;
         ensure!(found.len() == VALUE_BYTES, "a value of {} bytes", found.len());
