@@ -35,7 +35,7 @@ help:
 	@echo '                   For production: make image TAG=1.0 PROFILE=release'
 	@echo 'make manual        Build the manual, with a search, into dist/manual, and check its links.'
 	@echo 'make dist          Build the release archive, the image and the chart into dist/, with checksums.'
-	@echo 'make pgo           Record the profile that optimizes a release build. make dist and make bench do so unless PGO=0.'
+	@echo 'make pgo           Record the profile that optimizes a release build. make dist and make bench reuse the last one.'
 	@echo 'make bench         Benchmark a release build beside etcd. Takes an hour after the build; BENCH="put get --seconds 5" selects'
 	@echo '                   scenarios, and BENCH=--help lists the options. BENCH=--headline and BENCH=--scaling'
 	@echo '                   measure the tables of the documentation. QUICK=1 builds incrementally, to measure a change.'
@@ -84,7 +84,7 @@ endif
 	@$(IN_ENV) env PROFILE=$(PROFILE) .ci/make-image $(TAG)
 
 pgo:
-	@$(IN_ENV) .ci/make-pgo-profile
+	@$(IN_ENV) .ci/make-pgo-profile --refresh
 
 release-build:
 	@.ci/build-release holdfast holdfast-operator
