@@ -84,8 +84,12 @@ impl Meter {
     }
 
     fn take(&self, table: Table, rows: usize, bytes: usize) -> Result<(), Fault> {
-        // A read passes over this index of all namespaces, and keeps nothing of it.
-        let bytes = if table == Table::ConfigChange { 0 } else { bytes + rows * ROW_BYTES };
+        // A read passes over these indexes of all namespaces, and keeps nothing of them.
+        let bytes = if matches!(table, Table::ConfigChange | Table::Superseded) {
+            0
+        } else {
+            bytes + rows * ROW_BYTES
+        };
         self.spend(table, rows, bytes)
     }
 
@@ -137,6 +141,11 @@ impl<T: Tables> Tables for Metered<'_, T> {
                 && visit(key, value)
         })?;
         self.meter.spend(table, rows, 0)
+    }
+
+    fn inspect(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, Fault> {
+        self.meter.spend(table, 1, 0)?;
+        self.tables.inspect(table, key)
     }
 
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, Fault> {

@@ -439,6 +439,7 @@ fn start_background_tasks(service: &Arc<Service>, loops: &mut JoinSet<()>) {
     loops.spawn(service.waits.clone().close_expired());
     loops.spawn(service.leases.clone().expire(handle.clone()));
     loops.spawn(Arc::clone(service).compact_periodically());
+    loops.spawn(Arc::clone(service).convert_history());
     loops.spawn(Arc::clone(service).wake_consumers());
     loops.spawn(Arc::clone(service).drive_rollouts());
     loops.spawn(handle.clone().scrub_after_erasures());

@@ -81,6 +81,11 @@ fn successor(mut key: Vec<u8>) -> Vec<u8> {
 /// The callback of a database scan.
 type RowVisitor<'v> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'v;
 
+/// Adapts a visitor of the core to a database scan.
+fn within_table(mut visit: impl FnMut(&[u8], &[u8]) -> bool) -> impl FnMut(&[u8], &[u8]) -> ControlFlow<()> {
+    move |key, value| if visit(&key[1..], value) { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+}
+
 /// Returns up to `limit` rows of a range. `scan` receives the inclusive start key and the exclusive end key.
 fn range(
     table: Table,
@@ -109,10 +114,9 @@ impl Tables for StateReader<'_> {
         to: Bound<&[u8]>,
         visit: &mut domain::RowVisitor<'_>,
     ) -> Result<(), Fault> {
-        let visit = |key: &[u8], value: &[u8]| {
-            if visit(&key[1..], value) { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
-        };
-        self.view.scan(&start(table, from), &end(table, to), visit).map_err(|error| fault(table, &error))
+        self.view
+            .scan(&start(table, from), &end(table, to), within_table(visit))
+            .map_err(|error| fault(table, &error))
     }
 
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, Fault> {
@@ -141,6 +145,18 @@ impl Tables for StateReader<'_> {
 }
 
 impl Tables for LiveReader<'_> {
+    fn scan(
+        &self,
+        table: Table,
+        from: Bound<&[u8]>,
+        to: Bound<&[u8]>,
+        visit: &mut domain::RowVisitor<'_>,
+    ) -> Result<(), Fault> {
+        self.state
+            .scan(&start(table, from), &end(table, to), within_table(visit))
+            .map_err(|error| fault(table, &error))
+    }
+
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, Fault> {
         let mut key_buffer = self.key_buffer.borrow_mut();
         key_buffer.clear();

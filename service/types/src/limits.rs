@@ -67,6 +67,10 @@ pub const COMPACT_ROWS_MAX: u64 = 10_000;
 pub const TRIM_VERSIONS_MAX: u64 = 2_000;
 /// The size at which it takes no further version, key or idempotency record.
 pub const TRIM_BYTES_MAX: u64 = 16 << 20;
+/// Rows of the history that one entry converts to the layout of cluster level 5.
+pub const CONVERT_ROWS_MAX: u64 = 512;
+/// Their size.
+pub const CONVERT_BYTES_MAX: usize = 1 << 20;
 /// Keys that one step of an erasure examines.
 pub const ERASE_KEYS_MAX: usize = 1_000;
 /// Idempotency records that it examines.

@@ -66,6 +66,11 @@ pub struct Counters {
 }
 
 impl Meta {
+    /// Returns whether new versions go to the version log.
+    pub(crate) fn has_version_log(&self) -> bool {
+        self.level >= Level::HOLDS
+    }
+
     /// Returns whether the store is bootstrapped.
     #[must_use]
     pub const fn is_founded(&self) -> bool {

@@ -39,6 +39,7 @@ mod namespace;
 mod replay;
 mod restore;
 mod sessions;
+mod versions;
 mod znode;
 
 pub use apply_batch::Batch;
@@ -74,6 +75,7 @@ pub use settings::Settings;
 pub use tables::record::{FORMAT as ROW_FORMAT, carried_checksum};
 pub use tables::state_hash::{Recount, StateHash};
 pub use tables::table::{Changes, Fault, MemoryTables, Row, RowVisitor, Table, Tables};
+pub use versions::is_version_row;
 pub use view::{
     ClaimState, ClaimView, ConfigAt, ConfigEntry, ConfigHistory, ConfigItem, ConfigQuery, ConfigVersionView,
     ElectionValueView, EventPage, KeyDiff, LiveSession, LockSetState, LockSummary, LockView, NamespaceView,

@@ -19,6 +19,7 @@ mod every_command;
 mod exhaustive;
 mod hashes;
 mod isolation;
+mod layouts;
 mod prefixes;
 mod released;
 mod replica;

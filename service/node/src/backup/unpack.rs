@@ -112,6 +112,8 @@ pub struct BackupSummary {
     pub size: u64,
     /// Its checksum, as `sha256sum` prints it for the file.
     pub sha256: [u8; 32],
+    /// The number of versions of config keys.
+    versions: u64,
     /// How many rows each table has, by its number.
     rows: BTreeMap<u8, u64>,
 }
@@ -120,6 +122,11 @@ impl BackupSummary {
     /// How many rows a table has in it.
     pub fn rows_of(&self, table: Table) -> u64 {
         self.rows.get(&table.number()).copied().unwrap_or(0)
+    }
+
+    /// Returns the number of versions of config keys.
+    pub const fn versions(&self) -> u64 {
+        self.versions
     }
 
     /// How many rows it has.
@@ -142,6 +149,7 @@ pub struct Unpacker {
     manifest: Option<Manifest>,
     ended: bool,
     last_key: Vec<u8>,
+    versions: u64,
     rows: BTreeMap<u8, u64>,
     bytes: u64,
 }
@@ -179,6 +187,7 @@ impl Unpacker {
                 manifest,
                 size: self.at,
                 sha256: self.hash.finalize().into(),
+                versions: self.versions,
                 rows: self.rows,
             }),
             Some(_) | None => {
@@ -279,6 +288,7 @@ impl Unpacker {
             };
             recount.add(*table, row_key, value);
             *self.rows.entry(*table).or_default() += 1;
+            self.versions += u64::from(holdfast_core::domain::is_version_row(*table, value));
             self.bytes += (key.len() + value.len()) as u64;
             self.last_key.clear();
             self.last_key.extend_from_slice(key);

@@ -26,6 +26,8 @@ pub(super) fn observe(registry: &mut Registry, service: &Service, counted: &Raft
         /// 1 if this node rejects writes that add data, or would as the leader, because its own disk or the disks of too many
         /// voters are full; otherwise 0
         "disk_is_full" => gauge(raft.is_full()),
+        /// 1 from the raise to cluster level 5 until the older config history has been converted to its layout, otherwise 0
+        "history_conversion_pending" => gauge(raft.read(|view| view.is_conversion_due()) == Ok(true)),
         /// 1 from an erasure until this node has removed the erased values from its files, otherwise 0
         "erase_pending" => gauge(raft.is_scrub_due()),
         /// 1 if the consistency check found that this node's state differs from that of a quorum, which takes the node out of

@@ -14,6 +14,7 @@ mod caller;
 mod cluster;
 mod compaction;
 mod config_releases;
+mod conversion;
 mod etcd;
 mod forward;
 mod history;

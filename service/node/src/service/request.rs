@@ -180,7 +180,7 @@ fn command_action(command: &Command) -> (&'static str, AuditLevel) {
         Command::HoldLock { .. } => ("hold", write),
         Command::Found { .. }
         | Command::Tick
-        | Command::History(HistoryCommand::Trim(_))
+        | Command::History(HistoryCommand::Trim(_) | HistoryCommand::Convert { .. })
         | Command::Expire(_)
         | Command::Compact(_)
         | Command::Etcd(EtcdCommand::Advertise { .. }) => ("maintain", admin),

@@ -24,6 +24,8 @@ pub(crate) const KIND_SPACE: u8 = 17;
 const REPORT_AGE_MAX: Duration = Duration::from_secs(3);
 /// The time for which the log is kept for an absent member although space is short. It covers a restart.
 const ABSENCE_MAX: Duration = Duration::from_secs(30);
+/// The room that is enough for copies in a state of any size: many times what they take between two reports.
+const COPIES_BYTES_MAX: u64 = 1 << 30;
 /// A full member whose log has not grown for this long cannot free the space by itself.
 const STUCK_AFTER: Duration = Duration::from_secs(5);
 
@@ -148,6 +150,12 @@ impl Handle {
                     .then(|| SpaceReport { flushed: purged, ..SpaceReport::default() }),
             })
             .collect()
+    }
+
+    /// Returns whether all members that run have room for background work that copies rows. The originals stay until a compaction.
+    pub fn has_room_for_copies(&self) -> bool {
+        let needed = self.inner.state.current().size().clamp(1, COPIES_BYTES_MAX);
+        self.recent_reports(0).into_iter().chain([self.space_report()]).all(|report| report.data >= needed)
     }
 
     /// Returns the other voters that can still append releases, if they are a quorum.

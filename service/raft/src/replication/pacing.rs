@@ -1,4 +1,5 @@
-//! Paces the background work that goes through the log: retention, compactions by etcd clients, erasing, expiry and containers.
+//! Paces the background work that goes through the log: retention, compactions by etcd clients, erasing, expiry, containers and
+//! the conversion of the history.
 //!
 //! While clients write, a backlog gets a fifth of the time of apply. On top of that, each step may delete as many versions as clients
 //! have written since the previous one, so that it keeps up at any rate. Without clients there are no pauses.
@@ -38,7 +39,9 @@ impl ApplyLoad {
             command,
             Command::Compact(_)
                 | Command::Expire(_)
-                | Command::History(HistoryCommand::Trim(_) | HistoryCommand::Erase(_))
+                | Command::History(
+                    HistoryCommand::Trim(_) | HistoryCommand::Erase(_) | HistoryCommand::Convert { .. }
+                )
         ) || matches!(command, Command::Tree(tree) if tree.action == TreeAction::DeleteContainers)
     }
 
@@ -82,6 +85,12 @@ impl Pacer {
         if raft.is_full() {
             self.versions = STEP_VERSIONS;
         }
+    }
+
+    /// Waits after a step of a job that need not keep up with the clients, so that all of it counts as backlog.
+    pub async fn pause_fully(&mut self, raft: &Handle) {
+        self.versions = STEP_VERSIONS;
+        self.pause_at_most(raft, PAUSE_MAX).await;
     }
 
     /// Waits after a step of a job that must not be late.

@@ -71,7 +71,9 @@ fn caching_of(key: &[u8]) -> Caching {
     ];
     match key.first() {
         Some(number) if READ_BY_ENTRIES.contains(number) => Caching::OnReadOrWrite,
-        Some(number) if *number == Table::ConfigVersion.number() => Caching::OnRead,
+        Some(number) if [Table::ConfigVersion.number(), Table::VersionLog.number()].contains(number) => {
+            Caching::OnRead
+        }
         Some(_) | None => Caching::Never,
     }
 }

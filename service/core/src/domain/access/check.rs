@@ -248,7 +248,9 @@ impl<T: Tables> Check<'_, T> {
                 | HistoryCommand::Erase(Erase { namespace, span: _, from: _ }),
             ) => self.need(&Need::Owner(namespace.clone())),
             Command::History(
-                HistoryCommand::SetRetention { namespace: None, retention: _ } | HistoryCommand::Trim(_),
+                HistoryCommand::SetRetention { namespace: None, retention: _ }
+                | HistoryCommand::Trim(_)
+                | HistoryCommand::Convert { .. },
             )
             | Command::Etcd(EtcdCommand::Advertise { .. }) => self.need(&Need::Admin),
         }

@@ -6,8 +6,9 @@ use std::collections::BTreeMap;
 
 use crate::domain::access::usage::NamespaceBytes;
 use crate::domain::etcd::CONTENT_TYPE;
-use crate::domain::keys::config::ConfigHead;
+use crate::domain::keys::config::{ConfigHead, ConfigVersion};
 use crate::domain::tables::key::{self, KeyRange, KeyReader};
+use crate::domain::versions::Revisions;
 use crate::domain::view::entry_of;
 use crate::domain::{
     Batch, ConfigEntry, ConfigItem, Fault, Level, Lineage, Retention, SessionSpec, Settings, Table, Tables,
@@ -66,11 +67,12 @@ impl<T: Tables> Batch<'_, T> {
         entry.change_owner(namespace, &item.key, None, item.session.as_ref())?;
         entry.resize_key(namespace, &item.key, None, Some(item.value.len() as u64))?;
         entry.update_namespace(namespace, |namespace| namespace.keys += 1)?;
-        entry.put_version(namespace, &item);
+        let row = key::config_version(namespace, &item.key, item.mod_revision);
+        entry.rows.put(Table::ConfigVersion, row, &ConfigVersion::of(&item, entry.meta.time));
         entry.rows.put(
             Table::ConfigHead,
             key::config(namespace, &item.key),
-            &ConfigHead::of(&item, item.mod_revision),
+            &ConfigHead::of(&item, item.mod_revision, Revisions::default()),
         );
         Ok(())
     }

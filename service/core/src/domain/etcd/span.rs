@@ -57,10 +57,13 @@ impl KeySpan {
         *self.key <= *key && (self.is_unbounded() || *key < *self.end)
     }
 
-    /// Returns the range of its versions, and unless it is a single key, of its heads.
+    /// Returns the range of its heads and of its versions.
     pub(crate) fn rows(&self, namespace: &NamespaceName) -> KeyRange {
         if self.is_single() {
-            return KeyRange::prefix([key::config_prefix(namespace, &self.key), vec![0]].concat());
+            let head = key::config_prefix(namespace, &self.key);
+            // The rows of its versions continue with a NUL, and those of longer keys with a higher byte.
+            let end = [&head[..], &[1]].concat();
+            return KeyRange::between(head, Bound::Excluded(end));
         }
         let to = if self.is_unbounded() {
             key::prefix_end(&key::config_prefix(namespace, b"")).map_or(Bound::Unbounded, Bound::Excluded)

@@ -7,6 +7,7 @@ use crate::domain::entry::Entry;
 use crate::domain::history::trim::Trimmed;
 use crate::domain::replay::Replay;
 use crate::domain::tables::key::{self, KeyRange, KeyReader};
+use crate::domain::versions::VersionCursor;
 use crate::domain::{
     ConfigItem, Fault, KeySpan, Outcome, Rejection, Success, Table, Tables, TxnResult, tables::record,
 };
@@ -67,15 +68,12 @@ impl<T: Tables> Entry<'_, '_, T> {
     fn erase_versions(&mut self, erase: &Erase, from: Option<&ConfigKey>) -> Result<Erased, Fault> {
         let Erase { namespace, span, from: _ } = erase;
         let first = from.map(|from| key::config(namespace, from)).unwrap_or_default();
-        let mut range = span.rows(namespace).not_before(&first);
+        let mut cursor = VersionCursor::new(&self.view(), span.rows(namespace).not_before(&first))?;
         let mut erased = Erased::default();
         let mut trimmed = Trimmed::default();
         let mut read_bytes = 0;
         for keys in 0.. {
-            let Some((row, _)) = record::rows(self.rows, Table::ConfigVersion, &range, 1)?.pop() else {
-                break;
-            };
-            let (_, key) = KeyReader::new(Table::ConfigVersion, &row).config()?;
+            let Some(key) = cursor.next_key(&self.view())? else { break };
             if keys == ERASE_KEYS_MAX
                 || read_bytes >= TRIM_BYTES_MAX
                 || self.trim_key(namespace, &key, Revision::MAX, 1, &mut trimmed)?
@@ -87,7 +85,6 @@ impl<T: Tables> Entry<'_, '_, T> {
                 erased.existing += 1;
                 read_bytes += head.value_bytes;
             }
-            range = range.after(key::config_version(namespace, &key, Revision::MAX));
         }
         self.raise_compacted(namespace, &trimmed)?;
         Ok(Erased { versions: trimmed.versions, ..erased })
@@ -144,7 +141,11 @@ impl<T: Tables> Entry<'_, '_, T> {
             }
             // A response does not name its namespace. It is spared if its revision is known to be of another one.
             let changes = KeyRange::prefix(key::revision_prefix(mod_revision));
-            let Some((row, _)) = record::rows(self.rows, Table::ConfigChange, &changes, 1)?.pop() else {
+            let mut rows = record::rows(self.rows, Table::ConfigChange, &changes, 1)?;
+            if rows.is_empty() {
+                rows = record::rows(self.rows, Table::VersionLog, &changes, 1)?;
+            }
+            let Some((row, _)) = rows.pop() else {
                 return Ok(true);
             };
             let mut reader = KeyReader::new(Table::ConfigChange, &row);

@@ -49,6 +49,11 @@ pub enum HistoryCommand {
         prefix: String,
         is_secret: bool,
     },
+    /// Moves the next versions that were written below level 5 to the version log. It changes the result of no read.
+    Convert {
+        /// The most rows to examine.
+        rows: u64,
+    },
 }
 
 impl<T: Tables> Entry<'_, '_, T> {
@@ -71,6 +76,7 @@ impl<T: Tables> Entry<'_, '_, T> {
                 self.set_retention(namespace.as_ref(), *retention)?
             }
             HistoryCommand::Trim(trim) => self.trim(trim)?,
+            HistoryCommand::Convert { rows } => self.convert(*rows)?,
             HistoryCommand::Erase(erase) => self.erase(erase)?,
             HistoryCommand::Release(command) => return split_fault(self.change_releases(command)),
             HistoryCommand::MarkSecret { namespace, prefix, is_secret } => {

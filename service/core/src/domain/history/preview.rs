@@ -6,10 +6,11 @@ use super::compactor::{KEY_BYTES_MAX, fair_share};
 use super::{Erase, EraseCursor, Erased, Retention, Trim};
 use crate::domain::keys::compaction::{RevisionKey, Superseded};
 use crate::domain::keys::config::ConfigVersion;
-use crate::domain::tables::key::{self, KeyRange, KeyReader};
+use crate::domain::tables::key::{self, KeyRange};
+use crate::domain::versions::VersionCursor;
 use crate::domain::{Fault, Table, Tables, View, tables::record};
 use crate::limits::{PAGE_ROWS_MAX, TRIM_BYTES_MAX};
-use crate::{ConfigKey, LogTime, NamespaceName};
+use crate::{ConfigKey, LogTime, NamespaceName, Revision};
 
 /// A preview looks up this many aged versions, to see whether their keys keep them. It counts any further ones as due.
 const LOOKUPS_MAX: u64 = 100_000;
@@ -36,18 +37,15 @@ impl<T: Tables> View<'_, T> {
             Some(EraseCursor::Key(from)) => key::config(namespace, from),
             Some(EraseCursor::Record(_)) => return Ok((part, trim)),
         };
-        // The key of the previous row, and whether that row has a value.
+        // The key of the previous version, and whether that has a value.
         let mut previous: Option<(ConfigKey, bool)> = None;
         let mut rows = 0;
         let mut key_bytes = 0;
         let mut value_bytes = 0;
-        record::scan(
-            self.tables(),
-            Table::ConfigVersion,
-            &span.rows(namespace).not_before(&first),
-            |row, value| {
-                let mut reader = KeyReader::new(Table::ConfigVersion, row);
-                let (_, key) = reader.config()?;
+        let cursor = VersionCursor::new(self, span.rows(namespace).not_before(&first))?;
+        cursor.each_run(self, |key, run| {
+            for &revision in run.revisions() {
+                let Some(version) = run.read(self, namespace, &key, revision)? else { continue };
                 let ended = previous.take_if(|(before, _)| *before != key);
                 part.existing += u64::from(ended.is_some_and(|(_, has_value)| has_value));
                 let is_full = rows >= PAGE_ROWS_MAX
@@ -57,21 +55,21 @@ impl<T: Tables> View<'_, T> {
                 if is_full && (previous.is_none() || (versions.is_some() && part.versions > 0)) {
                     previous = None;
                     part.next = Some(EraseCursor::Key(key));
-                    return Ok::<_, Fault>(false);
+                    return Ok(false);
                 }
                 if let Some((_, true)) = previous {
                     part.versions += 1;
-                    trim.keys.insert(key.clone(), reader.revision()?);
+                    trim.keys.insert(key.clone(), revision);
                 }
-                let has_value =
-                    matches!(record::open(Table::ConfigVersion, row, value)?, ConfigVersion::Put { .. });
-                previous = Some((key, has_value));
+                if let ConfigVersion::Put { value, .. } = &version {
+                    value_bytes += value.len() as u64;
+                }
+                previous = Some((key.clone(), matches!(version, ConfigVersion::Put { .. })));
                 rows += 1;
-                key_bytes += row.len();
-                value_bytes += value.len() as u64;
-                Ok(true)
-            },
-        )?;
+                key_bytes += key.as_bytes().len() + size_of::<Revision>();
+            }
+            Ok(true)
+        })?;
         part.existing += u64::from(previous.is_some_and(|(_, has_value)| has_value));
         Ok((part, trim))
     }

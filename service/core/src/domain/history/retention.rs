@@ -101,7 +101,8 @@ impl<T: Tables> View<'_, T> {
             |table| Ok::<_, Fault>(record::rows(self.tables(), table, &KeyRange::all(), 1)?.is_empty());
         Ok(self.cluster_history()?.retention.etcd_compact_frees.is_none()
             && is_empty(Table::EtcdMember)?
-            && is_empty(Table::ConfigVersion)?)
+            && is_empty(Table::ConfigVersion)?
+            && is_empty(Table::VersionLog)?)
     }
 }
 

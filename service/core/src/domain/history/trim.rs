@@ -1,27 +1,23 @@
 //! Deletes the oldest versions of keys, and records up to which revision each namespace has lost some.
 
 use std::collections::BTreeMap;
-use std::ops::Bound;
 
 use serde::{Deserialize, Serialize};
 
 use crate::domain::entry::Entry;
 use crate::domain::keys::compaction::{RevisionKey, Superseded};
 use crate::domain::keys::config::ConfigVersion;
-use crate::domain::tables::key::{self, KeyRange, KeyReader};
+use crate::domain::tables::key::{self, KeyRange};
+use crate::domain::versions::VersionRun;
 use crate::domain::{Fault, Level, Rejection, Success, Table, Tables, View, tables::record};
 use crate::limits::{TRIM_BYTES_MAX, TRIM_VERSIONS_MAX, VALUE_BYTES_MAX};
 use crate::{ConfigKey, NamespaceName, Revision};
 
-/// The versions that are in memory at a time. Fewer are read while those of a key are large, or of unknown size.
+/// The versions that one seek reads ahead, unless they are large.
 const VERSIONS_PER_READ: usize = 16;
-const LARGE_VERSIONS_PER_READ: usize = 2;
 /// The levels of folders that have a compacted revision of their own, and the rows of each level.
 const FOLDER_DEPTH: u8 = 3;
 const FOLDER_ROWS: u32 = 4_096;
-
-/// The key and the value of a row.
-type VersionRow = (Vec<u8>, Vec<u8>);
 
 /// Deletes superseded versions, as many as one entry may. Repeating it continues with the rest.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -134,75 +130,109 @@ impl<T: Tables> Entry<'_, '_, T> {
         trimmed: &mut Trimmed,
     ) -> Result<bool, Fault> {
         let head = if keep > 1 { self.config_head(namespace, key)? } else { None };
-        let end = Bound::Excluded(key::config_version(namespace, key, up_to));
-        let mut range = KeyRange::between(key::config_versions_prefix(namespace, key), end);
+        // Only the versions since the key was last created can be kept.
+        let head_of = |revision| head.as_ref().filter(|head| head.create_revision <= revision);
         let mut at = RevisionKey { revision: up_to, namespace: namespace.clone(), key: key.clone() };
-        let mut known = self.only_version_before(&at)?;
-        let mut limit = LARGE_VERSIONS_PER_READ;
-        loop {
-            let scan = || record::rows(self.rows, Table::ConfigVersion, &range, limit);
-            debug_assert!(known.is_none() || scan()? == known.as_slice());
-            let rows = known.take().map_or_else(scan, |row| Ok(vec![row]))?;
-            let is_last = rows.len() < limit;
-            let has_large = rows.iter().any(|(_, value)| value.len() > VALUE_BYTES_MAX);
-            limit = if has_large { LARGE_VERSIONS_PER_READ } else { VERSIONS_PER_READ };
-            for (row, value) in rows {
-                let mut reader = KeyReader::new(Table::ConfigVersion, &row);
-                reader.config()?;
-                at.revision = reader.revision()?;
+        if let Some((superseded, number)) = self.only_version_before(&at)? {
+            if head_of(superseded.version).is_some_and(|head| head.version - number < keep) {
+                return Ok(false);
+            }
+            return self.trim_superseded(&at, &superseded, trimmed);
+        }
+        let mut unread = Some(KeyRange::prefix(key::config_versions_prefix(namespace, key)));
+        while let Some(range) = unread {
+            let revisions;
+            (revisions, unread) = self.oldest_revisions(namespace, key, &range, up_to)?;
+            for revision in revisions {
+                at.revision = revision;
                 if self.trim_version(&at, trimmed)? {
                     return Ok(true);
                 }
-                if let Some(head) = head.as_ref().filter(|head| head.create_revision <= at.revision)
-                    && let ConfigVersion::Put { version, .. } =
-                        record::open(Table::ConfigVersion, &row, &value)?
+                if let Some(head) = head_of(revision)
+                    && let Some(ConfigVersion::Put { version, .. }) =
+                        self.view().find_version(namespace, key, revision)?
                     && head.version - version < keep
                 {
                     return Ok(false);
                 }
-                range = range.after(row);
-            }
-            if is_last {
-                return self.trim_version(&RevisionKey { revision: up_to, ..at }, trimmed);
             }
         }
+        self.trim_version(&RevisionKey { revision: up_to, ..at }, trimmed)
     }
 
-    /// Returns the row of the version that a revision superseded, if it is certain that the key has no older one. This is the usual
-    /// case, and a scan would have to skip all that were deleted before.
-    fn only_version_before(&self, at: &RevisionKey) -> Result<Option<VersionRow>, Fault> {
-        let Some(Superseded { version, .. }) = self.superseded(at)? else { return Ok(None) };
-        if self.superseded(&RevisionKey { revision: version, ..at.clone() })?.is_some() {
+    /// Returns the first revisions below `end` in a range of one key's rows, and the range with the next ones.
+    fn oldest_revisions(
+        &self,
+        namespace: &NamespaceName,
+        key: &ConfigKey,
+        range: &KeyRange,
+        end: Revision,
+    ) -> Result<(Vec<Revision>, Option<KeyRange>), Fault> {
+        let mut revisions = Vec::new();
+        let mut unread = None;
+        record::scan(self.rows, Table::ConfigVersion, range, |row, value| {
+            revisions.extend(VersionRun::of_row(row, value)?.revisions());
+            if revisions.last() >= Some(&end) {
+                return Ok::<_, Fault>(false);
+            }
+            if revisions.len() >= VERSIONS_PER_READ || value.len() > VALUE_BYTES_MAX {
+                unread = Some(range.clone().after(row.to_vec()));
+            }
+            Ok(unread.is_none())
+        })?;
+        if unread.is_none() && revisions.last() < Some(&end) {
+            revisions.extend(self.config_head(namespace, key)?.map(|head| head.recent.0).unwrap_or_default());
+        }
+        revisions.retain(|revision| *revision < end);
+        Ok((revisions, unread))
+    }
+
+    /// Returns the version that a revision superseded and its number, if it is certain that the key has no older one. This is the
+    /// usual case, and a scan would have to skip all that were deleted before.
+    fn only_version_before(&self, at: &RevisionKey) -> Result<Option<(Superseded, u64)>, Fault> {
+        let RevisionKey { namespace, key, revision: _ } = at;
+        let Some(superseded) = self.superseded(at)? else { return Ok(None) };
+        let row = key::config_by_revision(superseded.version, namespace, key);
+        if self.rows.get(Table::Superseded, &row)?.is_some() {
             return Ok(None);
         }
-        let row = key::config_version(&at.namespace, &at.key, version);
-        let Some(value) = self.rows.get(Table::ConfigVersion, &row)? else { return Ok(None) };
+        let number = match superseded.logged {
+            Some(logged) => logged.number,
+            None => match self.view().find_version(namespace, key, superseded.version)? {
+                Some(ConfigVersion::Put { version, .. }) => version,
+                Some(ConfigVersion::Deleted { .. }) | None => return Ok(None),
+            },
+        };
         // It had a predecessor, which is gone, and versions go oldest first. One that created its key may follow a retained delete.
-        let had_predecessor = matches!(
-            record::open(Table::ConfigVersion, &row, &value)?,
-            ConfigVersion::Put { create_revision, .. } if create_revision < version
-        );
-        Ok(had_predecessor.then_some((row, value)))
+        Ok((number > 1).then_some((superseded, number)))
     }
 
     /// Deletes the version that a revision superseded, if there is one. Returns whether the limits prevented that.
     fn trim_version(&mut self, at: &RevisionKey, trimmed: &mut Trimmed) -> Result<bool, Fault> {
         let Some(superseded) = self.superseded(at)? else { return Ok(false) };
+        self.trim_superseded(at, &superseded, trimmed)
+    }
+
+    fn trim_superseded(
+        &mut self,
+        at: &RevisionKey,
+        superseded: &Superseded,
+        trimmed: &mut Trimmed,
+    ) -> Result<bool, Fault> {
         if trimmed.versions >= TRIM_VERSIONS_MAX || trimmed.bytes >= TRIM_BYTES_MAX {
             return Ok(true);
         }
-
-        self.delete_version(at, &superseded)?;
-        let Superseded { version, bytes, by_delete, time: _ } = superseded;
-        for revision in std::iter::once(version).chain(by_delete.then_some(at.revision)) {
-            let row = key::config_by_revision(revision, &at.namespace, &at.key);
-            // Up to the store's compacted revision the row may be gone, and deleting an absent one would corrupt the state hash.
-            if self.meta.compacted_revision < revision || self.rows.get(Table::ConfigChange, &row)?.is_some()
-            {
-                self.rows.delete(Table::ConfigChange, row);
+        self.delete_version(at, superseded)?;
+        let Superseded { version, bytes, by_delete, logged, time: _ } = *superseded;
+        match logged {
+            Some(logged) if logged.number > 1 => {}
+            Some(_) => self.remove_change(&at.namespace, &at.key, version, true)?,
+            None => {
+                for revision in std::iter::once(version).chain(by_delete.then_some(at.revision)) {
+                    self.remove_change(&at.namespace, &at.key, revision, !self.meta.has_version_log())?;
+                }
             }
         }
-
         trimmed.versions += 1;
         trimmed.bytes += bytes;
         trimmed.compacted = trimmed.compacted.max(at.revision);

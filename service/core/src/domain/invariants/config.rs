@@ -94,6 +94,7 @@ fn is_head(head: &ConfigHead, revision: Revision, version: &ConfigVersion) -> bo
                 session: session.clone(),
                 managed_by: managed_by.clone(),
                 window: head.window,
+                recent: head.recent.clone(),
             };
             *head == of_version
         }
@@ -134,8 +135,9 @@ fn superseded_by(state: &DecodedState) -> BTreeMap<(Revision, ConfigRef), Supers
             let (ConfigVersion::Put { time, .. } | ConfigVersion::Deleted { time, .. }) = next;
             let bytes = (config.1.as_bytes().len() + value.len()) as u64;
             let by_delete = !is_put(next);
-            let superseded = Superseded { version: *earlier, bytes, time: *time, by_delete };
-            found.insert((*by, config.clone()), superseded);
+            let place = (*by, config.clone());
+            let logged = state.superseded.get(&place).and_then(|stored| stored.logged);
+            found.insert(place, Superseded { version: *earlier, bytes, time: *time, by_delete, logged });
         }
     }
     found
@@ -165,7 +167,7 @@ fn check_prunable(state: &DecodedState, violations: &mut Violations) {
             Some(head) => prunable == (*by <= head.window),
             // For a deleted key, the versions that left its window depend on the settings at that
             // time.
-            None => prunable || !superseded.by_delete,
+            None => prunable || !superseded.by_delete || superseded.logged.is_some(),
         };
         violations
             .expect(right, invariant, || format!("{place:?} is prunable: {prunable}; its head is {head:?}"));
@@ -185,7 +187,8 @@ fn check_changes(state: &DecodedState, violations: &mut Violations) {
     let versions: BTreeSet<(Revision, ConfigRef)> = versions.collect();
     let watchable = |place: &&(Revision, ConfigRef)| compacted(state, &place.1) < place.0;
     for place in versions.iter().filter(watchable) {
-        violations.expect(state.changes.contains(place), Invariant::ChangesIndexed, || {
+        let supersedes = state.meta.has_version_log() && state.superseded.contains_key(place);
+        violations.expect(supersedes || state.changes.contains(place), Invariant::ChangesIndexed, || {
             format!("the change at {place:?} cannot be watched")
         });
     }

@@ -9,6 +9,7 @@ mod sessions;
 mod state;
 mod totals;
 mod trees;
+mod versions;
 
 use std::fmt;
 
@@ -125,11 +126,13 @@ pub enum Invariant {
     ReleaseIndexed = 47,
     /// Every znode has its parent and its key, and the counters and indexes of its tree match.
     TreeWhole = 48,
+    /// Each version is either a whole row that awaits conversion, or in the version log and in one list of its key.
+    VersionListed = 49,
 }
 
 impl Invariant {
     /// All of them, in the order of their numbers.
-    pub const ALL: [Self; 48] = [
+    pub const ALL: [Self; 49] = [
         Self::RowsReadable,
         Self::WithinUnits,
         Self::OwnerLive,
@@ -178,6 +181,7 @@ impl Invariant {
         Self::SchemaIndexed,
         Self::ReleaseIndexed,
         Self::TreeWhole,
+        Self::VersionListed,
     ];
 
     /// Its number.
@@ -210,6 +214,7 @@ pub fn check(tables: &impl Tables) -> Vec<Violation> {
     sessions::check(&state, &mut violations);
     releases::check(&state, &mut violations);
     config::check(&state, &mut violations);
+    versions::check(&state, &mut violations);
     access::check(&state, &mut violations);
     trees::check(&state, &mut violations);
     totals::check(&state, &mut violations);

@@ -23,6 +23,7 @@ use crate::domain::replay::{Replay, ReplayAge};
 use crate::domain::sessions::session::Session;
 use crate::domain::sessions::tombstone::{Age, ClaimTombstone, SessionTombstone};
 use crate::domain::tables::key::{KeyRange, KeyReader};
+use crate::domain::versions::{Conversion, Revisions};
 use crate::domain::znode::rows::{Tree, TreeSession, Znode};
 use crate::domain::{
     ClaimRef, Fault, LockRef, Meta, Schema, SchemaRevisions, SessionCredential, Table, Tables, tables::record,
@@ -57,6 +58,11 @@ pub(super) struct DecodedState {
     pub(super) queued_holds: BTreeMap<ClaimRef, u64>,
     pub(super) heads: BTreeMap<ConfigRef, ConfigHead>,
     pub(super) versions: BTreeMap<ConfigRef, BTreeMap<Revision, ConfigVersion>>,
+    /// Those of them that are in the version log.
+    pub(super) logged: BTreeSet<(ConfigRef, Revision)>,
+    /// The rows of `ConfigVersion`, with their revisions if they are pages.
+    pub(super) version_rows: BTreeMap<(ConfigRef, Revision), Option<Revisions>>,
+    pub(super) conversion: Option<Conversion>,
     pub(super) replays: BTreeMap<[u8; 32], Replay>,
     pub(super) replay_ages: BTreeMap<u64, ReplayAge>,
     pub(super) removed_nodes: BTreeMap<NodeId, RemovedNode>,
@@ -190,8 +196,19 @@ impl DecodedState {
                 let config = k.config()?;
                 let revision = k.revision()?;
                 k.end()?;
-                self.versions.entry(config).or_default().insert(revision, row.open()?);
+                let page = Revisions::of_page(key, value)?;
+                if page.is_none() {
+                    self.versions.entry(config.clone()).or_default().insert(revision, row.open()?);
+                }
+                self.version_rows.insert((config, revision), page);
             }
+            Table::VersionLog => {
+                let revision = k.revision()?;
+                let config = k.last_config()?;
+                self.versions.entry(config.clone()).or_default().insert(revision, row.open()?);
+                self.logged.insert((config, revision));
+            }
+            Table::Conversion => self.conversion = Some(row.open()?),
             Table::Replay => {
                 let scope = <[u8; 32]>::try_from(key).map_err(|_| k.damaged())?;
                 self.replays.insert(scope, row.open()?);

@@ -27,6 +27,7 @@ use crate::domain::entry::Entry;
 use crate::domain::keys::config::{ConfigHead, ConfigVersion};
 use crate::domain::low_water_marks::Index;
 use crate::domain::tables::key::{KeyRange, KeyReader};
+use crate::domain::versions::LoggedVersion;
 use crate::domain::{Compact, Fault, Outcome, Success, Table, Tables, tables::key, tables::record};
 use crate::limits::{COMPACT_ROWS_MAX, PAGE_ROWS_MAX};
 use crate::{ConfigKey, LogTime, NamespaceName, Revision};
@@ -42,6 +43,9 @@ pub(crate) struct Superseded {
     /// Whether a delete superseded it. The delete marker is a separate row that is compacted with
     /// it.
     pub(crate) by_delete: bool,
+    /// Set if the version was in the version log at that time.
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "record::appended")]
+    pub(crate) logged: Option<LoggedVersion>,
 }
 
 /// A key of the tables that are ordered by revision.
@@ -55,7 +59,7 @@ pub(crate) struct RevisionKey {
 impl Superseded {
     pub(crate) fn by_put(key: &ConfigKey, head: &ConfigHead, time: LogTime) -> Self {
         let bytes = key.as_bytes().len() as u64 + head.value_bytes;
-        Self { version: head.mod_revision, bytes, time, by_delete: false }
+        Self { version: head.mod_revision, bytes, time, by_delete: false, logged: head.logged() }
     }
 
     pub(crate) fn by_delete(key: &ConfigKey, head: &ConfigHead, time: LogTime) -> Self {
@@ -96,12 +100,12 @@ impl<T: Tables> Entry<'_, '_, T> {
         superseded: &Superseded,
     ) {
         let row = key::config_by_revision(by, namespace, key);
-        self.rows.put(Table::Superseded, row.clone(), superseded);
+        if superseded.by_delete && superseded.logged.is_none() {
+            self.rows.put(Table::Prunable, row.clone(), &());
+        }
+        self.rows.put(Table::Superseded, row, superseded);
         self.meta.counters.superseded += 1;
         self.meta.counters.history_bytes += superseded.bytes;
-        if superseded.by_delete {
-            self.rows.put(Table::Prunable, row, &());
-        }
     }
 
     /// Slides the window of the newest `history_versions` versions after a write, and marks the
@@ -316,15 +320,16 @@ impl<T: Tables> Entry<'_, '_, T> {
         superseded: &Superseded,
     ) -> Result<(), Fault> {
         let RevisionKey { revision, namespace, key } = row_key;
-        let version = |revision| key::config_version(namespace, key, revision);
-        self.rows.delete(Table::ConfigVersion, version(superseded.version));
-        self.release_note(superseded.version)?;
+        let logged = superseded.logged;
+        self.remove_version(namespace, key, superseded.version, logged.map(|logged| logged.ends_page))?;
         if superseded.by_delete {
-            self.rows.delete(Table::ConfigVersion, version(*revision));
-            self.release_note(*revision)?;
+            // Every delete of level 5 ends a page.
+            self.remove_version(namespace, key, *revision, logged.map(|_| true))?;
         }
         self.rows.delete(Table::Superseded, row_key.row());
-        self.rows.delete(Table::Prunable, row_key.row());
+        if logged.is_none() {
+            self.rows.delete(Table::Prunable, row_key.row());
+        }
         self.meta.counters.superseded -= 1;
         self.meta.counters.history_bytes -= superseded.bytes;
         Ok(())

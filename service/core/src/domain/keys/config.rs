@@ -10,6 +10,8 @@ use serde::{Deserialize, Serialize};
 use crate::domain::entry::Entry;
 use crate::domain::keys::compaction::Superseded;
 use crate::domain::keys::prefix::PlanError;
+use crate::domain::tables::record;
+use crate::domain::versions::Revisions;
 use crate::domain::{
     Change, ConfigItem, Fault, Guard, LockRef, Precondition, Rejection, Success, Table, Tables, tables::key,
 };
@@ -35,10 +37,13 @@ pub(crate) struct ConfigHead {
     /// The oldest version that is retained by count; older ones are retained only by age.
     /// Invariant: no version from here on is prunable.
     pub(crate) window: Revision,
+    /// Its newest revisions, which are in no page. Empty while its newest version is not in the version log.
+    #[serde(skip_serializing_if = "Revisions::is_empty", deserialize_with = "record::appended")]
+    pub(crate) recent: Revisions,
 }
 
 impl ConfigHead {
-    pub(crate) fn of(item: &ConfigItem, window: Revision) -> Self {
+    pub(crate) fn of(item: &ConfigItem, window: Revision, recent: Revisions) -> Self {
         Self {
             create_revision: item.create_revision,
             mod_revision: item.mod_revision,
@@ -48,6 +53,7 @@ impl ConfigHead {
             session: item.session.clone(),
             managed_by: item.managed_by.clone(),
             window,
+            recent,
         }
     }
 }
@@ -78,6 +84,20 @@ pub(crate) enum ConfigVersion {
         /// Whether the end of its session deleted it.
         expired: bool,
     },
+}
+
+impl ConfigVersion {
+    pub(crate) fn of(item: &ConfigItem, time: LogTime) -> Self {
+        Self::Put {
+            create_revision: item.create_revision,
+            version: item.version,
+            content_type: item.content_type.clone(),
+            session: item.session.clone(),
+            managed_by: item.managed_by.clone(),
+            time,
+            value: item.value.clone(),
+        }
+    }
 }
 
 /// The value and metadata of a write.
@@ -134,7 +154,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         &mut self,
         namespace: &NamespaceName,
         key: &ConfigKey,
-        head: Option<ConfigHead>,
+        mut head: Option<ConfigHead>,
         new: NewValue,
         revision: Revision,
     ) -> Result<WriteResult, Fault> {
@@ -160,32 +180,19 @@ impl<T: Tables> Entry<'_, '_, T> {
             session,
             managed_by,
         };
-        self.put_version(namespace, &item);
-        let mut window = revision;
         if let Some(head) = &head {
-            let superseded = Superseded::by_put(key, head, self.meta.time);
-            self.supersede(namespace, key, revision, &superseded);
-            window = self.slide_window(namespace, key, head, revision)?;
+            self.supersede(namespace, key, revision, &Superseded::by_put(key, head, self.meta.time));
         }
-        let head = ConfigHead::of(&item, window);
-        self.rows.put(Table::ConfigHead, key::config(namespace, key), &head);
-        self.rows.put(Table::ConfigChange, key::config_by_revision(revision, namespace, key), &());
+        let recent = head.as_mut().map(|head| std::mem::take(&mut head.recent));
+        let recent =
+            self.add_version(namespace, key, revision, &ConfigVersion::of(&item, self.meta.time), recent);
+        let window = match &head {
+            Some(head) => self.slide_window(namespace, key, head, revision)?,
+            None => revision,
+        };
+        self.rows.put(Table::ConfigHead, key::config(namespace, key), &ConfigHead::of(&item, window, recent));
         self.emit(revision, Change::ConfigPut { namespace: namespace.clone(), item });
         Ok(WriteResult { create_revision, mod_revision: revision, version })
-    }
-
-    pub(crate) fn put_version(&mut self, namespace: &NamespaceName, item: &ConfigItem) {
-        let version = ConfigVersion::Put {
-            create_revision: item.create_revision,
-            version: item.version,
-            content_type: item.content_type.clone(),
-            session: item.session.clone(),
-            managed_by: item.managed_by.clone(),
-            time: self.meta.time,
-            value: item.value.clone(),
-        };
-        let row = key::config_version(namespace, &item.key, item.mod_revision);
-        self.rows.put(Table::ConfigVersion, row, &version);
     }
 
     /// Deletes an existing key. The caller has removed it from its session.
@@ -200,10 +207,9 @@ impl<T: Tables> Entry<'_, '_, T> {
         self.rows.delete(Table::ConfigHead, key::config(namespace, key));
         self.resize_key(namespace, key, Some(head.value_bytes), None)?;
         let deleted = ConfigVersion::Deleted { time: self.meta.time, expired };
-        self.rows.put(Table::ConfigVersion, key::config_version(namespace, key, revision), &deleted);
+        self.add_version(namespace, key, revision, &deleted, Some(head.recent.clone()));
         let superseded = Superseded::by_delete(key, head, self.meta.time);
         self.supersede(namespace, key, revision, &superseded);
-        self.rows.put(Table::ConfigChange, key::config_by_revision(revision, namespace, key), &());
         self.update_namespace(namespace, |namespace| namespace.keys -= 1)?;
         self.emit(
             revision,

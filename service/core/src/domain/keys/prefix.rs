@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::domain::key_write::WritePlan;
 use crate::domain::keys::config::{ConfigHead, NewValue};
 use crate::domain::tables::key::{KeyRange, KeyReader};
+use crate::domain::versions::VersionCursor;
 use crate::domain::{
     ConfigItem, Fault, Guard, Rejection, Table, Tables, View, WrittenValue, tables::key, tables::record,
 };
@@ -291,7 +292,7 @@ impl<T: Tables> View<'_, T> {
         let mut changed = BTreeSet::new();
         let range =
             KeyRange::at_or_after(key::revision_prefix(Revision::new(since.as_u64().saturating_add(1))));
-        let rows = record::rows(self.tables(), Table::ConfigChange, &range, PREFIX_SCAN_MAX + 1)?;
+        let rows = self.changes(&range, PREFIX_SCAN_MAX + 1)?;
         plan.rows_scanned += rows.len() as u64;
         if rows.len() <= PREFIX_SCAN_MAX {
             for (row, _) in rows {
@@ -304,16 +305,15 @@ impl<T: Tables> View<'_, T> {
             }
             return Ok(changed);
         }
-        let mut last = None;
+        let mut cursor = VersionCursor::under(self, namespace, prefix, None)?;
         for _ in 0..=PREFIX_SCAN_MAX {
-            let Some(key) = self.next_versioned_key(namespace, prefix, last.as_ref())? else {
+            let Some(key) = cursor.next_key(self)? else {
                 return Ok(changed);
             };
             if Some(since) < self.newest_version(namespace, &key, Revision::MAX)? {
-                changed.insert(key.clone());
+                changed.insert(key);
             }
             plan.rows_scanned += 2;
-            last = Some(key);
         }
         Err(Rejection::BatchTooLarge(BatchLimit::Scan).into())
     }

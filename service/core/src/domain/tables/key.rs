@@ -21,6 +21,8 @@ pub(crate) const POLICY_REVISION: &[u8] = b"";
 
 /// The key of the row of [`Table::Retention`] that belongs to the cluster.
 pub(crate) const CLUSTER_HISTORY: &[u8] = b"";
+/// The key of the only row of [`Table::Conversion`].
+pub(crate) const CONVERSION: &[u8] = b"";
 
 const NUL: u8 = 0;
 /// Precedes a byte of a config key that is written one higher.

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use crate::domain::low_water_marks::{Index, LowWaterMarks};
 use crate::domain::tables::record::{self, RecordEncoder};
 use crate::domain::tables::table::is_range;
-use crate::domain::{Changes, Fault, Row, StateHash, Table, Tables};
+use crate::domain::{Changes, Fault, Row, RowVisitor, StateHash, Table, Tables};
 
 /// Maximum number of rows per read of the base. Every scan has to skip the base rows that the batch
 /// deleted, so a scan doubles its read size up to this limit.
@@ -225,6 +225,35 @@ impl<T: Tables> Tables for Overlay<'_, T> {
         self.merged(table, from, to, limit, ScanDirection::Forward)
     }
 
+    fn scan(
+        &self,
+        table: Table,
+        from: Bound<&[u8]>,
+        to: Bound<&[u8]>,
+        visit: &mut RowVisitor<'_>,
+    ) -> Result<(), Fault> {
+        if !is_range(from, to) {
+            return Ok(());
+        }
+        let mut own = self.changes[table.index()].range::<[u8], _>((from, to)).peekable();
+        let mut goes_on = true;
+        self.base.scan(table, from, to, &mut |key, value| {
+            while let Some((changed, new)) = own.next_if(|(changed, _)| changed.as_slice() <= key) {
+                goes_on = new.as_ref().is_none_or(|new| visit(changed, new));
+                // The change hides the row below, also if it is a delete.
+                if !goes_on || changed == key {
+                    return goes_on;
+                }
+            }
+            goes_on = visit(key, value);
+            goes_on
+        })?;
+        while goes_on && let Some((changed, new)) = own.next() {
+            goes_on = new.as_ref().is_none_or(|new| visit(changed, new));
+        }
+        Ok(())
+    }
+
     fn range_back(
         &self,
         table: Table,
@@ -281,11 +310,17 @@ mod tests {
             let end = to.as_ref().map(Vec::as_slice);
             let forward = overlay.range(TABLE, start, end, limit).unwrap();
             let back = overlay.range_back(TABLE, start, end, limit).unwrap();
+            let mut scanned = Vec::new();
+            overlay.scan(TABLE, start, end, &mut |key, value| {
+                scanned.push((key.to_vec(), value.to_vec()));
+                scanned.len() <= limit
+            }).unwrap();
             let first = overlay.get(TABLE, &[3]).unwrap();
             let mut written = base.clone();
             written.write(overlay.into_changes());
             prop_assert_eq!(forward, written.range(TABLE, start, end, limit).unwrap());
             prop_assert_eq!(back, written.range_back(TABLE, start, end, limit).unwrap());
+            prop_assert_eq!(scanned, written.range(TABLE, start, end, limit + 1).unwrap());
             prop_assert_eq!(first, written.get(TABLE, &[3]).unwrap());
         }
     }

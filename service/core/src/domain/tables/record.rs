@@ -1,8 +1,8 @@
 //! Row values. Each has a format byte and a checksum over table, key and payload, so that neither a
 //! corrupt row nor a row under the wrong key is ever taken for valid state.
 
-use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::domain::tables::key::KeyRange;
 use crate::domain::{Fault, Row, Table, Tables};
@@ -56,8 +56,8 @@ pub(crate) fn seal<R: Serialize>(table: Table, key: &[u8], record: &R) -> Vec<u8
     RecordEncoder::default().seal(table, key, record)
 }
 
-/// Verifies and decodes the bytes that were read at `key` of `table`.
-pub(crate) fn open<R: DeserializeOwned>(table: Table, key: &[u8], bytes: &[u8]) -> Result<R, Fault> {
+/// Verifies the bytes that were read at `key` of `table`, and returns their payload.
+pub(crate) fn verify<'b>(table: Table, key: &[u8], bytes: &'b [u8]) -> Result<&'b [u8], Fault> {
     let damaged = |what| Fault::damaged(table, key, what);
     let (format, rest) = bytes.split_first().ok_or_else(|| damaged("it is empty"))?;
     if *format > FORMAT && table != Table::Meta {
@@ -67,11 +67,31 @@ pub(crate) fn open<R: DeserializeOwned>(table: Table, key: &[u8], bytes: &[u8]) 
     if u32::from_le_bytes(*stored) != checksum(table, key, *format, payload) {
         return Err(damaged("checksum mismatch"));
     }
-    match postcard::take_from_bytes(payload) {
+    Ok(payload)
+}
+
+/// Verifies and decodes the bytes that were read at `key` of `table`.
+pub(crate) fn open<R: DeserializeOwned>(table: Table, key: &[u8], bytes: &[u8]) -> Result<R, Fault> {
+    let damaged = |what| Fault::damaged(table, key, what);
+    match postcard::take_from_bytes(verify(table, key, bytes)?) {
         Ok((record, [])) => Ok(record),
         Ok((_, _)) => Err(damaged("trailing bytes after the value")),
         Err(_) => Err(damaged("cannot decode the value")),
     }
+}
+
+/// Returns the first byte of a row's payload, without verifying it. That of an enum is its variant.
+pub(crate) fn tag(bytes: &[u8]) -> Option<u8> {
+    bytes.get(HEADER_BYTES).copied()
+}
+
+/// Decodes a last field that the rows of earlier levels lack. It must not be written while it has its default value.
+#[expect(clippy::unnecessary_wraps, reason = "serde requires this signature")]
+pub(crate) fn appended<'de, D: Deserializer<'de>, F: Deserialize<'de> + Default>(
+    rest: D,
+) -> Result<F, D::Error> {
+    // The checksum has been verified, so the only possible error is the end of the row.
+    Ok(F::deserialize(rest).unwrap_or_default())
 }
 
 /// The checksum that the value of a row carries; 0 if it is too short for one.

@@ -74,6 +74,7 @@ const fn lifecycle(table: Table) -> RowLifecycle {
         | Table::TreeCredential
         | Table::Hold
         | Table::QueuedHold
+        | Table::Conversion
         | Table::Compacted => RowLifecycle::Changes,
         Table::Holder
         | Table::Queue
@@ -91,6 +92,7 @@ const fn lifecycle(table: Table) -> RowLifecycle {
         | Table::SessionOwner
         | Table::OwnedSession
         | Table::AccountReplay
+        | Table::VersionLog
         | Table::ReplayAccount => RowLifecycle::Once,
         Table::Prunable => RowLifecycle::OnceOrGone,
     }

@@ -37,7 +37,7 @@ pub enum Table {
     LockDelay = 0x0d,
     /// (namespace, key) → the newest version's metadata, absent when deleted.
     ConfigHead = 0x0e,
-    /// (namespace, key, revision) → a version or a delete, with its bytes.
+    /// (namespace, key, revision) → a version or a delete, with its bytes. From level 5 on, the revisions of several instead.
     ConfigVersion = 0x0f,
     /// Scope → idempotency record.
     Replay = 0x10,
@@ -45,7 +45,7 @@ pub enum Table {
     ReplayAge = 0x11,
     /// Node id → permanently removed node.
     RemovedNode = 0x12,
-    /// (revision, namespace, key) → (): config changes, for watches.
+    /// (revision, namespace, key) → (): config changes, for watches. From level 5 on, only those that create a key.
     ConfigChange = 0x13,
     /// (revision, namespace, key) → the version that this revision superseded, while that is kept.
     Superseded = 0x14,
@@ -115,11 +115,15 @@ pub enum Table {
     RolloutProgress = 0x34,
     /// (namespace, prefix) → the starts and ends of its last rollouts.
     RolloutHistory = 0x35,
+    /// (revision, namespace, key) → a version or a delete, with its bytes.
+    VersionLog = 0x36,
+    /// One row: how far the versions of the earlier levels have been moved to the version log.
+    Conversion = 0x37,
 }
 
 impl Table {
     /// All tables, in the order of their numbers.
-    pub const ALL: [Self; 53] = [
+    pub const ALL: [Self; 55] = [
         Self::Meta,
         Self::Namespace,
         Self::Session,
@@ -173,6 +177,8 @@ impl Table {
         Self::TreeCredential,
         Self::RolloutProgress,
         Self::RolloutHistory,
+        Self::VersionLog,
+        Self::Conversion,
     ];
 
     /// The table's number on disk.
@@ -206,6 +212,11 @@ pub trait Tables {
     /// # Errors
     /// [`Fault`] if the storage fails. The node then stops.
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, Fault>;
+
+    /// Like [`Self::get`], during a scan that keeps few of the values. A reader's memory budget does not count it.
+    fn inspect(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, Fault> {
+        self.get(table, key)
+    }
 
     /// Reads the checksum stored in a row, without verifying it.
     fn checksum(&self, table: Table, key: &[u8]) -> Result<Option<u32>, Fault> {

@@ -549,6 +549,7 @@ fn add_records(lines: &mut GoldenLines) {
         session: Some(id("s")),
         managed_by: "m".to_owned(),
         window: rev(299),
+        recent: crate::domain::versions::Revisions::default(),
     };
     lines.record("config-head", Table::ConfigHead, &head);
     let value = Bytes::from_static(&[0, 1, 255]);
@@ -565,7 +566,7 @@ fn add_records(lines: &mut GoldenLines) {
     let deleted = ConfigVersion::Deleted { time, expired: true };
     lines.record("config-version deleted", Table::ConfigVersion, &deleted);
     lines.record("config-change", Table::ConfigChange, &());
-    let superseded = Superseded { version: rev(299), bytes: 300, time, by_delete: true };
+    let superseded = Superseded { version: rev(299), bytes: 300, time, by_delete: true, logged: None };
     lines.record("superseded", Table::Superseded, &superseded);
     lines.record("prunable", Table::Prunable, &());
     lines.record("session-key", Table::SessionKey, &());

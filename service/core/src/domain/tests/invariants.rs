@@ -330,6 +330,10 @@ fn break_one(invariant: Invariant, rows: &mut RawTables) {
         Invariant::ReleaseIndexed => {
             rows.put(Table::Rollout, key::text_prefix(&default_ns(), "a"), &(default_ns(), "a"))
         }
+        Invariant::VersionListed => {
+            rows.meta(|meta| meta.level = Level::HOLDS);
+            rows.put(Table::Conversion, key::CONVERSION.to_vec(), &crate::domain::versions::Conversion::Done);
+        }
         Invariant::TreeWhole => rows.put(Table::ZnodeChildren, key::text_prefix(&default_ns(), "/"), &"a/"),
         Invariant::SchemaIndexed => {
             rows.put(Table::Schemas, key::namespace(&default_ns()), &BTreeMap::from([("a", rev(1))]))
@@ -361,7 +365,7 @@ fn each_broken_invariant_is_reported_and_no_other() {
 #[test]
 fn invariants_are_numbered_without_gaps() {
     let numbers: Vec<u8> = Invariant::ALL.iter().map(|invariant| invariant.number()).collect();
-    assert_eq!(numbers, (1..=48).collect::<Vec<u8>>());
+    assert_eq!(numbers, (1..=49).collect::<Vec<u8>>());
 }
 
 #[test]

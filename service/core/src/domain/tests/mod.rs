@@ -30,6 +30,7 @@ mod sessions;
 mod tombstones;
 mod trees;
 mod txn;
+mod versions;
 mod views;
 
 use bytes::Bytes;

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::{Page, View};
 use crate::domain::keys::config::{ConfigHead, ConfigVersion};
 use crate::domain::tables::key::{KeyRange, KeyReader};
+use crate::domain::versions::{VersionCursor, VersionSearch};
 use crate::domain::{Fault, Table, Tables, tables::key, tables::record};
 use crate::limits::{PAGE_ROWS_MAX, PAGE_VALUE_BYTES_MAX};
 use crate::{ConfigKey, NamespaceName, Revision, SessionId};
@@ -119,11 +120,10 @@ impl<T: Tables> View<'_, T> {
         if at < created {
             return Ok(ConfigAt::Absent);
         }
-        match self.newest_version(namespace, key, at)? {
-            Some(found) if found < created => Ok(ConfigAt::Absent),
-            Some(found) => {
-                let item = self.config_version(namespace, key, found)?;
-                Ok(item.map_or(ConfigAt::Absent, ConfigAt::Item))
+        match self.version_at(namespace, key, at)? {
+            Some((found, _)) if found < created => Ok(ConfigAt::Absent),
+            Some((found, version)) => {
+                Ok(item_of(key, found, version).map_or(ConfigAt::Absent, ConfigAt::Item))
             }
             None if compacted <= at => Ok(ConfigAt::Absent),
             None => Ok(ConfigAt::Compacted),
@@ -138,8 +138,8 @@ impl<T: Tables> View<'_, T> {
         at: Revision,
         created: Revision,
     ) -> Result<Option<ConfigItem>, Fault> {
-        match self.newest_version(namespace, key, at)? {
-            Some(revision) if created <= revision => self.config_version(namespace, key, revision),
+        match self.version_at(namespace, key, at)? {
+            Some((revision, version)) if created <= revision => Ok(item_of(key, revision, version)),
             Some(_) | None => Ok(None),
         }
     }
@@ -154,59 +154,20 @@ impl<T: Tables> View<'_, T> {
         let Some(created) = self.namespace(namespace)?.map(|found| found.create_revision) else {
             return Ok(());
         };
-        let mut newest: Option<ConfigItem> = None;
-        record::scan(
-            self.0,
-            Table::ConfigVersion,
-            &KeyRange::prefix(key::config_prefix(namespace, b"")),
-            |row, value| {
-                let mut reader = KeyReader::new(Table::ConfigVersion, row);
-                let (_, key) = reader.config()?;
-                if newest.take_if(|item| item.key != key).is_some_and(|item| !visit(&item)) {
-                    return Ok::<_, Fault>(false);
-                }
-                let revision = reader.revision()?;
-                if (created..=at).contains(&revision) {
-                    newest = item_of(&key, revision, record::open(Table::ConfigVersion, row, value)?);
-                }
-                Ok(true)
-            },
-        )?;
-        newest.as_ref().map(visit);
-        Ok(())
-    }
-
-    /// Returns the next key under a prefix that has a retained version, even if the key is deleted.
-    pub(crate) fn next_versioned_key(
-        &self,
-        namespace: &NamespaceName,
-        prefix: &str,
-        after: Option<&ConfigKey>,
-    ) -> Result<Option<ConfigKey>, Fault> {
-        let mut range = KeyRange::prefix(key::config_prefix(namespace, prefix.as_bytes()));
-        if let Some(after) = after {
-            range = range.after(key::config_version(namespace, after, Revision::new(u64::MAX)));
-        }
-        let row = record::rows(self.0, Table::ConfigVersion, &range, 1)?.pop();
-        row.map(|(row, _)| Ok(KeyReader::new(Table::ConfigVersion, &row).config()?.1)).transpose()
-    }
-
-    /// The revision of the newest version of a key up to `at`, a delete included.
-    pub(crate) fn newest_version(
-        &self,
-        namespace: &NamespaceName,
-        key: &ConfigKey,
-        at: Revision,
-    ) -> Result<Option<Revision>, Fault> {
-        let range = KeyRange::prefix(key::config_versions_prefix(namespace, key))
-            .up_to(key::config_version(namespace, key, at));
-        let row = self.0.range_back(Table::ConfigVersion, range.from(), range.to(), 1)?.pop();
-        row.map(|(key, _)| {
-            let mut reader = KeyReader::new(Table::ConfigVersion, &key);
-            reader.config()?;
-            reader.revision()
-        })
-        .transpose()
+        let mut finish = |search: VersionSearch| {
+            Ok::<_, Fault>(search.item(self, namespace, created)?.is_none_or(|item| visit(&item)))
+        };
+        let mut current: Option<VersionSearch> = None;
+        VersionCursor::under(self, namespace, "", None)?.each_run(self, |key, run| {
+            if let Some(ended) = current.take_if(|search| search.key != key)
+                && !finish(ended)?
+            {
+                return Ok(false);
+            }
+            current.get_or_insert_with(|| VersionSearch::new(key, at)).visit(&run);
+            Ok(true)
+        })?;
+        current.map(finish).transpose().map(drop)
     }
 
     /// The version of a key that was written at exactly this revision; none when that was a delete.
@@ -216,12 +177,7 @@ impl<T: Tables> View<'_, T> {
         key: &ConfigKey,
         mod_revision: Revision,
     ) -> Result<Option<ConfigItem>, Fault> {
-        let row_key = key::config_version(namespace, key, mod_revision);
-        let missing = || Fault::damaged(Table::ConfigVersion, &row_key, "the config version is missing");
-        match record::read(self.0, Table::ConfigVersion, &row_key)?.ok_or_else(missing)? {
-            version @ ConfigVersion::Put { .. } => Ok(item_of(key, mod_revision, version)),
-            ConfigVersion::Deleted { .. } => Ok(None),
-        }
+        Ok(item_of(key, mod_revision, self.version(namespace, key, mod_revision)?))
     }
 
     /// Lists the keys of a namespace in order. `at` must not be below the namespace's
@@ -263,8 +219,7 @@ impl<T: Tables> View<'_, T> {
         Ok(Page { items: page.entries, next: None })
     }
 
-    /// Lists at an earlier revision, with two seeks per key: one to find the key, and one for its
-    /// version.
+    /// Lists at an earlier revision, with a few seeks for each key.
     fn config_list_at(
         &self,
         query: &ConfigQuery<'_>,
@@ -273,9 +228,9 @@ impl<T: Tables> View<'_, T> {
     ) -> Result<Page<ConfigEntry, ConfigKey>, Fault> {
         let limit = query.limit.clamp(1, PAGE_ROWS_MAX);
         let mut page = EntryPage::default();
+        let mut cursor = VersionCursor::under(self, query.namespace, query.prefix, query.after)?;
         for _ in 0..PAGE_ROWS_MAX {
-            let after = page.passed.as_ref().or(query.after);
-            let Some(key) = self.next_versioned_key(query.namespace, query.prefix, after)? else {
+            let Some(key) = cursor.next_key(self)? else {
                 return Ok(Page { items: page.entries, next: None });
             };
             if let Some(item) = self.item_at(query.namespace, &key, at, namespace_created)? {

@@ -88,18 +88,10 @@ impl<T: Tables> View<'_, T> {
         key: &ConfigKey,
         before: Option<Revision>,
     ) -> Result<Option<(Revision, ConfigVersion)>, Fault> {
-        let mut range = KeyRange::prefix(key::config_versions_prefix(namespace, key));
-        if let Some(before) = before {
-            let Some(before) = before.as_u64().checked_sub(1) else { return Ok(None) };
-            range = range.up_to(key::config_version(namespace, key, Revision::new(before)));
-        }
-        let row = self.0.range_back(Table::ConfigVersion, range.from(), range.to(), 1)?.pop();
-        row.map(|(row, value)| {
-            let mut reader = KeyReader::new(Table::ConfigVersion, &row);
-            reader.config()?;
-            Ok((reader.revision()?, record::open(Table::ConfigVersion, &row, &value)?))
-        })
-        .transpose()
+        let Some(at) = before.map_or(Some(u64::MAX), |before| before.as_u64().checked_sub(1)) else {
+            return Ok(None);
+        };
+        self.version_at(namespace, key, Revision::new(at))
     }
 
     /// Returns the compaction that a leader should propose at the replicated time `now`, if one is

@@ -9,11 +9,12 @@ use super::{ConfigItem, Page, View};
 use crate::domain::keys::compaction::Superseded;
 use crate::domain::keys::config::ConfigVersion;
 use crate::domain::tables::key::{KeyRange, KeyReader};
+use crate::domain::versions::VersionCursor;
 use crate::domain::{ChangeNote, Fault, Table, Tables, tables::key, tables::record};
 use crate::limits::{PAGE_ROWS_MAX, PAGE_VALUE_BYTES_MAX, PREFIX_SCAN_MAX};
 use crate::{ConfigKey, LogTime, NamespaceName, Revision};
 
-/// The versions under a prefix that one page of its history scans below the compacted revision.
+/// The versions, or lists of them, under a prefix that one page of its history scans below the compacted revision.
 const OLDER_VERSIONS_MAX: usize = 200_000;
 
 /// A revision that changed keys under a prefix. The counts cover only those keys.
@@ -60,9 +61,10 @@ impl<T: Tables> View<'_, T> {
         };
         let mut items = Vec::new();
         let mut last = after.cloned();
+        let mut cursor = VersionCursor::under(self, namespace, prefix, after)?;
         let mut bytes = 0;
         for scanned in 0.. {
-            let Some(key) = self.next_versioned_key(namespace, prefix, last.as_ref())? else { break };
+            let Some(key) = cursor.next_key(self)? else { break };
             if scanned == PAGE_ROWS_MAX || items.len() == limit.max(1) || bytes > PAGE_VALUE_BYTES_MAX / 2 {
                 return Ok(Page { items, next: last });
             }
@@ -100,9 +102,8 @@ impl<T: Tables> View<'_, T> {
         let mut scanned = 0;
         let mut last = None;
         loop {
-            let from = Bound::Included(&*start);
-            let to = Bound::Excluded(&*end);
-            let rows = self.0.range_back(Table::ConfigChange, from, to, PAGE_ROWS_MAX)?;
+            let range = KeyRange::between(start.clone(), Bound::Excluded(end.clone()));
+            let rows = self.changes_back(&range, PAGE_ROWS_MAX)?;
             if rows.is_empty() {
                 return Ok(Page { items, next: None });
             }
@@ -152,29 +153,28 @@ impl<T: Tables> View<'_, T> {
         }
         let mut found = BTreeMap::new();
         let mut left = OLDER_VERSIONS_MAX;
-        record::scan(
-            self.0,
-            Table::ConfigVersion,
-            &KeyRange::prefix(key::config_prefix(namespace, prefix.as_bytes())),
-            |row, value| {
-                let mut reader = KeyReader::new(Table::ConfigVersion, row);
-                let (_, key) = reader.config()?;
-                let revision = reader.revision()?;
-                if older.contains(&revision) {
-                    let (_, [created, updated, deleted]) = found.entry(revision).or_insert((key, [0; 3]));
-                    *match record::open(Table::ConfigVersion, row, value)? {
-                        ConfigVersion::Put { version: 1, .. } => created,
-                        ConfigVersion::Put { .. } => updated,
-                        ConfigVersion::Deleted { .. } => deleted,
-                    } += 1;
-                    if limit + 1 < found.len() {
-                        found.pop_first();
-                    }
+        VersionCursor::under(self, namespace, prefix, None)?.each_run(self, |key, run| {
+            for &revision in run.revisions().iter().rev() {
+                let is_beyond_page = limit < found.len()
+                    && found.first_key_value().is_some_and(|(first, _)| revision < *first);
+                if !older.contains(&revision) || is_beyond_page {
+                    continue;
                 }
-                left -= 1;
-                Ok::<_, Fault>(left > 0)
-            },
-        )?;
+                let Some(version) = run.read(self, namespace, &key, revision)? else { break };
+                let (_, [created, updated, deleted]) =
+                    found.entry(revision).or_insert_with(|| (key.clone(), [0; 3]));
+                *match version {
+                    ConfigVersion::Put { version: 1, .. } => created,
+                    ConfigVersion::Put { .. } => updated,
+                    ConfigVersion::Deleted { .. } => deleted,
+                } += 1;
+                if limit + 1 < found.len() {
+                    found.pop_first();
+                }
+            }
+            left -= 1;
+            Ok(left > 0)
+        })?;
         for (revision, (key, [created, updated, deleted])) in found.into_iter().rev().filter(|_| left > 0) {
             if limit <= page.items.len() {
                 page.next = page.items.last().map(|last| last.revision);
@@ -198,10 +198,8 @@ impl<T: Tables> View<'_, T> {
         revision: Revision,
         now: LogTime,
     ) -> Result<PrefixRevision, Fault> {
-        let row = key::config_version(namespace, &key, revision);
-        let missing = || Fault::damaged(Table::ConfigVersion, &row, "the config version is missing");
         let (ConfigVersion::Put { time, .. } | ConfigVersion::Deleted { time, .. }) =
-            record::read(self.0, Table::ConfigVersion, &row)?.ok_or_else(missing)?;
+            self.version(namespace, &key, revision)?;
         let age_ms = now.ms_since(time);
         let note = self.change_note(revision)?.unwrap_or_default();
         Ok(PrefixRevision { revision, age_ms, created: 0, updated: 0, deleted: 0, first_key: key, note })

@@ -27,19 +27,16 @@ impl<T: Tables> View<'_, T> {
         after: Revision,
         wanted: impl Fn(&ConfigKey) -> bool,
     ) -> Result<EventPage, Fault> {
-        self.event_page(Table::ConfigChange, after, |row, value, revision| {
-            record::open::<()>(Table::ConfigChange, row, value)?;
+        let meta = self.current_meta()?;
+        let view = View::with_meta(self.0, &meta);
+        view.event_page(Table::ConfigChange, after, |row, _, revision| {
             let mut reader = KeyReader::new(Table::ConfigChange, row);
             reader.revision()?;
             let (of, key) = reader.last_config()?;
             if of != *namespace || !wanted(&key) {
                 return Ok(None);
             }
-            let version_row = key::config_version(namespace, &key, revision);
-            let missing =
-                || Fault::damaged(Table::ConfigVersion, &version_row, "the config version is missing");
-            let version: ConfigVersion =
-                record::read(self.0, Table::ConfigVersion, &version_row)?.ok_or_else(missing)?;
+            let version = view.version(namespace, &key, revision)?;
             let expired = matches!(version, ConfigVersion::Deleted { expired: true, .. });
             let namespace = namespace.clone();
             Ok(Some(match item_of(&key, revision, version) {
@@ -76,7 +73,11 @@ impl<T: Tables> View<'_, T> {
         let mut bytes = 0;
         let mut range = KeyRange::at_or_after(key::revision_prefix(after.next()));
         loop {
-            let rows = record::rows(self.0, table, &range, WATCH_ROWS_MAX)?;
+            let rows = if table == Table::ConfigChange {
+                self.changes(&range, WATCH_ROWS_MAX)?
+            } else {
+                record::rows(self.0, table, &range, WATCH_ROWS_MAX)?
+            };
             let ended = rows.len() < WATCH_ROWS_MAX;
             for (row, value) in &rows {
                 let revision = KeyReader::new(table, row).revision()?;

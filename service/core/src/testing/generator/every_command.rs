@@ -71,6 +71,7 @@ generators! {
     Command::Etcd(EtcdCommand::Advertise { .. }) => 1, Generator::advertise;
     Command::History(HistoryCommand::SetRetention { .. }) => 1, Generator::set_retention;
     Command::History(HistoryCommand::Trim(_)) => 4, Generator::trim;
+    Command::History(HistoryCommand::Convert { .. }) => 4, |g| Command::History(HistoryCommand::Convert { rows: g.random.below(30) });
     Command::History(HistoryCommand::Erase(_)) => 2, Generator::erase;
     Command::History(HistoryCommand::Release(_)) => 16, Generator::config_release;
     Command::History(HistoryCommand::MarkSecret { .. }) => 1, |g| Command::History(HistoryCommand::MarkSecret { namespace: g.namespace(), prefix: "a".to_owned(), is_secret: g.random.percent(60) });
@@ -195,7 +196,7 @@ impl Generator {
                 | Command::Expire(_)
                 | Command::Compact(_)
                 | Command::Access(_)
-                | Command::History(HistoryCommand::Trim(_))
+                | Command::History(HistoryCommand::Trim(_) | HistoryCommand::Convert { .. })
         );
         if !self.random.percent(if is_privileged { 10 } else { 70 }) {
             return command;

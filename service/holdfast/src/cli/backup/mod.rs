@@ -277,7 +277,7 @@ fn describe(summary: &BackupSummary, stored: &Checksum) -> String {
     let held = [
         (rows(Table::Namespace), "namespaces"),
         (rows(Table::ConfigHead), "config keys"),
-        (rows(Table::ConfigVersion), "key versions"),
+        (summary.versions(), "key versions"),
         (rows(Table::Session), "sessions"),
         (rows(Table::Claim), "active and ended claims"),
     ];

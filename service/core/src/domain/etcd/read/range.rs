@@ -12,7 +12,7 @@ use crate::domain::etcd::plan::signed;
 use crate::domain::keys::config::ConfigHead;
 use crate::domain::keys::prefix::PlanError;
 use crate::domain::tables::key::{self, KeyRange, KeyReader};
-use crate::domain::view::item_of;
+use crate::domain::versions::{VersionCursor, VersionRun, VersionSearch};
 use crate::domain::{ConfigItem, EtcdRange, Fault, KeySpan, SortTarget, Table, Tables, tables::record};
 use crate::limits::PAGE_ROWS_MAX;
 use crate::{ConfigKey, Revision};
@@ -22,6 +22,8 @@ const FIRST_CHANGES: u64 = 64;
 /// The steps of the first search of versions. A step is the time to scan one small row.
 const FIRST_STEPS: u64 = 768;
 const STEPS_PER_SEEK: u64 = 16;
+/// A list of revisions is decoded, and leads to a lookup.
+const STEPS_PER_LIST: u64 = 4;
 const BYTES_PER_STEP: u64 = 2 << 10;
 /// The values that a search keeps, to save reading them again.
 const KEPT_BYTES_MAX: usize = 256 << 10;
@@ -89,19 +91,24 @@ impl<T: Tables> ResultReader<'_, T> {
         let rows = KeyRange::at_or_after(key::revision_prefix(since.next()));
         let heads = span.rows(self.namespace);
         let mut bytes = 0;
-        record::scan(self.view.tables(), Table::ConfigChange, &rows, |row, _| {
-            self.budget.take_key()?;
-            let head = row.get(size_of::<Revision>()..).unwrap_or_default();
-            if heads.contains(head) && !changed.contains_key(head) {
-                let (_, key) = KeyReader::new(Table::ConfigChange, head).last_config()?;
-                bytes += item_bytes(&key);
-                self.budget.check_bytes(bytes)?;
-                changed.insert(head.to_vec(), key);
+        for &table in self.view.change_tables()? {
+            record::scan(self.view.tables(), table, &rows, |row, _| {
+                self.budget.take_key()?;
+                let head = row.get(size_of::<Revision>()..).unwrap_or_default();
+                if heads.contains(head) && !changed.contains_key(head) {
+                    let (_, key) = KeyReader::new(table, head).last_config()?;
+                    bytes += item_bytes(&key);
+                    self.budget.check_bytes(bytes)?;
+                    changed.insert(head.to_vec(), key);
+                }
+                left -= 1;
+                Ok::<_, PlanError>(left > 0)
+            })?;
+            if left == 0 {
+                return Ok(None);
             }
-            left -= 1;
-            Ok::<_, PlanError>(left > 0)
-        })?;
-        Ok((left > 0).then_some(changed))
+        }
+        Ok(Some(changed))
     }
 
     /// The heads are right for all keys but the changed ones. Those after the last item are counted, but not decoded.
@@ -159,7 +166,7 @@ impl<T: Tables> ResultReader<'_, T> {
         let namespace = self.namespace;
         let created = self.created;
         let mut selection = Selection::new(range);
-        let mut rows = range.span.rows(namespace);
+        let mut cursor = VersionCursor::new(&view, range.span.rows(namespace))?;
         let mut room = if range.keys_only || self.values.is_some() { 0 } else { KEPT_BYTES_MAX };
         let mut add = |found: Option<ConfigItem>, budget: &ReadBudget| {
             let Some(mut item) = found else { return Ok(()) };
@@ -174,36 +181,40 @@ impl<T: Tables> ResultReader<'_, T> {
         let mut long = STEPS_PER_SEEK;
         loop {
             let mut current: Option<KeyVersions> = None;
-            record::scan(view.tables(), Table::ConfigVersion, &rows, |row, value| {
+            cursor.scan(&view, |head, run| {
                 self.budget.take_key()?;
-                let (name, revision) = row.split_at(row.len().saturating_sub(size_of::<Revision>()));
-                if let Some(ended) = current.take_if(|versions| versions.name != name) {
-                    add(ended.item(created)?, &self.budget)?;
+                if let Some(ended) = current.take_if(|versions| versions.head != head) {
+                    add(ended.search.item(&view, namespace, created)?, &self.budget)?;
                     long = STEPS_PER_SEEK;
                 }
                 let versions = match &mut current {
                     Some(versions) => versions,
-                    None => current.insert(KeyVersions::new(name, at)?),
+                    None => current.insert(KeyVersions::new(head, at)?),
                 };
-                versions.visit(KeyReader::new(Table::ConfigVersion, revision).revision()?, value);
-                left -= 1;
+                versions.search.visit(&run);
+                let (steps, bytes) = match run {
+                    VersionRun::Whole(_, _, value) => (1, value.len() as u64),
+                    VersionRun::Listed(_) => (STEPS_PER_LIST, 0),
+                };
+                versions.steps += 1 + bytes / BYTES_PER_STEP;
+                left = left.saturating_sub(steps);
                 Ok::<_, PlanError>(left > 0 && versions.steps < long)
             })?;
             if left <= STEPS_PER_SEEK {
                 return Ok(None);
             }
-            let Some(last) = current else { break };
-            if last.steps < long {
-                add(last.item(created)?, &self.budget)?;
+            let Some(KeyVersions { head, search, steps }) = current else { break };
+            if steps < long {
+                add(search.item(&view, namespace, created)?, &self.budget)?;
                 break;
             }
             left -= STEPS_PER_SEEK;
             long = 2;
-            rows = rows.after(key::config_version(namespace, &last.key, Revision::new(u64::MAX)));
-            let found = if last.is_found {
-                last.item(created)?
+            cursor.pass(&head);
+            let found = if search.is_complete {
+                search.item(&view, namespace, created)?
             } else {
-                view.item_at(namespace, &last.key, last.wanted, created)?
+                view.item_at(namespace, &search.key, search.wanted, created)?
             };
             add(found, &self.budget)?;
         }
@@ -213,43 +224,17 @@ impl<T: Tables> ResultReader<'_, T> {
 
 /// The scan of one key's versions, oldest first.
 struct KeyVersions {
-    /// The start of their rows.
-    name: Vec<u8>,
-    key: ConfigKey,
-    wanted: Revision,
-    /// The newest version so far that is not after the wanted revision.
-    best: Option<(Revision, Vec<u8>)>,
-    is_found: bool,
+    /// The key of its head's row.
+    head: Vec<u8>,
+    search: VersionSearch,
     steps: u64,
 }
 
 impl KeyVersions {
-    fn new(name: &[u8], at: &Moment) -> Result<Self, Fault> {
-        let (_, key) = KeyReader::new(Table::ConfigVersion, name).config()?;
-        Ok(Self {
-            name: name.to_vec(),
-            wanted: at.revision_of(&key),
-            key,
-            best: None,
-            is_found: false,
-            steps: 0,
-        })
-    }
-
-    fn visit(&mut self, revision: Revision, value: &[u8]) {
-        self.steps += 1 + value.len() as u64 / BYTES_PER_STEP;
-        self.is_found = self.wanted <= revision;
-        if revision <= self.wanted {
-            self.best = Some((revision, value.to_vec()));
-        }
-    }
-
-    fn item(mut self, created: Revision) -> Result<Option<ConfigItem>, Fault> {
-        let Some((revision, value)) = self.best.filter(|(revision, _)| created <= *revision) else {
-            return Ok(None);
-        };
-        self.name.extend(key::revision_prefix(revision));
-        Ok(item_of(&self.key, revision, record::open(Table::ConfigVersion, &self.name, &value)?))
+    fn new(head: &[u8], at: &Moment) -> Result<Self, Fault> {
+        let (_, key) = KeyReader::new(Table::ConfigHead, head).last_config()?;
+        let wanted = at.revision_of(&key);
+        Ok(Self { head: head.to_vec(), search: VersionSearch::new(key, wanted), steps: 0 })
     }
 }
 

@@ -1,0 +1,42 @@
+//! Converts the history that was written below cluster level 5, in small entries and at the pace of a [`Pacer`].
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_core::domain::{Command, HistoryCommand};
+use holdfast_core::limits::CONVERT_ROWS_MAX;
+use holdfast_raft::Pacer;
+
+use super::write::Propose;
+use super::{Result, Service};
+
+/// The interval at which a node looks whether it has to continue.
+const CHECK_PERIOD: Duration = Duration::from_secs(1);
+
+impl Service {
+    /// Drives the conversion while this node leads. Runs for the life of the node.
+    pub(crate) async fn convert_history(self: Arc<Self>) {
+        loop {
+            tokio::time::sleep(CHECK_PERIOD).await;
+            if let Err(error) = self.convert_while_possible().await {
+                tracing::debug!(?error, "the conversion of the history stopped early; it will be continued");
+            }
+        }
+    }
+
+    async fn convert_while_possible(&self) -> Result<()> {
+        let is_due = || self.raft.read(|view| view.is_conversion_due());
+        let mut pacer = Pacer::new(&self.raft);
+        // The first steps are small, because the members' caches are cold.
+        let mut rows = 1;
+        while self.raft.status().leading.is_some() && is_due()? && self.raft.has_room_for_copies() {
+            self.propose_own(&Propose::new(Command::History(HistoryCommand::Convert { rows }), None)).await?;
+            if !is_due()? {
+                tracing::info!("converted the config history to the layout of cluster level 5");
+            }
+            rows = CONVERT_ROWS_MAX.min(2 * rows);
+            pacer.pause_fully(&self.raft).await;
+        }
+        Ok(())
+    }
+}
