@@ -227,7 +227,7 @@ impl Pair {
         let span = choices.span();
         let range =
             EtcdRange { span: span.clone(), at: Some(at), limit: limit as u64, ..EtcdRange::default() };
-        let txn = EtcdTxn { success: vec![EtcdOp::Range(range)], ..EtcdTxn::default() };
+        let txn = EtcdTxn::of(EtcdOp::Range(range));
         drop(self.same(|view| view.etcd_result(namespace, &txn, None, ReadBudget::response())));
         let erase = Erase { namespace: namespace.clone(), span, from: None };
         self.same(|view| view.next_to_erase(&erase, Some(limit as u64)));

@@ -16,6 +16,7 @@
 //! than the leader's [joins and leaves](membership). The recorded workload, the [lock holders](holders) and the
 //! [watchers] run throughout. With one build in both roles, only the first state gets the requests and the joining node.
 
+mod conversion;
 mod holders;
 mod membership;
 mod requests;
@@ -173,7 +174,7 @@ impl Rollout {
         self.start(1, to).await?;
         self.check_mixed_state(0, from).await?;
         self.check_mixed_state(2, to).await?;
-        self.wait_for_equal_state_hashes(2).await?;
+        wait_for_equal_state_hashes(&self.api(2, "default")?).await?;
 
         self.stop(2).await?;
         self.start(2, to).await
@@ -274,15 +275,14 @@ impl Rollout {
         };
         Box::pin(checked).await.with_context(|| format!("mixed state {state}, led by n{leader}"))
     }
+}
 
-    /// Waits until the leader has compared the state of every member with its own.
-    async fn wait_for_equal_state_hashes(&self, leader: usize) -> Result<()> {
-        let api = self.api(leader, "default")?;
-        eventually("equal state hashes", async || {
-            let view = expect(api.get("/v1/cluster"), 200).await?;
-            ensure!((0..3).all(|index| view["members"][index]["state_hash_ok"] == true), "{view}");
-            Ok(())
-        })
-        .await
-    }
+/// Waits until the leader has compared the state of every member with its own.
+async fn wait_for_equal_state_hashes(leader: &NodeApi) -> Result<()> {
+    eventually("equal state hashes", async || {
+        let view = expect(leader.get("/v1/cluster"), 200).await?;
+        ensure!((0..3).all(|index| view["members"][index]["state_hash_ok"] == true), "{view}");
+        Ok(())
+    })
+    .await
 }
