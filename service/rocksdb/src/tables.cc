@@ -1,7 +1,11 @@
 // The places at which blocks and table files end, and compactions of chosen files. None of it changes the format of a file.
 
 #include <algorithm>
+#include <array>
+#include <memory>
+#include <mutex>
 #include <span>
+#include <string>
 #include <vector>
 
 #include "ffi.h"
@@ -59,8 +63,27 @@ thread_local std::span<const Borrowed> requested_cuts;
 
 bool IsSameTable(const Slice& one, const Slice& other) { return !one.empty() && !other.empty() && one[0] == other[0]; }
 
+// The highest key of each table that a compaction has seen. The rows above it are new, and no older file overlaps them.
+class Frontiers {
+ public:
+  // Raises the frontier of a key's table to that key, and returns it.
+  std::string Raise(const Slice& key) {
+    if (key.empty()) return {};
+    const std::lock_guard lock(mutex_);
+    std::string& frontier = keys_[static_cast<unsigned char>(key[0])];
+    if (key.compare(frontier) > 0) frontier = key.ToString();
+    return frontier;
+  }
+
+ private:
+  std::mutex mutex_;
+  std::array<std::string, 256> keys_;
+};
+
 class FileEnds : public SstPartitioner {
  public:
+  explicit FileEnds(std::shared_ptr<Frontiers> frontiers) : frontiers_(std::move(frontiers)) {}
+
   const char* Name() const override { return "HoldfastFileEnds"; }
 
   PartitionerResult ShouldPartition(const PartitionerRequest& request) override {
@@ -73,7 +96,7 @@ class FileEnds : public SstPartitioner {
     file_bytes_ = request.current_output_file_size;
     key_bytes_ += kRowBytes + key.size();
     // No file spans two tables, so that the files of a bulk load fit in between.
-    bool ends = !IsSameTable(previous, key) || kFileKeyBytes <= key_bytes_;
+    bool ends = CrossesFrontier(previous, key) || !IsSameTable(previous, key) || kFileKeyBytes <= key_bytes_;
     while (!cuts_.empty() && cuts_.front().ToSlice().compare(key) <= 0) {
       ends = ends || previous.compare(cuts_.front().ToSlice()) < 0;
       cuts_ = cuts_.subspan(1);
@@ -85,6 +108,22 @@ class FileEnds : public SstPartitioner {
   bool CanDoTrivialMove(const Slice& first, const Slice& last) override { return IsSameTable(first, last); }
 
  private:
+  // A table that is ordered by revision gets deletes at its start and new rows at its end. One file with both would overlap all
+  // the others. A file of only the new rows moves to the last level without being written again.
+  bool CrossesFrontier(const Slice& previous, const Slice& key) {
+    if (!IsSameTable(previous, key)) {
+      frontiers_->Raise(previous);
+      frontier_ = frontiers_->Raise(key);
+      if (key == frontier_) frontier_.clear();
+    }
+    const bool crosses = !frontier_.empty() && key.compare(frontier_) > 0;
+    if (crosses) frontier_.clear();
+    return crosses;
+  }
+
+  const std::shared_ptr<Frontiers> frontiers_;
+  // That of the current table, until it is crossed.
+  std::string frontier_;
   std::span<const Borrowed> cuts_ = requested_cuts;
   uint64_t file_bytes_ = 0;
   size_t key_bytes_ = 0;
@@ -95,8 +134,11 @@ class FileEndsFactory : public SstPartitionerFactory {
   const char* Name() const override { return "HoldfastFileEnds"; }
 
   std::unique_ptr<SstPartitioner> CreatePartitioner(const SstPartitioner::Context&) const override {
-    return std::make_unique<FileEnds>();
+    return std::make_unique<FileEnds>(frontiers_);
   }
+
+ private:
+  const std::shared_ptr<Frontiers> frontiers_ = std::make_shared<Frontiers>();
 };
 
 }  // namespace

@@ -16,8 +16,8 @@ const RESERVE_BYTES_MIN: u64 = 32 << 20;
 const RESERVE_BYTES_MAX: u64 = 1 << 30;
 /// The default reserve holds this many table files, so that a few can be compacted in it.
 const FILES_PER_RESERVE: u64 = 8;
-/// The size of table files on a large disk.
-const FILE_BYTES: u64 = 64 << 20;
+/// The size of table files on a large disk. Retention rewrites the oldest file of the history until it is empty.
+const FILE_BYTES: u64 = 16 << 20;
 /// New data leaves this much beside the reserve.
 const SLACK_BYTES: u64 = 16 << 20;
 /// Deletes leave this much and a quarter of the reserve, which is the room for a step of compaction.

@@ -141,6 +141,7 @@ impl Handle {
             self.monitor_space(),
             self.reclaim_log(),
             self.reclaim_state(),
+            self.merge_small_files(),
             self.relieve_full_members()
         );
     }

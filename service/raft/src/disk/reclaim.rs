@@ -26,6 +26,9 @@ const COMPACTION_WAIT_MAX: Duration = Duration::from_secs(60);
 /// The time in which a flush and a compaction begin, also on the other members.
 const COMPACTION_START: Duration = Duration::from_secs(3);
 
+/// The interval at which the node looks for small files.
+const MERGE_PERIOD: Duration = Duration::from_secs(60);
+
 /// Chooses the compaction policy of a database.
 fn policy(space: &Space, SpaceDemand { files, live, .. }: SpaceDemand) -> Compactions {
     if space.is_tight {
@@ -125,6 +128,19 @@ impl Handle {
             }
             self.inner.disks.is_compacting.store(false, Ordering::Relaxed);
             sleep(period(&self.inner.data.space())).await;
+        }
+    }
+
+    /// Keeps the number of the state's files in proportion to its size. While space is tight, the stepwise compactions do that.
+    pub(super) async fn merge_small_files(&self) {
+        loop {
+            sleep(MERGE_PERIOD).await;
+            while !self.inner.data.space().is_tight {
+                let state = self.inner.state.current();
+                if !spawn_blocking(move || state.merge_small_files()).await.unwrap_or(false) {
+                    break;
+                }
+            }
         }
     }
 

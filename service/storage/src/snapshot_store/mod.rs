@@ -38,7 +38,7 @@ const DB: &str = "db";
 /// The number of snapshots kept: one may still be in transfer to a follower while the next is built.
 const SNAPSHOTS_KEPT: usize = 2;
 const READ_BYTES: usize = 256 << 10;
-/// A checkpoint has a few files per 64 MiB, so a manifest with more than this is invalid.
+/// A checkpoint has a few files per 16 MiB, so a manifest with more than this is invalid.
 const FILES_MAX: usize = 100_000;
 const FILE_NAME_BYTES_MAX: usize = 64;
 

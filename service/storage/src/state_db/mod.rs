@@ -10,6 +10,7 @@ mod kept;
 mod range_cache;
 mod rewrite;
 mod row_cache;
+mod small_files;
 mod stepwise;
 mod write_behind;
 
@@ -38,6 +39,9 @@ use crate::{durable, volume};
 
 /// Every write searches the memtable, and less of a larger one fits in the CPU cache.
 const MEMTABLE_BYTES: usize = 16 << 20;
+/// The size of the level below level 0. A flushed file spans all tables, so each compaction of level 0 rewrites that whole level.
+/// Further down, files are merged only with those of their own table.
+const BASE_LEVEL_BYTES: u64 = 16 << 20;
 /// It holds the indexes and filters too, which are evicted last.
 const BLOCK_CACHE_BYTES: usize = 64 << 20;
 /// Eight shards, each much larger than an index.
@@ -534,6 +538,7 @@ fn options() -> Options {
     options.set_paranoid_checks(true);
     options.set_compression_type(DBCompressionType::Lz4);
     options.set_write_buffer_size(MEMTABLE_BYTES);
+    options.set_max_bytes_for_level_base(BASE_LEVEL_BYTES);
     options.set_max_write_buffer_number(3);
     // There is one regular writer, and any other waits for it.
     options.set_allow_concurrent_memtable_write(false);

@@ -50,7 +50,7 @@ fn size(files: &[&LiveFile]) -> u64 {
     files.iter().map(|file| file.size as u64).sum()
 }
 
-fn table(file: &LiveFile) -> Option<&u8> {
+pub(super) fn table(file: &LiveFile) -> Option<&u8> {
     file.start_key.as_ref()?.first()
 }
 
