@@ -184,7 +184,7 @@ impl Leases {
                         activity.on_applied(&entries, &events);
                         // The tree feed goes first, because it removes the changes of trees from `events`.
                         tree_feed.push(&mut events, revision);
-                        feed.push(events, revision);
+                        feed.push_if_watched(events, revision);
                     }
                     Some(Notice::Replaced) => {
                         waits.close_all();

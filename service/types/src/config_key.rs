@@ -20,7 +20,7 @@ const ESCAPE_RULE: &str = "the escape character U+001A must be followed by two h
 /// A key that is not a [path](Self::is_path) needs cluster level 3.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct ConfigKey {
-    text: Box<str>,
+    text: smol_str::SmolStr,
     /// The bytes, if the text has an escape.
     raw: Option<Box<[u8]>>,
 }

@@ -1,9 +1,10 @@
-//! Validated names. Each is checked once, at construction.
+//! Validated names. Each is checked once, at construction, and is cloned without an allocation.
 //!
 //! No name contains a NUL or another control character. The key encodings depend on that, because
 //! they use NUL as a separator.
 
 use serde::{Deserialize, Serialize};
+use smol_str::SmolStr;
 use std::fmt;
 
 use crate::limits;
@@ -52,16 +53,18 @@ const KEY_RULE: &str =
 macro_rules! name_type {
     ($(#[$doc:meta])* $name:ident, $kind:literal, $validate:ident) => {
         $(#[$doc])*
-        #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Deserialize)]
-        #[serde(try_from = "String")]
-        pub struct $name(String);
+        #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
+        #[serde(transparent)]
+        pub struct $name(SmolStr);
 
         name_type!(@new $name, $kind, $validate);
         name_type!(@text $name);
 
-        impl Serialize for $name {
-            fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-                serializer.serialize_str(&self.0)
+        impl<'de> Deserialize<'de> for $name {
+            fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+                let text = SmolStr::deserialize(deserializer)?;
+                $validate($kind, &text).map_err(serde::de::Error::custom)?;
+                Ok(Self(text))
             }
         }
 
@@ -78,7 +81,7 @@ macro_rules! name_type {
             pub fn new(text: impl Into<String>) -> Result<Self, InvalidName> {
                 let text = text.into();
                 $validate($kind, &text)?;
-                Ok(Self(text))
+                Ok(Self(text.into()))
             }
         }
     };
@@ -93,7 +96,7 @@ macro_rules! name_type {
 
         impl From<$name> for String {
             fn from(name: $name) -> Self {
-                name.0
+                name.0.into()
             }
         }
 
@@ -128,9 +131,9 @@ name_type!(
 /// An election is an exclusive lock in a separate name space. Inside the state machine its name
 /// starts with a marker that no lock name can start with, so elections behave exactly like locks
 /// and never collide with them.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(try_from = "String", into = "String")]
-pub struct LockName(String);
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
+#[serde(transparent)]
+pub struct LockName(SmolStr);
 
 name_type!(@new LockName, "lock name", validate_lock);
 name_type!(@text LockName);
@@ -145,12 +148,12 @@ const LOCK_SETS: &str = "#";
 impl LockName {
     /// A lock name whose segments are like ids. Any other needs cluster level 4.
     pub fn plain(text: String) -> Result<Self, InvalidName> {
-        validate_path_of_segments("lock name", &text).map(|()| Self(text))
+        validate_path_of_segments("lock name", &text).map(|()| Self(text.into()))
     }
 
     /// A lock name that is a relative path. Any other, such as a URL, needs cluster level 5.
     pub fn path(text: String) -> Result<Self, InvalidName> {
-        validate_lock_path("lock name", &text).map(|()| Self(text))
+        validate_lock_path("lock name", &text).map(|()| Self(text.into()))
     }
 
     /// Returns whether cluster level 4 accepts it.
@@ -175,7 +178,7 @@ impl LockName {
     /// The name of an election from its text.
     pub fn election(text: &str) -> Result<Self, InvalidName> {
         validate_lock("election name", text)?;
-        Ok(Self(format!("{ELECTION_MARK}{text}")))
+        Ok(Self(smol_str::format_smolstr!("{ELECTION_MARK}{text}")))
     }
 
     /// The name of an election, without its mark; none when it is the name of a lock.
@@ -188,7 +191,7 @@ impl LockName {
     /// has this name.
     #[must_use]
     pub fn lock_sets() -> Self {
-        Self(LOCK_SETS.to_owned())
+        Self(LOCK_SETS.into())
     }
 
     /// Returns whether this is the placeholder of lock sets.
@@ -208,11 +211,23 @@ impl LockName {
 impl TryFrom<String> for LockName {
     type Error = InvalidName;
     fn try_from(text: String) -> Result<Self, Self::Error> {
-        match text.strip_prefix(ELECTION_MARK) {
-            Some(election) => Self::election(election),
-            None if text == LOCK_SETS => Ok(Self::lock_sets()),
-            None => Self::new(text),
-        }
+        validate_stored_lock(&text).map(|()| Self(text.into()))
+    }
+}
+
+impl<'de> Deserialize<'de> for LockName {
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let text = SmolStr::deserialize(deserializer)?;
+        validate_stored_lock(&text).map_err(serde::de::Error::custom)?;
+        Ok(Self(text))
+    }
+}
+
+fn validate_stored_lock(text: &str) -> Result<(), InvalidName> {
+    match text.strip_prefix(ELECTION_MARK) {
+        Some(election) => validate_lock("election name", election),
+        None if text == LOCK_SETS => Ok(()),
+        None => validate_lock("lock name", text),
     }
 }
 
@@ -225,7 +240,7 @@ impl NamespaceName {
     /// The namespace that always exists.
     #[must_use]
     pub fn default_namespace() -> Self {
-        Self("default".to_owned())
+        Self("default".into())
     }
 }
 
@@ -233,13 +248,13 @@ impl SessionId {
     /// Returns the id of a claim's implicit session: `c-` and the revision of the claim.
     #[must_use]
     pub fn claim_made(revision: crate::Revision) -> Self {
-        Self(format!("{RESERVED_ID_PREFIX}{}", revision.as_u64()))
+        Self(smol_str::format_smolstr!("{RESERVED_ID_PREFIX}{}", revision.as_u64()))
     }
 
     /// Returns the session of an etcd lease: `c-etcd-` and the lease's id as 16 hex digits.
     #[must_use]
     pub fn lease(id: i64) -> Self {
-        Self(format!("{LEASE_PREFIX}{id:016x}"))
+        Self(smol_str::format_smolstr!("{LEASE_PREFIX}{id:016x}"))
     }
 
     /// Returns the id of the etcd lease that this session is, if any.
@@ -252,7 +267,7 @@ impl SessionId {
     /// Returns the session of a ZooKeeper client: `c-zk-` and its id in hex.
     #[must_use]
     pub fn zookeeper(id: i64) -> Self {
-        Self(format!("{RESERVED_ID_PREFIX}zk-{id:x}"))
+        Self(smol_str::format_smolstr!("{RESERVED_ID_PREFIX}zk-{id:x}"))
     }
 
     /// Returns the id of the ZooKeeper session that this session is, if any.
@@ -317,14 +332,15 @@ pub fn validate_segment(kind: &'static str, text: &str) -> Result<(), InvalidNam
 
 fn check_segment(kind: &'static str, segment: &str, offset: usize) -> Result<(), InvalidName> {
     let malformed = |at: usize| InvalidName::Malformed { kind, at: offset + at, rule: SEGMENT_RULE };
-    if segment.is_empty() {
+    if !segment.starts_with(|first: char| first.is_ascii_alphanumeric()) {
         return Err(malformed(0));
     }
-    for (at, byte) in segment.bytes().enumerate() {
-        let later = at != 0 && matches!(byte, b'.' | b'_' | b':' | b'-');
-        if !(byte.is_ascii_alphanumeric() || later) || at >= limits::ID_BYTES_MAX {
-            return Err(malformed(at));
-        }
+    // Ids are random, so a branch for each class of characters would often be mispredicted.
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() | matches!(byte, b'.' | b'_' | b':' | b'-');
+    if segment.len() > limits::ID_BYTES_MAX || !segment.bytes().fold(true, |all, byte| all & is_allowed(byte))
+    {
+        let valid = segment.bytes().take_while(|byte| is_allowed(*byte)).count();
+        return Err(malformed(valid.min(limits::ID_BYTES_MAX)));
     }
     Ok(())
 }

@@ -24,16 +24,19 @@ pub(crate) enum Index {
     Superseded,
     /// Superseded versions that are retained only by age.
     Prunable,
+    /// The notes of revisions.
+    Notes,
 }
 
 impl Index {
-    const ALL: [Self; 6] = [
+    const ALL: [Self; 7] = [
         Self::Tombstones,
         Self::IdleLocks,
         Self::LockDelays,
         Self::Replays,
         Self::Superseded,
         Self::Prunable,
+        Self::Notes,
     ];
 
     pub(crate) const fn table(self) -> Table {
@@ -43,6 +46,7 @@ impl Index {
             Self::Replays => Table::ReplayAge,
             Self::Superseded => Table::Superseded,
             Self::Prunable => Table::Prunable,
+            Self::Notes => Table::Note,
         }
     }
 
@@ -51,7 +55,7 @@ impl Index {
         match self {
             Self::Tombstones => &[CLASS_TOMBSTONES],
             Self::IdleLocks => &[CLASS_IDLE_LOCKS],
-            Self::LockDelays | Self::Replays | Self::Superseded | Self::Prunable => &[],
+            Self::LockDelays | Self::Replays | Self::Superseded | Self::Prunable | Self::Notes => &[],
         }
     }
 }
@@ -66,9 +70,14 @@ impl LowWaterMarks {
         KeyRange::prefix(index.prefix().to_vec()).not_before(&self.0[index as usize])
     }
 
-    /// Raises the mark to the first row of an index.
-    pub(crate) fn raise(&mut self, index: Index, first: &[u8]) {
-        self.0[index as usize] = first.to_vec();
+    /// Raises the mark to the first row of an index, or above all rows if it has none.
+    pub(crate) fn raise(&mut self, index: Index, first: Option<&[u8]>) {
+        self.0[index as usize] = first.unwrap_or(&[u8::MAX]).to_vec();
+    }
+
+    /// Returns whether a row of an index is known to be absent.
+    pub(crate) fn excludes(&self, index: Index, key: &[u8]) -> bool {
+        key < self.0[index as usize].as_slice()
     }
 
     /// Lowers the mark if a written row is the new first one.

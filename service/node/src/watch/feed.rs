@@ -145,6 +145,16 @@ impl Feed {
         self.inner.pushed.notify_one();
     }
 
+    /// Like [`Self::push`], but keeps nothing while no stream is open. One that opens later reads the past from the state.
+    pub fn push_if_watched(&self, events: Vec<Event>, revision: Revision) {
+        if self.open() > 0 {
+            return self.push(events, revision);
+        }
+        self.ring().skip_to(revision);
+        // A stream that has opened since the check may be waiting for this revision.
+        self.inner.pushed.notify_one();
+    }
+
     /// Clears the ring after the whole state was replaced by one at `revision`.
     pub fn replace(&self, revision: Revision) {
         self.ring().replace(revision);
@@ -266,11 +276,15 @@ impl Ring {
     }
 
     fn replace(&mut self, revision: Revision) {
+        self.skip_to(revision);
+        self.replaced += 1;
+    }
+
+    fn skip_to(&mut self, revision: Revision) {
         self.commits.clear();
         self.bytes = 0;
         self.base = self.head.max(revision);
         self.head = self.base;
-        self.replaced += 1;
     }
 
     fn after(&self, cursor: Revision, replaced: u64) -> RingRead {
@@ -380,6 +394,15 @@ mod tests {
         feed.replace(Revision::new(11));
         assert!(matches!(feed.after(Revision::new(11), before), RingRead::Behind { .. }));
         assert_eq!(after(&feed, 11), Some((vec![], 11)));
+    }
+
+    #[test]
+    fn revisions_that_no_stream_was_open_for_are_read_from_the_state() {
+        let feed = feed(10, 100);
+        feed.push_if_watched(vec![event(11)], Revision::new(11));
+        let _stream = feed.admit(1);
+        feed.push_if_watched(vec![event(12)], Revision::new(12));
+        assert_eq!([after(&feed, 10), after(&feed, 11)], [None, Some((vec![12], 12))]);
     }
 
     #[test]

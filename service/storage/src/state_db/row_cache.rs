@@ -54,7 +54,7 @@ enum Caching {
 
 /// `key` begins with the table's number.
 fn caching_of(key: &[u8]) -> Caching {
-    const READ_BY_ENTRIES: [u8; 13] = [
+    const READ_BY_ENTRIES: [u8; 16] = [
         Table::Meta.number(),
         Table::Namespace.number(),
         Table::Session.number(),
@@ -68,6 +68,9 @@ fn caching_of(key: &[u8]) -> Caching {
         Table::Schemas.number(),
         Table::EtcdFloor.number(),
         Table::Compacted.number(),
+        Table::CompactedFolder.number(),
+        Table::Retention.number(),
+        Table::Tree.number(),
     ];
     match key.first() {
         Some(number) if READ_BY_ENTRIES.contains(number) => Caching::OnReadOrWrite,

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::domain::entry::Entry;
 use crate::domain::history::trim::Trimmed;
+use crate::domain::keys::compaction::RevisionKey;
 use crate::domain::replay::Replay;
 use crate::domain::tables::key::{self, KeyRange, KeyReader};
 use crate::domain::versions::VersionCursor;
@@ -74,9 +75,10 @@ impl<T: Tables> Entry<'_, '_, T> {
         let mut read_bytes = 0;
         for keys in 0.. {
             let Some(key) = cursor.next_key(&self.view())? else { break };
+            let all = RevisionKey { revision: Revision::MAX, namespace: namespace.clone(), key: key.clone() };
             if keys == ERASE_KEYS_MAX
                 || read_bytes >= TRIM_BYTES_MAX
-                || self.trim_key(namespace, &key, Revision::MAX, 1, &mut trimmed)?
+                || self.trim_key(all, None, 1, &mut trimmed)?
             {
                 erased.next = Some(EraseCursor::Key(key));
                 break;

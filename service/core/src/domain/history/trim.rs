@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::domain::entry::Entry;
 use crate::domain::keys::compaction::{RevisionKey, Superseded};
 use crate::domain::keys::config::ConfigVersion;
+use crate::domain::low_water_marks::Index;
 use crate::domain::tables::key::{self, KeyRange};
 use crate::domain::versions::VersionRun;
 use crate::domain::{Fault, Level, Rejection, Success, Table, Tables, View, tables::record};
@@ -15,6 +16,8 @@ use crate::{ConfigKey, NamespaceName, Revision};
 
 /// The versions that one seek reads ahead, unless they are large.
 const VERSIONS_PER_READ: usize = 16;
+/// The revisions of a trim are close together if they span fewer than this many for each key.
+const READ_AHEAD_SPREAD: u64 = 8;
 /// The levels of folders that have a compacted revision of their own, and the rows of each level.
 const FOLDER_DEPTH: u8 = 3;
 const FOLDER_ROWS: u32 = 4_096;
@@ -48,7 +51,7 @@ fn folder_rows(namespace: &NamespaceName, name: &[u8]) -> impl Iterator<Item = V
     let ends = (0..name.len()).filter(|at| name[*at] == b'/');
     (0..FOLDER_DEPTH).zip(ends).map(|(depth, end)| {
         let hash = crc32c::crc32c(&name[..end]) % FOLDER_ROWS;
-        [&key::text_prefix(namespace, "")[..], &[depth], &hash.to_be_bytes()].concat()
+        [namespace.as_str().as_bytes(), &[0, depth], &hash.to_be_bytes()].concat()
     })
 }
 
@@ -110,8 +113,14 @@ impl<T: Tables> Entry<'_, '_, T> {
         let mut trimmed = Trimmed::default();
         let mut more = false;
         if *generation == self.view().cluster_history()?.generation {
+            // This raises their low-water marks, which spare most lookups of absent rows.
+            self.rows.oldest(Index::Superseded, 1)?;
+            self.rows.oldest(Index::Notes, 1)?;
+            let known = self.read_ahead(trim)?;
             for (key, up_to) in keys {
-                more = more || self.trim_key(namespace, key, *up_to, *keep, &mut trimmed)?;
+                let at = RevisionKey { revision: *up_to, namespace: namespace.clone(), key: key.clone() };
+                let known = known.get(&at.row()).copied();
+                more = more || self.trim_key(at, known, *keep, &mut trimmed)?;
             }
         }
         // This happens in the entry that deletes, so that no read takes a trimmed version for an absent key.
@@ -119,26 +128,48 @@ impl<T: Tables> Entry<'_, '_, T> {
         Ok(Success::Trimmed { versions: trimmed.versions, bytes: trimmed.bytes, more })
     }
 
-    /// Deletes the versions of a key that were superseded up to a revision, oldest first. Returns whether the limits of
-    /// the entry left some.
+    /// Reads the rows of `Superseded` that a trim names, as far as they are close together. Those of the retention usually are, and
+    /// one scan costs much less than a lookup of each.
+    fn read_ahead(&self, trim: &Trim) -> Result<BTreeMap<Vec<u8>, Superseded>, Fault> {
+        let Some((first, last)) = trim.keys.values().min().zip(trim.keys.values().max()) else {
+            return Ok(BTreeMap::new());
+        };
+        let end = [key::revision_prefix(*last), vec![u8::MAX]].concat();
+        let range = KeyRange::at_or_after(key::revision_prefix(*first)).up_to(end);
+        let mut rows = Vec::new();
+        // A wider range may have any number of deleted rows.
+        if last.as_u64() - first.as_u64() < READ_AHEAD_SPREAD * trim.keys.len() as u64 {
+            record::scan(self.rows, Table::Superseded, &range, |row, value| {
+                rows.push((row.to_vec(), record::open(Table::Superseded, row, value)?));
+                Ok::<_, Fault>(rows.len() < 2 * trim.keys.len())
+            })?;
+        }
+        Ok(rows.into_iter().collect())
+    }
+
+    /// Deletes the versions of a key that were superseded up to a revision, oldest first. `known` is that revision's row, if it
+    /// has been read. Returns whether the limits of the entry left some.
     pub(super) fn trim_key(
         &mut self,
-        namespace: &NamespaceName,
-        key: &ConfigKey,
-        up_to: Revision,
+        mut at: RevisionKey,
+        known: Option<Superseded>,
         keep: u64,
         trimmed: &mut Trimmed,
     ) -> Result<bool, Fault> {
-        let head = if keep > 1 { self.config_head(namespace, key)? } else { None };
+        let up_to = at.revision;
+        let head = if keep > 1 { self.config_head(&at.namespace, &at.key)? } else { None };
         // Only the versions since the key was last created can be kept.
         let head_of = |revision| head.as_ref().filter(|head| head.create_revision <= revision);
-        let mut at = RevisionKey { revision: up_to, namespace: namespace.clone(), key: key.clone() };
-        if let Some((superseded, number)) = self.only_version_before(&at)? {
+        let last = if known.is_some() { known } else { self.superseded(&at)? };
+        if let Some(superseded) = last
+            && let Some(number) = self.number_if_oldest(&at, &superseded)?
+        {
             if head_of(superseded.version).is_some_and(|head| head.version - number < keep) {
                 return Ok(false);
             }
             return self.trim_superseded(&at, &superseded, trimmed);
         }
+        let RevisionKey { namespace, key, revision: _ } = &at.clone();
         let mut unread = Some(KeyRange::prefix(key::config_versions_prefix(namespace, key)));
         while let Some(range) = unread {
             let revisions;
@@ -187,13 +218,12 @@ impl<T: Tables> Entry<'_, '_, T> {
         Ok((revisions, unread))
     }
 
-    /// Returns the version that a revision superseded and its number, if it is certain that the key has no older one. This is the
+    /// Returns the number of the version that a revision superseded, if it is certain that the key has no older one. This is the
     /// usual case, and a scan would have to skip all that were deleted before.
-    fn only_version_before(&self, at: &RevisionKey) -> Result<Option<(Superseded, u64)>, Fault> {
+    fn number_if_oldest(&self, at: &RevisionKey, superseded: &Superseded) -> Result<Option<u64>, Fault> {
         let RevisionKey { namespace, key, revision: _ } = at;
-        let Some(superseded) = self.superseded(at)? else { return Ok(None) };
         let row = key::config_by_revision(superseded.version, namespace, key);
-        if self.rows.get(Table::Superseded, &row)?.is_some() {
+        if self.rows.read_indexed::<Superseded>(Index::Superseded, &row)?.is_some() {
             return Ok(None);
         }
         let number = match superseded.logged {
@@ -204,7 +234,7 @@ impl<T: Tables> Entry<'_, '_, T> {
             },
         };
         // It had a predecessor, which is gone, and versions go oldest first. One that created its key may follow a retained delete.
-        Ok((number > 1).then_some((superseded, number)))
+        Ok((number > 1).then_some(number))
     }
 
     /// Deletes the version that a revision superseded, if there is one. Returns whether the limits prevented that.

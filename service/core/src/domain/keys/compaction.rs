@@ -75,7 +75,7 @@ impl RevisionKey {
         Ok(Self { revision, namespace, key })
     }
 
-    fn row(&self) -> Vec<u8> {
+    pub(crate) fn row(&self) -> Vec<u8> {
         key::config_by_revision(self.revision, &self.namespace, &self.key)
     }
 
@@ -296,7 +296,7 @@ impl<T: Tables> Entry<'_, '_, T> {
     }
 
     pub(crate) fn superseded(&self, row_key: &RevisionKey) -> Result<Option<Superseded>, Fault> {
-        self.rows.read(Table::Superseded, &row_key.row())
+        self.rows.read_indexed(Index::Superseded, &row_key.row())
     }
 
     /// Deletes a version, and raises the store's compacted revision.

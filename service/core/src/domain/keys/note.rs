@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::Revision;
 use crate::access::Actor;
 use crate::domain::entry::Entry;
+use crate::domain::low_water_marks::Index;
 use crate::domain::{Change, Command, Event, Fault, Table, Tables, View, tables::key, tables::record};
 
 /// The origin of a config change.
@@ -62,7 +63,7 @@ impl<T: Tables> Entry<'_, '_, T> {
             return Ok(());
         }
         let key = key::revision_prefix(revision);
-        match self.rows.read::<NoteRow>(Table::Note, &key)? {
+        match self.rows.read_indexed::<NoteRow>(Index::Notes, &key)? {
             None => {}
             Some(NoteRow { versions: ..=1, .. }) => self.rows.delete(Table::Note, key),
             Some(row) => self.rows.put(Table::Note, key, &NoteRow { versions: row.versions - 1, ..row }),

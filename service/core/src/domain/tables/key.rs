@@ -185,11 +185,16 @@ pub(crate) fn lock_delay(due: LogTime, lock_ref: &LockRef) -> Vec<u8> {
 /// Returns the prefix of the config keys of a namespace that start with `start`.
 pub(crate) fn config_prefix(namespace: &NamespaceName, start: &[u8]) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(namespace.as_str().len() + start.len() + 10);
+    push_config(&mut bytes, namespace, start);
+    bytes
+}
+
+fn push_config(bytes: &mut Vec<u8>, namespace: &NamespaceName, start: &[u8]) {
     bytes.extend_from_slice(namespace.as_str().as_bytes());
     bytes.push(NUL);
     if start.iter().all(|byte| *byte > ESCAPE) {
         bytes.extend_from_slice(start);
-        return bytes;
+        return;
     }
     for byte in start {
         match *byte {
@@ -197,7 +202,6 @@ pub(crate) fn config_prefix(namespace: &NamespaceName, start: &[u8]) -> Vec<u8> 
             byte => bytes.push(byte),
         }
     }
-    bytes
 }
 
 pub(crate) fn config(namespace: &NamespaceName, key: &ConfigKey) -> Vec<u8> {
@@ -224,8 +228,9 @@ pub(crate) fn revision_prefix(revision: Revision) -> Vec<u8> {
 
 /// Returns the key of a config key's row in the tables that are ordered by revision.
 pub(crate) fn config_by_revision(revision: Revision, namespace: &NamespaceName, key: &ConfigKey) -> Vec<u8> {
-    let mut bytes = config(namespace, key);
-    bytes.splice(..0, revision.as_u64().to_be_bytes());
+    let mut bytes = Vec::with_capacity(namespace.as_str().len() + key.as_bytes().len() + 9);
+    push_u64(&mut bytes, revision.as_u64());
+    push_config(&mut bytes, namespace, key.as_bytes());
     bytes
 }
 
@@ -413,6 +418,9 @@ impl<'k> KeyReader<'k> {
     }
 
     fn config_key(&self, escaped: &[u8]) -> Result<ConfigKey, Fault> {
+        if escaped.iter().all(|byte| *byte > ESCAPE) {
+            return ConfigKey::from_bytes(escaped).map_err(|_| self.damaged());
+        }
         let mut bytes = Vec::with_capacity(escaped.len());
         let mut rest = escaped.iter().copied();
         while let Some(byte) = rest.next() {

@@ -97,16 +97,42 @@ impl<'a, T: Tables> Overlay<'a, T> {
     }
 
     pub(crate) fn read<R: DeserializeOwned>(&self, table: Table, key: &[u8]) -> Result<Option<R>, Fault> {
-        record::read(self, table, key)
+        let Some(changed) = self.changes[table.index()].get(key) else {
+            let stored = self.base.get(table, key)?;
+            return self.decode(table, key, stored.as_deref());
+        };
+        self.decode(table, key, changed.as_deref())
     }
 
-    /// The first rows of an index.
+    fn decode<R: DeserializeOwned>(
+        &self,
+        table: Table,
+        key: &[u8],
+        value: Option<&[u8]>,
+    ) -> Result<Option<R>, Fault> {
+        debug_assert!(table != Table::Meta, "the meta row lags during a batch: use `Entry::view`");
+        self.read_bytes.fetch_add(value.map_or(0, <[u8]>::len), Ordering::Relaxed);
+        value.map(|value| record::open(table, key, value)).transpose()
+    }
+
+    /// The first rows of an index. `limit` must not be 0.
     pub(crate) fn oldest(&mut self, index: Index, limit: usize) -> Result<Vec<Row>, Fault> {
         let rows = record::rows(self, index.table(), &self.low_water_marks.range(index), limit)?;
-        if let Some((first, _)) = rows.first() {
-            self.low_water_marks.raise(index, first);
-        }
+        self.low_water_marks.raise(index, rows.first().map(|(first, _)| first.as_slice()));
         Ok(rows)
+    }
+
+    /// Like [`Self::read`], for a row that is often below the first one of its index.
+    pub(crate) fn read_indexed<R: DeserializeOwned>(
+        &self,
+        index: Index,
+        key: &[u8],
+    ) -> Result<Option<R>, Fault> {
+        if self.low_water_marks.excludes(index, key) {
+            debug_assert_eq!(self.get(index.table(), key)?, None);
+            return Ok(None);
+        }
+        self.read(index.table(), key)
     }
 
     /// Returns the low-water marks that hold once the changes are written.
