@@ -70,7 +70,7 @@ impl<'a, T: Tables> Entry<'_, 'a, T> {
             None => self.execute_accounted(leader, command, replay.as_ref())?,
         };
 
-        self.log_events();
+        self.log_events()?;
         self.drop_old()?;
         self.keep_newest_revision_watchable();
         Ok(self.finish(outcome))

@@ -6,9 +6,9 @@
 use serde::{Deserialize, Serialize};
 
 use crate::domain::entry::Entry;
-use crate::domain::machine::OldestTimes;
+use crate::domain::low_water_marks::Index;
 use crate::domain::tables::key::{KeyRange, KeyReader};
-use crate::domain::{Change, Fault, Table, Tables, tables::key, tables::record};
+use crate::domain::{Change, Fault, Level, Table, Tables, event_chunk, tables::key, tables::record};
 use crate::limits::DROPPED_PER_ENTRY_MAX;
 use crate::{LogTime, Revision};
 
@@ -23,10 +23,38 @@ pub(crate) struct LoggedEvent {
     pub(crate) change: Change,
 }
 
+/// Returns the tables of the log, the older one first, each with its rows that can have events after a revision.
+pub(crate) fn rows_after(revision: Revision) -> [(Table, KeyRange); 2] {
+    let single = KeyRange::at_or_after(key::revision_prefix(revision.next()));
+    [(Table::Event, single), (Table::EventChunk, event_chunk::rows_after(revision))]
+}
+
+/// Decodes one of the [`rows_after`] a revision.
+pub(crate) fn decode(
+    table: Table,
+    row: &[u8],
+    value: &[u8],
+    after: Revision,
+) -> Result<Vec<(Revision, LoggedEvent)>, Fault> {
+    if table == Table::EventChunk {
+        return event_chunk::decode(row, value, after);
+    }
+    Ok(vec![(KeyReader::new(table, row).revision()?, record::open(table, row, value)?)])
+}
+
 impl<T: Tables> Entry<'_, '_, T> {
     /// Stores the entry's lock and session events.
-    pub(crate) fn log_events(&mut self) {
+    pub(crate) fn log_events(&mut self) -> Result<(), Fault> {
         let time = self.meta.time;
+        let count = self.events.iter().filter(|event| event.change.is_logged()).count();
+        if count == 0 {
+            return Ok(());
+        }
+        self.meta.counters.events += count as u64;
+        self.oldest.event = self.oldest.event.min(time);
+        if self.meta.level >= Level::HOLDS {
+            return self.append_to_chunks();
+        }
         let mut ordinal = 0;
         let mut last = None;
         for event in self.events.iter().filter(|event| event.change.is_logged()) {
@@ -34,11 +62,8 @@ impl<T: Tables> Entry<'_, '_, T> {
             last = Some(event.revision);
             let logged = LoggedEvent { time, change: event.change.clone() };
             self.rows.put(Table::Event, key::event(event.revision, ordinal), &logged);
-            self.meta.counters.events += 1;
         }
-        if last.is_some() {
-            self.oldest.event = self.oldest.event.min(time);
-        }
+        Ok(())
     }
 
     /// Deletes a bounded number of the oldest events while there are too many or they are too old.
@@ -47,25 +72,21 @@ impl<T: Tables> Entry<'_, '_, T> {
         if !self.is_event_droppable(self.oldest.event, kept) {
             return Ok(());
         }
-        // Start after the rows that are already deleted, which a scan would have to skip one by
-        // one.
-        let from = KeyRange::at_or_after(key::revision_prefix(self.meta.events_compacted_revision));
-        let rows = record::rows(self.rows, Table::Event, &from, DROPPED_PER_ENTRY_MAX)?;
-        if rows.is_empty() {
-            self.oldest.event = OldestTimes::NEVER;
-        }
+        let rows = self.rows.oldest(Index::Events, DROPPED_PER_ENTRY_MAX)?;
+        let is_last_page = rows.len() < DROPPED_PER_ENTRY_MAX;
         for (row, value) in rows {
             let LoggedEvent { time, change: _ } = record::open(Table::Event, &row, &value)?;
             self.oldest.event = time;
             if !self.is_event_droppable(time, kept) {
-                break;
+                return Ok(());
             }
             let revision = KeyReader::new(Table::Event, &row).revision()?;
             self.rows.delete(Table::Event, row);
             self.meta.counters.events -= 1;
             self.note_dropped(revision);
         }
-        Ok(())
+        // The chunks are newer than all single rows.
+        if is_last_page { self.drop_from_chunks(kept) } else { Ok(()) }
     }
 
     fn note_dropped(&mut self, revision: Revision) {
@@ -73,7 +94,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         *compacted = (*compacted).max(revision);
     }
 
-    fn is_event_droppable(&self, time: LogTime, kept: u64) -> bool {
+    pub(crate) fn is_event_droppable(&self, time: LogTime, kept: u64) -> bool {
         let settings = &self.meta.settings;
         let counters = &self.meta.counters;
         let too_many = kept < counters.events;

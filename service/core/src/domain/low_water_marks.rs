@@ -9,6 +9,9 @@ use crate::domain::Table;
 use crate::domain::sessions::tombstone::{CLASS_IDLE_LOCKS, CLASS_TOMBSTONES};
 use crate::domain::tables::key::KeyRange;
 
+/// The mark of an index without rows. It is above every key.
+const EMPTY: &[u8] = &[u8::MAX; 9];
+
 /// An index whose rows are deleted in key order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Index {
@@ -26,10 +29,12 @@ pub(crate) enum Index {
     Prunable,
     /// The notes of revisions.
     Notes,
+    /// The events from below level 5.
+    Events,
 }
 
 impl Index {
-    const ALL: [Self; 7] = [
+    const ALL: [Self; 8] = [
         Self::Tombstones,
         Self::IdleLocks,
         Self::LockDelays,
@@ -37,6 +42,7 @@ impl Index {
         Self::Superseded,
         Self::Prunable,
         Self::Notes,
+        Self::Events,
     ];
 
     pub(crate) const fn table(self) -> Table {
@@ -47,6 +53,7 @@ impl Index {
             Self::Superseded => Table::Superseded,
             Self::Prunable => Table::Prunable,
             Self::Notes => Table::Note,
+            Self::Events => Table::Event,
         }
     }
 
@@ -55,7 +62,12 @@ impl Index {
         match self {
             Self::Tombstones => &[CLASS_TOMBSTONES],
             Self::IdleLocks => &[CLASS_IDLE_LOCKS],
-            Self::LockDelays | Self::Replays | Self::Superseded | Self::Prunable | Self::Notes => &[],
+            Self::LockDelays
+            | Self::Replays
+            | Self::Superseded
+            | Self::Prunable
+            | Self::Notes
+            | Self::Events => &[],
         }
     }
 }
@@ -72,7 +84,12 @@ impl LowWaterMarks {
 
     /// Raises the mark to the first row of an index, or above all rows if it has none.
     pub(crate) fn raise(&mut self, index: Index, first: Option<&[u8]>) {
-        self.0[index as usize] = first.unwrap_or(&[u8::MAX]).to_vec();
+        self.0[index as usize] = first.unwrap_or(EMPTY).to_vec();
+    }
+
+    /// Returns whether an index is known to have no row.
+    pub(crate) fn is_empty(&self, index: Index) -> bool {
+        self.0[index as usize] == EMPTY
     }
 
     /// Returns whether a row of an index is known to be absent.

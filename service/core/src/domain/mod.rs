@@ -30,6 +30,7 @@ mod view;
 
 mod access;
 mod etcd;
+mod event_chunk;
 mod event_log;
 mod history;
 mod key_write;

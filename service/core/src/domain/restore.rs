@@ -107,10 +107,18 @@ impl<T: Tables> Entry<'_, '_, T> {
             self.rows.delete(Table::Event, row);
             self.meta.counters.events -= 1;
         }
-        if !more {
-            self.meta.events_compacted_revision = self.meta.revision;
+        if more {
+            return Ok(true);
         }
-        Ok(more)
+        for _ in 0..PAGE_ROWS_MAX {
+            let before = self.meta.counters.events;
+            self.drop_from_chunks(0)?;
+            if self.meta.counters.events == before {
+                self.meta.events_compacted_revision = self.meta.revision;
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     /// Settles the locks that lost claims without granting them, because their waiters are ended

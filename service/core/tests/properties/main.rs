@@ -15,6 +15,7 @@ mod deadlines;
 mod deleted_rows;
 mod encoding;
 mod etcd;
+mod event_log;
 mod every_command;
 mod exhaustive;
 mod hashes;

@@ -65,10 +65,13 @@ thread_local! {
 
 /// The tables of the history are left out. They grow at their end, so a copy would soon displace all others.
 fn is_cached(key: &[u8]) -> bool {
-    use Table::{ConfigChange, ConfigVersion, Event, Note, Prunable, Superseded, VersionLog};
+    use Table::{ConfigChange, ConfigVersion, Event, EventChunk, Note, Prunable, Superseded, VersionLog};
     let table = key.first().copied().and_then(Table::of_number);
     table.is_some_and(|table| {
-        !matches!(table, ConfigVersion | VersionLog | ConfigChange | Superseded | Prunable | Event | Note)
+        !matches!(
+            table,
+            ConfigVersion | VersionLog | ConfigChange | Superseded | Prunable | Event | EventChunk | Note
+        )
     })
 }
 

@@ -244,6 +244,16 @@ impl DecodedState {
                 k.end()?;
                 self.events.insert(place, row.open()?);
             }
+            Table::EventChunk => {
+                let events =
+                    crate::domain::event_chunk::decode(key, value, self.meta.events_compacted_revision)?;
+                if events.is_empty() {
+                    return Err(Fault::damaged(table, key, "all its events are dropped"));
+                }
+                self.events.extend(
+                    (0..).zip(events).map(|(ordinal, (revision, event))| ((revision, ordinal), event)),
+                );
+            }
             Table::ElectionValue => drop(self.election_values.insert(k.last_lock()?, row.open()?)),
             Table::Policy => drop(self.policy.insert(key.to_vec(), row.open()?)),
             Table::SessionOwner => drop(self.owners.insert(k.last_session()?, row.open()?)),

@@ -22,7 +22,7 @@ use crate::limits::DROPPED_PER_ENTRY_MAX;
 use crate::{FencingToken, LogTime, Revision, SessionId};
 
 /// The tombstones that a session at its limit reads with one scan.
-const READ_AHEAD: usize = 32;
+const READ_AHEAD: usize = 128;
 
 /// The tombstone of an ended session.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

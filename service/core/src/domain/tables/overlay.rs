@@ -117,6 +117,9 @@ impl<'a, T: Tables> Overlay<'a, T> {
 
     /// The first rows of an index. `limit` must not be 0.
     pub(crate) fn oldest(&mut self, index: Index, limit: usize) -> Result<Vec<Row>, Fault> {
+        if self.low_water_marks.is_empty(index) {
+            return Ok(Vec::new());
+        }
         let rows = record::rows(self, index.table(), &self.low_water_marks.range(index), limit)?;
         self.low_water_marks.raise(index, rows.first().map(|(first, _)| first.as_slice()));
         Ok(rows)

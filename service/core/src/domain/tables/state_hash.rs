@@ -75,6 +75,7 @@ const fn lifecycle(table: Table) -> RowLifecycle {
         | Table::Hold
         | Table::QueuedHold
         | Table::Conversion
+        | Table::EventChunk
         | Table::Compacted => RowLifecycle::Changes,
         Table::Holder
         | Table::Queue

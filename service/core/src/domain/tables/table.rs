@@ -53,7 +53,7 @@ pub enum Table {
     Prunable = 0x15,
     /// (session, namespace, key) → (): the config keys that a live session owns.
     SessionKey = 0x16,
-    /// (revision, ordinal) → a lock or session event, for watches.
+    /// (revision, ordinal) → a lock or session event from below level 5, for watches.
     Event = 0x17,
     /// (class, name) → the policy's revision, a record, or the keys of an issuer. From here on, tables need level 2.
     Policy = 0x18,
@@ -119,11 +119,13 @@ pub enum Table {
     VersionLog = 0x36,
     /// One row: how far the versions of the earlier levels have been moved to the version log.
     Conversion = 0x37,
+    /// First revision → the lock and session events of several revisions.
+    EventChunk = 0x38,
 }
 
 impl Table {
     /// All tables, in the order of their numbers.
-    pub const ALL: [Self; 55] = [
+    pub const ALL: [Self; 56] = [
         Self::Meta,
         Self::Namespace,
         Self::Session,
@@ -179,6 +181,7 @@ impl Table {
         Self::RolloutHistory,
         Self::VersionLog,
         Self::Conversion,
+        Self::EventChunk,
     ];
 
     /// The table's number on disk.

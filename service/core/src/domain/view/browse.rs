@@ -6,7 +6,7 @@ use holdfast_types::internal::ELECTION_MARK;
 use holdfast_types::internal::unescaped;
 
 use super::{Page, View};
-use crate::domain::event_log::LoggedEvent;
+use crate::domain::event_log::{self, LoggedEvent};
 use crate::domain::tables::key::{KeyRange, KeyReader};
 use crate::domain::{Event, Fault, Table, Tables, tables::key, tables::record};
 use crate::limits::PAGE_ROWS_MAX;
@@ -18,6 +18,7 @@ const SEARCHED_KEYS_MAX: usize = 20_000;
 const SEARCHED_BYTES_MAX: usize = 8 << 20;
 /// Events that a read of the newest events examines.
 const SEARCHED_EVENTS_MAX: usize = 10_000;
+const EVENT_ROWS_PER_READ: usize = 64;
 
 /// Returns the row of a key or a folder in its text form.
 fn config_row(namespace: &NamespaceName, text: &str) -> Vec<u8> {
@@ -152,24 +153,26 @@ impl<T: Tables> View<'_, T> {
         limit: usize,
         mut pick: impl FnMut(Event, LogTime) -> Result<Option<E>, Fault>,
     ) -> Result<Vec<E>, Fault> {
-        let oldest = key::revision_prefix(self.meta()?.events_compacted_revision);
+        let compacted = self.meta()?.events_compacted_revision;
         let mut picked = Vec::new();
-        let mut before = None::<Vec<u8>>;
-        for _ in 0..SEARCHED_EVENTS_MAX / PAGE_ROWS_MAX {
-            let end = before.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
-            let rows = self.0.range_back(Table::Event, Bound::Included(&oldest), end, PAGE_ROWS_MAX)?;
-            let is_last = rows.len() < PAGE_ROWS_MAX;
-            for (row, value) in rows {
-                let LoggedEvent { time, change } = record::open(Table::Event, &row, &value)?;
-                let revision = KeyReader::new(Table::Event, &row).revision()?;
-                picked.extend(pick(Event { revision, change }, time)?);
-                if limit <= picked.len() {
-                    return Ok(picked);
+        let mut searched = 0;
+        for (table, range) in event_log::rows_after(compacted).into_iter().rev() {
+            let mut before = None::<Vec<u8>>;
+            loop {
+                let end = before.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
+                let rows = self.0.range_back(table, range.from(), end, EVENT_ROWS_PER_READ)?;
+                let Some((last, _)) = rows.last() else { break };
+                before = Some(last.clone());
+                for (row, value) in rows {
+                    let events = event_log::decode(table, &row, &value, compacted)?;
+                    for (revision, LoggedEvent { time, change }) in events.into_iter().rev() {
+                        picked.extend(pick(Event { revision, change }, time)?);
+                        searched += 1;
+                        if limit <= picked.len() || searched == SEARCHED_EVENTS_MAX {
+                            return Ok(picked);
+                        }
+                    }
                 }
-                before = Some(row);
-            }
-            if is_last {
-                break;
             }
         }
         Ok(picked)

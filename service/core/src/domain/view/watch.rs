@@ -2,7 +2,7 @@
 
 use super::View;
 use super::config::item_of;
-use crate::domain::event_log::LoggedEvent;
+use crate::domain::event_log::{self, LoggedEvent};
 use crate::domain::keys::config::ConfigVersion;
 use crate::domain::tables::key::{KeyRange, KeyReader};
 use crate::domain::{Change, Event, Fault, Table, Tables, tables::key, tables::record};
@@ -29,7 +29,7 @@ impl<T: Tables> View<'_, T> {
     ) -> Result<EventPage, Fault> {
         let meta = self.current_meta()?;
         let view = View::with_meta(self.0, &meta);
-        view.event_page(Table::ConfigChange, after, |row, _, revision| {
+        view.event_page(after, |row, revision| {
             let mut reader = KeyReader::new(Table::ConfigChange, row);
             reader.revision()?;
             let (of, key) = reader.last_config()?;
@@ -53,19 +53,35 @@ impl<T: Tables> View<'_, T> {
         after: Revision,
         wanted: impl Fn(&Change) -> bool,
     ) -> Result<EventPage, Fault> {
-        self.event_page(Table::Event, after, |row, value, _| {
-            let LoggedEvent { time: _, change } = record::open(Table::Event, row, value)?;
-            Ok(wanted(&change).then_some(change))
-        })
+        let mut page = EventPage { events: Vec::new(), seen: after };
+        let mut scanned = 0;
+        let mut is_full = false;
+        for (table, range) in event_log::rows_after(after) {
+            record::scan(self.0, table, &range, |row, value| {
+                for (revision, LoggedEvent { change, .. }) in event_log::decode(table, row, value, after)? {
+                    is_full = scanned >= WATCH_ROWS_MAX && page.seen < revision;
+                    if is_full {
+                        break;
+                    }
+                    scanned += 1;
+                    page.seen = revision;
+                    page.events.extend(wanted(&change).then_some(Event { revision, change }));
+                }
+                Ok::<_, Fault>(!is_full)
+            })?;
+            if is_full {
+                return Ok(page);
+            }
+        }
+        Ok(EventPage { seen: page.seen.max(self.meta()?.revision), ..page })
     }
 
-    /// Scans a table that is ordered by revision until the page limits are reached, and then to the
+    /// Scans the changes of keys until the page limits are reached, and then to the
     /// end of that revision.
     fn event_page(
         &self,
-        table: Table,
         after: Revision,
-        change: impl Fn(&[u8], &[u8], Revision) -> Result<Option<Change>, Fault>,
+        change: impl Fn(&[u8], Revision) -> Result<Option<Change>, Fault>,
     ) -> Result<EventPage, Fault> {
         let mut events = Vec::new();
         let mut seen = after;
@@ -73,21 +89,17 @@ impl<T: Tables> View<'_, T> {
         let mut bytes = 0;
         let mut range = KeyRange::at_or_after(key::revision_prefix(after.next()));
         loop {
-            let rows = if table == Table::ConfigChange {
-                self.changes(&range, WATCH_ROWS_MAX)?
-            } else {
-                record::rows(self.0, table, &range, WATCH_ROWS_MAX)?
-            };
+            let rows = self.changes(&range, WATCH_ROWS_MAX)?;
             let ended = rows.len() < WATCH_ROWS_MAX;
-            for (row, value) in &rows {
-                let revision = KeyReader::new(table, row).revision()?;
+            for (row, _) in &rows {
+                let revision = KeyReader::new(Table::ConfigChange, row).revision()?;
                 let full = rows_seen >= WATCH_ROWS_MAX || bytes >= WATCH_BYTES_MAX;
                 if full && seen < revision {
                     return Ok(EventPage { events, seen });
                 }
                 seen = revision;
                 rows_seen += 1;
-                if let Some(change) = change(row, value, revision)? {
+                if let Some(change) = change(row, revision)? {
                     bytes += value_bytes(&change);
                     events.push(Event { revision, change });
                 }
