@@ -122,11 +122,13 @@ pub struct StartedRaft {
     pub read_index_task: JoinHandle<()>,
 }
 
-fn consensus_config(settings: &RaftConfig) -> Config {
+fn consensus_config(settings: &RaftConfig, node: holdfast_core::NodeId) -> Config {
+    // With one interval, all members would flush and compact at the same entry, and no quorum would be fast meanwhile.
+    let earlier = node.as_u64() % (settings.snapshot_entries / 5 + 1);
     Config {
         cluster_name: "holdfast".to_owned(),
         install_snapshot_timeout: INSTALL_SNAPSHOT_MS,
-        snapshot_policy: SnapshotPolicy::LogsSinceLast(settings.snapshot_entries),
+        snapshot_policy: SnapshotPolicy::LogsSinceLast(settings.snapshot_entries - earlier),
         // `retention` decides what is purged.
         max_in_snapshot_log_to_keep: u64::MAX,
         // A follower that lacks more than what is kept needs a snapshot anyway.
@@ -192,7 +194,7 @@ pub async fn start(
     let state_machine = StateMachine::load(parts).map_err(StartError::Load)?;
     let node = data.identity().node_id;
     let consensus = |error: &dyn std::fmt::Display| StartError::Consensus(error.to_string());
-    let config = consensus_config(settings).validate().map_err(|error| consensus(&error))?;
+    let config = consensus_config(settings, node).validate().map_err(|error| consensus(&error))?;
     let mut voted = log.vote().map_err(|error| consensus(&error))?;
     // After `holdfast repair` the state can be ahead of the log, and the node must not campaign for a term that it has seen.
     let applied_leader = applied_watch.borrow().leader;

@@ -93,7 +93,8 @@ pub fn guard_writes(options: &mut Options, permit: fn(FileWrite<'_>) -> bool) {
     unsafe { holdfast_guard_writes(options.as_raw_ptr(), ask) }
 }
 
-/// Ends blocks and files so that each index and filter is small, for any keys and values. Call it after setting the table options.
+/// Ends blocks and files so that each index and filter is small, for any keys and values, and paces the automatic compactions.
+/// Call it after setting the table options.
 pub fn shape_tables(options: &mut Options) {
     // SAFETY: the options are borrowed exclusively, and own what is added to them.
     unsafe { holdfast_shape_tables(options.as_raw_ptr()) }

@@ -9,6 +9,7 @@
 #include <vector>
 
 #include "ffi.h"
+#include "pacing.h"
 #include "rocksdb/flush_block_policy.h"
 #include "rocksdb/sst_partitioner.h"
 #include "rocksdb/table.h"
@@ -61,6 +62,8 @@ class BlockEndsFactory : public FlushBlockPolicyFactory {
 // The ascending keys before which files must end, while this thread runs a compaction of chosen files.
 thread_local std::span<const Borrowed> requested_cuts;
 
+thread_local CompactionPace pace;
+
 bool IsSameTable(const Slice& one, const Slice& other) { return !one.empty() && !other.empty() && one[0] == other[0]; }
 
 // The highest key of each table that a compaction has seen. The rows above it are new, and no older file overlaps them.
@@ -82,11 +85,17 @@ class Frontiers {
 
 class FileEnds : public SstPartitioner {
  public:
-  explicit FileEnds(std::shared_ptr<Frontiers> frontiers) : frontiers_(std::move(frontiers)) {}
+  FileEnds(std::shared_ptr<Frontiers> frontiers, bool is_paced) : frontiers_(std::move(frontiers)), is_paced_(is_paced) {
+    pace.Begin();
+  }
+
+  ~FileEnds() override { pace.End(); }
 
   const char* Name() const override { return "HoldfastFileEnds"; }
 
   PartitionerResult ShouldPartition(const PartitionerRequest& request) override {
+    // RocksDB has no other call for each row of a compaction. It holds no lock here.
+    if (is_paced_) pace.Step(request.current_output_file_size);
     const Slice& previous = *request.prev_user_key;
     const Slice& key = *request.current_user_key;
     // The versions of one row stay together.
@@ -122,6 +131,7 @@ class FileEnds : public SstPartitioner {
   }
 
   const std::shared_ptr<Frontiers> frontiers_;
+  const bool is_paced_;
   // That of the current table, until it is crossed.
   std::string frontier_;
   std::span<const Borrowed> cuts_ = requested_cuts;
@@ -133,8 +143,9 @@ class FileEndsFactory : public SstPartitionerFactory {
  public:
   const char* Name() const override { return "HoldfastFileEnds"; }
 
-  std::unique_ptr<SstPartitioner> CreatePartitioner(const SstPartitioner::Context&) const override {
-    return std::make_unique<FileEnds>(frontiers_);
+  std::unique_ptr<SstPartitioner> CreatePartitioner(const SstPartitioner::Context& context) const override {
+    // Something waits for a manual compaction: an erasure, or writes that need the space.
+    return std::make_unique<FileEnds>(frontiers_, !context.is_manual_compaction);
   }
 
  private:

@@ -28,7 +28,8 @@ pub struct RaftArgs {
     /// [default: 800]
     #[arg(long = "raft-election-ms-max", env = "HOLDFAST_RAFT_ELECTION_MS_MAX", value_name = "MS")]
     pub election_ms_max: Option<u64>,
-    /// Number of Raft log entries between snapshots. A lower value keeps the log smaller on
+    /// Number of Raft log entries between snapshots; each member takes up to a fifth fewer, so that
+    /// they take turns. A lower value keeps the log smaller on
     /// disk, at the cost of more frequent snapshots [default: 50000]
     #[arg(long = "raft-snapshot-entries", env = "HOLDFAST_RAFT_SNAPSHOT_ENTRIES", value_name = "N")]
     pub(crate) snapshot_entries: Option<u64>,
