@@ -368,7 +368,7 @@ impl StateView<'_> {
     }
 
     /// Calls `visit` with each pair in order of their keys, from `start` to before `end`, until it breaks off. `visit` must
-    /// not begin another scan.
+    /// not begin another scan, except in the tables of the history.
     pub fn scan(
         &self,
         start: &[u8],

@@ -235,7 +235,7 @@ pub trait Tables {
         limit: usize,
     ) -> Result<Vec<Row>, Fault>;
 
-    /// Visits the rows of a range in order. `visit` must not read another range.
+    /// Visits the rows of a range in order. `visit` must not read another range, except of the version log, which is never cached.
     fn scan(
         &self,
         table: Table,

@@ -22,13 +22,23 @@ fn read(store: &CheckedStore, range: EtcdRange, keys: u64) -> Option<RangeResult
 
 #[test]
 fn a_range_has_the_keys_of_its_revision() {
+    check_every_revision(CheckedStore::founded(), 500, 0);
+}
+
+#[test]
+fn so_it_has_in_the_version_log_beside_a_key_with_many_pages() {
     let mut store = CheckedStore::founded();
+    store.apply_all([super::versions::convert(1)]);
+    check_every_revision(store, 900, 40);
+}
+
+fn check_every_revision(mut store: CheckedStore, writes: usize, busy_percent: u64) {
     let mut random = Random::new(1);
     let mut states = vec![BTreeMap::new()];
     let mut commands = Vec::new();
-    for number in 0..500 {
+    for number in 0..writes {
         let mut state = states[number].clone();
-        let key = format!("k{}", random.below(120));
+        let key = format!("k{}", if random.percent(busy_percent) { 11 } else { random.below(120) });
         if random.percent(40) && state.remove(&key).is_some() {
             commands.push(delete(&key));
         } else {

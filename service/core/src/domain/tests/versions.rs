@@ -6,7 +6,7 @@ use super::{CheckedStore, config_key, default_ns, put, rev};
 use crate::domain::{Command, HistoryCommand, Table, Trim, tables::key};
 use crate::limits::CONVERT_BYTES_MAX;
 
-const fn convert(rows: u64) -> Command {
+pub(super) const fn convert(rows: u64) -> Command {
     Command::History(HistoryCommand::Convert { rows })
 }
 

@@ -1,7 +1,7 @@
 //! Passes over the versions of a range of keys, by key and then by revision. It merges the rows of `ConfigVersion` with the lists
 //! in the heads.
 
-use super::{Revisions, join_row, split_row};
+use super::{ReadAhead, Revisions, join_row, split_row};
 use crate::domain::keys::config::{ConfigHead, ConfigVersion};
 use crate::domain::tables::key::{self, KeyRange, KeyReader};
 use crate::domain::view::item_of;
@@ -82,13 +82,17 @@ impl VersionSearch {
         view: &View<'_, impl Tables>,
         namespace: &NamespaceName,
         created: Revision,
+        ahead: &mut ReadAhead,
     ) -> Result<Option<ConfigItem>, Fault> {
         let Some((revision, whole)) = self.best.filter(|(revision, _)| created <= *revision) else {
             return Ok(None);
         };
         let version = match whole {
             Some((row, value)) => Some(record::open(Table::ConfigVersion, &row, &value)?),
-            None => view.listed_version(namespace, &self.key, revision)?,
+            None => match ahead.get(view, namespace, &self.key, revision)? {
+                None => view.listed_version(namespace, &self.key, revision)?,
+                found => found,
+            },
         };
         Ok(version.and_then(|version| item_of(&self.key, revision, version)))
     }

@@ -23,12 +23,14 @@ mod changes;
 mod convert;
 mod cursor;
 mod read;
+mod read_ahead;
 mod write;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 pub(crate) use self::convert::Conversion;
 pub(crate) use self::cursor::{VersionCursor, VersionRun, VersionSearch};
+pub(crate) use self::read_ahead::ReadAhead;
 use crate::Revision;
 use crate::domain::tables::key::KeyReader;
 use crate::domain::{Fault, Table, tables::record};

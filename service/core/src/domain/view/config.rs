@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::{Page, View};
 use crate::domain::keys::config::{ConfigHead, ConfigVersion};
 use crate::domain::tables::key::{KeyRange, KeyReader};
-use crate::domain::versions::{VersionCursor, VersionSearch};
+use crate::domain::versions::{ReadAhead, VersionCursor, VersionSearch};
 use crate::domain::{Fault, Table, Tables, tables::key, tables::record};
 use crate::limits::{PAGE_ROWS_MAX, PAGE_VALUE_BYTES_MAX};
 use crate::{ConfigKey, NamespaceName, Revision, SessionId};
@@ -154,8 +154,9 @@ impl<T: Tables> View<'_, T> {
         let Some(created) = self.namespace(namespace)?.map(|found| found.create_revision) else {
             return Ok(());
         };
+        let mut ahead = ReadAhead::default();
         let mut finish = |search: VersionSearch| {
-            Ok::<_, Fault>(search.item(self, namespace, created)?.is_none_or(|item| visit(&item)))
+            Ok::<_, Fault>(search.item(self, namespace, created, &mut ahead)?.is_none_or(|item| visit(&item)))
         };
         let mut current: Option<VersionSearch> = None;
         VersionCursor::under(self, namespace, "", None)?.each_run(self, |key, run| {

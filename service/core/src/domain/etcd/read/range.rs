@@ -9,10 +9,10 @@ use bytes::Bytes;
 
 use super::{Moment, RangeResult, ReadBudget, ResultReader, item_bytes};
 use crate::domain::etcd::plan::signed;
-use crate::domain::keys::config::ConfigHead;
+use crate::domain::keys::config::{ConfigHead, ConfigVersion};
 use crate::domain::keys::prefix::PlanError;
 use crate::domain::tables::key::{self, KeyRange, KeyReader};
-use crate::domain::versions::{VersionCursor, VersionRun, VersionSearch};
+use crate::domain::versions::{ReadAhead, VersionCursor, VersionRun, VersionSearch};
 use crate::domain::{ConfigItem, EtcdRange, Fault, KeySpan, SortTarget, Table, Tables, tables::record};
 use crate::limits::PAGE_ROWS_MAX;
 use crate::{ConfigKey, Revision};
@@ -25,6 +25,8 @@ const STEPS_PER_SEEK: u64 = 16;
 /// A list of revisions is decoded, and leads to a lookup.
 const STEPS_PER_LIST: u64 = 4;
 const BYTES_PER_STEP: u64 = 2 << 10;
+/// The values of this many items are read ahead.
+const LONG_LIST_ITEMS: usize = 32;
 /// The values that a search keeps, to save reading them again.
 const KEPT_BYTES_MAX: usize = 256 << 10;
 
@@ -51,9 +53,18 @@ impl<T: Tables> ResultReader<'_, T> {
         if !by_value {
             selection.cut();
         }
+        // The values of a short list are probably cached.
+        let is_long = selection.items.len() >= LONG_LIST_ITEMS && self.meta.has_version_log();
+        let mut ahead = (is_long && self.values.is_none()).then(ReadAhead::default);
         for item in &mut selection.items {
             if item.value.is_empty() && (by_value || !range.keys_only) {
-                item.value = self.value(item)?;
+                let found = ahead
+                    .as_mut()
+                    .map(|ahead| ahead.get(&self.view, self.namespace, &item.key, item.mod_revision));
+                item.value = match found.transpose()?.flatten() {
+                    Some(ConfigVersion::Put { value, .. }) => value,
+                    Some(ConfigVersion::Deleted { .. }) | None => self.value(item)?,
+                };
             }
             self.budget.take_bytes(item_bytes(&item.key) + item.value.len() as u64)?;
         }
@@ -167,6 +178,7 @@ impl<T: Tables> ResultReader<'_, T> {
         let created = self.created;
         let mut selection = Selection::new(range);
         let mut cursor = VersionCursor::new(&view, range.span.rows(namespace))?;
+        let mut ahead = ReadAhead::default();
         let mut room = if range.keys_only || self.values.is_some() { 0 } else { KEPT_BYTES_MAX };
         let mut add = |found: Option<ConfigItem>, budget: &ReadBudget| {
             let Some(mut item) = found else { return Ok(()) };
@@ -184,7 +196,7 @@ impl<T: Tables> ResultReader<'_, T> {
             cursor.scan(&view, |head, run| {
                 self.budget.take_key()?;
                 if let Some(ended) = current.take_if(|versions| versions.head != head) {
-                    add(ended.search.item(&view, namespace, created)?, &self.budget)?;
+                    add(ended.search.item(&view, namespace, created, &mut ahead)?, &self.budget)?;
                     long = STEPS_PER_SEEK;
                 }
                 let versions = match &mut current {
@@ -205,14 +217,14 @@ impl<T: Tables> ResultReader<'_, T> {
             }
             let Some(KeyVersions { head, search, steps }) = current else { break };
             if steps < long {
-                add(search.item(&view, namespace, created)?, &self.budget)?;
+                add(search.item(&view, namespace, created, &mut ahead)?, &self.budget)?;
                 break;
             }
             left -= STEPS_PER_SEEK;
             long = 2;
             cursor.pass(&head);
             let found = if search.is_complete {
-                search.item(&view, namespace, created)?
+                search.item(&view, namespace, created, &mut ahead)?
             } else {
                 view.item_at(namespace, &search.key, search.wanted, created)?
             };
