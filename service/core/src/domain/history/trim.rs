@@ -131,11 +131,12 @@ impl<T: Tables> Entry<'_, '_, T> {
     /// Reads the rows of `Superseded` that a trim names, as far as they are close together. Those of the retention usually are, and
     /// one scan costs much less than a lookup of each.
     fn read_ahead(&self, trim: &Trim) -> Result<BTreeMap<Vec<u8>, Superseded>, Fault> {
-        let Some((first, last)) = trim.keys.values().min().zip(trim.keys.values().max()) else {
+        let places = || trim.keys.iter().map(|(key, revision)| (*revision, key));
+        let Some(((first, first_key), (last, last_key))) = places().min().zip(places().max()) else {
             return Ok(BTreeMap::new());
         };
-        let end = [key::revision_prefix(*last), vec![u8::MAX]].concat();
-        let range = KeyRange::at_or_after(key::revision_prefix(*first)).up_to(end);
+        let row = |revision, key| key::config_by_revision(revision, &trim.namespace, key);
+        let range = KeyRange::at_or_after(row(first, first_key)).up_to(row(last, last_key));
         let mut rows = Vec::new();
         // A wider range may have any number of deleted rows.
         if last.as_u64() - first.as_u64() < READ_AHEAD_SPREAD * trim.keys.len() as u64 {

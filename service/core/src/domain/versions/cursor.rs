@@ -134,12 +134,16 @@ impl VersionCursor {
     pub(crate) fn next_key(&mut self, view: &View<'_, impl Tables>) -> Result<Option<ConfigKey>, Fault> {
         self.read_heads(view)?;
         let mut first = None;
-        if let Some(range) = self.rows.take() {
+        if let Some(range) = self.rows_before_unread_heads() {
             record::scan(view.tables(), Table::ConfigVersion, &range, |row, _| {
                 first = Some(split_row(row)?.0.to_vec());
-                self.rows = Some(range.clone().starting_at(row.to_vec()));
                 Ok::<_, Fault>(false)
             })?;
+            self.rows = match (self.rows.take(), &first, self.end_of_read_heads()) {
+                (Some(rows), Some(first), _) => Some(rows.not_before(first)),
+                (Some(rows), None, Some(end)) => Some(rows.after(end)),
+                _ => None,
+            };
         }
         let next_head = self.heads.last().map(|(head, _)| head.clone());
         let Some(head) = first.into_iter().chain(next_head).min() else { return Ok(None) };
@@ -161,14 +165,9 @@ impl VersionCursor {
     ) -> Result<(), E> {
         loop {
             self.read_heads(view)?;
-            // Only up to the last head that has been read is the order of both tables known.
-            let last =
-                self.heads.first().filter(|_| self.unread_heads.is_some()).map(|(head, _)| head.clone());
+            let end = self.end_of_read_heads();
             let mut goes_on = true;
-            if let Some(mut range) = self.rows.clone() {
-                if let Some(last) = &last {
-                    range = range.up_to(join_row(last, Revision::MAX));
-                }
+            if let Some(range) = self.rows_before_unread_heads() {
                 record::scan(view.tables(), Table::ConfigVersion, &range, |row, value| {
                     let (head, _) = split_row(row)?;
                     goes_on = self.visit_heads(Some(head), &mut visit)?
@@ -177,8 +176,8 @@ impl VersionCursor {
                 })?;
             }
             goes_on = goes_on && self.visit_heads(None, &mut visit)?;
-            let Some(last) = last.filter(|_| goes_on) else { return Ok(()) };
-            self.pass(&last);
+            let Some(end) = end.filter(|_| goes_on) else { return Ok(()) };
+            self.rows = self.rows.take().map(|rows| rows.after(end));
         }
     }
 
@@ -205,6 +204,19 @@ impl VersionCursor {
             }
         }
         Ok(true)
+    }
+
+    /// Returns the last possible row of the last head that has been read, unless no head follows it.
+    fn end_of_read_heads(&self) -> Option<Vec<u8>> {
+        let (last, _) = self.heads.first().filter(|_| self.unread_heads.is_some())?;
+        Some(join_row(last, Revision::MAX))
+    }
+
+    /// Only for these rows is the order of both tables known. A scan beyond them could also meet all that a conversion has deleted.
+    fn rows_before_unread_heads(&self) -> Option<KeyRange> {
+        let rows = self.rows.clone()?;
+        let Some(end) = self.end_of_read_heads() else { return Some(rows) };
+        rows.contains(&end).then(|| rows.up_to(end))
     }
 
     /// Reads the next heads, once the earlier ones are used up.
