@@ -69,6 +69,8 @@ pub enum Goal {
     IdempotencyKeyReplayed,
     OutcomeUnknown,
     LevelRaised,
+    /// A conversion had so many older versions that it took several steps.
+    HistoryConverted,
     MemberAdded,
     MemberRemoved,
     MemberRebuilt,

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{LazyLock, Mutex, MutexGuard};
 use std::time::Duration;
 
-use holdfast_core::domain::{Applied, Change, Command, Expire, Level, Proposal, Rejection};
+use holdfast_core::domain::{Applied, Change, Command, Expire, HistoryCommand, Level, Proposal, Rejection};
 use holdfast_raft::probe::RaftStep;
 
 pub use self::keys::{KeyChanges, SCHEMA_PREFIX, TENANT, Version};
@@ -77,6 +77,8 @@ impl Model {
         }
         Goal::IdempotencyKeyReplayed
             .reach_if(proposal.replay.as_ref().is_some_and(|key| !self.replay_keys.insert(key.scope)));
+        Goal::HistoryConverted
+            .reach_if(matches!(proposal.command, Command::History(HistoryCommand::Convert { rows: 16 })));
         Goal::LevelRaised.reach_if(self.level.is_some_and(|level| level < proposal.level));
         self.level = self.level.max(Some(proposal.level));
         if let Command::Expire(expire) = &proposal.command {
