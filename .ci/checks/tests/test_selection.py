@@ -37,12 +37,13 @@ class TablesTest(unittest.TestCase):
         self.assertEqual(set(",".join(re.findall(r"SUITES=(\S+)", commands)).split(",")), set(suites))
 
     def test_every_release_has_fixtures_and_upgrade_tests(self):
-        [part] = [part for part in self.parts if part.releases]
+        [part] = [part for part in self.parts if part.name == "upgrade"]
         self.assertEqual(
             set(part.releases), {path.parent.name.split("-")[0] for path in ROOT.glob("tests/fixtures/*/nodes.tar.gz")}
         )
-        prefixes = tuple(prefix for prefixes in part.releases.values() for prefix in prefixes)
-        self.assertEqual([prefix for prefix in part.tests if not prefix.startswith(prefixes)], [])
+        for part in (part for part in self.parts if part.releases):
+            prefixes = tuple(prefix for prefixes in part.releases.values() for prefix in prefixes)
+            self.assertEqual([prefix for prefix in part.tests if not prefix.startswith(prefixes)], [])
 
     def test_every_prefix_and_path_names_something(self):
         for entry in [*self.parts, *load_groups().values()]:

@@ -41,7 +41,8 @@ fn a_write_and_its_later_deletion_change_no_row_among_older_ones_but_the_head() 
         tables_of(put("a", "3")),
         [Table::Meta, Table::ConfigHead, Table::Superseded, Table::VersionLog]
     );
-    assert_eq!(tables_of(trim(4)), [Table::Meta, Table::Superseded, Table::Compacted, Table::VersionLog]);
+    // The first trim has taken a revision, because it reached the newest one.
+    assert_eq!(tables_of(trim(5)), [Table::Meta, Table::Superseded, Table::Compacted, Table::VersionLog]);
 }
 
 #[test]
