@@ -161,6 +161,7 @@ impl Node {
             backups: crate::service::BackupPermits::default(),
             forwarder: Forwarder::default(),
             etcd_writes: OwnWrites::default(),
+            was_etcd_ready: false.into(),
             apis: Apis::default(),
             validators: Default::default(),
             consumers: Default::default(),

@@ -132,6 +132,7 @@ pub struct Service {
     pub(crate) consumers: config_releases::Consumers,
     pub(crate) config_release_waiters: config_releases::ConfigReleaseWaiters,
     pub(crate) etcd_writes: OwnWrites,
+    pub(crate) was_etcd_ready: std::sync::atomic::AtomicBool,
     pub(crate) apis: Apis,
     pub(crate) drain: Drain,
     pub(crate) tls: Option<Tls>,

@@ -150,7 +150,8 @@ impl Service {
         loop {
             self.wait_for_leadership(|status| status.leader.is_some()).await;
             // A cluster without any of these features may have members of the first release, which lack the call.
-            let is_needed = self.is_etcd_ready() || !flags_of(&self.config).is_empty();
+            let is_needed = self.raft.cluster_level() >= holdfast_core::domain::Level::ETCD
+                || !flags_of(&self.config).is_empty();
             has_compared |= !is_needed || Box::pin(self.compare_once()).await;
             let mut problems = self.api_problems();
             problems.retain(|problem| problem.id == api_id(self.node_id));

@@ -1,6 +1,7 @@
 //! The cluster as etcd clients see it, and the record of the URL at which this node serves them.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use holdfast_core::agreement::Standing;
@@ -49,9 +50,16 @@ pub struct EtcdMember {
 }
 
 impl Service {
-    /// Returns whether the cluster level allows the etcd API.
+    /// Returns whether the cluster level allows the etcd API, and a new cluster has [its defaults](Self::adopt_etcd_defaults). After
+    /// a first write, it would no longer get them.
     pub fn is_etcd_ready(&self) -> bool {
-        self.raft.cluster_level() >= Level::ETCD
+        if self.was_etcd_ready.load(Ordering::Relaxed) {
+            return true;
+        }
+        let is_ready = self.raft.cluster_level() >= Level::ETCD
+            && self.raft.read(|view| view.is_new_to_etcd()) == Ok(false);
+        self.was_etcd_ready.fetch_or(is_ready, Ordering::Relaxed);
+        is_ready
     }
 
     /// Returns this node's Raft term.
