@@ -1,4 +1,4 @@
-//! Where the versions of config keys are stored.
+//! The storage layout of config versions.
 //!
 //! Below cluster level 5, each version is a *whole* row of `ConfigVersion`, in the order of keys. Every write then lands among the
 //! old ones, and the database rewrites them again and again. From level 5 on, versions go to `VersionLog` in the order of their
@@ -44,7 +44,7 @@ const PAGE_TAG: u8 = 2;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Revisions(pub(crate) Vec<Revision>);
 
-/// What is needed to delete a version of the log without reading it.
+/// The metadata that lets retention delete a version from the log without reading it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct LoggedVersion {
     /// The writes since its key was created, this one included. Only the first has a row in `ConfigChange`.
