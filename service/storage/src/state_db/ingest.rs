@@ -4,7 +4,8 @@
 use std::path::Path;
 
 use holdfast_core::domain::Table;
-use rocksdb::{IngestExternalFileOptions, SstFileWriter};
+use parking_lot::MutexGuard;
+use rocksdb::{IngestExternalFileOptions, LiveFile, SstFileWriter};
 
 use super::buffer::{ChangedRow, Span};
 use super::{OPEN_FILES_MAX, StateDb, bounded, options};
@@ -64,15 +65,10 @@ impl StateDb {
     ) -> Option<Vec<&'a [ChangedRow<'a>]>> {
         let before = |table: u8| rows.partition_point(|row| *row.0 < [table][..]);
         let keys = before(Table::ConfigHead.number() + 1) - before(Table::ConfigHead.number());
-        // Any other policy means that disk space may be short.
-        if keys < TABLE_ROWS_MIN || *self.compactions.lock() != Compactions::Usual {
+        if keys < TABLE_ROWS_MIN {
             return None;
         }
-        let (newest, lower): (Vec<_>, Vec<_>) =
-            self.db.live_files().ok()?.into_iter().partition(|file| file.level == 0);
-        if newest.len() >= LEVEL_0_FILES_MAX || i32::try_from(lower.len()).ok()? >= OPEN_FILES_MAX * 3 / 4 {
-            return None;
-        }
+        let lower = self.lower_files_if_more_fit()?;
 
         let mut files = Vec::new();
         let mut taken = 0;
@@ -102,12 +98,36 @@ impl StateDb {
         Some(files)
     }
 
+    /// Returns the files below level 0, unless further files would be too many.
+    pub(super) fn lower_files_if_more_fit(&self) -> Option<Vec<LiveFile>> {
+        // Any other policy means that disk space may be short.
+        if *self.compactions.lock() != Compactions::Usual {
+            return None;
+        }
+        let (newest, lower): (Vec<_>, Vec<_>) =
+            self.db.live_files().ok()?.into_iter().partition(|file| file.level == 0);
+        let fits =
+            newest.len() < LEVEL_0_FILES_MAX && i32::try_from(lower.len()).ok()? < OPEN_FILES_MAX * 3 / 4;
+        fits.then_some(lower)
+    }
+
     /// Adds files whose ranges do not overlap, all or none.
     pub(super) fn ingest_files<K: AsRef<[u8]>>(
         &self,
         files: impl IntoIterator<Item: IntoIterator<Item = (K, Option<K>)>>,
     ) -> Result<(), StorageError> {
-        let _writing = self.writing.lock();
+        let writing = self.writing.lock();
+        // The state on disk must stay a prefix of the applied entries.
+        self.db.flush().map_err(|error| self.fail(ACTION, &error))?;
+        self.add_files(&writing, files)
+    }
+
+    /// Like [`Self::ingest_files`], but earlier rows stay in the memtable.
+    pub(super) fn add_files<K: AsRef<[u8]>>(
+        &self,
+        _writing: &MutexGuard<'_, ()>,
+        files: impl IntoIterator<Item: IntoIterator<Item = (K, Option<K>)>>,
+    ) -> Result<(), StorageError> {
         // While a snapshot exists, the files get a new sequence number, as the caches expect.
         let before = self.db.snapshot();
         let options = options();
@@ -115,8 +135,6 @@ impl StateDb {
         let mut paths = Vec::new();
 
         let ingest = || {
-            // The state on disk must stay a prefix of the applied entries.
-            self.db.flush()?;
             for rows in files {
                 let mut file = SstFileWriter::create(&options);
                 let path = self.path().join(format!("{FILE}{}", paths.len()));
@@ -159,7 +177,10 @@ mod tests {
         StateDb::create(&path).unwrap();
         let state = StateDb::open(&path).unwrap();
         state.maintenance().set_compactions(Compactions::Usual);
-        assert_eq!([true; 3].map(|fits| state.writing_back.lock().continues(fits)), [false, false, true]);
+        assert_eq!(
+            [true; 3].map(|fits| state.writing_back.lock().bulk_load.continues(fits)),
+            [false, false, true]
+        );
         let head = Table::ConfigHead.number();
         let key = |table: u8, name: u16| [&[table][..], &name.to_be_bytes()].concat();
         let load = |value: u8| {

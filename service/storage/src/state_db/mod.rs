@@ -2,8 +2,10 @@
 //!
 //! There is no write-ahead log. The disk holds the flushed memtables, which are always a prefix of the applied
 //! entries because there is one column family, and the Raft log replays the rest. An entry is applied only after it
-//! is durable in the log, so the state on disk is never ahead of the log on disk.
+//! is durable in the log, so the state on disk is never ahead of the log on disk. Only new versions may precede the flush of their
+//! entries, and are deleted again if it does not follow (`ahead`).
 
+mod ahead;
 mod buffer;
 mod ingest;
 mod kept;
@@ -29,7 +31,7 @@ use rocksdb::{
 use self::buffer::{Buffer, Span, Visitor};
 pub use self::kept::{KeptView, KeptViews};
 pub use self::write_behind::WriteBack;
-use self::write_behind::{Buffers, Layers};
+use self::write_behind::{Buffers, Layers, RecentWrites};
 use crate::maintenance::{Compactions, Maintenance, remove_unfinished_tables};
 use crate::state_db::range_cache::RangeCache;
 use crate::state_db::row_cache::RowCache;
@@ -71,7 +73,7 @@ pub struct StateDb {
     /// Held while a batch is added to the active buffer, so that it is not frozen meanwhile.
     adding: Mutex<()>,
     /// Held during a whole write-back, so that buffers reach the database in order. It is locked before `adding` and `writing`.
-    writing_back: Mutex<ingest::BulkLoad>,
+    writing_back: Mutex<RecentWrites>,
     /// Held during a write to the database, which needs to know its sequence number beforehand.
     writing: Mutex<()>,
 }
@@ -96,7 +98,7 @@ impl StateDb {
         let db = DB::open(&options(), path)
             .map_err(|error| StorageError::failed("open the state", path, &error))?;
         ingest::remove_leftovers(path)?;
-        let state = Self::of(db, path);
+        let state = Self::of(db, path)?;
         state.rewrite_large_indexes();
         Ok(state)
     }
@@ -115,11 +117,11 @@ impl StateDb {
     pub fn open_checkpoint(path: &Path) -> Result<Self, StorageError> {
         let db = DB::open_for_read_only(&options(), path, false)
             .map_err(|error| StorageError::failed("open the checkpoint", path, &error))?;
-        Ok(Self::of(db, path))
+        Self::of(db, path)
     }
 
-    fn of(db: DB, path: &Path) -> Self {
-        Self {
+    fn of(db: DB, path: &Path) -> Result<Self, StorageError> {
+        let state = Self {
             db,
             dir: RetiredDir::new(path),
             sticky_error: StickyError::default(),
@@ -131,7 +133,9 @@ impl StateDb {
             adding: Mutex::default(),
             writing_back: Mutex::default(),
             writing: Mutex::default(),
-        }
+        };
+        state.delete_versions_ahead()?;
+        Ok(state)
     }
 
     /// The directory.

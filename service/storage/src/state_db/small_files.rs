@@ -7,7 +7,10 @@ use super::StateDb;
 use crate::space::table_file_bytes;
 
 /// A file below this share of the usual size is small.
-const SMALL_SHARE: u64 = 4;
+const SMALL_SHARE: u64 = 32;
+/// The share from this many files on. Until then, merging larger files would only write their rows again.
+const CROWDED_FILES: usize = 256;
+const CROWDED_SHARE: u64 = 4;
 /// It also has fewer rows than this.
 const SMALL_ROWS: u64 = 50_000;
 /// This many small neighbors are merged.
@@ -18,12 +21,13 @@ impl StateDb {
     /// of their keys, however well those compress. Blocks.
     pub fn merge_small_files(&self) -> bool {
         let file_bytes = table_file_bytes(self.path());
-        let is_small = |file: &LiveFile| {
-            file.level > 0 && (file.size as u64) < file_bytes / SMALL_SHARE && file.num_entries < SMALL_ROWS
-        };
-        let place = |file: &LiveFile| (file.level, super::stepwise::table(file).copied());
         // RocksDB lists the files by level, and then by key.
         let files = self.db.live_files().unwrap_or_default();
+        let share = if files.len() < CROWDED_FILES { SMALL_SHARE } else { CROWDED_SHARE };
+        let is_small = |file: &LiveFile| {
+            file.level > 0 && (file.size as u64) < file_bytes / share && file.num_entries < SMALL_ROWS
+        };
+        let place = |file: &LiveFile| (file.level, super::stepwise::table(file).copied());
         let runs = files.chunk_by(|one, next| is_small(one) && is_small(next) && place(one) == place(next));
         let groups = runs.flat_map(|run| run.windows(MERGED_FILES));
         let Some(group) = groups.min_by_key(|group| group.iter().map(|file| file.num_entries).sum::<u64>())

@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 
 use super::StateDb;
 use super::buffer::{Buffer, Span, Visitor};
+use super::ingest::BulkLoad;
 use crate::sticky_error::StorageError;
 
 /// A buffer of this size is written. Apply waits for that at one and a half times the size.
@@ -33,6 +34,13 @@ pub enum WriteBack {
     Start,
     /// Also wait for it.
     Await,
+}
+
+/// The results of earlier write-backs that the next one depends on.
+#[derive(Default)]
+pub(super) struct RecentWrites {
+    pub(super) bulk_load: BulkLoad,
+    bytes_ahead: usize,
 }
 
 /// The buffers of a state.
@@ -136,7 +144,7 @@ impl StateDb {
 
     /// Moves all rows that were written before this call to the database. Blocks, while reads and writes go on.
     pub fn write_back(&self) -> Result<(), StorageError> {
-        let mut bulk_load = self.writing_back.lock();
+        let mut recent = self.writing_back.lock();
         // After a failure, the frozen buffer is still needed.
         self.sticky_error.check()?;
         let frozen = Arc::clone(&self.buffers.read().layers.active);
@@ -153,9 +161,12 @@ impl StateDb {
         let bytes = frozen.bytes();
         frozen.read_sorted(|rows| {
             let files = self.files_of_bulk_load(rows);
-            match (bulk_load.continues(files.is_some()), files) {
+            match (recent.bulk_load.continues(files.is_some()), files) {
                 (true, Some(files)) => self.ingest_files(files.into_iter().map(|rows| rows.iter().copied())),
-                _ => self.store(rows.iter().copied(), bytes),
+                _ => {
+                    let written = self.write_ahead(rows, &mut recent.bytes_ahead)?;
+                    self.store(rows[..written.start].iter().chain(&rows[written.end..]).copied(), bytes)
+                }
             }
         })?;
 
