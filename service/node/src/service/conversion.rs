@@ -16,22 +16,33 @@ const CHECK_PERIOD: Duration = Duration::from_secs(1);
 impl Service {
     /// Drives the conversion while this node leads. Runs for the life of the node.
     pub(crate) async fn convert_history(self: Arc<Self>) {
+        let mut has_warned = false;
         loop {
             tokio::time::sleep(CHECK_PERIOD).await;
             if let Err(error) = self.convert_while_possible().await {
                 tracing::debug!(?error, "the conversion of the history stopped early; it will be continued");
             }
+            let is_waiting = self.is_converting().unwrap_or(false) && !self.raft.has_room_for_copies();
+            if is_waiting && !has_warned {
+                tracing::warn!(
+                    "the conversion of the config history waits for free disk space on the members"
+                );
+            }
+            has_warned = is_waiting;
         }
     }
 
+    fn is_converting(&self) -> Result<bool> {
+        Ok(self.raft.status().leading.is_some() && self.raft.read(|view| view.is_conversion_due())?)
+    }
+
     async fn convert_while_possible(&self) -> Result<()> {
-        let is_due = || self.raft.read(|view| view.is_conversion_due());
         let mut pacer = Pacer::new(&self.raft);
         // The first steps are small, because the members' caches are cold.
         let mut rows = 1;
-        while self.raft.status().leading.is_some() && is_due()? && self.raft.has_room_for_copies() {
+        while self.is_converting()? && self.raft.has_room_for_copies() {
             self.propose_own(&Propose::new(Command::History(HistoryCommand::Convert { rows }), None)).await?;
-            if !is_due()? {
+            if !self.raft.read(|view| view.is_conversion_due())? {
                 tracing::info!("converted the config history to the layout of cluster level 5");
             }
             rows = CONVERT_ROWS_MAX.min(2 * rows);
