@@ -1,5 +1,7 @@
 //! Calls of the etcd API whose cost must follow their result, whatever else the store has.
 
+use std::time::{Duration, Instant};
+
 use anyhow::{Context, Result, ensure};
 use futures_util::future::try_join_all;
 use holdfast_etcd_wire::{
@@ -14,6 +16,27 @@ use crate::system::{NODES, System};
 
 const KEYS: usize = 50_000;
 const CLIENTS: usize = 4;
+/// The servers are idle if they use less than this share of a core for this long.
+const IDLE_SHARE: f64 = 0.08;
+const IDLE_PERIOD: Duration = Duration::from_millis(1_500);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(20);
+
+fn cpu_seconds(system: &System) -> Result<f64> {
+    Ok(system.servers_cpu_seconds()?.iter().sum())
+}
+
+/// Waits for the flushes and compactions of earlier writes, which are no cost of the next calls.
+async fn wait_until_idle(system: &System) -> Result<()> {
+    let began = Instant::now();
+    while began.elapsed() < IDLE_TIMEOUT {
+        let before = cpu_seconds(system)?;
+        tokio::time::sleep(IDLE_PERIOD).await;
+        if cpu_seconds(system)? - before < IDLE_SHARE * IDLE_PERIOD.as_secs_f64() {
+            break;
+        }
+    }
+    Ok(())
+}
 
 /// Measures the servers' CPU for `calls` calls, of which each run of `work` makes `calls_per_run`.
 async fn cost(
@@ -22,8 +45,8 @@ async fn cost(
     [calls, calls_per_run]: [usize; 2],
     work: impl AsyncFn(&GrpcClient, usize) -> Result<()>,
 ) -> Result<Measurement> {
-    let cpu = || anyhow::Ok(system.servers_cpu_seconds()?.iter().sum::<f64>());
-    let before = cpu()?;
+    wait_until_idle(system).await?;
+    let before = cpu_seconds(system)?;
     let leader = system.leader().await?;
     let run = async |first: usize| {
         let client = GrpcClient::plain(system.address((leader + first) % NODES))?;
@@ -33,7 +56,7 @@ async fn cost(
         anyhow::Ok(())
     };
     try_join_all((0..CLIENTS).map(run)).await.with_context(|| case.to_owned())?;
-    let figures = vec![(Figure::ServersCpuPerThousand, (cpu()? - before) * 1e3 / count(calls))];
+    let figures = vec![(Figure::ServersCpuPerThousand, (cpu_seconds(system)? - before) * 1e3 / count(calls))];
     Ok(Measurement {
         case: case.to_owned(),
         system: system.kind(),
