@@ -74,3 +74,100 @@ impl StateDb {
         Ok(next.map(|next| [&[Table::VersionLog.number()][..], &next.to_be_bytes()].concat()))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use holdfast_core::domain::Machine;
+    use tempfile::TempDir;
+
+    use super::{AHEAD_BYTES_MAX, FILE_BYTES_MIN, LOG_END, MemoryTables, StateDb, Table};
+    use crate::LAST_LEVEL;
+    use crate::maintenance::Compactions;
+    use crate::state_db::KeyValue;
+    use crate::testing::copy_dir;
+
+    const LOG: u8 = Table::VersionLog.number();
+
+    /// Returns real rows of metadata, by their revisions.
+    fn meta_rows() -> BTreeMap<u64, KeyValue> {
+        let mut tables = MemoryTables::default();
+        let mut machine = Machine::load(&tables).unwrap();
+        let mut rows = BTreeMap::new();
+        for (leader, proposal) in holdfast_core::testing::history(1, 100) {
+            let mut batch = machine.batch(&tables);
+            let _ = batch.apply(leader, &proposal).unwrap();
+            let changes = batch.finish();
+            tables.write(changes);
+            if let Some((Table::Meta, key, value)) = tables.rows().next() {
+                let key = [&[Table::Meta.number()][..], key].concat();
+                rows.insert(machine.meta().revision.as_u64(), (key, value.to_vec()));
+            }
+        }
+        rows
+    }
+
+    fn new_state(dir: &TempDir) -> StateDb {
+        StateDb::create(&dir.path().join("state")).unwrap();
+        let state = StateDb::open(&dir.path().join("state")).unwrap();
+        state.maintenance().set_compactions(Compactions::Usual);
+        state
+    }
+
+    /// Writes a revision with a version of this size, or without one.
+    fn write(state: &StateDb, revision: u64, bytes: Option<usize>) {
+        let (key, meta) = &meta_rows()[&revision];
+        let version = [&[LOG][..], &revision.to_be_bytes(), b"key"].concat();
+        let written = state.write_behind(|add| {
+            add(key, Some(meta));
+            bytes.into_iter().for_each(|bytes| add(&version, Some(&vec![1; bytes])));
+        });
+        written.and_then(|()| state.write_back()).unwrap();
+    }
+
+    fn revisions(state: &StateDb) -> Vec<u8> {
+        state.range(&[LOG], &LOG_END, usize::MAX).unwrap().iter().map(|(key, _)| key[8]).collect()
+    }
+
+    fn files_in(state: &StateDb, level: i32) -> usize {
+        state.db.live_files().unwrap().iter().filter(|file| file.level == level).count()
+    }
+
+    #[test]
+    fn a_crash_or_a_checkpoint_has_no_version_above_its_revision() {
+        let dir = TempDir::new().unwrap();
+        let state = new_state(&dir);
+        write(&state, 1, Some(FILE_BYTES_MIN));
+        state.flush().unwrap();
+        write(&state, 2, Some(1));
+        state.read(|before| {
+            write(&state, 3, Some(FILE_BYTES_MIN));
+            assert_eq!(before.range(&[LOG], &LOG_END, 9).unwrap().len(), 2);
+        });
+        assert_eq!(revisions(&state), [1, 2, 3]);
+        assert_eq!(files_in(&state, LAST_LEVEL), 2);
+
+        let crashed = dir.path().join("crashed");
+        copy_dir(state.path(), &crashed);
+        assert_eq!(revisions(&StateDb::open_checkpoint(&crashed).unwrap()), [1]);
+        let reopened = StateDb::open(&crashed).unwrap();
+        assert_eq!(revisions(&reopened), [1]);
+
+        // After a repair of the log, the same revision can be another change.
+        write(&reopened, 3, None);
+        reopened.flush().unwrap();
+        drop(reopened);
+        assert_eq!(revisions(&StateDb::open(&crashed).unwrap()), [1]);
+    }
+
+    #[test]
+    fn the_memtable_is_flushed_although_the_versions_do_not_fill_it() {
+        let dir = TempDir::new().unwrap();
+        let state = new_state(&dir);
+        (1..=3).for_each(|revision| write(&state, revision, Some(AHEAD_BYTES_MAX / 2)));
+        // This adds the second file.
+        state.flush().unwrap();
+        assert_eq!(files_in(&state, 0), 2);
+    }
+}

@@ -7,7 +7,7 @@ use anyhow::{Context, Result, ensure};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use holdfast_api::client::Client;
 use holdfast_tests::harness::{
-    Binary, Cluster, NodeOptions, OperationCounts, Workload, WorkloadOptions, soak,
+    Binary, Cluster, LoopDisk, NodeOptions, OperationCounts, Workload, WorkloadOptions, soak,
 };
 use holdfast_tests::history::{Budget, Recording, check};
 use serde_json::{Value, json};
@@ -74,6 +74,36 @@ async fn every_version_reads_the_same_during_and_after_a_conversion_with_kills()
     let mut cluster = Cluster::start_binary(&versions[0], 3, &options).await?;
     let result = Box::pin(convert(&mut cluster, &versions[1])).await;
     result.map_err(|error| cluster.explain(error))
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_conversion_waits_for_disk_space_and_says_so() -> Result<()> {
+    if !LoopDisk::is_possible() {
+        return Ok(());
+    }
+    let cluster = Cluster::start_on_disks(&Binary::locate()?, 1, &NodeOptions::default(), 512 << 20).await?;
+    let node = &cluster.nodes()[0];
+    let api = NodeApi::new(&node.api_url(), NAMESPACE)?;
+    api.create_namespace().await?;
+    let written = [Written::write(&api, 0, 0).await?, Written::write(&api, 0, 1).await?];
+    let becomes = async |metric: &str, value: f64| {
+        let check =
+            async || (cluster.metric(0, metric).await? == value).then_some(()).context("another value");
+        eventually(metric, check).await.map_err(|error| cluster.explain(error))
+    };
+
+    node.disk()?.fill("filler", 4 << 20)?;
+    becomes("holdfast_disk_is_full", 1.0).await?;
+    Client::builder(cluster.endpoints()).build()?.raise_cluster_level(5).await?;
+    let warning = async || node.log_tail().find("config history waits for free disk space").context("none");
+    eventually("the warning", warning).await?;
+    ensure!(cluster.metric(0, PENDING).await? == 1.0, "the history was converted on a full disk");
+    written[0].check(&api).await?;
+
+    node.disk()?.remove_file("filler")?;
+    becomes(PENDING, 0.0).await?;
+    written[0].check(&api).await?;
+    written[1].check(&api).await
 }
 
 async fn convert(cluster: &mut Cluster, new: &Binary) -> Result<()> {
