@@ -33,7 +33,7 @@ mod types;
 pub use applied::{AppliedEntry, Notice};
 pub use config::RaftConfig;
 pub use counters::RaftCounters;
-pub use disk::DiskReport;
+pub use disk::{CopiesBlocked, DiskReport};
 pub use handle::{Handle, ProposeError, ReadError};
 pub use health::HealthProblem;
 pub use membership::MembershipError;

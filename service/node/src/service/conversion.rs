@@ -16,19 +16,19 @@ const CHECK_PERIOD: Duration = Duration::from_secs(1);
 impl Service {
     /// Drives the conversion while this node leads. Runs for the life of the node.
     pub(crate) async fn convert_history(self: Arc<Self>) {
-        let mut has_warned = false;
+        let mut warned_of = None;
         loop {
             tokio::time::sleep(CHECK_PERIOD).await;
             if let Err(error) = self.convert_while_possible().await {
                 tracing::debug!(?error, "the conversion of the history stopped early; it will be continued");
             }
-            let is_waiting = self.is_converting().unwrap_or(false) && !self.raft.has_room_for_copies();
-            if is_waiting && !has_warned {
-                tracing::warn!(
-                    "the conversion of the config history waits for free disk space on the members"
-                );
+            let is_converting = self.is_converting().unwrap_or(false);
+            let reason = if is_converting { self.raft.check_room_for_copies().err() } else { None };
+            let kind = reason.as_ref().map(std::mem::discriminant);
+            if let Some(reason) = reason.filter(|_| kind != warned_of) {
+                tracing::warn!(%reason, "the conversion of the config history is waiting");
             }
-            has_warned = is_waiting;
+            warned_of = kind;
         }
     }
 
@@ -40,7 +40,7 @@ impl Service {
         let mut pacer = Pacer::new(&self.raft);
         // The first steps are small, because the members' caches are cold.
         let mut rows = 1;
-        while self.is_converting()? && self.raft.has_room_for_copies() {
+        while self.is_converting()? && self.raft.check_room_for_copies().is_ok() {
             self.propose_own(&Propose::new(Command::History(HistoryCommand::Convert { rows }), None)).await?;
             if !self.raft.read(|view| view.is_conversion_due())? {
                 tracing::info!("converted the config history to the layout of cluster level 5");

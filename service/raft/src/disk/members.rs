@@ -52,6 +52,16 @@ impl Encoded for SpaceReport {
     }
 }
 
+/// The reason why background work must not copy rows now.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum CopiesBlocked {
+    #[error("member {member} does not report its free disk space")]
+    Absent { member: String },
+    #[error("member {member} needs {} MiB of free disk space for new data", needed.div_ceil(1 << 20))]
+    Full { member: String, needed: u64 },
+}
+
 #[derive(Debug)]
 struct MemberSpace {
     /// `None` for an earlier release.
@@ -152,10 +162,26 @@ impl Handle {
             .collect()
     }
 
-    /// Returns whether all members that run have room for background work that copies rows. The originals stay until a compaction.
-    pub fn has_room_for_copies(&self) -> bool {
+    /// Checks that every member has room for background work that copies rows. The originals stay until a compaction. An absent
+    /// member counts too, because it will apply the same entries when it returns.
+    ///
+    /// # Errors
+    /// The first member that is not known to have the room.
+    pub fn check_room_for_copies(&self) -> Result<(), CopiesBlocked> {
         let needed = self.inner.state.current().size().clamp(1, COPIES_BYTES_MAX);
-        self.recent_reports(0).into_iter().chain([self.space_report()]).all(|report| report.data >= needed)
+        let status = self.status();
+        let own = self.space_report();
+        let spaces = self.inner.disks.members.lock();
+        for (node, member) in &status.membership.members {
+            let recent =
+                spaces.members.get(node).filter(|space| space.reported_at.elapsed() < REPORT_AGE_MAX);
+            let report = if *node == status.node { Some(own) } else { recent.and_then(|space| space.report) };
+            let report = report.ok_or_else(|| CopiesBlocked::Absent { member: member.name.clone() })?;
+            if report.data < needed {
+                return Err(CopiesBlocked::Full { member: member.name.clone(), needed });
+            }
+        }
+        Ok(())
     }
 
     /// Returns the other voters that can still append releases, if they are a quorum.

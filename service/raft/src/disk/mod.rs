@@ -27,6 +27,7 @@ use holdfast_storage::state_db::StateDb;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+pub use self::members::CopiesBlocked;
 pub(crate) use self::members::KIND_SPACE;
 use crate::codec::{Encoded, Malformed, PayloadReader};
 use crate::handle::Handle;

@@ -19,6 +19,7 @@ use super::{STEP_TIMEOUT, eventually, versions, wait_for_equal_state_hashes};
 const NAMESPACE: &str = "aged";
 const KEYS_PER_GROUP: usize = 100;
 const PENDING: &str = "holdfast_history_conversion_pending";
+const ABSENT: &str = "does not report its free disk space";
 const CONVERSION_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// One transaction, which writes the next version of each key of a group.
@@ -77,33 +78,59 @@ async fn every_version_reads_the_same_during_and_after_a_conversion_with_kills()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_conversion_waits_for_disk_space_and_says_so() -> Result<()> {
+async fn a_conversion_waits_for_a_member_that_is_full_or_down_and_says_so() -> Result<()> {
     if !LoopDisk::is_possible() {
         return Ok(());
     }
-    let cluster = Cluster::start_on_disks(&Binary::locate()?, 1, &NodeOptions::default(), 512 << 20).await?;
-    let node = &cluster.nodes()[0];
-    let api = NodeApi::new(&node.api_url(), NAMESPACE)?;
+    let mut cluster =
+        Cluster::start_on_disks(&Binary::locate()?, 3, &NodeOptions::default(), 512 << 20).await?;
+    let result = wait_for_member(&mut cluster).await;
+    result.map_err(|error| cluster.explain(error))
+}
+
+async fn wait_for_member(cluster: &mut Cluster) -> Result<()> {
+    let leader = cluster.wait_leader().await?;
+    let member = (leader + 1) % 3;
+    let api = NodeApi::new(&cluster.endpoints()[leader], NAMESPACE)?;
     api.create_namespace().await?;
     let written = [Written::write(&api, 0, 0).await?, Written::write(&api, 0, 1).await?];
-    let becomes = async |metric: &str, value: f64| {
-        let check =
-            async || (cluster.metric(0, metric).await? == value).then_some(()).context("another value");
-        eventually(metric, check).await.map_err(|error| cluster.explain(error))
-    };
 
-    node.disk()?.fill("filler", 4 << 20)?;
-    becomes("holdfast_disk_is_full", 1.0).await?;
+    cluster.nodes()[member].disk()?.fill("filler", 4 << 20)?;
+    wait_for_metric(cluster, member, "holdfast_disk_is_full", 1.0).await?;
+    // After a restart, no member has a report from before the disk was filled.
+    restart(cluster, &[leader, (leader + 2) % 3]).await?;
     Client::builder(cluster.endpoints()).build()?.raise_cluster_level(5).await?;
-    let warning = async || node.log_tail().find("config history waits for free disk space").context("none");
-    eventually("the warning", warning).await?;
-    ensure!(cluster.metric(0, PENDING).await? == 1.0, "the history was converted on a full disk");
+    wait_for_warning(cluster, "needs 1 MiB of free disk space", 0).await?;
+    let earlier = count_in_logs(cluster, ABSENT);
+    cluster.node_mut(member).kill()?;
+    wait_for_warning(cluster, ABSENT, earlier).await?;
+    ensure!(cluster.metric(leader, PENDING).await? == 1.0, "the history was converted without the member");
     written[0].check(&api).await?;
 
-    node.disk()?.remove_file("filler")?;
-    becomes(PENDING, 0.0).await?;
+    cluster.nodes()[member].disk()?.remove_file("filler")?;
+    cluster.node_mut(member).start()?;
+    wait_for_metric(cluster, leader, PENDING, 0.0).await?;
     written[0].check(&api).await?;
     written[1].check(&api).await
+}
+
+async fn wait_for_metric(cluster: &Cluster, index: usize, metric: &str, value: f64) -> Result<()> {
+    let check =
+        async || (cluster.metric(index, metric).await? == value).then_some(()).context("another value");
+    eventually(metric, check).await
+}
+
+fn count_in_logs(cluster: &Cluster, text: &str) -> usize {
+    cluster
+        .nodes()
+        .iter()
+        .map(|node| std::fs::read_to_string(node.log()).unwrap_or_default().matches(text).count())
+        .sum()
+}
+
+async fn wait_for_warning(cluster: &Cluster, text: &str, earlier: usize) -> Result<()> {
+    eventually(text, async || (count_in_logs(cluster, text) > earlier).then_some(()).context("not logged"))
+        .await
 }
 
 async fn convert(cluster: &mut Cluster, new: &Binary) -> Result<()> {
