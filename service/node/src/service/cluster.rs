@@ -126,6 +126,15 @@ impl ClusterAdmin<'_> {
             let detail = "bootstrap has started, but the cluster is not serving requests yet";
             return Err(ServiceError::unknown(detail, replayable));
         }
+        if is_new && self.service.config.etcd.is_some() {
+            // After the caller's first key, the cluster would no longer count as new.
+            let adopting = Box::pin(async {
+                self.service.wait_for_leadership(|status| status.leading.is_some()).await;
+                self.service.adopt_etcd_defaults().await
+            });
+            // The cluster exists in any case, and `advertise_etcd` retries.
+            let _ = tokio::time::timeout(BOOTSTRAP_TIMEOUT, adopting).await;
+        }
         let membership_log_id = raft.status().membership.log_id.clone().unwrap_or_default();
         Ok(self
             .service

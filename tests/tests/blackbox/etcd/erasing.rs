@@ -137,6 +137,20 @@ async fn an_erase_costs_no_write_its_result_and_no_live_watcher_its_stream() -> 
 }
 
 #[tokio::test]
+async fn compactions_free_old_values_as_soon_as_bootstrap_has_returned() -> Result<()> {
+    for _ in 0..5 {
+        let cluster = Cluster::launch(1, &NodeOptions::default().with_etcd()).await?;
+        let url = format!("{}/v1/cluster", cluster.nodes()[0].api_url());
+        let request = serde_json::json!({ "node_id": cluster.status(0).await?.this.id });
+        cluster.http().post(format!("{url}/bootstrap")).json(&request).send().await?.error_for_status()?;
+        let retention: serde_json::Value =
+            cluster.http().get(format!("{url}/retention")).send().await?.json().await?;
+        ensure!(retention["etcd_compact_frees"] == true, "{retention}");
+    }
+    Ok(())
+}
+
+#[tokio::test]
 async fn compact_and_defragment_remove_old_values_unless_the_retention_keeps_them() -> Result<()> {
     let cluster = start(1).await?;
     let etcd = client(&cluster, 0)?;

@@ -152,7 +152,8 @@ impl Service {
             self.reach(self.propose_own(&Propose::new(Command::Tick, None)).await?.revision).await?;
         }
         let is_older = |report: &LevelReport| report.supported.is_some_and(|level| level < Level::HISTORY);
-        if !is_new()? || self.raft.level_reports().await.iter().any(is_older) {
+        // A client may set the retention while the members report.
+        if !is_new()? || self.raft.level_reports().await.iter().any(is_older) || !is_new()? {
             return Ok(());
         }
         let retention = Some(Retention { etcd_compact_frees: Some(true), ..Retention::default() });
