@@ -142,7 +142,7 @@ impl Handle {
             self.monitor_space(),
             self.reclaim_log(),
             self.reclaim_state(),
-            self.merge_small_files(),
+            self.maintain_files(),
             self.relieve_full_members()
         );
     }

@@ -4,9 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use holdfast_core::domain::Level;
 use holdfast_storage::maintenance::{Compactions, RECLAIM_BYTES_MIN, SpaceDemand};
 use holdfast_storage::snapshot_store::SnapshotStore;
 use holdfast_storage::space::{Fullness, Space};
+use holdfast_storage::state_db::VersionReclaimer;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
@@ -26,7 +28,7 @@ const COMPACTION_WAIT_MAX: Duration = Duration::from_secs(60);
 /// The time in which a flush and a compaction begin, also on the other members.
 const COMPACTION_START: Duration = Duration::from_secs(3);
 
-/// The interval at which the node looks for small files.
+/// The interval at which the node looks for deleted versions and small files.
 const MERGE_PERIOD: Duration = Duration::from_secs(60);
 
 /// Chooses the compaction policy of a database.
@@ -131,10 +133,14 @@ impl Handle {
         }
     }
 
-    /// Keeps the number of the state's files in proportion to its size. While space is tight, the stepwise compactions do that.
-    pub(super) async fn merge_small_files(&self) {
+    /// Keeps the size and the number of the state's files in proportion to its rows. While space is tight, the stepwise compactions
+    /// do that.
+    pub(super) async fn maintain_files(&self) {
+        let mut reclaimer = VersionReclaimer::default();
         loop {
             sleep(MERGE_PERIOD).await;
+            let handle = self.clone();
+            reclaimer = spawn_blocking(move || handle.reclaim_versions(reclaimer)).await.unwrap_or_default();
             while !self.inner.data.space().is_tight {
                 let state = self.inner.state.current();
                 if !spawn_blocking(move || state.merge_small_files()).await.unwrap_or(false) {
@@ -142,6 +148,18 @@ impl Handle {
                 }
             }
         }
+    }
+
+    /// Frees the space of deleted versions, if they are many. Blocks.
+    fn reclaim_versions(&self, mut reclaimer: VersionReclaimer) -> VersionReclaimer {
+        if self.cluster_level() >= Level::HOLDS
+            && !self.inner.data.space().is_tight
+            && let Ok(history_bytes) = self.read(|view| Ok(view.meta()?.counters.history_bytes))
+            && reclaimer.run(&self.inner.state.current(), history_bytes)
+        {
+            self.snapshots().release_replaced_files();
+        }
+        reclaimer
     }
 
     /// Runs a compaction if one is due, and returns the pause after it. Blocks.

@@ -7,6 +7,7 @@
 
 mod ahead;
 mod buffer;
+mod deleted_versions;
 mod ingest;
 mod kept;
 mod range_cache;
@@ -29,6 +30,7 @@ use rocksdb::{
 };
 
 use self::buffer::{Buffer, Span, Visitor};
+pub use self::deleted_versions::VersionReclaimer;
 pub use self::kept::{KeptView, KeptViews};
 pub use self::write_behind::WriteBack;
 use self::write_behind::{Buffers, Layers, RecentWrites};
