@@ -11,6 +11,12 @@ from pathlib import Path
 from checks import ROOT
 from checks.runner import BUILD_SECONDS, Test
 
+# The installers for tests outside the groups. Within a test, an installation would count toward its deadline.
+TOOLS = {
+    "etcd::": ".ci/tools/get-etcd",
+    "cli::config::transfer::layers::reference_parsers": ".ci/tools/get-client-tools",
+}
+
 
 @dataclass
 class Group:
@@ -61,7 +67,6 @@ def prepare(command: str) -> str:
 def install_tools(tests: list[Test]) -> None:
     """Installs the programs that these tests run."""
     needed = [command for group in load_groups().values() if any(map(group.has, tests)) for command in group.install]
-    if any(test.name.startswith("etcd::") for test in tests):
-        needed.append(".ci/tools/get-etcd")
+    needed += [command for prefix, command in TOOLS.items() if any(test.name.startswith(prefix) for test in tests)]
     for command in dict.fromkeys([".ci/tools/get-test-tools", *needed]):
         prepare(command)
