@@ -24,11 +24,12 @@ impl Service {
             }
             let is_converting = self.is_converting().unwrap_or(false);
             let reason = if is_converting { self.raft.check_room_for_copies().err() } else { None };
-            let kind = reason.as_ref().map(std::mem::discriminant);
-            if let Some(reason) = reason.filter(|_| kind != warned_of) {
+            if let Some(reason) = &reason
+                && warned_of.is_none_or(|earlier| !reason.has_cause_of(&earlier))
+            {
                 tracing::warn!(%reason, "the conversion of the config history is waiting");
             }
-            warned_of = kind;
+            warned_of = reason;
         }
     }
 

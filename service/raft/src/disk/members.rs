@@ -62,6 +62,18 @@ pub enum CopiesBlocked {
     Full { member: String, needed: u64 },
 }
 
+impl CopiesBlocked {
+    /// Returns whether both name the same member for the same reason. The needed space grows with the state, so it does not count.
+    #[must_use]
+    pub fn has_cause_of(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Absent { member }, Self::Absent { member: other })
+            | (Self::Full { member, .. }, Self::Full { member: other, .. }) => member == other,
+            (Self::Absent { .. } | Self::Full { .. }, _) => false,
+        }
+    }
+}
+
 #[derive(Debug)]
 struct MemberSpace {
     /// `None` for an earlier release.
