@@ -121,8 +121,9 @@ impl ClusterAdmin<'_> {
         raft.initialize(self.service.config.member())
             .await
             .map_err(|error| membership_error(error, replayable))?;
+        let deadline = tokio::time::Instant::now() + BOOTSTRAP_TIMEOUT;
         // The store exists once its first entry is applied.
-        if !matches!(tokio::time::timeout(BOOTSTRAP_TIMEOUT, raft.wait_revision(1)).await, Ok(Ok(()))) {
+        if !matches!(tokio::time::timeout_at(deadline, raft.wait_revision(1)).await, Ok(Ok(()))) {
             let detail = "bootstrap has started, but the cluster is not serving requests yet";
             return Err(ServiceError::unknown(detail, replayable));
         }
@@ -133,7 +134,7 @@ impl ClusterAdmin<'_> {
                 self.service.adopt_etcd_defaults().await
             });
             // The cluster exists in any case, and `advertise_etcd` retries.
-            let _ = tokio::time::timeout(BOOTSTRAP_TIMEOUT, adopting).await;
+            let _ = tokio::time::timeout_at(deadline, adopting).await;
         }
         let membership_log_id = raft.status().membership.log_id.clone().unwrap_or_default();
         Ok(self
