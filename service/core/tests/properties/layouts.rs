@@ -230,7 +230,7 @@ impl Pair {
         let txn = EtcdTxn::of(EtcdOp::Range(range));
         drop(self.same(|view| view.etcd_result(namespace, &txn, None, ReadBudget::response())));
         let erase = Erase { namespace: namespace.clone(), span, from: None };
-        self.same(|view| view.next_to_erase(&erase, Some(limit as u64)));
+        self.same(|view| view.next_to_erase(&erase, Some(limit as u64), 0));
     }
 
     fn compare_all(&self) {

@@ -116,14 +116,20 @@ impl Service {
     }
 
     /// Takes one step of an erasure. The size of an [`Erase`] entry is frozen, and too large beside clients or for a full disk. So
-    /// trims delete all but the last part.
-    async fn erase_step(&self, caller: &Caller, erase: &Erase, is_preview: bool) -> Result<Revised<Erased>> {
+    /// trims delete all but the last part. It may delete `extra` more versions of the key at the cursor.
+    async fn erase_step(
+        &self,
+        caller: &Caller,
+        erase: &Erase,
+        extra: u64,
+        is_preview: bool,
+    ) -> Result<Revised<Erased>> {
         let command = erase_command(erase);
         let plan = || {
             let wanted = erase.clone();
             self.scan_state(caller, move |state| {
                 state.check_namespace(&wanted.namespace)?;
-                Ok(state.view.next_to_erase(&wanted, (!is_preview).then_some(ENTRY_VERSIONS))?)
+                Ok(state.view.next_to_erase(&wanted, (!is_preview).then_some(ENTRY_VERSIONS), extra)?)
             })
         };
         // Apply decides the last part, so an outdated state is good enough to recognize it.
@@ -170,8 +176,10 @@ impl Service {
         let mut pacer = Pacer::new(&self.raft);
         let mut total: Option<Revised<Erased>> = None;
         loop {
+            // Twice, because nothing makes up for the writes between two requests.
+            let extra = 2 * pacer.written();
             let Revised { mut value, revision } =
-                match Box::pin(self.erase_step(caller, &erase, is_preview)).await {
+                match Box::pin(self.erase_step(caller, &erase, extra, is_preview)).await {
                     Ok(step) => step,
                     // An error would say that nothing was changed. The next request meets it again.
                     Err(error) => break total.ok_or(error),

@@ -77,6 +77,11 @@ impl Pacer {
         self.versions
     }
 
+    /// Returns the part of [`Self::versions`] that makes up for the changes of clients since the previous step.
+    pub const fn written(&self) -> u64 {
+        self.versions - STEP_VERSIONS
+    }
+
     /// Waits after a step that has deleted history.
     pub async fn pause(&mut self, raft: &Handle) {
         // On a full disk, the clients' deletes wait for the space that this job frees.

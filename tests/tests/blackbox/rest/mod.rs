@@ -12,6 +12,7 @@ mod config;
 mod elections;
 mod ephemeral;
 mod equivalence;
+mod erasing;
 pub(crate) mod fixture;
 mod fuzz;
 mod headers;

@@ -27,7 +27,15 @@ pub struct DueVersions {
 impl<T: Tables> View<'_, T> {
     /// Returns the next part of an erasure, with about `versions` past values, and the trim that deletes them. Without a limit, the
     /// part ends only between two keys, so that the next one can be read without that trim.
-    pub fn next_to_erase(&self, erase: &Erase, versions: Option<u64>) -> Result<(Erased, Trim), Fault> {
+    ///
+    /// Up to `extra` versions of the key at the cursor come on top of all limits. Otherwise the erasure would never get past a key
+    /// that clients write faster than it deletes.
+    pub fn next_to_erase(
+        &self,
+        erase: &Erase,
+        versions: Option<u64>,
+        extra: u64,
+    ) -> Result<(Erased, Trim), Fault> {
         let Erase { namespace, span, from } = erase;
         let generation = self.cluster_history()?.generation;
         let mut trim = Trim { namespace: namespace.clone(), keys: BTreeMap::new(), keep: 1, generation };
@@ -39,11 +47,13 @@ impl<T: Tables> View<'_, T> {
         };
         // The key of the previous version, and whether that has a value.
         let mut previous: Option<(ConfigKey, bool)> = None;
+        let mut uncounted = 0;
         let mut rows = 0;
         let mut key_bytes = 0;
         let mut value_bytes = 0;
         let cursor = VersionCursor::new(self, span.rows(namespace).not_before(&first))?;
         cursor.each_run(self, |key, run| {
+            let is_resumed = matches!(from, Some(EraseCursor::Key(from)) if *from == key);
             for &revision in run.revisions() {
                 let Some(version) = run.read(self, namespace, &key, revision)? else { continue };
                 let ended = previous.take_if(|(before, _)| *before != key);
@@ -51,7 +61,7 @@ impl<T: Tables> View<'_, T> {
                 let is_full = rows >= PAGE_ROWS_MAX
                     || key_bytes >= KEY_BYTES_MAX
                     || value_bytes >= TRIM_BYTES_MAX
-                    || versions.is_some_and(|versions| versions <= part.versions);
+                    || versions.is_some_and(|versions| versions + uncounted <= part.versions);
                 if is_full && (previous.is_none() || (versions.is_some() && part.versions > 0)) {
                     previous = None;
                     part.next = Some(EraseCursor::Key(key));
@@ -61,10 +71,14 @@ impl<T: Tables> View<'_, T> {
                     part.versions += 1;
                     trim.keys.insert(key.clone(), revision);
                 }
+                previous = Some((key.clone(), matches!(version, ConfigVersion::Put { .. })));
+                if is_resumed && uncounted < extra {
+                    uncounted += 1;
+                    continue;
+                }
                 if let ConfigVersion::Put { value, .. } = &version {
                     value_bytes += value.len() as u64;
                 }
-                previous = Some((key.clone(), matches!(version, ConfigVersion::Put { .. })));
                 rows += 1;
                 key_bytes += key.as_bytes().len() + size_of::<Revision>();
             }
