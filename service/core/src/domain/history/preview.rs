@@ -85,6 +85,10 @@ impl<T: Tables> View<'_, T> {
             Ok(true)
         })?;
         part.existing += u64::from(previous.is_some_and(|(_, has_value)| has_value));
+        // An `Erase` entry deletes a fixed number of versions, and would return to that key too. So it gets only the records.
+        if part.next.is_none() && versions.is_some_and(|versions| part.versions > versions) {
+            part.next = Some(EraseCursor::Record(Vec::new()));
+        }
         Ok((part, trim))
     }
 

@@ -2,7 +2,7 @@
 
 use super::retention::{delete, put_in};
 use super::{CheckedStore, config_key, default_ns, ns, put, scope};
-use crate::domain::{Command, Erase, HistoryCommand, KeySpan, Rejection, Success, Txn, TxnOp};
+use crate::domain::{Command, Erase, EraseCursor, HistoryCommand, KeySpan, Rejection, Success, Txn, TxnOp};
 
 /// Returns the erased versions, the keys that exist, and the steps.
 fn erase(store: &mut CheckedStore, span: KeySpan) -> [u64; 3] {
@@ -73,4 +73,18 @@ fn a_large_erasure_takes_bounded_steps_and_counts_once() {
     ]));
     assert_eq!(erase(&mut store, KeySpan::prefix("a/".into())), [3_701, 1_200, 3]);
     assert_eq!((store.machine.meta().counters.superseded, store.view().erasures()), (1, Ok(1)));
+}
+
+#[test]
+fn an_erasure_that_has_caught_up_with_the_writers_of_a_key_does_not_return_to_it() {
+    let mut store = CheckedStore::founded();
+    store.apply_all((0..301).map(|_| put("a", "v")));
+    let from = Some(EraseCursor::Key(config_key("a")));
+    let erase = Erase { namespace: default_ns(), span: KeySpan::single("a".into()), from };
+
+    let (part, trim) = store.view().next_to_erase(&erase, Some(200), 1_000).unwrap();
+
+    assert_eq!((part.versions, part.existing, part.next), (300, 1, Some(EraseCursor::Record(Vec::new()))));
+    store.outcome(Command::History(HistoryCommand::Trim(trim))).unwrap();
+    assert_eq!(store.kept("default", "a"), 1);
 }
