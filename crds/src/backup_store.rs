@@ -83,6 +83,9 @@ pub struct FromBackup {
     /// made, and only once: otherwise fencing tokens can repeat.
     #[serde(default, rename = "move", skip_serializing_if = "std::ops::Not::not")]
     pub is_move: bool,
+    /// Allows the backup of an encrypted cluster to be restored without `spec.encryption`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub plaintext: bool,
 }
 
 impl std::fmt::Display for FromBackup {

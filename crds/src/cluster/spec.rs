@@ -10,7 +10,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 
 use crate::backup_store::FromBackup;
-use crate::cluster::{HoldfastClusterStatus, SecuritySpec};
+use crate::cluster::{EncryptionSpec, HoldfastClusterStatus, SecuritySpec};
 
 /// A Holdfast cluster, which serves locks, leader elections and configuration over REST.
 #[derive(CustomResource, JsonSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -46,7 +46,7 @@ use crate::cluster::{HoldfastClusterStatus, SecuritySpec};
     validation = Rule::new("self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')").message("name must be a valid Service name: it must start with a letter and contain no dots")
 )]
 #[serde(rename_all = "camelCase", default)]
-#[schemars(extend("x-kubernetes-validations" = [{"rule": "has(self.bootstrap) == has(oldSelf.bootstrap) && (!has(self.bootstrap) || self.bootstrap == oldSelf.bootstrap)", "message": "bootstrap is immutable"}]))]
+#[schemars(extend("x-kubernetes-validations" = [{"rule": "has(self.bootstrap) == has(oldSelf.bootstrap) && (!has(self.bootstrap) || self.bootstrap == oldSelf.bootstrap)", "message": "bootstrap is immutable"}, {"rule": "has(self.encryption) || !has(oldSelf.encryption)", "message": "encryption cannot be removed; restore a backup into a new cluster instead"}]))]
 pub struct HoldfastClusterSpec {
     /// Number of voting members: 1, 3, 5 or 7. Three members tolerate one failure,
     /// five tolerate two and seven tolerate three.
@@ -109,6 +109,10 @@ pub struct HoldfastClusterSpec {
     /// their own retention. It applies without a restart, and may raise the cluster level.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retention: Option<RetentionSpec>,
+    /// Encryption of the members' data. Adding it restarts the members one at a time, and
+    /// raises the cluster level to 5. It cannot be removed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub encryption: Option<EncryptionSpec>,
 }
 
 impl Default for HoldfastClusterSpec {
@@ -135,6 +139,7 @@ impl Default for HoldfastClusterSpec {
             etcd: None,
             zookeeper: None,
             retention: None,
+            encryption: None,
         }
     }
 }

@@ -5,7 +5,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::{ImageSpec, SecurityStatus};
+use crate::cluster::{EncryptionStatus, ImageSpec, SecurityStatus};
 
 /// Observed state of the cluster. The operator also keeps its own state between
 /// reconciles in `clusterId`, `grant`, `intent`, `image`, `platform`, `members`
@@ -75,6 +75,9 @@ pub struct HoldfastClusterStatus {
     /// State of TLS and of the access mode. Absent for an open cluster.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub security: Option<SecurityStatus>,
+    /// State of encryption at rest. Absent without `spec.encryption`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub encryption: Option<EncryptionStatus>,
     /// One entry for each slot (StatefulSet ordinal) that has a pod, a PVC or a member.
     #[schemars(length(max = 16))]
     pub members: Vec<MemberStatus>,
@@ -227,6 +230,16 @@ pub struct HoldfastClusterStatus {
     ///   days.
     /// - `NotObserved` (Unknown): No member reports its mode.
     /// - `KeysMissing` (False): The Secret `NAME-keys` is missing or lacks a key.
+    ///
+    /// `Encrypted`: All data is encrypted with the first key. Present only with
+    /// `spec.encryption`.
+    /// - `Encrypted` (True): It is, and the other keys may be removed.
+    /// - `Pending` (False): The members do not all have the first key yet, or one is
+    ///   down or lacks disk space.
+    /// - `Converting` (False): The members are converting their files.
+    /// - `KeyMissing` (False): The Secret or a member's file lacks a key that is in
+    ///   use, or is invalid.
+    /// - `NotObserved` (Unknown): No member reports its keys.
     ///
     /// `VariablesIgnored`: Present only while it is True.
     /// - `Restored` (True): `HOLDFAST_FOUND_` variables have no effect on a cluster
@@ -522,6 +535,8 @@ pub struct BlockedBy {
     ///   `spec.security`.
     /// - `ApiUnavailable`: The etcd or ZooKeeper API is enabled, but has refused all
     ///   clients for 30 seconds. The message gives the cause.
+    /// - `EncryptionKeyMissing`: A member could not start with the present encryption
+    ///   keys, so the operator stops none. Put the key back.
     /// - `NoProgress`: The operator has waited for 30 minutes under one of the guards
     ///   below, besides `spec.repair.graceSeconds`. It continues if that clears.
     ///

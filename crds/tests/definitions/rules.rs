@@ -178,6 +178,26 @@ fn of_clusters() -> Vec<RuleCase> {
             valid: vec![from_backup("a-1")],
             invalid: vec![from_backup("a-2"), named("prod")],
         },
+        on_creation(
+            "exactly one of secretRef and keyFile must be set",
+            "spec.encryption",
+            vec![
+                with("encryption", json!({"keyFile": "/keys"})),
+                with("encryption", json!({"secretRef": {"name": "a", "key": "keys"}})),
+            ],
+            vec![
+                with("encryption", json!({})),
+                with("encryption", json!({"keyFile": "/keys", "secretRef": {"name": "a", "key": "keys"}})),
+            ],
+        ),
+        RuleCase {
+            message: "encryption cannot be removed; restore a backup into a new cluster instead",
+            field: "spec",
+            validate: validate::<HoldfastCluster>,
+            before: Some(with("encryption", json!({"keyFile": "/keys"}))),
+            valid: vec![with("encryption", json!({"secretRef": {"name": "a", "key": "keys"}}))],
+            invalid: vec![named("prod")],
+        },
         RuleCase {
             message: "className is immutable",
             field: "spec.storage",

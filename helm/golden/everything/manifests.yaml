@@ -873,6 +873,17 @@ spec:
       for: 1m
       labels:
         severity: critical
+    - alert: HoldfastEncryptionKeyMissing
+      annotations:
+        description: The member cannot restart. Put the key back, and stop no member
+          until then. `holdfast cluster encryption` names the key.
+        runbook_url: https://docs.example.com/holdfast/runbooks.md#holdfastencryptionkeymissing
+        summary: The key file of {{ $labels.namespace }}/{{ $labels.pod }} lacks an
+          encryption key that its data needs.
+      expr: holdfast_encryption_key_missing == 1
+      for: 1m
+      labels:
+        severity: critical
     - alert: HoldfastCertificateExpiring
       annotations:
         description: Clients and members cannot connect after that. Check that the operator
@@ -1096,7 +1107,7 @@ spec:
         runbook_url: https://docs.example.com/holdfast/runbooks.md#holdfastneedssomebody
         summary: 'The guard {{ $labels.guard }} blocks at least one cluster and needs
           user action (occurrences: {{ $value }}).'
-      expr: holdfast_operator_holds{guard=~"InvalidSpec|OwnedByOtherOperator|KeysMissing|ForeignData|AllDataLost|QuorumLost|UpdateStalled|ManualRepair|ClaimTerminating|VolumeExpansion|RestoreFailed|PodBlocked|ApplyFailed|ImageTooOld|CertificateUnavailable|SecurityRequired|ApiUnavailable|NoProgress"}
+      expr: holdfast_operator_holds{guard=~"InvalidSpec|OwnedByOtherOperator|KeysMissing|ForeignData|AllDataLost|QuorumLost|UpdateStalled|ManualRepair|ClaimTerminating|VolumeExpansion|RestoreFailed|PodBlocked|ApplyFailed|ImageTooOld|CertificateUnavailable|SecurityRequired|ApiUnavailable|EncryptionKeyMissing|NoProgress"}
         > 0
       for: 15m
       labels:

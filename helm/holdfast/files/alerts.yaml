@@ -27,6 +27,14 @@ groups:
         annotations:
           summary: "The disk of the leader {{ $labels.namespace }}/{{ $labels.pod }} is full."
           description: "Writes that add data are rejected. Delete keys or increase `spec.storage.size`."
+      - alert: HoldfastEncryptionKeyMissing
+        expr: holdfast_encryption_key_missing == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "The key file of {{ $labels.namespace }}/{{ $labels.pod }} lacks an encryption key that its data needs."
+          description: "The member cannot restart. Put the key back, and stop no member until then. `holdfast cluster encryption` names the key."
       - alert: HoldfastCertificateExpiring
         expr: holdfast_tls_certificate_expiry_timestamp_seconds - time() < 14 * 86400
         for: 15m
@@ -197,7 +205,7 @@ groups:
           description: "`kubectl holdfast status` shows which member is unhealthy and why."
       - alert: HoldfastNeedsSomebody
         expr: >-
-          holdfast_operator_holds{guard=~"InvalidSpec|OwnedByOtherOperator|KeysMissing|ForeignData|AllDataLost|QuorumLost|UpdateStalled|ManualRepair|ClaimTerminating|VolumeExpansion|RestoreFailed|PodBlocked|ApplyFailed|ImageTooOld|CertificateUnavailable|SecurityRequired|ApiUnavailable|NoProgress"}
+          holdfast_operator_holds{guard=~"InvalidSpec|OwnedByOtherOperator|KeysMissing|ForeignData|AllDataLost|QuorumLost|UpdateStalled|ManualRepair|ClaimTerminating|VolumeExpansion|RestoreFailed|PodBlocked|ApplyFailed|ImageTooOld|CertificateUnavailable|SecurityRequired|ApiUnavailable|EncryptionKeyMissing|NoProgress"}
           > 0
         for: 15m
         labels:

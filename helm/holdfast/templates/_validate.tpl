@@ -41,6 +41,9 @@ are the rules that JSON Schema cannot express.
 {{- if and (kindIs "map" $clientCA) (eq (not ($clientCA).configMapName) (not ($clientCA).secretName)) -}}
 {{- $errors = append $errors "security.clientCA: exactly one of configMapName and secretName must be set" -}}
 {{- end -}}
+{{- if and (kindIs "map" .encryption) (eq (not (.encryption).secretRef) (not (.encryption).keyFile)) -}}
+{{- $errors = append $errors "encryption: exactly one of secretRef and keyFile must be set" -}}
+{{- end -}}
 
 {{- $requests := (.resources).requests | default dict -}}
 {{- range $part, $amounts := .resources -}}

@@ -201,6 +201,14 @@ impl BackupReconciler {
             // The Job fails, and the backup with it.
             None => vec![service_url(name, &backup.namespace().unwrap_or_default(), false)],
         };
+        if backup.spec.recipients.is_empty()
+            && cluster.as_ref().is_some_and(|it| it.spec.encryption.is_some())
+        {
+            let note = format!(
+                "cluster {name} encrypts its data, but this backup is plaintext; set spec.recipients"
+            );
+            self.publish_event(backup, EventType::Warning, "NotEncrypted", &note).await;
+        }
         let mut job = job::job(backup, &self.image, &urls);
         customize_job(&mut job, &cluster.as_ref().map(Overrides::of).unwrap_or_default());
         let jobs: Api<Job> = self.api_for(backup);

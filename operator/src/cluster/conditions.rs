@@ -110,6 +110,7 @@ pub(crate) const fn needs_user_action(guard: Guard) -> bool {
         | Guard::ImageTooOld
         | Guard::CertificateUnavailable
         | Guard::ApiUnavailable
+        | Guard::EncryptionKeyMissing
         | Guard::NoProgress
         | Guard::SecurityRequired => true,
         Guard::Paused

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use holdfast_crds::cluster::{
-    ClientCaSpec, Deletion, FromBackup, LogSpec, PodTemplateSpec, PullPolicy, RaftSpec, RepairSpec,
-    ResourcesSpec, ScaleIn, SchedulingSpec, SecurityMode, SecuritySpec, ServiceSpec,
+    ClientCaSpec, Deletion, EncryptionSpec, FromBackup, LogSpec, PodTemplateSpec, PullPolicy, RaftSpec,
+    RepairSpec, ResourcesSpec, ScaleIn, SchedulingSpec, SecurityMode, SecuritySpec, ServiceSpec,
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
@@ -85,6 +85,8 @@ pub struct PodShape {
     pub zookeeper_namespace: Option<String>,
     /// Whether secured members accept ZooKeeper clients without TLS.
     pub allows_plaintext: bool,
+    /// The source of the encryption keys.
+    pub encryption: Option<EncryptionSpec>,
 }
 
 /// The security settings in the pod template.

@@ -7,8 +7,8 @@
 //! ```
 //!
 //! `controller` schedules reconciles, and `reconcile` runs this pipeline once. `children` applies the
-//! objects that no plan depends on, `security` keeps the certificates and chooses the access mode, and `last_valid`
-//! keeps a spec in effect while an edit is invalid.
+//! objects that no plan depends on, `security` keeps the certificates and chooses the access mode, `encryption`
+//! follows the encryption keys, and `last_valid` keeps a spec in effect while an edit is invalid.
 //!
 //! The modules of the first group below are pure: they use no clock, randomness or I/O.
 
@@ -26,6 +26,7 @@ pub mod validate;
 pub(crate) mod children;
 pub(crate) mod context;
 pub(crate) mod controller;
+mod encryption;
 pub(crate) mod events;
 mod execute;
 mod invalid;

@@ -9,6 +9,7 @@
 //! | `releases` | releases of config, rollouts and consumers |
 //! | `watch` | the events of watches |
 //! | `access` | roles, bindings and the other policy records, and the rights of a caller |
+//! | `encryption` | the status of encryption at rest |
 //! | `gossip` | node status as reported by gossip |
 //! | `client` (feature `client`) | an async client with failover, retries, lock guards and watches |
 //! | `duration`, `log_level`, `text` | parsing of durations, log levels and text files for command-line tools |
@@ -41,12 +42,15 @@ pub mod watch;
 
 pub mod access;
 pub mod cluster;
+pub mod encryption;
 pub mod gossip;
 
 pub mod duration;
 pub mod log_level;
 #[doc(hidden)]
 pub mod terminal;
+
+mod open_enum;
 
 #[cfg(feature = "schema")]
 mod schema;

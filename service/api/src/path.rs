@@ -24,6 +24,8 @@ pub const CLUSTER_SNAPSHOT: &str = "/v1/cluster/snapshot";
 pub const CLUSTER_BOOTSTRAP: &str = "/v1/cluster/bootstrap";
 /// Path of the cluster members.
 pub const CLUSTER_MEMBERS: &str = "/v1/cluster/members";
+/// Path of the status of encryption at rest.
+pub const CLUSTER_ENCRYPTION: &str = "/v1/cluster/encryption";
 /// Path of the cluster level.
 pub const CLUSTER_LEVEL: &str = "/v1/cluster/level";
 /// Path for transferring leadership.

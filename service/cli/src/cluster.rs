@@ -16,7 +16,7 @@ use crate::membership::{ClusterClient, JoinGoal, JoinProgress};
 use crate::output::{self, Format};
 use crate::progress::ProgressLine;
 use crate::target::ClientTarget;
-use crate::{access, health};
+use crate::{access, encryption, health};
 
 /// The flags of `holdfast cluster`.
 #[derive(Debug, Args)]
@@ -151,6 +151,14 @@ enum Command {
         #[arg(value_name = "LEVEL", value_parser = clap::value_parser!(u32).range(1..))]
         level: u32,
     },
+    /// Show the progress of encryption at rest, and when an old key may be removed
+    ///
+    /// Works without a leader. KEYS are the fingerprints of the keys in a member's
+    /// --encryption-key-file, and NEEDS those without which it cannot start.
+    #[command(after_help = "Examples:
+  holdfast cluster encryption
+  holdfast cluster encryption --wait --encryption-key-file /etc/holdfast/encryption.keys")]
+    Encryption(encryption::EncryptionArgs),
     /// Replace a member's diverged or corrupt state with the leader's
     ///
     /// The member keeps its ID, its log and its vote. The cluster stays available during the
@@ -198,6 +206,7 @@ pub async fn run(args: ClusterArgs, target: ClientTarget) -> Result<(), Fatal> {
         Command::Transfer { to } => transfer(&cluster, to.as_deref(), output).await,
         Command::SetAddress { nodes } => cluster.set_addresses(&nodes, output).await,
         Command::RaiseLevel { level } => raise_level(&cluster, level, output).await,
+        Command::Encryption(args) => encryption::run(&cluster, args, output).await,
         Command::Rebuild { member } => rebuild(&cluster, &member, output).await,
     }
 }

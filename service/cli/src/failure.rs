@@ -41,6 +41,7 @@ const fn meaning(exit_reason: ExitReason) -> &'static str {
         | ExitReason::DataNewer
         | ExitReason::DataOlder
         | ExitReason::DataDamaged
+        | ExitReason::KeyMissing
         | ExitReason::AddressInUse
         | ExitReason::StorageFailed
         | ExitReason::ConsensusStopped

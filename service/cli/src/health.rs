@@ -4,6 +4,7 @@ use holdfast_api::client::ClientError;
 use holdfast_api::cluster::{
     ClusterHealth, ClusterView, DiskRoom, Health, MemberProblem, MemberRole, MemberView, Phase,
 };
+use holdfast_api::encryption::EncryptionState;
 use holdfast_api::gossip::{GossipNode, NodeStatus};
 use holdfast_api::query::ReadQuery;
 use holdfast_api::terminal::printable;
@@ -95,6 +96,10 @@ async fn problems(cluster: &ClusterClient) -> Result<Vec<String>, Fatal> {
     if view.disk.is_some_and(|disk| disk.room != DiskRoom::Ample) {
         problems.push(format!("the disk of {} is nearly full", view.name));
     }
+    // An older node lacks the route, and encrypts nothing.
+    let keys = client.cluster_encryption().await.map(|view| view.value.members).unwrap_or_default();
+    let lacking = keys.into_iter().filter(|member| member.state == EncryptionState::KeyMissing);
+    problems.extend(lacking.map(|member| member.detail));
     Ok(problems)
 }
 

@@ -6,6 +6,7 @@ pub mod config;
 mod confirm;
 mod descendants;
 pub mod elect;
+mod encryption;
 pub mod failure;
 pub mod gossip_sim;
 mod health;

@@ -91,7 +91,7 @@ pub fn stdin() -> Stdin {
 }
 
 /// Prints a warning to standard error.
-pub(crate) fn warning(text: &str) {
+pub fn warning(text: &str) {
     notice(&format!("warning: {text}"));
 }
 

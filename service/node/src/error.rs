@@ -109,6 +109,8 @@ pub enum ClusterRefusal {
     MembersLackLevel,
     /// The node to add does not support the cluster's level.
     NodeLacksLevel,
+    /// The node to add lacks an encryption key of the cluster.
+    NodeLacksKey,
 }
 
 impl ServiceError {

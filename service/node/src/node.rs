@@ -18,6 +18,7 @@ use holdfast_runtime::exit::{ExitReason, Fatal};
 use holdfast_runtime::keys;
 use holdfast_runtime::tls::Tls;
 use holdfast_storage::data_dir::{DataDir, ExpectedIdentity, OpenError};
+use holdfast_storage::encryption::Keys;
 use holdfast_storage::record::FailureKind;
 use holdfast_storage::space::{DiskSize, Fullness, Space};
 use tokio::net::TcpListener;
@@ -49,6 +50,12 @@ const STORAGE_CHECK_PERIOD: Duration = Duration::from_millis(500);
 /// The remedy for a node whose data is lost.
 const REPLACE_ADVICE: &str = "if the cluster has a quorum without this node, remove it from the cluster and \
                               start a new node with an empty data directory";
+/// The remedy for a node that lacks an encryption key.
+const KEY_ADVICE: &str =
+    "the data is intact, so keep it, and start the node with an --encryption-key-file that has this key";
+/// The warning that goes with an invalid encryption key file.
+const KEY_FILE_ADVICE: &str =
+    "a new key cannot read data that is already encrypted, so mend that file rather than replace it";
 
 /// A running node.
 pub struct Node {
@@ -77,10 +84,14 @@ impl Node {
             keys::follow("admin-token-file", config.admin_token_file.as_deref(), &mut loops).await?;
         let gossip_keys =
             keys::follow("gossip-key-file", config.gossip_key_file.as_deref(), &mut loops).await?;
+        let encryption_keys =
+            keys::follow("encryption-key-file", config.encryption_key_file.as_deref(), &mut loops)
+                .await
+                .map_err(|error| Fatal::new(error.exit, format!("{}; {KEY_FILE_ADVICE}", error.reason)))?;
         let tls = Tls::follow(config.access_mode, config.tls.as_ref(), &mut loops).await?;
         let auth = Authenticator::new(admin_tokens);
         let audit = Audit::start(&config)?;
-        let data = open_data(&config).await?;
+        let data = open_data(&config, Keys::new(encryption_keys)).await?;
         manage_volume(&config, &data)?;
         let identity = data.identity();
         let peer_metrics = Arc::new(PeerMetrics::default());
@@ -231,6 +242,7 @@ impl Node {
             Some(reason) => match FailureKind::of_text(&reason) {
                 FailureKind::Damaged => (ExitReason::DataDamaged, reason),
                 FailureKind::Newer => (ExitReason::DataNewer, reason),
+                FailureKind::KeyMissing => (ExitReason::KeyMissing, format!("{reason}; {KEY_ADVICE}")),
                 FailureKind::Nothing => (ExitReason::StorageFailed, reason),
             },
             None => (ExitReason::ConsensusStopped, stopped),
@@ -364,7 +376,7 @@ fn manage_volume(config: &NodeConfig, data: &DataDir) -> Result<(), Fatal> {
     Ok(())
 }
 
-async fn open_data(config: &NodeConfig) -> Result<Arc<DataDir>, Fatal> {
+async fn open_data(config: &NodeConfig, keys: Keys) -> Result<Arc<DataDir>, Fatal> {
     let dir = config.data_dir.clone();
     let name = config.name.clone();
     let expected = ExpectedIdentity { cluster_id: config.cluster_id.clone() };
@@ -375,7 +387,7 @@ async fn open_data(config: &NodeConfig) -> Result<Arc<DataDir>, Fatal> {
             if is_open(data.root()) && is_open(&data.log_dir()) {
                 tracing::warn!(path = %data.root().display(), "all local users can read the data directory; restrict it with `chmod o=`");
             }
-            Ok(Arc::new(data))
+            Ok(Arc::new(data.with_keys(keys)))
         }
         Ok(Err(error)) => Err(data_refused(&error)),
         Err(error) => Err(Fatal::new(ExitReason::StorageFailed, error.to_string())),
@@ -417,6 +429,7 @@ fn start_failed(config: &NodeConfig, error: &StartError) -> Fatal {
     let (exit, advice) = match error.failure_kind() {
         FailureKind::Damaged => (ExitReason::DataDamaged, REPLACE_ADVICE),
         FailureKind::Newer => (ExitReason::DataNewer, "run the version that wrote the data, or a later one"),
+        FailureKind::KeyMissing => (ExitReason::KeyMissing, KEY_ADVICE),
         FailureKind::Nothing => (
             ExitReason::StorageFailed,
             "the data may be intact: check the disk, its free space and its mount, then restart the node",
@@ -444,6 +457,7 @@ fn start_background_tasks(service: &Arc<Service>, loops: &mut JoinSet<()>) {
     loops.spawn(Arc::clone(service).wake_consumers());
     loops.spawn(Arc::clone(service).drive_rollouts());
     loops.spawn(handle.clone().scrub_after_erasures());
+    loops.spawn(handle.clone().manage_encryption());
     loops.spawn(initialize_store(handle.clone(), Arc::clone(service)));
     loops.spawn(Arc::clone(service).raise_level_for_policy());
     loops.spawn(Arc::clone(service).fetch_keys());

@@ -24,6 +24,7 @@ use tokio::sync::{Semaphore, watch};
 use crate::applied::AppliedPosition;
 use crate::counters::{IncomingBytes, RaftCounters};
 use crate::disk::DiskState;
+use crate::encryption::Encryption;
 use crate::health::Health;
 use crate::health::consistency::ConsistencyCheck;
 use crate::health::fast_failover::SuspendedLease;
@@ -144,6 +145,7 @@ fn priority_of(command: &Command) -> ProposalPriority {
         | Command::Tick
         | Command::Compact(_)
         | Command::History(HistoryCommand::Trim(_))
+        | Command::SetEncryptionKey { .. }
         | Command::Found { .. } => ProposalPriority::High,
         Command::CreateNamespace { .. }
         | Command::DeleteNamespace { .. }
@@ -210,6 +212,7 @@ pub(super) struct Inner {
     pub(super) log: LogStore,
     pub(super) state: StateHandle,
     pub(super) disks: DiskState,
+    pub(super) encryption: Encryption,
     pub(super) health: Health,
     /// Held during a scrub.
     pub(super) scrubbing: tokio::sync::Mutex<()>,
@@ -301,6 +304,7 @@ impl Handle {
                 log,
                 state,
                 disks: DiskState::default(),
+                encryption: Encryption::default(),
                 health: Health::default(),
                 scrubbing: tokio::sync::Mutex::default(),
                 scrubbed: AtomicU64::new(0),

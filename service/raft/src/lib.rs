@@ -15,6 +15,7 @@ mod codec;
 mod config;
 mod counters;
 mod disk;
+mod encryption;
 mod handle;
 mod health;
 mod membership;
@@ -34,6 +35,7 @@ pub use applied::{AppliedEntry, Notice};
 pub use config::RaftConfig;
 pub use counters::RaftCounters;
 pub use disk::{CopiesBlocked, DiskReport};
+pub use encryption::{EncryptionStatus, KeyReport, MemberEncryption, MemberKeyState};
 pub use handle::{Handle, ProposeError, ReadError};
 pub use health::HealthProblem;
 pub use membership::MembershipError;
@@ -43,7 +45,9 @@ pub use replication::pacing::Pacer;
 pub use replication::peers::RaftPeers;
 pub use snapshots::export::Export;
 pub use snapshots::rebuild::RebuildError;
-pub use snapshots::restore::{EtcdImport, begin_lineage, bootstrap_restored, revision_of, stored_policy};
+pub use snapshots::restore::{
+    EtcdImport, begin_lineage, bootstrap_restored, revision_of, set_encryption_key, stored_policy,
+};
 pub use start::{StartError, StartedRaft, start};
 pub use state_machine::untrimmed::UntrimmedState;
 pub use status::{Membership, Role, Status};

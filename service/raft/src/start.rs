@@ -287,7 +287,7 @@ fn open(data: &DataDir) -> Result<OpenedStores, StartError> {
     if data.space().is_low {
         free_space(data, &snapshots);
     }
-    let log = LogStore::open(&data.log_dir()).map_err(|error| match error {
+    let log = LogStore::open(&data.log_dir(), data.keys()).map_err(|error| match error {
         LogOpenError::Rows(StorageError::Record {
             source: RecordError::Newer { what, found, .. }, ..
         }) if what == codec::ENTRY.what => {
@@ -299,7 +299,7 @@ fn open(data: &DataDir) -> Result<OpenedStores, StartError> {
     if bounds.last.or(bounds.purged).is_some() {
         data.check_has_cluster()?;
     }
-    let state = StateDb::open(&data.current_state_dir()?)?;
+    let state = StateDb::open(&data.current_state_dir()?)?.unlock(data.keys())?;
     for error in unreadable {
         tracing::warn!(%error, "ignoring unreadable snapshot");
     }

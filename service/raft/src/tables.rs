@@ -4,11 +4,10 @@ use std::cell::RefCell;
 use std::ops::{Bound, ControlFlow};
 
 use holdfast_core::domain::{self, Changes, Fault, Row, Table, Tables};
+pub(super) use holdfast_storage::state_db::RAFT_ROWS;
 use holdfast_storage::state_db::{StateDb, StateView};
 use holdfast_storage::sticky_error::StorageError;
 
-/// The key prefix of the rows that belong to Raft rather than to the core. No table has this number.
-pub(super) const RAFT_ROWS: u8 = 0xf0;
 /// Most keys fit a buffer of this size.
 const KEY_BYTES: usize = 128;
 

@@ -15,6 +15,7 @@ pub(crate) fn of_error(error: &ServiceError) -> Option<&'static str> {
         ServiceError::Cluster(ClusterRefusal::MembersLackLevel | ClusterRefusal::NodeLacksLevel, _) => {
             "level-unsupported"
         }
+        ServiceError::Cluster(ClusterRefusal::NodeLacksKey, _) => "encryption-key-missing",
         ServiceError::Cluster(ClusterRefusal::Observer, _) => "member-is-observer",
         ServiceError::Cluster(ClusterRefusal::UnverifiedAddress, _) => "address-unverified",
         _ => return None,

@@ -162,6 +162,12 @@ pub(crate) async fn raise_level(State(app): State<Arc<App>>, request: Request) -
     Ok(ok(&view))
 }
 
+/// `GET /v1/cluster/encryption`: the encryption keys of the cluster and of each member.
+pub(crate) async fn encryption(State(app): State<Arc<App>>, request: Request) -> Result<Response, ApiError> {
+    let (context, _) = Context::without_query(request)?;
+    Ok(ok(&app.service.encryption(&context.caller).await?))
+}
+
 /// `POST /v1/cluster/transfer-leader`: hand the leadership over.
 pub(crate) async fn transfer(State(app): State<Arc<App>>, request: Request) -> Result<Response, ApiError> {
     let (context, body) = Context::without_query(request)?;

@@ -164,7 +164,9 @@ fn from_cluster(refusal: ClusterRefusal, detail: String) -> ApiError {
         ClusterRefusal::WrongNode => (ErrorCode::InvalidField, Some("/node_id")),
         ClusterRefusal::InvalidClusterId => (ErrorCode::InvalidField, Some("/cluster_id")),
         ClusterRefusal::UnverifiedAddress => (ErrorCode::InvalidField, Some("/peer")),
-        ClusterRefusal::NodeLacksLevel => (ErrorCode::InvalidField, Some("/id")),
+        ClusterRefusal::NodeLacksLevel | ClusterRefusal::NodeLacksKey => {
+            (ErrorCode::InvalidField, Some("/id"))
+        }
         ClusterRefusal::ChangeInFlight => (ErrorCode::ChangeInFlight, None),
         ClusterRefusal::MemberNotFound => (ErrorCode::MemberNotFound, None),
         // A retry can never succeed for this node.

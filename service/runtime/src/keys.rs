@@ -1,20 +1,23 @@
-//! Secrets in files: keys that authenticate peers or encrypt gossip, and tokens. A running node
+//! Secrets in files: keys that authenticate peers or encrypt gossip or stored data, and tokens. A running node
 //! reloads a changed file, so secrets can be rotated without a restart.
 //!
-//! A key is rotated in three steps, each completed on all nodes before the next: add the new key as
+//! A peer or gossip key is rotated in three steps, each completed on all nodes before the next: add the new key as
 //! the second line, move it to the first, and remove the old key. No message or `Debug` output
 //! contains any part of a secret.
 
 use std::fmt;
+use std::fs::File;
 use std::path::Path;
 use std::str::FromStr;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use hmac::{Hmac, KeyInit as _, Mac as _};
 use holdfast_text as text;
+use sha2::Sha256;
 use tokio::task::JoinSet;
 
-use crate::exit::Fatal;
+use crate::exit::{ExitReason, Fatal};
 pub use crate::reload::Secret;
 use crate::reload::{FileError, SecretFiles};
 
@@ -51,6 +54,22 @@ impl SecretKey {
     pub const fn bytes(&self) -> &[u8; KEY_BYTES] {
         &self.0
     }
+
+    /// Returns the key that encrypts stored data.
+    pub fn for_storage(&self) -> Self {
+        Self(self.derive(b"holdfast storage key"))
+    }
+
+    /// Returns a name for the key that reveals nothing about it.
+    pub fn fingerprint(&self) -> [u8; 8] {
+        *self.derive(b"holdfast key fingerprint").first_chunk().expect("a digest is longer")
+    }
+
+    /// Stored data depends on the results, so the purposes must never change.
+    fn derive(&self, purpose: &[u8]) -> [u8; KEY_BYTES] {
+        let mac = Hmac::<Sha256>::new_from_slice(&self.0).expect("HMAC takes a key of any length");
+        mac.chain_update(purpose).finalize().into_bytes().into()
+    }
 }
 
 impl fmt::Debug for SecretKey {
@@ -72,6 +91,23 @@ impl KeyRing {
     /// Returns all keys that are accepted from other nodes, in file order.
     pub fn all(&self) -> &[SecretKey] {
         &self.0
+    }
+
+    /// Returns the fingerprints of all keys as text, in file order.
+    pub fn fingerprints(&self) -> Vec<String> {
+        self.0.iter().map(|key| hex::encode(key.fingerprint())).collect()
+    }
+
+    /// Reads the file that a flag names, once.
+    ///
+    /// # Errors
+    /// [`ExitReason::Usage`], with the flag and the path.
+    pub fn read(flag: &str, path: &Path) -> Result<Self, Fatal> {
+        let unusable =
+            |reason: String| Fatal::new(ExitReason::Usage, format!("--{flag} {}: {reason}", path.display()));
+        let file = File::open(path).map_err(|error| unusable(error.to_string()))?;
+        let text = text::read(file, text::SECRET_BYTES_MAX).map_err(|error| unusable(error.to_string()))?;
+        text.parse().map_err(|error: SecretError| unusable(error.to_string()))
     }
 
     /// Returns whether `key` is one of these keys.

@@ -53,7 +53,7 @@ impl<T> Secret<T> {
     }
 
     /// Returns whether the files are unusable, so that the secret comes from earlier contents.
-    pub(crate) fn is_outdated(&self) -> bool {
+    pub fn is_outdated(&self) -> bool {
         self.is_outdated.load(Ordering::Relaxed)
     }
 }

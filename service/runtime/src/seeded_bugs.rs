@@ -101,6 +101,8 @@ pub enum SeededBug {
     ZookeeperReplyBeforeEvent,
     /// A ZooKeeper client gets responses although its session is not renewed.
     ZookeeperReplyWithoutRenewal,
+    /// A node stops listing an old encryption key before it has encrypted its rows with the new one.
+    KeyListShortenedEarly,
 }
 
 static CHOSEN: OnceLock<SeededBug> = OnceLock::new();

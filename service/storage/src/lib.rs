@@ -8,6 +8,7 @@
 //!   synced writes does not open ([`wal_check`]).
 //! - The state on disk is a prefix of what was applied, and is replaced as a whole or not at all.
 //! - A full disk is no failure: the write waits for space ([`volume`]).
+//! - A missing key is never taken for damage ([`encryption`]).
 //!
 //! ```text
 //! data directory
@@ -28,6 +29,7 @@
 
 pub mod data_dir;
 mod durable;
+pub mod encryption;
 pub mod log_db;
 pub mod log_sync;
 pub mod maintenance;

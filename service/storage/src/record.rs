@@ -12,6 +12,8 @@
 
 use bytes::Bytes;
 
+use crate::encryption::KEY_MISSING;
+
 /// The bytes before the payload.
 pub const HEADER_LEN: usize = 5;
 
@@ -56,6 +58,8 @@ pub enum FailureKind {
     Damaged,
     /// A newer build wrote it.
     Newer,
+    /// The data is encrypted with a key that the node lacks.
+    KeyMissing,
     /// The data may be intact. The disk may be full, deny access, or be temporarily unavailable.
     Nothing,
 }
@@ -65,7 +69,9 @@ impl FailureKind {
     /// contains "is newer than". RocksDB's errors start with their kind. It also reports corruption when the
     /// operating system denied it a file, and then appends that I/O error.
     pub fn of_text(text: &str) -> Self {
-        if text.contains(" is newer than ") {
+        if text.contains(KEY_MISSING) {
+            Self::KeyMissing
+        } else if text.contains(" is newer than ") {
             Self::Newer
         } else if text.contains("Corruption: ") && !text.contains("IO error: ") {
             Self::Damaged

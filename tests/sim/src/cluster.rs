@@ -20,6 +20,7 @@ use rand::seq::SliceRandom;
 use tokio_util::sync::CancellationToken;
 
 use crate::coverage::Goal;
+use crate::key_file::KeyFile;
 use crate::model::model;
 use crate::os::{self, HostId, ProcessId, host_name, secs};
 use crate::settings::{Feature, Settings, random_ms};
@@ -52,6 +53,7 @@ pub struct NodeProcess {
 pub struct Cluster {
     pub settings: Settings,
     security: Option<(Security, TlsOptions)>,
+    pub key_file: KeyFile,
     nodes: RefCell<[NodeProcess; os::HOSTS]>,
 }
 
@@ -74,7 +76,12 @@ impl Cluster {
             let tls = security.tls().expect("read the CA");
             (security, tls)
         });
-        let cluster: &Self = Box::leak(Box::new(Self { settings, security, nodes: RefCell::default() }));
+        let key_file = KeyFile::default();
+        if settings.has(Feature::Encryption) && rand::random_bool(0.3) {
+            key_file.add_key();
+        }
+        let cluster: &Self =
+            Box::leak(Box::new(Self { settings, security, key_file, nodes: RefCell::default() }));
         for host in cluster.hosts() {
             let drift = cluster.settings.drift * rand::random_range(-1.0..1.0);
             os::with(|kernel| {
@@ -178,6 +185,7 @@ impl Cluster {
         let mut config = NodeConfig::resolve(Flags::try_parse_from(flags).expect("valid flags").serve)
             .expect("valid settings");
         config.raft.snapshot_bytes = self.settings.snapshot_bytes;
+        config.encryption_key_file = self.key_file.path();
         config.snapshot_bytes_per_second =
             self.settings.transfer_bytes_per_second.try_into().expect("not zero");
         config

@@ -57,6 +57,7 @@ pub enum Goal {
     WriteZnodes,
     DeleteContainers,
     ImportZnodes,
+    SetEncryptionKey,
 
     // The rare states begin here.
     SnapshotInstalled,
@@ -71,6 +72,8 @@ pub enum Goal {
     LevelRaised,
     /// A conversion had so many older versions that it took several steps.
     HistoryConverted,
+    /// An old encryption key was removed from the file.
+    KeyRemoved,
     MemberAdded,
     MemberRemoved,
     MemberRebuilt,
@@ -160,6 +163,7 @@ pub fn count_command(command: &Command) {
         Command::Lock(LockCommand::Close { .. }) => Goal::CloseLock,
         Command::Lock(LockCommand::Downgrade { .. }) => Goal::Downgrade,
         Command::Lock(LockCommand::Forfeit { .. }) => Goal::Forfeit,
+        Command::SetEncryptionKey { .. } => Goal::SetEncryptionKey,
         Command::Tree(tree) => match tree.action {
             TreeAction::Create => Goal::CreateTree,
             TreeAction::Connect { .. } => Goal::ConnectToTree,

@@ -15,6 +15,7 @@ mod cluster;
 mod coverage;
 mod expectation;
 mod globals;
+mod key_file;
 mod model;
 mod os;
 mod scenario;

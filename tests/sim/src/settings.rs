@@ -35,6 +35,8 @@ pub enum Feature {
     /// TLS, roles and quotas.
     Tenants,
     Administration,
+    /// Encryption at rest, which is turned on and rotated during storms.
+    Encryption,
     /// A history for the linearizability checker.
     History,
 }
@@ -116,6 +118,8 @@ impl Settings {
             _ if is_complete => true,
             // They raise the cluster level at once, and the lower levels need seeds too.
             Feature::Holds | Feature::Releases | Feature::Zookeeper => random_bool(0.25),
+            // With the complete seeds, a third of all.
+            Feature::Encryption => random_bool(0.24),
             Feature::Tenants => random_bool(0.08),
             _ => random_bool(0.55),
         };

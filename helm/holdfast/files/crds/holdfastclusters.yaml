@@ -101,6 +101,9 @@ spec:
                           large ones. Use it only if the source's clients stopped before the file was
                           made, and only once: otherwise fencing tokens can repeat.
                         type: boolean
+                      plaintext:
+                        description: Allows the backup of an encrypted cluster to be restored without `spec.encryption`.
+                        type: boolean
                       s3:
                         description: |-
                           Backup in a bucket, instead of `claimName` and `file`. Its `url` is that of
@@ -177,6 +180,44 @@ spec:
                 required:
                 - fromBackup
                 type: object
+              encryption:
+                description: |-
+                  Encryption of the members' data. Adding it restarts the members one at a time, and
+                  raises the cluster level to 5. It cannot be removed.
+                nullable: true
+                properties:
+                  keyFile:
+                    description: |-
+                      Absolute path of a file that `podTemplate` provides, for instance through Vault
+                      Agent or a CSI driver. It must not be on the data volume.
+                    maxLength: 1024
+                    nullable: true
+                    pattern: ^/
+                    type: string
+                  secretRef:
+                    description: |-
+                      Key of a Secret in the same namespace. The operator never creates, changes or
+                      deletes it.
+                    nullable: true
+                    properties:
+                      key:
+                        description: Key in the object's data.
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                      name:
+                        description: Name of the object.
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                    required:
+                    - key
+                    - name
+                    type: object
+                type: object
+                x-kubernetes-validations:
+                - message: exactly one of secretRef and keyFile must be set
+                  rule: has(self.secretRef) != has(self.keyFile)
               etcd:
                 description: The etcd v3 API, on port 2379 of the Service. Changing it restarts the members one at a time.
                 nullable: true
@@ -916,6 +957,8 @@ spec:
             x-kubernetes-validations:
             - message: bootstrap is immutable
               rule: has(self.bootstrap) == has(oldSelf.bootstrap) && (!has(self.bootstrap) || self.bootstrap == oldSelf.bootstrap)
+            - message: encryption cannot be removed; restore a backup into a new cluster instead
+              rule: has(self.encryption) || !has(oldSelf.encryption)
           status:
             default:
               observedGeneration: 0
@@ -1067,6 +1110,16 @@ spec:
                   - `NotObserved` (Unknown): No member reports its mode.
                   - `KeysMissing` (False): The Secret `NAME-keys` is missing or lacks a key.
 
+                  `Encrypted`: All data is encrypted with the first key. Present only with
+                  `spec.encryption`.
+                  - `Encrypted` (True): It is, and the other keys may be removed.
+                  - `Pending` (False): The members do not all have the first key yet, or one is
+                    down or lacks disk space.
+                  - `Converting` (False): The members are converting their files.
+                  - `KeyMissing` (False): The Secret or a member's file lacks a key that is in
+                    use, or is invalid.
+                  - `NotObserved` (Unknown): No member reports its keys.
+
                   `VariablesIgnored`: Present only while it is True.
                   - `Restored` (True): `HOLDFAST_FOUND_` variables have no effect on a cluster
                     from a backup. Use `spec.retention`.
@@ -1109,6 +1162,20 @@ spec:
                 x-kubernetes-list-map-keys:
                 - type
                 x-kubernetes-list-type: map
+              encryption:
+                description: State of encryption at rest. Absent without `spec.encryption`.
+                nullable: true
+                properties:
+                  keysInUse:
+                    default: []
+                    description: |-
+                      Fingerprints of the keys that the members need in order to start. A key leaves
+                      this list only while all members respond.
+                    items:
+                      type: string
+                    maxItems: 64
+                    type: array
+                type: object
               grant:
                 description: |-
                   Authorization for one member to bootstrap the cluster. Recorded before the
@@ -1503,6 +1570,8 @@ spec:
                               `spec.security`.
                             - `ApiUnavailable`: The etcd or ZooKeeper API is enabled, but has refused all
                               clients for 30 seconds. The message gives the cause.
+                            - `EncryptionKeyMissing`: A member could not start with the present encryption
+                              keys, so the operator stops none. Put the key back.
                             - `NoProgress`: The operator has waited for 30 minutes under one of the guards
                               below, besides `spec.repair.graceSeconds`. It continues if that clears.
 

@@ -41,6 +41,7 @@ pub(crate) use keys::admin_token;
 pub use keys::keys;
 pub use overrides::{Overrides, customize_job};
 pub(crate) use overrides::{items, set_labels};
+pub(crate) use pod::VOLUME_PATH;
 pub(crate) use pod::{KEYS_PATH, container_security, image_reference, pod_security, pull_policy};
 pub use pod::{pod_template, spec_hash};
 pub(crate) use port::is_member_port;

@@ -19,12 +19,13 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use sha2::{Digest, Sha256};
 
+use crate::backup::store;
 use crate::cluster::build::port::{self, Port};
 use crate::cluster::build::{labels, matching, security, selector_labels};
 use crate::cluster::desired::{Identity, PodShape, SpecHash};
 
 /// Mount path of a member's data volume.
-const VOLUME_PATH: &str = "/var/lib/holdfast";
+pub(crate) const VOLUME_PATH: &str = "/var/lib/holdfast";
 /// The data directory. It is a subdirectory because a volume may contain `lost+found`, and a restore writes
 /// temporary files beside it.
 pub(super) const DATA_DIR: &str = "/var/lib/holdfast/data";
@@ -52,6 +53,11 @@ pub fn pod_template(identity: &Identity, shape: &PodShape) -> PodTemplateSpec {
     if let Some(settings) = &shape.security {
         security::secure(&mut pod, identity, settings);
     }
+    if let Some(file) = provide_encryption_keys(&mut pod, shape) {
+        let variable =
+            EnvVar { name: "HOLDFAST_ENCRYPTION_KEY_FILE".to_owned(), value: Some(file), value_from: None };
+        pod.containers[0].env.get_or_insert_default().push(variable);
+    }
     shape.overrides.customize_member(&mut pod);
     let mut template = PodTemplateSpec { metadata: Some(metadata), spec: Some(pod) };
     let SpecHash(hash) = spec_hash(&template);
@@ -59,6 +65,13 @@ pub fn pod_template(identity: &Identity, shape: &PodShape) -> PodTemplateSpec {
         annotations.insert(ANNOTATION_SPEC_HASH.to_owned(), hash);
     }
     template
+}
+
+/// Mounts the encryption keys if they are in a Secret. Returns the path of their file, escaped for a command or a variable.
+pub(super) fn provide_encryption_keys(pod: &mut PodSpec, shape: &PodShape) -> Option<String> {
+    let encryption = shape.encryption.as_ref()?;
+    let mounted = encryption.secret_ref.as_ref().map(|secret| store::mount_secret(pod, "encryption", secret));
+    mounted.or_else(|| encryption.key_file.clone()).map(|file| store::literal(&file))
 }
 
 /// Hashes a template without its hash annotation. This is meaningful only for a template built here: an API

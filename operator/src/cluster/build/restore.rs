@@ -4,18 +4,20 @@ use holdfast_crds::cluster::FromBackup;
 use holdfast_crds::names::{self, DATA_VOLUME};
 use k8s_openapi::api::batch::v1::{Job, JobSpec};
 use k8s_openapi::api::core::v1::{
-    Container, EnvVar, PersistentVolumeClaimVolumeSource, PodSpec, PodTemplateSpec, Volume, VolumeMount,
+    Container, EmptyDirVolumeSource, EnvVar, PersistentVolumeClaimVolumeSource, PodSpec, PodTemplateSpec,
+    Volume, VolumeMount,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use crate::backup::store;
-use crate::cluster::build::pod::{DATA_DIR, container, data_mount, pod};
+use crate::cluster::build::pod::{DATA_DIR, container, data_mount, pod, provide_encryption_keys};
 use crate::cluster::build::{LABEL_NAME, customize_job, labels, owned};
 use crate::cluster::desired::Desired;
 
 /// Mount path and name of the backup volume.
 const BACKUP_PATH: &str = "/backup";
 const BACKUP_VOLUME: &str = "backup";
+const TEMPORARY_PATH: &str = "/etc/holdfast/temporary";
 /// Retries of the Job. They help after a Kubernetes node fails, but never with a bad backup.
 const RETRIES: i32 = 3;
 
@@ -43,6 +45,13 @@ pub fn restore_job(desired: &Desired, backup: &FromBackup) -> Job {
     }
     command.extend(backup.sha256.iter().map(|sha256| format!("--sha256={sha256}")));
     command.extend(backup.is_move.then(|| "--move".to_owned()));
+    if let Some(file) = provide_encryption_keys(&mut pod, &desired.pods) {
+        // Not a variable: an older image would ignore that, and write plaintext.
+        command.push(format!("--encryption-key-file={file}"));
+        add_temporary_volume(&mut pod);
+    } else if backup.plaintext {
+        command.push("--plaintext".to_owned());
+    }
     pod.containers[0].command = Some(command);
     // For an etcd snapshot. Older images would reject a flag.
     if let Some(namespace) = desired.pods.etcd_namespace.clone() {
@@ -80,6 +89,22 @@ fn add_source(pod: &mut PodSpec, backup: &FromBackup) -> String {
         ..VolumeMount::default()
     });
     format!("{BACKUP_PATH}/{}", backup.file)
+}
+
+/// Adds the directory for the plaintext copy of an etcd snapshot, which must stay off the data volume.
+fn add_temporary_volume(pod: &mut PodSpec) {
+    let name = "holdfast-temporary".to_owned();
+    let mount =
+        VolumeMount { name: name.clone(), mount_path: TEMPORARY_PATH.to_owned(), ..VolumeMount::default() };
+    let variable =
+        EnvVar { name: "TMPDIR".to_owned(), value: Some(TEMPORARY_PATH.to_owned()), value_from: None };
+    pod.volumes.get_or_insert_default().push(Volume {
+        name,
+        empty_dir: Some(EmptyDirVolumeSource::default()),
+        ..Volume::default()
+    });
+    pod.containers[0].volume_mounts.get_or_insert_default().push(mount);
+    pod.containers[0].env.get_or_insert_default().push(variable);
 }
 
 fn pvc_volume(volume: &str, pvc: String) -> Volume {

@@ -56,7 +56,7 @@ fn without_leader(situation: &Situation<'_>) -> (Guard, String) {
         );
         return (Guard::QuorumLost, reason);
     }
-    let silent = describe_each(&away, |voter| match situation.downgrade_remedy(voter) {
+    let silent = describe_each(&away, |voter| match situation.intact_data_remedy(voter) {
         Some(remedy) => format!("{}; {remedy}", voter.sources.kubernetes),
         None => voter.sources.kubernetes.to_string(),
     });

@@ -220,6 +220,8 @@ pub enum Guard {
     Securing,
     /// The etcd or ZooKeeper API refuses all clients.
     ApiUnavailable,
+    /// A member could not start with the present encryption keys.
+    EncryptionKeyMissing,
     /// A guard that should clear by itself has not.
     NoProgress,
 }
@@ -257,6 +259,7 @@ impl Guard {
             Self::SecurityRequired => "SecurityRequired",
             Self::Securing => "Securing",
             Self::ApiUnavailable => "ApiUnavailable",
+            Self::EncryptionKeyMissing => "EncryptionKeyMissing",
             Self::NoProgress => "NoProgress",
         }
     }

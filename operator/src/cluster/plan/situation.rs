@@ -279,7 +279,7 @@ impl<'a> Situation<'a> {
         if let PodEvidence::MachineSilent { machine: kube_node, .. } = &member.sources.kubernetes {
             return Some(kube_node_remedy(kube_node));
         }
-        if let Some(remedy) = self.downgrade_remedy(member) {
+        if let Some(remedy) = self.intact_data_remedy(member) {
             return Some(remedy.to_owned());
         }
         let slot = member.slot.filter(|_| member.state == MemberState::Down)?;
@@ -294,10 +294,13 @@ impl<'a> Situation<'a> {
         })
     }
 
-    /// Returns the remedy for a member that exits because its image is too old for its data.
-    pub(crate) fn downgrade_remedy(&self, member: &MemberEvidence) -> Option<&'static str> {
-        let end = self.pod(member.slot?)?.unsettled_end()?;
-        (end.ending.as_deref() == Some(ExitReason::DataNewer.name())).then_some(
+    /// Returns the remedy for a member that exits although its data is intact: its image is too old, or it lacks a key.
+    pub(crate) fn intact_data_remedy(&self, member: &MemberEvidence) -> Option<&'static str> {
+        let ending = self.pod(member.slot?)?.unsettled_end()?.ending.as_deref()?;
+        if ending == ExitReason::KeyMissing.name() {
+            return Some("put that key back into the source in spec.encryption, and keep its PVC");
+        }
+        (ending == ExitReason::DataNewer.name()).then_some(
             "its data is intact but needs a newer Holdfast version: set spec.image back to the version \
              that it ran before, and keep its PVC",
         )
@@ -345,7 +348,9 @@ impl<'a> Situation<'a> {
     /// user action.
     pub(crate) fn stalled(&self) -> Option<(Slot, &'a ObservedPod)> {
         // An error about the member's own disk or damaged data is not caused by the template.
-        let causes = [ExitReason::Usage, ExitReason::DataNewer, ExitReason::DataOlder].map(ExitReason::name);
+        let causes =
+            [ExitReason::Usage, ExitReason::DataNewer, ExitReason::DataOlder, ExitReason::KeyMissing]
+                .map(ExitReason::name);
         let blames_template =
             |end: &Termination| end.ending.as_deref().is_none_or(|ending| causes.contains(&ending));
         let fails =

@@ -24,6 +24,7 @@ use crate::cluster::children::ChildError;
 use crate::cluster::conditions::needs_user_action;
 use crate::cluster::context::ClusterContext;
 use crate::cluster::desired::{Desired, Identity};
+use crate::cluster::encryption::EncryptionProgress;
 use crate::cluster::events::ClusterEvent;
 use crate::cluster::execute::{self, FINALIZER, StepContext, StepError, StepOutcome};
 use crate::cluster::last_valid::{self, InEffect};
@@ -33,7 +34,7 @@ use crate::cluster::plan::{Blocked, Decision, Guard, Hold, Plan, Step, invariant
 use crate::cluster::security::{self, SecurityOutcome};
 use crate::cluster::status::{self, StatusChange};
 use crate::cluster::validate::inherited_image;
-use crate::cluster::{children, effects, evidence, invalid, retention, stalls};
+use crate::cluster::{children, effects, encryption, evidence, invalid, retention, stalls};
 use crate::kubernetes::{CallError, failed, now};
 use crate::metrics::ReconcileResult;
 
@@ -180,6 +181,11 @@ impl<'a> ClusterReconciler<'a> {
             self.now,
         );
         let security = Box::pin(security).await;
+        let encryption =
+            Box::pin(encryption::observe(&self.context.kube, &self.desired, &observation)).await?;
+        if let Some(encryption) = &encryption {
+            encryption.record(&mut observation.observed.status, self.desired.identity.generation, self.now);
+        }
         status::settle(&self.desired, &mut observation.observed, self.now);
         if !self.desired.is_deleting {
             Box::pin(self.apply_children(&mut observation)).await;
@@ -188,6 +194,7 @@ impl<'a> ClusterReconciler<'a> {
         let plan = self.with_security(plan(&self.desired, &observation.observed, self.now), security);
         Box::pin(self.apply_retention(&observation, &plan)).await;
         let plan = self.with_apis(plan, &observation.observed, &levels);
+        let plan = self.with_encryption(plan, &observation.observed, encryption.as_ref());
         Box::pin(self.write_status(&observation.observed, &levels, &plan)).await?;
         match plan.decision {
             Decision::Step(step) => Box::pin(self.execute_step(&step)).await,
@@ -233,6 +240,18 @@ impl<'a> ClusterReconciler<'a> {
                 plan.look_again = plan.look_again.min(REQUEUE_REJECTED);
             }
         }
+        plan
+    }
+
+    fn with_encryption(
+        &mut self,
+        plan: Plan,
+        observed: &Observed,
+        progress: Option<&EncryptionProgress>,
+    ) -> Plan {
+        let Some(progress) = progress else { return plan };
+        let (plan, blocked) = progress.guard(plan, observed);
+        self.stalls.extend(blocked);
         plan
     }
 

@@ -66,6 +66,7 @@ pub(crate) fn next(
         membership,
         quorum,
         security: earlier.security.clone(),
+        encryption: earlier.encryption.clone(),
         members,
         grant: earlier.grant.clone(),
         intent: earlier.intent.clone(),

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::path::Path;
 use std::sync::LazyLock;
 
 use holdfast_crds::HoldfastCluster;
@@ -18,7 +19,7 @@ use kube::core::cel::{CompiledSchema, compile_schema, validate_compiled};
 use serde_json::json;
 
 use crate::amount::Amount;
-use crate::cluster::build::{Overrides, image_reference, pod_template, spec_hash};
+use crate::cluster::build::{Overrides, VOLUME_PATH, image_reference, pod_template, spec_hash};
 use crate::cluster::desired::{ClusterSize, Desired, Identity, Image, MemberSecurity, PodShape, Storage};
 
 mod pod;
@@ -78,6 +79,7 @@ pub fn validate(cluster: &HoldfastCluster, defaults: &ImageSpec) -> Result<Desir
         etcd,
         zookeeper,
         retention: _,
+        encryption,
     } = &cluster.spec;
     let mut faults = SpecErrors::default();
     let identity = identity(cluster, &mut faults);
@@ -104,6 +106,13 @@ pub fn validate(cluster: &HoldfastCluster, defaults: &ImageSpec) -> Result<Desir
     {
         faults.add("spec.zookeeper.namespace", "must be neither `default` nor the namespace of the etcd API");
     }
+    let key_file = encryption.as_ref().and_then(|encryption| encryption.key_file.as_deref());
+    if key_file.is_some_and(|file| Path::new(file).starts_with(VOLUME_PATH)) {
+        faults.add(
+            "spec.encryption.keyFile",
+            "must not be on the data volume, whose copies would then have the key",
+        );
+    }
     let is_deleting = cluster.metadata.deletion_timestamp.is_some();
     if !is_deleting && !faults.0.is_empty() {
         return Err(faults.0);
@@ -124,6 +133,7 @@ pub fn validate(cluster: &HoldfastCluster, defaults: &ImageSpec) -> Result<Desir
         etcd_namespace,
         zookeeper_namespace,
         allows_plaintext: zookeeper.as_ref().is_some_and(|api| api.enabled && api.allow_plaintext),
+        encryption: encryption.clone(),
     };
     Ok(Desired {
         is_deleting,

@@ -1,94 +1,13 @@
 //! The enums of `/v1/access`. Each decodes a value of a newer server as `Unknown`.
 
-use std::{fmt, str::FromStr};
-
-use serde::{Deserialize, Serialize};
+use crate::open_enum::open_enum;
 
 /// Error returned when parsing a string that is not a known value of an enum.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("unknown value {value:?}: expected one of {}", expected.join(", "))]
 pub struct UnknownValue {
-    value: String,
-    expected: &'static [&'static str],
-}
-
-macro_rules! open_enum {
-    (#[doc = $about:literal] $name:ident { $(#[doc = $doc:literal] $variant:ident = $text:literal,)+ }) => {
-        #[doc = $about]
-        #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-        #[serde(from = "String", into = "String")]
-        #[non_exhaustive]
-        pub enum $name {
-            $(#[doc = $doc] $variant,)+
-            /// A value that this version does not know. The server rejects it in a request.
-            Unknown(String),
-        }
-
-        impl $name {
-            /// The known values, as they appear in JSON.
-            pub const NAMES: &'static [&'static str] = &[$($text),+];
-
-            /// Returns the value as it appears in JSON.
-            #[must_use]
-            pub fn as_str(&self) -> &str {
-                match self {
-                    $(Self::$variant => $text,)+
-                    Self::Unknown(text) => text,
-                }
-            }
-        }
-
-        /// Accepts only the known values.
-        impl FromStr for $name {
-            type Err = UnknownValue;
-
-            fn from_str(text: &str) -> Result<Self, UnknownValue> {
-                match text {
-                    $($text => Ok(Self::$variant),)+
-                    _ => Err(UnknownValue { value: text.to_owned(), expected: Self::NAMES }),
-                }
-            }
-        }
-
-        impl From<String> for $name {
-            fn from(text: String) -> Self {
-                text.parse().unwrap_or(Self::Unknown(text))
-            }
-        }
-
-        impl From<$name> for String {
-            fn from(value: $name) -> Self {
-                value.as_str().to_owned()
-            }
-        }
-
-        impl fmt::Display for $name {
-            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str(self.as_str())
-            }
-        }
-
-        /// The default is the empty `Unknown`, which the server rejects.
-        impl Default for $name {
-            fn default() -> Self {
-                Self::Unknown(String::new())
-            }
-        }
-
-        #[cfg(feature = "schema")]
-        impl utoipa::PartialSchema for $name {
-            fn schema() -> utoipa::openapi::RefOr<utoipa::openapi::schema::Schema> {
-                utoipa::openapi::schema::ObjectBuilder::new()
-                    .schema_type(utoipa::openapi::schema::Type::String)
-                    .description(Some($about.trim()))
-                    .enum_values(Some(Self::NAMES.iter().copied()))
-                    .into()
-            }
-        }
-
-        #[cfg(feature = "schema")]
-        impl utoipa::ToSchema for $name {}
-    };
+    pub(crate) value: String,
+    pub(crate) expected: &'static [&'static str],
 }
 
 open_enum! {

@@ -8,6 +8,7 @@ use crate::{
         AddMemberRequest, BootstrapRequest, BootstrapView, ClusterView, MembershipView, NodeId,
         PromoteRequest, RebuildView, TransferRequest, TransferView,
     },
+    encryption::EncryptionView,
     gossip::GossipView,
     namespaces::{NamespaceList, NamespaceView},
     path,
@@ -15,6 +16,14 @@ use crate::{
 };
 
 impl Client {
+    /// Returns the encryption keys of the cluster and of each member. Needs no leader.
+    ///
+    /// # Errors
+    /// `route-not-found` from a version without encryption, or any other [`ClientError`].
+    pub async fn cluster_encryption(&self) -> Result<Answer<EncryptionView>, ClientError> {
+        self.json(Call::get(path::CLUSTER_ENCRYPTION.to_owned())).await
+    }
+
     /// Returns the cluster status as seen by the endpoint that responds. To query a specific node, use a
     /// client with only that endpoint.
     ///

@@ -1,6 +1,6 @@
 //! The commands of the replicated log. `apply` reads nothing but the command and the state.
 
-use crate::domain::{HistoryCommand, LockCommand};
+use crate::domain::{HistoryCommand, KeyFingerprint, LockCommand};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -121,6 +121,8 @@ pub enum Command {
     Tree(TreeCommand),
     /// A command for locks that needs cluster level 5.
     Lock(LockCommand),
+    /// Makes the members encrypt their files with this key. It takes no revision, and changes the result of no read.
+    SetEncryptionKey { fingerprint: KeyFingerprint },
 }
 
 /// The parts of a config write that need cluster level 2.

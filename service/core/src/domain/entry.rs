@@ -117,6 +117,9 @@ impl<'a, T: Tables> Entry<'_, 'a, T> {
             Command::HoldLock { claim, min_hold_ms } => self.hold_lock(claim, *min_hold_ms),
             Command::History(command) => self.history(command),
             Command::Access(change) => Ok(self.change_access(change)),
+            Command::SetEncryptionKey { fingerprint } => {
+                self.set_encryption_key(Some(*fingerprint)).map(|()| Ok(Success::Done))
+            }
             Command::PutConfig(_)
             | Command::DeleteConfig(_)
             | Command::RollbackConfig(_)

@@ -29,6 +29,7 @@ mod tables;
 mod view;
 
 mod access;
+mod encryption;
 mod etcd;
 mod event_chunk;
 mod event_log;
@@ -49,6 +50,7 @@ pub use command::{
     DeleteConfig, Expire, Guard, IfHeld, KeyTest, LockKind, LockMode, LockRef, Precondition, Proclaim,
     Proposal, PutConfig, ReplayKey, RollbackConfig, SessionRef, SessionSpec, Txn, TxnOp, WaitRef,
 };
+pub use encryption::KeyFingerprint;
 pub use etcd::{
     Contender, EtcdCommand, EtcdCompare, EtcdLimit, EtcdLock, EtcdOp, EtcdOutcome, EtcdPut, EtcdRange,
     EtcdResult, EtcdTarget, EtcdTxn, KeySpan, RangeResult, ReadBudget, SortTarget, contender_suffix,

@@ -4,7 +4,8 @@
 //! sessions exist in a copy of the store. The first entry of a restored store therefore ends all
 //! sessions, with everything that they own. Config and its history are kept, and so are tombstones
 //! and idempotency records. The policy is kept without its static tokens, managed bindings and issuer keys.
-//! Rollouts in progress are withdrawn, because they may have been aborted after the backup.
+//! Rollouts in progress are withdrawn, because they may have been aborted after the backup. The new cluster chooses
+//! its own encryption key.
 //!
 //! ```text
 //!   rows of the backup ──▶ restore ──▶ restore ──▶ … ──▶ an ordinary store, at the first revision of its history
@@ -62,6 +63,7 @@ impl<T: Tables> Batch<'_, T> {
         if !more {
             self.entry().withdraw_restored_rollouts()?;
             self.entry().advertise(lineage.member, None);
+            self.entry().set_encryption_key(None)?;
             self.note_membership(&BTreeSet::from([lineage.member]))?;
         }
         Ok(more)

@@ -10,11 +10,15 @@ use holdfast_cli::output;
 use holdfast_cli::progress::ByteProgress;
 use holdfast_core::access::{Binding, Kind, Policy, Spec, SubjectPattern};
 use holdfast_core::{NamespaceName, Revision};
-use holdfast_node::backup::{EtcdSummary, Restoration, RestoreError, RestoreRequest, RestoreStage, restore};
-use holdfast_node::config::check_name;
+use holdfast_node::backup::{
+    EtcdSummary, Restoration, RestoreEncryption, RestoreError, RestoreRequest, RestoreStage, restore,
+};
+use holdfast_node::config::{check_key_file_outside, check_name};
 use holdfast_node::data_refused;
 use holdfast_runtime::exit::{ExitReason, Fatal};
+use holdfast_runtime::keys::{KeyRing, Secret};
 use holdfast_storage::data_dir::Occupant;
+use holdfast_storage::encryption::Keys;
 
 use crate::cli::backup::source::{self, Source, SourceArgs};
 
@@ -54,6 +58,13 @@ pub(super) struct RestoreArgs {
     /// Namespace for the keys of an etcd snapshot; start the nodes with the same
     #[arg(long, env = "HOLDFAST_ETCD_NAMESPACE", value_name = "NAME", default_value = "default", value_parser = |name: &str| NamespaceName::new(name))]
     etcd_namespace: NamespaceName,
+    /// Encrypt the data directory with the first key of this file; start the nodes with the same. It
+    /// need not be a key of the old cluster. An etcd snapshot is first copied to TMPDIR
+    #[arg(long, env = "HOLDFAST_ENCRYPTION_KEY_FILE", value_name = "PATH")]
+    encryption_key_file: Option<PathBuf>,
+    /// Store the data unencrypted, although the cluster of the backup, or the replaced directory, encrypted it
+    #[arg(long, conflicts_with = "encryption_key_file")]
+    plaintext: bool,
     #[command(flatten)]
     source: SourceArgs,
 }
@@ -73,11 +84,27 @@ fn min_revision(text: &str) -> Result<u64, String> {
 /// # Errors
 /// [`Fatal`] with the cause. Nothing has then been changed.
 pub(super) fn run(args: RestoreArgs) -> Result<(), Fatal> {
-    let RestoreArgs { file, data_dir, force, min_revision, is_move, name, etcd_namespace, source } = args;
+    let RestoreArgs {
+        file,
+        data_dir,
+        force,
+        min_revision,
+        is_move,
+        name,
+        etcd_namespace,
+        encryption_key_file,
+        plaintext,
+        source,
+    } = args;
     if let Some(name) = &name {
         check_name(name).map_err(|error| Fatal::new(ExitReason::Usage, error.to_string()))?;
     }
     let revision_min = Revision::new(min_revision.unwrap_or(0));
+    let encryption = match &encryption_key_file {
+        Some(path) => RestoreEncryption::With(read_keys(path, &data_dir)?),
+        None if plaintext => RestoreEncryption::Plaintext,
+        None => RestoreEncryption::Unspecified,
+    };
     let identities = source.identities()?;
     let location = source::location(&file)?;
     let origin = Source::open_rereadable(&file, location)
@@ -96,6 +123,7 @@ pub(super) fn run(args: RestoreArgs) -> Result<(), Fatal> {
         is_move,
         name,
         etcd_namespace,
+        encryption,
     };
     let mut progress = ByteProgress::start();
     let restored = restore(&request, |stage, bytes| {
@@ -115,10 +143,17 @@ pub(super) fn run(args: RestoreArgs) -> Result<(), Fatal> {
         RestoreError::Read(_)
         | RestoreError::Backup(_)
         | RestoreError::Changed
+        | RestoreError::EncryptionUnspecified
         | RestoreError::Exhausted(_)
         | RestoreError::Rows(_) => unusable("restore", &file, &error),
     })?;
-    output::bytes(describe(&restored, &request).as_bytes())
+    output::bytes(describe(&restored, &request, encryption_key_file.as_deref()).as_bytes())
+}
+
+fn read_keys(path: &Path, data_dir: &Path) -> Result<Keys, Fatal> {
+    check_key_file_outside(path, data_dir)
+        .map_err(|error| Fatal::new(ExitReason::Usage, error.to_string()))?;
+    Ok(Keys::new(Some(Secret::fixed(KeyRing::read("encryption-key-file", path)?))))
 }
 
 /// Returns the error for a backup that cannot be used.
@@ -131,6 +166,7 @@ pub(super) fn unusable(verb: &str, file: &Path, error: &RestoreError) -> Fatal {
             .get_ref()
             .and_then(|cause| cause.downcast_ref())
             .map_or(ExitReason::Refused, |fatal: &Fatal| fatal.exit),
+        RestoreError::EncryptionUnspecified => ExitReason::Usage,
         RestoreError::Backup(_)
         | RestoreError::Changed
         | RestoreError::Exhausted(_)
@@ -171,7 +207,7 @@ fn directory_in_use(data_dir: &Path, occupant: &Occupant) -> Fatal {
 }
 
 /// Describes the restored cluster and the next steps.
-fn describe(restored: &Restoration, request: &RestoreRequest<'_>) -> String {
+fn describe(restored: &Restoration, request: &RestoreRequest<'_>, key_file: Option<&Path>) -> String {
     let Restoration { backup, etcd, node_id, cluster_id, revision, kept, earlier, policy } = restored;
     let dir = request.data_dir.display();
     let namespace = &request.etcd_namespace;
@@ -200,12 +236,13 @@ fn describe(restored: &Restoration, request: &RestoreRequest<'_>) -> String {
     text.push_str(&format!(
         "revision  {revision}: above {above}\n          --min-revision chooses a higher one; {alternative}\n"
     ));
-    let flags = if backup.is_some() {
+    let mut flags = if backup.is_some() {
         text.push_str("ended     all sessions, with their claims and ephemeral keys\n");
         String::new()
     } else {
         format!(" --etcd-listen HOST:2379 --etcd-namespace {namespace}")
     };
+    flags.extend(key_file.map(|path| format!(" --encryption-key-file {}", path.display())));
     text.extend(policy.as_deref().map(describe_policy));
     if let Some(kept) = kept {
         text.push_str(&format!("kept      {} (the previous data)\n          an erase does not reach it; delete it when it is no longer needed\n", kept.display()));

@@ -26,6 +26,7 @@ Exit codes:
   14  the data is corrupt or incomplete; after a power failure, see `holdfast repair`
   15  cannot listen on an address
   16  the data directory has an older format than this version supports
+  17  the data needs an encryption key that the node does not have; the data is intact
   20  reading or writing the log or the state failed; the data may be intact
   21  Raft stopped with a fatal error, or another internal error such as a panic
   22  the disk is full and the disk reserve is used up; the data is intact";

@@ -132,6 +132,9 @@ pub struct Manifest {
     pub level: u32,
     /// The estimated number of rows, for progress reports. The trailer has the exact number.
     pub rows_about: u64,
+    /// Whether the cluster encrypts its files. That says nothing about this one.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub encrypted_at_rest: bool,
 }
 
 impl Manifest {
@@ -152,6 +155,8 @@ impl Manifest {
             layout: IDENTITY_RECORD.version,
             level: meta.level.0,
             rows_about: export.estimated_rows(),
+            // If the row cannot be read, the backup fails when it gets there.
+            encrypted_at_rest: export.read(|view| view.encryption_key()) != Ok(None),
         })
     }
 

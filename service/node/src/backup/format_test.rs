@@ -31,6 +31,7 @@ fn manifest() -> Manifest {
         layout: 4,
         level: 1,
         rows_about: 2,
+        encrypted_at_rest: false,
     }
 }
 

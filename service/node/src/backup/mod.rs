@@ -23,6 +23,6 @@ mod verify;
 pub use etcd::EtcdSummary;
 pub use format::{FORMAT, Manifest, hex};
 pub use pack::Packer;
-pub use restore::{Restoration, RestoreError, RestoreRequest, RestoreStage, restore};
+pub use restore::{Restoration, RestoreEncryption, RestoreError, RestoreRequest, RestoreStage, restore};
 pub use unpack::{BackupError, BackupItem, BackupSummary, Unpacker, read};
 pub use verify::{Verified, verify};

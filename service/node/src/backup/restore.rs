@@ -9,12 +9,13 @@ use std::sync::Arc;
 
 use holdfast_core::NamespaceName;
 use holdfast_core::access::Policy;
-use holdfast_core::domain::Lineage;
+use holdfast_core::domain::{KeyFingerprint, Lineage};
 use holdfast_core::{NodeId, Revision};
 use holdfast_etcd_wire::snapshot::{self, Snapshot};
 use holdfast_raft as raft;
 use holdfast_runtime::seeded_bugs::{self, SeededBug};
 use holdfast_storage::data_dir::{NewDirectory, NodeIdentity, Occupant, OpenError, RestoreTarget, Restored};
+use holdfast_storage::encryption::Keys;
 use holdfast_storage::state_db::StateDb;
 use holdfast_storage::sticky_error::StorageError;
 use jiff::Timestamp;
@@ -49,6 +50,36 @@ pub struct RestoreRequest<'a> {
     pub name: Option<String>,
     /// The namespace for the keys of an etcd snapshot.
     pub etcd_namespace: NamespaceName,
+    pub encryption: RestoreEncryption,
+}
+
+/// Whether a restore encrypts the data directory.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub enum RestoreEncryption {
+    /// It does not, and neither restores the backup of an encrypted cluster nor replaces an encrypted directory.
+    Unspecified,
+    Plaintext,
+    /// It encrypts all rows with the first of these keys.
+    With(Keys),
+}
+
+impl RestoreEncryption {
+    fn key(&self) -> Option<KeyFingerprint> {
+        match self {
+            Self::With(keys) => keys.first(),
+            Self::Unspecified | Self::Plaintext => None,
+        }
+    }
+
+    /// Opens the empty state of a new directory.
+    fn open_state(&self, path: &Path) -> Result<StateDb, StorageError> {
+        let state = StateDb::open(path)?;
+        let (Self::With(keys), Some(key)) = (self, self.key()) else { return Ok(state) };
+        let state = state.unlock(keys)?;
+        state.begin_encrypted(key)?;
+        Ok(state)
+    }
 }
 
 /// The current stage of a restore.
@@ -89,6 +120,12 @@ pub enum RestoreError {
     /// The backup is damaged, or this build cannot restore it.
     #[error(transparent)]
     Backup(#[from] BackupError),
+    /// The request does not say whether to encrypt the data of a cluster that did.
+    #[error(
+        "its cluster, or the directory that it replaces, has encrypted data; give --encryption-key-file, with any key, \
+         or --plaintext to store the data unencrypted"
+    )]
+    EncryptionUnspecified,
     /// The file changed between the two reads.
     #[error("the backup file changed while it was being read")]
     Changed,
@@ -136,6 +173,12 @@ pub fn restore(
             (request.with_kind(backup.sha256), Some(backup))
         }
     };
+    let was_encrypted = backup.as_ref().is_some_and(|backup| backup.manifest.encrypted_at_rest)
+        || request.replaced_states().any(|state| state.key_list().current().is_some());
+    if was_encrypted && matches!(request.encryption, RestoreEncryption::Unspecified) {
+        return Err(RestoreError::EncryptionUnspecified);
+    }
+    let key = request.encryption.key();
     let new = match NewDirectory::begin(request.data_dir, request.replace)? {
         RestoreTarget::Free(new) => new,
         RestoreTarget::Taken(Occupant::Restored(node, restored))
@@ -154,7 +197,7 @@ pub fn restore(
         }
         RestoreTarget::Taken(occupant) => return Err(RestoreError::Taken(occupant)),
     };
-    let state = StateDb::open(&new.state_dir())?;
+    let state = request.encryption.open_state(&new.state_dir())?;
     let cluster_id = format!("{:032x}", rand::random::<u128>());
     let identity = NodeIdentity::new_bootstrap_node(request.name.clone(), &cluster_id);
     let taken = backup.as_ref().and_then(|backup| backup.manifest.made_at.parse().ok());
@@ -182,7 +225,9 @@ pub fn restore(
         (lineage.revision, None)
     } else {
         // Its pages are read out of order, which a download or a decryption does not allow.
-        let copy = tempfile::tempfile_in(new.state_dir())?;
+        // The copy is plaintext, so it must stay off a volume that is to have none.
+        let copy =
+            if key.is_some() { tempfile::tempfile()? } else { tempfile::tempfile_in(new.state_dir())? };
         if request.identify(snapshot::copy_verified(file, &copy, copying)?) != checksum {
             return Err(RestoreError::Changed);
         }
@@ -193,6 +238,9 @@ pub fn restore(
         })?;
         (lineage.revision, Some(summary))
     };
+    if let Some(key) = key {
+        raft::set_encryption_key(&state, identity.node_id, key).map_err(RestoreError::Rows)?;
+    }
     let policy = raft::stored_policy(&state).map_err(RestoreError::Rows)?;
     let policy = (policy.revision() != Revision::ZERO).then_some(policy);
     state.flush()?;
@@ -219,9 +267,13 @@ impl RestoreRequest<'_> {
         )
     }
 
-    /// Gives a move another checksum than a restore of the same file, so that neither counts as a retry of the other.
+    /// Gives a move, and a restore with each key, another checksum than a plain restore of the same file, so that none counts as a
+    /// retry of another.
     fn with_kind(&self, checksum: [u8; 32]) -> [u8; 32] {
-        if self.is_move { Sha256::digest(checksum).into() } else { checksum }
+        let checksum = if self.is_move { Sha256::digest(checksum).into() } else { checksum };
+        let with_key =
+            |key: KeyFingerprint| Sha256::new_with_prefix(checksum).chain_update(key.0).finalize().into();
+        self.encryption.key().map_or(checksum, with_key)
     }
 
     /// Whether a directory already holds the result of this request, which may be a retry.
@@ -231,11 +283,19 @@ impl RestoreRequest<'_> {
             && self.name.as_ref().is_none_or(|name| *name == node.name)
     }
 
+    /// Opens the readable states of the data that is being replaced.
+    fn replaced_states(&self) -> impl Iterator<Item = StateDb> + use<> {
+        let states = std::fs::read_dir(self.data_dir.join("state")).ok().filter(|_| self.replace);
+        states
+            .into_iter()
+            .flatten()
+            .flatten()
+            .filter_map(|entry| StateDb::open_checkpoint(&entry.path()).ok())
+    }
+
     /// Returns a revision above those of the data that is being replaced, if that is readable. Its state may lag behind its log.
     fn above_replaced(&self) -> Option<Revision> {
-        let states = std::fs::read_dir(self.data_dir.join("state")).ok().filter(|_| self.replace)?;
-        let opened = states.flatten().filter_map(|entry| StateDb::open_checkpoint(&entry.path()).ok());
-        let revision = opened.filter_map(|state| raft::revision_of(&state).ok()).max()?;
+        let revision = self.replaced_states().filter_map(|state| raft::revision_of(&state).ok()).max()?;
         Some(Revision::new(revision.as_u64() + REVISIONS_OF_MOVE))
     }
 

@@ -12,7 +12,9 @@ use holdfast_storage::data_dir::{DataDir, ExpectedIdentity, IDENTITY_RECORD, Occ
 use holdfast_storage::state_db::StateDb;
 use tempfile::TempDir;
 
-use crate::backup::{Manifest, Packer, Restoration, RestoreError, RestoreRequest, RestoreStage, restore};
+use crate::backup::{
+    Manifest, Packer, Restoration, RestoreEncryption, RestoreError, RestoreRequest, RestoreStage, restore,
+};
 
 /// Returns a store with a random history.
 fn store(seed: u64) -> MemoryTables {
@@ -47,6 +49,7 @@ fn back_up(tables: &MemoryTables, file: &Path) {
         layout: IDENTITY_RECORD.version,
         level: meta.level.0,
         rows_about: 0,
+        encrypted_at_rest: false,
     });
     let mut backup = first.to_vec();
     for (key, value) in rows(tables) {
@@ -84,6 +87,7 @@ impl RestorePaths {
             revision_min: Revision::ZERO,
             name: None,
             etcd_namespace: holdfast_core::NamespaceName::default_namespace(),
+            encryption: RestoreEncryption::Unspecified,
         }
     }
 

@@ -72,6 +72,12 @@ pub struct ServeArgs {
     /// changes
     #[arg(long, env = "HOLDFAST_ADMIN_TOKEN_FILE", value_name = "PATH")]
     pub admin_token_file: Option<PathBuf>,
+    /// File with the keys that encrypt the stored data, the same on all nodes and outside the data
+    /// directory. Same format as --peer-key-file, but use different keys. Once all members have
+    /// the same first key, the cluster encrypts its data with it, permanently: without the key,
+    /// the data is lost. Reloaded when it changes; see `holdfast cluster encryption`
+    #[arg(long, env = "HOLDFAST_ENCRYPTION_KEY_FILE", value_name = "PATH")]
+    pub encryption_key_file: Option<PathBuf>,
     /// Whether the API port serves the web console at /console/ [default: true]
     #[arg(long, env = "HOLDFAST_CONSOLE", value_name = "BOOL")]
     pub console: Option<bool>,

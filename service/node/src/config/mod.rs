@@ -21,7 +21,7 @@ pub use args::{LogFormat, ServeArgs};
 pub use bootstrap::BootstrapArgs;
 pub use etcd::{EtcdArgs, EtcdConfig};
 pub use holdfast_runtime::tls::AccessMode;
-pub use node::{ConfigError, Hosts, NodeConfig, check_name};
+pub use node::{ConfigError, Hosts, NodeConfig, check_key_file_outside, check_name};
 pub use raft::RaftArgs;
 pub use security_args::{AccessArgs, TlsArgs};
 pub use zookeeper::{ZookeeperArgs, ZookeeperConfig};

@@ -2,7 +2,7 @@
 
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::num::NonZeroU64;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use holdfast_core::domain::Settings;
@@ -75,6 +75,8 @@ pub struct NodeConfig {
     pub peer_key_file: Option<PathBuf>,
     /// The file with the admin tokens.
     pub admin_token_file: Option<PathBuf>,
+    /// The file with the keys that encrypt the stored data.
+    pub encryption_key_file: Option<PathBuf>,
     /// Whether the API port serves the web console.
     pub console: bool,
     /// The level of protection.
@@ -146,6 +148,11 @@ impl NodeConfig {
         let (access_mode, tls) =
             args.tls.resolve(file.tls, peer_key_file.as_deref(), admin_token_file.as_deref())?;
         let etcd = args.etcd.resolve(file.etcd, host.as_deref(), access_mode)?;
+        let data_dir = args.data_dir.or(file.data_dir).unwrap_or_else(|| PathBuf::from("holdfast-data"));
+        let encryption_key_file = args.encryption_key_file.or(file.encryption_key_file);
+        if let Some(key_file) = &encryption_key_file {
+            check_key_file_outside(key_file, &data_dir)?;
+        }
         Ok(Self {
             api_advertised: advertised("api-addr", api_addr)?,
             peer_advertised: advertised("peer-addr", peer_addr)?,
@@ -153,7 +160,7 @@ impl NodeConfig {
             ops_advertised: advertised("ops-addr", ops_addr)?,
             hosts: Hosts::Any,
             name,
-            data_dir: args.data_dir.or(file.data_dir).unwrap_or_else(|| PathBuf::from("holdfast-data")),
+            data_dir,
             cluster_id: args.cluster_id.or(file.cluster_id),
             api_addr,
             peer_addr,
@@ -163,6 +170,7 @@ impl NodeConfig {
             gossip_key_file: args.gossip_key_file.or(file.gossip_key_file),
             peer_key_file,
             admin_token_file,
+            encryption_key_file,
             console: args.console.or(file.console).unwrap_or(true),
             access_mode,
             tls,
@@ -190,6 +198,20 @@ impl NodeConfig {
             suffrage: Suffrage::Voter,
         }
     }
+}
+
+/// Checks that a copy of the data directory would not have the encryption keys.
+///
+/// # Errors
+/// [`ConfigError::Invalid`].
+pub fn check_key_file_outside(key_file: &Path, data_dir: &Path) -> Result<(), ConfigError> {
+    // A path that does not exist neither is inside the other, nor contains it.
+    let (Ok(file), Ok(dir)) = (key_file.canonicalize(), data_dir.canonicalize()) else { return Ok(()) };
+    if file.starts_with(dir) {
+        let why = "it is inside the data directory, so a copy of that would have the key; move it to another volume";
+        return Err(ConfigError::invalid("encryption-key-file", key_file.display(), why));
+    }
+    Ok(())
 }
 
 /// Validates a node name.

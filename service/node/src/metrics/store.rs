@@ -13,6 +13,7 @@ use crate::service::Service;
 pub(super) fn observe(registry: &mut Registry, service: &Service, counted: &RaftCounters) {
     let raft = &service.raft;
     let space = service.data.space();
+    let keys = raft.key_report();
     register! { registry,
         /// Size in bytes of the entries in this node's Raft log
         "disk_log_bytes" => gauge(raft.log_bytes()),
@@ -30,6 +31,12 @@ pub(super) fn observe(registry: &mut Registry, service: &Service, counted: &Raft
         "history_conversion_pending" => gauge(raft.read(|view| view.is_conversion_due()) == Ok(true)),
         /// 1 from an erasure until this node has removed the erased values from its files, otherwise 0
         "erase_pending" => gauge(raft.is_scrub_due()),
+        /// 1 if the cluster has an encryption key, otherwise 0
+        "encryption_enabled" => gauge(keys.key.is_some()),
+        /// 1 from a change of the cluster's encryption key until this node has converted all its files, otherwise 0
+        "encryption_pending" => gauge(keys.is_converting()),
+        /// 1 while this node's encryption key file lacks a key that its data needs, so that it cannot restart; otherwise 0
+        "encryption_key_missing" => gauge(!keys.missing().is_empty()),
         /// 1 if the consistency check found that this node's state differs from that of a quorum, which takes the node out of
         /// service; otherwise 0
         "state_differs" => gauge(raft.is_withdrawn()),

@@ -245,6 +245,12 @@ fn membership_error(error: MembershipError, replayable: bool) -> ServiceError {
                 format!("{detail}; nothing was changed"),
             );
         }
+        MembershipError::KeyMissing { .. } => {
+            return ServiceError::Cluster(
+                ClusterRefusal::NodeLacksKey,
+                format!("{detail}; nothing was changed"),
+            );
+        }
         MembershipError::Changed { actual, .. } => ClusterRefusal::MembershipChanged(Some(actual)),
         MembershipError::OtherMember(_) => ClusterRefusal::MembershipChanged(None),
         MembershipError::PartlyConnected(_) => ClusterRefusal::NotCaughtUp,

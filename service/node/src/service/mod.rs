@@ -15,6 +15,7 @@ mod cluster;
 mod compaction;
 mod config_releases;
 mod conversion;
+mod encryption;
 mod etcd;
 mod forward;
 mod history;

@@ -183,6 +183,7 @@ fn command_action(command: &Command) -> (&'static str, AuditLevel) {
         | Command::History(HistoryCommand::Trim(_) | HistoryCommand::Convert { .. })
         | Command::Expire(_)
         | Command::Compact(_)
+        | Command::SetEncryptionKey { .. }
         | Command::Etcd(EtcdCommand::Advertise { .. }) => ("maintain", admin),
     }
 }
@@ -289,6 +290,7 @@ fn write_command(f: &mut fmt::Formatter<'_>, command: &Command) -> fmt::Result {
         | Command::Found { .. }
         | Command::Tick
         | Command::Expire(_)
+        | Command::SetEncryptionKey { .. }
         | Command::Compact(_) => AccessRequest::Monitor,
     };
     write!(f, "{resource}")

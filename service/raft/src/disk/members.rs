@@ -33,7 +33,7 @@ const STUCK_AFTER: Duration = Duration::from_secs(5);
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct SpaceReport {
     pub(super) flushed: u64,
-    data: u64,
+    pub(crate) data: u64,
     deletes: u64,
     pub(super) snapshot: u64,
 }

@@ -20,7 +20,7 @@ use holdfast_peer::{CallChannel, Peer, PeerPool, SOFTWARE};
 use holdfast_runtime::seeded_bugs::{SeededBug, active};
 use holdfast_storage::record::RecordKind;
 use openraft::impls::ProgressResponder;
-use tokio::sync::{Notify, OwnedRwLockReadGuard, RwLock, watch};
+use tokio::sync::{Notify, OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock, watch};
 use tokio::time::Instant;
 
 use crate::codec::{Encoded, Malformed, PayloadReader};
@@ -136,7 +136,7 @@ struct LevelPoll {
 pub(crate) struct Levels {
     requested: Notify,
     latest: watch::Sender<LevelPoll>,
-    /// Held exclusively by a raise, and shared by additions of members.
+    /// Held exclusively by a raise and by a change of the encryption key, and shared by additions of members.
     change: Arc<RwLock<()>>,
 }
 
@@ -238,49 +238,12 @@ impl Handle {
         let leader = self.status().leading.filter(|_| is_initialized).ok_or(ProposeError::NotLeading)?;
         // Checked without the lock first, so that rejected requests do not queue up and block new members.
         self.check_members(level).await?;
-        let change = Arc::clone(&self.inner.levels.change);
-        let guard = tokio::time::timeout(RAISE_TIMEOUT, change.write_owned()).await;
-        let guard = guard.map_err(|_| ProposeError::NoQuorum)?;
+        let guard = self.exclude_new_members().await?;
         if level <= self.cluster_level() {
             return Ok(());
         }
         self.check_members(level).await?;
-        // A task of its own keeps the lock while the entry can still commit, even if the caller gives up.
-        let handle = self.clone();
-        let raising = tokio::spawn(async move {
-            let _guard = guard;
-            handle.write_level(level, leader).await
-        });
-        match tokio::time::timeout(RAISE_TIMEOUT, raising).await {
-            Ok(Ok(result)) => result,
-            Ok(Err(error)) => Err(ProposeError::Unknown { reason: error.to_string() }),
-            Err(_) => Err(ProposeError::Unknown { reason: "timed out waiting for a quorum".to_owned() }),
-        }
-    }
-
-    async fn check_members(&self, level: Level) -> Result<(), ProposeError> {
-        let polled: BTreeMap<_, _> =
-            self.level_reports().await.into_iter().map(|report| (report.node, report)).collect();
-        // Raft's own membership decides: the status, by which members are polled, may lag behind it.
-        let reports = self.raft.with_raft_state(move |state| {
-            let report = |(node, member): (&NodeId, &Member)| {
-                polled.get(node).cloned().unwrap_or_else(|| LevelReport::silent(*node, member))
-            };
-            state.membership_state.effective().nodes().map(report).collect::<Vec<_>>()
-        });
-        let reports = reports.await.map_err(|_| ProposeError::NotLeading)?;
-        Ok(LevelUnsupported::check(level, reports)?)
-    }
-
-    async fn write_level(&self, level: Level, leader: LeaderId) -> Result<(), ProposeError> {
-        let proposal = Proposal { level, time: self.log_time(), replay: None, command: Command::Tick };
-        let (responder, response) = ProgressResponder::complete_only();
-        let write = self.raft.write(ProposalBytes(proposal.encode()));
-        let sent = write.with_leader(raft_leader_id(leader)).responder(responder).await;
-        sent.map_err(|fatal| ProposeError::Unknown { reason: fatal.to_string() })?;
-        let stopped = |_| ProposeError::Unknown { reason: "Raft has stopped".to_owned() };
-        let written = response.await.map_err(stopped)?;
-        let _tick = proposer::outcome(Ok(written.map(Into::into)))?;
+        self.write_excluding(guard, leader, level, Command::Tick).await?;
         tracing::info!(
             cluster_level = level.0,
             "raised the cluster level; builds that do not support it cannot rejoin"
@@ -288,8 +251,63 @@ impl Handle {
         Ok(())
     }
 
-    /// Checks that the nodes that are about to be added support the cluster's level. The level cannot rise on this leader
-    /// while the guard is held.
+    async fn check_members(&self, level: Level) -> Result<(), ProposeError> {
+        let polled: BTreeMap<_, _> =
+            self.level_reports().await.into_iter().map(|report| (report.node, report)).collect();
+        let report = |(node, member): (&NodeId, &Member)| {
+            polled.get(node).cloned().unwrap_or_else(|| LevelReport::silent(*node, member))
+        };
+        Ok(LevelUnsupported::check(level, self.effective_members().await?.iter().map(report))?)
+    }
+
+    /// Returns Raft's own membership. The status, by which members are polled, may lag behind it.
+    pub(crate) async fn effective_members(&self) -> Result<BTreeMap<NodeId, Member>, ProposeError> {
+        let members = self.raft.with_raft_state(|state| {
+            state.membership_state.effective().nodes().map(|(node, member)| (*node, member.clone())).collect()
+        });
+        members.await.map_err(|_| ProposeError::NotLeading)
+    }
+
+    /// Keeps this leader from adding members while the guard is held.
+    pub(crate) async fn exclude_new_members(&self) -> Result<OwnedRwLockWriteGuard<()>, ProposeError> {
+        let change = Arc::clone(&self.inner.levels.change);
+        tokio::time::timeout(RAISE_TIMEOUT, change.write_owned()).await.map_err(|_| ProposeError::NoQuorum)
+    }
+
+    /// Appends a command that depends on a check of all members, in the leadership that made the check.
+    pub(crate) async fn write_excluding(
+        &self,
+        guard: OwnedRwLockWriteGuard<()>,
+        leader: LeaderId,
+        level: Level,
+        command: Command,
+    ) -> Result<(), ProposeError> {
+        let proposal = Proposal { level, time: self.log_time(), replay: None, command };
+        // A task of its own keeps the lock while the entry can still commit, even if the caller gives up.
+        let handle = self.clone();
+        let writing = tokio::spawn(async move {
+            let _guard = guard;
+            handle.write_as(leader, &proposal).await
+        });
+        match tokio::time::timeout(RAISE_TIMEOUT, writing).await {
+            Ok(Ok(result)) => result,
+            Ok(Err(error)) => Err(ProposeError::Unknown { reason: error.to_string() }),
+            Err(_) => Err(ProposeError::Unknown { reason: "timed out waiting for a quorum".to_owned() }),
+        }
+    }
+
+    async fn write_as(&self, leader: LeaderId, proposal: &Proposal) -> Result<(), ProposeError> {
+        let (responder, response) = ProgressResponder::complete_only();
+        let write = self.raft.write(ProposalBytes(proposal.encode()));
+        let sent = write.with_leader(raft_leader_id(leader)).responder(responder).await;
+        sent.map_err(|fatal| ProposeError::Unknown { reason: fatal.to_string() })?;
+        let stopped = |_| ProposeError::Unknown { reason: "Raft has stopped".to_owned() };
+        let written = response.await.map_err(stopped)?;
+        proposer::outcome(Ok(written.map(Into::into))).map(drop)
+    }
+
+    /// Checks that the nodes that are about to be added support the cluster's level, and have its encryption keys. Neither
+    /// changes on this leader while the guard is held.
     pub(crate) async fn check_joining(
         &self,
         nodes: &BTreeMap<NodeId, Member>,
@@ -310,6 +328,7 @@ impl Handle {
             let checked = LevelUnsupported::check(level, [report]);
             checked.inspect_err(|_| pool.retain(|other| other != *node))?;
         }
+        self.check_keys_of_joining(nodes).await?;
         Ok(guard)
     }
 }
@@ -332,7 +351,7 @@ mod tests {
         let dir = tempfile::TempDir::new().unwrap();
         let path = dir.path().join("log");
         LogDb::create(&path).unwrap();
-        let mut store = LogStore::open(&path).unwrap();
+        let mut store = LogStore::open(&path, &Default::default()).unwrap();
         let raise =
             Proposal { level: Level(LEVEL.0 + 1), time: LogTime::ZERO, replay: None, command: Command::Tick };
         let payload = Payload::Normal(ProposalBytes(raise.encode()));

@@ -69,6 +69,9 @@ pub enum MembershipError {
     /// The node to add lacks the cluster's level, or did not report its own.
     #[error(transparent)]
     LevelUnsupported(#[from] LevelUnsupported),
+    /// The node to add lacks encryption keys that the members use.
+    #[error("the cluster is encrypted, and the --encryption-key-file of {name} lacks {keys}")]
+    KeyMissing { name: String, keys: String },
     /// The step may or may not take effect.
     #[error("{reason}")]
     Unknown {

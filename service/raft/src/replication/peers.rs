@@ -16,6 +16,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::codec;
 use crate::disk::{FULL_BACKOFF, KIND_SPACE};
+use crate::encryption::KIND_KEYS;
 use crate::health::KIND_HEALTH;
 use crate::health::consistency::KIND_HASH_REPORT;
 use crate::health::log_regression::LogRegressionCheck;
@@ -113,6 +114,7 @@ impl RaftPeers {
             KIND_LOCATIONS => encode_response(&self.handle.exchange_locations(codec::decode(&[], payload)?)),
             KIND_ADVERTISED => encode_response(&self.handle.advertised()),
             KIND_LEVEL => encode_response(&supported_level()),
+            KIND_KEYS => encode_response(&self.handle.key_report_with_space().await),
             KIND_HEALTH => encode_response(&self.handle.health_report()),
             KIND_DISK => encode_response(&self.handle.disk_report()),
             KIND_SPACE => encode_response(&self.handle.space_report()),

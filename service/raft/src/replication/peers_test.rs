@@ -1,12 +1,16 @@
 //! Tests of one node's handling of heartbeats, conflicting appends, rebuilds, and messages of an earlier leadership.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_core::domain::{Command, HistoryCommand, Level, Precondition, Proposal, PutConfig, Trim};
-use holdfast_core::{ConfigKey, Member, NamespaceName, NodeId, Revision};
+use holdfast_core::domain::{
+    Command, HistoryCommand, KeyFingerprint, Level, Precondition, Proposal, PutConfig, Settings, Trim,
+};
+use holdfast_core::{ConfigKey, LogTime, Member, NamespaceName, NodeId, Revision};
 use holdfast_peer::{CallChannel, FileSpec, PeerIdentity, PeerMetrics, PeerPool, PeerService as _};
 use holdfast_storage::data_dir::{DataDir, ExpectedIdentity};
+use holdfast_storage::record::FailureKind;
 use holdfast_storage::space::{Fullness, Space};
 use openraft::storage::RaftSnapshotBuilder as _;
 use tempfile::TempDir;
@@ -330,5 +334,38 @@ async fn a_rebuild_fails_if_raft_ignores_its_snapshot() {
     let error = send_rebuild(&peers, depose).await.unwrap_err();
     assert!(error.contains("did not install the snapshot"), "{error}");
     assert_eq!(handle.applied().index, None);
+    handle.shutdown().await;
+}
+
+#[tokio::test]
+async fn an_entry_with_an_unknown_encryption_key_stops_the_node_without_a_verdict_of_damage() {
+    let dir = TempDir::new().unwrap();
+    let (peers, handle) = follower(&dir).await;
+    let leader = NodeId::new(7).unwrap();
+    let found = Command::Found { cluster_id: "c".to_owned(), history_id: 1, settings: Settings::default() };
+    let commands = [found, Command::SetEncryptionKey { fingerprint: KeyFingerprint([0xab; 8]) }];
+    let entries = (0..).zip(commands).map(|(index, command)| {
+        let proposal = Proposal { level: command.level(), time: LogTime::ZERO, replay: None, command };
+        Entry { log_id: log_id(3, leader, index), payload: Payload::Normal(ProposalBytes(proposal.encode())) }
+    });
+    let leader_commit = Some(log_id(3, leader, 1));
+    let request = AppendEntriesRequest { entries: entries.collect(), leader_commit, ..heartbeat(3, None) };
+    send_append(&peers, CallChannel::Append, request).await.unwrap();
+
+    let failed = async {
+        loop {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+            if let Some(failure) = handle.storage_failure() {
+                break failure;
+            }
+        }
+    };
+    let failure = tokio::select! {
+        failure = tokio::time::timeout(Duration::from_secs(30), failed) => failure.unwrap(),
+        () = Box::pin(handle.clone().manage_encryption()) => unreachable!("it runs for the life of the node"),
+    };
+
+    assert_eq!(FailureKind::of_text(&failure), FailureKind::KeyMissing);
+    assert!(failure.contains("abababababababab"), "{failure}");
     handle.shutdown().await;
 }

@@ -14,9 +14,8 @@ use std::sync::Arc;
 
 use holdfast_core::NamespaceName;
 use holdfast_core::access::Policy;
-use holdfast_core::domain::Lineage;
-use holdfast_core::domain::{ConfigItem, Machine};
-use holdfast_core::{Member, Revision};
+use holdfast_core::domain::{Command, ConfigItem, KeyFingerprint, Lineage, Machine, Proposal, View};
+use holdfast_core::{LeaderId, Member, NodeId, Revision, Term};
 use holdfast_storage::data_dir::DataDir;
 use holdfast_storage::state_db::StateDb;
 
@@ -25,9 +24,9 @@ use crate::state_machine::{applied_row, load_machine, put_applied_row};
 use crate::tables::{self, LiveReader};
 use crate::types::{Membership, SnapshotMeta, StoredMembership, log_id};
 
-/// Returns the revision of a state that no state machine is using.
+/// Returns the revision of a state that no state machine is using. It needs no encryption key.
 pub fn revision_of(state: &StateDb) -> io::Result<Revision> {
-    Ok(load_machine(state)?.meta().revision)
+    Ok(View::new(&LiveReader::new(state)).meta().map_err(io::Error::other)?.revision)
 }
 
 /// Returns the access policy of a state that no state machine is using.
@@ -49,6 +48,19 @@ pub fn begin_lineage(state: &StateDb, lineage: &Lineage) -> io::Result<()> {
         state.write(tables::rows(batch.finish()))?;
     }
     mark_first_entry(state, lineage)
+}
+
+/// Gives a restored state its encryption key, and the cluster level for that, as part of its first entry.
+pub fn set_encryption_key(state: &StateDb, member: NodeId, fingerprint: KeyFingerprint) -> io::Result<()> {
+    let mut machine = load_machine(state)?;
+    let command = Command::SetEncryptionKey { fingerprint };
+    let proposal = Proposal { level: command.level(), time: machine.meta().time, replay: None, command };
+    let reader = LiveReader::new(state);
+    let mut batch = machine.batch(&reader);
+    let applied =
+        batch.apply(LeaderId { term: Term(0), node: member }, &proposal).map_err(io::Error::other)?;
+    applied.outcome.map_err(|rejection| io::Error::other(format!("{rejection:?}")))?;
+    Ok(state.write(tables::rows(batch.finish()))?)
 }
 
 /// Loads the keys of an etcd snapshot into an empty state, as the first entry of a new lineage.
@@ -120,7 +132,7 @@ pub fn bootstrap_restored(data: &DataDir, member: Member) -> Result<(), StartErr
         return Ok(());
     }
     let node = data.identity().node_id;
-    let state = StateDb::open(&data.current_state_dir()?)?;
+    let state = StateDb::open(&data.current_state_dir()?)?.unlock(data.keys())?;
     let last_log_id = applied_row(|key| state.get(key))?.last_log_id;
     let membership = Membership::new(vec![BTreeSet::from([node])], BTreeMap::from([(node, member)]))
         .map_err(|error| StartError::Consensus(error.to_string()))?;

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use holdfast_storage::sticky_error::StorageError;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
@@ -75,6 +76,14 @@ impl Handle {
     /// # Errors
     /// The disk lacks space, a reader still uses the old files, or the storage fails.
     pub async fn scrub(&self) -> io::Result<()> {
+        self.scrub_with(|| Ok(())).await
+    }
+
+    /// Like [`Self::scrub`]. It runs `before_snapshot` on a blocking thread, once the state has none of its earlier files.
+    pub(crate) async fn scrub_with(
+        &self,
+        before_snapshot: impl FnOnce() -> Result<(), StorageError> + Send + 'static,
+    ) -> io::Result<()> {
         let _alone = self.inner.scrubbing.lock().await;
         let (log, state) = self.databases();
         let (erasures, index) = self
@@ -91,6 +100,7 @@ impl Handle {
         let store = Arc::clone(self.snapshots());
         let rewriting = spawn_blocking(move || rewritten.rewrite(|| store.release_replaced_files()));
         require(rewriting.await??, "the state was not rewritten; the disk may lack the space for one file")?;
+        spawn_blocking(before_snapshot).await??;
         let source = &self.consistency().rebuilds.source;
         let built = source.clone().builder().await.build(Flush::First).await?;
         let store = Arc::clone(&source.store);

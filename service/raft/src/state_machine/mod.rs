@@ -23,7 +23,7 @@ use holdfast_core::{LeaderId, NodeId, Term};
 use holdfast_runtime::seeded_bugs::{SeededBug, active};
 use holdfast_storage::data_dir::DataDir;
 use holdfast_storage::snapshot_store::SnapshotStore;
-use holdfast_storage::state_db::{StateDb, StateHandle};
+use holdfast_storage::state_db::{APPLIED_KEY, StateDb, StateHandle};
 use holdfast_storage::sticky_error::StorageError;
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use tokio::sync::{mpsc, watch};
@@ -48,8 +48,6 @@ use crate::types::{
     ApplyResponse, LogId, Payload, SnapshotMeta, StoredMembership, StoredSnapshot, TypeConfig,
 };
 
-/// The key of the row with the last applied log id and membership.
-const APPLIED_KEY: [u8; 2] = [RAFT_ROWS, b'a'];
 /// The maximum size of a batch: large enough to amortize the write, small enough to respond to its first entry soon.
 const BATCH_ENTRIES_MAX: usize = 256;
 /// A batch ends once its entries, or the rows that they read and write, reach this size. It is in memory until it is written.
@@ -190,6 +188,8 @@ impl StateMachine {
     /// Makes `state` the live state.
     fn switch_to(&mut self, state: Arc<StateDb>) -> io::Result<()> {
         self.machine = load_machine(&state)?;
+        // Its snapshot can outlast it.
+        self.log.db().include_keys(&state.key_list())?;
         self.publish_policy();
         self.hash_tracker.reset();
         self.state.replace(state);

@@ -46,6 +46,8 @@ pub enum ExitReason {
     /// The data is corrupt or incomplete. This is the only reason that justifies discarding the
     /// disk.
     DataDamaged,
+    /// The data is encrypted with a key that the node does not have. The data is intact.
+    KeyMissing,
     /// A listen address cannot be bound.
     AddressInUse,
     /// The log or the state could not be read or written. This does not imply that the data is
@@ -85,6 +87,7 @@ impl ExitReason {
             Self::DataNewer => 13,
             Self::DataOlder => 16,
             Self::DataDamaged => 14,
+            Self::KeyMissing => 17,
             Self::AddressInUse => 15,
             Self::StorageFailed => 20,
             Self::ConsensusStopped => 21,
@@ -109,6 +112,7 @@ impl ExitReason {
             Self::DataNewer => "data-newer",
             Self::DataOlder => "data-older",
             Self::DataDamaged => "data-damaged",
+            Self::KeyMissing => "key-missing",
             Self::AddressInUse => "address-in-use",
             Self::StorageFailed => "storage-failed",
             Self::ConsensusStopped => "consensus-stopped",

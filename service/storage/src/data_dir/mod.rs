@@ -23,6 +23,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use crate::durable::{self, TEMPORARY};
+use crate::encryption::Keys;
 use crate::log_db::LogDb;
 use crate::record::{RecordError, RecordKind};
 use crate::reserve::RESERVE;
@@ -177,6 +178,7 @@ pub struct DataDir {
     sticky_error: StickyError,
     space: watch::Sender<Space>,
     volume: Arc<Volume>,
+    keys: Keys,
     /// Released on drop.
     _lock: DirLock,
 }
@@ -210,6 +212,7 @@ impl DataDir {
             sticky_error: StickyError::default(),
             space: watch::Sender::default(),
             volume: Arc::new(Volume::new(root)),
+            keys: Keys::default(),
             _lock: lock,
         };
         dir.check_complete()?;
@@ -217,6 +220,16 @@ impl DataDir {
         durable::sync_dir(root).map_err(|source| io_error("sync", root, source))?;
         dir.remove_leftovers()?;
         Ok(dir)
+    }
+
+    /// Sets the keys that encrypt its databases.
+    #[must_use]
+    pub fn with_keys(self, keys: Keys) -> Self {
+        Self { keys, ..self }
+    }
+
+    pub const fn keys(&self) -> &Keys {
+        &self.keys
     }
 
     /// The directory itself.

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use tempfile::TempDir;
 
 use super::{ENTRY_PREFIX, LogBounds, LogDb, LogOpenError, MetaRow, entry_key, tail::TAIL_CACHE_BYTES_MAX};
+use crate::encryption::Keys;
 use crate::record::RecordKind;
 use crate::sticky_error::StorageError;
 use crate::testing::copy_dir;
@@ -24,7 +25,7 @@ fn fixture() -> Fixture {
     let dir = TempDir::new().unwrap();
     let path = dir.path().join("log");
     LogDb::create(&path).unwrap();
-    Fixture { db: LogDb::open(&path, ROW).unwrap(), dir }
+    Fixture { db: LogDb::open(&path, ROW, &Keys::default()).unwrap(), dir }
 }
 
 impl Fixture {
@@ -67,11 +68,11 @@ fn payloads(db: &LogDb, start: u64, end: u64) -> Vec<String> {
 }
 
 fn reopen(path: &Path) -> LogDb {
-    LogDb::open(path, ROW).unwrap()
+    LogDb::open(path, ROW, &Keys::default()).unwrap()
 }
 
 fn open_error(path: &Path) -> String {
-    LogDb::open(path, ROW).err().unwrap().to_string()
+    LogDb::open(path, ROW, &Keys::default()).err().unwrap().to_string()
 }
 
 #[test]
@@ -364,5 +365,5 @@ fn a_log_that_is_gone_is_not_taken_for_an_empty_one() {
     let path = fixture.db.path().to_owned();
     drop(fixture.db);
     std::fs::remove_file(path.join("CURRENT")).unwrap();
-    assert!(matches!(LogDb::open(&path, ROW), Err(LogOpenError::Absent { .. })));
+    assert!(matches!(LogDb::open(&path, ROW, &Keys::default()), Err(LogOpenError::Absent { .. })));
 }

@@ -14,6 +14,7 @@
 //! 4. The watermark is never ahead of the synced writes, and never behind those reported as durable.
 
 mod disk_usage;
+mod encryption;
 mod file_check;
 mod sizes;
 mod tail;
@@ -33,6 +34,7 @@ use rocksdb::{
 };
 use tokio::sync::watch;
 
+use crate::encryption::{DatabaseKeys, Keys};
 use crate::log_db::file_check::SeenWal;
 use crate::log_db::sizes::EntrySizes;
 use crate::log_db::tail::TailCache;
@@ -156,6 +158,7 @@ struct SharedLog {
     path: PathBuf,
     db: DB,
     sticky_error: StickyError,
+    keys: DatabaseKeys,
     writer: Mutex<WriteState>,
     tail: Mutex<TailCache>,
     sizes: Mutex<EntrySizes>,
@@ -220,8 +223,8 @@ impl LogDb {
     /// durable.
     ///
     /// # Errors
-    /// [`LogOpenError`], which names the damaged file or entry.
-    pub fn open(path: &Path, entries: RecordKind) -> Result<Self, LogOpenError> {
+    /// [`LogOpenError`], which names the damaged file or entry, or the missing key.
+    pub fn open(path: &Path, entries: RecordKind, keys: &Keys) -> Result<Self, LogOpenError> {
         if !path.join("CURRENT").exists() {
             return Err(LogOpenError::Absent { path: path.to_owned() });
         }
@@ -245,7 +248,8 @@ impl LogDb {
         }
         let db = DB::open(&options, path)
             .map_err(|error| StorageError::failed("open the Raft log", path, &error))?;
-        let (bounds, sizes) = check_rows(&db, path, entries)?;
+        let keys = encryption::load_keys(&db, path, keys)?;
+        let (bounds, sizes) = check_rows(&db, path, entries, &keys)?;
         let stale_bytes =
             (memtable.bytes + disk_usage::file_bytes(path, "sst")).saturating_sub(sizes.bytes_after(None));
         memtable.bytes = memtable.bytes.max(number(&db, rocksdb::properties::CUR_SIZE_ACTIVE_MEM_TABLE));
@@ -259,6 +263,7 @@ impl LogDb {
             path: path.to_owned(),
             db,
             sticky_error: sticky_error.clone(),
+            keys,
             writer: Mutex::new(WriteState { bounds, ..WriteState::default() }),
             tail: Mutex::new(TailCache::starting_at(end)),
             sizes: Mutex::new(sizes),
@@ -271,7 +276,9 @@ impl LogDb {
             stale_bytes: stale_bytes.into(),
         });
         let sync = LogSync::start(Arc::clone(&log), sticky_error, path)?;
-        Ok(Self { sync, log })
+        let opened = Self { sync, log };
+        opened.follow_key_file()?;
+        Ok(opened)
     }
 
     /// The first failure of this database.
@@ -474,7 +481,7 @@ impl SharedLog {
         self.watermark.lock()
     }
 
-    fn fail(&self, action: &'static str, error: &rocksdb::Error) -> StorageError {
+    fn fail(&self, action: &'static str, error: &impl ToString) -> StorageError {
         self.sticky_error.fail(StorageError::failed(action, &self.path, error))
     }
 
@@ -524,15 +531,17 @@ impl SharedLog {
         }
         let mut batch =
             WriteBatch::with_capacity_bytes(rows.iter().map(|row| row.len() + 16).sum::<usize>() + 128);
+        let mut encryptor = self.keys.encryptor().map_err(|error| self.fail("write the Raft log", &error))?;
         let mut last = first;
         for (index, row) in (first..).zip(&rows) {
-            batch.put(entry_key(index), row);
+            let key = entry_key(index);
+            let stored = encryption::to_stored(encryptor.as_mut(), &key, row);
+            batch.put(key, &stored);
+            self.sizes().push(index, stored.len());
             last = index;
         }
+        // It fails only if the log has failed for good.
         self.write(writer, batch)?;
-        for (index, row) in (first..).zip(&rows) {
-            self.sizes().push(index, row.len());
-        }
         self.tail().append(first, rows);
         writer.bounds.first.get_or_insert(first);
         writer.bounds.last = Some(last);
@@ -565,7 +574,7 @@ impl SharedLog {
                 return Err(StorageError::Missing { path: self.path.clone(), index });
             }
             bytes += row.len();
-            rows.push((index, Bytes::copy_from_slice(row)));
+            rows.push((index, encryption::from_stored(&self.keys, &self.path, index, row)?));
             iterator.next();
         }
         for (index, row) in newest {
@@ -670,7 +679,12 @@ fn entries_of(db: &DB) -> DBRawIterator<'_> {
 }
 
 /// Checks that the entries are contiguous and intact. Holds one row in memory at a time.
-fn check_rows(db: &DB, path: &Path, entries: RecordKind) -> Result<(LogBounds, EntrySizes), StorageError> {
+fn check_rows(
+    db: &DB,
+    path: &Path,
+    entries: RecordKind,
+    keys: &DatabaseKeys,
+) -> Result<(LogBounds, EntrySizes), StorageError> {
     let failed = |error: &rocksdb::Error| StorageError::failed("verify the Raft log", path, error);
     let damaged = |source: RecordError| StorageError::Record { path: path.to_owned(), source };
     let purged = match db.get(PURGED_INDEX_KEY).map_err(|error| failed(&error))? {
@@ -690,7 +704,7 @@ fn check_rows(db: &DB, path: &Path, entries: RecordKind) -> Result<(LogBounds, E
         if index_of(key) != Some(next) {
             return Err(StorageError::Missing { path: path.to_owned(), index: next });
         }
-        match entries.check(key, row) {
+        match entries.check(key, &encryption::from_stored(keys, path, next, row)?) {
             Ok(()) => {}
             Err(RecordError::Damaged { .. }) => return Err(damaged(entries.damaged(Some(next)))),
             Err(newer @ RecordError::Newer { .. }) => return Err(damaged(newer)),

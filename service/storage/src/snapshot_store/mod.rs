@@ -390,7 +390,7 @@ impl SnapshotStore {
     /// it does not use. Blocks.
     ///
     /// # Errors
-    /// Nothing is left of the copy then.
+    /// Nothing is left of the copy then. A missing encryption key sets the sticky error of `data`.
     pub fn unpack(snapshot: &Snapshot, data: &DataDir) -> Result<StateDb, SnapshotError> {
         snapshot.verify_once()?;
         let dir = new_state_dir(data)?;
@@ -402,7 +402,8 @@ impl SnapshotStore {
             copy(&from, &to).map_err(|source| io_error("copy", &from, source))?;
         }
         durable::sync_dir(&dir).map_err(|source| io_error("sync", &dir, source))?;
-        let state = StateDb::open(&dir)?;
+        let state =
+            StateDb::open(&dir)?.unlock(data.keys()).map_err(|error| data.sticky_error().fail(error))?;
         unused.keep();
         Ok(state)
     }

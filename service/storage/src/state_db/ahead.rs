@@ -48,15 +48,17 @@ impl StateDb {
         Ok(positions)
     }
 
-    /// Deletes the versions above the revision of a state that was just opened. The deletes are buffered, so this needs no
-    /// write access, and they are stored no later than the next revision.
+    /// Deletes the versions above the revision of a state that was just opened. The deletes are buffered, so this needs neither
+    /// write access nor a key, and they are stored no later than the next revision.
     pub(super) fn delete_versions_ahead(&self) -> Result<(), StorageError> {
         let Some(first) = self.first_key_ahead()? else { return Ok(()) };
         let mut keys = Vec::new();
-        self.scan(&first, &LOG_END, |key, _| {
+        let span = Span { start: &first, end: &LOG_END, is_back: false };
+        iterate(self.db.raw_iterator_opt(bounded(span)), span, |key, _| {
             keys.push(key.to_vec());
             ControlFlow::Continue(())
-        })?;
+        })
+        .map_err(|error| self.fail("read the state", &error))?;
         self.write_behind(|add| keys.iter().for_each(|key| add(key, None)))
     }
 

@@ -8,6 +8,7 @@ use parking_lot::MutexGuard;
 use rocksdb::{IngestExternalFileOptions, LiveFile, SstFileWriter};
 
 use super::buffer::{ChangedRow, Span};
+use super::encryption::to_stored;
 use super::{OPEN_FILES_MAX, StateDb, bounded, options};
 use crate::durable;
 use crate::maintenance::Compactions;
@@ -133,6 +134,7 @@ impl StateDb {
         let options = options();
         let sequence = before.sequence_number() + 1;
         let mut paths = Vec::new();
+        let mut encryptor = self.keys.encryptor().map_err(|error| self.fail(ACTION, &error))?;
 
         let ingest = || {
             for rows in files {
@@ -144,7 +146,9 @@ impl StateDb {
                     self.cache.write(key.as_ref(), None, sequence);
                     self.ranges.write(key.as_ref(), value.as_ref().map(K::as_ref), sequence);
                     match value {
-                        Some(value) => file.put(key, value)?,
+                        Some(value) => {
+                            file.put(&key, to_stored(&mut encryptor, key.as_ref(), value.as_ref()))?
+                        }
                         None => file.delete(key)?,
                     }
                 }

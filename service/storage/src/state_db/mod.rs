@@ -8,6 +8,7 @@
 mod ahead;
 mod buffer;
 mod deleted_versions;
+mod encryption;
 mod ingest;
 mod kept;
 mod range_cache;
@@ -31,9 +32,11 @@ use rocksdb::{
 
 use self::buffer::{Buffer, Span, Visitor};
 pub use self::deleted_versions::VersionReclaimer;
+pub use self::encryption::{APPLIED_KEY, EncryptionPass, RAFT_ROWS};
 pub use self::kept::{KeptView, KeptViews};
 pub use self::write_behind::WriteBack;
 use self::write_behind::{Buffers, Layers, RecentWrites};
+use crate::encryption::DatabaseKeys;
 use crate::maintenance::{Compactions, Maintenance, remove_unfinished_tables};
 use crate::state_db::range_cache::RangeCache;
 use crate::state_db::row_cache::RowCache;
@@ -69,6 +72,7 @@ pub struct StateDb {
     compactions: Mutex<Compactions>,
     /// Held during a stepwise compaction.
     compacting: Mutex<()>,
+    keys: DatabaseKeys,
     cache: RowCache,
     ranges: RangeCache,
     buffers: RwLock<Buffers>,
@@ -91,7 +95,7 @@ impl StateDb {
             .map_err(|error| StorageError::failed("create the state", path, &error))
     }
 
-    /// Opens the state in `path`. An absent one is an error, not an empty one.
+    /// Opens the state in `path`. An absent one is an error, not an empty one. An encrypted one then needs [`Self::unlock`].
     ///
     /// # Errors
     /// When its MANIFEST is damaged, or RocksDB refuses.
@@ -124,6 +128,7 @@ impl StateDb {
 
     fn of(db: DB, path: &Path) -> Result<Self, StorageError> {
         let state = Self {
+            keys: encryption::load_keys(&db, path)?,
             db,
             dir: RetiredDir::new(path),
             sticky_error: StickyError::default(),
@@ -160,7 +165,8 @@ impl StateDb {
         if let Some(value) = self.buffers.read().live().get(key) {
             return Ok(value);
         }
-        let found = self.cache.get(key, self.db.latest_sequence_number(), || self.db.get(key));
+        let found =
+            self.cache.get(key, self.db.latest_sequence_number(), || self.decrypted(key, self.db.get(key)));
         found.map_err(|error| self.fail("read the state", &error))
     }
 
@@ -188,13 +194,16 @@ impl StateDb {
     ) -> Result<(), StorageError> {
         let mut batch = WriteBatch::with_capacity_bytes(bytes);
         let _writing = self.writing.lock();
+        let mut encryptor = self.keys.encryptor().map_err(|error| self.fail("write the state", &error))?;
         let sequence = self.db.latest_sequence_number() + 1;
         // The caches are updated first. Otherwise a reader at the new sequence number could get an old row from them.
         for (key, value) in rows {
             self.cache.write(key.as_ref(), value.as_ref().map(V::as_ref), sequence);
             self.ranges.write(key.as_ref(), value.as_ref().map(V::as_ref), sequence);
             match value {
-                Some(value) => batch.put(key, value),
+                Some(value) => {
+                    batch.put(&key, encryption::to_stored(&mut encryptor, key.as_ref(), value.as_ref()))
+                }
                 None => batch.delete(key),
             }
         }
@@ -239,7 +248,7 @@ impl StateDb {
         // The layers are taken before the iterator, so that a concurrent write-back cannot hide rows from both.
         let layers = self.buffers.read().fixed();
         let database = |visit: &mut Visitor<'_>| {
-            iterate(self.db.raw_iterator_opt(bounded(span)), span, visit)
+            self.iterate_decrypted(self.db.raw_iterator_opt(bounded(span)), span, visit)
                 .map_err(|error| self.fail("read the state", &error))
         };
         layers.scan(span, database, visit)
@@ -297,7 +306,7 @@ impl StateDb {
         self.dir.retire();
     }
 
-    fn fail(&self, action: &'static str, error: &rocksdb::Error) -> StorageError {
+    fn fail(&self, action: &'static str, error: &impl ToString) -> StorageError {
         self.sticky_error.fail(StorageError::failed(action, self.path(), error))
     }
 }
@@ -309,7 +318,7 @@ fn sync_tree(dir: &Path) -> std::io::Result<()> {
     durable::sync_dir(dir)
 }
 
-/// Visits the pairs of an iterator that is [`bounded`] by the span.
+/// Visits the pairs of an iterator that is [`bounded`] by the span, as they are stored.
 fn iterate(
     mut iterator: DBRawIterator<'_>,
     span: Span<'_>,
@@ -350,7 +359,10 @@ impl StateView<'_> {
         if let Some(value) = self.layers.get(key) {
             return Ok(value);
         }
-        let found = self.state.cache.get(key, self.snapshot.sequence_number(), || self.snapshot.get(key));
+        let found = self
+            .state
+            .cache
+            .get(key, self.snapshot.sequence_number(), || self.state.decrypted(key, self.snapshot.get(key)));
         found.map_err(|error| self.state.fail("read the state", &error))
     }
 
@@ -403,7 +415,8 @@ impl StateView<'_> {
         span: Span<'_>,
         visit: impl FnMut(&[u8], &[u8]) -> ControlFlow<()>,
     ) -> Result<(), StorageError> {
-        iterate(self.snapshot.raw_iterator_opt(bounded(span)), span, visit)
+        self.state
+            .iterate_decrypted(self.snapshot.raw_iterator_opt(bounded(span)), span, visit)
             .map_err(|error| self.state.fail("read the state", &error))
     }
 
@@ -433,7 +446,8 @@ impl StateView<'_> {
         let mut options = bounded(span);
         options.fill_cache(false);
         let database = |visit: &mut Visitor<'_>| {
-            iterate(self.snapshot.raw_iterator_opt(options), span, visit)
+            self.state
+                .iterate_decrypted(self.snapshot.raw_iterator_opt(options), span, visit)
                 .map_err(|error| StorageError::failed("scan the state", self.state.path(), &error))
         };
         self.layers.scan(span, database, &mut visit)

@@ -13,7 +13,8 @@ use holdfast_core::domain::Table;
 use parking_lot::{Mutex, RwLock};
 
 use super::buffer::Span;
-use super::{StateView, bounded, iterate};
+use super::encryption::RowError;
+use super::{StateView, bounded};
 use crate::sticky_error::StorageError;
 
 /// The size of all copies together.
@@ -243,17 +244,22 @@ impl StateView<'_> {
         let span = Span { start: &scanned.next.clone(), end, is_back: false };
         let mut options = bounded(span);
         options.set_max_skippable_internal_keys(skipped_max);
-        let result = iterate(self.snapshot.raw_iterator_opt(options), span, |key, value| {
-            scanned.bytes += row_bytes(key, Some(value));
-            key.clone_into(&mut scanned.next);
-            scanned.next.push(0);
-            let flow = visit(key, value);
-            scanned.is_stopped = flow.is_break();
-            flow
-        });
+        let result =
+            self.state.iterate_decrypted(self.snapshot.raw_iterator_opt(options), span, |key, value| {
+                scanned.bytes += row_bytes(key, Some(value));
+                key.clone_into(&mut scanned.next);
+                scanned.next.push(0);
+                let flow = visit(key, value);
+                scanned.is_stopped = flow.is_break();
+                flow
+            });
         match result {
             Ok(()) => Ok(true),
-            Err(error) if skipped_max > 0 && error.kind() == rocksdb::ErrorKind::Incomplete => Ok(false),
+            Err(RowError::Database(error))
+                if skipped_max > 0 && error.kind() == rocksdb::ErrorKind::Incomplete =>
+            {
+                Ok(false)
+            }
             Err(error) => Err(self.state.fail("read the state", &error)),
         }
     }

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use rocksdb::{BottommostLevelCompaction, CompactOptions};
+use rocksdb::{BottommostLevelCompaction, CompactOptions, LiveFile};
 
 use super::StateDb;
 use crate::durable;
@@ -45,8 +45,25 @@ impl StateDb {
         options.set_bottommost_level_compaction(BottommostLevelCompaction::ForceOptimized);
         // The library reports no error here.
         self.db.compact_range_opt::<&[u8], &[u8]>(None, None, &options);
-        let after = self.db.live_files();
-        Ok(after.is_ok_and(|after| before.iter().all(|old| after.iter().all(|file| file.name != old.name))))
+        let is_old = |file: &LiveFile| before.iter().any(|old| old.name == file.name);
+
+        // RocksDB may only move a file that overlaps no other.
+        for file in self.db.live_files().unwrap_or_default().iter().filter(|file| is_old(file)) {
+            if let Err(error) = self.rewrite_file(file) {
+                tracing::debug!(error, "failed to rewrite a table file");
+            }
+        }
+        Ok(self.db.live_files().is_ok_and(|after| !after.iter().any(is_old)))
+    }
+
+    fn rewrite_file(&self, file: &LiveFile) -> Result<(), String> {
+        holdfast_rocksdb::compact_files(
+            &self.db,
+            &[&file.name],
+            file.level,
+            table_file_bytes(self.path()),
+            &[],
+        )
     }
 
     /// Rewrites the files of earlier releases whose index or filter is too large for the block cache. One that does not fit the
@@ -61,13 +78,7 @@ impl StateDb {
             if !large.iter().any(|table| table.path.ends_with(&file.name)) {
                 continue;
             }
-            match holdfast_rocksdb::compact_files(
-                &self.db,
-                &[&file.name],
-                file.level,
-                table_file_bytes(self.path()),
-                &[],
-            ) {
+            match self.rewrite_file(&file) {
                 Ok(()) => tracing::info!(file = file.name, "rewrote a table file with a smaller index"),
                 Err(error) => tracing::warn!(error, "failed to rewrite a table file with a smaller index"),
             }

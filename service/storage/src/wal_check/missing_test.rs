@@ -9,6 +9,7 @@ use rand::{RngExt, SeedableRng};
 use tempfile::TempDir;
 
 use super::{Database, MissingWrites, find_torn, manifest_path, write_ahead_logs};
+use crate::encryption::Keys;
 use crate::log_db::{LogDb, MetaRow, entry_key};
 use crate::record::{FailureKind, RecordKind};
 use crate::watermark::Watermark;
@@ -19,7 +20,7 @@ fn new_log() -> (TempDir, PathBuf, LogDb) {
     let dir = TempDir::new().unwrap();
     let path = dir.path().join("log");
     LogDb::create(&path).unwrap();
-    let db = LogDb::open(&path, ROW).unwrap();
+    let db = LogDb::open(&path, ROW, &Keys::default()).unwrap();
     (dir, path, db)
 }
 
@@ -52,7 +53,7 @@ fn missing(path: &Path) -> Option<MissingWrites> {
 /// Returns the message with which the log is refused as damaged.
 #[track_caller]
 fn refusal(path: &Path) -> String {
-    let error = LogDb::open(path, ROW).err().expect("the log opens");
+    let error = LogDb::open(path, ROW, &Keys::default()).err().expect("the log opens");
     assert_eq!(error.failure_kind(), FailureKind::Damaged, "{error}");
     error.to_string()
 }
@@ -74,7 +75,10 @@ fn a_cut_into_a_synced_entry_or_vote_is_refused_until_the_file_is_put_back() {
         }
     }
     fs::write(&wal, whole).unwrap();
-    assert_eq!(LogDb::open(&path, ROW).unwrap().meta(MetaRow::Vote).unwrap().unwrap(), "vote");
+    assert_eq!(
+        LogDb::open(&path, ROW, &Keys::default()).unwrap().meta(MetaRow::Vote).unwrap().unwrap(),
+        "vote"
+    );
 }
 
 #[test]
@@ -89,7 +93,7 @@ fn a_write_whose_sync_did_not_end_may_be_lost_in_whole_or_in_part() {
         drop(db);
         fs::write(&wal, &fs::read(&wal).unwrap()[..synced + kept_bytes]).unwrap();
         fs::write(Watermark::path(&path), watermark).unwrap();
-        assert_eq!(LogDb::open(&path, ROW).unwrap().bounds().last, Some(0));
+        assert_eq!(LogDb::open(&path, ROW, &Keys::default()).unwrap().bounds().last, Some(0));
     }
 }
 
@@ -107,7 +111,7 @@ fn a_missing_write_ahead_log_is_refused_even_without_a_watermark_until_the_loss_
         }
         assert!(refusal(&path).contains("*.log is missing"));
         missing(&path).unwrap().accept().unwrap();
-        assert_eq!(LogDb::open(&path, ROW).unwrap().bounds().last, Some(0));
+        assert_eq!(LogDb::open(&path, ROW, &Keys::default()).unwrap().bounds().last, Some(0));
     }
 }
 
@@ -154,7 +158,7 @@ fn the_files_of_any_history_reach_exactly_the_sequence_number_that_rocksdb_recov
         Watermark::create(&path, u64::MAX).unwrap();
         missing(&path).unwrap().accept().unwrap();
         let reached = Watermark::read(&path).unwrap();
-        db = LogDb::open(&path, ROW).unwrap();
+        db = LogDb::open(&path, ROW, &Keys::default()).unwrap();
         assert_eq!(db.maintenance().db.latest_sequence_number(), reached, "run {run}");
     }
 }
@@ -183,7 +187,7 @@ fn an_open_log_saves_the_rows_of_a_lost_write_ahead_log_and_fails() {
         let error = db.sticky_error().check().unwrap_err();
         assert_eq!(error.failure_kind(), FailureKind::Nothing, "{error}");
         drop(db);
-        assert_eq!(LogDb::open(&path, ROW).unwrap().bounds().last, Some(2));
+        assert_eq!(LogDb::open(&path, ROW, &Keys::default()).unwrap().bounds().last, Some(2));
     }
 }
 
@@ -192,7 +196,7 @@ fn an_open_log_replaces_an_unused_write_ahead_log_and_its_watermark() {
     let (_dir, path, db) = new_log();
     append(&db);
     drop(db);
-    let db = LogDb::open(&path, ROW).unwrap();
+    let db = LogDb::open(&path, ROW, &Keys::default()).unwrap();
     fs::remove_file(Watermark::path(&path)).unwrap();
     db.check_files();
     assert_eq!((db.sticky_error().error(), Watermark::read(&path).unwrap()), (None, 1));
@@ -200,7 +204,7 @@ fn an_open_log_replaces_an_unused_write_ahead_log_and_its_watermark() {
     db.check_files();
     assert!(db.sticky_error().error().is_some());
     drop(db);
-    assert_eq!(LogDb::open(&path, ROW).unwrap().bounds().last, Some(0));
+    assert_eq!(LogDb::open(&path, ROW, &Keys::default()).unwrap().bounds().last, Some(0));
 }
 
 #[test]

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use tempfile::TempDir;
 
 use super::{Database, InvalidTail, WalError, check_and_cut, find_tails};
+use crate::encryption::Keys;
 use crate::log_db::{LogDb, MetaRow, entry_key};
 use crate::record::{FailureKind, RecordKind};
 use crate::record_file::{BLOCK, SECTOR};
@@ -32,7 +33,7 @@ fn crashed(payloads: &[Vec<u8>]) -> CrashedLog {
     let dir = TempDir::new().unwrap();
     let live = dir.path().join("live");
     LogDb::create(&live).unwrap();
-    let db = LogDb::open(&live, ROW).unwrap();
+    let db = LogDb::open(&live, ROW, &Keys::default()).unwrap();
     let wal = newest_wal(&live);
     let mut rows = Vec::new();
     let mut ends = Vec::new();
@@ -81,7 +82,9 @@ impl CrashedLog {
         let copy = self.dir.path().join("opened");
         fs::write(&self.wal, wal).unwrap();
         copy_dir(&self.path(), &copy);
-        let rows = LogDb::open(&copy, ROW).ok().map(|db| db.read(0, u64::MAX, usize::MAX).unwrap());
+        let rows = LogDb::open(&copy, ROW, &Keys::default())
+            .ok()
+            .map(|db| db.read(0, u64::MAX, usize::MAX).unwrap());
         fs::remove_dir_all(&copy).unwrap();
         fs::remove_file(Watermark::path(&copy)).ok();
         rows.map(|rows| rows.into_iter().map(|(_, row)| row).collect())
@@ -314,7 +317,7 @@ fn a_vote_after_a_torn_write_is_a_later_write_but_a_commit_index_is_not() {
         let dir = TempDir::new().unwrap();
         let path = dir.path().join("log");
         LogDb::create(&path).unwrap();
-        let db = LogDb::open(&path, ROW).unwrap();
+        let db = LogDb::open(&path, ROW, &Keys::default()).unwrap();
         db.append(0, vec![pattern(3_000).into()], Box::new(drop)).unwrap();
         db.put_meta(row, b"value").unwrap();
         db.sync(Box::new(drop));
@@ -363,7 +366,7 @@ fn a_torn_manifest_edit_is_cut_off_in_both_databases() {
 #[test]
 fn a_manifest_edit_that_replaced_a_write_ahead_log_is_never_cut_off() {
     let crashed = crashed(&small_payloads());
-    let db = LogDb::open(&crashed.path(), ROW).unwrap();
+    let db = LogDb::open(&crashed.path(), ROW, &Keys::default()).unwrap();
     let before = fs::read(manifest_of(&crashed.path())).unwrap().len();
     db.save_vote(b"vote", Box::new(drop));
     db.flush_memtable();

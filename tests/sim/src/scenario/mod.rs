@@ -3,6 +3,7 @@
 //! A *storm* overlaps any faults, so it tests safety and recovery. An *incident* is one fault on a healthy cluster, for which
 //! the service that clients keep is known and checked.
 
+mod encryption;
 mod faults;
 mod incidents;
 mod liveness;
@@ -73,6 +74,7 @@ async fn run_rounds(settings: Settings) {
         match random_range(0..16) {
             _ if cluster.settings.focus.is_some() => incidents::on_all_nodes(cluster).await,
             0..5 => storm(cluster).await,
+            5..8 if cluster.settings.has(Feature::Encryption) => storm(cluster).await,
             5..9 => incidents::on_one_node(cluster).await,
             9..12 => incidents::on_all_nodes(cluster).await,
             12 => incidents::partial_connectivity(cluster).await,
@@ -94,6 +96,9 @@ async fn run_rounds(settings: Settings) {
         };
         tokio::join!(workloads::check_rollouts_end(cluster), change_leader);
     }
+    if cluster.settings.has(Feature::Encryption) {
+        encryption::check_rotation_ends(cluster).await;
+    }
 }
 
 async fn recover(cluster: &Cluster) {
@@ -101,6 +106,7 @@ async fn recover(cluster: &Cluster) {
         LOAD.set(Load::Normal);
     }
     converge(cluster).await;
+    encryption::remove_old_keys(cluster).await;
     os::with(os::Kernel::reset_stale_connections);
     sleep(secs(2)).await;
     Expectation::Prompt.begin();
@@ -142,6 +148,9 @@ async fn storm(cluster: &'static Cluster) {
     let gap_ms = pick(&[300, 1_500, 4_000]);
     let operations_share = pick(&[0.0, 0.3, 0.6]);
     tracing::info!("STORM of {kinds:?}");
+    if cluster.settings.has(Feature::Encryption) {
+        operations.spawn_local(encryption::add_key(cluster));
+    }
     for _ in 0..random_range(6..24) {
         if random_bool(operations_share) {
             operations.spawn_local(operate(cluster));

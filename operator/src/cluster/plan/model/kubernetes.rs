@@ -4,7 +4,7 @@
 use holdfast_api::cluster::NodeId;
 use jiff::SignedDuration;
 
-use super::{BROKEN, ClusterModel, ModelDisk, ModelPod, ModelPvc, TICK_SECONDS, TOO_OLD};
+use super::{BROKEN, ClusterModel, ModelDisk, ModelPod, ModelPvc, TICK_SECONDS, TOO_OLD, WRONG_KEY};
 use crate::cluster::observed::JobState;
 
 impl ClusterModel {
@@ -33,7 +33,7 @@ impl ClusterModel {
             let pod = &self.pods[&slot];
             let can_start = pod.kube_node.is_some()
                 && self.is_up(pod.kube_node)
-                && ![BROKEN, TOO_OLD].contains(&pod.spec_hash.0.as_str());
+                && ![BROKEN, TOO_OLD, WRONG_KEY].contains(&pod.spec_hash.0.as_str());
             let has_disk = self.pvcs.get(&slot).is_some_and(|pvc| !pvc.is_deleting && !pvc.disk.is_damaged);
             if pod.is_started || pod.is_deleting || !can_start || !has_disk {
                 continue;

@@ -35,6 +35,8 @@ const KUBE_NODES: usize = 7;
 pub(crate) const BROKEN: &str = "broken";
 /// The template whose image is too old for the cluster's data.
 pub(crate) const TOO_OLD: &str = "too-old";
+/// The hash of a template whose Secret lacks the encryption key.
+pub(crate) const WRONG_KEY: &str = "wrong-key";
 
 /// The whole state of the model.
 #[derive(Clone)]

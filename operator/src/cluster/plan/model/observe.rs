@@ -8,7 +8,7 @@ use holdfast_api::cluster::{
 use holdfast_api::gossip::{GossipNode, GossipView, NodeRecord, NodeStatus, RaftRole};
 use holdfast_crds::names;
 
-use super::{BROKEN, ClusterModel, ModelDisk, ModelMembership, ModelPod, ModelPvc, TOO_OLD};
+use super::{BROKEN, ClusterModel, ModelDisk, ModelMembership, ModelPod, ModelPvc, TOO_OLD, WRONG_KEY};
 use crate::cluster::observed::{
     KubeNode, KubeNodeState, MemberResponse, Observed, ObservedPod, ObservedPvc, ObservedSlot,
     ObservedStatefulSet, Slot, Termination, VolumeState,
@@ -46,15 +46,18 @@ impl ClusterModel {
     fn observed_pod(&self, slot: u32, pod: &ModelPod) -> ObservedPod {
         let is_damaged = self.pvcs.get(&slot).is_some_and(|pvc| pvc.disk.is_damaged);
         let is_too_old = pod.kube_node.is_some() && pod.spec_hash.0 == TOO_OLD;
+        let lacks_key = pod.kube_node.is_some() && pod.spec_hash.0 == WRONG_KEY;
         let waiting_reason = match pod.kube_node {
             Some(_) if pod.is_started => None,
             Some(_) if pod.spec_hash.0 == BROKEN => Some("ImagePullBackOff"),
-            Some(_) if is_damaged || is_too_old => Some("CrashLoopBackOff"),
+            Some(_) if is_damaged || is_too_old || lacks_key => Some("CrashLoopBackOff"),
             Some(_) => Some("ContainerCreating"),
             None => None,
         };
         let exit = if is_too_old {
             Some((13, "data-newer", "the cluster is at level 2"))
+        } else if lacks_key {
+            Some((17, "key-missing", "the data needs the encryption key 0123456789abcdef"))
         } else {
             is_damaged.then_some((14, "data-damaged", "entry 7 is damaged"))
         };

@@ -8,7 +8,7 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
 use super::guards;
 use crate::cluster::observed::{Observed, ObservedStatefulSet, Slot, VolumeState};
-use crate::cluster::plan::model::{ClusterModel, TOO_OLD};
+use crate::cluster::plan::model::{ClusterModel, TOO_OLD, WRONG_KEY};
 use crate::cluster::plan::{Decision, Guard, Hold, Step, plan};
 
 /// Returns the messages of all guards that block the plan.
@@ -214,6 +214,28 @@ fn a_downgrade_of_all_members_loses_no_data_and_can_be_reverted() {
 
         assert_eq!(guards(&model.run_for(300)), [Guard::QuorumLost]);
         assert_reason(&model, &model.observe(), DOWNGRADE);
+
+        model.change_template("a");
+        model.settle();
+        let restarts = |step: &String| step.starts_with("UpdateTemplate") || step.starts_with("DeletePod");
+        assert!(model.steps.iter().all(restarts) && model.violations.is_empty(), "{}", model.summary());
+    }
+}
+
+#[test]
+fn a_wrong_encryption_key_costs_no_pvc_and_can_be_corrected() {
+    for (voters, hits_all, guard) in
+        [(3, false, Guard::UpdateStalled), (3, true, Guard::QuorumLost), (1, true, Guard::QuorumLost)]
+    {
+        let mut model = ClusterModel::bootstrapped(voters);
+        model.change_template(WRONG_KEY);
+        model.run_for(1);
+        if hits_all {
+            model.pods.clear();
+        }
+
+        assert_eq!(guards(&model.run_for(1_000)), [guard]);
+        assert_reason(&model, &model.observe(), "0123456789abcdef; put that key back");
 
         model.change_template("a");
         model.settle();

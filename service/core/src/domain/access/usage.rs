@@ -172,6 +172,7 @@ impl<T: Tables> View<'_, T> {
             | Command::HoldLock { .. }
             | Command::Lock(LockCommand::Downgrade { .. } | LockCommand::Forfeit { .. })
             | Command::History(_)
+            | Command::SetEncryptionKey { .. }
             | Command::Access(_) => Ok(None),
         }
     }

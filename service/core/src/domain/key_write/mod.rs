@@ -69,6 +69,7 @@ impl Command {
             | Self::Tree(_)
             | Self::HoldLock { .. }
             | Self::Lock(_)
+            | Self::SetEncryptionKey { .. }
             | Self::Access(_) => None,
         }
     }

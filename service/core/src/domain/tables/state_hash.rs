@@ -76,6 +76,7 @@ const fn lifecycle(table: Table) -> RowLifecycle {
         | Table::QueuedHold
         | Table::Conversion
         | Table::EventChunk
+        | Table::Encryption
         | Table::Compacted => RowLifecycle::Changes,
         Table::Holder
         | Table::Queue

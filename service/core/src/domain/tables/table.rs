@@ -121,11 +121,13 @@ pub enum Table {
     Conversion = 0x37,
     /// First revision → the lock and session events of several revisions.
     EventChunk = 0x38,
+    /// One row: the fingerprint of the key that encrypts the files of the members.
+    Encryption = 0x39,
 }
 
 impl Table {
     /// All tables, in the order of their numbers.
-    pub const ALL: [Self; 56] = [
+    pub const ALL: [Self; 57] = [
         Self::Meta,
         Self::Namespace,
         Self::Session,
@@ -182,6 +184,7 @@ impl Table {
         Self::VersionLog,
         Self::Conversion,
         Self::EventChunk,
+        Self::Encryption,
     ];
 
     /// The table's number on disk.

@@ -198,6 +198,7 @@ const fn command_name(command: &Command) -> &'static str {
         | Command::HoldLock { .. }
         | Command::Lock(_)
         | Command::History(_)
+        | Command::SetEncryptionKey { .. }
         | Command::Annotated { .. } => LATER_LEVEL,
     }
 }

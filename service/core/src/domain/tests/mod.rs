@@ -3,6 +3,7 @@
 mod access;
 mod claims;
 mod config;
+mod encryption;
 mod erase;
 mod expiry;
 mod golden;

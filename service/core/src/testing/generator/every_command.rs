@@ -5,7 +5,9 @@
 use super::KEYS;
 use crate::ConfigKey;
 use crate::domain::{Cohort, NewRelease, ReleaseAction, ReleaseCommand, RolloutAction, RolloutStep};
-use crate::domain::{Erase, HistoryCommand, KeySpan, LockCommand, Maintenance, Retention, Trim};
+use crate::domain::{
+    Erase, HistoryCommand, KeyFingerprint, KeySpan, LockCommand, Maintenance, Retention, Trim,
+};
 use std::ops::Range;
 
 use super::{Generator, LARGE_TEXT_BYTES, Profile, node};
@@ -81,6 +83,7 @@ generators! {
     Command::Lock(LockCommand::Close(_)) => 3, Generator::close_lock;
     Command::Lock(LockCommand::Downgrade { .. }) => 5, |g| Command::Lock(LockCommand::Downgrade { claim: g.some_claim() });
     Command::Lock(LockCommand::Forfeit { .. }) => 2, |g| Command::Lock(LockCommand::Forfeit { session: g.some_session() });
+    Command::SetEncryptionKey { .. } => 1, |g| Command::SetEncryptionKey { fingerprint: KeyFingerprint(g.random.below(3).to_be_bytes()) };
 }
 
 /// Like [`history`](super::history), with every command. The cluster passes through each level.
@@ -196,6 +199,7 @@ impl Generator {
                 | Command::Expire(_)
                 | Command::Compact(_)
                 | Command::Access(_)
+                | Command::SetEncryptionKey { .. }
                 | Command::History(HistoryCommand::Trim(_) | HistoryCommand::Convert { .. })
         );
         if !self.random.percent(if is_privileged { 10 } else { 70 }) {

@@ -337,6 +337,7 @@ impl Model {
             | Command::HoldLock { .. }
             | Command::Lock(_)
             | Command::History(_)
+            | Command::SetEncryptionKey { .. }
             | Command::SetSchema(_) => {
                 panic!("the model has no access control, schemas or trims")
             }

@@ -132,6 +132,11 @@ pub(super) async fn run(args: BackupArgs, target: &ClientTarget) -> Result<(), F
             return Err(error);
         }
     };
+    if summary.manifest.encrypted_at_rest && !is_encrypted {
+        output::warning(
+            "the cluster encrypts its data, but this backup is plaintext; encrypt it with --recipient",
+        );
+    }
     let text = describe(&summary, &stored);
     if matches!(sink, BackupSink::Output) {
         output::notice(text.trim_end());

@@ -183,6 +183,7 @@ fn node_config(
         cluster_id: None,
         peer_key_file: files.map(SecureFiles::peer_key),
         admin_token_file: files.map(SecureFiles::admin_token),
+        encryption_key_file: None,
         console: None,
         config: None,
         log_level: Some(args.log_level.clone()),

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::{Stream, stream};
 use holdfast_core::domain::Proposal;
+use holdfast_storage::encryption::Keys;
 use holdfast_storage::log_db::{LogDb, LogOpenError, MetaRow, entry_key};
 use holdfast_storage::log_sync::{FlushCallback, SyncStats};
 use holdfast_storage::record::RecordError;
@@ -49,9 +50,9 @@ impl LogStore {
     ///
     /// # Errors
     /// [`LogOpenError`], which names what is damaged.
-    pub(crate) fn open(path: &Path) -> Result<Self, LogOpenError> {
+    pub(crate) fn open(path: &Path, keys: &Keys) -> Result<Self, LogOpenError> {
         let store = Self {
-            db: Arc::new(LogDb::open(path, codec::newest_entry_kind())?),
+            db: Arc::new(LogDb::open(path, codec::newest_entry_kind(), keys)?),
             vote: Arc::default(),
             clock: Arc::default(),
         };

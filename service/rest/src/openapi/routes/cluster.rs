@@ -4,6 +4,7 @@ use holdfast_api::cluster::{
     AddMemberRequest, BootstrapRequest, BootstrapView, ClusterView, JoinRole, LevelView, MembershipView,
     NodeId, PromoteRequest, RaiseLevelRequest, RebuildView, SetAddressRequest, TransferRequest, TransferView,
 };
+use holdfast_api::encryption::EncryptionView;
 use holdfast_api::gossip::GossipView;
 use holdfast_api::query::SnapshotQuery;
 use holdfast_api::{ErrorCode, header};
@@ -28,6 +29,13 @@ const LEVEL_EXAMPLE: (&str, &str) = (
         {"id": "000000000000002a", "name": "n1", "version": "0.1.0", "supported_level": 1},
         {"id": "000000000000002b", "name": "n2"}
     ]}"#,
+);
+
+const ENCRYPTION_EXAMPLE: (&str, &str) = (
+    "encryption",
+    r#"{"key": "5d1f0c9a7be24e63", "wanted_key": "5d1f0c9a7be24e63", "complete": true, "keys_in_use": ["5d1f0c9a7be24e63"],
+        "members": [{"id": "000000000000002a", "name": "n1", "state": "encrypted", "detail": "n1 has converted its files",
+        "keys": ["5d1f0c9a7be24e63", "c08e41b6d2397af5"], "needed_keys": ["5d1f0c9a7be24e63"], "plaintext": false}]}"#,
 );
 
 pub(super) fn routes() -> Vec<Route> {
@@ -147,6 +155,12 @@ pub(super) fn routes() -> Vec<Route> {
             .asks_the_leader()
             .errors(&[ErrorCode::NotCaughtUp])
             .response::<LevelView>(200, "The cluster level after the request.", &[LEVEL_EXAMPLE]),
+        Route::get("/v1/cluster/encryption", "getClusterEncryption", "Get the status of encryption at rest").needs("monitor")
+            .about(
+                "The node that receives the request calls every member, and needs no leader. An old key may be removed from \
+                 the key files once `complete` is true and `key` is the new key.",
+            )
+            .response::<EncryptionView>(200, "The keys of the cluster and its members.", &[ENCRYPTION_EXAMPLE]),
         Route::get("/v1/cluster/snapshot", "backUp", "Download a backup of the whole store")
             .about(
                 "Streams one file for `holdfast restore` from the node that receives the request, without \

@@ -23,7 +23,7 @@ const TTL_MS: u64 = 3_600_000;
 
 /// The routes that only an administrator may use. Their examples are padded to the limit of a body.
 const ADMINISTRATIVE: &str = "addMember backUp bootstrap createNamespace deleteBinding deleteIssuer deleteNamespace \
-    deleteQuota deleteRevocation deleteRole deleteToken getAccessReport getBinding getCluster getClusterLevel getGossip \
+    deleteQuota deleteRevocation deleteRole deleteToken getAccessReport getBinding getCluster getClusterEncryption getClusterLevel getGossip \
     getIssuer getQuota getRevocation getRole getToken listBindings listIssuers listQuotas listRevocations listRoles \
     listTokens promoteMember putBinding putIssuer putQuota putRevocation putRole putToken raiseClusterLevel \
     rebuildMember removeMember setMemberAddress transferLeader getClusterRetention setClusterRetention importZnodes";

@@ -29,7 +29,7 @@ fn fixture() -> Fixture {
     let dir = TempDir::new().unwrap();
     let path = dir.path().join("log");
     LogDb::create(&path).unwrap();
-    Fixture { store: LogStore::open(&path).unwrap(), dir }
+    Fixture { store: LogStore::open(&path, &Default::default()).unwrap(), dir }
 }
 
 fn leader(term: u64) -> LeaderId {
@@ -71,7 +71,7 @@ async fn hold_sync_thread(store: &LogStore) -> std::sync::mpsc::Sender<()> {
 fn crashed(fixture: &Fixture) -> (PathBuf, LogStore) {
     let copy = fixture.dir.path().join("crashed");
     copy_dir(fixture.store.db.path(), &copy);
-    let store = LogStore::open(&copy).unwrap();
+    let store = LogStore::open(&copy, &Default::default()).unwrap();
     (copy, store)
 }
 
@@ -171,7 +171,7 @@ async fn saved_state_survives_a_restart() {
     store.purge(log_id(1)).await.unwrap();
     store.save_vote(&leading(2)).await.unwrap();
     drop(store);
-    let mut store = LogStore::open(&dir.path().join("log")).unwrap();
+    let mut store = LogStore::open(&dir.path().join("log"), &Default::default()).unwrap();
     let state = LogState { last_purged_log_id: Some(log_id(1)), last_log_id: Some(log_id(4)) };
     assert_eq!(store.get_log_state().await.unwrap(), state);
     assert_eq!(store.read_committed().await.unwrap(), Some(log_id(3)));

@@ -1,0 +1,202 @@
+//! Encrypts the values of the state, and moves existing rows to another key.
+
+use std::ops::ControlFlow;
+use std::path::Path;
+
+use holdfast_core::domain::{KeyFingerprint, Table};
+use rocksdb::{DB, DBRawIterator, WriteBatch};
+
+use super::buffer::Span;
+use super::{StateDb, bounded, iterate};
+use crate::encryption::{DatabaseKeys, EncryptionError, KeyList, Keys, RowEncryptor};
+use crate::record::HEADER_LEN;
+use crate::sticky_error::StorageError;
+use crate::wal_check::Database;
+
+/// The key prefix of the rows that belong to Raft rather than to the core. No table has this number.
+pub const RAFT_ROWS: u8 = 0xf0;
+/// The key of the row with the last applied log id and membership.
+pub const APPLIED_KEY: [u8; 2] = [RAFT_ROWS, b'a'];
+const KEY_LIST_KEY: [u8; 2] = [RAFT_ROWS, b'k'];
+
+/// One step of a change of the key reads this much. Write-backs wait meanwhile.
+const STEP_BYTES: usize = 1 << 20;
+const STEP_ROWS: u64 = 4_000;
+
+/// The reason why a row cannot be read.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum RowError {
+    #[error(transparent)]
+    Database(#[from] rocksdb::Error),
+    #[error(transparent)]
+    Encryption(#[from] EncryptionError),
+}
+
+/// The position of a pass that encrypts all rows with the current key.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct EncryptionPass {
+    next: Vec<u8>,
+    /// The number of rows that it has examined.
+    pub rows: u64,
+}
+
+/// The metadata and the applied position stay plain, so that every build can report the level, and a snapshot can be described
+/// without a key. So does a row that is only a header, whose checksum covers nothing but its key.
+fn stays_plain(key: &[u8], value: &[u8]) -> bool {
+    value.len() <= HEADER_LEN
+        || key.first() == Some(&Table::Meta.number())
+        || key == APPLIED_KEY
+        || key == KEY_LIST_KEY
+}
+
+/// Returns a value as the database stores it.
+pub(super) fn to_stored<'a>(
+    encryptor: &'a mut Option<RowEncryptor>,
+    key: &[u8],
+    value: &'a [u8],
+) -> &'a [u8] {
+    match encryptor {
+        Some(encryptor) if !stays_plain(key, value) => encryptor.encrypt(key, value),
+        Some(_) | None => value,
+    }
+}
+
+pub(super) fn load_keys(db: &DB, path: &Path) -> Result<DatabaseKeys, StorageError> {
+    let row = db.get(KEY_LIST_KEY).map_err(|error| StorageError::failed("read the state", path, &error))?;
+    let list = KeyList::decode(&KEY_LIST_KEY, row)
+        .map_err(|source| StorageError::Record { path: path.to_owned(), source })?;
+    Ok(DatabaseKeys::new(Database::State, list, Keys::default()))
+}
+
+impl StateDb {
+    /// Gives the state its keys. Without them, an encrypted state can only read its plain rows.
+    ///
+    /// # Errors
+    /// When a key of its list is missing.
+    pub fn unlock(mut self, keys: &Keys) -> Result<Self, StorageError> {
+        let list = self.key_list();
+        keys.require(list.keys())
+            .map_err(|error| StorageError::failed("open the state", self.path(), &error))?;
+        self.keys = DatabaseKeys::new(Database::State, list, keys.clone());
+        Ok(self)
+    }
+
+    pub fn key_list(&self) -> KeyList {
+        self.keys.list()
+    }
+
+    /// Encrypts all further rows with this key, including those that are still buffered. Blocks.
+    pub fn switch_key(&self, key: KeyFingerprint) -> Result<(), StorageError> {
+        self.keys.process().require([key]).map_err(|error| self.fail("encrypt the state", &error))?;
+        let list = self.key_list();
+        if list.current() == Some(key) {
+            return Ok(());
+        }
+        self.store_key_list(list.switched_to(key))
+    }
+
+    /// Makes a state that has no rows yet encrypt all of them with this key. Blocks.
+    pub fn begin_encrypted(&self, key: KeyFingerprint) -> Result<(), StorageError> {
+        self.store_key_list(KeyList::only(Some(key)))
+    }
+
+    /// Lists only the current key. The caller has made sure that no file has a row with another one, or a plain one. Blocks.
+    pub fn shorten_key_list(&self) -> Result<(), StorageError> {
+        self.store_key_list(KeyList::only(self.key_list().current()))
+    }
+
+    fn store_key_list(&self, list: KeyList) -> Result<(), StorageError> {
+        self.sticky_error.check()?;
+        let mut batch = WriteBatch::default();
+        batch.put(KEY_LIST_KEY, list.encode(&KEY_LIST_KEY));
+        let writing = self.writing.lock();
+        self.db.write_without_wal(batch).map_err(|error| self.fail("write the state", &error))?;
+        drop(writing);
+
+        // Files of new versions reach the disk before the memtable, so a key must not be used before its list is durable.
+        self.db.flush().map_err(|error| self.fail("flush the state", &error))?;
+        let _writing = self.writing.lock();
+        self.keys.set_list(list);
+        Ok(())
+    }
+
+    /// Writes the next rows again that lack the current key. Returns `None` after the last row. Blocks.
+    ///
+    /// # Errors
+    /// When a row cannot be read. That does not set the sticky error, so the state can still be rebuilt.
+    pub fn encrypt_step(&self, pass: EncryptionPass) -> Result<Option<EncryptionPass>, StorageError> {
+        self.sticky_error.check()?;
+        // No other write can come between reading a row and writing it. The caches stay valid, because no plaintext changes.
+        let _writing = self.writing.lock();
+        let mut batch = WriteBatch::default();
+        let rest = self
+            .encrypt_rows(pass, &mut batch)
+            .map_err(|error| StorageError::failed("encrypt the state", self.path(), &error))?;
+        self.db.write_without_wal(batch).map_err(|error| self.fail("write the state", &error))?;
+        Ok(rest)
+    }
+
+    fn encrypt_rows(
+        &self,
+        EncryptionPass { next, mut rows }: EncryptionPass,
+        batch: &mut WriteBatch,
+    ) -> Result<Option<EncryptionPass>, RowError> {
+        let Some(mut encryptor) = self.keys.encryptor()? else { return Ok(None) };
+        let mut options = bounded(Span { start: &next, end: &[RAFT_ROWS + 1], is_back: false });
+        options.fill_cache(false);
+        let mut iterator = self.db.raw_iterator_opt(options);
+        iterator.seek(&next);
+
+        let rows_max = rows + STEP_ROWS;
+        let mut bytes = 0;
+        while let Some((key, stored)) = iterator.item() {
+            if rows == rows_max || bytes >= STEP_BYTES {
+                return Ok(Some(EncryptionPass { next: key.to_vec(), rows }));
+            }
+            rows += 1;
+            bytes += key.len() + stored.len();
+            if !stays_plain(key, stored) && !encryptor.has_encrypted(key, stored) {
+                let decrypted = self.keys.decrypt(key, stored)?;
+                batch.put(key, encryptor.encrypt(key, decrypted.as_deref().unwrap_or(stored)));
+            }
+            iterator.next();
+        }
+        iterator.status()?;
+        Ok(None)
+    }
+
+    /// Returns the size of the rows without RocksDB's compression, including overwritten ones. Blocks.
+    pub fn uncompressed_size(&self) -> u64 {
+        let files: u64 = holdfast_rocksdb::table_sizes(&self.db).iter().map(|table| table.row_bytes).sum();
+        files + self.maintenance().space_demand().unflushed
+    }
+
+    /// Returns the plaintext of a lookup in the database.
+    pub(super) fn decrypted(
+        &self,
+        key: &[u8],
+        found: Result<Option<Vec<u8>>, rocksdb::Error>,
+    ) -> Result<Option<Vec<u8>>, RowError> {
+        let Some(stored) = found? else { return Ok(None) };
+        Ok(Some(self.keys.decrypt(key, &stored)?.unwrap_or(stored)))
+    }
+
+    /// Like [`iterate`], with the plaintext of the values.
+    pub(super) fn iterate_decrypted(
+        &self,
+        iterator: DBRawIterator<'_>,
+        span: Span<'_>,
+        mut visit: impl FnMut(&[u8], &[u8]) -> ControlFlow<()>,
+    ) -> Result<(), RowError> {
+        let mut failure = None;
+        iterate(iterator, span, |key, stored| match self.keys.decrypt(key, stored) {
+            Ok(decrypted) => visit(key, decrypted.as_deref().unwrap_or(stored)),
+            Err(error) => {
+                failure = Some(error);
+                ControlFlow::Break(())
+            }
+        })?;
+        failure.map_or(Ok(()), |error| Err(error.into()))
+    }
+}
