@@ -14,6 +14,7 @@ mod consumers;
 mod contract;
 mod disks;
 mod durability;
+mod encryption;
 mod endurance;
 mod etcd;
 mod forwarding;

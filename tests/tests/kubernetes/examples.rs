@@ -34,6 +34,7 @@ pub(crate) const SIDECAR: Section = Section("docs/guides/delivering-config.md", 
 pub(crate) const RELEASES: Section = Section("docs/guides/releases.md", "On Kubernetes");
 pub(crate) const SCHEDULE: Section = Section("docs/guides/backup.md", "Scheduled backups");
 pub(crate) const RECOVER: Section = Section("docs/guides/backup.md", "Restore from a bucket");
+pub(crate) const ENCRYPTION: Section = Section("docs/guides/encryption.md", "On Kubernetes");
 const CREDENTIALS: &str = "docs/guides/client-credentials.md";
 pub(crate) const APIS: Section = Section(CREDENTIALS, "Prepare the cluster");
 pub(crate) const CERTIFICATE: Section = Section(CREDENTIALS, "A certificate");
@@ -183,6 +184,7 @@ mod tests {
             APIS,
             CERTIFICATE,
             PASSWORD,
+            ENCRYPTION,
         ];
         assert!(run.iter().all(|section| section.scripts().is_ok()));
         // Its commands need a registry.

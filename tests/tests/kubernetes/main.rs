@@ -9,6 +9,7 @@
 //!   faults     another one: missing images, deleted PVCs and status, quotas, two operators at once, overrides, observers
 //!   platform   the smoke scenario on IPv6 alone, with user IDs that are assigned as on OpenShift
 //!   backups    a schedule writes encrypted backups to S3 and prunes them; an outage of the store; a restore from the bucket
+//!   encryption a cluster under load gets a key and rotates it; a wrong Secret; a restore with another key
 //!   outage     a lock outlasts an outage of the API server that is longer than its holder's token lives
 //!   consumers  Curator, kazoo and etcdctl keep locks on an enforced cluster; the operator reports what it cannot do
 //!   store      Kubernetes runs on Holdfast in place of etcd, and rolls a Deployment out while the leader is killed
@@ -25,6 +26,7 @@ mod clients;
 mod cluster;
 mod consumers;
 mod diagnoses;
+mod encryption;
 mod evictions;
 mod examples;
 mod helm_changes;
@@ -75,7 +77,7 @@ use crate::suite::{STEPS_ENV, Suite};
 /// The suites to run, or `all`: every suite but smoke, outage, platform, store and consumers, which run alone.
 const SUITES_ENV: &str = "HOLDFAST_E2E";
 const SEED_DEFAULT: u64 = 20_260_601;
-const SUITES: [&str; 11] = [
+const SUITES: [&str; 12] = [
     "smoke",
     "outage",
     "platform",
@@ -87,9 +89,10 @@ const SUITES: [&str; 11] = [
     "lifecycle",
     "faults",
     "backups",
+    "encryption",
 ];
 /// The namespaces of the suites.
-const NAMESPACES: [&str; 9] = [
+const NAMESPACES: [&str; 10] = [
     tour::HOME,
     tenants::BILLING,
     tenants::SHOP,
@@ -99,6 +102,7 @@ const NAMESPACES: [&str; 9] = [
     "lifecycle",
     "faults",
     "backups",
+    "encryption",
 ];
 /// The plural names of Holdfast's CRDs.
 const CRDS: [&str; 5] =
@@ -156,12 +160,16 @@ async fn the_selected_suites_pass_on_kubernetes() -> Result<()> {
     failed.extend(one.into_iter().chain(other));
     let backups = Suite::new("backups", &kube);
     failed.extend(backups.run_if(wanted.contains(&"backups"), buckets::run_steps(&backups)).await);
+    let encryption = Suite::new("encryption", &kube);
+    failed
+        .extend(encryption.run_if(wanted.contains(&"encryption"), encryption::run_steps(&encryption)).await);
     ensure!(failed.is_empty(), "seed {}: failed: {failed:?}", seed()?);
     clean_up(&kube).await?;
-    let has_steps = [&smoke, &outage, &platform, &store, &consumers, &upgrade, &security, &tour, &backups]
-        .into_iter()
-        .chain(&suites)
-        .any(|suite| suite.has_steps.get());
+    let has_steps =
+        [&smoke, &outage, &platform, &store, &consumers, &upgrade, &security, &tour, &backups, &encryption]
+            .into_iter()
+            .chain(&suites)
+            .any(|suite| suite.has_steps.get());
     ensure!(has_steps, "{STEPS_ENV} selects no step of {wanted:?}");
     Ok(())
 }
