@@ -100,7 +100,11 @@ async fn wait_for_member(cluster: &mut Cluster) -> Result<()> {
     // After a restart, no member has a report from before the disk was filled.
     restart(cluster, &[leader, (leader + 2) % 3]).await?;
     Client::builder(cluster.endpoints()).build()?.raise_cluster_level(5).await?;
-    wait_for_warning(cluster, "needs 1 MiB of free disk space", 0).await?;
+    let needs = format!("member n{member} needs");
+    wait_for_warning(cluster, &needs, 0).await?;
+    // The figure is the size of the state, which grows by a memtable block of 1 MiB with the first write-back.
+    let is_logged = |mib| count_in_logs(cluster, &format!("{needs} {mib} MiB of free disk space")) > 0;
+    ensure!(is_logged(1) || is_logged(2), "the warning has another figure than the size of the state");
     let earlier = count_in_logs(cluster, ABSENT);
     cluster.node_mut(member).kill()?;
     wait_for_warning(cluster, ABSENT, earlier).await?;
