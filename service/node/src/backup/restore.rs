@@ -75,7 +75,10 @@ impl RestoreEncryption {
     /// Opens the empty state of a new directory.
     fn open_state(&self, path: &Path) -> Result<StateDb, StorageError> {
         let state = StateDb::open(path)?;
-        let (Self::With(keys), Some(key)) = (self, self.key()) else { return Ok(state) };
+        let (Self::With(keys), Some(key)) = (self, self.key()) else {
+            // Without a key, the rows stay plain.
+            return Ok(state);
+        };
         let state = state.unlock(keys)?;
         state.begin_encrypted(key)?;
         Ok(state)

@@ -206,7 +206,10 @@ impl NodeConfig {
 /// [`ConfigError::Invalid`].
 pub fn check_key_file_outside(key_file: &Path, data_dir: &Path) -> Result<(), ConfigError> {
     // A path that does not exist neither is inside the other, nor contains it.
-    let (Ok(file), Ok(dir)) = (key_file.canonicalize(), data_dir.canonicalize()) else { return Ok(()) };
+    let (Ok(file), Ok(dir)) = (key_file.canonicalize(), data_dir.canonicalize()) else {
+        // A missing file is reported when it is read, and a missing directory contains nothing.
+        return Ok(());
+    };
     if file.starts_with(dir) {
         let why = "it is inside the data directory, so a copy of that would have the key; move it to another volume";
         return Err(ConfigError::invalid("encryption-key-file", key_file.display(), why));

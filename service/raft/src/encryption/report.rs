@@ -1,4 +1,4 @@
-//! What a member reports about its keys.
+//! The report of a member's encryption keys, and the poll that collects it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -28,7 +28,7 @@ pub struct MemberEncryption {
     pub report: KeyReport,
 }
 
-/// How far a member is on the way to the wanted key.
+/// The progress of a member's conversion to the wanted key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MemberKeyState {
     Unreachable,
