@@ -38,8 +38,10 @@ async fn keep_writing(client: &Client, written: &AtomicU64) -> Result<()> {
 
 /// Waits until the leader has compared the hashes of all members, and each has verified its rows since its start.
 async fn check_hashes(cluster: &Cluster) -> Result<()> {
+    // The scan of all rows gets 2 % of a core, so its time grows with the keys.
+    let scan_timeout = soak::amount(TIMEOUT, Duration::from_secs(480));
     for node in 0..cluster.nodes().len() {
-        cluster.wait_metric_above(node, "holdfast_state_counts", 0.0, TIMEOUT).await?;
+        cluster.wait_metric_above(node, "holdfast_state_counts", 0.0, scan_timeout).await?;
         ensure!(cluster.metric(node, "holdfast_state_disputed").await? == 0.0);
     }
     let leader = Client::builder([cluster.nodes()[cluster.wait_leader().await?].api_url()]).build()?;
