@@ -217,13 +217,16 @@ pub struct ClusterHealth {
     /// The problems that the responding node knows of.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub problems: Vec<MemberProblem>,
+    /// The retirement or the quiet period. Absent while the cluster has neither.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub operating: Option<crate::operating::OperatingView>,
 }
 
 impl ClusterHealth {
     /// Creates a response from its fields.
     #[must_use]
     pub const fn new(status: crate::access::ClusterStatus, problems: Vec<MemberProblem>) -> Self {
-        Self { status, problems }
+        Self { status, problems, operating: None }
     }
 }
 

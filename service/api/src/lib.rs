@@ -10,6 +10,7 @@
 //! | `watch` | the events of watches |
 //! | `access` | roles, bindings and the other policy records, and the rights of a caller |
 //! | `encryption` | the status of encryption at rest |
+//! | `operating` | retirement, the quiet period after a restore, and standbys |
 //! | `gossip` | node status as reported by gossip |
 //! | `client` (feature `client`) | an async client with failover, retries, lock guards and watches |
 //! | `duration`, `log_level`, `text` | parsing of durations, log levels and text files for command-line tools |
@@ -44,6 +45,7 @@ pub mod access;
 pub mod cluster;
 pub mod encryption;
 pub mod gossip;
+pub mod operating;
 
 pub mod duration;
 pub mod log_level;

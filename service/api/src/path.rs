@@ -26,6 +26,10 @@ pub const CLUSTER_BOOTSTRAP: &str = "/v1/cluster/bootstrap";
 pub const CLUSTER_MEMBERS: &str = "/v1/cluster/members";
 /// Path of the status of encryption at rest.
 pub const CLUSTER_ENCRYPTION: &str = "/v1/cluster/encryption";
+/// Path of the operating state.
+pub const CLUSTER_STATE: &str = "/v1/cluster/state";
+/// Path for raising the revision.
+pub const CLUSTER_REVISION: &str = "/v1/cluster/revision";
 /// Path of the cluster level.
 pub const CLUSTER_LEVEL: &str = "/v1/cluster/level";
 /// Path for transferring leadership.

@@ -8,6 +8,7 @@ use holdfast_api::cluster::{
     NodeId, PromoteRequest, TransferRequest,
 };
 use holdfast_api::gossip::{GossipNode, GossipView};
+use holdfast_api::operating::OperatingView;
 use holdfast_api::terminal::printable;
 use holdfast_api::{ErrorCode, duration};
 use holdfast_runtime::exit::{ExitReason, Fatal};
@@ -16,7 +17,7 @@ use crate::membership::{ClusterClient, JoinGoal, JoinProgress};
 use crate::output::{self, Format};
 use crate::progress::ProgressLine;
 use crate::target::ClientTarget;
-use crate::{access, encryption, health};
+use crate::{access, encryption, health, operating};
 
 /// The flags of `holdfast cluster`.
 #[derive(Debug, Args)]
@@ -159,6 +160,27 @@ enum Command {
   holdfast cluster encryption
   holdfast cluster encryption --wait --encryption-key-file /etc/holdfast/encryption.keys")]
     Encryption(encryption::EncryptionArgs),
+    /// Freeze the cluster, so that a standby can take over
+    ///
+    /// Afterwards the cluster serves only stale reads, backups and its standbys. It renews no
+    /// session, so promote a standby before the TTLs run out. This raises the cluster level to 5.
+    #[command(after_help = "Example:
+  holdfast cluster retire --cluster-id 7f3a9c0e5b1d4e62a8c4f0b2d6e8a1c3")]
+    Retire(operating::RetireArgs),
+    /// End a retirement, or else the quiet period after a restore
+    ///
+    /// Resume a retired cluster only if none of its standbys was promoted. End a quiet period only
+    /// if no holder of a lock from before the restore can still be working.
+    #[command(after_help = "Example:
+  holdfast cluster resume")]
+    Resume(operating::ResumeArgs),
+    /// Raise the revision permanently, and with it all later fencing tokens
+    ///
+    /// Use it before locks move here from another cluster: give a revision above that cluster's.
+    /// This raises the cluster level to 5.
+    #[command(after_help = "Example:
+  holdfast cluster raise-revision 5000000")]
+    RaiseRevision(operating::RaiseRevisionArgs),
     /// Replace a member's diverged or corrupt state with the leader's
     ///
     /// The member keeps its ID, its log and its vote. The cluster stays available during the
@@ -207,6 +229,9 @@ pub async fn run(args: ClusterArgs, target: ClientTarget) -> Result<(), Fatal> {
         Command::SetAddress { nodes } => cluster.set_addresses(&nodes, output).await,
         Command::RaiseLevel { level } => raise_level(&cluster, level, output).await,
         Command::Encryption(args) => encryption::run(&cluster, args, output).await,
+        Command::Retire(args) => operating::retire(&cluster, args, output).await,
+        Command::Resume(args) => operating::resume(&cluster, &args, output).await,
+        Command::RaiseRevision(args) => operating::raise_revision(&cluster, &args, output).await,
         Command::Rebuild { member } => rebuild(&cluster, &member, output).await,
     }
 }
@@ -236,11 +261,16 @@ struct StatusOutput {
     /// Absent in mode `open`.
     #[serde(skip_serializing_if = "Option::is_none")]
     access: Option<AccessStatus>,
+    /// Absent while the cluster is active.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    operating: Option<OperatingView>,
 }
 
 async fn status(cluster: &ClusterClient, output: Format) -> Result<(), Fatal> {
     let client = cluster.status_client();
-    let (status, levels) = tokio::join!(cluster.status_with_health(), client.cluster_level());
+    let (status, levels, health) =
+        tokio::join!(cluster.status_with_health(), client.cluster_level(), client.cluster_health());
+    let operating = health.ok().and_then(|health| health.value.operating);
     let ClusterStatus { cluster: view, access } = status?;
     let levels = levels.ok().map(|levels| levels.value).filter(|_| !view.members.is_empty());
     match (health::outage(&view), output) {
@@ -248,10 +278,10 @@ async fn status(cluster: &ClusterClient, output: Format) -> Result<(), Fatal> {
         (Some(outage), Format::Json | Format::Yaml) => output::warning(&outage),
         (None, _) => {}
     }
-    output::result(output, &StatusOutput { view, levels, access }, show_status)
+    output::result(output, &StatusOutput { view, levels, access, operating }, show_status)
 }
 
-fn show_status(StatusOutput { view, levels, access }: &StatusOutput) -> Result<(), Fatal> {
+fn show_status(StatusOutput { view, levels, access, operating }: &StatusOutput) -> Result<(), Fatal> {
     let leader = match view.leader {
         Some(leader) => {
             let name =
@@ -262,6 +292,9 @@ fn show_status(StatusOutput { view, levels, access }: &StatusOutput) -> Result<(
     };
     output::line(&format!("cluster   {}", view.cluster_id.as_deref().unwrap_or("none")))?;
     output::line(&format!("phase     {}, reported by {} ({})", word(&view.phase), view.name, view.node_id))?;
+    if let Some(state) = operating.and_then(operating::describe) {
+        output::line(&format!("state     {state}"))?;
+    }
     output::line(&format!("leader    {leader}"))?;
     output::line(&format!("term      {}", view.term))?;
     if let Some(levels) = levels {

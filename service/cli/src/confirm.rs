@@ -19,11 +19,12 @@ pub(crate) struct ConfirmArgs {
 impl ConfirmArgs {
     /// Whether a person is there to confirm. A command whose input or output is redirected is part of a script.
     pub(crate) fn asks(self) -> bool {
-        let is_interactive = std::io::stdin().is_terminal()
-            && std::io::stdout().is_terminal()
-            && std::io::stderr().is_terminal();
-        is_interactive && !self.yes && !self.dry_run
+        is_interactive() && !self.yes && !self.dry_run
     }
+}
+
+pub(crate) fn is_interactive() -> bool {
+    std::io::stdin().is_terminal() && std::io::stdout().is_terminal() && std::io::stderr().is_terminal()
 }
 
 /// Says what will be lost, and fails unless the answer is yes.

@@ -232,6 +232,12 @@ pub fn advice(error: &ClientError) -> Option<&'static str> {
         {
             Some("upgrade, start or remove the members that lack the cluster level, then retry")
         }
+        ClientError::Problem(problem) if cause(problem) == Some("quiet-period") => Some(
+            "wait; if no earlier holder can still be working, an admin can end it with `holdfast cluster resume`",
+        ),
+        ClientError::Problem(problem) if cause(problem) == Some("cluster-retired") => {
+            Some("add the address of the promoted cluster to --endpoint or HOLDFAST_ENDPOINT")
+        }
         ClientError::Problem(problem) if cause(problem) == Some("value-in-release") => {
             Some("`holdfast config release rm PREFIX NAME...` deletes releases")
         }

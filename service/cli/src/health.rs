@@ -21,7 +21,7 @@ struct HealthOutput {
     /// `healthy`, `degraded` or `unavailable`.
     status: &'static str,
     problems: Vec<String>,
-    /// Differences between clocks or flags, which do not change the status.
+    /// Differences between clocks or flags, and a quiet period, which do not change the status.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<String>,
 }
@@ -69,7 +69,11 @@ fn describe(health: &ClusterHealth) -> (Vec<String>, Vec<String>) {
     let lines = |of_warnings: bool| {
         health.problems.iter().filter(|problem| is_warning(problem) == of_warnings).map(line).collect()
     };
-    (lines(false), lines(true))
+    let mut warnings: Vec<String> = lines(true);
+    warnings.extend(
+        health.operating.and_then(crate::operating::describe).map(|state| format!("the cluster is {state}")),
+    );
+    (lines(false), warnings)
 }
 
 /// Lists the problems of a cluster that has a quorum.

@@ -16,6 +16,7 @@ pub mod lock_run;
 pub mod membership;
 mod names;
 pub mod namespace;
+mod operating;
 pub mod output;
 mod pages;
 pub mod progress;

@@ -5,7 +5,7 @@ use std::fmt;
 
 use holdfast_core::access::Denial;
 use holdfast_core::domain::Rejection;
-use holdfast_node::service::{ClusterRefusal, ServiceError};
+use holdfast_node::service::{ClusterRefusal, ServiceError, describe_quiet_period};
 
 pub(crate) type Result<T> = std::result::Result<T, Status>;
 
@@ -145,7 +145,10 @@ impl From<Rejection> for Status {
     fn from(rejection: Rejection) -> Self {
         let exhausted = |message: &dyn fmt::Display| Self::new(Code::ResourceExhausted, message);
         match rejection {
-            Rejection::NotFounded => Self::NO_LEADER,
+            Rejection::NotFounded | Rejection::Retired => Self::NO_LEADER,
+            Rejection::Quiet { remaining_ms } => {
+                Self::new(Code::Unavailable, describe_quiet_period(remaining_ms))
+            }
             Rejection::NamespaceNotFound => Self::new(
                 Code::FailedPrecondition,
                 "the namespace of --etcd-namespace does not exist; create it with `holdfast namespace create`",

@@ -161,6 +161,7 @@ impl ServiceError {
             ProposeError::LevelUnsupported(why) => {
                 Self::Cluster(ClusterRefusal::MembersLackLevel, format!("{why}; nothing was changed"))
             }
+            ProposeError::Retired => Rejection::Retired.into(),
             ProposeError::TooLarge { bytes, bytes_max } => Self::TooLarge(format!(
                 "the request needs a Raft log entry of {bytes} bytes; the limit is {bytes_max}"
             )),
@@ -179,6 +180,11 @@ impl ServiceError {
     /// must pass it on, and their clients must retry it.
     pub fn is_disk_full(&self) -> bool {
         matches!(self, Self::NoLeader(detail) if detail.ends_with(DISK_FULL))
+    }
+
+    /// Returns whether the cluster is retired, which says nothing about an earlier attempt.
+    pub(crate) fn is_retired(&self) -> bool {
+        matches!(self, Self::Rejected(rejection) if **rejection == Rejection::Retired)
     }
 
     /// Returns whether apply rejected a write because it was not validated against the current schemas.
@@ -224,6 +230,7 @@ impl From<ReadError> for ServiceError {
             ReadError::NoQuorum => {
                 Self::no_leader("the leader cannot reach a quorum: timed out confirming leadership")
             }
+            ReadError::Retired => Rejection::Retired.into(),
             ReadError::NotReached { wanted, revision } => Self::RevisionNotReached { wanted, revision },
             ReadError::Failed { reason } => {
                 Self::unknown(format!("failed to read the node's state: {reason}"), true)

@@ -360,7 +360,7 @@ impl Leases {
                 continue;
             };
 
-            let due = self.due(leader);
+            let due = if handle.is_retired() { None } else { self.due(leader) };
             if let Some(expire) = due {
                 let postponed = handle.sessions_without_space(&expire.sessions).await;
                 let Some(expire) = self.postpone(expire, &postponed) else { continue };
@@ -368,7 +368,7 @@ impl Leases {
                 self.propose(&handle, expire).await;
                 pacer.pause_at_most(&handle, EXPIRY_PAUSE_MAX).await;
                 last_tick = Instant::now();
-            } else if last_tick.elapsed() >= TICK_PERIOD || self.closed_lock_needs_tick(&handle) {
+            } else if last_tick.elapsed() >= TICK_PERIOD || self.needs_tick(&handle) {
                 last_tick = Instant::now();
                 if let Err(error) = handle.propose(Command::Tick, None).await {
                     tracing::debug!(%error, "failed to propose a clock tick");
@@ -456,6 +456,7 @@ impl Leases {
                 | ProposeError::DiskReserve
                 | ProposeError::DiskExhausted
                 | ProposeError::LevelUnsupported(_)
+                | ProposeError::Retired
                 | ProposeError::TooLarge { .. }),
             ) => {
                 tracing::debug!(%error, "expiry proposal rejected");
@@ -495,12 +496,18 @@ impl Leases {
         self.inner.followed.send_modify(|followed| followed.settled += 1);
     }
 
-    fn closed_lock_needs_tick(&self, handle: &Handle) -> bool {
-        match handle.read(|view| view.next_lock_delay()) {
+    /// Returns whether a hold, a lock delay or the quiet period needs the replicated clock to move.
+    fn needs_tick(&self, handle: &Handle) -> bool {
+        let applied = handle.applied();
+        if applied.operating.is_retired {
+            return false;
+        }
+        let quiet_until = Some(applied.operating.quiet_until).filter(|until| applied.time < *until);
+        match handle.read(|view| Ok(view.next_lock_delay()?.into_iter().chain(quiet_until).min())) {
             Ok(Some(due)) => {
                 let now = handle.log_time();
                 let is_near = due.ms_since(now) <= limits::LOCK_DELAY_MS_MAX;
-                due <= now || (is_near && now.ms_since(handle.applied().time) >= HOLD_TICK_MS)
+                due <= now || (is_near && now.ms_since(applied.time) >= HOLD_TICK_MS)
             }
             Ok(None) => false,
             Err(error) => {

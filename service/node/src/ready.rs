@@ -24,7 +24,8 @@ const ISOLATION_CHECK_PERIOD: Duration = Duration::from_millis(100);
 /// Keeps `isolated` and `stalled` up to date, for the life of the node.
 ///
 /// A leader is isolated while it cannot reach a quorum. Any other member is isolated after three leases
-/// without a leader, which leaves time for an election with one split vote.
+/// without a leader, which leaves time for an election with one split vote. All nodes of a retired cluster count as
+/// isolated, so that their watches and waits move on to its successor.
 pub(crate) async fn detect_isolation(
     handle: Handle,
     election_ms_max: u64,
@@ -44,7 +45,7 @@ pub(crate) async fn detect_isolation(
         } else {
             (silence + ISOLATION_CHECK_PERIOD).min(handle.leader_silence().unwrap_or(limit))
         };
-        let is_isolated = limit <= silence;
+        let is_isolated = limit <= silence || handle.is_retired();
         let is_stalled = handle.stall().is_some();
         stalled.send_if_modified(|was| std::mem::replace(was, is_stalled) != is_stalled);
         isolated.send_if_modified(|was| std::mem::replace(was, is_isolated) != is_isolated);

@@ -1,6 +1,6 @@
 //! The outputs of the state machine: its applied position, and notices of state changes.
 
-use holdfast_core::domain::{Event, Level};
+use holdfast_core::domain::{Event, Level, OperatingState};
 use holdfast_core::{LeaderId, LogTime, Revision};
 
 /// The position up to which a node has applied the log.
@@ -15,6 +15,8 @@ pub struct AppliedPosition {
     pub time: LogTime,
     /// The cluster level there.
     pub level: Level,
+    /// The retirement and the quiet period there.
+    pub operating: OperatingState,
     /// When this node applied it, or loaded it from disk.
     pub at: Option<std::time::Instant>,
 }

@@ -34,6 +34,7 @@ use crate::replication::commit_notice::UrgentCommits;
 use crate::replication::log_store::LogStore;
 use crate::replication::proposer::{ProposalPriority, Proposer};
 use crate::replication::read_index::ReadIndexBatcher;
+use crate::retirement::PendingRetirements;
 use crate::state_machine::leader_of;
 use crate::status::Status;
 use crate::{HoldfastRaft, StateReader};
@@ -87,6 +88,9 @@ pub enum ProposeError {
     /// Not applied: the proposal was never appended, because it needs a cluster level that some members lack.
     #[error(transparent)]
     LevelUnsupported(#[from] LevelUnsupported),
+    /// Not applied: the proposal was never appended.
+    #[error("the cluster is retired")]
+    Retired,
     /// The proposal may have been applied, or may be applied later.
     #[error("{reason}")]
     Unknown {
@@ -104,6 +108,9 @@ pub enum ReadError {
     /// No quorum confirmed the leader in time.
     #[error("timed out waiting for a quorum to confirm the leader")]
     NoQuorum,
+    /// A successor may have newer data.
+    #[error("the cluster is retired")]
+    Retired,
     /// The node did not reach the revision in time.
     #[error("timed out waiting for revision {wanted}; this node is at revision {revision}")]
     NotReached {
@@ -146,6 +153,7 @@ fn priority_of(command: &Command) -> ProposalPriority {
         | Command::Compact(_)
         | Command::History(HistoryCommand::Trim(_))
         | Command::SetEncryptionKey { .. }
+        | Command::Operate(_)
         | Command::Found { .. } => ProposalPriority::High,
         Command::CreateNamespace { .. }
         | Command::DeleteNamespace { .. }
@@ -214,6 +222,7 @@ pub(super) struct Inner {
     pub(super) disks: DiskState,
     pub(super) encryption: Encryption,
     pub(super) health: Health,
+    pub(super) retirements: PendingRetirements,
     /// Held during a scrub.
     pub(super) scrubbing: tokio::sync::Mutex<()>,
     /// The erasures that are known to be scrubbed.
@@ -306,6 +315,7 @@ impl Handle {
                 disks: DiskState::default(),
                 encryption: Encryption::default(),
                 health: Health::default(),
+                retirements: PendingRetirements::default(),
                 scrubbing: tokio::sync::Mutex::default(),
                 scrubbed: AtomicU64::new(0),
                 status,
@@ -428,6 +438,9 @@ impl Handle {
         replay: Option<ReplayKey>,
     ) -> Result<Applied, ProposeError> {
         let Some(leader) = self.inner.status.borrow().leading else { return Err(ProposeError::NotLeading) };
+        if self.is_retired() && !command.works_when_retired() {
+            return Err(ProposeError::Retired);
+        }
         self.check_space_for(&command)?;
         let level = level_of(&command);
         if level > Level::FIRST && self.cluster_level() < level {
@@ -503,8 +516,14 @@ impl Handle {
     /// entries committed by then are applied. Concurrent reads share a round.
     ///
     /// # Errors
-    /// [`ReadError`] when this node does not lead or cannot reach a quorum.
+    /// [`ReadError`] when this node does not lead or cannot reach a quorum, or the cluster is retired.
     pub async fn confirm_leadership(&self) -> Result<(), ReadError> {
+        self.confirm_even_if_retired().await?;
+        self.check_not_retired()
+    }
+
+    /// Like [`Handle::confirm_leadership`], for work that concerns this cluster alone, and not its successor.
+    pub async fn confirm_even_if_retired(&self) -> Result<(), ReadError> {
         self.confirm(|_, _| true).await.map(drop)
     }
 
@@ -516,9 +535,11 @@ impl Handle {
     /// that another node has applied and shown to its clients. It never waits for a disk.
     ///
     /// # Errors
-    /// [`ReadError`] when this node does not lead or cannot reach a quorum.
+    /// [`ReadError`] when this node does not lead or cannot reach a quorum, or the cluster may be retired.
     pub async fn confirm_unbroken_leadership(&self) -> Result<u64, ReadError> {
-        self.confirm(|before, now| before != now).await
+        let committed = self.confirm(|before, now| before != now).await?;
+        self.check_may_renew()?;
+        Ok(committed)
     }
 
     /// Confirms the leadership. `catches_up` receives the leadership before and during the round, and returns whether

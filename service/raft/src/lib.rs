@@ -22,6 +22,7 @@ mod membership;
 #[doc(hidden)]
 pub mod probe;
 mod replication;
+mod retirement;
 mod snapshots;
 mod start;
 mod state_machine;
@@ -46,7 +47,8 @@ pub use replication::peers::RaftPeers;
 pub use snapshots::export::Export;
 pub use snapshots::rebuild::RebuildError;
 pub use snapshots::restore::{
-    EtcdImport, begin_lineage, bootstrap_restored, revision_of, set_encryption_key, stored_policy,
+    EtcdImport, OldLeases, apply_to_restored, begin_lineage, bootstrap_restored, old_leases, revision_of,
+    stored_policy,
 };
 pub use start::{StartError, StartedRaft, start};
 pub use state_machine::untrimmed::UntrimmedState;

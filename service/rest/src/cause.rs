@@ -52,6 +52,8 @@ pub(crate) const fn of_rejection(rejection: &Rejection) -> Option<&'static str> 
         Rejection::PrefixChanged { .. } => "prefix-changed",
         Rejection::LockClosed { .. } => "lock-has-hold",
         Rejection::CannotDowngrade => "cannot-downgrade",
+        Rejection::Quiet { .. } => "quiet-period",
+        Rejection::Retired => "cluster-retired",
         Rejection::LeaseCannotClaim => "lease-cannot-claim",
         Rejection::NotValidated => "schemas-changed",
         Rejection::TooManySchemas { .. } => "too-many-schemas",

@@ -9,6 +9,7 @@ use holdfast_api::cluster::{
     AddMemberRequest, BootstrapRequest, ClusterHealth, JoinRole, NodeId as ApiNodeId, PromoteRequest,
     RaiseLevelRequest, RebuildView, SetAddressRequest, TransferRequest,
 };
+use holdfast_api::operating::OperatingView;
 use holdfast_core::domain::Level;
 use holdfast_core::{Member, NodeId, Suffrage};
 use holdfast_node::service::{MemberChange, Revised};
@@ -31,7 +32,9 @@ fn node_id(id: ApiNodeId, pointer: &str) -> Result<NodeId, ApiError> {
 pub(crate) async fn status(State(app): State<Arc<App>>, request: Request) -> Result<Response, ApiError> {
     let (context, _) = Context::without_query(request)?;
     let Revised { value: status, revision } = app.service.cluster_status(&context.caller).await?;
-    Ok(respond::json(StatusCode::OK, &ClusterHealth::new(status, app.service.member_problems()), revision))
+    let mut health = ClusterHealth::new(status, app.service.member_problems());
+    health.operating = Some(app.service.operating_view()).filter(|view| *view != OperatingView::default());
+    Ok(respond::json(StatusCode::OK, &health, revision))
 }
 
 /// `GET /v1/cluster/gossip`: the health of all nodes, as far as this one knows it.

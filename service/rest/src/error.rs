@@ -12,7 +12,7 @@ use holdfast_core::domain::ReleaseRejection;
 use holdfast_core::domain::{EndReason, Holder, LockKind, Rejection, StuckWait, TreeRejection};
 use holdfast_core::{InvalidName, Revision};
 use holdfast_node::auth::Denial;
-use holdfast_node::service::{ClusterRefusal, ServiceError, hold_view};
+use holdfast_node::service::{ClusterRefusal, ServiceError, describe_quiet_period, hold_view};
 use http::{HeaderValue, StatusCode};
 
 use crate::access::rights;
@@ -74,6 +74,8 @@ const CHALLENGE: &str = "Bearer realm=\"holdfast\"";
 
 /// The delay before a client should retry, in milliseconds: about one election.
 const RETRY_AFTER_MS: u64 = 500;
+/// The longest delay before a retry in the quiet period, which an administrator can end early.
+const QUIET_RETRY_AFTER_MS_MAX: u64 = 5_000;
 
 impl ApiError {
     /// Names the cause of an error whose code has several.
@@ -333,6 +335,13 @@ fn describe(rejection: Rejection) -> ApiError {
             Code::LockModeConflict,
             "only a held exclusive lock can be downgraded, and not a queued claim, permits or a part of a lock set",
         ),
+        Rejection::Quiet { remaining_ms } => {
+            let problem = Problem::new(Code::NoLeader, describe_quiet_period(remaining_ms))
+                .with_delay_remaining_ms(remaining_ms)
+                .with_retry_after_ms(remaining_ms.min(QUIET_RETRY_AFTER_MS_MAX));
+            problem.into()
+        }
+        Rejection::Retired => no_leader("this cluster is retired; use its successor; nothing was changed"),
         Rejection::ImpossiblePermits { permits, of } => ApiError::new(
             Code::OutOfRange,
             format!("permits must be between 1 and the semaphore size {of}, got {permits}"),

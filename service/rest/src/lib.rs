@@ -28,6 +28,7 @@ mod locks;
 mod markdown;
 mod namespaces;
 mod openapi;
+mod operating;
 mod ops;
 mod pages;
 mod prefix;

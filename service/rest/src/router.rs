@@ -116,6 +116,8 @@ pub(crate) fn routes() -> Vec<(String, MethodRouter<Arc<App>>)> {
         at("/v1/cluster/members/{id}/rebuild", post(cluster::rebuild)),
         at("/v1/cluster/level", get(cluster::level).post(cluster::raise_level)),
         at("/v1/cluster/encryption", get(cluster::encryption)),
+        at("/v1/cluster/state", post(crate::operating::change)),
+        at("/v1/cluster/revision", post(crate::operating::raise_revision)),
         at("/v1/cluster/transfer-leader", post(cluster::transfer)),
         at("/v1/cluster/snapshot", get(backup::get)),
         at("/errors", get(pages::to_index)),

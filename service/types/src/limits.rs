@@ -238,3 +238,6 @@ pub const ZNODE_OPS_MAX: usize = 10_000;
 pub const ZNODE_ACL_MAX: usize = 32;
 /// The id in such an entry.
 pub const ZNODE_ID_BYTES_MAX: usize = 512;
+
+/// The highest revision to which an administrator can move a cluster: low enough that it can in turn be backed up and restored.
+pub const RAISED_REVISION_MAX: u64 = 8_000_000_000_000_000;

@@ -58,6 +58,7 @@ pub enum Goal {
     DeleteContainers,
     ImportZnodes,
     SetEncryptionKey,
+    RaiseRevision,
 
     // The rare states begin here.
     SnapshotInstalled,
@@ -164,6 +165,7 @@ pub fn count_command(command: &Command) {
         Command::Lock(LockCommand::Downgrade { .. }) => Goal::Downgrade,
         Command::Lock(LockCommand::Forfeit { .. }) => Goal::Forfeit,
         Command::SetEncryptionKey { .. } => Goal::SetEncryptionKey,
+        Command::Operate(_) => Goal::RaiseRevision,
         Command::Tree(tree) => match tree.action {
             TreeAction::Create => Goal::CreateTree,
             TreeAction::Connect { .. } => Goal::ConnectToTree,

@@ -32,6 +32,7 @@ mod partitions;
 mod patroni;
 mod progress;
 mod recipes;
+mod recovery;
 mod rejections;
 mod released;
 mod rest;

@@ -53,11 +53,18 @@ pub fn restore_job(desired: &Desired, backup: &FromBackup) -> Job {
         command.push("--plaintext".to_owned());
     }
     pod.containers[0].command = Some(command);
-    // For an etcd snapshot. Older images would reject a flag.
-    if let Some(namespace) = desired.pods.etcd_namespace.clone() {
-        let variable =
-            EnvVar { name: "HOLDFAST_ETCD_NAMESPACE".to_owned(), value: Some(namespace), value_from: None };
-        pod.containers[0].env.get_or_insert_default().push(variable);
+    // Older images would reject these as flags.
+    let quiet_seconds = backup.quiet_seconds.or(backup.is_move.then_some(0));
+    let variables = [
+        ("HOLDFAST_ETCD_NAMESPACE", desired.pods.etcd_namespace.clone()),
+        ("HOLDFAST_QUIET_PERIOD", Some(quiet_period(quiet_seconds))),
+    ];
+    for (name, value) in variables.into_iter().filter(|(_, value)| value.is_some()) {
+        pod.containers[0].env.get_or_insert_default().push(EnvVar {
+            name: name.to_owned(),
+            value,
+            value_from: None,
+        });
     }
     let template = PodTemplateSpec {
         metadata: Some(ObjectMeta { labels: Some(own_labels.clone()), ..ObjectMeta::default() }),
@@ -73,6 +80,11 @@ pub fn restore_job(desired: &Desired, backup: &FromBackup) -> Job {
     };
     customize_job(&mut job, &desired.pods.overrides);
     job
+}
+
+/// Returns the value of `--quiet-period`.
+fn quiet_period(seconds: Option<i32>) -> String {
+    seconds.map_or_else(|| "auto".to_owned(), |seconds| format!("{seconds}s"))
 }
 
 /// Gives the pod access to the backup, and returns its path or URL.

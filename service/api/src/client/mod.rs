@@ -57,6 +57,7 @@ mod lease;
 mod level;
 mod live;
 mod locks;
+mod operating;
 mod pool;
 mod prefix;
 mod releases;

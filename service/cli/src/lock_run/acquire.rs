@@ -34,15 +34,11 @@ pub(super) async fn acquire(
     signals: &mut Signals,
 ) -> Result<(Session, LockGuard), RunError> {
     let client = run.target.session_client(REQUEST_TIMEOUT);
-    let mut session = client.session(run.timing.ttl()).lock_delay(run.lock_delay);
-    if let Some(name) = process_name() {
-        session = session.name(name);
-    }
-    let session = tokio::select! {
-        started = Box::pin(session.start()) => started.map_err(|error| request_failed(run, &error))?,
+    let (session, waited) = tokio::select! {
+        started = Box::pin(start_session(run, &client)) => started?,
         signal = termination_signal(signals) => return Err(signalled(run, signal)),
     };
-    let contender = Contender { run, client, session: &session, claim: random_id() };
+    let contender = Contender { run, client, session: &session, claim: random_id(), waited };
     let guard = tokio::select! {
         guard = Box::pin(contender.acquire()) => guard,
         signal = termination_signal(signals) => Err(signalled(run, signal)),
@@ -57,6 +53,28 @@ pub(super) async fn acquire(
             let _ = tokio::time::timeout(WITHDRAW_TIMEOUT, Box::pin(session.end())).await;
             Err(failure)
         }
+    }
+}
+
+/// Starts the session. A quiet period counts as part of the wait for the lock, so this also returns the time that it took.
+async fn start_session(run: &LockRun<'_>, client: &Client) -> Result<(Session, Duration), RunError> {
+    let began = Instant::now();
+    let mut waited = Duration::ZERO;
+    loop {
+        let mut session = client.session(run.timing.ttl()).lock_delay(run.lock_delay);
+        if let Some(name) = process_name() {
+            session = session.name(name);
+        }
+        let error = match Box::pin(session.start()).await {
+            Ok(session) => return Ok((session, waited)),
+            Err(error) => error,
+        };
+        let is_quiet = matches!(&error, ClientError::Problem(problem) if problem.cause.as_deref() == Some("quiet-period"));
+        waited = began.elapsed();
+        if !is_quiet || matches!(run.wait, WaitLimit::For(wait) if wait <= waited) {
+            return Err(request_failed(run, &error));
+        }
+        tokio::time::sleep(POSITION_POLL_INTERVAL).await;
     }
 }
 
@@ -163,6 +181,8 @@ struct Contender<'a> {
     client: Client,
     session: &'a Session,
     claim: String,
+    /// The part of the wait that passed before the session existed.
+    waited: Duration,
 }
 
 impl Contender<'_> {
@@ -224,7 +244,7 @@ impl Contender<'_> {
     /// Waits in the queue until the claim is granted.
     async fn queue(&self, since: Instant, hold: Option<HoldView>) -> Result<(), RunError> {
         let until = match self.run.wait {
-            WaitLimit::For(wait) => since.checked_add(wait),
+            WaitLimit::For(wait) => since.checked_add(wait.saturating_sub(self.waited)),
             WaitLimit::Forever => None,
         };
         let mut progress = WaitProgress::start(&self.run.what(), hold);

@@ -9,7 +9,9 @@ use crate::domain::entry::Entry;
 use crate::domain::machine::{Machine, OldestTimes};
 use crate::domain::shortcuts::Shortcuts;
 use crate::domain::tables::overlay::Overlay;
-use crate::domain::{Applied, Changes, Fault, Meta, Proposal, StateHash, Table, Tables, tables::key};
+use crate::domain::{
+    Applied, Changes, Fault, Meta, OperatingState, Proposal, StateHash, Table, Tables, tables::key,
+};
 use crate::{LeaderId, NodeId, Revision};
 
 use serde::{Deserialize, Serialize};
@@ -22,6 +24,7 @@ pub struct Batch<'a, T> {
     pub(crate) meta: Meta,
     /// Copied at the first change.
     pub(crate) policy: Arc<Policy>,
+    pub(crate) operating: OperatingState,
     pub(crate) oldest: OldestTimes,
     pub(crate) shortcuts: Shortcuts,
 }
@@ -51,6 +54,7 @@ impl<'a, T: Tables> Batch<'a, T> {
             rows: &mut self.rows,
             meta: &mut self.meta,
             policy: &mut self.policy,
+            operating: &mut self.operating,
             oldest: &mut self.oldest,
             shortcuts: &mut self.shortcuts,
             events: Vec::new(),
@@ -97,6 +101,7 @@ impl<'a, T: Tables> Batch<'a, T> {
         }
         self.machine.meta = self.meta;
         self.machine.policy = self.policy;
+        self.machine.operating = self.operating;
         self.machine.shortcuts = self.shortcuts;
         self.machine.oldest = self.oldest;
         self.machine.low_water_marks.clone_from(self.rows.low_water_marks());

@@ -1,6 +1,6 @@
 //! The commands of the replicated log. `apply` reads nothing but the command and the state.
 
-use crate::domain::{HistoryCommand, KeyFingerprint, LockCommand};
+use crate::domain::{HistoryCommand, KeyFingerprint, LockCommand, OperatingCommand};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -123,6 +123,8 @@ pub enum Command {
     Lock(LockCommand),
     /// Makes the members encrypt their files with this key. It takes no revision, and changes the result of no read.
     SetEncryptionKey { fingerprint: KeyFingerprint },
+    /// Retires or resumes the cluster, sets its quiet period, or raises its revision.
+    Operate(OperatingCommand),
 }
 
 /// The parts of a config write that need cluster level 2.

@@ -10,8 +10,8 @@ use crate::domain::machine::{OldestTimes, SeededBugs};
 use crate::domain::shortcuts::Shortcuts;
 use crate::domain::tables::overlay::Overlay;
 use crate::domain::{
-    Applied, Change, Command, EndReason, Event, Fault, LockRef, Meta, Outcome, Proposal, Rejection, Settings,
-    Success, Tables, View,
+    Applied, Change, Command, EndReason, Event, Fault, LockRef, Meta, OperatingState, Outcome, Proposal,
+    Rejection, Settings, Success, Tables, View,
 };
 use crate::{LeaderId, NamespaceName, Revision};
 
@@ -21,6 +21,7 @@ pub(crate) struct Entry<'e, 'a, T> {
     pub(crate) rows: &'e mut Overlay<'a, T>,
     pub(crate) meta: &'e mut Meta,
     pub(crate) policy: &'e mut Arc<Policy>,
+    pub(crate) operating: &'e mut OperatingState,
     pub(crate) oldest: &'e mut OldestTimes,
     pub(crate) shortcuts: &'e mut Shortcuts,
     pub(crate) events: Vec<Event>,
@@ -45,7 +46,7 @@ impl<'a, T: Tables> Entry<'_, 'a, T> {
 
     /// Applies the entry: advances the clock, authorizes, checks for an idempotent retry, ends due lock delays,
     /// runs the command and deletes old rows. Work that depends only on time is done in every entry
-    /// of a bootstrapped store, whatever the outcome of its command.
+    /// of a bootstrapped store that is not retired, whatever the outcome of its command.
     pub(crate) fn run(mut self, leader: LeaderId, proposal: &Proposal) -> Result<Applied, Fault> {
         let Proposal { level, time, replay, command } = proposal;
         if !self.meta.is_founded() && !matches!(command, Command::Found { .. }) {
@@ -55,6 +56,16 @@ impl<'a, T: Tables> Entry<'_, 'a, T> {
         // Neither goes back, whatever a new leader proposes. Apply has no other clock, so all members see the same time.
         self.meta.level = self.meta.level.max(*level);
         self.meta.time = self.meta.time.max(*time);
+
+        if self.operating.is_retired {
+            // Even the end of a lock delay must wait: it could grant a lock that the successor knows nothing of.
+            let outcome = match self.check_requester(command)? {
+                Some(rejection) => Err(rejection),
+                None if command.works_when_retired() => self.execute(leader, command, None)?,
+                None => Err(Rejection::Retired),
+            };
+            return Ok(self.finish(outcome));
+        }
 
         // A replay is authorized like its first attempt, so that a stored response does not outlive the right to it.
         let decided = match (self.check_requester(command)?, replay) {
@@ -120,6 +131,7 @@ impl<'a, T: Tables> Entry<'_, 'a, T> {
             Command::SetEncryptionKey { fingerprint } => {
                 self.set_encryption_key(Some(*fingerprint)).map(|()| Ok(Success::Done))
             }
+            Command::Operate(command) => self.operate(*command),
             Command::PutConfig(_)
             | Command::DeleteConfig(_)
             | Command::RollbackConfig(_)

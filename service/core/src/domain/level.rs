@@ -30,7 +30,7 @@ impl Level {
     pub const HISTORY: Self = Self(4);
     /// The level of holds, downgrades, sessions that end as lost, and lock names that are not paths. In the ZooKeeper
     /// API, that of tokens as passwords, the scheme `x509`, and requests of over 4 MB. Also that of the cohorts,
-    /// deadlines and history of rollouts, of the version log, and of encryption at rest.
+    /// deadlines and history of rollouts, of the version log, of encryption at rest, and of the operating state.
     pub const HOLDS: Self = Self(5);
 
     /// Checks that a build that supports levels up to `supported` can use data of this level.
@@ -94,7 +94,7 @@ impl Command {
             Self::History(HistoryCommand::Convert { .. }) => (Level::HOLDS, true),
             Self::History(_) | Self::HoldLock { .. } => (Level::HISTORY, true),
             Self::Tree(tree) => (tree.level(), true),
-            Self::Lock(_) | Self::SetEncryptionKey { .. } => (Level::HOLDS, true),
+            Self::Lock(_) | Self::SetEncryptionKey { .. } | Self::Operate(_) => (Level::HOLDS, true),
         };
         let level = if has_only_paths { level } else { Level::ETCD };
         level.max(self.level_of_lock_names().unwrap_or(Level::FIRST))

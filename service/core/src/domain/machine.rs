@@ -8,14 +8,17 @@ use crate::domain::apply_batch::Batch;
 use crate::domain::low_water_marks::LowWaterMarks;
 use crate::domain::shortcuts::Shortcuts;
 use crate::domain::tables::overlay::Overlay;
-use crate::domain::{Fault, LEVEL, Level, Meta, Table, Tables, View, tables::key, tables::record};
+use crate::domain::{
+    Fault, LEVEL, Level, Meta, OperatingState, Table, Tables, View, tables::key, tables::record,
+};
 
-/// Applies entries. It holds only the decoded [`Meta`] row, the policy, and bounds and caches derived from the
+/// Applies entries. It holds only the decoded [`Meta`] row, the policy, the operating state, and bounds and caches derived from the
 /// tables. All state is in the tables, so a machine is reloaded whenever they are replaced.
 #[derive(Debug, Clone)]
 pub struct Machine {
     pub(crate) meta: Meta,
     pub(crate) policy: Arc<Policy>,
+    pub(crate) operating: OperatingState,
     pub(crate) oldest: OldestTimes,
     pub(crate) low_water_marks: LowWaterMarks,
     pub(crate) shortcuts: Shortcuts,
@@ -100,6 +103,7 @@ impl Machine {
         Ok(Self {
             meta: row.map(|row| record::open(Table::Meta, key::META, &row)).transpose()?.unwrap_or_default(),
             policy: Arc::new(View::new(tables).policy()?),
+            operating: View::new(tables).operating_state()?,
             supported,
             oldest: OldestTimes::UNKNOWN,
             low_water_marks: LowWaterMarks::default(),
@@ -121,14 +125,29 @@ impl Machine {
         &self.policy
     }
 
+    /// Returns the operating state as of the last finished batch.
+    #[must_use]
+    pub const fn operating_state(&self) -> OperatingState {
+        self.operating
+    }
+
     /// Begins a batch over `base`, which must hold exactly the writes of the finished batches. The
     /// machine advances only when the batch is finished; a dropped batch has no effect.
     pub fn batch<'a, T: Tables>(&'a mut self, base: &'a T) -> Batch<'a, T> {
         let meta = self.meta.clone();
         let policy = Arc::clone(&self.policy);
         let oldest = self.oldest;
+        let operating = self.operating;
         let rows = Overlay::new(base, self.low_water_marks.clone());
-        Batch { shortcuts: std::mem::take(&mut self.shortcuts), machine: self, rows, meta, policy, oldest }
+        Batch {
+            shortcuts: std::mem::take(&mut self.shortcuts),
+            machine: self,
+            rows,
+            meta,
+            policy,
+            operating,
+            oldest,
+        }
     }
 
     /// Enables seeded bugs.

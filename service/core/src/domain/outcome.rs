@@ -450,4 +450,11 @@ pub enum Rejection {
     },
     /// The claim is queued, or is not for a single read-write lock.
     CannotDowngrade,
+    /// The cluster creates no session yet, because leases of the cluster that it replaces may still run.
+    Quiet {
+        /// The rest of the quiet period, in replicated milliseconds.
+        remaining_ms: u64,
+    },
+    /// The cluster is retired. Never stored in an idempotency record, and says nothing about an earlier attempt.
+    Retired,
 }

@@ -5,7 +5,7 @@
 //! sessions, with everything that they own. Config and its history are kept, and so are tombstones
 //! and idempotency records. The policy is kept without its static tokens, managed bindings and issuer keys.
 //! Rollouts in progress are withdrawn, because they may have been aborted after the backup. The new cluster chooses
-//! its own encryption key.
+//! its own encryption key, and is not retired. A [`RestoreKind`] can keep more.
 //!
 //! ```text
 //!   rows of the backup ──▶ restore ──▶ restore ──▶ … ──▶ an ordinary store, at the first revision of its history
@@ -21,7 +21,7 @@ use crate::domain::apply_batch::Batch;
 use crate::domain::entry::Entry;
 use crate::domain::sessions::session::Session;
 use crate::domain::tables::key::{KeyRange, KeyReader};
-use crate::domain::{EndReason, Fault, Table, Tables, tables::key, tables::record};
+use crate::domain::{EndReason, Fault, OperatingState, Table, Tables, tables::key, tables::record};
 use crate::limits::{EXPIRE_OWNED_MAX, EXPIRE_SESSIONS_MAX, PAGE_ROWS_MAX};
 use crate::{NodeId, Revision};
 
@@ -36,6 +36,18 @@ pub struct Lineage {
     pub member: NodeId,
 }
 
+/// How much a restore can keep, which depends on what the old cluster may have done after the copy.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum RestoreKind {
+    /// The copy can be of any age.
+    Backup,
+    /// The copy is the newest that is left, and the clients must go on with their credentials: static tokens stay.
+    Recovery,
+    /// The old cluster was retired, so the copy lacks nothing: sessions, events and rollouts stay too.
+    Switchover,
+}
+
 impl<T: Tables> Batch<'_, T> {
     /// Turns the rows of a backup into the start of a new history, one bounded step per batch.
     /// Returns whether another step must follow.
@@ -46,6 +58,11 @@ impl<T: Tables> Batch<'_, T> {
     /// # Panics
     /// If the new history starts below the backup's revision.
     pub fn restore(&mut self, lineage: &Lineage) -> Result<bool, Fault> {
+        self.restore_as(RestoreKind::Backup, lineage)
+    }
+
+    /// Like [`Self::restore`], for any kind.
+    pub fn restore_as(&mut self, kind: RestoreKind, lineage: &Lineage) -> Result<bool, Fault> {
         self.meta.level.check(self.machine.supported)?;
         assert!(
             self.meta.revision <= lineage.revision,
@@ -55,13 +72,21 @@ impl<T: Tables> Batch<'_, T> {
         self.meta.cluster_id = Some(lineage.cluster_id.clone());
         self.meta.history_id = lineage.history_id;
         self.meta.revision = lineage.revision;
-        // The old store's writes after the backup are missing, so earlier revisions can be neither
-        // watched nor listed.
-        self.meta.compacted_revision = lineage.revision;
 
-        let more = self.entry().end_all()?;
+        let more = if kind == RestoreKind::Switchover {
+            self.entry().drop_restored_access(kind)
+        } else {
+            // The old store's writes after the backup are missing, so earlier revisions can be neither
+            // watched nor listed.
+            self.meta.compacted_revision = lineage.revision;
+            self.entry().end_all(kind)?
+        };
         if !more {
-            self.entry().withdraw_restored_rollouts()?;
+            if kind != RestoreKind::Switchover {
+                self.entry().withdraw_restored_rollouts()?;
+            }
+            let active = OperatingState { is_retired: false, ..self.operating };
+            self.entry().set_operating_state(active)?;
             self.entry().advertise(lineage.member, None);
             self.entry().set_encryption_key(None)?;
             self.note_membership(&BTreeSet::from([lineage.member]))?;
@@ -73,8 +98,8 @@ impl<T: Tables> Batch<'_, T> {
 impl<T: Tables> Entry<'_, '_, T> {
     /// Ends a bounded part of the state that does not survive a restore. Returns whether more may
     /// be left.
-    fn end_all(mut self) -> Result<bool, Fault> {
-        let more = self.end_all_sessions()? || self.drop_all_events()? || self.drop_restored_access();
+    fn end_all(mut self, kind: RestoreKind) -> Result<bool, Fault> {
+        let more = self.end_all_sessions()? || self.drop_all_events()? || self.drop_restored_access(kind);
         self.settle_without_grants()?;
         Ok(more)
     }

@@ -123,6 +123,8 @@ fn name_of_rejection(rejection: &Rejection) -> &'static str {
         | Rejection::Release(_)
         | Rejection::LockClosed { .. }
         | Rejection::CannotDowngrade
+        | Rejection::Quiet { .. }
+        | Rejection::Retired
         | Rejection::TooManySecretPrefixes => "level 3",
     }
 }

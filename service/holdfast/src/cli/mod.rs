@@ -13,6 +13,7 @@
 //! ```
 
 mod dev;
+mod new_cluster;
 mod repair;
 mod restore;
 mod serve;
@@ -149,6 +150,7 @@ enum Command {
     /// Works offline. Keys are restored with their revisions and history. All sessions end,
     /// along with their claims and ephemeral keys, so no lock is held afterwards. No revision
     /// or fencing token is issued twice, except with --move if the old cluster has gone on.
+    /// Give --quiet-period, or a lock can be granted while its old holder is still working.
     ///
     /// Start the node with `holdfast serve`, then start the other nodes on empty data
     /// directories and add them with `holdfast cluster add --wait`.

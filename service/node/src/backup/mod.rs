@@ -9,20 +9,26 @@
 //! backup verifies every byte, and a restore does so before it changes anything.
 
 mod compression;
+mod error;
 pub(crate) mod etcd;
 mod format;
 #[cfg(test)]
 mod format_test;
+mod new_cluster;
 mod pack;
+mod quiet;
 mod restore;
 #[cfg(test)]
 mod restore_test;
 mod unpack;
 mod verify;
 
+pub use error::RestoreError;
 pub use etcd::EtcdSummary;
 pub use format::{FORMAT, Manifest, hex};
+pub use new_cluster::{Restoration, RestoreEncryption, RestoreRequest};
 pub use pack::Packer;
-pub use restore::{Restoration, RestoreEncryption, RestoreError, RestoreRequest, RestoreStage, restore};
+pub use quiet::{Quiet, QuietPeriod};
+pub use restore::{RestoreStage, restore};
 pub use unpack::{BackupError, BackupItem, BackupSummary, Unpacker, read};
 pub use verify::{Verified, verify};

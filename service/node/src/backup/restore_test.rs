@@ -6,14 +6,15 @@ use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 
 use holdfast_core::Revision;
-use holdfast_core::domain::{Lineage, Machine, MemoryTables, Table};
+use holdfast_core::domain::{Lineage, Machine, MemoryTables, RestoreKind, Table};
 use holdfast_core::testing::history;
 use holdfast_storage::data_dir::{DataDir, ExpectedIdentity, IDENTITY_RECORD, Occupant};
 use holdfast_storage::state_db::StateDb;
 use tempfile::TempDir;
 
 use crate::backup::{
-    Manifest, Packer, Restoration, RestoreEncryption, RestoreError, RestoreRequest, RestoreStage, restore,
+    Manifest, Packer, QuietPeriod, Restoration, RestoreEncryption, RestoreError, RestoreRequest,
+    RestoreStage, restore,
 };
 
 /// Returns a store with a random history.
@@ -77,22 +78,22 @@ impl RestorePaths {
     }
 
     fn request(&self) -> RestoreRequest<'_> {
-        let open = &*self.open;
         let data_dir = self.data_dir.as_path();
         RestoreRequest {
             is_move: false,
-            open,
             data_dir,
             replace: false,
             revision_min: Revision::ZERO,
             name: None,
             etcd_namespace: holdfast_core::NamespaceName::default_namespace(),
             encryption: RestoreEncryption::Unspecified,
+            kind: RestoreKind::Backup,
+            quiet: QuietPeriod::Unspecified,
         }
     }
 
     fn restore(&self) -> Result<Restoration, RestoreError> {
-        restore(&self.request(), |_, _| ())
+        restore(&self.open, &self.request(), |_, _| ())
     }
 }
 
@@ -152,7 +153,7 @@ fn two_restores_of_one_backup_share_no_revision_and_no_identity() {
     let paths = RestorePaths::with_backup_of(&store(1));
     let first = paths.restore().unwrap();
     let request = RestoreRequest { replace: true, ..paths.request() };
-    let second = restore(&request, |_, _| ()).unwrap();
+    let second = restore(&paths.open, &request, |_, _| ()).unwrap();
     assert!(first.revision < second.revision, "{} {}", first.revision, second.revision);
     assert!(first.cluster_id != second.cluster_id && first.node_id != second.node_id);
     assert!(second.kept.is_some_and(|kept| kept.is_dir()));
@@ -171,7 +172,7 @@ fn the_same_restore_again_changes_nothing_and_another_one_is_refused() {
     let above = RestoreRequest { revision_min: Revision::new(first.revision + 1), ..paths.request() };
     let named = RestoreRequest { name: Some("other".to_owned()), ..paths.request() };
     for other in [above, named] {
-        let refused = restore(&other, |_, _| ());
+        let refused = restore(&paths.open, &other, |_, _| ());
         assert!(matches!(refused, Err(RestoreError::Taken(Occupant::Restored(..)))), "{refused:?}");
     }
     back_up(&store(3), &paths.file);
@@ -183,10 +184,10 @@ fn a_restore_starts_at_the_requested_minimum_revision() {
     let paths = RestorePaths::with_backup_of(&store(1));
     let revision_min = Revision::new(1 << 52);
     let request = RestoreRequest { revision_min, ..paths.request() };
-    assert_eq!(restore(&request, |_, _| ()).unwrap().revision, 1 << 52);
+    assert_eq!(restore(&paths.open, &request, |_, _| ()).unwrap().revision, 1 << 52);
     for revision_min in [Revision::MAX, Revision::new(Revision::MAX.as_u64() - (1 << 40))] {
         let request = RestoreRequest { revision_min, replace: true, ..paths.request() };
-        let restored = restore(&request, |_, _| ());
+        let restored = restore(&paths.open, &request, |_, _| ());
         assert!(matches!(restored, Err(RestoreError::Exhausted(_))), "{restored:?}");
     }
 }
@@ -210,7 +211,7 @@ fn a_backup_that_changes_meanwhile_is_refused_and_nothing_is_left() {
     let other = RestorePaths::with_backup_of(&store(6));
     let bytes = fs::read(&other.file).unwrap();
     // In place, as when a new backup overwrites the old one.
-    let changed = restore(&paths.request(), |stage, _| {
+    let changed = restore(&paths.open, &paths.request(), |stage, _| {
         if stage == RestoreStage::Checking {
             fs::write(&paths.file, &bytes).unwrap();
         }

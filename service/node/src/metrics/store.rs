@@ -31,6 +31,10 @@ pub(super) fn observe(registry: &mut Registry, service: &Service, counted: &Raft
         "history_conversion_pending" => gauge(raft.read(|view| view.is_conversion_due()) == Ok(true)),
         /// 1 from an erasure until this node has removed the erased values from its files, otherwise 0
         "erase_pending" => gauge(raft.is_scrub_due()),
+        /// 1 if the cluster is retired, otherwise 0
+        "retired" => gauge(raft.is_retired()),
+        /// Seconds until a restored cluster grants sessions and locks, otherwise 0
+        "quiet_period_remaining_seconds" => gauge(service.operating_view().quiet_remaining_ms.div_ceil(1_000)),
         /// 1 if the cluster has an encryption key, otherwise 0
         "encryption_enabled" => gauge(keys.key.is_some()),
         /// 1 from a change of the cluster's encryption key until this node has converted all its files, otherwise 0

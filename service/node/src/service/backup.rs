@@ -139,7 +139,12 @@ impl BackupReader<'_> {
             .try_acquire_owned()
             .map_err(|_| service.admission.reject(super::Limit::Backups))?;
         if !stale {
-            service.reach(service.confirmed_revision(caller).await?).await?;
+            match service.confirmed_revision(caller).await {
+                Err(error) if error.is_retired() => {
+                    Box::pin(service.apply_committed_for_copy(caller)).await?
+                }
+                revision => service.reach(revision?).await?,
+            }
             // The newer policy may have revoked the caller.
             service.check(caller, &backup_request(), true).await?;
         }

@@ -41,7 +41,7 @@ pub enum MemberChange {
 /// The operations of a caller that may administer the cluster.
 #[derive(Clone, Copy)]
 pub struct ClusterAdmin<'a> {
-    service: &'a Service,
+    pub(super) service: &'a Service,
     caller: &'a Caller,
 }
 
@@ -202,12 +202,12 @@ impl ClusterAdmin<'_> {
         .await
     }
 
-    fn identity(self) -> Identity {
+    pub(super) fn identity(self) -> Identity {
         self.caller.authenticated.identity.clone()
     }
 
     /// Audits an operation, and executes it on the leader.
-    async fn on_leader<T>(
+    pub(super) async fn on_leader<T>(
         self,
         action: &'static str,
         resource: String,

@@ -113,7 +113,7 @@ impl Service {
         Ok(())
     }
 
-    async fn wait_applied(&self, index: u64) -> Result<()> {
+    pub(super) async fn wait_applied(&self, index: u64) -> Result<()> {
         if self.raft.wait_applied_for(index, APPLY_TIMEOUT).await && !self.raft.is_withdrawn() {
             return Ok(());
         }

@@ -25,6 +25,7 @@ mod leadership;
 mod local_apply;
 mod locks;
 mod namespaces;
+mod operating;
 mod policy;
 mod prefix;
 mod read;
@@ -80,6 +81,7 @@ pub use self::kv::{
 };
 pub use self::locks::{ForceReleased, GetClaim, GetLock, GetLockSet, ListLocks, LockAdmin, LockInfo};
 pub use self::namespaces::{GetNamespace, ListNamespaces};
+pub use self::operating::describe_quiet_period;
 pub use self::policy::{AccessAdmin, RecordChange, SelfInfo};
 pub use self::prefix::{DiffPrefix, GetPrefixHistory};
 pub use self::read::{PageRequest, Query, ReadMode};

@@ -184,6 +184,7 @@ fn command_action(command: &Command) -> (&'static str, AuditLevel) {
         | Command::Expire(_)
         | Command::Compact(_)
         | Command::SetEncryptionKey { .. }
+        | Command::Operate(_)
         | Command::Etcd(EtcdCommand::Advertise { .. }) => ("maintain", admin),
     }
 }
@@ -291,6 +292,7 @@ fn write_command(f: &mut fmt::Formatter<'_>, command: &Command) -> fmt::Result {
         | Command::Tick
         | Command::Expire(_)
         | Command::SetEncryptionKey { .. }
+        | Command::Operate(_)
         | Command::Compact(_) => AccessRequest::Monitor,
     };
     write!(f, "{resource}")

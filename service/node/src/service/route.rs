@@ -171,9 +171,10 @@ impl Service {
             } else if lost_response.is_some() && error.is_lack_of_capacity() {
                 REPLAY_TIMEOUT
             } else {
-                // A denial comes before the replay lookup, so it says nothing about an earlier attempt either.
-                let is_undecided =
-                    error.denial_reason().is_some() || (term <= pending_until && !is_permanent(&error));
+                // A denial and a retirement come before the replay lookup, so they say nothing about an earlier attempt either.
+                let is_undecided = error.denial_reason().is_some()
+                    || error.is_retired()
+                    || (term <= pending_until && !is_permanent(&error));
                 return Err(lost_response
                     .filter(|_| is_undecided && effect != Effect::ReadOnly)
                     .unwrap_or(error));

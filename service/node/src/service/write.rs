@@ -196,7 +196,10 @@ impl Service {
             Ok(value) => Ok(Revised { value, revision: applied.revision }),
             // These are not stored under the idempotency key.
             Err(
-                rejection @ (Rejection::Denied(_) | Rejection::QuotaExceeded(_) | Rejection::NotValidated),
+                rejection @ (Rejection::Denied(_)
+                | Rejection::QuotaExceeded(_)
+                | Rejection::NotValidated
+                | Rejection::Retired),
             ) => Err(rejection.into()),
             Err(rejection) if replay.is_some() => Err(ServiceError::RejectedUnderKey(Box::new(rejection))),
             Err(rejection) => Err(rejection.into()),

@@ -333,7 +333,7 @@ impl Handle {
         match command {
             Command::As { command, .. } | Command::Annotated { command, .. } => self.adds_data(command),
             // The policy is small and bounded, and a full disk must not prevent a revocation or a key rotation.
-            Command::Access(_) | Command::SetEncryptionKey { .. } => false,
+            Command::Access(_) | Command::SetEncryptionKey { .. } | Command::Operate(_) => false,
             Command::History(HistoryCommand::Release(release)) => {
                 matches!(release.action, ReleaseAction::Create(_))
             }

@@ -61,7 +61,7 @@ impl Handle {
             Member { api: api.to_owned(), peer: peer.to_owned(), gossip: gossip.to_owned(), ..known.clone() };
         if status.membership.is_settled() && moved == *known {
             // A deposed leader does not know the current membership.
-            return Ok(self.confirm_leadership().await?);
+            return Ok(self.confirm_even_if_retired().await?);
         }
         // Like adding a learner, it leaves the voters as they are.
         let step = Step::AddLearner(id);

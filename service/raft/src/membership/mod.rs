@@ -87,7 +87,7 @@ pub(crate) fn unknown(reason: impl ToString) -> MembershipError {
 impl From<ReadError> for MembershipError {
     fn from(error: ReadError) -> Self {
         match error {
-            ReadError::NotLeading | ReadError::NoQuorum => Self::NotLeading,
+            ReadError::NotLeading | ReadError::NoQuorum | ReadError::Retired => Self::NotLeading,
             ReadError::NotReached { .. } | ReadError::Failed { .. } => unknown(error),
         }
     }
@@ -121,7 +121,7 @@ impl Handle {
             && let Some(known) = status.membership.members.get(&id)
         {
             // A deposed leader does not know the current membership.
-            self.confirm_leadership().await?;
+            self.confirm_even_if_retired().await?;
             return if *known == member { Ok(()) } else { Err(MembershipError::OtherMember(id)) };
         }
         let add = |_: &Status| ChangeMembers::AddNodes(BTreeMap::from([(id, member)]));
@@ -132,7 +132,7 @@ impl Handle {
     pub async fn promote(&self, id: NodeId, expected: &str) -> Result<(), MembershipError> {
         let status = self.leading()?;
         if status.membership.is_settled() && status.membership.is_voter(id) {
-            self.confirm_leadership().await?;
+            self.confirm_even_if_retired().await?;
             return Ok(());
         }
         let promote = |_: &Status| ChangeMembers::AddVoterIds(BTreeSet::from([id]));

@@ -14,8 +14,10 @@ use std::sync::Arc;
 
 use holdfast_core::NamespaceName;
 use holdfast_core::access::Policy;
-use holdfast_core::domain::{Command, ConfigItem, KeyFingerprint, Lineage, Machine, Proposal, View};
-use holdfast_core::{LeaderId, Member, NodeId, Revision, Term};
+use holdfast_core::domain::{
+    Command, ConfigItem, Lineage, Machine, OperatingState, Proposal, RestoreKind, SessionSpec, View,
+};
+use holdfast_core::{LeaderId, Member, NodeId, Revision, SessionId, Term};
 use holdfast_storage::data_dir::DataDir;
 use holdfast_storage::state_db::StateDb;
 
@@ -34,26 +36,42 @@ pub fn stored_policy(state: &StateDb) -> io::Result<Arc<Policy>> {
     Ok(Arc::clone(load_machine(state)?.policy()))
 }
 
+/// The leases that can outlive the cluster of a restored state.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct OldLeases {
+    /// The session with the longest TTL and lock delay.
+    pub longest: Option<(SessionId, SessionSpec)>,
+    /// The rest of that cluster's own quiet period, in milliseconds.
+    pub quiet_ms: u64,
+}
+
+/// Returns the leases of a state that no state machine is using.
+pub fn old_leases(state: &StateDb) -> io::Result<OldLeases> {
+    let machine = load_machine(state)?;
+    let OperatingState { quiet_until, .. } = machine.operating_state();
+    let longest = View::new(&LiveReader::new(state)).longest_session().map_err(io::Error::other)?;
+    Ok(OldLeases { longest, quiet_ms: quiet_until.ms_since(machine.meta().time) })
+}
+
 /// Converts the restored rows to the state after the first entry of a new lineage.
 ///
 /// # Errors
 /// When they cannot be read or written. Then the state must not be used.
-pub fn begin_lineage(state: &StateDb, lineage: &Lineage) -> io::Result<()> {
+pub fn begin_lineage(state: &StateDb, kind: RestoreKind, lineage: &Lineage) -> io::Result<()> {
     let mut machine = load_machine(state)?;
     let mut more = true;
     while more {
         let reader = LiveReader::new(state);
         let mut batch = machine.batch(&reader);
-        more = batch.restore(lineage).map_err(io::Error::other)?;
+        more = batch.restore_as(kind, lineage).map_err(io::Error::other)?;
         state.write(tables::rows(batch.finish()))?;
     }
     mark_first_entry(state, lineage)
 }
 
-/// Gives a restored state its encryption key, and the cluster level for that, as part of its first entry.
-pub fn set_encryption_key(state: &StateDb, member: NodeId, fingerprint: KeyFingerprint) -> io::Result<()> {
+/// Applies a command to a restored state, with the cluster level that it needs, as part of the first entry.
+pub fn apply_to_restored(state: &StateDb, member: NodeId, command: Command) -> io::Result<()> {
     let mut machine = load_machine(state)?;
-    let command = Command::SetEncryptionKey { fingerprint };
     let proposal = Proposal { level: command.level(), time: machine.meta().time, replay: None, command };
     let reader = LiveReader::new(state);
     let mut batch = machine.batch(&reader);

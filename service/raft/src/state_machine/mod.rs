@@ -172,6 +172,7 @@ impl StateMachine {
             revision: meta.revision,
             time: meta.time,
             level: meta.level,
+            operating: self.machine.operating_state(),
             at: Some(std::time::Instant::now()),
         });
     }

@@ -3,6 +3,7 @@
 use holdfast_api::access::{Binding, Quota, Token};
 use holdfast_api::client::{ClientError, WriteOptions};
 use holdfast_api::config::{ConfigVersion, EraseRequest, RollbackRequest};
+use holdfast_api::operating::RaiseRevisionRequest;
 use holdfast_api::query::{HistoryQuery, SnapshotQuery};
 use rand::{random_bool, random_range};
 use serde_json::json;
@@ -86,7 +87,17 @@ pub(super) async fn administer(actor: &Actor) -> Option<()> {
             while backup.chunk().await.ok()?.is_some() {}
             Goal::BackupTaken.reach();
         }
-        2..6 => drop(actor.timed(Prompt, "a new namespace", client.put_namespace("temporary")).await),
+        2 => {
+            let id = client.cluster().await.ok()?.value.cluster_id?;
+            let wanted = recent_revision() + random_range(0..100);
+            let raised = client.raise_revision(&RaiseRevisionRequest::new(id, wanted)).await.ok()?.revision;
+            check!(
+                "revisions",
+                Some(wanted) <= raised,
+                "the revision was raised to {raised:?}, not to {wanted}"
+            );
+        }
+        3..7 => drop(actor.timed(Prompt, "a new namespace", client.put_namespace("temporary")).await),
         _ => drop(
             actor.timed(Prompt, "the removal of a namespace", client.delete_namespace("temporary")).await,
         ),

@@ -127,6 +127,7 @@ impl<T: Tables> Check<'_, T> {
             | Command::CreateNamespace { .. }
             | Command::DeleteNamespace { .. }
             | Command::SetEncryptionKey { .. }
+            | Command::Operate(_)
             | Command::Access(_) => self.need(&Need::Admin),
             // A repeated creation renews the session.
             Command::CreateSession { id, spec: _ } => self.session(id).and_then(|()| self.contents(id)),

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use crate::Revision;
 use crate::access::{AccessChange, KeySet, KeySource, Kind, Policy, Record, Spec, StoredRecord};
+use crate::domain::RestoreKind;
 use crate::domain::entry::Entry;
 use crate::domain::{
     Change, Fault, Outcome, Rejection, Success, Table, Tables, View, tables::key, tables::record,
@@ -144,10 +145,11 @@ impl<T: Tables> Entry<'_, '_, T> {
 
     /// Deletes a batch of the access that may have been withdrawn since a backup was taken, and that its source can supply
     /// again: static tokens, managed bindings and issuer keys. Returns whether more may be left.
-    pub(crate) fn drop_restored_access(&mut self) -> bool {
+    pub(crate) fn drop_restored_access(&mut self, kind: RestoreKind) -> bool {
         let managed =
             self.policy.records(Kind::Binding).filter(|stored| !stored.record.managed_by.is_empty());
-        let records = self.policy.records(Kind::Token).chain(managed).take(PAGE_ROWS_MAX);
+        let tokens = self.policy.records(Kind::Token).filter(|_| kind == RestoreKind::Backup);
+        let records = tokens.chain(managed).take(PAGE_ROWS_MAX);
         let records: Vec<_> =
             records.map(|stored| (stored.record.kind(), stored.record.name.clone())).collect();
         let sources: Vec<_> = self.policy.key_sources().cloned().collect();

@@ -173,6 +173,7 @@ impl<T: Tables> View<'_, T> {
             | Command::Lock(LockCommand::Downgrade { .. } | LockCommand::Forfeit { .. })
             | Command::History(_)
             | Command::SetEncryptionKey { .. }
+            | Command::Operate(_)
             | Command::Access(_) => Ok(None),
         }
     }

@@ -70,6 +70,7 @@ impl Command {
             | Self::HoldLock { .. }
             | Self::Lock(_)
             | Self::SetEncryptionKey { .. }
+            | Self::Operate(_)
             | Self::Access(_) => None,
         }
     }

@@ -110,10 +110,11 @@ impl<T: Tables> Entry<'_, '_, T> {
         Ok(())
     }
 
-    /// Returns a rejection if the store has the maximum number of sessions.
+    /// Returns a rejection during the quiet period, or if the store has the maximum number of sessions.
     pub(crate) fn check_new_session(&self) -> Option<Rejection> {
         let max = self.meta.settings.sessions_max;
-        (max <= self.meta.counters.sessions).then_some(Rejection::TooManySessions { max })
+        let is_full = max <= self.meta.counters.sessions;
+        self.check_quiet_period().or(is_full.then_some(Rejection::TooManySessions { max }))
     }
 
     /// Creates a session in this entry. The caller writes its row.

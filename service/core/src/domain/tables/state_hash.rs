@@ -77,6 +77,7 @@ const fn lifecycle(table: Table) -> RowLifecycle {
         | Table::Conversion
         | Table::EventChunk
         | Table::Encryption
+        | Table::OperatingState
         | Table::Compacted => RowLifecycle::Changes,
         Table::Holder
         | Table::Queue

@@ -123,11 +123,13 @@ pub enum Table {
     EventChunk = 0x38,
     /// One row: the fingerprint of the key that encrypts the files of the members.
     Encryption = 0x39,
+    /// One row, unless the cluster is active: its retirement and its quiet period.
+    OperatingState = 0x3a,
 }
 
 impl Table {
     /// All tables, in the order of their numbers.
-    pub const ALL: [Self; 57] = [
+    pub const ALL: [Self; 58] = [
         Self::Meta,
         Self::Namespace,
         Self::Session,
@@ -185,6 +187,7 @@ impl Table {
         Self::Conversion,
         Self::EventChunk,
         Self::Encryption,
+        Self::OperatingState,
     ];
 
     /// The table's number on disk.

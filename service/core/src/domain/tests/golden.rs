@@ -199,6 +199,7 @@ const fn command_name(command: &Command) -> &'static str {
         | Command::Lock(_)
         | Command::History(_)
         | Command::SetEncryptionKey { .. }
+        | Command::Operate(_)
         | Command::Annotated { .. } => LATER_LEVEL,
     }
 }
@@ -401,6 +402,8 @@ const fn outcome_name(outcome: &Outcome) -> &'static str {
             | Rejection::Release(_)
             | Rejection::LockClosed { .. }
             | Rejection::CannotDowngrade
+            | Rejection::Quiet { .. }
+            | Rejection::Retired
             | Rejection::TooManySecretPrefixes
             | Rejection::NotValidated => LATER_LEVEL,
         },

@@ -16,6 +16,7 @@ mod invariants;
 mod levels;
 mod locks;
 mod namespaces;
+mod operating;
 mod order;
 mod policy;
 mod prefixes;

@@ -8,8 +8,8 @@ use super::{
 };
 use crate::domain::invariants::check;
 use crate::domain::{
-    ClaimState, Command, ConfigAt, ConfigVersionView, EndReason, Lineage, PutConfig, Rejection, SessionState,
-    Success,
+    ClaimState, Command, ConfigAt, ConfigVersionView, EndReason, Lineage, PutConfig, Rejection, RestoreKind,
+    SessionState, Success,
 };
 use crate::limits::EXPIRE_SESSIONS_MAX;
 use crate::{NodeId, Revision};
@@ -23,9 +23,13 @@ fn lineage() -> Lineage {
 
 /// Restores the store in place, and returns the number of batches.
 pub(super) fn restore(store: &mut CheckedStore) -> usize {
+    restore_as(store, RestoreKind::Backup)
+}
+
+pub(super) fn restore_as(store: &mut CheckedStore, kind: RestoreKind) -> usize {
     for slice in 1.. {
         let mut batch = store.machine.batch(&store.tables);
-        let more = batch.restore(&lineage()).unwrap();
+        let more = batch.restore_as(kind, &lineage()).unwrap();
         let changes = batch.finish();
         store.tables.write(changes);
         if !more {

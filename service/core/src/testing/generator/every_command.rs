@@ -6,7 +6,8 @@ use super::KEYS;
 use crate::ConfigKey;
 use crate::domain::{Cohort, NewRelease, ReleaseAction, ReleaseCommand, RolloutAction, RolloutStep};
 use crate::domain::{
-    Erase, HistoryCommand, KeyFingerprint, KeySpan, LockCommand, Maintenance, Retention, Trim,
+    Erase, HistoryCommand, KeyFingerprint, KeySpan, LockCommand, Maintenance, OperatingCommand, Retention,
+    Trim,
 };
 use std::ops::Range;
 
@@ -84,6 +85,7 @@ generators! {
     Command::Lock(LockCommand::Downgrade { .. }) => 5, |g| Command::Lock(LockCommand::Downgrade { claim: g.some_claim() });
     Command::Lock(LockCommand::Forfeit { .. }) => 2, |g| Command::Lock(LockCommand::Forfeit { session: g.some_session() });
     Command::SetEncryptionKey { .. } => 1, |g| Command::SetEncryptionKey { fingerprint: KeyFingerprint(g.random.below(3).to_be_bytes()) };
+    Command::Operate(_) => 1, Generator::operate;
 }
 
 /// Like [`history`](super::history), with every command. The cluster passes through each level.
@@ -176,6 +178,16 @@ impl Generator {
         }
     }
 
+    fn operate(&mut self) -> Command {
+        // A retirement rejects nearly everything until its end, so it is rare.
+        Command::Operate(match self.random.below(20) {
+            0 => OperatingCommand::Retire,
+            1..12 => OperatingCommand::Resume,
+            12..16 => OperatingCommand::Quiet { period_ms: self.random.below(3) * 500 },
+            _ => OperatingCommand::RaiseRevision { revision: self.model.revision.next().next() },
+        })
+    }
+
     fn any_command(&mut self, level: Level) -> Command {
         let kinds = COMMAND_KINDS
             .iter()
@@ -200,6 +212,7 @@ impl Generator {
                 | Command::Compact(_)
                 | Command::Access(_)
                 | Command::SetEncryptionKey { .. }
+                | Command::Operate(_)
                 | Command::History(HistoryCommand::Trim(_) | HistoryCommand::Convert { .. })
         );
         if !self.random.percent(if is_privileged { 10 } else { 70 }) {

@@ -338,6 +338,7 @@ impl Model {
             | Command::Lock(_)
             | Command::History(_)
             | Command::SetEncryptionKey { .. }
+            | Command::Operate(_)
             | Command::SetSchema(_) => {
                 panic!("the model has no access control, schemas or trims")
             }

@@ -133,6 +133,8 @@ operations! {
     19 => acquire::Requeue,
     20 => holds::CloseLock,
     21 => super::apis::GetSettings,
+    22 => super::operating::Operate,
+    23 => super::operating::CopyIndex,
     31 => read::FollowerReadIndex,
     32 => namespaces::GetNamespace,
     33 => namespaces::ListNamespaces,

@@ -50,7 +50,10 @@ impl Handle {
         let Ok(Ok(Some(committed))) = tokio::time::timeout(READ_TIMEOUT, committed).await else {
             return self.confirm_leadership().await;
         };
-        if self.wait_applied_for(committed, READ_TIMEOUT).await { Ok(()) } else { Err(ReadError::NoQuorum) }
+        if !self.wait_applied_for(committed, READ_TIMEOUT).await {
+            return Err(ReadError::NoQuorum);
+        }
+        self.check_not_retired()
     }
 }
 

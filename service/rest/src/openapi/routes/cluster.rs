@@ -6,6 +6,7 @@ use holdfast_api::cluster::{
 };
 use holdfast_api::encryption::EncryptionView;
 use holdfast_api::gossip::GossipView;
+use holdfast_api::operating::{OperatingChange, OperatingRequest, OperatingView, RaiseRevisionRequest};
 use holdfast_api::query::SnapshotQuery;
 use holdfast_api::{ErrorCode, header};
 
@@ -37,6 +38,8 @@ const ENCRYPTION_EXAMPLE: (&str, &str) = (
         "members": [{"id": "000000000000002a", "name": "n1", "state": "encrypted", "detail": "n1 has converted its files",
         "keys": ["5d1f0c9a7be24e63", "c08e41b6d2397af5"], "needed_keys": ["5d1f0c9a7be24e63"], "plaintext": false}]}"#,
 );
+
+const CLUSTER_ID_EXAMPLE: &str = "7f3a9c0e5b1d4e62a8c4f0b2d6e8a1c3";
 
 pub(super) fn routes() -> Vec<Route> {
     let node = NodeId(0x2a);
@@ -161,6 +164,27 @@ pub(super) fn routes() -> Vec<Route> {
                  the key files once `complete` is true and `key` is the new key.",
             )
             .response::<EncryptionView>(200, "The keys of the cluster and its members.", &[ENCRYPTION_EXAMPLE]),
+        Route::post("/v1/cluster/state", "changeOperatingState", "Retire or resume the cluster, or end its quiet period")
+            .about(
+                "A retired cluster serves only stale reads, backups and its standbys; all else fails with `no-leader`. \
+                 Resume it only if no standby was promoted. The request raises the cluster level to 5, and fails with \
+                 `not-caught-up` unless every member supports that.",
+            )
+            .administers()
+            .takes::<OperatingRequest>(sent(&OperatingRequest::new(CLUSTER_ID_EXAMPLE.to_owned(), OperatingChange::EndQuietPeriod)))
+            .asks_the_leader()
+            .errors(&[ErrorCode::NotCaughtUp])
+            .response::<OperatingView>(200, "The state after the request.", &[("retired", r#"{"retired": true, "quiet_remaining_ms": 0}"#)]),
+        Route::post("/v1/cluster/revision", "raiseRevision", "Raise the revision, and all later fencing tokens")
+            .about(
+                "Use it before locks move here from a cluster with higher fencing tokens. It cannot be undone, and \
+                 a revision that is higher already stays. The request raises the cluster level to 5.",
+            )
+            .administers()
+            .takes::<RaiseRevisionRequest>(sent(&RaiseRevisionRequest::new(CLUSTER_ID_EXAMPLE.to_owned(), 1_000_000)))
+            .asks_the_leader()
+            .errors(&[ErrorCode::NotCaughtUp])
+            .response::<OperatingView>(200, "The revision was raised.", &[("active", r#"{"retired": false, "quiet_remaining_ms": 0}"#)]),
         Route::get("/v1/cluster/snapshot", "backUp", "Download a backup of the whole store")
             .about(
                 "Streams one file for `holdfast restore` from the node that receives the request, without \

@@ -26,7 +26,8 @@ const ADMINISTRATIVE: &str = "addMember backUp bootstrap createNamespace deleteB
     deleteQuota deleteRevocation deleteRole deleteToken getAccessReport getBinding getCluster getClusterEncryption getClusterLevel getGossip \
     getIssuer getQuota getRevocation getRole getToken listBindings listIssuers listQuotas listRevocations listRoles \
     listTokens promoteMember putBinding putIssuer putQuota putRevocation putRole putToken raiseClusterLevel \
-    rebuildMember removeMember setMemberAddress transferLeader getClusterRetention setClusterRetention importZnodes";
+    rebuildMember removeMember setMemberAddress transferLeader getClusterRetention setClusterRetention importZnodes \
+    changeOperatingState raiseRevision";
 /// The routes whose cost does not depend on the request, so that their examples serve.
 const CONSTANT: [(Role, &str); 2] = [
     (

@@ -1,0 +1,146 @@
+//! `holdfast cluster retire`, `resume` and `raise-revision`, and the operating state in `cluster status`.
+
+use std::time::Duration;
+
+use clap::Args;
+use holdfast_api::client::ClientError;
+use holdfast_api::cluster::ClusterHealth;
+use holdfast_api::operating::{OperatingChange, OperatingRequest, OperatingView, RaiseRevisionRequest};
+use holdfast_api::{ErrorCode, duration};
+use holdfast_runtime::exit::{ExitReason, Fatal};
+use holdfast_types::limits::RAISED_REVISION_MAX;
+
+use crate::membership::ClusterClient;
+use crate::output::{self, Format};
+use crate::{confirm, failure};
+
+/// The interval between two attempts of `retire --wait`.
+const RETRY_PERIOD: Duration = Duration::from_secs(1);
+
+/// The flags of `holdfast cluster retire`.
+#[derive(Debug, Args)]
+pub(crate) struct RetireArgs {
+    /// ID of the cluster, from `holdfast cluster status`. No other cluster is retired, even if it
+    /// has taken over the endpoint
+    #[arg(long, value_name = "ID")]
+    cluster_id: String,
+    /// Retry every second until the cluster accepts it, as after a forced promotion
+    #[arg(long)]
+    wait: bool,
+}
+
+/// The flags of `holdfast cluster resume`.
+#[derive(Debug, Args)]
+pub(crate) struct ResumeArgs {
+    /// Confirm that no standby of the retired cluster was promoted
+    #[arg(long, short)]
+    yes: bool,
+}
+
+/// The arguments of `holdfast cluster raise-revision`.
+#[derive(Debug, Args)]
+pub(crate) struct RaiseRevisionArgs {
+    /// All later revisions and fencing tokens are above this one
+    #[arg(value_name = "REV", value_parser = clap::value_parser!(u64).range(..=RAISED_REVISION_MAX))]
+    revision: u64,
+}
+
+pub(crate) async fn retire(cluster: &ClusterClient, args: RetireArgs, format: Format) -> Result<(), Fatal> {
+    let what = format!("retire cluster {}", args.cluster_id);
+    let request = OperatingRequest::new(args.cluster_id, OperatingChange::Retire);
+    let client =
+        if args.wait { cluster.client().with_deadline(5 * RETRY_PERIOD) } else { cluster.client().clone() };
+    let mut reported = None;
+    let retired = loop {
+        match client.change_operating_state(&request).await {
+            Ok(retired) => break retired.value,
+            Err(error) if args.wait && may_pass(&error) => {
+                if reported.replace(error.code()) != Some(error.code()) {
+                    output::notice(&format!("waiting to {what}: {}", failure::describe(&error)));
+                }
+                tokio::time::sleep(RETRY_PERIOD).await;
+            }
+            Err(error) => return Err(cluster.failed(&what, &error)),
+        }
+    };
+    let done = format!(
+        "cluster {} is retired: it serves only stale reads, backups and its standbys",
+        request.cluster_id
+    );
+    output::result(format, &retired, |_| output::line(&done))
+}
+
+/// Returns whether the cluster may accept the request later: it is unavailable, or lacks the members to raise its level.
+fn may_pass(error: &ClientError) -> bool {
+    failure::exit_reason(error) == ExitReason::Unavailable || error.code() == Some(ErrorCode::NotCaughtUp)
+}
+
+pub(crate) async fn resume(cluster: &ClusterClient, args: &ResumeArgs, format: Format) -> Result<(), Fatal> {
+    const WHAT: &str = "resume the cluster";
+    let (cluster_id, health) = identify(cluster, WHAT).await?;
+    let state = health.operating.unwrap_or_default();
+    let change = if state.retired {
+        if !args.yes {
+            confirm_no_successor(cluster, &cluster_id).await?;
+        }
+        OperatingChange::Resume
+    } else if state.quiet_remaining_ms > 0 {
+        OperatingChange::EndQuietPeriod
+    } else {
+        // Without this read, a node that lags behind a retirement would report success.
+        let read = cluster.client().get_namespace("default", &Default::default()).await;
+        read.map_err(|error| cluster.failed(WHAT, &error))?;
+        return output::result(format, &state, |_| {
+            output::line("the cluster is active; nothing was changed")
+        });
+    };
+    let resumed = cluster.client().change_operating_state(&OperatingRequest::new(cluster_id, change)).await;
+    let resumed = resumed.map_err(|error| cluster.failed(WHAT, &error))?.value;
+    output::result(format, &resumed, |resumed| {
+        output::line(&describe(*resumed).unwrap_or_else(|| "the cluster is active".to_owned()))
+    })
+}
+
+async fn confirm_no_successor(cluster: &ClusterClient, cluster_id: &str) -> Result<(), Fatal> {
+    let risk = "if one of its standbys was promoted, two clusters then grant the same locks";
+    if confirm::is_interactive() {
+        return confirm::ask(&format!("resume the retired cluster {cluster_id}; {risk}")).await;
+    }
+    let why = format!("cluster {cluster_id} is retired, and {risk}; nothing was changed");
+    Err(cluster.refused(ExitReason::Conflict, "resume the cluster", &why, "if none was, repeat with --yes"))
+}
+
+pub(crate) async fn raise_revision(
+    cluster: &ClusterClient,
+    &RaiseRevisionArgs { revision }: &RaiseRevisionArgs,
+    format: Format,
+) -> Result<(), Fatal> {
+    let what = format!("raise the revision to {revision}");
+    let (cluster_id, _) = identify(cluster, &what).await?;
+    let raised = cluster.client().raise_revision(&RaiseRevisionRequest::new(cluster_id, revision)).await;
+    let revision = raised.map_err(|error| cluster.failed(&what, &error))?.revision.unwrap_or(revision);
+    output::result(format, &serde_json::json!({ "revision": revision }), |_| {
+        output::line(&format!("the revision is {revision}; later fencing tokens are higher"))
+    })
+}
+
+/// Returns the id and the status of the cluster that responds.
+async fn identify(cluster: &ClusterClient, what: &str) -> Result<(String, ClusterHealth), Fatal> {
+    let health = cluster.status_client().cluster_health().await;
+    let health = health.map_err(|error| cluster.failed(what, &error))?.value;
+    let no_cluster = || {
+        let why = "the node is not in a cluster yet";
+        cluster.refused(ExitReason::Unavailable, what, why, "point --endpoint at a member")
+    };
+    Ok((health.status.cluster.cluster_id.clone().ok_or_else(no_cluster)?, health))
+}
+
+/// Describes a state other than the active one.
+pub(crate) fn describe(state: OperatingView) -> Option<String> {
+    if state.retired {
+        return Some("retired: it serves only stale reads, backups and its standbys".to_owned());
+    }
+    let rest = duration::brief(state.quiet_remaining_ms);
+    (state.quiet_remaining_ms > 0)
+        .then(|| format!("quiet after a restore: no session or lock is granted for {rest}"))
+}

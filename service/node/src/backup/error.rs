@@ -1,0 +1,55 @@
+//! The errors of a restore, whatever its source.
+
+use std::io;
+
+use holdfast_core::Revision;
+use holdfast_storage::data_dir::{Occupant, OpenError};
+use holdfast_storage::sticky_error::StorageError;
+
+use crate::backup::new_cluster::FIRST_REVISION_MAX;
+use crate::backup::unpack::BackupError;
+
+/// Why a backup was not restored.
+#[derive(Debug, thiserror::Error)]
+pub enum RestoreError {
+    /// The backup cannot be read.
+    #[error("{0}")]
+    Read(#[from] io::Error),
+    /// The backup is damaged, or this build cannot restore it.
+    #[error(transparent)]
+    Backup(#[from] BackupError),
+    /// The request does not say whether to encrypt the data of a cluster that did.
+    #[error(
+        "its cluster, or the directory that it replaces, has encrypted data; give --encryption-key-file, with any key, \
+         or --plaintext to store the data unencrypted"
+    )]
+    EncryptionUnspecified,
+    /// The file changed between the two reads.
+    #[error("the backup file changed while it was being read")]
+    Changed,
+    /// Too few revisions are left above this one.
+    #[error(
+        "revision space exhausted: the new cluster would start at revision {0}, and the limit is \
+         {FIRST_REVISION_MAX}; check the clock of this host"
+    )]
+    Exhausted(Revision),
+    /// There is data in the directory.
+    #[error("the data directory already contains data")]
+    Taken(Occupant),
+    /// The directory cannot be made.
+    #[error(transparent)]
+    Directory(#[from] OpenError),
+    /// Its state cannot be written.
+    #[error(transparent)]
+    State(#[from] StorageError),
+    /// The rows are not a valid state.
+    #[error("cannot load the rows of the backup: {0}")]
+    Rows(io::Error),
+}
+
+impl RestoreError {
+    /// Whether the backup needs a newer build.
+    pub const fn is_newer(&self) -> bool {
+        matches!(self, Self::Backup(BackupError::Newer { .. } | BackupError::Level { .. }))
+    }
+}

@@ -1,0 +1,261 @@
+//! Turns a copy of a store into the data directory of a new cluster. The copy can come from a backup, from a stopped member
+//! or from a standby.
+//!
+//! The new directory is installed only when it is complete and durable. Until then the target is empty or has its previous data.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use holdfast_core::access::Policy;
+use holdfast_core::domain::{Command, KeyFingerprint, Lineage, OperatingCommand, RestoreKind};
+use holdfast_core::{NamespaceName, NodeId, Revision};
+use holdfast_raft::{self as raft, OldLeases};
+use holdfast_runtime::seeded_bugs::{self, SeededBug};
+use holdfast_storage::data_dir::{NewDirectory, NodeIdentity, RestoreTarget, Restored};
+use holdfast_storage::encryption::Keys;
+use holdfast_storage::state_db::StateDb;
+use holdfast_storage::sticky_error::StorageError;
+use jiff::Timestamp;
+
+use crate::backup::etcd::EtcdSummary;
+use crate::backup::{BackupItem, BackupSummary, Manifest, Quiet, QuietPeriod, RestoreError};
+
+/// The start of 2025, in Unix milliseconds.
+const YEAR_2025_MS: i64 = 1_735_689_600_000;
+
+/// The highest revision at which a restored cluster starts. The 2^48 that remain last nine years at a million a second.
+pub(super) const FIRST_REVISION_MAX: u64 = (1 << 53) - (1 << 48);
+
+/// The revisions that a move skips. After its clients have stopped, the source still takes some as their leases expire.
+const REVISIONS_OF_MOVE: u64 = 1_000_000;
+
+/// The parameters of a restore.
+#[derive(Debug, Clone)]
+pub struct RestoreRequest<'a> {
+    /// The data directory to create.
+    pub data_dir: &'a Path,
+    /// Whether to replace existing data.
+    pub replace: bool,
+    /// The lower bound of the first revision.
+    pub revision_min: Revision,
+    /// Whether the source has stopped for good at the revision of the backup, so that the new cluster can continue from there.
+    pub is_move: bool,
+    /// The name of its node; without one, that of its first start.
+    pub name: Option<String>,
+    /// The namespace for the keys of an etcd snapshot.
+    pub etcd_namespace: NamespaceName,
+    pub encryption: RestoreEncryption,
+    pub kind: RestoreKind,
+    pub quiet: QuietPeriod,
+}
+
+/// Whether a restore encrypts the data directory.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub enum RestoreEncryption {
+    /// It does not, and neither restores the backup of an encrypted cluster nor replaces an encrypted directory.
+    Unspecified,
+    Plaintext,
+    /// It encrypts all rows with the first of these keys.
+    With(Keys),
+}
+
+impl RestoreEncryption {
+    pub(super) fn key(&self) -> Option<KeyFingerprint> {
+        match self {
+            Self::With(keys) => keys.first(),
+            Self::Unspecified | Self::Plaintext => None,
+        }
+    }
+
+    /// Opens the empty state of a new directory.
+    fn open_state(&self, path: &Path) -> Result<StateDb, StorageError> {
+        let state = StateDb::open(path)?;
+        let (Self::With(keys), Some(key)) = (self, self.key()) else {
+            // Without a key, the rows stay plain.
+            return Ok(state);
+        };
+        let state = state.unlock(keys)?;
+        state.begin_encrypted(key)?;
+        Ok(state)
+    }
+}
+
+/// The result of a restore.
+#[derive(Debug)]
+pub struct Restoration {
+    /// The summary of the backup, if the copy is one.
+    pub backup: Option<BackupSummary>,
+    /// The summary of an imported etcd snapshot.
+    pub etcd: Option<EtcdSummary>,
+    /// The node of the directory.
+    pub node_id: NodeId,
+    pub cluster_id: String,
+    /// The cluster's first revision.
+    pub revision: u64,
+    /// The new path of the replaced data.
+    pub kept: Option<PathBuf>,
+    /// Whether an earlier restore of the same backup made it, and this one changed nothing.
+    pub earlier: bool,
+    /// The restored access policy. `None` if the backup has none, or the restore is an earlier one.
+    pub policy: Option<Arc<Policy>>,
+    /// The quiet period. `None` if the restore is an earlier one.
+    pub quiet: Option<Quiet>,
+}
+
+impl Restoration {
+    /// Describes a directory that an earlier restore has made.
+    pub(super) fn earlier(node: NodeIdentity, restored: &Restored) -> Self {
+        Self {
+            backup: None,
+            etcd: None,
+            node_id: node.node_id,
+            cluster_id: node.cluster_id.unwrap_or_default(),
+            revision: restored.revision,
+            kept: None,
+            earlier: true,
+            policy: None,
+            quiet: None,
+        }
+    }
+}
+
+/// A data directory that is being filled. Dropping it removes what was written.
+pub(super) struct NewCluster<'a> {
+    request: &'a RestoreRequest<'a>,
+    /// Declared before the directory, so that it is closed first.
+    pub(super) state: StateDb,
+    directory: NewDirectory,
+    identity: NodeIdentity,
+    cluster_id: String,
+}
+
+impl<'a> NewCluster<'a> {
+    /// Begins the directory of a request, for a copy of a cluster that `was_encrypted` or not.
+    pub(super) fn begin(request: &'a RestoreRequest<'a>, was_encrypted: bool) -> Result<Self, RestoreError> {
+        let was_encrypted =
+            was_encrypted || request.replaced_states().any(|state| state.key_list().current().is_some());
+        if was_encrypted && matches!(request.encryption, RestoreEncryption::Unspecified) {
+            return Err(RestoreError::EncryptionUnspecified);
+        }
+        let directory = match NewDirectory::begin(request.data_dir, request.replace)? {
+            RestoreTarget::Free(directory) => directory,
+            RestoreTarget::Taken(occupant) => return Err(RestoreError::Taken(occupant)),
+        };
+        let state = request.encryption.open_state(&directory.state_dir())?;
+        let cluster_id = format!("{:032x}", rand::random::<u128>());
+        let identity = NodeIdentity::new_bootstrap_node(request.name.clone(), &cluster_id);
+        Ok(Self { request, state, directory, identity, cluster_id })
+    }
+
+    /// Stores the rows of a part of a backup.
+    pub(super) fn write(&self, item: &BackupItem<'_>) -> Result<(), RestoreError> {
+        let BackupItem::Rows(rows) = item else { return Ok(()) };
+        Ok(self.state.write(rows.iter().map(|(key, value)| (key, Some(value))))?)
+    }
+
+    /// Returns the new identity of a store that has reached the revision `last`, and was copied at the time `taken`.
+    pub(super) fn lineage(&self, last: Revision, taken: Option<Timestamp>) -> Result<Lineage, RestoreError> {
+        Ok(Lineage {
+            cluster_id: self.cluster_id.clone(),
+            // 53 bits, so that a client that reads it as a number reads it exactly.
+            history_id: rand::random::<u64>() >> 11,
+            revision: self.request.first_revision(last, taken)?,
+            member: self.identity.node_id,
+        })
+    }
+
+    /// Completes a directory that has all rows of a store. A backup has its `manifest`.
+    pub(super) fn finish_copy(
+        self,
+        manifest: Option<&Manifest>,
+        checksum: [u8; 32],
+    ) -> Result<Restoration, RestoreError> {
+        let kind = self.request.kind;
+        let leases = raft::old_leases(&self.state).map_err(RestoreError::Rows)?;
+        let last = raft::revision_of(&self.state).map_err(RestoreError::Rows)?;
+        let mut lineage = self.lineage(last, manifest.and_then(|manifest| manifest.made_at.parse().ok()))?;
+        if let Some(manifest) = manifest.filter(|_| kind == RestoreKind::Switchover) {
+            lineage.history_id = manifest.history_id;
+        }
+        raft::begin_lineage(&self.state, kind, &lineage).map_err(RestoreError::Rows)?;
+        self.finish(&lineage, leases, checksum)
+    }
+
+    /// Completes a directory whose state has begun its lineage. `checksum` identifies the copy.
+    pub(super) fn finish(
+        self,
+        lineage: &Lineage,
+        leases: OldLeases,
+        checksum: [u8; 32],
+    ) -> Result<Restoration, RestoreError> {
+        let Self { request, state, directory, identity, cluster_id } = self;
+        let apply =
+            |command| raft::apply_to_restored(&state, identity.node_id, command).map_err(RestoreError::Rows);
+        if let Some(fingerprint) = request.encryption.key() {
+            apply(Command::SetEncryptionKey { fingerprint })?;
+        }
+        let inherited_ms = leases.quiet_ms;
+        let quiet = request.quiet.resolve(leases);
+        // Without a quiet period, the cluster stays at the level of the copy.
+        if quiet.period_ms != inherited_ms && !seeded_bugs::active(SeededBug::QuietPeriodSkipped) {
+            apply(Command::Operate(OperatingCommand::Quiet { period_ms: quiet.period_ms }))?;
+        }
+        let policy = raft::stored_policy(&state).map_err(RestoreError::Rows)?;
+        let policy = (policy.revision() != Revision::ZERO).then_some(policy);
+        state.flush()?;
+        drop(state);
+
+        let revision = lineage.revision.as_u64();
+        let kept = directory.complete(&identity, &Restored { backup: checksum, revision })?;
+        Ok(Restoration {
+            backup: None,
+            etcd: None,
+            node_id: identity.node_id,
+            cluster_id,
+            revision,
+            kept,
+            earlier: false,
+            policy,
+            quiet: Some(quiet),
+        })
+    }
+}
+
+impl RestoreRequest<'_> {
+    /// Opens the readable states of the data that is being replaced.
+    fn replaced_states(&self) -> impl Iterator<Item = StateDb> + use<> {
+        let states = std::fs::read_dir(self.data_dir.join("state")).ok().filter(|_| self.replace);
+        states
+            .into_iter()
+            .flatten()
+            .flatten()
+            .filter_map(|entry| StateDb::open_checkpoint(&entry.path()).ok())
+    }
+
+    /// Returns a revision above those of the data that is being replaced, if that is readable. Its state may lag behind its log.
+    fn above_replaced(&self) -> Option<Revision> {
+        let revision = self.replaced_states().filter_map(|state| raft::revision_of(&state).ok()).max()?;
+        Some(Revision::new(revision.as_u64() + REVISIONS_OF_MOVE))
+    }
+
+    /// Returns the first revision of a cluster restored from a backup at revision `backup`.
+    fn first_revision(&self, backup: Revision, taken: Option<Timestamp>) -> Result<Revision, RestoreError> {
+        if seeded_bugs::active(SeededBug::RestoreKeepsRevision) {
+            return Ok(backup);
+        }
+        // A clock before 2025 has no effect.
+        let since_2025_ms =
+            |time: Timestamp| u64::try_from(time.as_millisecond() - YEAR_2025_MS).unwrap_or(0);
+        let now_ms = since_2025_ms(Timestamp::now());
+        let first = if self.is_move {
+            Revision::new(backup.as_u64() + REVISIONS_OF_MOVE).max(self.revision_min)
+        } else {
+            let ahead = Revision::of_restore_ahead(backup, taken.map_or(now_ms, since_2025_ms), now_ms);
+            let at_least = ahead.unwrap_or_default().max(self.revision_min);
+            Revision::of_restore(backup, now_ms, at_least).unwrap_or(Revision::MAX)
+        };
+        let first = first.max(self.above_replaced().unwrap_or_default());
+        if first.as_u64() > FIRST_REVISION_MAX { Err(RestoreError::Exhausted(first)) } else { Ok(first) }
+    }
+}

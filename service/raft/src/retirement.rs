@@ -1,0 +1,76 @@
+//! Retires a cluster, so that a successor can take over its sessions.
+//!
+//! The successor gives every session a full TTL from its own start. That covers each keepalive that arrived before the
+//! retirement was proposed, but no later one. A keepalive does not wait for a slow disk, so the applied state cannot tell the
+//! leader when to stop: it stops before it proposes, and stays stopped until it knows the outcome. A later leader serves only
+//! after it has applied all earlier entries.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use holdfast_core::domain::{Applied, Command, Level, OperatingCommand};
+use holdfast_runtime::seeded_bugs::{SeededBug, active};
+
+use crate::{Handle, ProposeError, ReadError};
+
+/// The pause between two attempts to learn the outcome of a retirement.
+const SETTLE_PAUSE: Duration = Duration::from_millis(100);
+
+/// The number of retirements that this node has proposed, and whose outcome it does not know.
+#[derive(Debug, Default)]
+pub(crate) struct PendingRetirements(AtomicUsize);
+
+impl Handle {
+    /// Returns whether the cluster is retired, as far as this node has applied the log.
+    pub fn is_retired(&self) -> bool {
+        self.applied().operating.is_retired
+    }
+
+    pub(crate) fn check_not_retired(&self) -> Result<(), ReadError> {
+        if self.is_retired() { Err(ReadError::Retired) } else { Ok(()) }
+    }
+
+    /// Checks that this leader may promise a session more time.
+    pub(crate) fn check_may_renew(&self) -> Result<(), ReadError> {
+        // This is read first: the count falls only after the state has changed.
+        let is_pending = self.inner.retirements.0.load(Ordering::SeqCst) > 0;
+        self.check_not_retired()?;
+        if is_pending && !active(SeededBug::RenewalDuringRetirement) {
+            return Err(ReadError::NotLeading);
+        }
+        Ok(())
+    }
+
+    /// Proposes a change of the operating state. Cancel-safe.
+    pub async fn operate(&self, command: OperatingCommand) -> Result<Applied, ProposeError> {
+        if command != OperatingCommand::Retire {
+            return self.propose(Command::Operate(command), None).await;
+        }
+        // The level can take a while, or fail, and no lease should pay for that.
+        match Box::pin(self.raise_level(Level::HOLDS)).await {
+            Err(ProposeError::Unknown { .. }) => return Err(ProposeError::NoQuorum),
+            raised => raised?,
+        }
+        let (send, outcome) = tokio::sync::oneshot::channel();
+        let handle = self.clone();
+        tokio::spawn(async move {
+            handle.inner.retirements.0.fetch_add(1, Ordering::SeqCst);
+            let outcome = Box::pin(handle.propose(Command::Operate(command), None)).await;
+            let is_unknown = matches!(outcome, Err(ProposeError::Unknown { .. }));
+            // The client may have gone.
+            let _ = send.send(outcome);
+            if is_unknown {
+                Box::pin(handle.settle_retirement()).await;
+            }
+            handle.inner.retirements.0.fetch_sub(1, Ordering::SeqCst);
+        });
+        outcome.await.unwrap_or_else(|_| Err(ProposeError::Unknown { reason: "Raft has stopped".to_owned() }))
+    }
+
+    /// Waits until an entry behind the retirement is applied, or until this node no longer leads.
+    async fn settle_retirement(&self) {
+        while self.status().leading.is_some() && self.propose(Command::Tick, None).await.is_err() {
+            tokio::time::sleep(SETTLE_PAUSE).await;
+        }
+    }
+}
