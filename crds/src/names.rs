@@ -17,6 +17,8 @@ pub const ANNOTATION_OPERATOR: &str = "holdfast.dev/operator";
 pub const ANNOTATION_LAST_VALID_SPEC: &str = "holdfast.dev/last-valid-spec";
 /// Annotation on objects that have labels from `spec.labels`: their keys, so that the operator can remove them again.
 pub const ANNOTATION_LABELS: &str = "holdfast.dev/labels";
+/// Annotation on the Job of a recovery: the UID of the PVC that it prepares.
+pub const ANNOTATION_CLAIM_UID: &str = "holdfast.dev/claim-uid";
 /// Annotation on the CA Secret: its presence makes the operator replace the CA.
 pub const ANNOTATION_ROTATE_CA: &str = "holdfast.dev/rotate-ca";
 
@@ -93,7 +95,7 @@ pub fn tls_name(cluster: &str, namespace: &str) -> String {
     format!("{}.{namespace}.svc", client_service(cluster))
 }
 
-/// Name of the Job that restores a backup into the first member's volume.
+/// Name of the Job that restores a backup into the first member's volume, or prepares a volume in a recovery.
 #[must_use]
 pub fn restore_job(cluster: &str) -> String {
     format!("{cluster}-restore")

@@ -1,12 +1,14 @@
 //! `HoldfastCluster`: the desired and observed state of one Holdfast cluster.
 
 mod encryption;
+mod recovery;
 mod security;
 mod spec;
 mod status;
 
 pub use crate::backup_store::FromBackup;
 pub use encryption::{EncryptionSpec, EncryptionStatus};
+pub use recovery::{RecoveryPhase, RecoverySpec, RecoveryStatus};
 pub use security::{
     CaRotationStatus, CaRotationStep, ClientCaSpec, IssuerRef, IssuerSpec, SecurityMode, SecuritySpec,
     SecurityStatus, TenantQuota, TlsSpec, TokenReplacement,

@@ -10,7 +10,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 
 use crate::backup_store::FromBackup;
-use crate::cluster::{EncryptionSpec, HoldfastClusterStatus, SecuritySpec};
+use crate::cluster::{EncryptionSpec, HoldfastClusterStatus, RecoverySpec, SecuritySpec};
 
 /// A Holdfast cluster, which serves locks, leader elections and configuration over REST.
 #[derive(CustomResource, JsonSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -113,6 +113,10 @@ pub struct HoldfastClusterSpec {
     /// raises the cluster level to 5. It cannot be removed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub encryption: Option<EncryptionSpec>,
+    /// Confirms a recovery from the permanent loss of the quorum. The operator never
+    /// begins one without it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recovery: Option<RecoverySpec>,
 }
 
 impl Default for HoldfastClusterSpec {
@@ -140,6 +144,7 @@ impl Default for HoldfastClusterSpec {
             zookeeper: None,
             retention: None,
             encryption: None,
+            recovery: None,
         }
     }
 }

@@ -5,11 +5,11 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::{EncryptionStatus, ImageSpec, SecurityStatus};
+use crate::cluster::{EncryptionStatus, ImageSpec, RecoveryStatus, SecurityStatus};
 
 /// Observed state of the cluster. The operator also keeps its own state between
-/// reconciles in `clusterId`, `grant`, `intent`, `image`, `platform`, `members`
-/// and `pastSteps`.
+/// reconciles in `clusterId`, `grant`, `intent`, `image`, `platform`, `members`,
+/// `recovery` and `pastSteps`.
 #[derive(JsonSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 #[schemars(extend("default" = {"observedGeneration": 0}))]
@@ -27,6 +27,7 @@ pub struct HoldfastClusterStatus {
     /// Activities:
     /// - `Founding`: The cluster is being bootstrapped.
     /// - `Restoring`: The cluster is being bootstrapped from a backup.
+    /// - `Recovering`: The cluster is being rebuilt; see `status.recovery`.
     /// - `ScalingOut`: Members are being added.
     /// - `ScalingIn`: Members are being removed.
     /// - `RollingUpdate`: Pods are being restarted with a new pod template.
@@ -38,7 +39,7 @@ pub struct HoldfastClusterStatus {
     /// - `Deleting`: The resource is being deleted.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub phase: Option<String>,
-    /// ID of the Holdfast cluster. Set at bootstrap and never changed.
+    /// ID of the Holdfast cluster. Set at bootstrap, and changed only by a recovery.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cluster_id: Option<String>,
     /// Label selector of the pods, for the scale subresource.
@@ -78,6 +79,10 @@ pub struct HoldfastClusterStatus {
     /// State of encryption at rest. Absent without `spec.encryption`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub encryption: Option<EncryptionStatus>,
+    /// The recovery that the operator proposes while the quorum is lost, or the last
+    /// one that it began.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub recovery: Option<RecoveryStatus>,
     /// One entry for each slot (StatefulSet ordinal) that has a pod, a PVC or a member.
     #[schemars(length(max = 16))]
     pub members: Vec<MemberStatus>,
@@ -419,6 +424,12 @@ pub struct Intent {
     ///   (old pod template), `Stuck` (does not come up), `Replaced` (its member is
     ///   being replaced) or `ClaimMissing` (its PVC is gone).
     /// - `DeleteClaim`: Delete the PVC of a removed or lost member.
+    /// - `BeginRecovery`: Record that the proposed recovery is confirmed.
+    /// - `CancelRecovery`: Give up a recovery that has not changed any data.
+    /// - `PrepareClaim`: Create the Job that rebuilds the cluster in a PVC, or moves its
+    ///   old data aside.
+    /// - `RecordClaim`: Record that this Job has succeeded.
+    /// - `FinishRecovery`: Remove the old cluster ID, so that the new cluster starts.
     /// - `Release`: Remove the finalizer from the resource.
     pub step: String,
     /// Time at which the step started.
@@ -507,9 +518,9 @@ pub struct BlockedBy {
     ///   or an unrelated StatefulSet has the cluster's name. Delete it, or set
     ///   `spec.storage.adoptExisting` to adopt an earlier resource's PVCs.
     /// - `AllDataLost`: The cluster was bootstrapped, but all of its data is gone.
-    ///   Create a new cluster from a backup.
+    ///   Recover it from a backup; see `status.recovery`.
     /// - `QuorumLost`: There is no quorum. Bring the missing members back, or
-    ///   create a new cluster from a backup.
+    ///   confirm the recovery in `status.recovery`.
     /// - `UpdateStalled`: A pod does not become Ready with its pod template. Fix or
     ///   revert the spec.
     /// - `ManualRepair`: A member must be replaced and `spec.repair.mode` is
@@ -525,7 +536,7 @@ pub struct BlockedBy {
     /// - `ApplyFailed`: The API server rejects a request of the operator, or an
     ///   unrelated object has the name of one of the cluster's. The message gives
     ///   the cause.
-    /// - `RestoreFailed`: The backup could not be restored. Check the log of the
+    /// - `RestoreFailed`: A restore or a recovery has failed. Check the log of the
     ///   restore Job, then delete the Job to retry.
     /// - `ImageTooOld`: The members' image does not support a field of the spec. Set
     ///   a newer `spec.image`.

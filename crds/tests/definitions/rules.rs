@@ -413,7 +413,7 @@ fn a_volume_size_may_be_a_number_of_bytes() {
 /// too.
 #[test]
 fn every_rule_has_examples() {
-    let mut messages = BTreeSet::new();
+    let mut messages = std::collections::BTreeMap::new();
     for definition in yaml::all() {
         let schema = schema_of(&definition);
         let nodes = nodes(&schema).into_iter().filter(|(path, _)| !path.starts_with(".status"));
@@ -422,9 +422,14 @@ fn every_rule_has_examples() {
         for rule in rules {
             let message =
                 rule["message"].as_str().unwrap_or_else(|| panic!("{rule} does not say what is wrong"));
-            assert!(messages.insert(message.to_owned()), "two rules say {message:?}");
+            // A type that occurs in two fields brings its rules to both.
+            let earlier = messages.insert(message.to_owned(), rule.clone());
+            assert!(earlier.is_none_or(|earlier| earlier == *rule), "two rules say {message:?}");
         }
     }
     let cases = of_clusters().into_iter().chain(of_others()).chain(of_access()).chain(of_buckets());
-    assert_eq!(messages, cases.map(|case| case.message.to_owned()).collect());
+    assert_eq!(
+        BTreeSet::from_iter(messages.into_keys()),
+        cases.map(|case| case.message.to_owned()).collect()
+    );
 }

@@ -22,12 +22,13 @@ are the rules that JSON Schema cannot express.
 {{- $errors = append $errors "storage.size must be a quantity of at least 1Gi" -}}
 {{- end -}}
 
-{{- $from := (.bootstrap).fromBackup -}}
+{{- range $field, $from := dict "bootstrap" (.bootstrap).fromBackup "recovery" (.recovery).fromBackup -}}
 {{- if and (kindIs "map" $from) (or (eq (not $from.s3) (not $from.claimName)) (ne (not $from.claimName) (not $from.file))) -}}
-{{- $errors = append $errors "bootstrap.fromBackup: set either claimName and file, or s3" -}}
+{{- $errors = append $errors (printf "%s.fromBackup: set either claimName and file, or s3" $field) -}}
 {{- end -}}
 {{- if and (($from).s3).url (not (regexMatch "^s3://[^/]+/.*[^/]$" $from.s3.url)) -}}
-{{- $errors = append $errors "bootstrap.fromBackup: s3.url must name one backup; `holdfast backup list` shows them" -}}
+{{- $errors = append $errors (printf "%s.fromBackup: s3.url must name one backup; `holdfast backup list` shows them" $field) -}}
+{{- end -}}
 {{- end -}}
 
 {{- $tls := (.security).tls | default dict -}}

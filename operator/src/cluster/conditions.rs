@@ -6,7 +6,7 @@
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
-use holdfast_api::cluster::{ClusterView, DiskRoom};
+use holdfast_api::cluster::DiskRoom;
 use holdfast_crds::cluster::{MemberState, MemberStatus, QuorumStatus, RepairMode};
 use holdfast_crds::names;
 use jiff::Timestamp;
@@ -523,23 +523,9 @@ fn kube_node_with_quorum<'a>(voters: impl Iterator<Item = &'a MemberStatus>) -> 
 
 /// Describes how a user recovers from a permanent loss of quorum. The operator never does that by itself.
 fn quorum_recovery_advice(inputs: ConditionInputs<'_>) -> String {
-    let cluster = &inputs.desired.identity.name;
-    let newest = inputs
-        .slots()
-        .filter_map(|(pod, seen)| Some((pod, &seen.answer.as_ref()?.cluster)))
-        .filter(|(_, view)| view.cluster_id.is_some())
-        .max_by_key(|(_, view)| (view.term, view.applied_index));
-    let Some((pod, ClusterView { term, applied_index, .. })) = newest else {
-        return ". No member responds. Recover the pods and Kubernetes nodes whose data may be intact. If \
-                there are none, create a new HoldfastCluster from a backup (spec.bootstrap.fromBackup)"
-            .to_owned();
-    };
-    let slot = names::slot_of_pod(cluster, &pod).unwrap_or_default();
     format!(
-        ". Recover the other members if you can: their data may be intact. If they are permanently lost, \
-         {pod} has the newest reachable data (term {term}, index {applied_index}). Create a PVC named rescue, and a \
-         HoldfastBackup with the spec {{clusterRef: {cluster}, claimName: rescue, staleSlot: {slot}}}. Then create a new \
-         HoldfastCluster with the same spec, including security, and with spec.bootstrap.fromBackup {{claimName: rescue, \
-         file: FILE}}, where FILE is the backup's status.file. Create the resources whose clusterRef is {cluster} again for it"
+        ". Bring back the members whose data may be intact. If they are permanently lost, `kubectl holdfast recover {}` and \
+         status.recovery show what a recovery would keep",
+        inputs.desired.identity.name
     )
 }

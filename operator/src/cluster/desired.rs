@@ -5,7 +5,8 @@ use std::ops::Range;
 
 use holdfast_crds::cluster::{
     ClientCaSpec, Deletion, EncryptionSpec, FromBackup, LogSpec, PodTemplateSpec, PullPolicy, RaftSpec,
-    RepairSpec, ResourcesSpec, ScaleIn, SchedulingSpec, SecurityMode, SecuritySpec, ServiceSpec,
+    RecoverySpec, RepairSpec, ResourcesSpec, ScaleIn, SchedulingSpec, SecurityMode, SecuritySpec,
+    ServiceSpec,
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
@@ -164,6 +165,8 @@ pub struct Desired {
     pub from_backup: Option<FromBackup>,
     /// `None` if the cluster is to be open.
     pub security: Option<SecuritySpec>,
+    /// The confirmation and the options of a recovery.
+    pub recovery: RecoverySpec,
 }
 
 impl Desired {

@@ -4,9 +4,10 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use holdfast_api::cluster::{ClusterView, NodeId};
+use holdfast_api::cluster::{ClusterView, LogPosition, NodeId};
 use holdfast_api::gossip::GossipView;
 use holdfast_crds::HoldfastClusterStatus;
+use holdfast_crds::cluster::FromBackup;
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
@@ -27,10 +28,23 @@ pub struct Observed {
     pub slots: BTreeMap<Slot, ObservedSlot>,
     /// Whether the keys Secret exists and is complete.
     pub has_keys: bool,
-    /// The Job that restores a backup into the first PVC.
+    /// The Job that restores a backup into the first PVC, or prepares a PVC in a recovery.
     pub restore: Option<ObservedJob>,
     /// Whether the PVCs' storage class allows expansion. `None` if it was not read, or may not be.
     pub can_grow_volumes: Option<bool>,
+    /// The newest backup of the cluster. It is looked for only while there is no leader.
+    pub backup: Option<ObservedBackup>,
+}
+
+/// A completed `HoldfastBackup`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ObservedBackup {
+    pub name: String,
+    pub location: FromBackup,
+    pub revision: u64,
+    pub started: Timestamp,
+    pub is_encrypted: bool,
 }
 
 /// The observed StatefulSet.
@@ -172,6 +186,8 @@ pub struct ObservedJob {
     pub state: JobState,
     /// Why its pod cannot be created or started.
     pub obstacle: Option<Obstacle>,
+    /// The UID of the PVC that it prepares, in a recovery.
+    pub claim_uid: Option<String>,
 }
 
 /// The cause that Kubernetes reports for an object that makes no progress.
@@ -225,6 +241,15 @@ pub struct MemberResponse {
     pub cluster: ClusterView,
     /// `GET /v1/cluster/gossip`, if that request succeeded too.
     pub gossip: Option<GossipView>,
+    /// The end of its log, while it does not serve. Earlier releases do not report it.
+    pub last_log: Option<LogPosition>,
+}
+
+impl MemberResponse {
+    /// Creates a response that has only these views.
+    pub(crate) const fn new(cluster: ClusterView, gossip: Option<GossipView>) -> Self {
+        Self { cluster, gossip, last_log: None }
+    }
 }
 
 impl Observed {

@@ -8,6 +8,7 @@ use holdfast_api::duration;
 
 use crate::exit::EXIT_CODES;
 use crate::plugin::output::OutputFormat;
+use crate::plugin::recover::RecoverArgs;
 
 /// Inspect and manage Holdfast clusters on Kubernetes.
 ///
@@ -153,6 +154,19 @@ pub(super) enum PluginCommand {
   kubectl holdfast backup prod --claim backups"
     )]
     Backup(PluginBackupArgs),
+    /// Rebuild a cluster that has lost its quorum for good
+    ///
+    /// Shows the survivor with the newest data, or else the newest backup, and what may be
+    /// lost. After your confirmation, the operator stops the members, keeps their data, and
+    /// starts a new cluster with the same address and credentials. Without a terminal or
+    /// --confirm, it changes nothing and exits with 4.
+    #[command(
+        verbatim_doc_comment,
+        after_help = "Examples:
+  kubectl holdfast recover prod
+  kubectl holdfast recover prod --confirm r5d1f0c9a7b --identity-secret backup-key/key.txt"
+    )]
+    Recover(RecoverArgs),
     /// Replace the operator's CA of a secured cluster
     ///
     /// The operator adds a new CA to the trusted ones, switches the members' certificate after

@@ -10,6 +10,7 @@
 //! | `status`, `why`, `warnings` | Show the resource, the evidence and the plan. |
 //! | `locks`, `transfer`, `backup` | Send requests to the members. |
 //! | `console` | Forwards a port to the web console. |
+//! | `recover` | Confirms the recovery that the operator proposes. |
 //! | `rotate` | Asks the operator for a new CA. |
 //! | `output`, `error` | Print results, and map errors to exit codes. |
 
@@ -24,6 +25,7 @@ mod why;
 mod backup;
 mod console;
 mod locks;
+mod recover;
 mod rotate;
 mod transfer;
 
@@ -89,6 +91,7 @@ async fn run(CommandLine { globals, command }: CommandLine) -> Result<(), Plugin
         PluginCommand::TransferLeader { cluster, to } => {
             transfer::run(&target.await?, cluster.as_deref(), to.as_deref(), format).await
         }
+        PluginCommand::Recover(args) => recover::run(&target.await?, args, format).await,
         PluginCommand::RotateCa { cluster } => rotate::run(&target.await?, cluster.as_deref(), format).await,
         PluginCommand::Backup(args) => {
             let (cluster, destination) = args.read().map_err(|why| {

@@ -220,13 +220,37 @@ pub struct ClusterHealth {
     /// The retirement or the quiet period. Absent while the cluster has neither.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub operating: Option<crate::operating::OperatingView>,
+    /// The last entry of the responding node's log. Absent in the phase `serving`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_log: Option<LogPosition>,
 }
 
 impl ClusterHealth {
     /// Creates a response from its fields.
     #[must_use]
     pub const fn new(status: crate::access::ClusterStatus, problems: Vec<MemberProblem>) -> Self {
-        Self { status, problems, operating: None }
+        Self { status, problems, operating: None, last_log: None }
+    }
+}
+
+/// The ID of a Raft log entry. Of two logs, the one whose last entry is greater in the order of these fields is the newer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub struct LogPosition {
+    /// Raft term of the entry.
+    pub term: u64,
+    /// Id of the leader that appended it.
+    pub leader: NodeId,
+    /// Its index.
+    pub index: u64,
+}
+
+impl LogPosition {
+    /// Creates a position from its fields.
+    #[must_use]
+    pub const fn new(term: u64, leader: NodeId, index: u64) -> Self {
+        Self { term, leader, index }
     }
 }
 

@@ -7,6 +7,7 @@
 
 use std::net::SocketAddr;
 use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -111,7 +112,7 @@ impl Node {
         let counters = Arc::new(RaftCounters::default());
         let started = raft::start(Arc::clone(&data), &config.raft, pool.clone(), Arc::clone(&counters)).await;
         let StartedRaft { handle, notices, snapshots, watcher, read_index_task } =
-            started.map_err(|error| start_failed(&config, &error))?;
+            started.map_err(|error| start_failed(&config.data_dir, &error, REPLACE_ADVICE))?;
         let (control, drain) = drain();
         let drain = drain.with_withdrawal(handle.watch_withdrawn()).with_removal(handle.watch_removed());
         let (isolation, isolated) = watch::channel(false);
@@ -383,7 +384,7 @@ async fn open_data(config: &NodeConfig, keys: Keys) -> Result<Arc<DataDir>, Fata
     let opened = tokio::task::spawn_blocking(move || DataDir::open(&dir, &name, &expected)).await;
     match opened {
         Ok(Ok(data)) => {
-            let is_open = |dir: &std::path::Path| dir.metadata().is_ok_and(|found| found.mode() & 0o1 != 0);
+            let is_open = |dir: &Path| dir.metadata().is_ok_and(|found| found.mode() & 0o1 != 0);
             if is_open(data.root()) && is_open(&data.log_dir()) {
                 tracing::warn!(path = %data.root().display(), "all local users can read the data directory; restrict it with `chmod o=`");
             }
@@ -399,7 +400,7 @@ async fn bootstrap_restored(config: &NodeConfig, data: &Arc<DataDir>) -> Result<
     let data = Arc::clone(data);
     let member = config.member();
     match tokio::task::spawn_blocking(move || raft::bootstrap_restored(&data, member)).await {
-        Ok(settled) => settled.map_err(|error| start_failed(config, &error)),
+        Ok(settled) => settled.map_err(|error| start_failed(&config.data_dir, &error, REPLACE_ADVICE)),
         Err(error) => Err(Fatal::new(ExitReason::StorageFailed, error.to_string())),
     }
 }
@@ -422,12 +423,13 @@ pub fn data_refused(error: &OpenError) -> Fatal {
     Fatal::new(exit, format!("{error}; the data directory was not changed{advice}"))
 }
 
-fn start_failed(config: &NodeConfig, error: &StartError) -> Fatal {
+/// Returns the exit reason for data that cannot be opened. `if_damaged` is the remedy for damage.
+pub(crate) fn start_failed(dir: &Path, error: &StartError, if_damaged: &str) -> Fatal {
     if let StartError::Data(error) = error {
         return data_refused(error);
     }
     let (exit, advice) = match error.failure_kind() {
-        FailureKind::Damaged => (ExitReason::DataDamaged, REPLACE_ADVICE),
+        FailureKind::Damaged => (ExitReason::DataDamaged, if_damaged),
         FailureKind::Newer => (ExitReason::DataNewer, "run the version that wrote the data, or a later one"),
         FailureKind::KeyMissing => (ExitReason::KeyMissing, KEY_ADVICE),
         FailureKind::Nothing => (
@@ -435,7 +437,7 @@ fn start_failed(config: &NodeConfig, error: &StartError) -> Fatal {
             "the data may be intact: check the disk, its free space and its mount, then restart the node",
         ),
     };
-    let dir = config.data_dir.display();
+    let dir = dir.display();
     Fatal::new(
         exit,
         format!("cannot start with data directory {dir}: {error}; nothing was changed; {advice}"),

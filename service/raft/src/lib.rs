@@ -16,6 +16,7 @@ mod config;
 mod counters;
 mod disk;
 mod encryption;
+mod entry_id;
 mod handle;
 mod health;
 mod membership;
@@ -27,6 +28,7 @@ mod snapshots;
 mod start;
 mod state_machine;
 mod status;
+mod stopped;
 mod tables;
 #[cfg(test)]
 mod tables_test;
@@ -37,6 +39,7 @@ pub use config::RaftConfig;
 pub use counters::RaftCounters;
 pub use disk::{CopiesBlocked, DiskReport};
 pub use encryption::{EncryptionStatus, KeyReport, MemberEncryption, MemberKeyState};
+pub use entry_id::EntryId;
 pub use handle::{Handle, ProposeError, ReadError};
 pub use health::HealthProblem;
 pub use membership::MembershipError;
@@ -53,6 +56,7 @@ pub use snapshots::restore::{
 pub use start::{StartError, StartedRaft, start};
 pub use state_machine::untrimmed::UntrimmedState;
 pub use status::{Membership, Role, Status};
+pub use stopped::StoppedNode;
 pub use tables::StateReader;
 
 /// The openraft instance.

@@ -276,13 +276,13 @@ async fn discard_notices_during<T>(
     }
 }
 
-struct OpenedStores {
-    log: LogStore,
-    state: StateHandle,
+pub(crate) struct OpenedStores {
+    pub(crate) log: LogStore,
+    pub(crate) state: StateHandle,
     snapshots: Arc<SnapshotStore>,
 }
 
-fn open(data: &DataDir) -> Result<OpenedStores, StartError> {
+pub(crate) fn open(data: &DataDir) -> Result<OpenedStores, StartError> {
     let (snapshots, unreadable) = SnapshotStore::open(&data.snapshots_dir())?;
     if data.space().is_low {
         free_space(data, &snapshots);

@@ -34,6 +34,7 @@ pub(crate) async fn status(State(app): State<Arc<App>>, request: Request) -> Res
     let Revised { value: status, revision } = app.service.cluster_status(&context.caller).await?;
     let mut health = ClusterHealth::new(status, app.service.member_problems());
     health.operating = Some(app.service.operating_view()).filter(|view| *view != OperatingView::default());
+    health.last_log = app.service.last_entry_without_leader();
     Ok(respond::json(StatusCode::OK, &health, revision))
 }
 

@@ -88,7 +88,7 @@ pub(crate) async fn run_once(
 pub(crate) struct Application {
     kube: Kube,
     name: String,
-    token: u64,
+    pub(crate) token: u64,
 }
 
 impl Application {
@@ -99,7 +99,18 @@ impl Application {
         name: &str,
         has_credentials: bool,
     ) -> Result<Self> {
-        let ttl = format!("--ttl={TTL_SECONDS}s");
+        Self::start_with_ttl(kube, cluster, name, has_credentials, TTL_SECONDS).await
+    }
+
+    /// Does the same with another TTL.
+    pub(crate) async fn start_with_ttl(
+        kube: &Kube,
+        cluster: &KubeCluster,
+        name: &str,
+        has_credentials: bool,
+        ttl_seconds: u64,
+    ) -> Result<Self> {
+        let ttl = format!("--ttl={ttl_seconds}s");
         let args = ["lock", "run", name, &ttl, "--", HOLDFAST, "config", "watch", "unused/"];
         start(kube, cluster, name, &args, has_credentials).await?;
         let mut started = Self { kube: kube.clone(), name: name.to_owned(), token: 0 };

@@ -50,7 +50,7 @@ pub(crate) async fn run_steps(suite: &Suite) -> Result<()> {
     release.uninstall().await
 }
 
-async fn start_store(kube: &Kube) -> Result<()> {
+pub(crate) async fn start_store(kube: &Kube) -> Result<()> {
     let flags = "server -dir=/tmp -ip=127.0.0.1 -master.telemetry=false -master.peers=none -volume.minFreeSpace=0 -s3 \
                  -s3.ip.bind=0.0.0.0 -s3.port.iceberg=0";
     // These variables define an administrator, whose first write creates the bucket.
@@ -133,8 +133,15 @@ async fn suspend(kube: &Kube) -> Result<Vec<String>> {
     .await
 }
 
+/// Creates the guide's schedule, with a backup every ten seconds.
+pub(crate) async fn start_schedule(shell: &UserShell) -> Result<()> {
+    follow(shell, examples::SCHEDULE, &[("0 3 * * *", "*/10 * * * * *"), ("keep: 14", "keep: 2")])
+        .await
+        .map(drop)
+}
+
 async fn schedule(kube: &Kube, shell: &UserShell) -> Result<()> {
-    follow(shell, examples::SCHEDULE, &[("0 3 * * *", "*/10 * * * * *"), ("keep: 14", "keep: 2")]).await?;
+    start_schedule(shell).await?;
     let mut written = BTreeSet::new();
     eventually("three backups", TIMEOUT, async || {
         let status = read(kube).await?;

@@ -143,10 +143,9 @@ async fn lose_quorum(cluster: &KubeCluster) -> Result<()> {
     cluster.edit(&json!({ "paused": false })).await?;
     ensure!(message(cluster, "Stalled", "QuorumLost").await?.contains("have lost their data"));
 
-    let steps = message(cluster, "Available", "QuorumLost").await?;
-    let specs = steps.split('{').skip(1).filter_map(|rest| rest.split('}').next());
-    let specs = specs.map(|spec| serde_yaml::from_str::<Value>(&format!("{{{spec}}}")));
-    let [backup, source] = &mut specs.collect::<Result<Vec<_>, _>>()?[..] else { anyhow::bail!("{steps}") };
+    ensure!(message(cluster, "Available", "QuorumLost").await?.contains("kubectl holdfast recover second"));
+    let backup = &json!({ "clusterRef": "second", "claimName": "rescue", "staleSlot": 1 });
+    let mut source = json!({ "claimName": "rescue" });
     let pvc = json!({ "accessModes": ["ReadWriteOnce"], "resources": { "requests": { "storage": "1Gi" } } });
     kube.make("PersistentVolumeClaim", "rescue", &pvc).await?;
     kube.make("HoldfastBackup", "rescue", backup).await?;

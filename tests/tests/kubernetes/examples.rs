@@ -35,6 +35,7 @@ pub(crate) const RELEASES: Section = Section("docs/guides/releases.md", "On Kube
 pub(crate) const SCHEDULE: Section = Section("docs/guides/backup.md", "Scheduled backups");
 pub(crate) const RECOVER: Section = Section("docs/guides/backup.md", "Restore from a bucket");
 pub(crate) const ENCRYPTION: Section = Section("docs/guides/encryption.md", "On Kubernetes");
+pub(crate) const LOST_QUORUM: Section = Section("docs/guides/recovery.md", "A quorum, on Kubernetes");
 const CREDENTIALS: &str = "docs/guides/client-credentials.md";
 pub(crate) const APIS: Section = Section(CREDENTIALS, "Prepare the cluster");
 pub(crate) const CERTIFICATE: Section = Section(CREDENTIALS, "A certificate");
@@ -185,6 +186,7 @@ mod tests {
             CERTIFICATE,
             PASSWORD,
             ENCRYPTION,
+            LOST_QUORUM,
         ];
         assert!(run.iter().all(|section| section.scripts().is_ok()));
         // Its commands need a registry.

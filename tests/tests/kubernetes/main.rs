@@ -10,6 +10,7 @@
 //!   platform   the smoke scenario on IPv6 alone, with user IDs that are assigned as on OpenShift
 //!   backups    a schedule writes encrypted backups to S3 and prunes them; an outage of the store; a restore from the bucket
 //!   encryption a cluster under load gets a key and rotates it; a wrong Secret; a restore with another key
+//!   recovery   two of three disks are lost, and then all, while the operator is killed
 //!   outage     a lock outlasts an outage of the API server that is longer than its holder's token lives
 //!   consumers  Curator, kazoo and etcdctl keep locks on an enforced cluster; the operator reports what it cannot do
 //!   store      Kubernetes runs on Holdfast in place of etcd, and rolls a Deployment out while the leader is killed
@@ -44,6 +45,7 @@ mod platform;
 mod pods;
 mod program;
 mod pvcs;
+mod recovery;
 mod releases;
 mod resources;
 mod retry;
@@ -77,7 +79,7 @@ use crate::suite::{STEPS_ENV, Suite};
 /// The suites to run, or `all`: every suite but smoke, outage, platform, store and consumers, which run alone.
 const SUITES_ENV: &str = "HOLDFAST_E2E";
 const SEED_DEFAULT: u64 = 20_260_601;
-const SUITES: [&str; 12] = [
+const SUITES: [&str; 13] = [
     "smoke",
     "outage",
     "platform",
@@ -90,9 +92,10 @@ const SUITES: [&str; 12] = [
     "faults",
     "backups",
     "encryption",
+    "recovery",
 ];
 /// The namespaces of the suites.
-const NAMESPACES: [&str; 10] = [
+const NAMESPACES: [&str; 11] = [
     tour::HOME,
     tenants::BILLING,
     tenants::SHOP,
@@ -103,6 +106,7 @@ const NAMESPACES: [&str; 10] = [
     "faults",
     "backups",
     "encryption",
+    "recovery",
 ];
 /// The plural names of Holdfast's CRDs.
 const CRDS: [&str; 5] =
@@ -163,11 +167,15 @@ async fn the_selected_suites_pass_on_kubernetes() -> Result<()> {
     let encryption = Suite::new("encryption", &kube);
     failed
         .extend(encryption.run_if(wanted.contains(&"encryption"), encryption::run_steps(&encryption)).await);
+    let recovery = Suite::new("recovery", &kube);
+    failed
+        .extend(recovery.run_if(wanted.contains(&"recovery"), recovery::run_steps(&recovery, signals)).await);
     ensure!(failed.is_empty(), "seed {}: failed: {failed:?}", seed()?);
     clean_up(&kube).await?;
     let has_steps =
         [&smoke, &outage, &platform, &store, &consumers, &upgrade, &security, &tour, &backups, &encryption]
             .into_iter()
+            .chain([&recovery])
             .chain(&suites)
             .any(|suite| suite.has_steps.get());
     ensure!(has_steps, "{STEPS_ENV} selects no step of {wanted:?}");

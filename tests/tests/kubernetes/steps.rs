@@ -11,7 +11,7 @@ use tokio::process::{Child, ChildStdout, Command};
 use crate::cluster::KubeCluster;
 use crate::kube::Kube;
 
-/// All kinds of steps.
+/// All kinds of steps, except those of a recovery.
 pub(crate) const STEPS: [&str; 18] = [
     "Grant",
     "Restore",
@@ -32,6 +32,10 @@ pub(crate) const STEPS: [&str; 18] = [
     "DeleteClaim",
     "Release",
 ];
+
+/// The steps that only a recovery has, if it is not canceled.
+pub(crate) const RECOVERY_STEPS: [&str; 4] =
+    ["BeginRecovery", "PrepareClaim", "RecordClaim", "FinishRecovery"];
 
 /// The fields of an event: its first time, its last time if it was repeated, the kind of its object, and its reason.
 /// The separator is not a tab, because `kubectl get --watch` turns tabs into spaces.
@@ -78,12 +82,16 @@ impl StepWatch {
     }
 }
 
+fn is_step(reason: &str) -> bool {
+    STEPS.contains(&reason) || RECOVERY_STEPS.contains(&reason)
+}
+
 /// Parses a line of the watch. Returns `None` for other events than steps.
 fn parse_event(line: &str) -> Option<StepEvent> {
     let [first, last, "HoldfastCluster", step] = line.split(';').collect::<Vec<_>>()[..] else {
         return None;
     };
-    if !STEPS.contains(&step) {
+    if !is_step(step) {
         return None;
     }
     let at = last.parse::<Timestamp>().or_else(|_| first.parse()).ok()?;
@@ -98,7 +106,7 @@ pub(crate) async fn steps_of(cluster: &KubeCluster) -> Result<Vec<StepEvent>> {
         about.kind.as_deref() == Some("HoldfastCluster") && about.name.as_deref() == Some(&*cluster.name)
     };
     let own = events.into_iter().filter(is_its_own).filter_map(|event| {
-        let step = event.reason.filter(|reason| STEPS.contains(&reason.as_str()))?;
+        let step = event.reason.filter(|reason| is_step(reason))?;
         // A repeated step updates the same event.
         let at = event.series.and_then(|series| series.last_observed_time).or(event.event_time)?;
         Some(StepEvent { at: at.0, step, note: event.message.unwrap_or_default() })

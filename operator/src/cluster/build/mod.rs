@@ -9,7 +9,7 @@
 //! | `security` | The additions to a secured pod, the certificate Secrets and the cert-manager Certificate. |
 //! | `overrides` | The user's changes to pods and Jobs, and the labels of all objects. |
 //! | `budget` | The PodDisruptionBudget. |
-//! | `restore` | The Job that restores a backup as the first member's data. |
+//! | `restore` | The Jobs of a restore and of a recovery. |
 //!
 //! No object may depend on the operator's version: a release that renders a different pod template restarts
 //! every cluster. The golden files in `tests/golden` show each object.
@@ -45,6 +45,7 @@ pub(crate) use pod::VOLUME_PATH;
 pub(crate) use pod::{KEYS_PATH, container_security, image_reference, pod_security, pull_policy};
 pub use pod::{pod_template, spec_hash};
 pub(crate) use port::is_member_port;
+pub(crate) use restore::recovery_job;
 pub use restore::restore_job;
 pub(crate) use security::{TLS_PATH, certificate_names, issued_certificate, mode_of, tls_secret};
 pub use service::{client_service, nodes_service, service_monitor};

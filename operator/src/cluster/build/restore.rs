@@ -1,7 +1,7 @@
-//! The Job that restores a backup as the first member's data.
+//! The Jobs that restore a backup as the first member's data, or prepare a member's volume in a recovery.
 
-use holdfast_crds::cluster::FromBackup;
-use holdfast_crds::names::{self, DATA_VOLUME};
+use holdfast_crds::cluster::{FromBackup, RecoveryStatus};
+use holdfast_crds::names::{self, ANNOTATION_CLAIM_UID, DATA_VOLUME};
 use k8s_openapi::api::batch::v1::{Job, JobSpec};
 use k8s_openapi::api::core::v1::{
     Container, EmptyDirVolumeSource, EnvVar, PersistentVolumeClaimVolumeSource, PodSpec, PodTemplateSpec,
@@ -13,6 +13,8 @@ use crate::backup::store;
 use crate::cluster::build::pod::{DATA_DIR, container, data_mount, pod, provide_encryption_keys};
 use crate::cluster::build::{LABEL_NAME, customize_job, labels, owned};
 use crate::cluster::desired::Desired;
+use crate::cluster::observed::Slot;
+use crate::cluster::plan::recovery::source_slot;
 
 /// Mount path and name of the backup volume.
 const BACKUP_PATH: &str = "/backup";
@@ -25,56 +27,117 @@ const RETRIES: i32 = 3;
 /// it keeps a data directory that has this backup and whose member never started, and replaces a partial one.
 #[must_use]
 pub fn restore_job(desired: &Desired, backup: &FromBackup) -> Job {
-    let identity = &desired.identity;
-    let mut own_labels = labels(identity);
+    let mut job = DataJob::new(desired, Slot(0));
+    let source = add_source(&mut job.pod, backup);
+    job.begin(&["restore", &source]);
+    job.add_backup_options(backup);
+    job.add_encryption(backup.plaintext);
+    job.finish(backup.quiet_seconds.or(backup.is_move.then_some(0)))
+}
+
+/// Builds the Job that makes the new cluster of a recovery in the source's PVC, or moves the old data in another one aside.
+#[must_use]
+pub(crate) fn recovery_job(desired: &Desired, recovery: &RecoveryStatus, slot: Slot, claim_uid: &str) -> Job {
+    let spec = &desired.recovery;
+    let mut job = DataJob::new(desired, slot);
+    job.begin(&["recover", &format!("--cluster-id={}", store::literal(&recovery.cluster_id))]);
+    if slot != source_slot(&desired.identity.name, recovery) {
+        job.command.push("--set-aside".to_owned());
+    } else if let Some(backup) = &recovery.backup {
+        let source = add_source(&mut job.pod, backup);
+        job.command.push(format!("--from-backup={source}"));
+        let identity_secret_ref =
+            spec.identity_secret_ref.clone().or_else(|| backup.identity_secret_ref.clone());
+        job.add_backup_options(&FromBackup { identity_secret_ref, ..backup.clone() });
+        job.add_encryption(backup.plaintext);
+    } else {
+        job.add_encryption(false);
+    }
+    let mut job =
+        job.finish(spec.quiet_seconds.or(recovery.backup.as_ref().and_then(|backup| backup.quiet_seconds)));
+    job.metadata
+        .annotations
+        .get_or_insert_default()
+        .insert(ANNOTATION_CLAIM_UID.to_owned(), claim_uid.to_owned());
+    job
+}
+
+/// A Job that runs one command on the data of a stopped member.
+struct DataJob<'a> {
+    desired: &'a Desired,
+    slot: Slot,
+    pod: PodSpec,
+    command: Vec<String>,
+}
+
+impl<'a> DataJob<'a> {
+    fn new(desired: &'a Desired, slot: Slot) -> Self {
+        let pod = PodSpec {
+            containers: vec![Container {
+                volume_mounts: Some(vec![data_mount()]),
+                ..container(&desired.pods)
+            }],
+            // Keep a failed pod for its log.
+            restart_policy: Some("Never".to_owned()),
+            volumes: Some(vec![pvc_volume(DATA_VOLUME, names::claim(&desired.identity.name, slot.0))]),
+            ..pod(&desired.pods)
+        };
+        Self { desired, slot, pod, command: vec!["holdfast".to_owned()] }
+    }
+
+    fn begin(&mut self, words: &[&str]) {
+        let node = names::pod(&self.desired.identity.name, self.slot.0);
+        self.command
+            .extend(words.iter().chain(&["--data-dir", DATA_DIR, "--name", &node]).map(ToString::to_string));
+    }
+
+    fn add_backup_options(&mut self, backup: &FromBackup) {
+        if let Some(secret) = &backup.identity_secret_ref {
+            let file = store::mount_secret(&mut self.pod, "identity", secret);
+            self.command.push(format!("--identity-file={file}"));
+        }
+        self.command.extend(backup.sha256.iter().map(|sha256| format!("--sha256={sha256}")));
+        self.command.extend(backup.is_move.then(|| "--move".to_owned()));
+    }
+
+    fn add_encryption(&mut self, allows_plaintext: bool) {
+        if let Some(file) = provide_encryption_keys(&mut self.pod, &self.desired.pods) {
+            // Not a variable: an older image would ignore that, and write plaintext.
+            self.command.push(format!("--encryption-key-file={file}"));
+            add_temporary_volume(&mut self.pod);
+        } else if allows_plaintext {
+            self.command.push("--plaintext".to_owned());
+        }
+    }
+
+    fn finish(self, quiet_seconds: Option<i32>) -> Job {
+        let Self { desired, mut pod, command, .. } = self;
+        let identity = &desired.identity;
+        pod.containers[0].command = Some(command);
+        // Older images would reject these as flags.
+        let variables = [
+            ("HOLDFAST_ETCD_NAMESPACE", desired.pods.etcd_namespace.clone()),
+            ("HOLDFAST_QUIET_PERIOD", Some(quiet_period(quiet_seconds))),
+        ];
+        for (name, value) in variables.into_iter().filter(|(_, value)| value.is_some()) {
+            let variable = EnvVar { name: name.to_owned(), value, value_from: None };
+            pod.containers[0].env.get_or_insert_default().push(variable);
+        }
+        job(desired, names::restore_job(&identity.name), pod)
+    }
+}
+
+/// Builds a Job of the cluster.
+pub(super) fn job(desired: &Desired, name: String, pod: PodSpec) -> Job {
+    let mut own_labels = labels(&desired.identity);
     // No Service or disruption budget may select it as a member.
     own_labels.insert(LABEL_NAME.to_owned(), "holdfast-restore".to_owned());
-    let mut pod = PodSpec {
-        containers: vec![Container { volume_mounts: Some(vec![data_mount()]), ..container(&desired.pods) }],
-        // Keep a failed pod for its log.
-        restart_policy: Some("Never".to_owned()),
-        volumes: Some(vec![pvc_volume(DATA_VOLUME, names::claim(&identity.name, 0))]),
-        ..pod(&desired.pods)
-    };
-    let source = add_source(&mut pod, backup);
-    let node = names::pod(&identity.name, 0);
-    let mut command =
-        ["holdfast", "restore", &source, "--data-dir", DATA_DIR, "--name", &node].map(str::to_owned).to_vec();
-    if let Some(secret) = &backup.identity_secret_ref {
-        command.push(format!("--identity-file={}", store::mount_secret(&mut pod, "identity", secret)));
-    }
-    command.extend(backup.sha256.iter().map(|sha256| format!("--sha256={sha256}")));
-    command.extend(backup.is_move.then(|| "--move".to_owned()));
-    if let Some(file) = provide_encryption_keys(&mut pod, &desired.pods) {
-        // Not a variable: an older image would ignore that, and write plaintext.
-        command.push(format!("--encryption-key-file={file}"));
-        add_temporary_volume(&mut pod);
-    } else if backup.plaintext {
-        command.push("--plaintext".to_owned());
-    }
-    pod.containers[0].command = Some(command);
-    // Older images would reject these as flags.
-    let quiet_seconds = backup.quiet_seconds.or(backup.is_move.then_some(0));
-    let variables = [
-        ("HOLDFAST_ETCD_NAMESPACE", desired.pods.etcd_namespace.clone()),
-        ("HOLDFAST_QUIET_PERIOD", Some(quiet_period(quiet_seconds))),
-    ];
-    for (name, value) in variables.into_iter().filter(|(_, value)| value.is_some()) {
-        pod.containers[0].env.get_or_insert_default().push(EnvVar {
-            name: name.to_owned(),
-            value,
-            value_from: None,
-        });
-    }
     let template = PodTemplateSpec {
         metadata: Some(ObjectMeta { labels: Some(own_labels.clone()), ..ObjectMeta::default() }),
         spec: Some(pod),
     };
     let mut job = Job {
-        metadata: ObjectMeta {
-            labels: Some(own_labels),
-            ..owned(identity, names::restore_job(&identity.name))
-        },
+        metadata: ObjectMeta { labels: Some(own_labels), ..owned(&desired.identity, name) },
         spec: Some(JobSpec { backoff_limit: Some(RETRIES), template, ..JobSpec::default() }),
         ..Job::default()
     };

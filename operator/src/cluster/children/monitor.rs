@@ -118,7 +118,7 @@ fn hints(observed: &Observed) -> Vec<AddressHint> {
     let responses = observed.slots.iter().filter_map(|(slot, seen)| Some((*slot, seen.answer.as_ref()?)));
     let leader = observed.led().map(|leader_view| leader_view.node_id);
     let mut hints = Vec::new();
-    for (to, MemberResponse { cluster: view, gossip }) in responses {
+    for (to, MemberResponse { cluster: view, gossip, .. }) in responses {
         let is_alive = |id: NodeId| {
             gossip
                 .iter()

@@ -110,9 +110,15 @@ pub(super) async fn restore(context: StepContext<'_>) -> Result<StepOutcome, Ste
         return Err(StepError::Stale("spec.bootstrap.fromBackup is no longer set"));
     };
     let pvcs: Api<PersistentVolumeClaim> = context.api();
-    let jobs: Api<Job> = context.api();
     create_if_missing(&pvcs, &build::first_claim(context.desired), "create the first PVC").await?;
-    let created = jobs.create(&post_params(), &build::restore_job(context.desired, backup)).await;
+    create_restore_job(context, &build::restore_job(context.desired, backup)).await
+}
+
+pub(super) async fn create_restore_job(
+    context: StepContext<'_>,
+    job: &Job,
+) -> Result<StepOutcome, StepError> {
+    let created = context.api::<Job>().create(&post_params(), job).await;
     match created.map_err(failed("create the restore Job")) {
         Ok(_) => Ok(StepOutcome::Done),
         // The observation found no restore Job of this cluster, so the existing Job is foreign.
@@ -134,6 +140,6 @@ pub(super) async fn delete_restore_job(
     delete(&jobs, &name, uid, DeleteParams::background(), "delete the restore Job").await
 }
 
-fn status(context: StepContext<'_>) -> HoldfastClusterStatus {
+pub(super) fn status(context: StepContext<'_>) -> HoldfastClusterStatus {
     context.cluster.status.clone().unwrap_or_default()
 }

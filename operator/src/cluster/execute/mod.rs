@@ -9,6 +9,7 @@ mod finalizer;
 mod membership;
 mod pods;
 mod pvcs;
+mod recovery;
 mod stateful_set;
 
 #[cfg(test)]
@@ -31,6 +32,8 @@ use crate::cluster::plan::{Blocked, Step};
 use crate::kubernetes::{CallError, failed, patch_params, post_params};
 
 pub(crate) use finalizer::{FINALIZER, set_finalizer};
+#[cfg(test)]
+pub(super) use recovery::without_cluster;
 
 /// Everything that a step needs to execute.
 #[derive(Clone, Copy)]
@@ -132,6 +135,7 @@ pub(crate) async fn run(context: StepContext<'_>, step: &Step) -> Result<StepOut
         Step::DeleteClaim { slot, claim_uid, keeps_volume } => {
             pvcs::delete(context, *slot, claim_uid, *keeps_volume).await
         }
+        Step::Recover(step) => Box::pin(recovery::run(context, step)).await,
         Step::Release => {
             set_finalizer(context.kube, context.cluster, false).await?;
             Ok(StepOutcome::Done)

@@ -128,7 +128,7 @@ mod tests {
     use crate::members::Members;
 
     fn status(slot: u32) -> MemberResponse {
-        MemberResponse { cluster: view(slot, 3), gossip: None }
+        MemberResponse::new(view(slot, 3), None)
     }
 
     /// The view of a member that supports level 2 and reaches no other member.

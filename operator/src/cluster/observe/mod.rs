@@ -4,10 +4,12 @@
 //! |---|---|
 //! | `objects` | The StatefulSet, pods, PVCs, Secrets and restore Job. |
 //! | `kube_nodes`, `affinity` | Nodes, volumes and the storage class. Without permission they are unknown. |
+//! | `backups` | The newest backup, while there is no leader. |
 //! | `obstacles` | The events of objects with which Kubernetes makes no progress. |
 //! | `responses`, `levels` | Each member's cluster, gossip and level views, in parallel, by pod address. |
 
 mod affinity;
+mod backups;
 mod kube_nodes;
 mod levels;
 mod objects;
@@ -68,6 +70,7 @@ impl std::fmt::Debug for Observation {
 pub(crate) async fn all(kube: &kube::Client, cluster: &HoldfastCluster) -> Result<Observation, CallError> {
     let mut observation = Box::pin(objects(kube, cluster)).await?;
     clients(&observation, cluster).query_all(&mut observation.observed).await;
+    Box::pin(backups::add_newest(kube, cluster, &mut observation.observed)).await?;
     Ok(observation)
 }
 
@@ -78,6 +81,7 @@ pub(crate) async fn all_with_levels(
 ) -> Result<(Observation, ClusterLevels), CallError> {
     let mut observation = Box::pin(objects(kube, cluster)).await?;
     let levels = clients(&observation, cluster).query_all_with_levels(&mut observation.observed).await;
+    Box::pin(backups::add_newest(kube, cluster, &mut observation.observed)).await?;
     Ok((observation, levels))
 }
 
@@ -128,6 +132,7 @@ pub async fn objects(kube: &kube::Client, cluster: &HoldfastCluster) -> Result<O
         has_keys: keys.as_ref().is_some_and(objects::has_keys),
         restore: restore_seen,
         can_grow_volumes,
+        backup: None,
     };
     let template_mode = set.as_ref().map(|set| mode_of(set.spec.template.spec.as_ref()));
     let uses_tls = cluster.spec.security.is_some()
@@ -142,7 +147,7 @@ pub async fn objects(kube: &kube::Client, cluster: &HoldfastCluster) -> Result<O
     Ok(Observation { observed, members, pods, set_metadata, pvc_metadata, template_mode, keys, tls })
 }
 
-/// Reads the restore Job of a cluster that is bootstrapped from a backup. Ignores a foreign Job of that name,
+/// Reads the restore Job of a cluster that is bootstrapped from a backup or recovered. Ignores a foreign Job of that name,
 /// which the operator must not delete.
 async fn restore_job(
     kube: &kube::Client,
@@ -150,7 +155,9 @@ async fn restore_job(
     name: &str,
     namespace: &str,
 ) -> Result<Option<Job>, CallError> {
-    if cluster.spec.bootstrap.is_none() {
+    if cluster.spec.bootstrap.is_none()
+        && cluster.status.as_ref().is_none_or(|status| status.recovery.is_none())
+    {
         return Ok(None);
     }
     let jobs: Api<Job> = Api::namespaced(kube.clone(), namespace);

@@ -161,7 +161,8 @@ pub(super) fn has_keys(secret: &Secret) -> bool {
 }
 
 pub(super) fn job(job: &Job) -> ObservedJob {
-    ObservedJob { uid: job.uid().unwrap_or_default(), state: job_state(job), obstacle: None }
+    let claim_uid = annotation(&job.metadata, names::ANNOTATION_CLAIM_UID);
+    ObservedJob { uid: job.uid().unwrap_or_default(), state: job_state(job), obstacle: None, claim_uid }
 }
 
 /// Derives the state of a Job from its conditions.

@@ -94,5 +94,6 @@ async fn query_health(client: &Client, pod: &str) -> Option<(MemberResponse, Vec
     let health = health.inspect_err(|error| debug!(pod, %error, "member status request failed")).ok()?.value;
     let cluster = health.status.cluster;
     let own = health.problems.into_iter().filter(|problem| problem.id == cluster.node_id).collect();
-    Some((MemberResponse { cluster, gossip: gossip.ok().map(|gossip| gossip.value) }, own))
+    let response = MemberResponse::new(cluster, gossip.ok().map(|gossip| gossip.value));
+    Some((MemberResponse { last_log: health.last_log, ..response }, own))
 }

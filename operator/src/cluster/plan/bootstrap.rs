@@ -184,9 +184,13 @@ fn identify_data(situation: &Situation<'_>) -> ProposedAction {
 /// Blocks the plan: a new cluster is never bootstrapped in place of one that may have existed.
 pub(super) fn all_data_lost(situation: &Situation<'_>, what: &str) -> ProposedAction {
     let cluster = situation.cluster();
+    let restore = if situation.observed.status.cluster_id.is_some() {
+        format!("recover it from a backup with `kubectl holdfast recover {cluster}`")
+    } else {
+        "create a new HoldfastCluster from a backup".to_owned()
+    };
     let reason = format!(
-        "{what}; create a new HoldfastCluster from a backup, or, if the data is not needed, delete \
-         {cluster} and its PVCs and create it again"
+        "{what}; {restore}, or, if the data is not needed, delete {cluster} and its PVCs and create it again"
     );
     ProposedAction::hold(Activity::Idle, BOOTSTRAP, Guard::AllDataLost, reason)
 }

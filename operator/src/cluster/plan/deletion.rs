@@ -48,6 +48,16 @@ pub(super) fn hibernate(situation: &Situation<'_>) -> Option<ProposedAction> {
     if !situation.desired.is_hibernating {
         return None;
     }
+    let stop = stop_members(situation, Activity::Hibernating, "complete hibernation");
+    Some(stop.unwrap_or(ProposedAction { activity: Activity::Idle, decision: Decision::Done }))
+}
+
+/// Stops all members. Returns `None` once no pod is left.
+pub(super) fn stop_members(
+    situation: &Situation<'_>,
+    activity: Activity,
+    next: &str,
+) -> Option<ProposedAction> {
     let is_free = |pod: &ObservedPod| pod.owner_uid.is_none() && !pod.is_deleting;
     let has_free_pods = situation.pods().any(|(_, pod)| is_free(pod));
     let step = match &situation.observed.stateful_set {
@@ -56,14 +66,11 @@ pub(super) fn hibernate(situation: &Situation<'_>) -> Option<ProposedAction> {
         Some(set) if set.replicas > 0 => {
             Step::SetReplicas { stateful_set_uid: set.uid.clone(), from: set.replicas, to: 0 }
         }
-        None | Some(_) if situation.pods().next().is_some() => {
-            return Some(await_termination(situation, Activity::Hibernating, "complete hibernation"));
-        }
         None | Some(_) => {
-            return Some(ProposedAction { activity: Activity::Idle, decision: Decision::Done });
+            return situation.pods().next().map(|_| await_termination(situation, activity, next));
         }
     };
-    Some(ProposedAction::step(Activity::Hibernating, step))
+    Some(ProposedAction::step(activity, step))
 }
 
 fn await_termination(situation: &Situation<'_>, activity: Activity, next: &str) -> ProposedAction {

@@ -12,7 +12,7 @@ use crate::cluster::desired::Desired;
 use crate::cluster::observed::{Observed, Slot};
 use crate::cluster::plan::invariants;
 use crate::cluster::plan::scaling::delete_pvc;
-use crate::cluster::plan::{PodReason, Situation, Step, ownership};
+use crate::cluster::plan::{PodReason, Situation, Step, ownership, recovery};
 
 /// The state of a recorded step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -69,7 +69,7 @@ pub fn intent_state(intent: &Intent, desired: &Desired, observed: &Observed) -> 
         "DeletePod" => of_pod(intent, desired, observed),
         "Release" if desired.is_deleting => IntentState::Pending,
         // Includes the steps of other operator versions.
-        _ => IntentState::Void,
+        _ => recovery::step::intent_state(intent, observed).unwrap_or(IntentState::Void),
     }
 }
 

@@ -67,16 +67,14 @@ fn without_leader(situation: &Situation<'_>) -> (Guard, String) {
         );
         return (Guard::Unreachable, reason);
     }
-    if is_new {
+    let is_permanent = !lost.is_empty() && count - lost.len() < needed;
+    if is_new && !is_permanent {
         return (Guard::CatchingUp, format!("the members are starting; {silent}"));
     }
     let response = format!("{responding} of {count} voters respond; quorum is {needed}");
-    let reason = if count - lost.len() < needed {
+    let reason = if is_permanent {
         let lost = describe_each(&lost, |voter| voter.reason.clone());
-        format!(
-            "{response}; too many voters have lost their data to regain quorum ({lost}). Create a new \
-             HoldfastCluster from a backup (spec.bootstrap.fromBackup)"
-        )
+        format!("{response}; too many voters have lost their data to regain quorum ({lost})")
     } else {
         format!("{response}; recover at least {} of these members: {silent}", needed - responding)
     };

@@ -6,6 +6,7 @@
 //! | Module | Rules for |
 //! |---|---|
 //! | `deletion` | Deleting the cluster, and hibernation. |
+//! | `recovery` | Rebuilding a cluster that has lost its quorum, after a confirmation. |
 //! | `stateful_set` | Creating the StatefulSet, and giving every member a pod. |
 //! | `volumes` | Expanding volumes. |
 //! | `rollout` | Rolling updates. |
@@ -26,6 +27,7 @@ pub mod invariants;
 mod membership;
 mod observers;
 mod ownership;
+pub(crate) mod recovery;
 mod repair;
 mod rollout;
 mod scaling;
@@ -40,6 +42,7 @@ use jiff::Timestamp;
 
 pub use history::remember;
 pub use intent::{IntentState, intent_state};
+pub use recovery::step::RecoveryStep;
 pub(crate) use situation::{Situation, kube_node_remedy};
 pub use step::{DeletionWay, PodReason, Step};
 
@@ -119,6 +122,8 @@ pub enum Activity {
     Founding,
     /// The cluster is being bootstrapped from a backup.
     Restoring,
+    /// The cluster is being rebuilt from a survivor or a backup.
+    Recovering,
     /// Members are being added.
     ScalingOut,
     /// Members are being removed.
@@ -147,6 +152,7 @@ impl Activity {
             Self::Idle => "Idle",
             Self::Founding => "Founding",
             Self::Restoring => "Restoring",
+            Self::Recovering => "Recovering",
             Self::ScalingOut => "ScalingOut",
             Self::ScalingIn => "ScalingIn",
             Self::RollingUpdate => "RollingUpdate",
@@ -270,10 +276,11 @@ type PlanRule = fn(&Situation<'_>) -> Option<ProposedAction>;
 
 /// The rules, most urgent first. Those that need no leader precede those that do, and those that restore a
 /// member precede those that stop one.
-const RULES: [PlanRule; 35] = [
+const RULES: [PlanRule; 36] = [
     // The cluster is being deleted, or no member may start.
     deletion::delete_cluster,
     stateful_set::await_earlier,
+    recovery::recover,
     deletion::hibernate,
     stateful_set::await_keys,
     // These stop no working member, and they fix a broken template or a full disk.

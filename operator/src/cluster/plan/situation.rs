@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use holdfast_api::cluster::{ClusterView, MemberRole, NodeId, Phase};
-use holdfast_crds::cluster::MemberState;
+use holdfast_crds::cluster::{MemberState, RecoveryStatus};
 use holdfast_crds::names;
 use jiff::Timestamp;
 
@@ -120,6 +120,11 @@ impl<'a> Situation<'a> {
         let cluster_id = self.observed.status.cluster_id.as_deref();
         let has_our_data = cluster_id.is_some() && pvc.cluster_id.as_deref() == cluster_id;
         has_our_data || pvc.cluster_uid.as_ref() == Some(&self.desired.identity.uid)
+    }
+
+    /// Whether a confirmed recovery has yet to start the new cluster.
+    pub(crate) fn is_recovering(&self) -> bool {
+        self.observed.status.recovery.as_ref().is_some_and(RecoveryStatus::stops_members)
     }
 
     /// Returns the slot that is authorized to bootstrap.

@@ -9,6 +9,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use crate::cluster::desired::SpecHash;
 use crate::cluster::observed::{Observed, ObservedPod, Slot};
+use crate::cluster::plan::RecoveryStep;
 
 /// One change at the API server or in the Raft membership.
 #[derive(Debug, Clone, PartialEq)]
@@ -102,6 +103,7 @@ pub enum Step {
     },
     /// Remove the finalizer from the resource.
     Release,
+    Recover(RecoveryStep),
 }
 
 /// How a pod is deleted.
@@ -176,6 +178,7 @@ impl Step {
             Self::DeletePod { .. } => "DeletePod",
             Self::DeleteClaim { .. } => "DeleteClaim",
             Self::Release => "Release",
+            Self::Recover(step) => step.name(),
         }
     }
 
@@ -183,7 +186,7 @@ impl Step {
     #[must_use]
     pub fn about(&self, cluster: &str, observed: &Observed) -> String {
         match self {
-            Self::Grant | Self::BindGrant { .. } | Self::Latch { .. } | Self::Release => {
+            Self::Grant | Self::BindGrant { .. } | Self::Latch { .. } | Self::Release | Self::Recover(_) => {
                 format!("cluster {cluster}")
             }
             Self::Restore | Self::DeleteRestoreJob { .. } => format!("job {}", names::restore_job(cluster)),
@@ -237,6 +240,7 @@ impl Step {
             },
             Self::DeleteClaim { .. } => format!("delete {about}, whose data is lost or no longer needed"),
             Self::Release => format!("remove the finalizer from {about}"),
+            Self::Recover(step) => step.in_words(cluster),
         }
     }
 
@@ -258,6 +262,7 @@ impl Step {
         let number = |slot: &Slot| i32::try_from(slot.0).ok();
         match self {
             Self::Grant | Self::Restore | Self::Release => {}
+            Self::Recover(step) => step.describe_in(&mut intent),
             Self::DeleteRestoreJob { job_uid } => intent.target = Some(job_uid.clone()),
             Self::CreateStatefulSet { replicas } => intent.target = Some(replicas.to_string()),
             Self::BindGrant { claim_uid, node } => {

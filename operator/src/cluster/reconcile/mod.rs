@@ -534,6 +534,7 @@ const fn slot(step: &Step) -> Option<Slot> {
         | Step::Promote { .. }
         | Step::RemoveMember { .. }
         | Step::TransferLeader { .. }
+        | Step::Recover(_)
         | Step::Release => None,
     }
 }

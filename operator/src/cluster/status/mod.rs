@@ -21,7 +21,9 @@ use crate::cluster::desired::Desired;
 use crate::cluster::evidence::{MemberEvidence, role_to_text};
 use crate::cluster::observe::ClusterLevels;
 use crate::cluster::observed::Observed;
-use crate::cluster::plan::{Activity, Decision, Guard, IntentState, Plan, Step, intent_state, remember};
+use crate::cluster::plan::{
+    Activity, Decision, Guard, IntentState, Plan, Situation, Step, intent_state, recovery, remember,
+};
 
 /// The CRD's limit for `status.members`. PVCs are matched by name, so any number of foreign ones may add
 /// slots.
@@ -67,6 +69,7 @@ pub(crate) fn next(
         quorum,
         security: earlier.security.clone(),
         encryption: earlier.encryption.clone(),
+        recovery: recovery::status(&Situation::new(desired, observed, now)),
         members,
         grant: earlier.grant.clone(),
         intent: earlier.intent.clone(),

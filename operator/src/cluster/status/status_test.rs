@@ -151,7 +151,7 @@ fn a_voter_that_does_not_acknowledge_costs_the_margin() {
 }
 
 #[test]
-fn a_lost_quorum_names_the_newest_data_and_how_to_save_it() {
+fn a_lost_quorum_names_the_command_that_recovers_it() {
     let mut observed = observed(&desired(|_| {}), 3);
     observed.status = status(&observed, &done(), 10);
     for (slot, applied) in [(0, None), (1, Some(90)), (2, Some(95))] {
@@ -166,8 +166,7 @@ fn a_lost_quorum_names_the_newest_data_and_how_to_save_it() {
     let status = status(&observed, &blocked(Guard::QuorumLost, Activity::Idle), 20);
     assert_eq!(status_and_reason(&status, "Available"), ("False", "QuorumLost"));
     let message = &condition(&status, "Available").message;
-    assert!(message.contains("prod-2 has the newest reachable data"), "{message}");
-    assert!(message.contains("{clusterRef: prod, claimName: rescue, staleSlot: 2}"), "{message}");
+    assert!(message.contains("`kubectl holdfast recover prod`"), "{message}");
     assert_eq!((status.phase.as_deref(), status.leader), (Some("QuorumLost"), None));
     assert_eq!(status.membership.map(|membership| membership.voters.len()), Some(3), "it is remembered");
 }

@@ -80,6 +80,7 @@ pub fn validate(cluster: &HoldfastCluster, defaults: &ImageSpec) -> Result<Desir
         zookeeper,
         retention: _,
         encryption,
+        recovery,
     } = &cluster.spec;
     let mut faults = SpecErrors::default();
     let identity = identity(cluster, &mut faults);
@@ -112,6 +113,13 @@ pub fn validate(cluster: &HoldfastCluster, defaults: &ImageSpec) -> Result<Desir
             "spec.encryption.keyFile",
             "must not be on the data volume, whose copies would then have the key",
         );
+    }
+    if recovery
+        .as_ref()
+        .and_then(|recovery| recovery.from_backup.as_ref())
+        .is_some_and(|backup| backup.is_move)
+    {
+        faults.add("spec.recovery.fromBackup.move", "must not be set: fencing tokens would repeat");
     }
     let is_deleting = cluster.metadata.deletion_timestamp.is_some();
     if !is_deleting && !faults.0.is_empty() {
@@ -157,6 +165,7 @@ pub fn validate(cluster: &HoldfastCluster, defaults: &ImageSpec) -> Result<Desir
         monitor_labels: monitoring.labels.clone(),
         from_backup: bootstrap.as_ref().map(|bootstrap| bootstrap.from_backup.clone()),
         security: security.clone(),
+        recovery: recovery.clone().unwrap_or_default(),
     })
 }
 

@@ -14,6 +14,7 @@
 
 mod dev;
 mod new_cluster;
+mod recover;
 mod repair;
 mod restore;
 mod serve;
@@ -50,6 +51,7 @@ use holdfast_runtime::scheduling::node_runtime;
 use crate::cli::backup::BackupArgs;
 use crate::cli::dev::DevArgs;
 use crate::cli::manual::{CompletionsArgs, ManArgs};
+use crate::cli::recover::RecoverArgs;
 use crate::cli::repair::RepairArgs;
 use crate::cli::restore::RestoreArgs;
 
@@ -156,6 +158,16 @@ enum Command {
     /// directories and add them with `holdfast cluster add --wait`.
     #[command(verbatim_doc_comment)]
     Restore(RestoreArgs),
+    /// Make a new cluster from a surviving member of one that has lost its quorum for good
+    ///
+    /// Works offline. Stop all members first. Without --cluster-id, it reports how new the data is.
+    /// Run it with that flag on the member with the newest data, and with --set-aside on each of
+    /// the others. The old data is kept in PATH.before-restore-N.
+    ///
+    /// Like a restore, it ends all sessions and raises the fencing tokens. Unlike one, it keeps
+    /// the static tokens, and its quiet period defaults to auto.
+    #[command(verbatim_doc_comment)]
+    Recover(RecoverArgs),
     /// Give up an incomplete or lost end of the log that keeps a stopped node from starting
     ///
     /// After a power failure, a node cuts off an incomplete last write by itself. If it cannot
@@ -208,12 +220,13 @@ enum Command {
 }
 
 /// The commands that contact no cluster. Giving one of them a global flag is an error.
-const LOCAL_COMMANDS: [&str; 10] = [
+const LOCAL_COMMANDS: [&str; 11] = [
     "dev",
     "serve",
     "backup verify",
     "backup list",
     "restore",
+    "recover",
     "repair",
     "completions",
     "man",
@@ -276,6 +289,7 @@ pub fn run() -> ExitCode {
         Command::Backup(BackupArgs { command: Some(command), .. }) => finish(command.run()),
         Command::Backup(args) => run_client_command(globals, async |target| backup::run(args, &target).await),
         Command::Restore(args) => finish(restore::run(args)),
+        Command::Recover(args) => finish(recover::run(&args)),
         Command::Repair(args) => finish(repair::run(&args)),
         Command::Dev(args) => serve_until_end(dev::run(args), Fatal::report_as_text),
         Command::Serve(args) => serve_until_end(serve::run(*args), Fatal::report),

@@ -43,7 +43,7 @@ pub enum RestoreError {
     #[error(transparent)]
     State(#[from] StorageError),
     /// The rows are not a valid state.
-    #[error("cannot load the rows of the backup: {0}")]
+    #[error("cannot load the copied rows: {0}")]
     Rows(io::Error),
 }
 

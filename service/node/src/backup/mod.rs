@@ -17,6 +17,7 @@ mod format_test;
 mod new_cluster;
 mod pack;
 mod quiet;
+mod recover;
 mod restore;
 #[cfg(test)]
 mod restore_test;
@@ -29,6 +30,7 @@ pub use format::{FORMAT, Manifest, hex};
 pub use new_cluster::{Restoration, RestoreEncryption, RestoreRequest};
 pub use pack::Packer;
 pub use quiet::{Quiet, QuietPeriod};
+pub use recover::{Survivor, earlier_rebuild};
 pub use restore::{RestoreStage, restore};
 pub use unpack::{BackupError, BackupItem, BackupSummary, Unpacker, read};
 pub use verify::{Verified, verify};

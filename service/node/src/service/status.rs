@@ -4,15 +4,15 @@ use std::time::UNIX_EPOCH;
 
 use holdfast_api::access::{AccessMode, AccessStatus, ClusterStatus, IssuerStatus};
 use holdfast_api::cluster::{
-    AccessPolicy, ClusterView, DiskRoom, DiskView, Health, MemberProblem, MemberRole, MemberView,
-    MembershipView, NodeId as ApiNodeId, NodeView, SnapshotProgress,
+    AccessPolicy, ClusterView, DiskRoom, DiskView, Health, LogPosition, MemberProblem, MemberRole,
+    MemberView, MembershipView, NodeId as ApiNodeId, NodeView, Phase, SnapshotProgress,
 };
 use holdfast_api::gossip::GossipView;
 use holdfast_core::agreement::Standing;
 use holdfast_core::membership::{CAUGHT_UP_LAG_MAX, LIVE_ACK_MS_MAX};
 use holdfast_core::{Member, NodeId, Suffrage};
 use holdfast_peer::SOFTWARE;
-use holdfast_raft::Status;
+use holdfast_raft::{EntryId, Status};
 use holdfast_storage::space::{Fullness, Space};
 
 use crate::service::request::AccessRequest;
@@ -56,6 +56,15 @@ impl Service {
             .chain(self.api_problems())
             .chain(self.setting_problems())
             .collect()
+    }
+
+    /// Returns the last entry of this node's log, unless the node serves. It belongs to the cluster's status too.
+    pub fn last_entry_without_leader(&self) -> Option<LogPosition> {
+        if self.readiness(&self.raft.status()).phase() == Phase::Serving {
+            return None;
+        }
+        let EntryId { leader, index, .. } = self.raft.last_entry()?;
+        Some(LogPosition::new(leader.term.0, api_id(leader.node), index))
     }
 
     /// Waits until this node stops applying the log although its cluster may go on, for instance because its disk hangs.

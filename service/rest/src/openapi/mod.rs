@@ -118,12 +118,14 @@ fn described(mut schemas: Schemas) -> Map<String, Value> {
     let access = reference::<AccessStatus>(&mut schemas);
     let hold = reference::<holdfast_api::holds::HoldView>(&mut schemas);
     let problem = reference::<MemberProblem>(&mut schemas);
+    let last_log = reference::<holdfast_api::cluster::LogPosition>(&mut schemas);
     let operating = reference::<holdfast_api::operating::OperatingView>(&mut schemas);
     let value = |schema| serde_json::to_value(schema).expect("a schema is plain data");
     let mut schemas: Map<String, Value> =
         schemas.into_iter().map(|(name, schema)| (name, value(schema))).collect();
     // The response is a `ClusterHealth`, but generated clients know it by this name.
     schemas["ClusterView"]["properties"]["access"] = access;
+    schemas["ClusterView"]["properties"]["last_log"] = last_log;
     schemas["ClusterView"]["properties"]["operating"] = operating;
     schemas["ClusterView"]["properties"]["problems"] = json!({
         "type": "array",

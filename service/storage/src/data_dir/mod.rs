@@ -4,6 +4,7 @@
 //! was never used, so the next start clears it and begins again. Without that file, a directory with an identity must
 //! be complete: a missing part is an error, and is never replaced by an empty database.
 
+mod aside;
 mod repair;
 mod restoring;
 
@@ -13,6 +14,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+pub use aside::set_aside;
 use bytes::Bytes;
 use holdfast_core::NodeId;
 use parking_lot::Mutex;

@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{CWD, RenameFlags};
 use serde::{Deserialize, Serialize};
 
+use super::aside::free_name_beside;
 use super::{
     DataDir, FIRST_START, IDENTITY, NodeIdentity, OpenError, RESTORED, STATE, check_empty, clear, complete,
     create_layout, io_error, lock, names_in, new_node_id, read, read_identity, remove, sync_parent, write,
@@ -41,6 +42,13 @@ pub enum Occupant {
     Node(NodeIdentity),
     /// A node's data that cannot be opened.
     Unusable(OpenError),
+}
+
+impl Occupant {
+    /// Returns the data in a directory, or `None` if that is missing or was never used. Changes nothing.
+    pub fn of(root: &Path) -> Result<Option<Self>, OpenError> {
+        if root.is_dir() { occupant(root) } else { Ok(None) }
+    }
 }
 
 /// The result of preparing a directory for a restore.
@@ -249,35 +257,6 @@ fn read_restored(root: &Path) -> Result<Option<Restored>, OpenError> {
         }
         Err(OpenError::Missing { .. }) => Ok(None),
         Err(error) => Err(error),
-    }
-}
-
-/// Returns an unused path beside `target`. It holds the new directory until the exchange, and the old one after it.
-fn free_name_beside(target: &Path) -> Result<PathBuf, OpenError> {
-    let device = |path: &Path| {
-        fs::metadata(path).map(|file| file.dev()).map_err(|source| io_error("stat", path, source))
-    };
-    let is_mounted = match target.parent() {
-        Some(parent) => device(parent)? != device(target)?,
-        None => true,
-    };
-    if is_mounted {
-        let why = "it is a mount point; move its contents elsewhere, or restore into another directory";
-        return Err(io_error("replace", target, io::Error::other(why)));
-    }
-    let mut number = 1_u64;
-    loop {
-        let mut name = target.as_os_str().to_owned();
-        name.push(format!(".before-restore-{number}"));
-        let path = PathBuf::from(name);
-        // An interrupted restore left it.
-        if path.join(FIRST_START).exists() {
-            remove(&path)?;
-        }
-        if fs::symlink_metadata(&path).is_err() {
-            return Ok(path);
-        }
-        number += 1;
     }
 }
 

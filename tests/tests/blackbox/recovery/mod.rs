@@ -3,6 +3,7 @@
 mod moving;
 mod quiet;
 mod retirement;
+mod survivor;
 
 use std::time::Duration;
 

@@ -6,21 +6,26 @@ use holdfast_crds::names;
 use crate::cluster::evidence::{MemberEvidence, PodEvidence, SelfReport};
 use crate::cluster::observed::Slot;
 use crate::cluster::plan::invariants::InvariantViolation;
-use crate::cluster::plan::{Situation, Step, history};
+use crate::cluster::plan::{Situation, Step, history, recovery};
 
 /// Invariant 10. A member's data is deleted only after all sources have agreed on its loss for the grace
 /// period. Unused data may be deleted at once: that of a removed member, or of a slot beyond the replica
-/// count.
+/// count. A recovery deletes the PVCs that no pod can mount.
 pub(super) fn only_lost_data_is_deleted(
     step: &Step,
     situation: &Situation<'_>,
 ) -> Result<(), InvariantViolation> {
     let Step::DeleteClaim { slot, .. } = step else { return Ok(()) };
-    if situation.leader_view.is_none() {
+    let is_released =
+        situation.is_recovering() && situation.pvc(*slot).is_some_and(|pvc| !recovery::is_usable(pvc));
+    if situation.leader_view.is_none() && !is_released {
         return Err(InvariantViolation::NoLeader);
     }
     if situation.pvc(*slot).is_some_and(|pvc| !situation.is_own(pvc)) {
         return Err(InvariantViolation::NotOurs(names::claim(situation.cluster(), slot.0)));
+    }
+    if is_released {
+        return Ok(());
     }
     let Some(node) = situation.in_slot(*slot) else { return Ok(()) };
     let not_lost = |reason: String| Err(InvariantViolation::NotLost { member: node.name.clone(), reason });
@@ -116,6 +121,7 @@ pub(super) fn a_cluster_is_bootstrapped_once(
     let cluster_ids = situation.cluster_ids();
     let granted = situation.granted_slot();
     let is_new = status.cluster_id.is_none()
+        && status.recovery.is_none()
         && cluster_ids.is_empty()
         && situation.pvcs().all(|(slot, _)| slot == granted);
     let is_kept = match step {
@@ -149,6 +155,7 @@ pub(super) fn a_cluster_is_bootstrapped_once(
         | Step::TransferLeader { .. }
         | Step::DeletePod { .. }
         | Step::DeleteClaim { .. }
+        | Step::Recover(_)
         | Step::Release => true,
     };
     if is_kept { Ok(()) } else { Err(InvariantViolation::NotGranted) }

@@ -28,6 +28,7 @@ fn disrupted_voter<'s>(step: &Step, situation: &'s Situation<'_>) -> Option<&'s 
         | Step::AddObserver { .. }
         | Step::Promote { .. }
         | Step::DeleteClaim { .. }
+        | Step::Recover(_)
         | Step::Release => None,
     };
     member.filter(|member| member.role == Some(MemberRole::Voter) && member.state == MemberState::Alive)

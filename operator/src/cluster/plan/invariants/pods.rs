@@ -7,7 +7,7 @@ use holdfast_crds::names;
 use crate::cluster::evidence::MemberEvidence;
 use crate::cluster::observed::Slot;
 use crate::cluster::plan::invariants::InvariantViolation;
-use crate::cluster::plan::{PodReason, Situation, Step};
+use crate::cluster::plan::{Decision, PodReason, Situation, Step, proposed};
 
 /// Invariant 1. The requests carry the same UIDs and IDs as preconditions, so the API server and the leader
 /// check it too.
@@ -21,6 +21,8 @@ pub(super) fn is_current(step: &Step, situation: &Situation<'_>) -> Result<(), I
     let is_in_force = |id: &str| situation.membership_log_id().as_deref() == Some(id);
     let is_current = match step {
         Step::Grant | Step::Latch { .. } | Step::Release => true,
+        // A confirmation is for one proposal, which depends on the whole observation.
+        Step::Recover(_) => proposed(situation).decision == Decision::Step(step.clone()),
         Step::Restore => observed.stateful_set.is_none() && observed.restore.is_none(),
         Step::DeleteRestoreJob { job_uid } => {
             observed.restore.as_ref().is_some_and(|job| job.uid == *job_uid)
@@ -106,7 +108,7 @@ pub(super) fn the_deletion_reason_holds(
     }
 }
 
-/// Invariant 14. Hibernation is exempt, provided that a quorum would return with its data.
+/// Invariant 14. Hibernation is exempt, provided that a quorum would return with its data. A recovery runs no pod.
 pub(super) fn a_member_keeps_its_pod(
     step: &Step,
     situation: &Situation<'_>,
@@ -114,6 +116,9 @@ pub(super) fn a_member_keeps_its_pod(
     let (Step::SetReplicas { to: replicas, .. } | Step::CreateStatefulSet { replicas }) = step else {
         return Ok(());
     };
+    if situation.is_recovering() {
+        return if *replicas == 0 { Ok(()) } else { Err(InvariantViolation::Stale) };
+    }
     if situation.desired.is_hibernating {
         let (losing_pvc, keeping_pvc): (Vec<&MemberEvidence>, Vec<&MemberEvidence>) =
             situation.voters().partition(|voter| situation.is_losing_pvc(voter));

@@ -12,6 +12,7 @@ mod kubernetes;
 mod members;
 mod observe;
 mod operator;
+mod recovery;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,7 +23,7 @@ use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
 use crate::cluster::desired::{ClusterSize, Desired, SpecHash};
-use crate::cluster::observed::ObservedJob;
+use crate::cluster::observed::{ObservedBackup, ObservedJob};
 use crate::fixtures;
 
 pub(crate) use operator::ReconcileEnd;
@@ -48,6 +49,7 @@ pub(crate) struct ClusterModel {
     pub(crate) pods: BTreeMap<u32, ModelPod>,
     pub(crate) pvcs: BTreeMap<u32, ModelPvc>,
     pub(crate) restore: Option<ObservedJob>,
+    pub(crate) backup: Option<ObservedBackup>,
     /// For each Kubernetes node, the time since which it is unreachable.
     pub(crate) kube_nodes: [Option<Timestamp>; KUBE_NODES],
     pub(crate) can_grow_volumes: bool,
@@ -133,6 +135,7 @@ impl ClusterModel {
             pods: BTreeMap::new(),
             pvcs: BTreeMap::new(),
             restore: None,
+            backup: None,
             kube_nodes: [None; KUBE_NODES],
             can_grow_volumes: true,
             supported_level: Some(2),

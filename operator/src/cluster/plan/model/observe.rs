@@ -40,6 +40,7 @@ impl ClusterModel {
             has_keys: true,
             restore: self.restore.clone(),
             can_grow_volumes: Some(self.can_grow_volumes),
+            backup: self.backup.clone(),
         }
     }
 
@@ -151,7 +152,7 @@ impl ClusterModel {
             snapshot_progress: None,
             version: None,
         };
-        MemberResponse { cluster, gossip: Some(self.gossip(disk)) }
+        MemberResponse::new(cluster, Some(self.gossip(disk)))
     }
 
     fn members(&self, now: &ModelMembership, leads: bool) -> Vec<MemberView> {

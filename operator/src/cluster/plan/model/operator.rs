@@ -10,7 +10,9 @@ use super::{ClusterModel, ModelDisk, ModelPvc, ModelStatefulSet};
 use crate::cluster::evidence::{MemberEvidence, assess, role_to_text};
 use crate::cluster::observed::{JobState, ObservedJob, Slot};
 use crate::cluster::plan::invariants::check;
-use crate::cluster::plan::{Decision, IntentState, Plan, Step, intent_state, plan, remember};
+use crate::cluster::plan::{
+    Decision, IntentState, Plan, Situation, Step, intent_state, plan, recovery, remember,
+};
 
 /// How a reconcile ends after it has recorded its step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,6 +32,7 @@ impl ClusterModel {
         self.close_intent();
         let observed = self.observe();
         self.remember_members();
+        self.status.recovery = recovery::status(&Situation::new(&self.desired, &observed, self.now));
         let Plan { decision, activity, .. } = plan(&self.desired, &observed, self.now);
         match &decision {
             Decision::Step(step) => {
@@ -212,6 +215,7 @@ impl ClusterModel {
                 }
             }
             Step::Release => self.is_released = true,
+            Step::Recover(step) => self.recover(step),
         }
     }
 
@@ -231,7 +235,12 @@ impl ClusterModel {
         let pvc = ModelPvc { uid, is_deleting: false, kube_node: None, size, cluster_id: None, disk };
         self.pvcs.insert(0, pvc);
         self.bootstrap_cluster(0, "restored");
-        self.restore = Some(ObservedJob { uid: self.uid("job"), state: JobState::Running, obstacle: None });
+        self.start_job(None);
+    }
+
+    pub(super) fn start_job(&mut self, claim_uid: Option<String>) {
+        self.restore =
+            Some(ObservedJob { uid: self.uid("job"), state: JobState::Running, obstacle: None, claim_uid });
     }
 }
 

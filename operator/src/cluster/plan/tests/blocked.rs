@@ -67,7 +67,7 @@ fn a_volume_that_the_operator_cannot_inspect_is_left_to_the_user() {
 }
 
 #[test]
-fn data_loss_on_a_quorum_recommends_a_restore() {
+fn data_loss_on_a_quorum_is_reported_as_permanent() {
     let mut model = ClusterModel::bootstrapped(3);
     for slot in [0, 1] {
         model.damage_disk(slot);
@@ -75,7 +75,7 @@ fn data_loss_on_a_quorum_recommends_a_restore() {
     model.elect();
     model.remember_members();
     model.now += SignedDuration::from_secs(1_000);
-    assert_reason(&model, &model.observe(), "new HoldfastCluster from a backup (spec.bootstrap.fromBackup)");
+    assert_reason(&model, &model.observe(), "too many voters have lost their data");
 }
 
 #[test]

@@ -4,6 +4,7 @@
 mod blocked;
 mod observers;
 mod random;
+mod recovery;
 mod scenarios;
 mod small_cases;
 

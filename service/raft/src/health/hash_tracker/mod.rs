@@ -122,6 +122,11 @@ pub(crate) fn verify_rows(
     Ok(scan_rows(view, should_continue)?.map(|recount| recount.equals(stored.hash)))
 }
 
+/// Returns whether a state was found to differ from that of its cluster.
+pub(crate) fn is_marked_inconsistent(state: &StateDb) -> Result<bool, StorageError> {
+    Ok(state.get(&INCONSISTENT_KEY)?.is_some())
+}
+
 /// The state hashes that a node reports to its peers.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct HashReport {
@@ -225,7 +230,7 @@ impl HashTracker {
         applied: Option<u64>,
         stored: StoredHash,
     ) -> Result<(), StorageError> {
-        let is_inconsistent = state.get(&INCONSISTENT_KEY)?.is_some();
+        let is_inconsistent = is_marked_inconsistent(state)?;
         let mut history = self.history();
         history.generation += 1;
         history.base_index = stored.base_index;

@@ -153,9 +153,24 @@ impl LogStore {
         self.read_meta(MetaRow::Purged)
     }
 
+    /// Returns the id of the last entry, which may have been purged.
+    pub(crate) fn last(&self) -> io::Result<Option<LogId>> {
+        let Some(last) = self.db.bounds().last else { return self.purged() };
+        match self.entries(last, last + 1, 0)?.pop() {
+            Some(entry) => Ok(Some(entry.log_id)),
+            // It was purged or truncated meanwhile.
+            None => self.purged(),
+        }
+    }
+
+    /// Reads the entries from `start` to before `end`, or as many of them as fit into one message.
+    pub(crate) fn read(&self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
+        self.entries(start, end, READ_BYTES_MAX)
+    }
+
     /// Reads the next chunk of `range` and advances it. The chunk is empty at the end of the log.
     fn next_entries(&self, range: &mut (u64, u64)) -> io::Result<VecDeque<Entry>> {
-        let entries = self.entries(range.0, range.1, READ_BYTES_MAX)?;
+        let entries = self.read(range.0, range.1)?;
         if let Some(last) = entries.last() {
             range.0 = last.log_id.index.saturating_add(1);
         }
@@ -237,7 +252,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, io::Error> {
-        self.entries(start, end, READ_BYTES_MAX)
+        self.read(start, end)
     }
 
     async fn entries_stream<RB>(
@@ -270,12 +285,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     type LogReader = Self;
 
     async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, io::Error> {
-        let last_purged_log_id = self.purged()?;
-        let last_log_id = match self.db.bounds().last {
-            None => last_purged_log_id,
-            Some(last) => self.entries(last, last + 1, 0)?.pop().map(|entry| entry.log_id),
-        };
-        Ok(LogState { last_purged_log_id, last_log_id })
+        Ok(LogState { last_purged_log_id: self.purged()?, last_log_id: self.last()? })
     }
 
     async fn get_log_reader(&mut self) -> Self::LogReader {

@@ -1,0 +1,128 @@
+//! `kubectl holdfast recover`: shows the recovery that the operator proposes, and confirms it.
+
+use std::io::IsTerminal as _;
+use std::time::Duration;
+
+use clap::Args;
+use holdfast_api::duration;
+use holdfast_crds::HoldfastCluster;
+use holdfast_crds::cluster::{RecoveryPhase, RecoverySpec, RecoveryStatus};
+use holdfast_crds::config::KeyRef;
+use kube::api::{Patch, PatchParams};
+use kube::{Api, ResourceExt};
+use serde_json::json;
+
+use crate::exit::ExitReason;
+use crate::plugin::error::PluginError;
+use crate::plugin::output::{self, OutputFormat};
+use crate::plugin::target::KubeTarget;
+
+/// The arguments of `recover`.
+#[derive(Debug, Args)]
+pub(super) struct RecoverArgs {
+    /// Name of the HoldfastCluster [default: the only one in the namespace]
+    #[arg(value_name = "CLUSTER")]
+    cluster: Option<String>,
+    /// Confirm the recovery with this ID without being asked
+    #[arg(long, value_name = "ID")]
+    confirm: Option<String>,
+    /// Time for which the new cluster grants no lock [default: the longest lease, and at least 30s]
+    #[arg(long, value_name = "TIME", value_parser = |text: &str| duration::parse(text).map_err(|error| error.to_string()))]
+    quiet_period: Option<Duration>,
+    /// Secret, and the key in it, with the age identity file for an encrypted backup
+    #[arg(long, value_name = "NAME/KEY", value_parser = key_ref)]
+    identity_secret: Option<KeyRef>,
+}
+
+fn key_ref(text: &str) -> Result<KeyRef, &'static str> {
+    let (name, key) = text.split_once('/').ok_or("expected NAME/KEY, such as backup-key/key.txt")?;
+    Ok(KeyRef { name: name.to_owned(), key: key.to_owned() })
+}
+
+/// Runs the command.
+pub(super) async fn run(
+    target: &KubeTarget,
+    args: RecoverArgs,
+    format: OutputFormat,
+) -> Result<(), PluginError> {
+    let cluster = target.cluster(args.cluster.as_deref()).await?;
+    let name = cluster.name_any();
+    let recovery = current(&cluster, args.confirm.as_deref())?;
+    output::print_result(format, recovery, |recovery| {
+        format!(
+            "recovery {} of {name}: {:?}\n  {}.\n",
+            recovery.id,
+            recovery.phase,
+            recovery.message.replace(". ", ".\n  ")
+        )
+    })?;
+    if recovery.phase != RecoveryPhase::Proposed {
+        return Ok(());
+    }
+
+    let given = match args.confirm {
+        None if std::io::stdin().is_terminal() && std::io::stderr().is_terminal() => ask(&recovery.id).await,
+        given => given,
+    };
+    if given.as_ref() != Some(&recovery.id) {
+        let why = if given.is_some() { "that is not the ID of this recovery" } else { "it is not confirmed" };
+        let next =
+            format!("nothing was changed; to accept these losses, repeat with --confirm {}", recovery.id);
+        return Err(PluginError::with_advice(
+            ExitReason::Conflict,
+            &format!("recover cluster {name}"),
+            why,
+            &next,
+        ));
+    }
+
+    let mut spec = RecoverySpec::default();
+    spec.confirm = given;
+    spec.identity_secret_ref = args.identity_secret;
+    spec.quiet_seconds =
+        args.quiet_period.map(|period| i32::try_from(period.as_millis().div_ceil(1_000)).unwrap_or(i32::MAX));
+    let clusters: Api<HoldfastCluster> = Api::namespaced(target.kube.clone(), &target.namespace);
+    let patch = Patch::Merge(json!({"spec": {"recovery": spec}}));
+    clusters.patch_metadata(&name, &PatchParams::default(), &patch).await.map_err(|error| {
+        PluginError::of_kubernetes(
+            &format!("confirm the recovery of {name}"),
+            "patch holdfastclusters",
+            &error,
+        )
+    })?;
+    if cluster.spec.paused {
+        output::warning("spec.paused is set, so the recovery starts only when it is unset");
+    }
+    output::note(&format!("confirmed; `kubectl holdfast why {name}` shows the progress"));
+    Ok(())
+}
+
+/// Returns the recovery that is proposed, running, or was confirmed with this ID.
+fn current<'a>(
+    cluster: &'a HoldfastCluster,
+    confirmed: Option<&str>,
+) -> Result<&'a RecoveryStatus, PluginError> {
+    let name = cluster.name_any();
+    let status = cluster.status.as_ref();
+    let is_current =
+        |it: &&RecoveryStatus| it.phase != RecoveryPhase::Completed || Some(it.id.as_str()) == confirmed;
+    if let Some(recovery) = status.and_then(|status| status.recovery.as_ref()).filter(is_current) {
+        return Ok(recovery);
+    }
+    let (why, next) = if status.is_some_and(|status| status.leader.is_some()) {
+        ("it has a leader", "the operator replaces lost members by itself".to_owned())
+    } else {
+        (
+            "the operator proposes a recovery only when a majority of the voters is lost or has been down for a minute, and \
+             a survivor or a HoldfastBackup exists",
+            format!("see `kubectl holdfast why {name}`; to use another backup, set spec.recovery.fromBackup"),
+        )
+    };
+    Err(PluginError::with_advice(ExitReason::Refused, &format!("recover cluster {name}"), why, &next))
+}
+
+async fn ask(id: &str) -> Option<String> {
+    output::note(&format!("To stop the members and rebuild the cluster, type {id}:"));
+    let line = tokio::task::spawn_blocking(|| std::io::stdin().lines().next()).await;
+    Some(line.ok()??.ok()?.trim().to_owned()).filter(|line| !line.is_empty())
+}

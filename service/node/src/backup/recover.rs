@@ -1,0 +1,64 @@
+//! Makes the data directory of a new cluster from that of a stopped member, whose cluster has lost its quorum for good.
+
+use std::path::Path;
+
+use holdfast_raft::{EntryId, StoppedNode};
+use holdfast_runtime::exit::Fatal;
+use holdfast_storage::data_dir::{DataDir, ExpectedIdentity, NodeIdentity, Restored};
+use holdfast_storage::encryption::Keys;
+use sha2::{Digest, Sha256};
+
+use crate::backup::new_cluster::NewCluster;
+use crate::backup::{Restoration, RestoreEncryption, RestoreError, RestoreRequest};
+use crate::node::{data_refused, start_failed};
+
+/// The data of a stopped member.
+pub struct Survivor {
+    node: StoppedNode,
+    cluster_id: String,
+}
+
+impl Survivor {
+    /// Opens and verifies the data of `node`, which is in the directory of the request.
+    pub fn open(request: &RestoreRequest<'_>, node: &NodeIdentity) -> Result<Self, Fatal> {
+        const ADVICE: &str = "use another member, or a backup";
+        let dir: &Path = request.data_dir;
+        let keys = match &request.encryption {
+            RestoreEncryption::With(keys) => keys.clone(),
+            RestoreEncryption::Unspecified | RestoreEncryption::Plaintext => Keys::default(),
+        };
+        let data = DataDir::open(dir, &node.name, &ExpectedIdentity::default());
+        // The databases have locks of their own. That of the directory must be free for its replacement.
+        let data = data.map_err(|error| data_refused(&error))?.with_keys(keys);
+        let opened = StoppedNode::open(&data).map_err(|error| start_failed(dir, &error, ADVICE))?;
+        Ok(Self { node: opened, cluster_id: node.cluster_id.clone().unwrap_or_default() })
+    }
+
+    /// Returns the last entry of its log.
+    pub const fn last_entry(&self) -> Option<EntryId> {
+        self.node.last_entry
+    }
+
+    /// Returns the revision that it is known to have. Its log can have later ones.
+    pub const fn revision(&self) -> u64 {
+        self.node.revision.as_u64()
+    }
+
+    /// Replaces its directory by that of a new cluster with all of its data. Blocks.
+    pub fn rebuild(self, request: &RestoreRequest<'_>) -> Result<Restoration, RestoreError> {
+        let request = RestoreRequest { replace: true, ..request.clone() };
+        let new = NewCluster::begin(&request, false)?;
+        self.node.copy_to(&new.state).map_err(RestoreError::Rows)?;
+        drop(self.node);
+        new.finish_copy(None, checksum(&self.cluster_id))
+    }
+}
+
+/// Returns the result of an earlier [`Survivor::rebuild`] of this cluster, if that made the directory.
+pub fn earlier_rebuild(cluster_id: &str, node: &NodeIdentity, restored: &Restored) -> Option<Restoration> {
+    (restored.backup == checksum(cluster_id)).then(|| Restoration::earlier(node.clone(), restored))
+}
+
+fn checksum(cluster_id: &str) -> [u8; 32] {
+    Sha256::new_with_prefix("survivor of ").chain_update(cluster_id).finalize().into()
+}

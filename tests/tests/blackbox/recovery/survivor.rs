@@ -1,0 +1,53 @@
+//! `holdfast recover` makes a new cluster from the data of a stopped member.
+
+use anyhow::{Result, ensure};
+use holdfast_api::client::Client;
+use holdfast_runtime::exit::ExitReason;
+use holdfast_tests::harness::{Cluster, Shell};
+
+use super::{NAMESPACE, check_value, client, cluster_id, impatient, put, refusal, rejected, run};
+
+#[tokio::test]
+async fn a_survivor_keeps_every_entry_of_its_log_and_the_old_members_cannot_serve() -> Result<()> {
+    let mut cluster = Cluster::start(3).await?;
+    let old = client(&cluster)?;
+    let old_id = cluster_id(&old).await?;
+    let held = old.lock(NAMESPACE, "job").acquire().await?;
+    let leader = cluster.wait_leader().await?;
+    let (survivor, behind) = ((leader + 1) % 3, (leader + 2) % 3);
+    // The survivor has acknowledged the last write, but need not know that it is committed.
+    cluster.node_mut(behind).kill()?;
+    put(&old, "last", "value").await?;
+    cluster.node_mut(leader).kill()?;
+    let dir = |node: usize| cluster.nodes()[node].data_dir().display().to_string();
+    let (dir, other_dir) = (dir(survivor), dir(behind));
+    let shell = Shell::without_endpoint()?;
+    let show = ["recover", "--data-dir", &dir];
+    let recover = [&show[..], &["--cluster-id", &old_id, "--quiet-period=60s"]].concat();
+
+    ensure!(
+        refusal(&shell, ExitReason::DataInUse as i32, &recover).await?.contains("in use"),
+        "it ran on the directory of a running node"
+    );
+    cluster.node_mut(survivor).kill()?;
+    ensure!(refusal(&shell, 4, &show).await?.contains(&format!("--cluster-id {old_id}")));
+    refusal(&shell, 12, &[&show[..], &["--cluster-id", "0123"]].concat()).await?;
+    ensure!(run(&shell, &recover).await?.contains(".before-restore-1"));
+    ensure!(run(&shell, &recover).await?.contains("nothing was changed"), "it cannot be repeated");
+
+    cluster.node_mut(survivor).start()?;
+    cluster.node_mut(behind).start()?;
+    let new = Client::new([cluster.nodes()[survivor].api_url()])?;
+    check_value(&new, "last", "value").await?;
+    ensure!(held.fencing_token() < put(&new, "next", "value").await?);
+    rejected(impatient(&new).lock(NAMESPACE, "job").acquire().await, "quiet-period")?;
+    let returned = Client::new([cluster.nodes()[behind].api_url()])?;
+    ensure!(put(&impatient(&returned), "next", "old").await.is_err(), "an old member took a write");
+
+    cluster.node_mut(behind).kill()?;
+    run(&shell, &["recover", "--data-dir", &other_dir, "--cluster-id", &old_id, "--set-aside"]).await?;
+    cluster.node_mut(behind).start()?;
+    let at_new = Shell::at(&[cluster.nodes()[survivor].api_url()])?;
+    run(&at_new, &["cluster", "add", "--wait", &cluster.nodes()[behind].api_url()]).await?;
+    check_value(&returned, "next", "value").await
+}
