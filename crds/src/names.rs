@@ -95,6 +95,12 @@ pub fn tls_name(cluster: &str, namespace: &str) -> String {
     format!("{}.{namespace}.svc", client_service(cluster))
 }
 
+/// Name of the Job that retires the primary of a standby.
+#[must_use]
+pub fn retire_job(cluster: &str) -> String {
+    format!("{cluster}-retire")
+}
+
 /// Name of the Job that restores a backup into the first member's volume, or prepares a volume in a recovery.
 #[must_use]
 pub fn restore_job(cluster: &str) -> String {

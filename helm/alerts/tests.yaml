@@ -4,6 +4,16 @@ rule_files: [../holdfast/files/alerts.yaml]
 tests:
   - interval: 1m
     input_series:
+      - {series: 'holdfast_standby_lag_seconds{namespace="a",job="x-nodes",pod="x-0"}', values: '30x9 31x9'}
+      - {series: 'holdfast_is_standby{namespace="a",job="x-nodes",pod="x-0"}', values: '1x19'}
+      - {series: 'holdfast_raft_has_leader{namespace="a",job="x-nodes",pod="x-0"}', values: '0x19'}
+    alert_rule_test: [{alertname: HoldfastStandbyLagging, eval_time: 9m}, {alertname: HoldfastNoLeader, eval_time: 9m}]
+    promql_expr_test:
+      - expr: ALERTS{alertname="HoldfastStandbyLagging"}
+        eval_time: 10m
+        exp_samples: [{value: 1, labels: 'ALERTS{alertname="HoldfastStandbyLagging",alertstate="firing",severity="warning",namespace="a",job="x-nodes",pod="x-0"}'}]
+  - interval: 1m
+    input_series:
       - {series: 'holdfast_raft_has_leader{namespace="a",job="x-nodes",pod="x-0"}', values: '1x9 0x9'}
     alert_rule_test: [{alertname: HoldfastNoLeader, eval_time: 9m}, {alertname: HoldfastNoLeader, eval_time: 11m}]
     promql_expr_test:

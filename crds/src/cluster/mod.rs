@@ -4,6 +4,7 @@ mod encryption;
 mod recovery;
 mod security;
 mod spec;
+mod standby;
 mod status;
 
 pub use crate::backup_store::FromBackup;
@@ -19,6 +20,7 @@ pub use spec::{
     RaftSpec, RepairMode, RepairSpec, ResourcesSpec, RetentionSpec, ScaleIn, SchedulingSpec, ServiceSpec,
     ServiceType, Spread, StorageSpec, ZookeeperSpec,
 };
+pub use standby::{PromoteMode, PromoteSpec, StandbySpec, StandbyStatus};
 pub use status::{
     BlockedBy, Grant, HoldfastClusterStatus, Intent, LeaderStatus, MemberState, MemberStatus,
     MembershipStatus, Outcome, PastStep, PlanStatus, PlatformStatus, QuorumStatus, VersionRange,

@@ -32,7 +32,7 @@ pub struct RecoverySpec {
     pub from_backup: Option<FromBackup>,
 }
 
-/// The recovery that the operator proposes, or the last one that it began.
+/// The recovery that the operator proposes, or the last one that it began. The promotion of a standby is one too.
 #[derive(JsonSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 #[non_exhaustive]
@@ -57,6 +57,9 @@ pub struct RecoveryStatus {
     pub backup: Option<FromBackup>,
     /// The source, and what the recovery may lose.
     pub message: String,
+    /// Whether it is a planned promotion, which keeps sessions and locks.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub switchover: bool,
     /// Time at which it was confirmed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub started: Option<Time>,
@@ -92,5 +95,5 @@ impl RecoveryStatus {
 }
 
 fn any_object(_: &mut SchemaGenerator) -> Schema {
-    json_schema!({"type": "object", "x-kubernetes-preserve-unknown-fields": true})
+    json_schema!({"x-kubernetes-preserve-unknown-fields": true})
 }

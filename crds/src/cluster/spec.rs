@@ -10,7 +10,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 
 use crate::backup_store::FromBackup;
-use crate::cluster::{EncryptionSpec, HoldfastClusterStatus, RecoverySpec, SecuritySpec};
+use crate::cluster::{EncryptionSpec, HoldfastClusterStatus, RecoverySpec, SecuritySpec, StandbySpec};
 
 /// A Holdfast cluster, which serves locks, leader elections and configuration over REST.
 #[derive(CustomResource, JsonSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -46,7 +46,7 @@ use crate::cluster::{EncryptionSpec, HoldfastClusterStatus, RecoverySpec, Securi
     validation = Rule::new("self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')").message("name must be a valid Service name: it must start with a letter and contain no dots")
 )]
 #[serde(rename_all = "camelCase", default)]
-#[schemars(extend("x-kubernetes-validations" = [{"rule": "has(self.bootstrap) == has(oldSelf.bootstrap) && (!has(self.bootstrap) || self.bootstrap == oldSelf.bootstrap)", "message": "bootstrap is immutable"}, {"rule": "has(self.encryption) || !has(oldSelf.encryption)", "message": "encryption cannot be removed; restore a backup into a new cluster instead"}]))]
+#[schemars(extend("x-kubernetes-validations" = [{"rule": "has(self.bootstrap) == has(oldSelf.bootstrap) && (!has(self.bootstrap) || self.bootstrap == oldSelf.bootstrap)", "message": "bootstrap is immutable"}, {"rule": "has(self.encryption) || !has(oldSelf.encryption)", "message": "encryption cannot be removed; restore a backup into a new cluster instead"}, {"rule": "has(self.standby) == has(oldSelf.standby)", "message": "standby can be set only at creation, and cannot be removed"}, {"rule": "!has(self.standby) || !has(self.bootstrap)", "message": "at most one of standby and bootstrap may be set"}]))]
 pub struct HoldfastClusterSpec {
     /// Number of voting members: 1, 3, 5 or 7. Three members tolerate one failure,
     /// five tolerate two and seven tolerate three.
@@ -117,6 +117,10 @@ pub struct HoldfastClusterSpec {
     /// begins one without it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recovery: Option<RecoverySpec>,
+    /// Makes this a standby of another cluster, until it is promoted. It can be set only at
+    /// creation, and stays in the spec after the promotion.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub standby: Option<StandbySpec>,
 }
 
 impl Default for HoldfastClusterSpec {
@@ -145,6 +149,7 @@ impl Default for HoldfastClusterSpec {
             retention: None,
             encryption: None,
             recovery: None,
+            standby: None,
         }
     }
 }

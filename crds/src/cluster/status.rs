@@ -5,7 +5,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::{EncryptionStatus, ImageSpec, RecoveryStatus, SecurityStatus};
+use crate::cluster::{EncryptionStatus, ImageSpec, RecoveryStatus, SecurityStatus, StandbyStatus};
 
 /// Observed state of the cluster. The operator also keeps its own state between
 /// reconciles in `clusterId`, `grant`, `intent`, `image`, `platform`, `members`,
@@ -18,7 +18,7 @@ pub struct HoldfastClusterStatus {
     /// reconcile, so that Helm and Flux wait for it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
-    /// One-word summary for display: `Running`, `Hibernated`, `Unavailable` (no
+    /// One-word summary for display: `Running`, `Standby`, `Retired`, `Hibernated`, `Unavailable` (no
     /// leader), `PodsBlocked` (see that condition), the current activity,
     /// or one of the guards `Paused`, `InvalidSpec`,
     /// `AllDataLost`, `ForeignData`, `QuorumLost` and `Unreachable`. Use
@@ -27,7 +27,7 @@ pub struct HoldfastClusterStatus {
     /// Activities:
     /// - `Founding`: The cluster is being bootstrapped.
     /// - `Restoring`: The cluster is being bootstrapped from a backup.
-    /// - `Recovering`: The cluster is being rebuilt; see `status.recovery`.
+    /// - `Recovering`: The cluster is being rebuilt, or promoted; see `status.recovery`.
     /// - `ScalingOut`: Members are being added.
     /// - `ScalingIn`: Members are being removed.
     /// - `RollingUpdate`: Pods are being restarted with a new pod template.
@@ -83,6 +83,9 @@ pub struct HoldfastClusterStatus {
     /// one that it began.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub recovery: Option<RecoveryStatus>,
+    /// The progress of the standbys. Absent without `spec.standby`, and until one has data.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub standby: Option<StandbyStatus>,
     /// One entry for each slot (StatefulSet ordinal) that has a pod, a PVC or a member.
     #[schemars(length(max = 16))]
     pub members: Vec<MemberStatus>,
@@ -133,6 +136,8 @@ pub struct HoldfastClusterStatus {
     /// - `QuorumHealthy` (True): The quorum survives another voter failure, or the
     ///   cluster has a single voter.
     /// - `QuorumDegraded` (True): One more voter failure would lose the quorum.
+    /// - `Standby` (True): A standby has data, and serves stale reads and watches.
+    /// - `Retired` (False): The cluster is frozen, so that its standby can take over.
     /// - `QuorumLost` (False): There is no quorum. The message names the missing
     ///   members and the recovery steps.
     /// - `AllDataLost` (False): The cluster was bootstrapped, but all of its data
@@ -235,6 +240,18 @@ pub struct HoldfastClusterStatus {
     ///   days.
     /// - `NotObserved` (Unknown): No member reports its mode.
     /// - `KeysMissing` (False): The Secret `NAME-keys` is missing or lacks a key.
+    ///
+    /// `Following`: The standbys keep up with their primary. Only with `spec.standby`.
+    /// - `Following` (True): All that respond have a recent and complete copy.
+    /// - `NotFollowing` (False): One does not. The message gives the cause.
+    /// - `NotObserved` (False): No standby responds.
+    /// - `Promoted` (False): This is a cluster of its own now.
+    ///
+    /// `PrimaryRetired`: The primary can no longer grant locks. Only with `spec.standby`.
+    /// - `Retired` (True): It is retired.
+    /// - `Retiring` (False): A Job retires it as soon as it responds.
+    /// - `RetireFailed` (False): That Job has failed. Check its log, and delete it to retry.
+    /// - `NotRetired` (False): It is not known to be retired.
     ///
     /// `Encrypted`: All data is encrypted with the first key. Present only with
     /// `spec.encryption`.

@@ -59,6 +59,14 @@ fn with(part: &str, value: Value) -> Value {
     json!({"metadata": {"name": "prod"}, "spec": {part: value}})
 }
 
+/// A standby, which may have a promotion.
+fn standby(mode: Option<&str>) -> Value {
+    with(
+        "standby",
+        json!({"endpoints": ["http://eu:7700"], "promote": mode.map(|mode| json!({"mode": mode}))}),
+    )
+}
+
 /// A `HoldfastConfig` with some fields replaced.
 fn config(fields: &Value) -> Value {
     let mut spec = json!({"clusterRef": "prod", "key": "app/color", "value": "red"});
@@ -197,6 +205,32 @@ fn of_clusters() -> Vec<RuleCase> {
             before: Some(with("encryption", json!({"keyFile": "/keys"}))),
             valid: vec![with("encryption", json!({"secretRef": {"name": "a", "key": "keys"}}))],
             invalid: vec![named("prod")],
+        },
+        RuleCase {
+            message: "standby can be set only at creation, and cannot be removed",
+            field: "spec",
+            validate: validate::<HoldfastCluster>,
+            before: Some(standby(None)),
+            valid: vec![standby(Some("Planned"))],
+            invalid: vec![named("prod")],
+        },
+        RuleCase {
+            message: "at most one of standby and bootstrap may be set",
+            field: "spec",
+            validate: validate::<HoldfastCluster>,
+            before: None,
+            valid: vec![standby(None)],
+            invalid: vec![json!({"metadata": {"name": "prod"}, "spec": {
+                "standby": {"endpoints": ["http://eu:7700"]}, "bootstrap": {"fromBackup": {"claimName": "a", "file": "b"}},
+            }})],
+        },
+        RuleCase {
+            message: "promote cannot be removed, and its mode can change only to Forced",
+            field: "spec.standby",
+            validate: validate::<HoldfastCluster>,
+            before: Some(standby(Some("Forced"))),
+            valid: vec![standby(Some("Forced"))],
+            invalid: vec![standby(None), standby(Some("Planned"))],
         },
         RuleCase {
             message: "className is immutable",

@@ -5,13 +5,20 @@ groups:
   - name: holdfast-nodes
     rules:
       - alert: HoldfastNoLeader
-        expr: holdfast_raft_has_leader == 0
+        expr: holdfast_raft_has_leader == 0 unless holdfast_is_standby == 1
         for: 2m
         labels:
           severity: critical
         annotations:
           summary: "{{ $labels.namespace }}/{{ $labels.pod }} has had no leader for two minutes."
           description: "The member serves only stale reads. `kubectl holdfast status` shows which members are missing."
+      - alert: HoldfastStandbyLagging
+        expr: holdfast_standby_lag_seconds > 30
+        labels:
+          severity: warning
+        annotations:
+          summary: "The standby {{ $labels.namespace }}/{{ $labels.pod }} is more than 30 seconds behind its primary."
+          description: "A forced promotion could lose the writes of that time. `holdfast cluster status` on the standby names the cause."
       - alert: HoldfastStateDiffers
         expr: holdfast_state_differs == 1
         labels:

@@ -170,7 +170,7 @@ impl<'a> ConditionInputs<'a> {
         }
         let voters = self.quorum.map_or(0, |quorum| quorum.voters);
         let wanted = self.desired.size.voters();
-        if i64::from(voters) != i64::from(wanted) {
+        if i64::from(voters) != i64::from(wanted) && !self.desired.is_standby() {
             return value(
                 ConditionStatus::False,
                 "Scaling",
@@ -223,6 +223,13 @@ impl<'a> ConditionInputs<'a> {
 
     fn available(self) -> ConditionValue {
         let responses = self.observed.slots.values().any(|seen| seen.answer.is_some());
+        if super::standby::most_advanced(self.observed).is_some() {
+            return value(ConditionStatus::True, "Standby", "a standby serves stale reads and watches");
+        }
+        if self.observed.is_retired() {
+            let message = "the cluster is retired, and serves only stale reads, backups and its standbys; use its successor";
+            return value(ConditionStatus::False, "Retired", message);
+        }
         if let (Some(_), Some(quorum)) = (self.observed.led(), self.quorum) {
             let message = format!(
                 "{} of {} voters are healthy; quorum is {}",

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use holdfast_crds::cluster::{
-    ClientCaSpec, Deletion, EncryptionSpec, FromBackup, LogSpec, PodTemplateSpec, PullPolicy, RaftSpec,
-    RecoverySpec, RepairSpec, ResourcesSpec, ScaleIn, SchedulingSpec, SecurityMode, SecuritySpec,
-    ServiceSpec,
+    ClientCaSpec, Deletion, EncryptionSpec, FromBackup, LogSpec, PodTemplateSpec, PromoteSpec, PullPolicy,
+    RaftSpec, RecoverySpec, RepairSpec, ResourcesSpec, ScaleIn, SchedulingSpec, SecurityMode, SecuritySpec,
+    ServiceSpec, StandbySpec,
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
@@ -88,6 +88,8 @@ pub struct PodShape {
     pub allows_plaintext: bool,
     /// The source of the encryption keys.
     pub encryption: Option<EncryptionSpec>,
+    /// The primary, until the standbys are promoted.
+    pub standby: Option<StandbySpec>,
 }
 
 /// The security settings in the pod template.
@@ -167,9 +169,27 @@ pub struct Desired {
     pub security: Option<SecuritySpec>,
     /// The confirmation and the options of a recovery.
     pub recovery: RecoverySpec,
+    /// `spec.standby`, also after the promotion.
+    pub standby: Option<StandbySpec>,
 }
 
 impl Desired {
+    /// Whether the pods are standbys, and no cluster was made from them yet.
+    pub(crate) const fn is_standby(&self) -> bool {
+        self.pods.standby.is_some()
+    }
+
+    /// Returns the promotion that has yet to make a cluster.
+    pub(crate) fn promotion(&self) -> Option<&PromoteSpec> {
+        self.pods.standby.as_ref()?.promote.as_ref()
+    }
+
+    /// Gives the pods the template of members.
+    pub(crate) fn end_standby(&mut self) {
+        self.pods.standby = None;
+        self.spec_hash = spec_hash(&pod_template(&self.identity, &self.pods));
+    }
+
     /// Returns the slots that are meant for observers.
     pub(crate) const fn observer_slots(&self) -> Range<u32> {
         self.size.voters()..self.size.voters() + self.observers

@@ -20,6 +20,7 @@ pub mod evidence;
 pub mod observed;
 pub mod plan;
 mod stalls;
+mod standby;
 mod status;
 pub mod validate;
 

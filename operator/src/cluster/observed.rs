@@ -6,6 +6,7 @@ use std::fmt;
 
 use holdfast_api::cluster::{ClusterView, LogPosition, NodeId};
 use holdfast_api::gossip::GossipView;
+use holdfast_api::operating::StandbyView;
 use holdfast_crds::HoldfastClusterStatus;
 use holdfast_crds::cluster::FromBackup;
 use jiff::Timestamp;
@@ -243,16 +244,29 @@ pub struct MemberResponse {
     pub gossip: Option<GossipView>,
     /// The end of its log, while it does not serve. Earlier releases do not report it.
     pub last_log: Option<LogPosition>,
+    /// Its progress, if it is a standby.
+    pub standby: Option<StandbyView>,
+    /// Whether its cluster is retired.
+    pub is_retired: bool,
 }
 
 impl MemberResponse {
     /// Creates a response that has only these views.
     pub(crate) const fn new(cluster: ClusterView, gossip: Option<GossipView>) -> Self {
-        Self { cluster, gossip, last_log: None }
+        Self { cluster, gossip, last_log: None, standby: None, is_retired: false }
     }
 }
 
 impl Observed {
+    /// Whether the leader reports that the cluster is retired.
+    pub(crate) fn is_retired(&self) -> bool {
+        let leader = self.led().map(|view| view.node_id);
+        self.slots
+            .values()
+            .filter_map(|seen| seen.answer.as_ref())
+            .any(|it| it.is_retired && Some(it.cluster.node_id) == leader)
+    }
+
     /// Returns the leader's view: of the members that lead and serve with a quorum, the one with the highest
     /// term.
     #[must_use]

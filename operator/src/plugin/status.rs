@@ -507,7 +507,7 @@ prod-1 is Down: CrashLoopBackOff
             "self": {"id": NodeId(1), "name": "prod-0", "api": "a:1", "peer": "a:2", "gossip": "a:3", "ops": "a:4"},
             "policy": "open", "joint": null, "removed": [], "quorum_ack_ms": 4, "snapshot_progress": null,
         });
-        let answer = MemberResponse { cluster: serde_json::from_value(view).unwrap(), gossip: None };
+        let answer = MemberResponse::new(serde_json::from_value(view).unwrap(), None);
         let leading = ObservedSlot { answer: Some(answer), ..ObservedSlot::default() };
         let observed = Observed {
             status: cluster().status.unwrap(),
@@ -516,6 +516,7 @@ prod-1 is Down: CrashLoopBackOff
             has_keys: true,
             restore: None,
             can_grow_volumes: None,
+            backup: None,
         };
         let member = |slot: u32, state, reason: &str, sources| MemberEvidence {
             name: format!("prod-{slot}"),

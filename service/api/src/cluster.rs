@@ -223,13 +223,16 @@ pub struct ClusterHealth {
     /// The last entry of the responding node's log. Absent in the phase `serving`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_log: Option<LogPosition>,
+    /// The progress of the responding node, if it is a standby. It then has no members and no leader.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub standby: Option<crate::operating::StandbyView>,
 }
 
 impl ClusterHealth {
     /// Creates a response from its fields.
     #[must_use]
     pub const fn new(status: crate::access::ClusterStatus, problems: Vec<MemberProblem>) -> Self {
-        Self { status, problems, operating: None, last_log: None }
+        Self { status, problems, operating: None, last_log: None, standby: None }
     }
 }
 

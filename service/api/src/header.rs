@@ -38,5 +38,7 @@ pub const LAST_EVENT_ID: &str = "Last-Event-ID";
 pub const EVENT_STREAM: &str = "text/event-stream";
 /// Media type of a backup.
 pub const BACKUP: &str = "application/vnd.holdfast.backup";
+/// Media type of the log entries for a standby.
+pub const LOG_BATCH: &str = "application/vnd.holdfast.log";
 /// Media type of a [`Problem`](crate::Problem).
 pub const PROBLEM_JSON: &str = "application/problem+json";

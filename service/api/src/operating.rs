@@ -1,7 +1,8 @@
-//! The operating state of a cluster: `/v1/cluster/state` and `/v1/cluster/revision`.
+//! The operating state of a cluster, and its standbys: `/v1/cluster/state`, `/v1/cluster/revision` and `/v1/cluster/log`.
 
 use serde::{Deserialize, Serialize};
 
+use crate::cluster::NodeId;
 use crate::open_enum::open_enum;
 
 /// Whether a cluster is retired, or still waits for the leases of the cluster that it replaces.
@@ -66,4 +67,40 @@ impl RaiseRevisionRequest {
     pub const fn new(cluster_id: String, revision: u64) -> Self {
         Self { cluster_id, revision }
     }
+}
+
+/// The progress of a standby.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub struct StandbyView {
+    /// The standby has every write that its primary acknowledged before this time, in RFC 3339 and by the standby's
+    /// clock. Absent until it has caught up once.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub complete_as_of: Option<String>,
+    /// Time since then, or else since its start.
+    pub lag_ms: u64,
+    /// Why it does not follow: `unreachable`, `denied`, `primary-too-old`, `no-quorum`, `other-cluster`, `diverged`,
+    /// `level-unsupported`, `encryption-key-missing`, `invalid-response`, `disk-full`, `state-differs` or `loading`.
+    /// Absent while it follows. Later versions may add causes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cause: Option<String>,
+    /// Human-readable description of the cause.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub detail: Option<String>,
+}
+
+/// Query parameters of a standby.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(utoipa::IntoParams))]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct LogQuery {
+    /// Node id of the standby.
+    #[cfg_attr(feature = "schema", param(value_type = String, example = "000000000000002a"))]
+    pub standby: NodeId,
+    /// ID of its last entry, as `TERM-LEADER-INDEX`.
+    #[serde(default)]
+    #[cfg_attr(feature = "schema", param(required = true, value_type = String, example = "1-000000000000002a-1"))]
+    pub after: Option<String>,
 }

@@ -28,6 +28,10 @@ pub const CLUSTER_MEMBERS: &str = "/v1/cluster/members";
 pub const CLUSTER_ENCRYPTION: &str = "/v1/cluster/encryption";
 /// Path of the operating state.
 pub const CLUSTER_STATE: &str = "/v1/cluster/state";
+/// Path of the committed log, for standbys.
+pub const CLUSTER_LOG: &str = "/v1/cluster/log";
+/// Path of the state from which a standby follows the log.
+pub const CLUSTER_LOG_BASE: &str = "/v1/cluster/log/base";
 /// Path for raising the revision.
 pub const CLUSTER_REVISION: &str = "/v1/cluster/revision";
 /// Path of the cluster level.

@@ -8,7 +8,7 @@ use holdfast_api::cluster::{
     NodeId, PromoteRequest, TransferRequest,
 };
 use holdfast_api::gossip::{GossipNode, GossipView};
-use holdfast_api::operating::OperatingView;
+use holdfast_api::operating::{OperatingView, StandbyView};
 use holdfast_api::terminal::printable;
 use holdfast_api::{ErrorCode, duration};
 use holdfast_runtime::exit::{ExitReason, Fatal};
@@ -17,7 +17,7 @@ use crate::membership::{ClusterClient, JoinGoal, JoinProgress};
 use crate::output::{self, Format};
 use crate::progress::ProgressLine;
 use crate::target::ClientTarget;
-use crate::{access, encryption, health, operating};
+use crate::{access, encryption, health, operating, standby};
 
 /// The flags of `holdfast cluster`.
 #[derive(Debug, Args)]
@@ -264,13 +264,17 @@ struct StatusOutput {
     /// Absent while the cluster is active.
     #[serde(skip_serializing_if = "Option::is_none")]
     operating: Option<OperatingView>,
+    /// Absent on a member.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    standby: Option<StandbyView>,
 }
 
 async fn status(cluster: &ClusterClient, output: Format) -> Result<(), Fatal> {
     let client = cluster.status_client();
     let (status, levels, health) =
         tokio::join!(cluster.status_with_health(), client.cluster_level(), client.cluster_health());
-    let operating = health.ok().and_then(|health| health.value.operating);
+    let (operating, standby) =
+        health.map(|health| (health.value.operating, health.value.standby)).unwrap_or_default();
     let ClusterStatus { cluster: view, access } = status?;
     let levels = levels.ok().map(|levels| levels.value).filter(|_| !view.members.is_empty());
     match (health::outage(&view), output) {
@@ -278,10 +282,12 @@ async fn status(cluster: &ClusterClient, output: Format) -> Result<(), Fatal> {
         (Some(outage), Format::Json | Format::Yaml) => output::warning(&outage),
         (None, _) => {}
     }
-    output::result(output, &StatusOutput { view, levels, access, operating }, show_status)
+    output::result(output, &StatusOutput { view, levels, access, operating, standby }, show_status)
 }
 
-fn show_status(StatusOutput { view, levels, access, operating }: &StatusOutput) -> Result<(), Fatal> {
+fn show_status(
+    StatusOutput { view, levels, access, operating, standby }: &StatusOutput,
+) -> Result<(), Fatal> {
     let leader = match view.leader {
         Some(leader) => {
             let name =
@@ -294,6 +300,14 @@ fn show_status(StatusOutput { view, levels, access, operating }: &StatusOutput) 
     output::line(&format!("phase     {}, reported by {} ({})", word(&view.phase), view.name, view.node_id))?;
     if let Some(state) = operating.and_then(operating::describe) {
         output::line(&format!("state     {state}"))?;
+    }
+    if let Some(standby) = standby {
+        output::line(&format!("standby   {}", standby::describe(standby)))?;
+        standby::problems(standby)
+            .iter()
+            .try_for_each(|problem| output::line(&format!("problem   {problem}")))?;
+        access.iter().try_for_each(show_access)?;
+        return output::line(&format!("revision  {}", view.revision));
     }
     output::line(&format!("leader    {leader}"))?;
     output::line(&format!("term      {}", view.term))?;

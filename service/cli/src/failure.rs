@@ -235,6 +235,9 @@ pub fn advice(error: &ClientError) -> Option<&'static str> {
         ClientError::Problem(problem) if cause(problem) == Some("quiet-period") => Some(
             "wait; if no earlier holder can still be working, an admin can end it with `holdfast cluster resume`",
         ),
+        ClientError::Problem(problem) if cause(problem) == Some("standby") => {
+            Some("add the address of the primary to --endpoint or HOLDFAST_ENDPOINT, or read with --stale")
+        }
         ClientError::Problem(problem) if cause(problem) == Some("cluster-retired") => {
             Some("add the address of the promoted cluster to --endpoint or HOLDFAST_ENDPOINT")
         }

@@ -6,6 +6,7 @@ use holdfast_api::cluster::{
 };
 use holdfast_api::encryption::EncryptionState;
 use holdfast_api::gossip::{GossipNode, NodeStatus};
+use holdfast_api::operating::StandbyView;
 use holdfast_api::query::ReadQuery;
 use holdfast_api::terminal::printable;
 use holdfast_runtime::exit::{ExitReason, Fatal};
@@ -14,6 +15,7 @@ use serde::Serialize;
 
 use crate::membership::ClusterClient;
 use crate::output::{self, Format};
+use crate::standby;
 
 /// The output of `cluster health`.
 #[derive(Debug, Serialize)]
@@ -34,12 +36,22 @@ pub(crate) async fn run(cluster: &ClusterClient, format: Format) -> Result<(), F
     // A node reports the causes even without a quorum.
     let client = cluster.status_client();
     let (found, reported) = tokio::join!(problems(cluster), client.cluster_health());
-    let (causes, warnings) = reported.map(|reported| describe(&reported.value)).unwrap_or_default();
+    let reported = reported.ok().map(|reported| reported.value);
+    // With a member among the endpoints, the question is about its cluster.
+    let standby = reported.as_ref().filter(|_| found.is_err() && client.endpoints().count() == 1);
+    let standby = standby.and_then(|health| Some((&health.status.cluster, health.standby.as_ref()?)));
+    let found = standby.map_or(found, |(view, standby)| standby_problems(view, standby));
+    let (causes, warnings) = reported.as_ref().map(describe).unwrap_or_default();
     let (status, mut problems, outcome) = match found {
         Ok(problems) if problems.is_empty() && causes.is_empty() => ("healthy", problems, Ok(())),
         Ok(problems) => {
-            let reason = "the cluster has a quorum but is degraded\n  \
-                          next:  `holdfast cluster status` and `holdfast cluster gossip` show each member";
+            let reason = match standby {
+                Some(_) => "the standby serves stale reads, but does not keep up with its primary",
+                None => {
+                    "the cluster has a quorum but is degraded\n  \
+                     next:  `holdfast cluster status` and `holdfast cluster gossip` show each member"
+                }
+            };
             ("degraded", problems, Err(Fatal::new(ExitReason::Refused, reason)))
         }
         Err(fatal) => {
@@ -74,6 +86,18 @@ fn describe(health: &ClusterHealth) -> (Vec<String>, Vec<String>) {
         health.operating.and_then(crate::operating::describe).map(|state| format!("the cluster is {state}")),
     );
     (lines(false), warnings)
+}
+
+/// Lists the problems of a standby that has data.
+fn standby_problems(view: &ClusterView, standby: &StandbyView) -> Result<Vec<String>, Fatal> {
+    let problems = standby::problems(standby);
+    match standby::lacks_data(view) {
+        Some(why) => Err(Fatal::new(
+            ExitReason::Unavailable,
+            format!("the standby serves nothing: {why}; {}", problems.join("; ")),
+        )),
+        None => Ok(problems),
+    }
 }
 
 /// Lists the problems of a cluster that has a quorum.

@@ -23,6 +23,7 @@ pub mod progress;
 pub mod run;
 pub mod session;
 pub mod signal;
+pub mod standby;
 pub mod target;
 mod warnings;
 pub mod zookeeper;

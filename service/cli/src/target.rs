@@ -71,8 +71,16 @@ pub struct GlobalArgs {
     tls_server_name: Option<String>,
 }
 
+impl GlobalArgs {
+    /// Replaces the endpoints by that of a command's own argument.
+    #[must_use]
+    pub fn at(self, endpoint: String) -> Self {
+        Self { endpoint: vec![endpoint], ..self }
+    }
+}
+
 /// A client with its endpoints, credentials and retry settings.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Endpoints {
     client: Client,
     /// The client with the library's own timeouts.
@@ -184,7 +192,7 @@ fn parse_timeout(text: &str) -> Result<Duration, Fatal> {
 }
 
 /// The cluster, namespace and output format of a client command.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct ClientTarget {
     endpoints: Endpoints,
     settings: ClientSettings,
@@ -219,6 +227,15 @@ impl ClientTarget {
         }
         let namespace = endpoints.client.default_namespace().to_owned();
         Ok(Self { endpoints, settings, namespace, output: globals.output })
+    }
+
+    /// Returns a target whose reads are stale if `is_stale`.
+    pub(crate) fn stale_if(&self, is_stale: bool) -> Self {
+        let mut target = self.clone();
+        if is_stale {
+            target.endpoints.client = self.client().with_stale_reads();
+        }
+        target
     }
 
     /// Returns the number of endpoints.

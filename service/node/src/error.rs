@@ -13,6 +13,8 @@ pub(crate) type Result<T> = std::result::Result<T, ServiceError>;
 
 pub(crate) const REMOVED: &str = "this node was removed from its cluster and no longer serves requests; \
                                   nothing was changed; use another node";
+pub(crate) const STANDBY: &str = "this node is a standby, which serves only stale reads and watches; nothing was changed; \
+                                  use its primary";
 const WITHDRAWN: &str = "this node is out of service because its state differs from the quorum's; \
                          nothing was changed; use another node";
 const DISK_FULL: &str = "the disks are too full for this request; shorten the retention, delete fewer keys at once, or \
@@ -180,6 +182,11 @@ impl ServiceError {
     /// must pass it on, and their clients must retry it.
     pub fn is_disk_full(&self) -> bool {
         matches!(self, Self::NoLeader(detail) if detail.ends_with(DISK_FULL))
+    }
+
+    /// Returns whether a standby has rejected a request that needs a leader.
+    pub fn is_standby(&self) -> bool {
+        matches!(self, Self::NoLeader(detail) if detail == STANDBY)
     }
 
     /// Returns whether the cluster is retired, which says nothing about an earlier attempt.

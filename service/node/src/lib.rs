@@ -17,6 +17,7 @@ mod node;
 mod pacing;
 mod ready;
 pub mod service;
+mod standby;
 mod waits;
 mod warnings;
 pub mod watch;

@@ -36,6 +36,7 @@ use crate::leases::Leases;
 use crate::metrics::{ActivityMetrics, Metrics};
 use crate::ready::silence_max;
 use crate::service::{Apis, DenialLog, Forwarder, OwnWrites, Service};
+use crate::standby::{self, Following};
 use crate::waits::Waits;
 use crate::watch::{Feed, TreeFeed};
 
@@ -68,7 +69,8 @@ pub struct Node {
     front_ends: JoinSet<()>,
     stop_front_ends: CancellationToken,
     stop_peers: CancellationToken,
-    peer_server: tokio::task::JoinHandle<()>,
+    /// A standby has none.
+    peer_server: Option<tokio::task::JoinHandle<()>>,
 }
 
 impl Node {
@@ -181,10 +183,12 @@ impl Node {
             leader_changed: Notify::new(),
             metrics,
             gossip: gossip_snapshot,
+            following: Following::default(),
         });
         let calls = RaftPeers::new(handle.clone(), pool, Arc::clone(&data), snapshots);
         let calls = Arc::new(calls.with_forwarding(service.forward_handler()));
-        let peer_server = peer::serve(peers, calls, peer_metrics, peer_keys, tls, stop_peers.clone());
+        let peer_server =
+            peers.map(|peers| peer::serve(peers, calls, peer_metrics, peer_keys, tls, stop_peers.clone()));
         loops.spawn(leases.follow(handle.clone(), waits, feed, tree_feed, activity, notices));
         loops.spawn(handle.manage_space());
         loops.spawn(async { drop(watcher.await) });
@@ -297,7 +301,9 @@ impl Node {
         }
         self.join_front_ends().await;
         self.loops.shutdown().await;
-        if (&mut self.peer_server).await.is_err() {
+        if let Some(server) = &mut self.peer_server
+            && server.await.is_err()
+        {
             tracing::debug!("peer server had already stopped");
         }
         self.service.raft.flush().await;
@@ -307,7 +313,8 @@ impl Node {
 
 /// The bound sockets on which a node talks to other nodes.
 pub struct PeerListeners {
-    peers: TcpListener,
+    /// `None` on a standby.
+    peers: Option<TcpListener>,
     /// `None` if gossip is disabled.
     gossip: Option<gossip::Sockets>,
 }
@@ -315,7 +322,10 @@ pub struct PeerListeners {
 impl PeerListeners {
     /// Binds the sockets, without writing anything to disk.
     pub fn bind(config: &NodeConfig) -> Result<Self, ListenError> {
-        Ok(Self { peers: listen("peer-addr", config.peer_addr)?, gossip: listen_for_gossip(config)? })
+        if config.standby.is_some() {
+            return Ok(Self { peers: None, gossip: None });
+        }
+        Ok(Self { peers: Some(listen("peer-addr", config.peer_addr)?), gossip: listen_for_gossip(config)? })
     }
 }
 
@@ -381,8 +391,12 @@ async fn open_data(config: &NodeConfig, keys: Keys) -> Result<Arc<DataDir>, Fata
     let dir = config.data_dir.clone();
     let name = config.name.clone();
     let expected = ExpectedIdentity { cluster_id: config.cluster_id.clone() };
-    let opened = tokio::task::spawn_blocking(move || DataDir::open(&dir, &name, &expected)).await;
-    match opened {
+    let is_standby = config.standby.is_some();
+    let opening = tokio::task::spawn_blocking(move || {
+        let mut data = DataDir::open(&dir, &name, &expected)?;
+        data.assume_role(is_standby).map(|()| data)
+    });
+    match opening.await {
         Ok(Ok(data)) => {
             let is_open = |dir: &Path| dir.metadata().is_ok_and(|found| found.mode() & 0o1 != 0);
             if is_open(data.root()) && is_open(&data.log_dir()) {
@@ -412,9 +426,10 @@ pub fn data_refused(error: &OpenError) -> Fatal {
         OpenError::Unwritable { .. } | OpenError::Io { .. } | OpenError::Create(_) => {
             ExitReason::DataUnwritable
         }
-        OpenError::AnotherCluster { .. } | OpenError::AnotherNode { .. } | OpenError::NotOurs { .. } => {
-            ExitReason::DataForeign
-        }
+        OpenError::AnotherCluster { .. }
+        | OpenError::AnotherNode { .. }
+        | OpenError::OtherRole { .. }
+        | OpenError::NotOurs { .. } => ExitReason::DataForeign,
         OpenError::Newer { .. } => ExitReason::DataNewer,
         OpenError::Older { .. } => ExitReason::DataOlder,
         OpenError::Damaged { .. } | OpenError::Missing { .. } => ExitReason::DataDamaged,
@@ -447,19 +462,31 @@ pub(crate) fn start_failed(dir: &Path, error: &StartError, if_damaged: &str) -> 
 /// Starts the tasks that run for the life of the node.
 fn start_background_tasks(service: &Arc<Service>, loops: &mut JoinSet<()>) {
     let handle = &service.raft;
+    loops.spawn(service.feed.clone().wake());
+    loops.spawn(Arc::clone(service).wake_consumers());
+    loops.spawn(handle.clone().scrub_after_erasures());
+    loops.spawn(handle.clone().manage_encryption());
+    loops.spawn(handle.clone().bound_log(service.config.raft));
+    loops.spawn(handle.clone().run_integrity_scan());
+    loops.spawn(crate::warnings::run(Arc::clone(service)));
+    match &service.config.standby {
+        Some(config) => drop(loops.spawn(standby::follow(Arc::clone(service), config.clone()))),
+        None => start_member_tasks(service, loops),
+    }
+}
+
+/// Starts the tasks that lead, or contact other members.
+fn start_member_tasks(service: &Arc<Service>, loops: &mut JoinSet<()>) {
+    let handle = &service.raft;
     let peers = &service.peers;
     let settings = &service.config.raft;
-    loops.spawn(service.feed.clone().wake());
     let signaller = Arc::clone(service);
     loops.spawn(async move { signaller.signal_leader_changes().await });
     loops.spawn(service.waits.clone().close_expired());
     loops.spawn(service.leases.clone().expire(handle.clone()));
     loops.spawn(Arc::clone(service).compact_periodically());
     loops.spawn(Arc::clone(service).convert_history());
-    loops.spawn(Arc::clone(service).wake_consumers());
     loops.spawn(Arc::clone(service).drive_rollouts());
-    loops.spawn(handle.clone().scrub_after_erasures());
-    loops.spawn(handle.clone().manage_encryption());
     loops.spawn(initialize_store(handle.clone(), Arc::clone(service)));
     loops.spawn(Arc::clone(service).raise_level_for_policy());
     loops.spawn(Arc::clone(service).fetch_keys());
@@ -467,7 +494,6 @@ fn start_background_tasks(service: &Arc<Service>, loops: &mut JoinSet<()>) {
     loops.spawn(Arc::clone(service).advertise_etcd());
     loops.spawn(Arc::clone(service).create_tree());
     loops.spawn(Arc::clone(service).delete_containers());
-    loops.spawn(crate::warnings::run(Arc::clone(service)));
 
     let silence_max = silence_max(settings.election_ms_max);
     loops.spawn(handle.clone().watch_quorum(silence_max));
@@ -479,8 +505,6 @@ fn start_background_tasks(service: &Arc<Service>, loops: &mut JoinSet<()>) {
     loops.spawn(forget_removed(handle.clone(), peers.clone()));
     loops.spawn(handle.clone().follow_addresses(service.config.member()));
 
-    loops.spawn(handle.clone().bound_log(*settings));
-    loops.spawn(handle.clone().run_integrity_scan());
     loops.spawn(handle.clone().run_consistency_check(peers.clone()));
     loops.spawn(handle.clone().avoid_leading_while_withdrawn(settings.election_ms_max));
 }

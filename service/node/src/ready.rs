@@ -68,6 +68,7 @@ pub(crate) struct Readiness<'a> {
     is_removed: bool,
     stall: Option<HealthProblem>,
     lacks_fit_leader: bool,
+    is_standby: bool,
 }
 
 impl<'a> Readiness<'a> {
@@ -82,12 +83,18 @@ impl<'a> Readiness<'a> {
             is_removed: handle.is_removed(),
             stall: handle.stall(),
             lacks_fit_leader: handle.lacks_fit_leader(),
+            is_standby: handle.is_standby(),
         }
     }
 
     /// Returns the node's phase.
     pub(crate) fn phase(&self) -> Phase {
         let status = self.status;
+        // It stays ready without its primary, because that is when its reads are needed.
+        if self.is_standby {
+            let has_data = status.applied_index.is_some() && !self.is_withdrawn;
+            return if has_data { Phase::Serving } else { Phase::Synchronizing };
+        }
         if self.is_removed {
             return Phase::Removed;
         }
@@ -142,6 +149,9 @@ impl<'a> Readiness<'a> {
             Phase::Serving => {}
             Phase::Waiting => reasons.push("the node has not joined a cluster yet".to_owned()),
             Phase::Electing => reasons.push("the node has no contact with a leader".to_owned()),
+            Phase::Synchronizing if self.is_standby => {
+                reasons.push("the standby has not loaded the state of its primary yet".to_owned())
+            }
             Phase::Synchronizing if self.is_withdrawn => reasons.push(
                 "the node's state differs from that of a quorum; run `holdfast cluster rebuild`".to_owned(),
             ),
@@ -193,6 +203,7 @@ mod tests {
             is_removed: false,
             stall: None,
             lacks_fit_leader: false,
+            is_standby: false,
         }
         .phase()
     }

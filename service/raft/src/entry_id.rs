@@ -1,10 +1,13 @@
 //! The id of a log entry, without openraft's types.
 
+use std::fmt;
+
 use holdfast_core::LeaderId;
 
 use crate::Handle;
+use crate::membership::{log_id_text, parse_log_id};
 use crate::state_machine::{applied_row, leader_of};
-use crate::types::LogId;
+use crate::types::{LogId, log_id};
 
 /// The id of a log entry. Of two logs, the one whose last entry has the greater id is the newer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -17,6 +20,21 @@ pub struct EntryId {
 impl EntryId {
     pub(crate) fn of(id: LogId) -> Self {
         Self { leader: leader_of(&id), index: id.index }
+    }
+
+    pub(crate) fn log_id(self) -> LogId {
+        log_id(self.leader.term.0, self.leader.node, self.index)
+    }
+
+    /// The inverse of its `Display`.
+    pub fn parse(text: &str) -> Option<Self> {
+        parse_log_id(text).map(Self::of)
+    }
+}
+
+impl fmt::Display for EntryId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&log_id_text(&self.log_id()))
     }
 }
 

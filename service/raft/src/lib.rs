@@ -25,6 +25,7 @@ pub mod probe;
 mod replication;
 mod retirement;
 mod snapshots;
+mod standby;
 mod start;
 mod state_machine;
 mod status;
@@ -50,9 +51,10 @@ pub use replication::peers::RaftPeers;
 pub use snapshots::export::Export;
 pub use snapshots::rebuild::RebuildError;
 pub use snapshots::restore::{
-    EtcdImport, OldLeases, apply_to_restored, begin_lineage, bootstrap_restored, old_leases, revision_of,
-    stored_policy,
+    EtcdImport, OldLeases, apply_to_restored, begin_lineage, bootstrap_restored, history_if_retired,
+    old_leases, revision_of, stored_policy,
 };
+pub use standby::{BaseState, Followed, LogBatch, Origin, Position};
 pub use start::{StartError, StartedRaft, start};
 pub use state_machine::untrimmed::UntrimmedState;
 pub use status::{Membership, Role, Status};

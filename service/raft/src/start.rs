@@ -220,10 +220,18 @@ pub async fn start(
     let known = |metrics: &RaftMetrics<TypeConfig>| voted.is_none_or(|voted| voted <= metrics.vote);
     let loaded = raft.wait(Some(VOTE_LOAD_TIMEOUT)).metrics(known, "persisted vote is loaded").await;
     loaded.map_err(|error| consensus(&error))?;
-    let first = status_of(&raft.metrics().borrow_watched(), *applied_watch.borrow(), *withdrawn.borrow());
+    let is_standby = data.is_standby();
+    let first =
+        status_of(&raft.metrics().borrow_watched(), *applied_watch.borrow(), *withdrawn.borrow(), is_standby);
     let (status, status_watch) = watch::channel(Arc::new(first));
-    let watching =
-        watch_status(raft.clone(), applied_watch.clone(), withdrawn, status, Arc::clone(&counters));
+    let watching = watch_status(
+        raft.clone(),
+        applied_watch.clone(),
+        withdrawn,
+        status,
+        Arc::clone(&counters),
+        is_standby,
+    );
     let levels = Arc::new(Levels::default());
     let polling = Arc::clone(&levels).run(pool.clone(), status_watch.clone());
     let watcher = tokio::spawn(async {
@@ -368,13 +376,15 @@ async fn watch_status(
     mut withdrawn: watch::Receiver<bool>,
     status: watch::Sender<Arc<Status>>,
     counters: Arc<RaftCounters>,
+    is_standby: bool,
 ) {
     let mut metrics = raft.metrics();
     let mut server_metrics = raft.server_metrics();
     loop {
         let published = LeadershipMetrics::of(&metrics.borrow_watched());
         let is_withdrawn = *withdrawn.borrow_and_update();
-        let now = status_of(&metrics.borrow_watched(), *applied.borrow_and_update(), is_withdrawn);
+        let now =
+            status_of(&metrics.borrow_watched(), *applied.borrow_and_update(), is_withdrawn, is_standby);
         let stopped = now.fatal.is_some();
         let published_at = Instant::now();
         status.send_if_modified(|before| {
@@ -427,7 +437,13 @@ async fn watch_status(
 }
 
 /// Builds the status. A withdrawn node never counts as leading, so it neither serves nor proposes from its state.
-fn status_of(metrics: &RaftMetrics<TypeConfig>, applied: AppliedPosition, is_withdrawn: bool) -> Status {
+/// A standby has no leader and no members, so nothing on it contacts those of its primary.
+fn status_of(
+    metrics: &RaftMetrics<TypeConfig>,
+    applied: AppliedPosition,
+    is_withdrawn: bool,
+    is_standby: bool,
+) -> Status {
     let role = match metrics.state {
         ServerState::Leader => Role::Leader,
         ServerState::Follower => Role::Follower,
@@ -442,9 +458,13 @@ fn status_of(metrics: &RaftMetrics<TypeConfig>, applied: AppliedPosition, is_wit
         node: metrics.id,
         role,
         term: metrics.current_term,
-        leader: metrics.current_leader,
+        leader: metrics.current_leader.filter(|_| !is_standby),
         leading: (leads && applied.leader == Some(leadership)).then_some(leadership),
-        membership: membership_of(&metrics.membership_config, &metrics.committed_membership_config),
+        membership: if is_standby {
+            Membership::default()
+        } else {
+            membership_of(&metrics.membership_config, &metrics.committed_membership_config)
+        },
         last_log_index: metrics.last_log_index,
         committed_index: metrics.local_committed.map(|id| id.index()),
         applied_index: applied.index,

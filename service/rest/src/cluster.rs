@@ -31,10 +31,13 @@ fn node_id(id: ApiNodeId, pointer: &str) -> Result<NodeId, ApiError> {
 /// `GET /v1/cluster`: this node's view, also while it waits or has no quorum.
 pub(crate) async fn status(State(app): State<Arc<App>>, request: Request) -> Result<Response, ApiError> {
     let (context, _) = Context::without_query(request)?;
+    // This is read first, so that the revision is at least as new.
+    let standby = app.service.standby_view();
     let Revised { value: status, revision } = app.service.cluster_status(&context.caller).await?;
     let mut health = ClusterHealth::new(status, app.service.member_problems());
     health.operating = Some(app.service.operating_view()).filter(|view| *view != OperatingView::default());
     health.last_log = app.service.last_entry_without_leader();
+    health.standby = standby;
     Ok(respond::json(StatusCode::OK, &health, revision))
 }
 

@@ -120,6 +120,8 @@ pub(crate) fn routes() -> Vec<(String, MethodRouter<Arc<App>>)> {
         at("/v1/cluster/revision", post(crate::operating::raise_revision)),
         at("/v1/cluster/transfer-leader", post(cluster::transfer)),
         at("/v1/cluster/snapshot", get(backup::get)),
+        at("/v1/cluster/log", get(backup::log)),
+        at("/v1/cluster/log/base", get(backup::base)),
         at("/errors", get(pages::to_index)),
         at("/errors/", get(pages::index)),
         at("/errors/{code}", get(pages::show)),

@@ -107,6 +107,8 @@ pub enum SeededBug {
     QuietPeriodSkipped,
     /// A leader renews sessions until it has applied its retirement.
     RenewalDuringRetirement,
+    /// A standby counts as complete up to the time at which it got a response, not that at which it asked.
+    StandbyTimeFromResponse,
 }
 
 static CHOSEN: OnceLock<SeededBug> = OnceLock::new();

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
+use std::path::Path;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -82,7 +83,7 @@ impl Cluster {
         }
         let cluster: &Self =
             Box::leak(Box::new(Self { settings, security, key_file, nodes: RefCell::default() }));
-        for host in cluster.hosts() {
+        for host in cluster.hosts().chain(cluster.settings.has(Feature::Standby).then_some(os::STANDBY)) {
             let drift = cluster.settings.drift * rand::random_range(-1.0..1.0);
             os::with(|kernel| {
                 let host = &mut kernel.hosts[host];
@@ -127,6 +128,11 @@ impl Cluster {
     }
 
     fn start_node(&self, host: HostId) {
+        self.start_node_after(host, async |_| ());
+    }
+
+    /// Starts a node whose process first runs `prepare` on the data directory.
+    pub fn start_node_after(&self, host: HostId, prepare: impl AsyncFnOnce(&Path) + Send + 'static) {
         let config = self.config(host);
         let workers = self.settings.workers;
         let mut node = self.node(host);
@@ -140,6 +146,7 @@ impl Cluster {
                 tokio::runtime::Builder::new_multi_thread().worker_threads(workers).enable_all().build();
             let runtime = runtime.expect("start a runtime");
             let config = NodeConfig { data_dir: os::disk::data_dir(process), ..config };
+            runtime.block_on(prepare(&config.data_dir));
             let is_new =
                 !config.data_dir.join("identity").exists() || config.data_dir.join("FIRST_START").exists();
             let result = runtime.block_on(serve(host, config, stop));
@@ -177,6 +184,20 @@ impl Cluster {
         if self.settings.has(Feature::Zookeeper) {
             text += &format!(" --zookeeper-listen {ip}:2181");
         }
+        if host == os::STANDBY {
+            let urls = Vec::from_iter(self.hosts().map(|host| self.url(host)));
+            text += &format!(" --standby-of {} --standby-plaintext", urls.join(","));
+            text.extend(self.security.iter().map(|(security, _)| {
+                let token = security.admin_token_file();
+                let ca = security.ca_file();
+                let name = Security::TLS_NAME;
+                format!(
+                    " --standby-token-file {} --standby-ca-file {} --standby-tls-name {name}",
+                    token.display(),
+                    ca.display()
+                )
+            }));
+        }
         let secure = self.security.iter().flat_map(|(security, _)| security.flags(AccessMode::Enforced));
         let flags = text
             .split(' ')
@@ -185,7 +206,7 @@ impl Cluster {
         let mut config = NodeConfig::resolve(Flags::try_parse_from(flags).expect("valid flags").serve)
             .expect("valid settings");
         config.raft.snapshot_bytes = self.settings.snapshot_bytes;
-        config.encryption_key_file = self.key_file.path();
+        config.encryption_key_file = self.key_file.path().filter(|_| self.hosts().contains(&host));
         config.snapshot_bytes_per_second =
             self.settings.transfer_bytes_per_second.try_into().expect("not zero");
         config

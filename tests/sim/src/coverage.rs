@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use holdfast_core::domain::{Command, EtcdCommand, HistoryCommand, LockCommand, TreeAction};
+use holdfast_core::domain::{
+    Command, EtcdCommand, HistoryCommand, LockCommand, OperatingCommand, TreeAction,
+};
 use serde::{Deserialize, Serialize};
 use strum::VariantArray;
 
@@ -75,6 +77,13 @@ pub enum Goal {
     HistoryConverted,
     /// An old encryption key was removed from the file.
     KeyRemoved,
+    Retired,
+    Resumed,
+    QuietPeriodEnded,
+    /// A standby needed another base.
+    StandbyReloaded,
+    LockKeptInSwitchover,
+    WriteLostInForcedPromotion,
     MemberAdded,
     MemberRemoved,
     MemberRebuilt,
@@ -165,7 +174,10 @@ pub fn count_command(command: &Command) {
         Command::Lock(LockCommand::Downgrade { .. }) => Goal::Downgrade,
         Command::Lock(LockCommand::Forfeit { .. }) => Goal::Forfeit,
         Command::SetEncryptionKey { .. } => Goal::SetEncryptionKey,
-        Command::Operate(_) => Goal::RaiseRevision,
+        Command::Operate(OperatingCommand::RaiseRevision { .. }) => Goal::RaiseRevision,
+        Command::Operate(OperatingCommand::Retire) => Goal::Retired,
+        Command::Operate(OperatingCommand::Resume) => Goal::Resumed,
+        Command::Operate(OperatingCommand::Quiet { .. }) => Goal::QuietPeriodEnded,
         Command::Tree(tree) => match tree.action {
             TreeAction::Create => Goal::CreateTree,
             TreeAction::Connect { .. } => Goal::ConnectToTree,

@@ -37,6 +37,8 @@ pub enum Feature {
     Administration,
     /// Encryption at rest, which is turned on and rotated during storms.
     Encryption,
+    /// A standby in another region, which half of these seeds promote in the end.
+    Standby,
     /// A history for the linearizability checker.
     History,
 }
@@ -65,6 +67,8 @@ pub enum Focus {
     RestartedFollower,
     /// Messages reach a leader in a later term.
     LateMessages,
+    /// A standby follows for a short while, and is promoted.
+    Promotion,
 }
 
 impl Focus {
@@ -78,6 +82,7 @@ impl Focus {
                 &[Feature::Keys, Feature::Prefixes, Feature::Schemas, Feature::Watches]
             }
             Self::LateMessages => &[Feature::SingleAttempts],
+            Self::Promotion => &[Feature::Keys, Feature::Standby],
             Self::HungDisks => &[Feature::Locks, Feature::LateKeepalives],
             Self::SlowValidation => &[Feature::Locks, Feature::Schemas],
         }
@@ -120,6 +125,8 @@ impl Settings {
             Feature::Holds | Feature::Releases | Feature::Zookeeper => random_bool(0.25),
             // With the complete seeds, a third of all.
             Feature::Encryption => random_bool(0.24),
+            // With the complete seeds, a quarter of all.
+            Feature::Standby => random_bool(0.143),
             Feature::Tenants => random_bool(0.08),
             _ => random_bool(0.55),
         };

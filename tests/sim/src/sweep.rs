@@ -26,7 +26,8 @@ const COVERAGE_SECONDS: (f64, f64) = (5_000.0, 20_000.0);
 const SAFETY_BUGS: &str = "result-depends-on-batch expiry-without-leader-check unknown-reported-as-refused
     forward-not-bound-to-term expiry-outcome-forgotten vote-not-fsynced answer-before-fsync session-check-dropped fifo-by-arrival
     release-by-lock-name replay-reevaluated guard-before-propose keepalive-from-memory leadership-unconfirmed watch-past-skipped
-    watch-resume-inclusive row-lost row-unwritten zookeeper-reply-before-event key-list-shortened-early";
+    watch-resume-inclusive row-lost row-unwritten zookeeper-reply-before-event key-list-shortened-early
+    quiet-period-skipped renewal-during-retirement standby-time-from-response";
 const LIVENESS_BUGS: &str = "probe-displaces-appends removal-ignores-lag locks-share-write-lane change-stops-writes
     log-dropped-under-join heartbeat-waits-for-disk hung-leader-stays starved-leader-stays stalled-follower-ready
     revision-without-notice slow-disk-is-dead scans-pause transfer-never-ends";
@@ -197,6 +198,9 @@ pub fn find_bugs(names: &[String], focus: Option<Focus>, first: u64, seeds: u64)
     let bugs: Vec<_> = groups.flat_map(str::split_whitespace).collect();
     let find = |bug: &&str| {
         let focus = focus.or(match *bug {
+            "quiet-period-skipped" | "renewal-during-retirement" | "standby-time-from-response" => {
+                Some(Focus::Promotion)
+            }
             "expiry-outcome-forgotten" => Some(Focus::HungDisks),
             "transfer-never-ends" => Some(Focus::FailedTransfer),
             "log-dropped-under-join" => Some(Focus::SlowJoin),

@@ -36,6 +36,8 @@ pub(crate) const SCHEDULE: Section = Section("docs/guides/backup.md", "Scheduled
 pub(crate) const RECOVER: Section = Section("docs/guides/backup.md", "Restore from a bucket");
 pub(crate) const ENCRYPTION: Section = Section("docs/guides/encryption.md", "On Kubernetes");
 pub(crate) const LOST_QUORUM: Section = Section("docs/guides/recovery.md", "A quorum, on Kubernetes");
+pub(crate) const STANDBY: Section = Section("docs/guides/standby.md", "Follow on Kubernetes");
+pub(crate) const SWITCH: Section = Section("docs/guides/standby.md", "Promote on Kubernetes");
 const CREDENTIALS: &str = "docs/guides/client-credentials.md";
 pub(crate) const APIS: Section = Section(CREDENTIALS, "Prepare the cluster");
 pub(crate) const CERTIFICATE: Section = Section(CREDENTIALS, "A certificate");
@@ -187,6 +189,8 @@ mod tests {
             PASSWORD,
             ENCRYPTION,
             LOST_QUORUM,
+            STANDBY,
+            SWITCH,
         ];
         assert!(run.iter().all(|section| section.scripts().is_ok()));
         // Its commands need a registry.

@@ -11,6 +11,7 @@
 //!   backups    a schedule writes encrypted backups to S3 and prunes them; an outage of the store; a restore from the bucket
 //!   encryption a cluster under load gets a key and rotates it; a wrong Secret; a restore with another key
 //!   recovery   two of three disks are lost, and then all, while the operator is killed
+//!   standby    two namespaces follow each other, switch by plan, and switch back by force
 //!   outage     a lock outlasts an outage of the API server that is longer than its holder's token lives
 //!   consumers  Curator, kazoo and etcdctl keep locks on an enforced cluster; the operator reports what it cannot do
 //!   store      Kubernetes runs on Holdfast in place of etcd, and rolls a Deployment out while the leader is killed
@@ -53,6 +54,7 @@ mod security;
 mod sidecar;
 mod split_brain;
 mod stalls;
+mod standby;
 mod steps;
 mod store;
 mod store_move;
@@ -79,7 +81,7 @@ use crate::suite::{STEPS_ENV, Suite};
 /// The suites to run, or `all`: every suite but smoke, outage, platform, store and consumers, which run alone.
 const SUITES_ENV: &str = "HOLDFAST_E2E";
 const SEED_DEFAULT: u64 = 20_260_601;
-const SUITES: [&str; 13] = [
+const SUITES: [&str; 14] = [
     "smoke",
     "outage",
     "platform",
@@ -93,9 +95,10 @@ const SUITES: [&str; 13] = [
     "backups",
     "encryption",
     "recovery",
+    "standby",
 ];
 /// The namespaces of the suites.
-const NAMESPACES: [&str; 11] = [
+const NAMESPACES: [&str; 13] = [
     tour::HOME,
     tenants::BILLING,
     tenants::SHOP,
@@ -107,6 +110,8 @@ const NAMESPACES: [&str; 11] = [
     "backups",
     "encryption",
     "recovery",
+    "standby",
+    standby::FAR,
 ];
 /// The plural names of Holdfast's CRDs.
 const CRDS: [&str; 5] =
@@ -170,12 +175,14 @@ async fn the_selected_suites_pass_on_kubernetes() -> Result<()> {
     let recovery = Suite::new("recovery", &kube);
     failed
         .extend(recovery.run_if(wanted.contains(&"recovery"), recovery::run_steps(&recovery, signals)).await);
+    let standby = Suite::new("standby", &kube);
+    failed.extend(standby.run_if(wanted.contains(&"standby"), standby::run_steps(&standby, signals)).await);
     ensure!(failed.is_empty(), "seed {}: failed: {failed:?}", seed()?);
     clean_up(&kube).await?;
     let has_steps =
         [&smoke, &outage, &platform, &store, &consumers, &upgrade, &security, &tour, &backups, &encryption]
             .into_iter()
-            .chain([&recovery])
+            .chain([&recovery, &standby])
             .chain(&suites)
             .any(|suite| suite.has_steps.get());
     ensure!(has_steps, "{STEPS_ENV} selects no step of {wanted:?}");

@@ -37,19 +37,27 @@ pub(crate) async fn run_steps(suite: &Suite, nodes: Option<&NodeControl>) -> Res
         anyhow::Ok((release, cluster))
     };
     let (release, cluster) = suite.stage("an enforced cluster starts", installed).await?;
-    let killed = async {
-        let mut killer = OperatorKiller::new(&release, nodes)?;
-        killer.during(from_survivor(suite, &cluster, &shell)).await?;
-        suite.report(&format!("the operator was killed after {:?}", killer.killed_after()));
-        let is_interrupted = |step: &&str| killer.killed_after().iter().any(|after| after == step);
-        ensure!(RECOVERY_STEPS.iter().all(is_interrupted), "a step was not interrupted");
-        Ok(())
-    };
+    let killed = killed_during(suite, &release, nodes, from_survivor(suite, &cluster, &shell));
     suite.step("two disks are lost, and the operator is killed at each step", killed).await?;
     suite
         .step("all disks are lost, and a scheduled backup is used", from_backup(suite, &cluster, &shell))
         .await?;
     release.uninstall().await
+}
+
+/// Runs a recovery, and kills the operator after each kind of its steps.
+pub(crate) async fn killed_during(
+    suite: &Suite,
+    release: &HelmRelease,
+    nodes: Option<&NodeControl>,
+    work: impl Future<Output = Result<()>>,
+) -> Result<()> {
+    let mut killer = OperatorKiller::new(release, nodes)?;
+    killer.during(work).await?;
+    suite.report(&format!("the operator was killed after {:?}", killer.killed_after()));
+    let is_interrupted = |step: &&str| killer.killed_after().iter().any(|after| after == step);
+    ensure!(RECOVERY_STEPS.iter().all(is_interrupted), "a step was not interrupted");
+    Ok(())
 }
 
 /// Destroys the data of these members at once. Returns a time after which no lease was renewed.

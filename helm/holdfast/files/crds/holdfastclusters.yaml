@@ -104,6 +104,17 @@ spec:
                       plaintext:
                         description: Allows the backup of an encrypted cluster to be restored without `spec.encryption`.
                         type: boolean
+                      quietSeconds:
+                        description: |-
+                          Seconds for which the new cluster grants no session or lock, so that the leases
+                          of the old one run out. Defaults to the longest TTL plus lock delay among the
+                          backup's sessions, and at least 30; with `move`, to 0. Unless it is 0, the
+                          cluster starts at level 5.
+                        format: int32
+                        maximum: 2592000.0
+                        minimum: 0.0
+                        nullable: true
+                        type: integer
                       s3:
                         description: |-
                           Backup in a bucket, instead of `claimName` and `file`. Its `url` is that of
@@ -430,6 +441,177 @@ spec:
                   rule: self.electionTimeoutMinMilliseconds >= 3 * self.heartbeatMilliseconds
                 - message: electionTimeoutMaxMilliseconds must exceed the minimum by at least heartbeatMilliseconds
                   rule: self.electionTimeoutMaxMilliseconds >= self.electionTimeoutMinMilliseconds + self.heartbeatMilliseconds
+              recovery:
+                description: |-
+                  Confirms a recovery from the permanent loss of the quorum. The operator never
+                  begins one without it.
+                nullable: true
+                properties:
+                  confirm:
+                    description: |-
+                      The value of `status.recovery.id`. It confirms only that one recovery, so it may
+                      stay in the spec. Removing it cancels a recovery that has not changed any data.
+                    maxLength: 64
+                    nullable: true
+                    type: string
+                  fromBackup:
+                    description: The backup to recover from, instead of a survivor or the newest HoldfastBackup.
+                    nullable: true
+                    properties:
+                      claimName:
+                        description: Name of the PVC that holds the backup, in the same namespace.
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                      file:
+                        description: |-
+                          Name of the backup file in the PVC, from `status.file` of the HoldfastBackup,
+                          or of a file from `etcdctl snapshot save`.
+                        pattern: ^[A-Za-z0-9][A-Za-z0-9._-]{0,252}$
+                        type: string
+                      identitySecretRef:
+                        description: |-
+                          Key of a Secret in the same namespace with an age identity file. Required
+                          for an encrypted backup.
+                        nullable: true
+                        properties:
+                          key:
+                            description: Key in the object's data.
+                            maxLength: 253
+                            minLength: 1
+                            type: string
+                          name:
+                            description: Name of the object.
+                            maxLength: 253
+                            minLength: 1
+                            type: string
+                        required:
+                        - key
+                        - name
+                        type: object
+                      move:
+                        description: |-
+                          Continues a million above the file's revision, for clients that cannot handle
+                          large ones. Use it only if the source's clients stopped before the file was
+                          made, and only once: otherwise fencing tokens can repeat.
+                        type: boolean
+                      plaintext:
+                        description: Allows the backup of an encrypted cluster to be restored without `spec.encryption`.
+                        type: boolean
+                      quietSeconds:
+                        description: |-
+                          Seconds for which the new cluster grants no session or lock, so that the leases
+                          of the old one run out. Defaults to the longest TTL plus lock delay among the
+                          backup's sessions, and at least 30; with `move`, to 0. Unless it is 0, the
+                          cluster starts at level 5.
+                        format: int32
+                        maximum: 2592000.0
+                        minimum: 0.0
+                        nullable: true
+                        type: integer
+                      s3:
+                        description: |-
+                          Backup in a bucket, instead of `claimName` and `file`. Its `url` is that of
+                          the object, from `status.file` of the HoldfastBackup or `holdfast backup list`.
+                        nullable: true
+                        properties:
+                          caSecretRef:
+                            description: |-
+                              Key of a Secret in the same namespace with the CA certificates of the
+                              endpoint, in PEM format. Public CAs are trusted without it.
+                            nullable: true
+                            properties:
+                              key:
+                                description: Key in the object's data.
+                                maxLength: 253
+                                minLength: 1
+                                type: string
+                              name:
+                                description: Name of the object.
+                                maxLength: 253
+                                minLength: 1
+                                type: string
+                            required:
+                            - key
+                            - name
+                            type: object
+                          credentialsSecretRef:
+                            description: |-
+                              Secret in the same namespace with the keys `AWS_ACCESS_KEY_ID`,
+                              `AWS_SECRET_ACCESS_KEY` and optionally `AWS_SESSION_TOKEN`. If unset, the Job
+                              uses the identity of its ServiceAccount or of its Kubernetes node.
+                            nullable: true
+                            properties:
+                              name:
+                                description: Name of the Secret.
+                                maxLength: 253
+                                minLength: 1
+                                type: string
+                            required:
+                            - name
+                            type: object
+                          endpoint:
+                            description: URL of the object store, such as `https://s3.example.com`. Defaults to Amazon S3.
+                            maxLength: 512
+                            nullable: true
+                            pattern: ^https?://[^@?# ]+$
+                            type: string
+                          region:
+                            description: Region of the bucket. Defaults to `us-east-1`.
+                            nullable: true
+                            pattern: ^[A-Za-z0-9_-]{1,63}$
+                            type: string
+                          url:
+                            description: Bucket and path, as `s3://BUCKET/PATH`. The bucket must exist.
+                            maxLength: 1024
+                            pattern: ^s3://[A-Za-z0-9][A-Za-z0-9._-]*(/.*)?$
+                            type: string
+                        required:
+                        - url
+                        type: object
+                      sha256:
+                        description: |-
+                          Expected SHA-256 of the stored backup, from `status.sha256` of the
+                          HoldfastBackup. The restore fails if it differs.
+                        nullable: true
+                        pattern: ^[0-9a-fA-F]{64}$
+                        type: string
+                    type: object
+                    x-kubernetes-validations:
+                    - message: set either claimName and file, or s3
+                      rule: has(self.claimName) == has(self.file) && has(self.claimName) != has(self.s3)
+                    - message: s3.url must name one backup; `holdfast backup list` shows them
+                      rule: '!has(self.s3) || self.s3.url.matches(''^s3://[^/]+/.*[^/]$'')'
+                  identitySecretRef:
+                    description: |-
+                      Key of a Secret in the same namespace with the age identity file for an
+                      encrypted backup.
+                    nullable: true
+                    properties:
+                      key:
+                        description: Key in the object's data.
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                      name:
+                        description: Name of the object.
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                    required:
+                    - key
+                    - name
+                    type: object
+                  quietSeconds:
+                    description: |-
+                      Seconds for which the new cluster grants no session or lock. Defaults to the
+                      longest TTL plus lock delay among the recovered sessions, and at least 30.
+                    format: int32
+                    maximum: 2592000.0
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
+                type: object
               repair:
                 default:
                   graceSeconds: 600
@@ -879,6 +1061,125 @@ spec:
                 maximum: 10000.0
                 minimum: 1.0
                 type: integer
+              standby:
+                description: |-
+                  Makes this a standby of another cluster, until it is promoted. It can be set only at
+                  creation, and stays in the spec after the promotion.
+                nullable: true
+                properties:
+                  caSecretRef:
+                    description: Key of a Secret in the same namespace with the CAs that verify the primary.
+                    nullable: true
+                    properties:
+                      key:
+                        description: Key in the object's data.
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                      name:
+                        description: Name of the object.
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                    required:
+                    - key
+                    - name
+                    type: object
+                  endpoints:
+                    description: API URLs of the primary.
+                    items:
+                      maxLength: 512
+                      pattern: ^https?://[^\s,@?#]+$
+                      type: string
+                    maxItems: 16
+                    minItems: 1
+                    type: array
+                  plaintext:
+                    description: Follows a primary that is encrypted at rest without `spec.encryption`.
+                    type: boolean
+                  promote:
+                    description: Makes a new cluster from the most advanced standby.
+                    nullable: true
+                    properties:
+                      adminTokenSecretRef:
+                        description: |-
+                          Key of a Secret in the same namespace with an admin token of the primary. With it, a
+                          Job retires the primary as soon as that responds. Without it, you must do so.
+                        nullable: true
+                        properties:
+                          key:
+                            description: Key in the object's data.
+                            maxLength: 253
+                            minLength: 1
+                            type: string
+                          name:
+                            description: Name of the object.
+                            maxLength: 253
+                            minLength: 1
+                            type: string
+                        required:
+                        - key
+                        - name
+                        type: object
+                      mode:
+                        description: |-
+                          `Planned` waits until the primary is retired, loses nothing, and keeps sessions and
+                          locks. `Forced` does not wait: the primary must be stopped, or cut off from its clients.
+                        enum:
+                        - Planned
+                        - Forced
+                        type: string
+                      quietSeconds:
+                        description: |-
+                          Seconds for which a forced promotion grants no session or lock. Defaults to the
+                          longest TTL plus lock delay among the copied sessions, and at least 30.
+                        format: int32
+                        maximum: 2592000.0
+                        minimum: 0.0
+                        nullable: true
+                        type: integer
+                    required:
+                    - mode
+                    type: object
+                  replicas:
+                    default: 1
+                    description: Number of standbys. Each follows the primary by itself.
+                    format: int32
+                    maximum: 9.0
+                    minimum: 1.0
+                    type: integer
+                  tlsName:
+                    description: Name that the primary's certificate must have. Defaults to the host of each URL.
+                    maxLength: 253
+                    minLength: 1
+                    nullable: true
+                    type: string
+                  tokenSecretRef:
+                    description: |-
+                      Key of a Secret in the same namespace with a token of the primary that has the role
+                      `backup`.
+                    nullable: true
+                    properties:
+                      key:
+                        description: Key in the object's data.
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                      name:
+                        description: Name of the object.
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                    required:
+                    - key
+                    - name
+                    type: object
+                required:
+                - endpoints
+                type: object
+                x-kubernetes-validations:
+                - message: promote cannot be removed, and its mode can change only to Forced
+                  rule: '!has(oldSelf.promote) || (has(self.promote) && self.promote.mode in [oldSelf.promote.mode, ''Forced''])'
               storage:
                 default:
                   adoptExisting: false
@@ -959,17 +1260,21 @@ spec:
               rule: has(self.bootstrap) == has(oldSelf.bootstrap) && (!has(self.bootstrap) || self.bootstrap == oldSelf.bootstrap)
             - message: encryption cannot be removed; restore a backup into a new cluster instead
               rule: has(self.encryption) || !has(oldSelf.encryption)
+            - message: standby can be set only at creation, and cannot be removed
+              rule: has(self.standby) == has(oldSelf.standby)
+            - message: at most one of standby and bootstrap may be set
+              rule: '!has(self.standby) || !has(self.bootstrap)'
           status:
             default:
               observedGeneration: 0
             description: |-
               Observed state of the cluster. The operator also keeps its own state between
-              reconciles in `clusterId`, `grant`, `intent`, `image`, `platform`, `members`
-              and `pastSteps`.
+              reconciles in `clusterId`, `grant`, `intent`, `image`, `platform`, `members`,
+              `recovery` and `pastSteps`.
             nullable: true
             properties:
               clusterId:
-                description: ID of the Holdfast cluster. Set at bootstrap and never changed.
+                description: ID of the Holdfast cluster. Set at bootstrap, and changed only by a recovery.
                 nullable: true
                 type: string
               conditions:
@@ -1007,6 +1312,8 @@ spec:
                   - `QuorumHealthy` (True): The quorum survives another voter failure, or the
                     cluster has a single voter.
                   - `QuorumDegraded` (True): One more voter failure would lose the quorum.
+                  - `Standby` (True): A standby has data, and serves stale reads and watches.
+                  - `Retired` (False): The cluster is frozen, so that its standby can take over.
                   - `QuorumLost` (False): There is no quorum. The message names the missing
                     members and the recovery steps.
                   - `AllDataLost` (False): The cluster was bootstrapped, but all of its data
@@ -1109,6 +1416,18 @@ spec:
                     days.
                   - `NotObserved` (Unknown): No member reports its mode.
                   - `KeysMissing` (False): The Secret `NAME-keys` is missing or lacks a key.
+
+                  `Following`: The standbys keep up with their primary. Only with `spec.standby`.
+                  - `Following` (True): All that respond have a recent and complete copy.
+                  - `NotFollowing` (False): One does not. The message gives the cause.
+                  - `NotObserved` (False): No standby responds.
+                  - `Promoted` (False): This is a cluster of its own now.
+
+                  `PrimaryRetired`: The primary can no longer grant locks. Only with `spec.standby`.
+                  - `Retired` (True): It is retired.
+                  - `Retiring` (False): A Job retires it as soon as it responds.
+                  - `RetireFailed` (False): That Job has failed. Check its log, and delete it to retry.
+                  - `NotRetired` (False): It is not known to be retired.
 
                   `Encrypted`: All data is encrypted with the first key. Present only with
                   `spec.encryption`.
@@ -1320,6 +1639,12 @@ spec:
                         (old pod template), `Stuck` (does not come up), `Replaced` (its member is
                         being replaced) or `ClaimMissing` (its PVC is gone).
                       - `DeleteClaim`: Delete the PVC of a removed or lost member.
+                      - `BeginRecovery`: Record that the proposed recovery is confirmed.
+                      - `CancelRecovery`: Give up a recovery that has not changed any data.
+                      - `PrepareClaim`: Create the Job that rebuilds the cluster in a PVC, or moves its
+                        old data aside.
+                      - `RecordClaim`: Record that this Job has succeeded.
+                      - `FinishRecovery`: Remove the old cluster ID, so that the new cluster starts.
                       - `Release`: Remove the finalizer from the resource.
                     type: string
                   target:
@@ -1495,7 +1820,7 @@ spec:
                 type: array
               phase:
                 description: |-
-                  One-word summary for display: `Running`, `Hibernated`, `Unavailable` (no
+                  One-word summary for display: `Running`, `Standby`, `Retired`, `Hibernated`, `Unavailable` (no
                   leader), `PodsBlocked` (see that condition), the current activity,
                   or one of the guards `Paused`, `InvalidSpec`,
                   `AllDataLost`, `ForeignData`, `QuorumLost` and `Unreachable`. Use
@@ -1504,6 +1829,7 @@ spec:
                   Activities:
                   - `Founding`: The cluster is being bootstrapped.
                   - `Restoring`: The cluster is being bootstrapped from a backup.
+                  - `Recovering`: The cluster is being rebuilt, or promoted; see `status.recovery`.
                   - `ScalingOut`: Members are being added.
                   - `ScalingIn`: Members are being removed.
                   - `RollingUpdate`: Pods are being restarted with a new pod template.
@@ -1542,9 +1868,9 @@ spec:
                               or an unrelated StatefulSet has the cluster's name. Delete it, or set
                               `spec.storage.adoptExisting` to adopt an earlier resource's PVCs.
                             - `AllDataLost`: The cluster was bootstrapped, but all of its data is gone.
-                              Create a new cluster from a backup.
+                              Recover it from a backup; see `status.recovery`.
                             - `QuorumLost`: There is no quorum. Bring the missing members back, or
-                              create a new cluster from a backup.
+                              confirm the recovery in `status.recovery`.
                             - `UpdateStalled`: A pod does not become Ready with its pod template. Fix or
                               revert the spec.
                             - `ManualRepair`: A member must be replaced and `spec.repair.mode` is
@@ -1560,7 +1886,7 @@ spec:
                             - `ApplyFailed`: The API server rejects a request of the operator, or an
                               unrelated object has the name of one of the cluster's. The message gives
                               the cause.
-                            - `RestoreFailed`: The backup could not be restored. Check the log of the
+                            - `RestoreFailed`: A restore or a recovery has failed. Check the log of the
                               restore Job, then delete the Job to retry.
                             - `ImageTooOld`: The members' image does not support a field of the spec. Set
                               a newer `spec.image`.
@@ -1656,6 +1982,63 @@ spec:
                 description: Number of Ready pods.
                 format: int32
                 type: integer
+              recovery:
+                description: |-
+                  The recovery that the operator proposes while the quorum is lost, or the last
+                  one that it began.
+                nullable: true
+                properties:
+                  backup:
+                    description: The backup that is used instead, in the form of `spec.recovery.fromBackup`.
+                    x-kubernetes-preserve-unknown-fields: true
+                  claimUid:
+                    description: UID of that pod's PVC.
+                    nullable: true
+                    type: string
+                  clusterId:
+                    default: ''
+                    description: ID of the old cluster.
+                    type: string
+                  id:
+                    default: ''
+                    description: The value for `spec.recovery.confirm`. It changes with the source, and with each outage.
+                    type: string
+                  member:
+                    description: The pod whose data becomes that of the new cluster.
+                    nullable: true
+                    type: string
+                  message:
+                    default: ''
+                    description: The source, and what the recovery may lose.
+                    type: string
+                  phase:
+                    default: Proposed
+                    description: |-
+                      `Proposed`: it waits for `spec.recovery.confirm`. `Stopping`: the old members
+                      are being stopped. `Rebuilding`: Jobs prepare the volumes. `Starting`: the new
+                      cluster starts. `Completed`: it has started.
+                    enum:
+                    - Proposed
+                    - Stopping
+                    - Rebuilding
+                    - Starting
+                    - Completed
+                    type: string
+                  prepared:
+                    description: UIDs of the PVCs that are ready for the new cluster.
+                    items:
+                      type: string
+                    maxItems: 64
+                    type: array
+                  started:
+                    description: Time at which it was confirmed.
+                    format: date-time
+                    nullable: true
+                    type: string
+                  switchover:
+                    description: Whether it is a planned promotion, which keeps sessions and locks.
+                    type: boolean
+                type: object
               replicas:
                 default: 0
                 description: Current replica count of the StatefulSet.
@@ -1735,6 +2118,25 @@ spec:
                 description: Label selector of the pods, for the scale subresource.
                 nullable: true
                 type: string
+              standby:
+                description: The progress of the standbys. Absent without `spec.standby`, and until one has data.
+                nullable: true
+                properties:
+                  completeAsOf:
+                    description: It has every write that the primary acknowledged before this time.
+                    format: date-time
+                    nullable: true
+                    type: string
+                  primaryClusterId:
+                    default: ''
+                    description: ID of the primary.
+                    type: string
+                  revision:
+                    default: 0
+                    description: The revision that it has.
+                    format: int64
+                    type: integer
+                type: object
               version:
                 description: Range of Holdfast versions that the members run.
                 nullable: true

@@ -10,6 +10,7 @@
 //! | `overrides` | The user's changes to pods and Jobs, and the labels of all objects. |
 //! | `budget` | The PodDisruptionBudget. |
 //! | `restore` | The Jobs of a restore and of a recovery. |
+//! | `standby` | The additions to a standby's pod, and the Job that retires its primary. |
 //!
 //! No object may depend on the operator's version: a release that renders a different pod template restarts
 //! every cluster. The golden files in `tests/golden` show each object.
@@ -22,6 +23,7 @@ mod port;
 mod restore;
 mod security;
 mod service;
+mod standby;
 mod stateful_set;
 
 #[cfg(test)]
@@ -49,6 +51,7 @@ pub(crate) use restore::recovery_job;
 pub use restore::restore_job;
 pub(crate) use security::{TLS_PATH, certificate_names, issued_certificate, mode_of, tls_secret};
 pub use service::{client_service, nodes_service, service_monitor};
+pub(crate) use standby::retire_job;
 pub use stateful_set::{first_claim, stateful_set};
 
 /// The name of the container port of the ZooKeeper API.

@@ -58,6 +58,9 @@ pub fn pod_template(identity: &Identity, shape: &PodShape) -> PodTemplateSpec {
             EnvVar { name: "HOLDFAST_ENCRYPTION_KEY_FILE".to_owned(), value: Some(file), value_from: None };
         pod.containers[0].env.get_or_insert_default().push(variable);
     }
+    if let Some(standby) = &shape.standby {
+        super::standby::follow(&mut pod, standby);
+    }
     shape.overrides.customize_member(&mut pod);
     let mut template = PodTemplateSpec { metadata: Some(metadata), spec: Some(pod) };
     let SpecHash(hash) = spec_hash(&template);

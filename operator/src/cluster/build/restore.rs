@@ -32,7 +32,7 @@ pub fn restore_job(desired: &Desired, backup: &FromBackup) -> Job {
     job.begin(&["restore", &source]);
     job.add_backup_options(backup);
     job.add_encryption(backup.plaintext);
-    job.finish(backup.quiet_seconds.or(backup.is_move.then_some(0)))
+    job.finish(Some(quiet_period(backup.quiet_seconds.or(backup.is_move.then_some(0)))))
 }
 
 /// Builds the Job that makes the new cluster of a recovery in the source's PVC, or moves the old data in another one aside.
@@ -51,10 +51,14 @@ pub(crate) fn recovery_job(desired: &Desired, recovery: &RecoveryStatus, slot: S
         job.add_backup_options(&FromBackup { identity_secret_ref, ..backup.clone() });
         job.add_encryption(backup.plaintext);
     } else {
+        job.command.extend(recovery.switchover.then(|| "--switchover".to_owned()));
         job.add_encryption(false);
     }
-    let mut job =
-        job.finish(spec.quiet_seconds.or(recovery.backup.as_ref().and_then(|backup| backup.quiet_seconds)));
+    let of_backup = recovery.backup.as_ref().and_then(|backup| backup.quiet_seconds);
+    let quiet_seconds =
+        desired.promotion().map_or(spec.quiet_seconds.or(of_backup), |promote| promote.quiet_seconds);
+    // A switchover needs no quiet period, but keeps the rest of the primary's.
+    let mut job = job.finish((!recovery.switchover).then(|| quiet_period(quiet_seconds)));
     job.metadata
         .annotations
         .get_or_insert_default()
@@ -110,14 +114,14 @@ impl<'a> DataJob<'a> {
         }
     }
 
-    fn finish(self, quiet_seconds: Option<i32>) -> Job {
+    fn finish(self, quiet_period: Option<String>) -> Job {
         let Self { desired, mut pod, command, .. } = self;
         let identity = &desired.identity;
         pod.containers[0].command = Some(command);
         // Older images would reject these as flags.
         let variables = [
             ("HOLDFAST_ETCD_NAMESPACE", desired.pods.etcd_namespace.clone()),
-            ("HOLDFAST_QUIET_PERIOD", Some(quiet_period(quiet_seconds))),
+            ("HOLDFAST_QUIET_PERIOD", quiet_period),
         ];
         for (name, value) in variables.into_iter().filter(|(_, value)| value.is_some()) {
             let variable = EnvVar { name: name.to_owned(), value, value_from: None };

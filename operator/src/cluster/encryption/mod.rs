@@ -62,8 +62,10 @@ async fn read_secret(
 async fn query(observation: &Observation) -> Result<EncryptionView, String> {
     let observed = &observation.observed;
     let members = observed.slots.values().filter_map(|slot| {
-        let view = &slot.answer.as_ref()?.cluster;
-        let is_member = view.cluster_id.is_some() && view.cluster_id == observed.status.cluster_id;
+        let answer = slot.answer.as_ref()?;
+        let view = &answer.cluster;
+        let is_member = answer.standby.is_some()
+            || (view.cluster_id.is_some() && view.cluster_id == observed.status.cluster_id);
         Some((view.leader == Some(view.node_id), slot.pod.as_ref()?.ip.as_deref().filter(|_| is_member)?))
     });
     let (_, address) = members.max().ok_or("no member responds")?;

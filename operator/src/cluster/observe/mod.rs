@@ -12,7 +12,7 @@ mod affinity;
 mod backups;
 mod kube_nodes;
 mod levels;
-mod objects;
+pub(super) mod objects;
 mod obstacles;
 mod responses;
 
@@ -156,6 +156,7 @@ async fn restore_job(
     namespace: &str,
 ) -> Result<Option<Job>, CallError> {
     if cluster.spec.bootstrap.is_none()
+        && cluster.spec.standby.is_none()
         && cluster.status.as_ref().is_none_or(|status| status.recovery.is_none())
     {
         return Ok(None);

@@ -160,7 +160,7 @@ pub(super) fn has_keys(secret: &Secret) -> bool {
     [names::SECRET_PEER_KEY, names::SECRET_GOSSIP_KEY, names::SECRET_ADMIN_TOKEN].into_iter().all(has)
 }
 
-pub(super) fn job(job: &Job) -> ObservedJob {
+pub(in crate::cluster) fn job(job: &Job) -> ObservedJob {
     let claim_uid = annotation(&job.metadata, names::ANNOTATION_CLAIM_UID);
     ObservedJob { uid: job.uid().unwrap_or_default(), state: job_state(job), obstacle: None, claim_uid }
 }

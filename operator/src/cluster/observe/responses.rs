@@ -95,5 +95,6 @@ async fn query_health(client: &Client, pod: &str) -> Option<(MemberResponse, Vec
     let cluster = health.status.cluster;
     let own = health.problems.into_iter().filter(|problem| problem.id == cluster.node_id).collect();
     let response = MemberResponse::new(cluster, gossip.ok().map(|gossip| gossip.value));
-    Some((MemberResponse { last_log: health.last_log, ..response }, own))
+    let is_retired = health.operating.is_some_and(|state| state.retired);
+    Some((MemberResponse { last_log: health.last_log, standby: health.standby, is_retired, ..response }, own))
 }

@@ -7,6 +7,7 @@
 //! |---|---|
 //! | `deletion` | Deleting the cluster, and hibernation. |
 //! | `recovery` | Rebuilding a cluster that has lost its quorum, after a confirmation. |
+//! | `standby` | Running standbys, until one is promoted. |
 //! | `stateful_set` | Creating the StatefulSet, and giving every member a pod. |
 //! | `volumes` | Expanding volumes. |
 //! | `rollout` | Rolling updates. |
@@ -32,6 +33,7 @@ mod repair;
 mod rollout;
 mod scaling;
 mod situation;
+pub(crate) mod standby;
 mod stateful_set;
 mod step;
 mod volumes;
@@ -276,7 +278,7 @@ type PlanRule = fn(&Situation<'_>) -> Option<ProposedAction>;
 
 /// The rules, most urgent first. Those that need no leader precede those that do, and those that restore a
 /// member precede those that stop one.
-const RULES: [PlanRule; 36] = [
+const RULES: [PlanRule; 37] = [
     // The cluster is being deleted, or no member may start.
     deletion::delete_cluster,
     stateful_set::await_earlier,
@@ -287,6 +289,7 @@ const RULES: [PlanRule; 36] = [
     stateful_set::update_template,
     volumes::grow,
     stateful_set::delete_pod_without_pvc,
+    standby::follow,
     rollout::replace_failing,
     // Establish which cluster the data belongs to.
     ownership::adopt,

@@ -16,16 +16,8 @@ pub(super) fn adopt(situation: &Situation<'_>) -> Option<ProposedAction> {
         return None;
     }
     let hold = |reason| Some(ProposedAction::hold(Activity::Idle, ADOPT, Guard::ForeignData, reason));
-    let uid = &situation.desired.identity.uid;
-    let is_foreign = |other: &Option<String>| other.as_ref().is_some_and(|other| other != uid);
-    let left = situation.pvcs().filter(|(_, pvc)| is_foreign(&pvc.cluster_uid));
-    let left: Vec<String> = left.map(|(slot, _)| names::claim(situation.cluster(), slot.0)).collect();
-    if !situation.desired.storage.adopt_existing && !left.is_empty() {
-        return hold(format!(
-            "an earlier HoldfastCluster of this name left PVCs behind: {}; set spec.storage.adoptExisting \
-             to adopt their data, or delete them to start empty",
-            left.join(", ")
-        ));
+    if let Some(hold) = reject_leftovers(situation) {
+        return Some(hold);
     }
     let cluster_ids: Vec<&str> = situation.cluster_ids().into_iter().collect();
     match cluster_ids.as_slice() {
@@ -51,6 +43,23 @@ pub(super) fn adopt(situation: &Situation<'_>) -> Option<ProposedAction> {
             holders(situation).join("; ")
         )),
     }
+}
+
+/// Blocks the plan while PVCs of an earlier resource exist that it may not adopt.
+pub(super) fn reject_leftovers(situation: &Situation<'_>) -> Option<ProposedAction> {
+    let uid = &situation.desired.identity.uid;
+    let is_foreign = |other: &Option<String>| other.as_ref().is_some_and(|other| other != uid);
+    let left = situation.pvcs().filter(|(_, pvc)| is_foreign(&pvc.cluster_uid));
+    let left: Vec<String> = left.map(|(slot, _)| names::claim(situation.cluster(), slot.0)).collect();
+    if situation.desired.storage.adopt_existing || left.is_empty() {
+        return None;
+    }
+    let reason = format!(
+        "an earlier HoldfastCluster of this name left PVCs behind: {}; set spec.storage.adoptExisting \
+         to adopt their data, or delete them to start empty",
+        left.join(", ")
+    );
+    Some(ProposedAction::hold(Activity::Idle, ADOPT, Guard::ForeignData, reason))
 }
 
 /// Describes which cluster ID each PVC and the StatefulSet has.

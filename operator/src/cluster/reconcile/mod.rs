@@ -34,7 +34,7 @@ use crate::cluster::plan::{Blocked, Decision, Guard, Hold, Plan, Step, invariant
 use crate::cluster::security::{self, SecurityOutcome};
 use crate::cluster::status::{self, StatusChange};
 use crate::cluster::validate::inherited_image;
-use crate::cluster::{children, effects, encryption, evidence, invalid, retention, stalls};
+use crate::cluster::{children, effects, encryption, evidence, invalid, retention, stalls, standby};
 use crate::kubernetes::{CallError, failed, now};
 use crate::metrics::ReconcileResult;
 
@@ -166,6 +166,9 @@ impl<'a> ClusterReconciler<'a> {
             self.report_other_owner(&owner).await;
             return Ok(REQUEUE_UNMANAGED);
         }
+        if self.desired.is_standby() && standby::has_member_data(&observation.observed) {
+            self.desired.end_standby();
+        }
         self.context.monitor.update(&self.desired, &observation);
         if !self.desired.is_deleting {
             Box::pin(last_valid::record(&self.context.kube, &mut self.cluster)).await?;
@@ -185,6 +188,12 @@ impl<'a> ClusterReconciler<'a> {
             Box::pin(encryption::observe(&self.context.kube, &self.desired, &observation)).await?;
         if let Some(encryption) = &encryption {
             encryption.record(&mut observation.observed.status, self.desired.identity.generation, self.now);
+        }
+        standby::record(&self.desired, &mut observation.observed, self.now);
+        let retiring =
+            standby::retire_primary(&self.context.kube, &self.desired, &mut observation.observed, self.now);
+        if let Err(error) = Box::pin(retiring).await {
+            self.report_child_error(error.into()).await;
         }
         status::settle(&self.desired, &mut observation.observed, self.now);
         if !self.desired.is_deleting {
@@ -206,7 +215,11 @@ impl<'a> ClusterReconciler<'a> {
     /// that clears by itself is added only if the plan has nothing else to do.
     fn with_security(&mut self, mut plan: Plan, security: SecurityOutcome) -> Plan {
         let SecurityOutcome { mut blocked, no_bootstrap, look_again } = security;
-        if let Decision::Step(Step::Grant | Step::Restore | Step::Bootstrap { .. }) = &plan.decision
+        let begins = |step: &Step| {
+            matches!(step, Step::Grant | Step::Restore | Step::Bootstrap { .. })
+                || (self.desired.is_standby() && matches!(step, Step::CreateStatefulSet { .. }))
+        };
+        if matches!(&plan.decision, Decision::Step(step) if begins(step))
             && let Some(cause) = no_bootstrap
         {
             blocked.retain(|other| *other != cause);
@@ -214,7 +227,9 @@ impl<'a> ClusterReconciler<'a> {
                 Decision::Hold(Hold { next: "bootstrap the cluster".to_owned(), reasons: vec![cause] });
             plan.look_again = REQUEUE_REJECTED;
         }
-        blocked.retain(|blocked| needs_user_action(blocked.guard) || plan.decision == Decision::Done);
+        // A standby has its primary's policy, which this operator cannot complete.
+        let is_settled = plan.decision == Decision::Done && !self.desired.is_standby();
+        blocked.retain(|blocked| needs_user_action(blocked.guard) || is_settled);
         self.stalls.extend(blocked);
         Plan { look_again: look_again.map_or(plan.look_again, |soon| soon.min(plan.look_again)), ..plan }
     }
@@ -223,7 +238,8 @@ impl<'a> ClusterReconciler<'a> {
     async fn apply_retention(&mut self, observation: &Observation, plan: &Plan) {
         let Observation { observed, .. } = observation;
         let is_own = observed.led().is_some_and(|leader| leader.cluster_id == observed.status.cluster_id);
-        let may_change = is_own && !self.desired.is_paused && !self.desired.is_deleting;
+        let may_change =
+            is_own && !observed.is_retired() && !self.desired.is_paused && !self.desired.is_deleting;
         if let Some(spec) = self.cluster.spec.retention.as_ref().filter(|_| may_change) {
             let failure = retention::apply(spec, observation).await;
             // During a rollout, the old image may be the cause.
@@ -303,13 +319,19 @@ impl<'a> ClusterReconciler<'a> {
         errors.extend(
             Box::pin(children::relabel(kube, &self.desired, observation)).await.err().map(ChildError::from),
         );
-        errors.retain(|error| !error.is_stale());
         for error in errors {
-            debug!(cluster = identity.name, %error, "failed to apply a child resource");
-            self.context.warn(&self.reference, "ChildNotApplied", error.to_string()).await;
-            if error.needs_user() {
-                self.stalls.push(Blocked { guard: Guard::ApplyFailed, reason: error.to_string() });
-            }
+            self.report_child_error(error).await;
+        }
+    }
+
+    async fn report_child_error(&mut self, error: ChildError) {
+        if error.is_stale() {
+            return;
+        }
+        debug!(cluster = self.desired.identity.name, %error, "failed to apply a child resource");
+        self.context.warn(&self.reference, "ChildNotApplied", error.to_string()).await;
+        if error.needs_user() {
+            self.stalls.push(Blocked { guard: Guard::ApplyFailed, reason: error.to_string() });
         }
     }
 

@@ -311,7 +311,7 @@ async fn write_healthy_status(server: &ApiServer, context: &ClusterContext) -> V
     let mut levels = ClusterLevels::default();
     observed.status = cluster.status.clone().unwrap_or(observed.status);
     for slot in 0..3 {
-        let status = MemberResponse { cluster: view(slot, 3), gossip: None };
+        let status = MemberResponse::new(view(slot, 3), None);
         levels.record(&mut observed, Slot(slot), Some((status, LevelResponse::RouteMissing)));
     }
     let in_effect = InEffect { spec: cluster.spec.clone(), desired, faults: Vec::new() };

@@ -70,6 +70,7 @@ pub(crate) fn next(
         security: earlier.security.clone(),
         encryption: earlier.encryption.clone(),
         recovery: recovery::status(&Situation::new(desired, observed, now)),
+        standby: earlier.standby.clone(),
         members,
         grant: earlier.grant.clone(),
         intent: earlier.intent.clone(),
@@ -229,7 +230,9 @@ fn phase(desired: &Desired, observed: &Observed, plan: &Plan) -> &'static str {
     }
     match (desired.is_hibernating, observed.led()) {
         (true, _) => "Hibernated",
+        (false, Some(_)) if observed.is_retired() => "Retired",
         (false, Some(_)) => "Running",
+        (false, None) if desired.is_standby() => "Standby",
         (false, None) => "Unavailable",
     }
 }
@@ -327,6 +330,10 @@ fn without_text(status: &HoldfastClusterStatus) -> HoldfastClusterStatus {
     status.members.iter_mut().for_each(|member| member.reason.clear());
     status.conditions.iter_mut().for_each(|condition| condition.message.clear());
     status.plan.next_step.clear();
+    if let Some(standby) = &mut status.standby {
+        standby.revision = 0;
+        standby.complete_as_of = None;
+    }
     status.plan.blocked_by.iter_mut().for_each(|blocked| blocked.reason.clear());
     status
 }

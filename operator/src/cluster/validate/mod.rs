@@ -81,6 +81,7 @@ pub fn validate(cluster: &HoldfastCluster, defaults: &ImageSpec) -> Result<Desir
         retention: _,
         encryption,
         recovery,
+        standby,
     } = &cluster.spec;
     let mut faults = SpecErrors::default();
     let identity = identity(cluster, &mut faults);
@@ -142,6 +143,9 @@ pub fn validate(cluster: &HoldfastCluster, defaults: &ImageSpec) -> Result<Desir
         zookeeper_namespace,
         allows_plaintext: zookeeper.as_ref().is_some_and(|api| api.enabled && api.allow_plaintext),
         encryption: encryption.clone(),
+        standby: standby
+            .clone()
+            .filter(|_| !cluster.status.as_ref().is_some_and(super::standby::is_promoted)),
     };
     Ok(Desired {
         is_deleting,
@@ -166,6 +170,7 @@ pub fn validate(cluster: &HoldfastCluster, defaults: &ImageSpec) -> Result<Desir
         from_backup: bootstrap.as_ref().map(|bootstrap| bootstrap.from_backup.clone()),
         security: security.clone(),
         recovery: recovery.clone().unwrap_or_default(),
+        standby: standby.clone(),
     })
 }
 

@@ -173,6 +173,8 @@ spec:
         - --name
         - customized-0
         env:
+        - name: HOLDFAST_QUIET_PERIOD
+          value: auto
         - name: HOLDFAST_AUDIT_FILE
           value: /audit/log
         image: example/holdfast:1.0.0

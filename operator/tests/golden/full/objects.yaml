@@ -149,6 +149,9 @@ spec:
         - /var/lib/holdfast/data
         - --name
         - full-0
+        env:
+        - name: HOLDFAST_QUIET_PERIOD
+          value: auto
         image: registry.example:5000/infra/holdfast:1.2.3
         imagePullPolicy: Always
         name: holdfast

@@ -16,6 +16,7 @@ use crate::{
         hedge::Hedge,
         transport::not_applied_error,
     },
+    cluster::NodeId,
     path,
     query::SnapshotQuery,
 };
@@ -48,12 +49,27 @@ impl Client {
     /// # Errors
     /// [`ClientError`] if no endpoint starts sending a backup.
     pub async fn back_up(&self, query: &SnapshotQuery) -> Result<Answer<Backup>, ClientError> {
-        let request = WireRequest {
-            method: Method::GET,
-            path_and_query: path::CLUSTER_SNAPSHOT.to_owned() + &query.to_query_string(),
-            headers: HeaderMap::new(),
-            body: None,
+        self.download(path::CLUSTER_SNAPSHOT.to_owned() + &query.to_query_string(), true).await
+    }
+
+    /// Starts downloading the entries after a standby's last one, or its base if it has none. Only a standby can use them.
+    #[doc(hidden)]
+    pub async fn follow_log(
+        &self,
+        standby: NodeId,
+        after: Option<&str>,
+    ) -> Result<Answer<Backup>, ClientError> {
+        let path_and_query = match after {
+            Some(after) => format!("{}?standby={standby}&after={after}", path::CLUSTER_LOG),
+            None => format!("{}?standby={standby}", path::CLUSTER_LOG_BASE),
         };
+        // A standby chooses the next endpoint itself.
+        self.download(path_and_query, false).await
+    }
+
+    async fn download(&self, path_and_query: String, retries: bool) -> Result<Answer<Backup>, ClientError> {
+        let request =
+            WireRequest { method: Method::GET, path_and_query, headers: HeaderMap::new(), body: None };
         let deadline = CallDeadline::after(self.timeouts.overall);
         let mut endpoint = self.transport.current();
         let mut attempts = 0;
@@ -80,7 +96,10 @@ impl Client {
                 endpoint = self.transport.after(endpoint);
             }
             let pause = self.transport.pause(attempts, retry_after, retry_target);
-            if deadline.remaining() <= pause || self.transport.is_misconfigured(&mut tls_faults, &error) {
+            if !retries
+                || deadline.remaining() <= pause
+                || self.transport.is_misconfigured(&mut tls_faults, &error)
+            {
                 return Err(not_applied_error(attempts, error));
             }
             tokio::time::sleep(pause).await;

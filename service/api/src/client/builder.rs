@@ -142,6 +142,7 @@ impl ClientBuilder {
             namespace: self.namespace.into(),
             message: None,
             any_key: false,
+            is_stale: false,
         })
     }
 }

@@ -161,6 +161,8 @@ pub struct Client {
     namespace: Arc<str>,
     message: Option<Arc<str>>,
     any_key: bool,
+    /// Whether reads are stale.
+    is_stale: bool,
 }
 
 impl Client {
@@ -193,6 +195,13 @@ impl Client {
         Self { message: (!message.is_empty()).then(|| message.into()), ..self.clone() }
     }
 
+    /// Returns a client that adds `consistency=stale` to its reads, for a command that makes several kinds of them.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_stale_reads(&self) -> Self {
+        Self { is_stale: true, ..self.clone() }
+    }
+
     /// Returns the [deadline](ClientBuilder::deadline) of a call.
     #[must_use]
     pub const fn deadline(&self) -> Duration {
@@ -215,7 +224,11 @@ impl Client {
         &self.clock
     }
 
-    async fn send(&self, call: Call) -> Result<CallResponse, ClientError> {
+    async fn send(&self, mut call: Call) -> Result<CallResponse, ClientError> {
+        if self.is_stale && call.wire.method == Method::GET {
+            let separator = if call.wire.path_and_query.contains('?') { '&' } else { '?' };
+            call.wire.path_and_query = format!("{}{separator}consistency=stale", call.wire.path_and_query);
+        }
         let hedge = if call.is_hedged { Hedge::After(self.timeouts.overdue) } else { Hedge::Never };
         self.send_hedged(call, hedge).await
     }

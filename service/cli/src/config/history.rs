@@ -46,6 +46,9 @@ pub(super) struct DiffArgs {
     /// Revision to compare to [default: the latest]
     #[arg(value_name = "TO")]
     to: Option<u64>,
+    /// Read what the node has, without a leader, as on a retired cluster or a standby
+    #[arg(long)]
+    stale: bool,
 }
 
 /// The flags of `holdfast config rollback`.
@@ -148,7 +151,8 @@ fn show_history(history: &AnnotatedHistory) -> Result<(), Fatal> {
 
 /// `holdfast config diff`. The exit code is 1 when the two differ.
 pub(super) async fn diff(args: DiffArgs, target: &ClientTarget) -> Result<ExitCode, Fatal> {
-    let DiffArgs { selection, secrets, from, to } = args;
+    let DiffArgs { selection, secrets, from, to, stale } = args;
+    let target = &target.stale_if(stale);
     let from = match from.parse() {
         Ok(from) => from,
         Err(_) if to.is_none() && (from.ends_with('/') || selection.key.ends_with('/')) => {

@@ -18,6 +18,7 @@ mod recover;
 mod repair;
 mod restore;
 mod serve;
+mod standby;
 
 mod backup;
 
@@ -54,6 +55,7 @@ use crate::cli::manual::{CompletionsArgs, ManArgs};
 use crate::cli::recover::RecoverArgs;
 use crate::cli::repair::RepairArgs;
 use crate::cli::restore::RestoreArgs;
+use crate::cli::standby::StandbyCommand;
 
 /// A distributed lock and config service.
 ///
@@ -168,6 +170,13 @@ enum Command {
     /// the static tokens, and its quiet period defaults to auto.
     #[command(verbatim_doc_comment)]
     Recover(RecoverArgs),
+    /// Promote a standby, which `holdfast serve --standby-of` runs in another region
+    #[command(
+        subcommand,
+        after_help = "Example:
+  holdfast standby promote http://10.1.0.1:7700 --data-dir /var/lib/holdfast/promoted"
+    )]
+    Standby(StandbyCommand),
     /// Give up an incomplete or lost end of the log that keeps a stopped node from starting
     ///
     /// After a power failure, a node cuts off an incomplete last write by itself. If it cannot
@@ -235,7 +244,7 @@ const LOCAL_COMMANDS: [&str; 11] = [
 ];
 /// The commands that work on the whole cluster. They accept a namespace, so that a shell alias can set one,
 /// but their help omits it.
-const CLUSTER_WIDE_COMMANDS: [&str; 5] = ["session", "namespace", "whoami", "cluster", "backup"];
+const CLUSTER_WIDE_COMMANDS: [&str; 6] = ["session", "namespace", "whoami", "cluster", "backup", "standby"];
 
 /// Words that mean the same. A subcommand with one of these names also answers to the others.
 const SYNONYMS: [&[&str]; 5] = [
@@ -290,6 +299,11 @@ pub fn run() -> ExitCode {
         Command::Backup(args) => run_client_command(globals, async |target| backup::run(args, &target).await),
         Command::Restore(args) => finish(restore::run(args)),
         Command::Recover(args) => finish(recover::run(&args)),
+        Command::Standby(StandbyCommand::Promote(args)) => {
+            run_client_command(globals.at(args.url.clone()), async |target| {
+                standby::promote(&args, &target).await
+            })
+        }
         Command::Repair(args) => finish(repair::run(&args)),
         Command::Dev(args) => serve_until_end(dev::run(args), Fatal::report_as_text),
         Command::Serve(args) => serve_until_end(serve::run(*args), Fatal::report),

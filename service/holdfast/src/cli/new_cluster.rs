@@ -113,6 +113,8 @@ impl NewClusterArgs {
             RestoreError::Read(_)
             | RestoreError::Backup(_)
             | RestoreError::Changed
+            | RestoreError::NoStandby
+            | RestoreError::NotRetired { .. }
             | RestoreError::EncryptionUnspecified
             | RestoreError::Exhausted(_)
             | RestoreError::Rows(_) => of_source(),

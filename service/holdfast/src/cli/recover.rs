@@ -12,7 +12,7 @@ use holdfast_storage::data_dir::{self, NodeIdentity, Occupant};
 
 use crate::cli::backup::source::SourceArgs;
 use crate::cli::new_cluster::NewClusterArgs;
-use crate::cli::restore::restore_file;
+use crate::cli::restore::{exit_reason, restore_file};
 
 /// The flags of `holdfast recover`.
 #[derive(Debug, Args)]
@@ -33,6 +33,10 @@ pub(super) struct RecoverArgs {
     /// Only move the old data aside, so that the node can join the new cluster
     #[arg(long, requires = "cluster_id", group = "mode")]
     set_aside: bool,
+    /// Keep sessions, locks and watches, as a planned promotion does. The directory must have a
+    /// cluster that is still retired
+    #[arg(long, requires = "cluster_id", group = "mode")]
+    switchover: bool,
     #[command(flatten)]
     source: SourceArgs,
 }
@@ -47,7 +51,11 @@ pub(super) fn run(args: &RecoverArgs) -> Result<(), Fatal> {
     if args.set_aside {
         return set_aside(dir, occupant.as_ref());
     }
-    let request = args.cluster.request(RestoreKind::Recovery, QuietPeriod::Automatic)?;
+    let request = if args.switchover {
+        args.cluster.request(RestoreKind::Switchover, QuietPeriod::Unspecified)?
+    } else {
+        args.cluster.request(RestoreKind::Recovery, QuietPeriod::Automatic)?
+    };
     if let Some(file) = &args.from_backup {
         // The result of an earlier attempt must not be set aside, and `restore` recognizes it.
         let replace = matches!(occupant, Some(Occupant::Node(_) | Occupant::Unusable(_)));
@@ -114,7 +122,7 @@ fn rebuild(
     }
     let rebuilt = survivor.rebuild(request).map_err(|error| {
         let of_source =
-            || Fatal::new(ExitReason::Refused, format!("cannot recover {dir}: {error}; nothing was changed"));
+            || Fatal::new(exit_reason(&error), format!("cannot recover {dir}: {error}; nothing was changed"));
         args.cluster.failed(&error, "check that no other command uses it", of_source)
     })?;
     output::bytes(args.cluster.describe(&rebuilt, request).as_bytes())
@@ -122,10 +130,14 @@ fn rebuild(
 
 fn describe(node: &NodeIdentity, survivor: &Survivor) -> String {
     let (term, index) = survivor.last_entry().map_or((0, 0), |last| (last.leader.term.0, last.index));
+    let lost = match survivor.complete_as_of {
+        Some(time) => format!("at most the writes that were acknowledged after {time:.3}"),
+        None => "the writes that only other members had".to_owned(),
+    };
     format!(
         "found     node {} ({}) of cluster {}\n\
          log       ends in term {term} with entry {index}, at revision {} or later\n\
-         loses     the writes that only other members had\n",
+         loses     {lost}\n",
         node.node_id,
         node.name,
         node.cluster_id.as_deref().unwrap_or_default(),

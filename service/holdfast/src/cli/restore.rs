@@ -100,7 +100,12 @@ pub(super) fn restore_file(
 
 /// Returns the error for a backup that cannot be used.
 pub(super) fn unusable(verb: &str, file: &Path, error: &RestoreError) -> Fatal {
-    let exit_reason = match error {
+    Fatal::new(exit_reason(error), format!("cannot {verb} {}: {error}", file.display()))
+}
+
+/// Returns the exit reason for a source that cannot be used.
+pub(super) fn exit_reason(error: &RestoreError) -> ExitReason {
+    match error {
         _ if error.is_newer() => ExitReason::DataNewer,
         RestoreError::Read(error) if error.kind() == ErrorKind::NotFound => ExitReason::NotFound,
         // An error of the object store has its own exit reason.
@@ -109,6 +114,7 @@ pub(super) fn unusable(verb: &str, file: &Path, error: &RestoreError) -> Fatal {
             .and_then(|cause| cause.downcast_ref())
             .map_or(ExitReason::Refused, |fatal: &Fatal| fatal.exit),
         RestoreError::EncryptionUnspecified => ExitReason::Usage,
+        RestoreError::NoStandby | RestoreError::NotRetired { .. } => ExitReason::Conflict,
         RestoreError::Backup(_)
         | RestoreError::Changed
         | RestoreError::Exhausted(_)
@@ -116,8 +122,7 @@ pub(super) fn unusable(verb: &str, file: &Path, error: &RestoreError) -> Fatal {
         | RestoreError::Directory(_)
         | RestoreError::State(_)
         | RestoreError::Rows(_) => ExitReason::Refused,
-    };
-    Fatal::new(exit_reason, format!("cannot {verb} {}: {error}", file.display()))
+    }
 }
 
 fn describe_source(restored: &Restoration, request: &RestoreRequest<'_>) -> String {

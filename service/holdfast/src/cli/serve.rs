@@ -21,7 +21,7 @@ Exit codes:
   2   invalid flag or configuration
   10  the data directory is in use by another process
   11  the data directory is not writable; the data is untouched
-  12  the data directory belongs to another cluster or node, or is not Holdfast's
+  12  the data directory belongs to another cluster, node or role, or is not Holdfast's
   13  the data directory has a newer format than this version supports
   14  the data is corrupt or incomplete; after a power failure, see `holdfast repair`
   15  cannot listen on an address

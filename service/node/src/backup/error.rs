@@ -24,6 +24,14 @@ pub enum RestoreError {
          or --plaintext to store the data unencrypted"
     )]
     EncryptionUnspecified,
+    /// A promotion has read the backup of a member.
+    #[error("it is a member of a cluster, not a standby")]
+    NoStandby,
+    /// A switchover would keep the sessions of a cluster that can still renew them.
+    #[error(
+        "the primary is not retired; run `holdfast cluster retire --cluster-id {cluster_id}` on it first"
+    )]
+    NotRetired { cluster_id: String },
     /// The file changed between the two reads.
     #[error("the backup file changed while it was being read")]
     Changed,

@@ -14,8 +14,10 @@
 //! Numbers are little-endian. Keys are those of the state: the first byte is the table's number. A part's checksum
 //! covers its offset, so parts cannot be exchanged. JSON fields that a later version adds are ignored.
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use holdfast_core::NodeId;
-use holdfast_raft::{Export, supported_level};
+use holdfast_raft::{Export, Origin, Position, supported_level};
 use holdfast_storage::data_dir::{IDENTITY_RECORD, LAYOUT_OLDEST};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -135,6 +137,22 @@ pub struct Manifest {
     /// Whether the cluster encrypts its files. That says nothing about this one.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub encrypted_at_rest: bool,
+    /// Whether the cluster is retired.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub retired: bool,
+    /// Present if a standby made it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub standby: Option<StandbyOrigin>,
+    /// Raft's own rows in base64, if it is the base of a standby.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) position: Option<(String, Option<String>)>,
+}
+
+/// The standby that made a backup.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StandbyOrigin {
+    /// The backup has every write that was acknowledged before this time. Absent if the standby has never caught up.
+    pub complete_as_of: Option<String>,
 }
 
 impl Manifest {
@@ -157,7 +175,28 @@ impl Manifest {
             rows_about: export.estimated_rows(),
             // If the row cannot be read, the backup fails when it gets there.
             encrypted_at_rest: export.read(|view| view.encryption_key()) != Ok(None),
+            retired: export.read(|view| view.operating_state()).is_ok_and(|state| state.is_retired),
+            standby: None,
+            position: None,
         })
+    }
+
+    pub(crate) fn set_position(&mut self, Position { applied, hash }: Position) {
+        self.position = Some((STANDARD.encode(applied), hash.map(|hash| STANDARD.encode(hash))));
+    }
+
+    pub(crate) fn position(&self) -> Option<Position> {
+        let (applied, hash) = self.position.as_ref()?;
+        let hash = hash.as_ref().map(|hash| STANDARD.decode(hash)).transpose().ok()?;
+        Some(Position { applied: STANDARD.decode(applied).ok()?, hash })
+    }
+
+    pub(crate) fn origin(&self) -> Origin {
+        Origin {
+            cluster_id: self.cluster_id.clone(),
+            history_id: self.history_id,
+            is_encrypted: self.encrypted_at_rest,
+        }
     }
 
     /// Checks that this build can restore the rows.

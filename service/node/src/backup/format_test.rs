@@ -32,6 +32,9 @@ fn manifest() -> Manifest {
         level: 1,
         rows_about: 2,
         encrypted_at_rest: false,
+        retired: false,
+        standby: None,
+        position: None,
     }
 }
 

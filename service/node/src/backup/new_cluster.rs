@@ -175,8 +175,10 @@ impl<'a> NewCluster<'a> {
         let leases = raft::old_leases(&self.state).map_err(RestoreError::Rows)?;
         let last = raft::revision_of(&self.state).map_err(RestoreError::Rows)?;
         let mut lineage = self.lineage(last, manifest.and_then(|manifest| manifest.made_at.parse().ok()))?;
-        if let Some(manifest) = manifest.filter(|_| kind == RestoreKind::Switchover) {
-            lineage.history_id = manifest.history_id;
+        if kind == RestoreKind::Switchover {
+            let history_id = raft::history_if_retired(&self.state).map_err(RestoreError::Rows)?;
+            lineage.history_id =
+                history_id.ok_or_else(|| RestoreError::NotRetired { cluster_id: "ID".to_owned() })?;
         }
         raft::begin_lineage(&self.state, kind, &lineage).map_err(RestoreError::Rows)?;
         self.finish(&lineage, leases, checksum)

@@ -6,6 +6,7 @@ use holdfast_raft::{EntryId, StoppedNode};
 use holdfast_runtime::exit::Fatal;
 use holdfast_storage::data_dir::{DataDir, ExpectedIdentity, NodeIdentity, Restored};
 use holdfast_storage::encryption::Keys;
+use jiff::Timestamp;
 use sha2::{Digest, Sha256};
 
 use crate::backup::new_cluster::NewCluster;
@@ -16,6 +17,8 @@ use crate::node::{data_refused, start_failed};
 pub struct Survivor {
     node: StoppedNode,
     cluster_id: String,
+    /// On a standby, the time before which it has every acknowledged write.
+    pub complete_as_of: Option<Timestamp>,
 }
 
 impl Survivor {
@@ -31,7 +34,9 @@ impl Survivor {
         // The databases have locks of their own. That of the directory must be free for its replacement.
         let data = data.map_err(|error| data_refused(&error))?.with_keys(keys);
         let opened = StoppedNode::open(&data).map_err(|error| start_failed(dir, &error, ADVICE))?;
-        Ok(Self { node: opened, cluster_id: node.cluster_id.clone().unwrap_or_default() })
+        let complete_as_of =
+            data.complete_as_of().ok().flatten().and_then(|ms| Timestamp::from_millisecond(ms).ok());
+        Ok(Self { node: opened, complete_as_of, cluster_id: node.cluster_id.clone().unwrap_or_default() })
     }
 
     /// Returns the last entry of its log.

@@ -51,6 +51,9 @@ fn back_up(tables: &MemoryTables, file: &Path) {
         level: meta.level.0,
         rows_about: 0,
         encrypted_at_rest: false,
+        retired: false,
+        standby: None,
+        position: None,
     });
     let mut backup = first.to_vec();
     for (key, value) in rows(tables) {

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
 
-use crate::config::{AccessArgs, BootstrapArgs, EtcdArgs, RaftArgs, TlsArgs, ZookeeperArgs};
+use crate::config::{AccessArgs, BootstrapArgs, EtcdArgs, RaftArgs, StandbyArgs, TlsArgs, ZookeeperArgs};
 
 /// The format of log lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -124,6 +124,9 @@ pub struct ServeArgs {
     /// The ZooKeeper API.
     #[command(flatten)]
     pub zookeeper: ZookeeperArgs,
+    /// Following another cluster.
+    #[command(flatten)]
+    pub standby: StandbyArgs,
     /// Raft timing, for slow disks and networks.
     #[command(flatten)]
     pub raft: RaftArgs,

@@ -13,6 +13,7 @@ mod file;
 mod node;
 mod raft;
 mod security_args;
+mod standby;
 mod tls;
 mod zookeeper;
 
@@ -24,4 +25,5 @@ pub use holdfast_runtime::tls::AccessMode;
 pub use node::{ConfigError, Hosts, NodeConfig, check_key_file_outside, check_name};
 pub use raft::RaftArgs;
 pub use security_args::{AccessArgs, TlsArgs};
+pub use standby::{StandbyArgs, StandbyConfig};
 pub use zookeeper::{ZookeeperArgs, ZookeeperConfig};

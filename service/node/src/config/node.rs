@@ -10,7 +10,9 @@ use holdfast_core::{Member, Suffrage};
 use holdfast_raft::RaftConfig;
 use holdfast_runtime::tls::{AccessMode, TlsFiles};
 
-use crate::config::{AccessConfig, EtcdConfig, LogFormat, ServeArgs, ZookeeperConfig, bootstrap, file};
+use crate::config::{
+    AccessConfig, EtcdConfig, LogFormat, ServeArgs, StandbyConfig, ZookeeperConfig, bootstrap, file,
+};
 
 /// An invalid configuration. The process exits with code 2.
 #[derive(Debug, thiserror::Error)]
@@ -89,6 +91,8 @@ pub struct NodeConfig {
     pub etcd: Option<EtcdConfig>,
     /// The settings of the ZooKeeper API, if it is on.
     pub zookeeper: Option<ZookeeperConfig>,
+    /// The settings of a standby, if this node is one.
+    pub standby: Option<StandbyConfig>,
     /// Raft timing and snapshot settings.
     pub raft: RaftConfig,
     /// The replicated settings that this node proposes if it bootstraps a cluster.
@@ -153,6 +157,7 @@ impl NodeConfig {
         if let Some(key_file) = &encryption_key_file {
             check_key_file_outside(key_file, &data_dir)?;
         }
+        let standby = args.standby.resolve(file.standby)?;
         Ok(Self {
             api_advertised: advertised("api-addr", api_addr)?,
             peer_advertised: advertised("peer-addr", peer_addr)?,
@@ -175,7 +180,9 @@ impl NodeConfig {
             access_mode,
             tls,
             access: args.access.resolve(file.access, access_mode)?,
-            zookeeper: args.zookeeper.resolve(file.zookeeper, etcd.as_ref())?,
+            // Every ZooKeeper client needs a session, which a standby cannot create.
+            zookeeper: args.zookeeper.resolve(file.zookeeper, etcd.as_ref())?.filter(|_| standby.is_none()),
+            standby,
             etcd,
             raft: args.raft.resolve(file.raft)?,
             bootstrap: bootstrap::resolve(args.bootstrap, file.bootstrap)?,

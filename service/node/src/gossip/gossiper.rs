@@ -64,7 +64,7 @@ impl Gossiper {
         // The generation must exceed that of every earlier process of this node. If the clock went
         // back, the protocol raises it once other nodes report the earlier one.
         let generation = u64::try_from(Timestamp::now().as_millisecond()).unwrap_or_default().max(1);
-        if sockets.is_none() {
+        if sockets.is_none() && config.standby.is_none() {
             tracing::warn!(
                 address = %config.gossip_addr,
                 "gossip is disabled: a non-loopback gossip address requires a key; set the same \

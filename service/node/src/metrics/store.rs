@@ -31,6 +31,10 @@ pub(super) fn observe(registry: &mut Registry, service: &Service, counted: &Raft
         "history_conversion_pending" => gauge(raft.read(|view| view.is_conversion_due()) == Ok(true)),
         /// 1 from an erasure until this node has removed the erased values from its files, otherwise 0
         "erase_pending" => gauge(raft.is_scrub_due()),
+        /// 1 if this node is a standby, otherwise 0
+        "is_standby" => gauge(raft.is_standby()),
+        /// On a standby, whole seconds since the time before which it has every acknowledged write of its primary, otherwise 0
+        "standby_lag_seconds" => gauge(service.standby_view().map_or(0, |view| view.lag_ms / 1_000)),
         /// 1 if the cluster is retired, otherwise 0
         "retired" => gauge(raft.is_retired()),
         /// Seconds until a restored cluster grants sessions and locks, otherwise 0

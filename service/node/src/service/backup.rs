@@ -12,13 +12,13 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream};
 use holdfast_core::access::{Need, authorize};
-use holdfast_core::{NamespaceName, Revision};
+use holdfast_core::{NamespaceName, NodeId, Revision};
 use holdfast_raft::{Export, ReadError};
 use tokio::sync::mpsc::error::SendTimeoutError;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 
-use crate::backup::{Manifest, Packer};
+use crate::backup::{Manifest, Packer, StandbyOrigin};
 use crate::service::request::AccessRequest;
 use crate::service::{Caller, Result, Service, ServiceError};
 
@@ -59,11 +59,11 @@ pub struct Backup<P = Bytes> {
 /// The operation of a caller that may copy the whole state.
 #[derive(Clone, Copy)]
 pub struct BackupReader<'a> {
-    service: &'a Service,
-    caller: &'a Caller,
+    pub(super) service: &'a Service,
+    pub(super) caller: &'a Caller,
 }
 
-fn backup_request() -> AccessRequest<'static> {
+pub(super) fn backup_request() -> AccessRequest<'static> {
     AccessRequest::Privileged { need: Need::Backup, action: "backup", resource: "cluster".to_owned() }
 }
 
@@ -81,11 +81,29 @@ impl Service {
 impl BackupReader<'_> {
     /// Starts a backup. Unless it is `stale`, it has every write that was acknowledged before this call.
     pub async fn backup(self, stale: bool) -> Result<Backup> {
-        self.audited(stale, |export, manifest, send| {
+        self.rows(stale, None).await
+    }
+
+    /// Starts a stale backup with its position in the log, and keeps the log after it for the standby that loads it.
+    pub async fn base_for(self, standby: NodeId) -> Result<Backup> {
+        self.service.check_is_member()?;
+        self.rows(true, Some(standby)).await
+    }
+
+    async fn rows(self, stale: bool, standby: Option<NodeId>) -> Result<Backup> {
+        let raft = self.service.raft.clone();
+        let keep_log = move || standby.into_iter().for_each(|standby| raft.keep_log_for(standby));
+        keep_log();
+        self.audited(stale, move |export, manifest, send| {
             let send = |bytes: Bytes| {
+                keep_log();
                 bytes.chunks(SNAPSHOT_PART_BYTES).try_for_each(|part| send(bytes.slice_ref(part)))
             };
-            let (mut packer, first) = Packer::begin(manifest);
+            let mut manifest = manifest.clone();
+            if standby.is_some() {
+                manifest.set_position(export.position().map_err(io::Error::other)?);
+            }
+            let (mut packer, first) = Packer::begin(&manifest);
             let mut sent = send(first);
             let visit = |key: &[u8], value: &[u8]| {
                 if sent.is_ok() {
@@ -103,7 +121,8 @@ impl BackupReader<'_> {
     /// without a leader sends the state that it has.
     pub async fn etcd_snapshot(self, namespace: NamespaceName) -> Result<Backup<(Bytes, u64)>> {
         self.service.read_state(None, |state| state.check_namespace(&namespace))?;
-        self.audited(!self.service.unready_reasons().is_empty(), move |export, _, send| {
+        let stale = !self.service.unready_reasons().is_empty() || self.service.raft.is_standby();
+        self.audited(stale, move |export, _, send| {
             let mut part = Vec::new();
             let out = |bytes: &[u8], left| {
                 let mut left = left + bytes.len() as u64;
@@ -140,6 +159,7 @@ impl BackupReader<'_> {
             .map_err(|_| service.admission.reject(super::Limit::Backups))?;
         if !stale {
             match service.confirmed_revision(caller).await {
+                Err(error) if error.is_standby() => service.catch_up_with_primary().await?,
                 Err(error) if error.is_retired() => {
                     Box::pin(service.apply_committed_for_copy(caller)).await?
                 }
@@ -206,8 +226,12 @@ fn pack<P>(
     encode: Encoder<P>,
 ) -> std::result::Result<(), ReadError> {
     let send = |part| send_part(service, parts, part);
+    // This is read first, so that the state is at least as new.
+    let standby = service.standby_view().map(|view| StandbyOrigin { complete_as_of: view.complete_as_of });
     service.raft.export(|export| {
-        let Some(manifest) = Manifest::of(export, service.node_id, stale) else { return Ok(()) };
+        let Some(mut manifest) = Manifest::of(export, service.node_id, stale) else { return Ok(()) };
+        manifest.encrypted_at_rest |= standby.is_some() && service.data.keys().has_file();
+        manifest.standby = standby;
         let revision = manifest.revision;
         if begin.send(manifest.clone()).is_err() {
             return Ok(());

@@ -52,6 +52,7 @@ impl Service {
     /// The caller has neither the admin token nor the role `admin`.
     pub async fn cluster_admin<'a>(&'a self, caller: &'a Caller) -> Result<ClusterAdmin<'a>> {
         self.require(caller, AccessRequest::admin("administer", "cluster")).await?;
+        self.check_is_member()?;
         Ok(ClusterAdmin { service: self, caller })
     }
 

@@ -37,6 +37,7 @@ mod schema;
 #[cfg(test)]
 mod service_test;
 mod sessions;
+mod standby;
 mod status;
 mod watch;
 mod write;
@@ -47,6 +48,7 @@ use std::sync::{Arc, Weak};
 
 use holdfast_core::{NodeId, Revision};
 use holdfast_peer::PeerPool;
+pub use holdfast_raft::EntryId;
 use holdfast_raft::{Handle, Status};
 use holdfast_runtime::drain::Drain;
 use holdfast_runtime::keys::{KeyRing, Secret};
@@ -108,6 +110,7 @@ pub use crate::leases::Renewed;
 use crate::meter::Meter;
 use crate::metrics::Metrics;
 use crate::ready::Readiness;
+use crate::standby::Following;
 use crate::waits::Waits;
 use crate::watch::{Feed, TreeFeed};
 
@@ -150,6 +153,7 @@ pub struct Service {
     pub(crate) leader_changed: Notify,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) gossip: Receiver<Arc<GossipSnapshot>>,
+    pub(crate) following: Following,
 }
 
 impl Service {
@@ -226,9 +230,10 @@ impl Service {
         self.this.upgrade().ok_or_else(ServiceError::shutting_down)
     }
 
-    /// Returns whether this node is a member of a cluster, and accepts requests.
+    /// Returns whether this node is a member of a cluster or a standby with data, and accepts requests.
     pub fn is_open_member(&self) -> bool {
-        !self.drain.is_closed() && self.raft.status().membership.members.contains_key(&self.node_id)
+        let is_member = self.raft.status().membership.members.contains_key(&self.node_id);
+        !self.drain.is_closed() && (is_member || (self.raft.is_standby() && self.check_has_state().is_ok()))
     }
 
     /// Returns whether clients should use another node.

@@ -476,7 +476,7 @@ impl Service {
     /// Waits until this node has applied a revision. A node that receives no entries fails at once, so that the client can try
     /// another one before its own timeout.
     pub(super) async fn reach(&self, revision: Revision) -> Result<()> {
-        if self.raft.status().membership.members.is_empty() {
+        if self.raft.status().membership.members.is_empty() && !self.raft.is_standby() {
             return Err(ServiceError::NotBootstrapped);
         }
         let wanted = revision.as_u64();

@@ -216,6 +216,9 @@ impl Service {
 
     /// Returns the error of a node on which waiting for a leader would not help.
     pub(super) fn unavailable(&self) -> Option<ServiceError> {
+        if let Err(error) = self.check_is_member() {
+            return Some(error);
+        }
         if self.raft.is_removed() {
             return Some(ServiceError::no_leader(REMOVED));
         }
@@ -312,6 +315,7 @@ impl Service {
         status: &Status,
         may_use_gossip: &mut bool,
     ) -> Result<(NodeId, Option<u64>)> {
+        self.check_is_member()?;
         let is_other_member =
             |node: &NodeId| *node != self.node_id && status.membership.members.contains_key(node);
         if let Some(leader) = self.readiness(status).leader().filter(is_other_member) {

@@ -92,7 +92,7 @@ impl Service {
         let must_confirm = match from {
             WatchFrom::Now | WatchFrom::State => !stale,
             WatchFrom::After { revision, .. } => {
-                self.revision() < revision || (!stale && self.drain.is_behind())
+                self.revision() < revision || (!stale && (self.drain.is_behind() || self.raft.is_standby()))
             }
         };
         let mut confirmed = None;

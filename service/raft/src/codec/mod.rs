@@ -104,7 +104,7 @@ impl PayloadReader {
         }
     }
 
-    fn bytes(&mut self, len: u32) -> Result<Bytes, Malformed> {
+    pub(super) fn bytes(&mut self, len: u32) -> Result<Bytes, Malformed> {
         let len = usize::try_from(len).map_err(|_| Malformed)?;
         if self.0.len() < len { Err(Malformed) } else { Ok(self.0.split_to(len)) }
     }
@@ -130,7 +130,7 @@ impl PayloadReader {
         Ok(LeaderId { term: self.u64()?, node_id: self.leader_node()? })
     }
 
-    fn option<T>(
+    pub(super) fn option<T>(
         &mut self,
         read: impl FnOnce(&mut Self) -> Result<T, Malformed>,
     ) -> Result<Option<T>, Malformed> {

@@ -65,8 +65,11 @@ impl Handle {
         }
     }
 
-    /// Returns the cluster's key, as far as this node has applied the log.
+    /// Returns the cluster's key, as far as this node has applied the log. A standby shares no files, and has its own.
     pub fn encryption_key(&self) -> Option<KeyFingerprint> {
+        if self.is_standby() {
+            return self.inner.data.keys().first();
+        }
         if self.cluster_level() < Level::HOLDS {
             return None;
         }
@@ -142,7 +145,16 @@ impl Handle {
     /// Polls all members. Needs no leader.
     pub async fn encryption_status(&self) -> EncryptionStatus {
         let reports = self.key_reports().await;
-        EncryptionStatus::of(self.encryption_key(), &self.status().membership.members, &reports)
+        EncryptionStatus::of(self.encryption_key(), &self.key_holders(), &reports)
+    }
+
+    /// Returns the nodes that share this node's keys: the members, or a standby alone.
+    fn key_holders(&self) -> BTreeMap<NodeId, Member> {
+        if !self.is_standby() {
+            return self.status().membership.members.clone();
+        }
+        let own = self.inner.data.identity();
+        BTreeMap::from([(own.node_id, Member { name: own.name, ..Member::default() })])
     }
 
     /// Checks that the nodes that are about to be added have every key that a member's snapshot can need.

@@ -144,10 +144,10 @@ impl Handle {
     }
 
     async fn poll_keys(&self) -> BTreeMap<NodeId, KeyReport> {
-        let status = self.status();
+        let holders = self.key_holders();
         let pool = &self.inner.pool;
-        let own = status.node;
-        let reports = status.membership.members.iter().map(|(node, member)| async move {
+        let own = self.status().node;
+        let reports = holders.iter().map(|(node, member)| async move {
             if *node == own {
                 return Some((own, self.key_report_with_space().await));
             }

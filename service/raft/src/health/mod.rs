@@ -106,7 +106,7 @@ fn publish<T: PartialEq>(sender: &watch::Sender<T>, value: T) {
 
 impl Health {
     /// Records the commit index in a leader's message.
-    pub(super) fn record_leader_commit(&self, index: u64) {
+    pub(crate) fn record_leader_commit(&self, index: u64) {
         self.leader_commit.fetch_max(index, Ordering::Relaxed);
     }
 

@@ -419,7 +419,7 @@ pub(crate) fn log_id_text(id: &LogId) -> String {
 }
 
 /// The inverse of [`log_id_text`].
-fn parse_log_id(text: &str) -> Option<LogId> {
+pub(crate) fn parse_log_id(text: &str) -> Option<LogId> {
     let mut parts = text.splitn(3, '-');
     let term = parts.next()?;
     let node = parts.next()?;

@@ -189,7 +189,7 @@ impl RaftPeers {
         let response = if bypasses_raft {
             let data = Arc::clone(&self.data);
             let store = Arc::clone(&self.snapshots);
-            Box::pin(self.handle.replace_state(data, store, last, incoming)).await?;
+            Box::pin(self.handle.replace_state(data, store, last, SnapshotFiles::Received(incoming))).await?;
             SnapshotResponse::new(vote)
         } else {
             let snapshot = StoredSnapshot { meta, snapshot: SnapshotFiles::Received(incoming) };

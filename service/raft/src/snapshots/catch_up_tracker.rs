@@ -39,6 +39,8 @@ const PROGRESS_GAP_MAX: Duration = Duration::from_secs(10);
 pub(crate) struct CatchUpTracker {
     /// The deadline until which the log is kept for each member.
     kept_until: Mutex<BTreeMap<NodeId, Instant>>,
+    /// The same for the standbys that have loaded this node's state. Writes are never throttled for them.
+    kept_for_standbys: Mutex<BTreeMap<NodeId, Instant>>,
     /// Held while this node builds a snapshot.
     build_lock: Arc<tokio::sync::Mutex<()>>,
     /// Whether the log kept for them exceeds its budget.
@@ -91,11 +93,30 @@ impl CatchUpTracker {
         }
     }
 
-    /// Whether any member is catching up.
+    /// Records that a standby received part of this node's state.
+    pub(crate) fn record_standby_load(&self, standby: NodeId, now: Instant) {
+        let mut standbys = self.kept_for_standbys.lock();
+        standbys.retain(|_, until| now < *until);
+        standbys.insert(standby, now + SILENCE_MAX);
+    }
+
+    /// Records that a standby was sent entries, and whether those were the last ones.
+    pub(crate) fn record_standby_poll(&self, standby: NodeId, has_caught_up: bool, now: Instant) {
+        let mut standbys = self.kept_for_standbys.lock();
+        if has_caught_up {
+            standbys.remove(&standby);
+        } else if let Some(until) = standbys.get_mut(&standby) {
+            *until = now + SILENCE_MAX;
+        }
+    }
+
+    /// Whether any member or standby is catching up.
     pub(crate) fn is_any_catching_up(&self, now: Instant) -> bool {
-        let mut kept_until = self.kept_until.lock();
-        kept_until.retain(|_, until| now < *until);
-        !kept_until.is_empty()
+        [&self.kept_until, &self.kept_for_standbys].into_iter().any(|deadlines| {
+            let mut deadlines = deadlines.lock();
+            deadlines.retain(|_, until| now < *until);
+            !deadlines.is_empty()
+        })
     }
 
     /// Whether any of them has recently received part of a snapshot or acknowledged entries.

@@ -12,7 +12,7 @@ use crate::{Handle, ReadError, StateReader};
 
 /// The state at one moment.
 pub struct Export<'a> {
-    view: &'a StateView<'a>,
+    pub(crate) view: &'a StateView<'a>,
     /// The store's metadata at that moment.
     pub meta: Meta,
     /// The index of the last applied entry.
@@ -62,6 +62,6 @@ impl Export<'_> {
     }
 }
 
-fn failed(error: StorageError) -> ReadError {
+pub(crate) fn failed(error: StorageError) -> ReadError {
     ReadError::Failed { reason: error.to_string() }
 }

@@ -13,7 +13,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use holdfast_peer::{FileSpec, SourceFile};
 use holdfast_storage::snapshot_store::{IncomingSnapshot, Snapshot, SnapshotStore};
-use holdfast_storage::state_db::{StateHandle, StateView};
+use holdfast_storage::state_db::{StateDb, StateHandle, StateView};
+use holdfast_storage::sticky_error::StorageError;
 use openraft::storage::RaftSnapshotBuilder;
 use tokio::sync::OwnedMutexGuard;
 
@@ -29,6 +30,8 @@ pub(crate) enum SnapshotFiles {
     Local(Arc<Snapshot>),
     /// Received from the leader, with all its files, and not verified yet.
     Received(IncomingSnapshot),
+    /// The state that a standby has loaded from its primary. It enters the store only when it is installed.
+    Loaded(Box<StateDb>),
 }
 
 impl std::fmt::Debug for SnapshotFiles {
@@ -36,11 +39,21 @@ impl std::fmt::Debug for SnapshotFiles {
         match self {
             Self::Local(snapshot) => write!(f, "Local({})", snapshot.path().display()),
             Self::Received(_) => f.write_str("Received"),
+            Self::Loaded(_) => f.write_str("Loaded"),
         }
     }
 }
 
 impl SnapshotFiles {
+    /// Puts the files into the store, unless they are there. Blocks.
+    pub(crate) fn into_local(self, store: &SnapshotStore) -> io::Result<Arc<Snapshot>> {
+        match self {
+            Self::Local(snapshot) => Ok(snapshot),
+            Self::Received(incoming) => store.accept(incoming).map_err(io::Error::other),
+            Self::Loaded(state) => store.build(&state, describe).map_err(io::Error::other),
+        }
+    }
+
     /// Returns the manifest and the files to send. The files exist as long as `self` does.
     ///
     /// # Errors
@@ -55,7 +68,9 @@ impl SnapshotFiles {
                 });
                 Ok(OutgoingSnapshot { manifest: snapshot.manifest().clone(), files: files.collect() })
             }
-            Self::Received(_) => Err(io::Error::other("cannot send a snapshot that is not installed yet")),
+            Self::Received(_) | Self::Loaded(_) => {
+                Err(io::Error::other("cannot send a snapshot that is not installed yet"))
+            }
         }
     }
 
@@ -64,7 +79,7 @@ impl SnapshotFiles {
         match self {
             Self::Local(snapshot) => snapshot.mark_unverified(),
             // A received snapshot is always verified before use.
-            Self::Received(_) => {}
+            Self::Received(_) | Self::Loaded(_) => {}
         }
     }
 }
@@ -128,15 +143,9 @@ impl SnapshotBuilder {
             let state = live.current();
             let store = Arc::clone(snapshots);
             let source = Arc::clone(&state);
-            let built = tokio::task::spawn_blocking(move || {
-                // Read the metadata from the checkpoint, because the live state keeps advancing.
-                let describe = |checkpoint: &StateView<'_>| {
-                    Ok(codec::encode(&[], &applied_row(|key| checkpoint.get(key))?))
-                };
-                match flush {
-                    Flush::First => store.build(&state, describe),
-                    Flush::Never => store.build_without_flush(&state, describe),
-                }
+            let built = tokio::task::spawn_blocking(move || match flush {
+                Flush::First => store.build(&state, describe),
+                Flush::Never => store.build_without_flush(&state, describe),
             });
             let snapshot = built.await?.map_err(io::Error::other)?;
             if Arc::ptr_eq(&source, &live.current()) {
@@ -157,6 +166,11 @@ impl SnapshotBuilder {
         }
         Ok(snapshot)
     }
+}
+
+/// Returns the metadata of a snapshot. It is read from the checkpoint, because the live state keeps advancing.
+fn describe(checkpoint: &StateView<'_>) -> Result<Bytes, StorageError> {
+    Ok(codec::encode(&[], &applied_row(|key| checkpoint.get(key))?))
 }
 
 /// Removes a partly received snapshot that does not reach beyond `last`. Blocks.

@@ -21,7 +21,7 @@ use bytes::Bytes;
 use holdfast_core::{Member, NodeId};
 use holdfast_peer::{CallChannel, Peer, PeerPool, TransferError};
 use holdfast_storage::data_dir::DataDir;
-use holdfast_storage::snapshot_store::{IncomingSnapshot, Snapshot, SnapshotStore};
+use holdfast_storage::snapshot_store::{Snapshot, SnapshotStore};
 use holdfast_storage::state_db::StateDb;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::storage::RaftSnapshotBuilder;
@@ -31,7 +31,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::health::hash_tracker::{HashReport, verify_rows};
 use crate::replication::network::{SnapshotHeader, decode_response};
-use crate::snapshots::{OutgoingSnapshot, SnapshotSource};
+use crate::snapshots::{OutgoingSnapshot, SnapshotFiles, SnapshotSource};
 use crate::state_machine::StateMachine;
 use crate::types::SnapshotResponse;
 use crate::{Handle, MembershipError, codec};
@@ -243,7 +243,7 @@ impl Handle {
         data: Arc<DataDir>,
         store: Arc<SnapshotStore>,
         last: u64,
-        incoming: IncomingSnapshot,
+        files: SnapshotFiles,
     ) -> io::Result<()> {
         if tokio::time::timeout(APPLY_TIMEOUT, self.wait_applied(last)).await.is_err() {
             let why = format!("the member has not applied entry {last} yet; retry when it has caught up");
@@ -251,7 +251,7 @@ impl Handle {
         }
         // Make the live state durable up to the snapshot, so that a restart does not consider the snapshot newer.
         self.flush().await;
-        let unpacking = tokio::task::spawn_blocking(move || unpack(incoming, &store, &data));
+        let unpacking = tokio::task::spawn_blocking(move || unpack(files, &store, &data));
         let (snapshot, state) = unpacking.await.map_err(io::Error::other)??;
         let shadow = self.raft.with_state_machine(move |live| {
             let shadow = live.shadow(state);
@@ -282,11 +282,11 @@ fn stopped(fatal: impl ToString) -> io::Error {
 
 /// Unpacks a received snapshot and verifies its rows against its hash, so that a damaged state never replaces another.
 fn unpack(
-    incoming: IncomingSnapshot,
+    files: SnapshotFiles,
     store: &SnapshotStore,
     data: &DataDir,
 ) -> io::Result<(Arc<Snapshot>, StateDb)> {
-    let snapshot = store.accept(incoming).map_err(io::Error::other)?;
+    let snapshot = files.into_local(store)?;
     let state = SnapshotStore::unpack(&snapshot, data).map_err(io::Error::other)?;
     match state.read(|view| verify_rows(view, || true)) {
         Ok(Some(true)) => Ok((snapshot, state)),

@@ -515,10 +515,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let store = Arc::clone(&self.snapshots);
         let data = Arc::clone(&self.data);
         let (installed, snapshot) = tokio::task::spawn_blocking(move || {
-            let snapshot = match files {
-                SnapshotFiles::Local(snapshot) => snapshot,
-                SnapshotFiles::Received(incoming) => store.accept(incoming).map_err(io::Error::other)?,
-            };
+            let snapshot = files.into_local(&store)?;
             // The trial load keeps the data directory from switching to a state that this build cannot read.
             let state = SnapshotStore::install(&snapshot, &data, |state| load_machine(state).map(drop));
             state.map(|state| (state, snapshot)).map_err(io::Error::other)

@@ -119,6 +119,7 @@ fn described(mut schemas: Schemas) -> Map<String, Value> {
     let hold = reference::<holdfast_api::holds::HoldView>(&mut schemas);
     let problem = reference::<MemberProblem>(&mut schemas);
     let last_log = reference::<holdfast_api::cluster::LogPosition>(&mut schemas);
+    let standby = reference::<holdfast_api::operating::StandbyView>(&mut schemas);
     let operating = reference::<holdfast_api::operating::OperatingView>(&mut schemas);
     let value = |schema| serde_json::to_value(schema).expect("a schema is plain data");
     let mut schemas: Map<String, Value> =
@@ -127,6 +128,7 @@ fn described(mut schemas: Schemas) -> Map<String, Value> {
     schemas["ClusterView"]["properties"]["access"] = access;
     schemas["ClusterView"]["properties"]["last_log"] = last_log;
     schemas["ClusterView"]["properties"]["operating"] = operating;
+    schemas["ClusterView"]["properties"]["standby"] = standby;
     schemas["ClusterView"]["properties"]["problems"] = json!({
         "type": "array",
         "description": "Problems of the members that the responding node knows of. Absent if there are none.",

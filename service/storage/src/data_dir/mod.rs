@@ -7,6 +7,7 @@
 mod aside;
 mod repair;
 mod restoring;
+mod standby;
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind};
@@ -116,6 +117,22 @@ pub enum OpenError {
         /// The caller's value.
         expected: String,
     },
+    /// It is a standby's, and the caller is a member, or the reverse.
+    #[error(
+        "data directory {} belongs to {}",
+        path.display(),
+        if *was_standby {
+            "a standby; start it with --standby-of, or make a cluster from it with `holdfast standby promote`"
+        } else {
+            "a member of a cluster; start a standby on an empty directory"
+        }
+    )]
+    OtherRole {
+        /// The directory.
+        path: PathBuf,
+        /// Whether it is a standby's.
+        was_standby: bool,
+    },
     /// Written by a newer build.
     #[error("{}: {source}", path.display())]
     Newer {
@@ -181,6 +198,7 @@ pub struct DataDir {
     space: watch::Sender<Space>,
     volume: Arc<Volume>,
     keys: Keys,
+    is_standby: bool,
     /// Released on drop.
     _lock: DirLock,
 }
@@ -200,7 +218,8 @@ impl DataDir {
         let names = names_in(root)?;
         check_ours(root, &names)?;
         let has = |wanted: &str| names.iter().any(|name| name == wanted);
-        let identity = if has(IDENTITY) && !has(FIRST_START) {
+        let was_used = has(IDENTITY) && !has(FIRST_START);
+        let identity = if was_used {
             let identity = read_identity(root)?;
             check_name(root, &identity, name)?;
             check_expected(root, &identity, expected)?;
@@ -215,6 +234,7 @@ impl DataDir {
             space: watch::Sender::default(),
             volume: Arc::new(Volume::new(root)),
             keys: Keys::default(),
+            is_standby: was_used && standby::is_marked(&names),
             _lock: lock,
         };
         dir.check_complete()?;

@@ -408,6 +408,20 @@ impl SnapshotStore {
         Ok(state)
     }
 
+    /// Opens an empty state that is removed when it is dropped, for rows that become a snapshot. It has the first key of `data`.
+    /// Blocks.
+    pub fn scratch_state(data: &DataDir) -> Result<StateDb, SnapshotError> {
+        let dir = new_state_dir(data)?;
+        let unused = RetiredDir::new(&dir);
+        unused.retire();
+        StateDb::create(&dir)?;
+        let state = StateDb::open(&dir)?.unlock(data.keys())?;
+        state.retire();
+        unused.keep();
+        data.keys().first().map(|key| state.begin_encrypted(key)).transpose()?;
+        Ok(state)
+    }
+
     /// Removes all snapshots but the newest. An older one may hold the last link to obsolete files.
     pub fn keep_newest(&self) {
         let newest = self.newest().map(|newest| newest.number);

@@ -109,6 +109,10 @@ impl Log {
                     "the state of n{host} differs at entry {index}"
                 );
             }
+            // The primary never waits for a standby.
+            RaftStep::SnapshotInstalled { .. } if host == os::STANDBY => {
+                Goal::StandbyReloaded.reach_if(!node.appended.is_empty())
+            }
             RaftStep::SnapshotInstalled { index } => {
                 Goal::SnapshotInstalled.reach();
                 if let Some((first, at)) = node.snapshot.replace((index, os::now())) {

@@ -10,7 +10,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{LazyLock, Mutex, MutexGuard};
 use std::time::Duration;
 
-use holdfast_core::domain::{Applied, Change, Command, Expire, HistoryCommand, Level, Proposal, Rejection};
+use holdfast_core::domain::{
+    Applied, Change, Command, Expire, HistoryCommand, Level, OperatingCommand, Proposal, Rejection,
+};
 use holdfast_raft::probe::RaftStep;
 
 pub use self::keys::{KeyChanges, SCHEMA_PREFIX, TENANT, Version};
@@ -24,6 +26,8 @@ pub struct Model {
     pub locks: locks::Locks,
     /// The latest revision. It is committed, so every later linearizable read must include it.
     pub revision: u64,
+    /// The time at which the first node applied the retirement, until it ends.
+    pub retired_at: Option<Duration>,
     revision_times: BTreeMap<Duration, u64>,
     /// The revision at which each value was written or claim was made, by its unique ID.
     effects: BTreeMap<String, u64>,
@@ -44,6 +48,8 @@ pub fn observe(step: RaftStep<'_>) {
     let mut model = model();
     let host = os::with(|kernel| kernel.host());
     match step {
+        // It has a history of its own, which its clients check.
+        _ if host == os::SUCCESSOR => {}
         RaftStep::Applied { index, proposal, result } if model.log.is_first_result(host, index, result) => {
             tracing::debug!(
                 "applied {index}: {:.400}",
@@ -94,6 +100,12 @@ impl Model {
         let command = proposal.command.inner();
         if before < self.revision && result.outcome.is_ok() {
             self.keys.apply_rules(command);
+        }
+        if let (Command::Operate(change @ (OperatingCommand::Retire | OperatingCommand::Resume)), Ok(_)) =
+            (command, &result.outcome)
+        {
+            self.retired_at =
+                self.retired_at.or(Some(os::now())).filter(|_| *change == OperatingCommand::Retire);
         }
         let is_rollback = matches!(command, Command::RollbackConfig(_) | Command::RollbackPrefix(_));
         for event in &result.events {

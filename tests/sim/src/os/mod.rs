@@ -27,7 +27,10 @@ pub type HostId = usize;
 
 /// The host of the clients and of the scenario. It has no faults of its own.
 pub const CLIENTS: HostId = 0;
-pub const HOSTS: usize = 8;
+/// The hosts in another region: that of a standby, and that of the cluster to which it is promoted.
+pub const STANDBY: HostId = 7;
+pub const SUCCESSOR: HostId = 8;
+pub const HOSTS: usize = 10;
 /// The wall clock at the start of a run: January 2030.
 const EPOCH: Duration = Duration::from_secs(1_894_000_000);
 
@@ -163,6 +166,11 @@ impl Kernel {
         } else {
             secs(100_000 * (id as u64 + 1)) + elapsed
         }
+    }
+
+    /// Returns the true time at which the wall clock of a host showed this Unix time, unless it has jumped.
+    pub fn true_time(&self, host: HostId, unix_time: Duration) -> Duration {
+        unix_time.saturating_sub(EPOCH).div_f64(1.0 + self.hosts[host].drift)
     }
 
     fn draw(&mut self, range: Range<Duration>) -> Duration {

@@ -92,6 +92,7 @@ pub async fn on_all_nodes(cluster: &'static Cluster) {
         Some(Focus::HungFollower) => return on_follower(cluster, HungDisk).await,
         Some(Focus::RestartedFollower) => return on_follower(cluster, Stop).await,
         Some(Focus::LateMessages) => return late_messages(cluster).await,
+        Some(Focus::Promotion) => return,
         None => (kind, expectation),
     };
     // The fault is most dangerous while an expiry is on its way through the log.

@@ -8,6 +8,8 @@ mod faults;
 mod incidents;
 mod liveness;
 mod members;
+mod promotion;
+mod standby;
 
 use std::time::Duration;
 
@@ -54,6 +56,7 @@ async fn run_rounds(settings: Settings) {
     };
     tokio::join!(members::bootstrap(cluster), crash_early);
     let clients = workloads::start(cluster).await;
+    let standby = cluster.settings.has(Feature::Standby).then(|| standby::observe(cluster));
     let stop = CancellationToken::new();
     let history = cluster
         .settings
@@ -63,7 +66,8 @@ async fn run_rounds(settings: Settings) {
         incidents::full_disk_of_new_leader(cluster).await;
         incidents::crash_during_recovery(cluster).await;
     }
-    while os::now() < RUN_TIME {
+    let is_for_promotion = cluster.settings.focus == Some(Focus::Promotion);
+    while os::now() < RUN_TIME && !is_for_promotion {
         recover(cluster).await;
         LOAD.set(pick(&[Load::Quiet, Load::Normal, Load::Normal, Load::Busy]));
         tracing::info!("the load is {:?}", LOAD.get());
@@ -99,6 +103,9 @@ async fn run_rounds(settings: Settings) {
     if cluster.settings.has(Feature::Encryption) {
         encryption::check_rotation_ends(cluster).await;
     }
+    if standby.is_some() && (is_for_promotion || random_bool(0.5)) {
+        promotion::run(cluster).await;
+    }
 }
 
 async fn recover(cluster: &Cluster) {
@@ -107,6 +114,9 @@ async fn recover(cluster: &Cluster) {
     }
     converge(cluster).await;
     encryption::remove_old_keys(cluster).await;
+    if cluster.settings.has(Feature::Standby) {
+        standby::check_catches_up(cluster).await;
+    }
     os::with(os::Kernel::reset_stale_connections);
     sleep(secs(2)).await;
     Expectation::Prompt.begin();
@@ -161,7 +171,12 @@ async fn storm(cluster: &'static Cluster) {
             continue;
         }
         let kind = pick(&kinds);
-        let victim = target.unwrap_or_else(|| random_victim(cluster));
+        let hits_standby = cluster.settings.has(Feature::Standby) && random_bool(0.25);
+        let victim = target.or(hits_standby.then_some(os::STANDBY)).unwrap_or_else(|| random_victim(cluster));
+        // The time that a standby reports is by its own clock.
+        if (kind, victim) == (WallClockJump, os::STANDBY) {
+            continue;
+        }
         let victims = if random_bool(0.15) { cluster.hosts().collect() } else { vec![victim] };
         // Otherwise a power cut would rarely find anything unsynced.
         let hang =

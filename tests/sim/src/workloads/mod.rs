@@ -107,7 +107,7 @@ pub async fn start(cluster: &'static Cluster) -> JoinSet<()> {
             Feature::Administration => {
                 repeat!(1 * administration::administer, 1 * administration::shorten_history)
             }
-            Feature::Encryption | Feature::History => {}
+            Feature::Encryption | Feature::Standby | Feature::History => {}
         }
     }
     tasks

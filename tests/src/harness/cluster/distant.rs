@@ -60,12 +60,7 @@ impl Cluster {
             let addresses = cluster.nodes[index].addresses();
             for target in [addresses.peer, addresses.api] {
                 let listener = TcpListener::bind((RELAY_HOST, target.port())).await?;
-                relays.spawn(async move {
-                    while let Ok((near, _)) = listener.accept().await {
-                        // If the target is down, the caller sees its connection close.
-                        let _ = relay(near, target, delay).await;
-                    }
-                });
+                relays.spawn(relay_all(listener, target, delay));
             }
         }
         let cluster = cluster.formed().await?;
@@ -73,6 +68,23 @@ impl Cluster {
             cluster.wait_policy_ready().await?;
         }
         Ok((cluster, relays))
+    }
+
+    /// Returns a URL at which a node's API has `delay` in each direction, until the returned task is dropped.
+    pub async fn distant_api(&self, index: usize, delay: Duration) -> Result<(String, JoinSet<()>)> {
+        let target = self.nodes[index].addresses().api;
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
+        let url = format!("http://{}", listener.local_addr()?);
+        let mut task = JoinSet::new();
+        task.spawn(relay_all(listener, target, delay));
+        Ok((url, task))
+    }
+}
+
+async fn relay_all(listener: TcpListener, target: SocketAddr, delay: Duration) {
+    while let Ok((near, _)) = listener.accept().await {
+        // If the target is down, the caller sees its connection close.
+        let _ = relay(near, target, delay).await;
     }
 }
 

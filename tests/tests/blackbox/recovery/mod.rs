@@ -3,6 +3,7 @@
 mod moving;
 mod quiet;
 mod retirement;
+mod standby;
 mod survivor;
 
 use std::time::Duration;
@@ -99,8 +100,12 @@ async fn wait_value(client: &Client, key: &str, expected: &str) -> Result<()> {
     arrived.await
 }
 
+fn rejected<T>(result: Result<T, ClientError>, cause: &str) -> Result<()> {
+    problem_of(result, cause).map(drop)
+}
+
 /// Returns the problem of a call that must have been rejected with this cause.
-fn rejected<T>(result: Result<T, ClientError>, cause: &str) -> Result<Problem> {
+fn problem_of<T>(result: Result<T, ClientError>, cause: &str) -> Result<Problem> {
     match result {
         Err(ClientError::Problem(problem)) if problem.cause.as_deref() == Some(cause) => Ok(*problem),
         Err(error) => bail!("expected the cause {cause}, but got: {error:?}"),

@@ -50,7 +50,8 @@ async fn check_moved(namespace: &str, from: &Client, to: &Client, old_token: u64
 #[tokio::test]
 async fn a_namespace_moves_into_a_younger_cluster_with_rising_tokens() -> Result<()> {
     let clusters = [Cluster::start(1).await?, Cluster::start(1).await?];
-    let (source, target) = (client(&clusters[0])?, client(&clusters[1])?);
+    let source = client(&clusters[0])?;
+    let target = client(&clusters[1])?;
     fill(&source, "billing").await?;
     let old_token = fill(&source, "shop").await?;
     ensure!(token(&target, "default").await? < old_token, "the target's tokens are higher anyway");
@@ -68,8 +69,9 @@ async fn a_cluster_is_split_with_its_history_and_rising_tokens() -> Result<()> {
     fill(&source, "billing").await?;
     let old_token = fill(&source, "shop").await?;
     let successor = Successor::new(NodeOptions::default())?;
-    let (data_dir, source_url, target_url) =
-        (successor.data_dir(), old.nodes()[0].api_url(), successor.node.api_url());
+    let data_dir = successor.data_dir();
+    let source_url = old.nodes()[0].api_url();
+    let target_url = successor.node.api_url();
     let variables = [("SOURCE", &*source_url), ("TARGET", &*target_url), ("DATA_DIR", &*data_dir)];
 
     run_block("Split a cluster", 0, &variables).await?;

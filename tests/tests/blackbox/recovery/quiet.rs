@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 use holdfast_api::error::Applied;
 use holdfast_tests::harness::{Cluster, NodeOptions, Scratch, Shell};
 
-use super::{NAMESPACE, Successor, check_value, client, impatient, put, refusal, rejected, run};
+use super::{NAMESPACE, Successor, check_value, client, impatient, problem_of, put, refusal, run};
 
 /// Backs up a cluster, and returns the file.
 async fn back_up(cluster: &Cluster, scratch: &Scratch) -> Result<String> {
@@ -32,7 +32,7 @@ async fn config_is_served_at_once_and_a_lock_only_after_the_period_even_across_a
     let client = client(&new)?;
     check_value(&client, "kept", "value").await?;
     put(&client, "new", "value").await?;
-    let problem = rejected(impatient(&client).lock(NAMESPACE, "job").acquire().await, "quiet-period")?;
+    let problem = problem_of(impatient(&client).lock(NAMESPACE, "job").acquire().await, "quiet-period")?;
     ensure!(problem.applied == Applied::No && problem.detail.contains(" s, until 20"), "{problem:?}");
     ensure!(problem.delay_remaining_ms.is_some_and(|rest| rest <= 8_000), "{problem:?}");
 
@@ -53,7 +53,7 @@ async fn the_automatic_period_is_the_longest_lease_and_an_administrator_can_end_
     let successor = Successor::new(NodeOptions::default())?;
     let restore = ["restore", &file, "--data-dir", &successor.data_dir(), "--quiet-period", "auto"];
     let text = run(&Shell::without_endpoint()?, &restore).await?;
-    ensure!(text.contains("in the first 2m after") && text.contains("session long"), "{text}");
+    ensure!(text.contains("in the first 2m0s after") && text.contains("session long"), "{text}");
 
     let new = successor.start().await?;
     let shell = Shell::at(&new.endpoints())?;

@@ -14,19 +14,21 @@ async fn a_survivor_keeps_every_entry_of_its_log_and_the_old_members_cannot_serv
     let old_id = cluster_id(&old).await?;
     let held = old.lock(NAMESPACE, "job").acquire().await?;
     let leader = cluster.wait_leader().await?;
-    let (survivor, behind) = ((leader + 1) % 3, (leader + 2) % 3);
+    let survivor = (leader + 1) % 3;
+    let behind = (leader + 2) % 3;
     // The survivor has acknowledged the last write, but need not know that it is committed.
     cluster.node_mut(behind).kill()?;
     put(&old, "last", "value").await?;
     cluster.node_mut(leader).kill()?;
-    let dir = |node: usize| cluster.nodes()[node].data_dir().display().to_string();
-    let (dir, other_dir) = (dir(survivor), dir(behind));
+    let dir_of = |node: usize| cluster.nodes()[node].data_dir().display().to_string();
+    let dir = dir_of(survivor);
+    let other_dir = dir_of(behind);
     let shell = Shell::without_endpoint()?;
     let show = ["recover", "--data-dir", &dir];
     let recover = [&show[..], &["--cluster-id", &old_id, "--quiet-period=60s"]].concat();
 
     ensure!(
-        refusal(&shell, ExitReason::DataInUse as i32, &recover).await?.contains("in use"),
+        refusal(&shell, ExitReason::DataInUse.code().into(), &recover).await?.contains("in use"),
         "it ran on the directory of a running node"
     );
     cluster.node_mut(survivor).kill()?;

@@ -122,6 +122,7 @@ pub(super) fn a_cluster_is_bootstrapped_once(
     let granted = situation.granted_slot();
     let is_new = status.cluster_id.is_none()
         && status.recovery.is_none()
+        && situation.desired.standby.is_none()
         && cluster_ids.is_empty()
         && situation.pvcs().all(|(slot, _)| slot == granted);
     let is_kept = match step {

@@ -20,7 +20,7 @@
 //! 15. No new member starts on a leftover PVC.
 //! 16. A cluster is bootstrapped only once.
 //!
-//! While the resource is being deleted, only the first applies.
+//! While the resource is being deleted, only the first applies. Standbys have no membership, and need only 1, 2, 12, 14 and 16.
 
 mod data;
 mod members;
@@ -50,6 +50,14 @@ const ALL: [StepInvariant; 16] = [
     pods::the_deletion_reason_holds,
     pods::a_member_keeps_its_pod,
     data::no_pod_reuses_a_leftover_pvc,
+    data::a_cluster_is_bootstrapped_once,
+];
+
+const OF_STANDBYS: [StepInvariant; 5] = [
+    pods::is_current,
+    is_not_paused,
+    pods::the_kube_node_is_reachable,
+    pods::a_member_keeps_its_pod,
     data::a_cluster_is_bootstrapped_once,
 ];
 
@@ -212,7 +220,13 @@ pub fn check(
 
 /// Returns all invariants that a step would violate.
 pub(crate) fn violations(step: &Step, situation: &Situation<'_>) -> Vec<InvariantViolation> {
-    let invariants = if situation.desired.is_deleting { &ALL[..1] } else { &ALL[..] };
+    let invariants = if situation.desired.is_deleting {
+        &ALL[..1]
+    } else if situation.desired.is_standby() {
+        &OF_STANDBYS[..]
+    } else {
+        &ALL[..]
+    };
     invariants.iter().filter_map(|keeps| keeps(step, situation).err()).collect()
 }
 

@@ -39,6 +39,10 @@ pub(super) fn is_current(step: &Step, situation: &Situation<'_>) -> Result<(), I
             has_pvc(slot, claim_uid) && is_waiting(slot, *node)
         }
         Step::Bootstrap { slot, node, .. } => is_waiting(*slot, *node),
+        // A standby's data may go only for the reasons that the plan has, and those need the whole observation.
+        Step::DeleteClaim { .. } if situation.desired.is_standby() => {
+            proposed(situation).decision == Decision::Step(step.clone())
+        }
         Step::GrowClaim { slot, claim_uid, .. } | Step::DeleteClaim { slot, claim_uid, .. } => {
             has_pvc(*slot, claim_uid)
         }

@@ -41,7 +41,8 @@ impl ClusterModel {
         if !self.pods.is_empty() {
             self.violations.push("a Job changes data while a member runs".to_owned());
         }
-        let (uid, size) = (self.uid("claim"), self.desired.storage.size.clone());
+        let uid = self.uid("claim");
+        let size = self.desired.storage.size.clone();
         let new = ModelPvc {
             uid,
             is_deleting: false,

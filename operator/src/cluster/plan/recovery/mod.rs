@@ -12,13 +12,13 @@
 pub(super) mod proposal;
 pub(super) mod step;
 
-use holdfast_crds::cluster::{RecoveryPhase, RecoveryStatus};
+use holdfast_crds::cluster::{PromoteMode, RecoveryPhase, RecoveryStatus};
 use holdfast_crds::names;
 
 use self::step::RecoveryStep;
 use crate::cluster::observed::{JobState, ObservedJob, ObservedPvc, Slot, VolumeState};
 use crate::cluster::plan::deletion::stop_members;
-use crate::cluster::plan::{Activity, Guard, ProposedAction, Situation, Step};
+use crate::cluster::plan::{Activity, Guard, ProposedAction, Situation, Step, standby};
 
 const NEXT: &str = "start the recovered cluster";
 
@@ -34,7 +34,8 @@ pub(crate) fn status(situation: &Situation<'_>) -> Option<RecoveryStatus> {
             }
             earlier
         }
-        Some(_) | None => proposal::propose(situation)
+        Some(_) | None => standby::propose(situation)
+            .or_else(|| proposal::propose(situation))
             .or(earlier.filter(|recovery| recovery.phase == RecoveryPhase::Completed)),
     }
 }
@@ -46,7 +47,10 @@ pub(crate) fn source_slot(cluster: &str, recovery: &RecoveryStatus) -> Slot {
 
 pub(super) fn recover(situation: &Situation<'_>) -> Option<ProposedAction> {
     let recovery = status(situation)?;
-    let is_confirmed = situation.desired.recovery.confirm.as_ref() == Some(&recovery.id);
+    let is_confirmed = match situation.desired.promotion() {
+        Some(promotion) => recovery.switchover == (promotion.mode == PromoteMode::Planned),
+        None => situation.desired.recovery.confirm.as_ref() == Some(&recovery.id),
+    };
     if recovery.stops_members() {
         return Some(proceed(situation, &recovery, is_confirmed));
     }
@@ -138,6 +142,8 @@ fn await_job(
         JobState::Failed(why) => {
             let otherwise = if is_rebuilt {
                 "If the old data in it is not needed, delete the PVC"
+            } else if situation.desired.is_standby() {
+                "If the primary was resumed, set spec.standby.promote.mode to Forced, or retire it and create this resource again"
             } else {
                 "To start the old members again, remove spec.recovery.confirm"
             };

@@ -41,7 +41,8 @@ pub(super) fn propose(situation: &Situation<'_>) -> Option<RecoveryStatus> {
         (None, Some(survivor)) => {
             let mut sentences = from_survivor(&mut recovery, survivor);
             sentences.extend(newest.filter(|backup| survivor.view.revision < backup.revision).map(|backup| {
-                let (name, revision) = (&backup.name, backup.revision);
+                let name = &backup.name;
+                let revision = backup.revision;
                 format!("HoldfastBackup {name} has revision {revision}; to use it instead, set spec.recovery.fromBackup")
             }));
             (format!("{} {:?}", survivor.claim_uid, survivor.last_log), sentences)

@@ -7,6 +7,7 @@ mod random;
 mod recovery;
 mod scenarios;
 mod small_cases;
+mod standby;
 
 use crate::cluster::plan::model::ClusterModel;
 use crate::cluster::plan::{Decision, Guard, Hold, Situation, plan, proposed};

@@ -16,7 +16,8 @@ use holdfast_cli::membership::{ClusterClient, JoinGoal};
 use holdfast_cli::output;
 use holdfast_cli::signal::StopSignal;
 use holdfast_node::config::{
-    AccessArgs, BootstrapArgs, EtcdArgs, Hosts, LogFormat, NodeConfig, RaftArgs, ServeArgs, ZookeeperArgs,
+    AccessArgs, BootstrapArgs, EtcdArgs, Hosts, LogFormat, NodeConfig, RaftArgs, ServeArgs, StandbyArgs,
+    ZookeeperArgs,
 };
 use holdfast_node::{ListenError, Node};
 use holdfast_runtime::exit::{ExitReason, Fatal};
@@ -200,6 +201,7 @@ fn node_config(
         etcd: EtcdArgs::listening_on(
             args.etcd.map(|port| format!("127.0.0.1:{}", port + PORTS_PER_NODE * index)),
         ),
+        standby: StandbyArgs::default(),
         raft: RaftArgs::default(),
         bootstrap: BootstrapArgs::default(),
     };

@@ -6,7 +6,9 @@ use holdfast_api::cluster::{
 };
 use holdfast_api::encryption::EncryptionView;
 use holdfast_api::gossip::GossipView;
-use holdfast_api::operating::{OperatingChange, OperatingRequest, OperatingView, RaiseRevisionRequest};
+use holdfast_api::operating::{
+    LogQuery, OperatingChange, OperatingRequest, OperatingView, RaiseRevisionRequest,
+};
 use holdfast_api::query::SnapshotQuery;
 use holdfast_api::{ErrorCode, header};
 
@@ -198,5 +200,18 @@ pub(super) fn routes() -> Vec<Route> {
             .errors(&[ErrorCode::RevisionNotReached, ErrorCode::ShuttingDown])
             .bytes_response(200, "The backup file.", header::BACKUP)
             .with_headers(200, &[header::APPLIED_INDEX, header::TERM]),
+        Route::get("/v1/cluster/log/base", "getLogBase", "Download the state from which a standby follows the log")
+            .about("A stale backup with its position in the log. The node keeps the later entries for a minute, within the log's budget.")
+            .queries::<LogQuery>(&["after"])
+            .administers().needs("backup")
+            .errors(&[ErrorCode::NoLeader, ErrorCode::ShuttingDown])
+            .bytes_response(200, "The backup file.", header::BACKUP)
+            .with_headers(200, &[header::APPLIED_INDEX, header::TERM]),
+        Route::get("/v1/cluster/log", "getLog", "Get the committed entries after a standby's last one")
+            .about("It waits up to half a second for an entry. Only `holdfast serve --standby-of` can use the response.")
+            .queries::<LogQuery>(&[])
+            .administers().needs("backup")
+            .errors(&[ErrorCode::NoLeader, ErrorCode::ShuttingDown])
+            .bytes_response(200, "The entries, or the reason why there are none.", header::LOG_BATCH),
     ]
 }

@@ -27,7 +27,7 @@ const ADMINISTRATIVE: &str = "addMember backUp bootstrap createNamespace deleteB
     getIssuer getQuota getRevocation getRole getToken listBindings listIssuers listQuotas listRevocations listRoles \
     listTokens promoteMember putBinding putIssuer putQuota putRevocation putRole putToken raiseClusterLevel \
     rebuildMember removeMember setMemberAddress transferLeader getClusterRetention setClusterRetention importZnodes \
-    changeOperatingState raiseRevision";
+    changeOperatingState raiseRevision getLog getLogBase";
 /// The routes whose cost does not depend on the request, so that their examples serve.
 const CONSTANT: [(Role, &str); 2] = [
     (

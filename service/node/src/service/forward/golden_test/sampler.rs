@@ -8,10 +8,11 @@ use serde::de::value::Error;
 use serde::de::{self, DeserializeOwned, DeserializeSeed, IntoDeserializer as _, Visitor};
 
 /// A field that rejects one of these texts gets the next.
-const TEXTS: [&str; 6] = [
+const TEXTS: [&str; 7] = [
     "a#",
     "token:a#",
     "[]",
+    r#"{"retired":true,"quiet_remaining_ms":1}"#,
     r#"{"membership_log_id":"1","level":1,"members":[]}"#,
     r#"{"id":"a","name":"a","prefixes":[]}"#,
     r#"{"name":"a","revision":1,"prefixes":[],"message":"","age_ms":0,"keys":1,"prefix":"","releases":[],"consumers":[],"complete":true}"#,

@@ -1,0 +1,49 @@
+//! Makes the data directory of a new cluster from a standby's backup, which is read only once.
+
+use holdfast_core::domain::RestoreKind;
+
+use crate::backup::new_cluster::NewCluster;
+use crate::backup::{BackupError, BackupItem, Manifest, Restoration, RestoreError, RestoreRequest, Unpacker};
+
+/// A promotion whose backup is arriving. Dropping it removes what was written.
+pub struct Promotion<'a> {
+    request: &'a RestoreRequest<'a>,
+    unpacker: Unpacker,
+    /// It begins once the manifest is accepted.
+    new: Option<NewCluster<'a>>,
+}
+
+impl<'a> Promotion<'a> {
+    pub fn new(request: &'a RestoreRequest<'a>) -> Self {
+        Self { request, unpacker: Unpacker::default(), new: None }
+    }
+
+    /// Verifies and stores the next bytes. Blocks.
+    pub fn push(&mut self, bytes: &[u8]) -> Result<(), RestoreError> {
+        self.unpacker.push(bytes, |item| {
+            if let BackupItem::Manifest(manifest) = &item {
+                self.new = Some(begin(self.request, manifest)?);
+            }
+            self.new.as_ref().map_or(Ok(()), |new| new.write(&item))
+        })
+    }
+
+    /// Completes the directory. Blocks.
+    pub fn finish(self) -> Result<Restoration, RestoreError> {
+        let backup = self.unpacker.finish()?;
+        let new = self.new.ok_or(BackupError::Foreign)?;
+        let restoration = new.finish_copy(Some(&backup.manifest), backup.sha256)?;
+        Ok(Restoration { backup: Some(backup), ..restoration })
+    }
+}
+
+fn begin<'a>(request: &'a RestoreRequest<'a>, manifest: &Manifest) -> Result<NewCluster<'a>, RestoreError> {
+    manifest.check_readable()?;
+    if manifest.standby.is_none() {
+        return Err(RestoreError::NoStandby);
+    }
+    if request.kind == RestoreKind::Switchover && !manifest.retired {
+        return Err(RestoreError::NotRetired { cluster_id: manifest.cluster_id.clone() });
+    }
+    NewCluster::begin(request, manifest.encrypted_at_rest)
+}

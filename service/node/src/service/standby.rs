@@ -1,0 +1,75 @@
+//! The operations between a primary and its standbys.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use holdfast_api::cluster::NodeId as ApiNodeId;
+use holdfast_api::operating::StandbyView;
+use holdfast_core::NodeId;
+use holdfast_raft::EntryId;
+
+use crate::error::STANDBY;
+use crate::service::backup::backup_request;
+use crate::service::status::api_id;
+use crate::service::{BackupReader, Result, Revised, Service, ServiceError};
+
+/// How long a poll waits for a quorum. Without one, the standby still gets the applied entries.
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a poll waits for an entry. A standby of an idle cluster lags by up to twice that.
+const ENTRY_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long a standby's backup waits for a later poll.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
+
+impl Service {
+    /// Returns the progress of this node if it is a standby. It belongs to the cluster's status, so the caller must have been
+    /// authorized to read that.
+    pub fn standby_view(&self) -> Option<StandbyView> {
+        self.raft.is_standby().then(|| self.following.view())
+    }
+
+    pub(crate) const fn api_node_id(&self) -> ApiNodeId {
+        api_id(self.node_id)
+    }
+
+    /// Checks that this node is no standby.
+    pub(super) fn check_is_member(&self) -> Result<()> {
+        if self.raft.is_standby() { Err(ServiceError::no_leader(STANDBY)) } else { Ok(()) }
+    }
+
+    /// Waits until this standby has every write that its primary acknowledged before this call.
+    pub(super) async fn catch_up_with_primary(&self) -> Result<()> {
+        tokio::time::timeout(CATCH_UP_TIMEOUT, self.following.catch_up()).await.map_err(|_| {
+            let why = self.following.view().detail.unwrap_or_else(|| "it lags".to_owned());
+            ServiceError::NoLeader(format!(
+                "this standby cannot confirm that it has all writes of its primary: {why}"
+            ))
+        })
+    }
+}
+
+impl BackupReader<'_> {
+    /// Returns the encoded entries after a standby's last one. It waits briefly if there are none. Only a denial is audited.
+    pub async fn log_after(self, standby: NodeId, after: EntryId) -> Result<Revised<Bytes>> {
+        let Self { service, caller } = self;
+        service.check_is_member()?;
+        service.check_open()?;
+        service.check_has_state()?;
+        let confirming =
+            tokio::time::timeout(CONFIRM_TIMEOUT, Box::pin(service.apply_committed_for_copy(caller)));
+        let confirmed =
+            matches!(confirming.await, Ok(Ok(()))).then(|| service.raft.applied().index).flatten();
+        let next = after.index.saturating_add(1);
+        if service.raft.applied().index < Some(next) {
+            caller.permit.while_waiting(service.raft.wait_applied_for(next, ENTRY_TIMEOUT)).await?;
+        }
+
+        let raft = service.raft.clone();
+        let read =
+            move || raft.log_after(standby, after, confirmed).map(|batch| batch.map(|batch| batch.encode()));
+        let batch = tokio::task::spawn_blocking(read).await.map_err(|_| ServiceError::shutting_down())??;
+        // The batch must have no entry from after a revocation of the caller.
+        service.recheck(&caller.authenticated)?;
+        service.check(caller, &backup_request(), true).await?;
+        Ok(service.revised(batch.ok_or(ServiceError::NotBootstrapped)?))
+    }
+}

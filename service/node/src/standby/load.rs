@@ -1,0 +1,117 @@
+//! Loads the primary's state as the base from which a standby follows.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use holdfast_api::client::{Backup, Client};
+use holdfast_raft::{BaseState, Followed};
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, sleep_until};
+
+use super::Problem;
+use super::poll::Follower;
+use crate::backup::{BackupItem, Manifest, RestoreError, Unpacker};
+
+/// The pause after a load is this many times as long as the load, so that a standby that cannot use them does not keep its
+/// primary busy.
+const PAUSES: u32 = 2;
+const PAUSE_MIN: Duration = Duration::from_secs(2);
+const PAUSE_MAX: Duration = Duration::from_secs(60);
+
+/// A state that is arriving.
+struct Download {
+    unpacker: Unpacker,
+    base: BaseState,
+    manifest: Option<Manifest>,
+}
+
+impl Download {
+    /// Verifies and stores the next bytes. Blocks.
+    fn push(&mut self, bytes: &Bytes) -> Result<(), RestoreError> {
+        self.unpacker.push(bytes, |item| match item {
+            BackupItem::Manifest(manifest) => Ok(self.manifest.insert(manifest.clone()).check_readable()?),
+            BackupItem::Rows(rows) => self.base.write(rows).map_err(RestoreError::Rows),
+        })
+    }
+}
+
+impl Follower {
+    /// Replaces this node's state by a member's.
+    pub(super) async fn load(&mut self, client: &Client) -> Result<Followed, Problem> {
+        if self.service.raft.is_withdrawn() {
+            let detail = "this standby's state differs from the primary's, so it is out of service until it has loaded that";
+            if self.service.following.view().cause.as_deref() != Some("state-differs") {
+                tracing::error!("{detail}");
+            }
+            self.service.following.report(Some(Problem::new("state-differs", detail)));
+        }
+        sleep_until(self.next_load).await;
+        if self.service.data.space().is_low {
+            return Err(Problem::disk_full());
+        }
+        let response = client.follow_log(self.service.api_node_id(), None).await;
+        let response = response.map_err(|error| Problem::of_request(&error))?.value;
+
+        let began = Instant::now();
+        let installed = self.install(response).await;
+        self.next_load = Instant::now() + (began.elapsed() * PAUSES).clamp(PAUSE_MIN, PAUSE_MAX);
+        if installed == Ok(Followed::Applied) {
+            let revision = self.service.revision().as_u64();
+            let elapsed_ms = began.elapsed().as_millis();
+            tracing::info!(revision, elapsed_ms, "loaded the primary's state");
+        }
+        installed
+    }
+
+    async fn install(&self, response: Backup) -> Result<Followed, Problem> {
+        let Download { unpacker, base, .. } = self.receive(response).await?;
+        let manifest = unpacker.finish().map_err(Problem::invalid)?.manifest;
+        let position =
+            manifest.position().ok_or_else(|| Problem::invalid("it has no position in the log"))?;
+        let data = Arc::clone(&self.service.data);
+        let joined =
+            spawn_blocking(move || data.join_cluster(&manifest.cluster_id).map_err(io::Error::other));
+        flatten(joined.await)?;
+        self.service.raft.install_base(base, position).await.map_err(Problem::invalid)
+    }
+
+    async fn receive(&self, mut response: Backup) -> Result<Download, Problem> {
+        let raft = self.service.raft.clone();
+        let base = flatten(spawn_blocking(move || raft.begin_base()).await)?;
+        let mut download = Download { unpacker: Unpacker::default(), base, manifest: None };
+        while let Some(chunk) = response.chunk().await.map_err(|error| Problem::of_transfer(&error))? {
+            if self.service.data.space().is_low {
+                return Err(Problem::disk_full());
+            }
+            let pushed;
+            (pushed, download) =
+                spawn_blocking(move || (download.push(&chunk), download)).await.map_err(Problem::invalid)?;
+            // Rows that came with the manifest are only in memory.
+            if let Some(manifest) = download.manifest.take() {
+                self.check_origin(&manifest.origin())?;
+                if pushed.is_ok() && !self.service.raft.is_withdrawn() {
+                    let detail = format!("loading the primary's state at revision {}", manifest.revision);
+                    self.service.following.report(Some(Problem::new("loading", detail)));
+                }
+            }
+            pushed.map_err(|error| {
+                if error.is_newer() {
+                    Problem::new("level-unsupported", error)
+                } else {
+                    Problem::invalid(error)
+                }
+            })?;
+        }
+        Ok(download)
+    }
+}
+
+/// Converts the result of a write to this node's own disk.
+fn flatten<T>(result: Result<io::Result<T>, tokio::task::JoinError>) -> Result<T, Problem> {
+    let result = result.map_err(io::Error::from).and_then(|result| result);
+    result.map_err(|error| {
+        Problem::new("disk-full", format_args!("this standby cannot store the state: {error}"))
+    })
+}

@@ -1,0 +1,168 @@
+//! Follows the primary's log.
+
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use holdfast_api::client::Client;
+use holdfast_raft::{EntryId, Followed, LogBatch, Origin};
+use holdfast_runtime::seeded_bugs::{SeededBug, active};
+use jiff::Timestamp;
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::Problem;
+use crate::config::StandbyConfig;
+use crate::service::Service;
+
+/// The shortest interval between two polls. Each costs the primary a round of heartbeats.
+const POLL_PERIOD: Duration = Duration::from_millis(20);
+/// The time that a member has to begin its response. It can take a second to confirm its leader, and half of one for an entry.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(4);
+/// The time in which each endpoint is tried once while none works.
+const RETRY_PERIOD: Duration = Duration::from_secs(1);
+/// The interval at which the time of completeness is written to disk.
+const STORE_PERIOD: Duration = Duration::from_secs(1);
+
+/// The task that follows.
+pub(super) struct Follower {
+    pub(super) service: Arc<Service>,
+    config: StandbyConfig,
+    stored_at: Option<Instant>,
+    /// The endpoints and causes that were logged since it last followed.
+    logged: BTreeSet<(String, &'static str)>,
+    /// No state is loaded before this.
+    pub(super) next_load: Instant,
+}
+
+/// Follows the primary. Runs for the life of the node.
+pub(crate) async fn follow(service: Arc<Service>, config: StandbyConfig) {
+    let endpoints = config.endpoints.clone();
+    let pause = RETRY_PERIOD.div_f64(endpoints.len() as f64);
+    let mut follower =
+        Follower { service, config, stored_at: None, logged: BTreeSet::new(), next_load: Instant::now() };
+    follower.resume().await;
+    for endpoint in endpoints.iter().cycle() {
+        let Err(Problem { cause, detail }) = Box::pin(follower.follow_member(endpoint)).await;
+        if follower.logged.insert((endpoint.clone(), cause)) {
+            tracing::warn!(endpoint, cause, detail, "cannot follow the primary");
+        }
+        follower.service.following.report(Some(Problem { cause, detail: format!("{endpoint}: {detail}") }));
+        sleep(pause).await;
+    }
+}
+
+impl Follower {
+    /// Publishes the stored time, once the state has all that the log has.
+    async fn resume(&self) {
+        // If this fails, Raft has stopped, and so does the node.
+        if self.service.raft.apply_own_log().await.is_err() {
+            return;
+        }
+        let stored = self.service.data.complete_as_of().unwrap_or_else(|error| {
+            tracing::warn!(%error, "cannot read the time up to which this standby is complete");
+            None
+        });
+        let time = stored.and_then(|unix_ms| Timestamp::from_millisecond(unix_ms).ok());
+        self.service.following.progress.send_modify(|progress| progress.complete_as_of = time);
+    }
+
+    /// Follows through one endpoint until that fails. The connection is new, so that a load balancer can choose another member.
+    async fn follow_member(&mut self, endpoint: &str) -> Result<Infallible, Problem> {
+        let client = self.config.client.clone().endpoints([endpoint]).deadline(RESPONSE_TIMEOUT).build();
+        let client = client.map_err(|error| Problem::new("unreachable", error))?;
+        loop {
+            let next = Instant::now() + POLL_PERIOD;
+            let followed = match self.service.raft.last_entry() {
+                Some(last) if !self.service.raft.is_withdrawn() => self.poll(&client, last).await?,
+                Some(_) | None => Followed::Purged,
+            };
+            match if followed == Followed::Purged { Box::pin(self.load(&client)).await? } else { followed } {
+                Followed::Applied | Followed::Purged => sleep_until(next).await,
+                Followed::Diverged => return Err(Problem::diverged()),
+                Followed::LevelUnsupported(level) => return Err(Problem::level(level.0)),
+                Followed::Full => return Err(Problem::disk_full()),
+            }
+        }
+    }
+
+    async fn poll(&mut self, client: &Client, last: EntryId) -> Result<Followed, Problem> {
+        let mut sent = (Instant::now(), Timestamp::now());
+        let batch = LogBatch::decode(&self.download(client, last).await?).map_err(Problem::invalid)?;
+        if active(SeededBug::StandbyTimeFromResponse) {
+            sent = (Instant::now(), Timestamp::now());
+        }
+        self.check_origin(&batch.origin)?;
+        let confirmed = batch.confirmed;
+        let raft = &self.service.raft;
+        let followed = raft.follow(batch).await.map_err(Problem::invalid)?;
+        if followed != Followed::Applied || raft.is_withdrawn() {
+            return Ok(followed);
+        }
+        let Some(confirmed) = confirmed else {
+            return Err(Problem::new("no-quorum", "no quorum confirms its log, so later writes may exist"));
+        };
+        if Some(confirmed) <= raft.applied().index {
+            self.record_complete(sent).await;
+        }
+        if !std::mem::take(&mut self.logged).is_empty() {
+            tracing::info!("following the primary again");
+        }
+        self.service.following.report(None);
+        Ok(followed)
+    }
+
+    async fn download(&self, client: &Client, last: EntryId) -> Result<Bytes, Problem> {
+        let response = client.follow_log(self.service.api_node_id(), Some(&last.to_string())).await;
+        let mut response = response.map_err(|error| Problem::of_request(&error))?.value;
+        let mut body = BytesMut::new();
+        while let Some(chunk) = response.chunk().await.map_err(|error| Problem::of_transfer(&error))? {
+            if LogBatch::BYTES_MAX < body.len() + chunk.len() {
+                return Err(Problem::invalid(format_args!("it exceeds {} bytes", LogBatch::BYTES_MAX)));
+            }
+            body.extend_from_slice(&chunk);
+        }
+        Ok(body.freeze())
+    }
+
+    /// Checks that this standby may store the data of that cluster.
+    pub(super) fn check_origin(&self, origin: &Origin) -> Result<(), Problem> {
+        let Service { raft, data, config, .. } = &*self.service;
+        let own = raft.read(Origin::of).map_err(Problem::invalid)?;
+        let expected = data.cluster_id().or_else(|| config.cluster_id.clone());
+        if let Some(expected) = expected.filter(|expected| *expected != origin.cluster_id) {
+            let detail = format!(
+                "it is cluster {}, and this standby follows {expected}; to follow that cluster, start on an empty directory",
+                origin.cluster_id
+            );
+            return Err(Problem::new("other-cluster", detail));
+        }
+        if own.is_some_and(|own| own.history_id != origin.history_id) {
+            return Err(Problem::diverged());
+        }
+        if origin.is_encrypted && !data.keys().has_file() && !self.config.allows_plaintext {
+            let detail = "it is encrypted at rest; give this standby an --encryption-key-file with any key, or --standby-plaintext";
+            return Err(Problem::new("encryption-key-missing", detail));
+        }
+        Ok(())
+    }
+
+    async fn record_complete(&mut self, (at, time): (Instant, Timestamp)) {
+        self.service.following.progress.send_modify(|progress| {
+            progress.complete_at = Some(at);
+            progress.complete_as_of = Some(time);
+        });
+        if self.stored_at.is_some_and(|stored| stored.elapsed() < STORE_PERIOD) {
+            return;
+        }
+        self.stored_at = Some(Instant::now());
+        let data = Arc::clone(&self.service.data);
+        let storing =
+            tokio::task::spawn_blocking(move || data.store_complete_as_of(Some(time.as_millisecond())));
+        // The earlier time stays true.
+        if let Ok(Err(error)) = storing.await {
+            tracing::debug!(%error, "cannot store the time up to which this standby is complete");
+        }
+    }
+}

@@ -1,0 +1,74 @@
+//! The reasons why a standby does not follow its primary. None of them changes its data.
+
+use std::error::Error;
+use std::fmt::Display;
+
+use holdfast_api::client::ClientError;
+use holdfast_api::terminal::printable;
+use holdfast_raft::supported_level;
+
+/// A reason, as the status reports it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Problem {
+    /// One of those that `StandbyView` lists.
+    pub(super) cause: &'static str,
+    pub(super) detail: String,
+}
+
+impl Problem {
+    pub(super) fn new(cause: &'static str, detail: impl Display) -> Self {
+        // It can quote a response.
+        Self { cause, detail: printable(&detail.to_string()) }
+    }
+
+    pub(super) fn of_request(error: &ClientError) -> Self {
+        match error {
+            _ if error.is_unsupported() => {
+                Self::new("primary-too-old", "it does not serve standbys; upgrade it to 0.3.0 or later")
+            }
+            ClientError::Problem(problem) if matches!(problem.status(), 401 | 403) => Self::new(
+                "denied",
+                format_args!("{error}; the token in --standby-token-file needs the role backup"),
+            ),
+            ClientError::Protocol { .. } => Self::invalid(error),
+            ClientError::Problem(_) | ClientError::InvalidRequest(_) => Self::new("unreachable", error),
+            ClientError::Unreachable { last, .. } | ClientError::OutcomeUnknown { last, .. } => {
+                Self::of_transfer(last)
+            }
+        }
+    }
+
+    pub(super) fn of_transfer(error: &(dyn Error + 'static)) -> Self {
+        // The root cause names a refused connection or a bad certificate.
+        let root = std::iter::successors(error.source(), |cause| (*cause).source()).last();
+        let root = root.map(ToString::to_string).filter(|root| !error.to_string().contains(root));
+        Self::new(
+            "unreachable",
+            format_args!("{error}{}", root.map(|root| format!(": {root}")).unwrap_or_default()),
+        )
+    }
+
+    pub(super) fn invalid(why: impl Display) -> Self {
+        Self::new("invalid-response", format_args!("its response was discarded: {why}"))
+    }
+
+    pub(super) fn level(level: u32) -> Self {
+        let own = supported_level().0;
+        Self::new(
+            "level-unsupported",
+            format_args!(
+                "it is at cluster level {level}, and this build supports {own}; upgrade this standby"
+            ),
+        )
+    }
+
+    pub(super) fn diverged() -> Self {
+        let detail = "its log differs from this standby's, so it has lost committed entries; promote this standby to keep \
+                      them, or start it on an empty directory";
+        Self::new("diverged", detail)
+    }
+
+    pub(super) fn disk_full() -> Self {
+        Self::new("disk-full", "this standby's disk has no space for its data; expand the volume")
+    }
+}
