@@ -171,8 +171,9 @@ enum Command {
     ///
     /// Resume a retired cluster only if none of its standbys was promoted. End a quiet period only
     /// if no holder of a lock from before the restore can still be working.
-    #[command(after_help = "Example:
-  holdfast cluster resume")]
+    #[command(after_help = "Examples:
+  holdfast cluster resume
+  holdfast cluster resume --cluster-id 7f3a9c0e5b1d4e62a8c4f0b2d6e8a1c3 --yes")]
     Resume(operating::ResumeArgs),
     /// Raise the revision permanently, and with it all later fencing tokens
     ///
@@ -451,6 +452,11 @@ async fn add(
             &why,
             "restart the node on an empty data directory, then add it",
         ));
+    }
+    if joining.status_client().cluster_health().await.is_ok_and(|health| health.value.standby.is_some()) {
+        let why = format!("{} is a standby, which can never be a member", theirs.name);
+        let advice = "start a node without --standby-of on an empty data directory, then add that";
+        return Err(cluster.refused(ExitReason::Conflict, &what, &why, advice));
     }
     let mut progress = ProgressLine::start();
     let on_progress = |step: &JoinProgress| match step.snapshot {

@@ -25,6 +25,9 @@ enum Command {
         /// List only namespaces whose name starts with this prefix
         #[arg(value_name = "PREFIX")]
         prefix: Option<String>,
+        /// Read what the node has, without a leader, as on a retired cluster or a standby
+        #[arg(long)]
+        stale: bool,
     },
     /// Show a namespace
     #[command(after_help = "Example:
@@ -55,7 +58,7 @@ enum Command {
 /// Runs the command.
 pub async fn run(args: NamespaceArgs, target: &ClientTarget) -> Result<(), Fatal> {
     match args.command {
-        Command::List { prefix } => list(target, prefix).await,
+        Command::List { prefix, stale } => list(&target.stale_if(stale), prefix).await,
         Command::Get { name } => get(target, &name).await,
         Command::Create { name } => create(target, &name).await,
         Command::Delete { name } => delete(target, &name).await,

@@ -9,6 +9,7 @@ use holdfast_api::operating::{OperatingChange, OperatingRequest, OperatingView, 
 use holdfast_api::{ErrorCode, duration};
 use holdfast_runtime::exit::{ExitReason, Fatal};
 use holdfast_types::limits::RAISED_REVISION_MAX;
+use tokio::time::Instant;
 
 use crate::membership::ClusterClient;
 use crate::output::{self, Format};
@@ -32,8 +33,12 @@ pub(crate) struct RetireArgs {
 /// The flags of `holdfast cluster resume`.
 #[derive(Debug, Args)]
 pub(crate) struct ResumeArgs {
-    /// Confirm that no standby of the retired cluster was promoted
-    #[arg(long, short)]
+    /// ID of the cluster, from `holdfast cluster status` [default: that of the first endpoint that
+    /// responds]
+    #[arg(long, value_name = "ID")]
+    cluster_id: Option<String>,
+    /// Confirm that no standby of that retired cluster was promoted
+    #[arg(long, short, requires = "cluster_id")]
     yes: bool,
 }
 
@@ -48,10 +53,15 @@ pub(crate) struct RaiseRevisionArgs {
 pub(crate) async fn retire(cluster: &ClusterClient, args: RetireArgs, format: Format) -> Result<(), Fatal> {
     let what = format!("retire cluster {}", args.cluster_id);
     let request = OperatingRequest::new(args.cluster_id, OperatingChange::Retire);
-    let client =
-        if args.wait { cluster.client().with_deadline(5 * RETRY_PERIOD) } else { cluster.client().clone() };
+    let give_up = Instant::now() + cluster.client().deadline();
     let mut reported = None;
     let retired = loop {
+        let cluster = cluster.of_cluster(&request.cluster_id).await?;
+        let client = if args.wait {
+            cluster.client().with_deadline(5 * RETRY_PERIOD)
+        } else {
+            cluster.client().clone()
+        };
         match client.change_operating_state(&request).await {
             Ok(retired) => break retired.value,
             Err(error) if args.wait && may_pass(&error) => {
@@ -59,6 +69,10 @@ pub(crate) async fn retire(cluster: &ClusterClient, args: RetireArgs, format: Fo
                     output::notice(&format!("waiting to {what}: {}", failure::describe(&error)));
                 }
                 tokio::time::sleep(RETRY_PERIOD).await;
+            }
+            // The sessions may no longer be renewed, so a new leader must not stop the switch.
+            Err(ClientError::OutcomeUnknown { .. }) if Instant::now() < give_up => {
+                tokio::time::sleep(RETRY_PERIOD).await
             }
             Err(error) => return Err(cluster.failed(&what, &error)),
         }
@@ -77,7 +91,16 @@ fn may_pass(error: &ClientError) -> bool {
 
 pub(crate) async fn resume(cluster: &ClusterClient, args: &ResumeArgs, format: Format) -> Result<(), Fatal> {
     const WHAT: &str = "resume the cluster";
-    let (cluster_id, health) = identify(cluster, WHAT).await?;
+    let cluster_id = match &args.cluster_id {
+        Some(cluster_id) => cluster_id.clone(),
+        None => identify(cluster, WHAT).await?.0,
+    };
+    let cluster = &cluster.of_cluster(&cluster_id).await?;
+    let (found, health) = identify(cluster, WHAT).await?;
+    if found != cluster_id {
+        let why = format!("the ID of this cluster is {found}; nothing was changed");
+        return Err(cluster.refused(ExitReason::Usage, WHAT, &why, "check --cluster-id and --endpoint"));
+    }
     let state = health.operating.unwrap_or_default();
     let change = if state.retired {
         if !args.yes {
@@ -107,7 +130,10 @@ async fn confirm_no_successor(cluster: &ClusterClient, cluster_id: &str) -> Resu
         return confirm::ask(&format!("resume the retired cluster {cluster_id}; {risk}")).await;
     }
     let why = format!("cluster {cluster_id} is retired, and {risk}; nothing was changed");
-    Err(cluster.refused(ExitReason::Conflict, "resume the cluster", &why, "if none was, repeat with --yes"))
+    let advice = format!(
+        "if none was, repeat with --cluster-id {cluster_id} --yes; to end the quiet period of a successor, give the ID of that"
+    );
+    Err(cluster.refused(ExitReason::Conflict, "resume the cluster", &why, &advice))
 }
 
 pub(crate) async fn raise_revision(

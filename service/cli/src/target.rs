@@ -128,6 +128,11 @@ impl Endpoints {
         Ok(Self { listed: address.to_owned(), ..Self::new(builder, retries)? })
     }
 
+    /// Returns some of the endpoints.
+    pub(crate) fn only(&self, urls: &[&str]) -> Result<Self, Fatal> {
+        Self::new(self.builder.clone().endpoints(urls.iter().copied()), self.retries.clone())
+    }
+
     /// Returns a single node whose status is to be read. Over plain HTTP that needs no token, so none is sent.
     pub(crate) fn for_status_of(&self, address: &str, retries: Retries) -> Result<Self, Fatal> {
         let url = self.node_url(address);

@@ -32,7 +32,7 @@ pub(crate) async fn run_steps(suite: &Suite, nodes: Option<&NodeControl>) -> Res
         let spec = json!({ "storage": { "size": "1Gi" }, "security": { "mode": "Enforced" } });
         let cluster = KubeCluster::create(kube, "prod", &spec).await?;
         cluster.settled().await?;
-        let access = json!({ "clusterRef": "prod", "role": "writer", "namespaces": ["default", "recovery"], "subjects": ["sa:recovery/default"] });
+        let access = json!({ "clusterRef": "prod", "role": "user", "subjects": ["sa:recovery/default"] });
         applications::grant(kube, "applications", &access).await?;
         anyhow::Ok((release, cluster))
     };

@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::Args;
 use holdfast_api::client::{ClientError, Watch, WatchError, WatchItem};
 use holdfast_api::duration;
-use holdfast_api::query::{EventsQuery, Initial, WatchQuery};
+use holdfast_api::query::{Consistency, EventsQuery, Initial, WatchQuery};
 use holdfast_api::terminal::printable;
 use holdfast_api::watch::{Change, ChangeEvent, StateEvent};
 use holdfast_runtime::exit::{ExitReason, Fatal};
@@ -37,6 +37,9 @@ pub(super) struct WatchArgs {
     /// Report the existing keys first, then the changes
     #[arg(long)]
     initial: bool,
+    /// Accept a node without a leader, such as a standby
+    #[arg(long)]
+    stale: bool,
     /// Run CMD, given after --, for each change instead of printing it
     #[arg(long, requires = "command")]
     exec: bool,
@@ -58,22 +61,32 @@ pub(super) struct WatchArgs {
 
 /// `holdfast config watch`.
 pub(super) async fn watch(args: WatchArgs, target: &ClientTarget) -> Result<ExitCode, Fatal> {
-    let WatchArgs { prefix, key, from, initial, exec: _, exit_on_error, kill_after, keep_daemons, command } =
-        args;
+    let WatchArgs {
+        prefix,
+        key,
+        from,
+        initial,
+        stale,
+        exec: _,
+        exit_on_error,
+        kill_after,
+        keep_daemons,
+        command,
+    } = args;
     for prefix in prefix.iter().chain(&key) {
         super::any_key::warn_about_prefix(prefix, target).await;
     }
     let initial = initial.then_some(Initial::State);
+    let consistency = stale.then_some(Consistency::Stale);
     let client = target.client();
     let namespace = &target.namespace;
     let mut watch = match key {
-        Some(key) => client.watch_key(
-            namespace,
-            &key,
-            &EventsQuery { from_revision: from, initial, consistency: None },
-        ),
-        None => client
-            .watch_config(namespace, &WatchQuery { prefix, from_revision: from, initial, consistency: None }),
+        Some(key) => {
+            client.watch_key(namespace, &key, &EventsQuery { from_revision: from, initial, consistency })
+        }
+        None => {
+            client.watch_config(namespace, &WatchQuery { prefix, from_revision: from, initial, consistency })
+        }
     };
     if command.is_empty() {
         let mut stop = StopSignal::catch()?;
@@ -113,6 +126,7 @@ async fn next(
     stop: &mut StopSignal,
     target: &ClientTarget,
 ) -> Result<Option<WatchItem<Change>>, Fatal> {
+    let had_begun = watch.position().is_some();
     let mut has_warned = false;
     loop {
         tokio::select! {
@@ -120,7 +134,7 @@ async fn next(
             () = stop.received() => return Ok(None),
             item = Box::pin(watch.next()) => {
                 if has_warned && item.is_ok() {
-                    output::notice("reconnected; no changes were missed");
+                    output::notice(if had_begun { "reconnected; no changes were missed" } else { "connected" });
                 }
                 return item.map(Some).map_err(|error| failed(target, error));
             }

@@ -100,6 +100,28 @@ impl ClusterClient {
         self.endpoints.for_status_of(address, retries).map(Self::new)
     }
 
+    /// Returns the endpoints that lead to members of one cluster, because applications list those of both regions. If none is known
+    /// to, these are the ones that do not respond, or else all.
+    pub(crate) async fn of_cluster(&self, cluster_id: &str) -> Result<Self, Fatal> {
+        let urls = Vec::from_iter(self.client().endpoints());
+        if urls.len() == 1 {
+            return Ok(Self::new(self.endpoints.clone()));
+        }
+        let is_member = async |url: &str| {
+            let node = self.endpoints.at_node(url).ok()?.client().with_deadline(LEADER_DEADLINE);
+            let health = node.cluster_health().await.ok()?.value;
+            Some(health.standby.is_none() && health.status.cluster.cluster_id.as_deref() == Some(cluster_id))
+        };
+        let found = futures_util::future::join_all(urls.iter().map(|url| is_member(url))).await;
+        let those = |wanted: Option<bool>| {
+            Vec::from_iter(
+                urls.iter().zip(&found).filter(|(_, found)| **found == wanted).map(|(url, _)| *url),
+            )
+        };
+        let chosen = [those(Some(true)), those(None)].into_iter().find(|urls| !urls.is_empty());
+        self.endpoints.only(chosen.as_ref().unwrap_or(&urls)).map(Self::new)
+    }
+
     /// Wraps existing endpoints.
     pub(crate) const fn new(endpoints: Endpoints) -> Self {
         Self { endpoints }

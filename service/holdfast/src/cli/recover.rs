@@ -33,9 +33,9 @@ pub(super) struct RecoverArgs {
     /// Only move the old data aside, so that the node can join the new cluster
     #[arg(long, requires = "cluster_id", group = "mode")]
     set_aside: bool,
-    /// Keep sessions, locks and watches, as a planned promotion does. The directory must have a
-    /// cluster that is still retired
-    #[arg(long, requires = "cluster_id", group = "mode")]
+    /// Keep sessions, locks and watches, as a planned promotion does. Only the operator may use it: a stopped standby cannot tell
+    /// whether its primary is still retired, so the caller must have just seen that.
+    #[arg(long, hide = true, requires = "cluster_id", group = "mode")]
     switchover: bool,
     #[command(flatten)]
     source: SourceArgs,
@@ -95,9 +95,12 @@ fn rebuild(
     let node = match occupant {
         Some(Occupant::Node(node)) if node.cluster_id.is_some() => node,
         Some(Occupant::Restored(node, restored)) => {
-            let earlier = args.cluster_id.as_ref().and_then(|id| earlier_rebuild(id, &node, &restored));
+            let earlier =
+                args.cluster_id.as_ref().and_then(|id| earlier_rebuild(id, request, &node, &restored));
             let done = format!("{dir} already has a new cluster that was never started; nothing was changed");
-            let earlier = earlier.ok_or_else(|| Fatal::new(ExitReason::Conflict, done.clone()))?;
+            let other = "it was made from other data or with other flags; to start over, use the directory that it replaced";
+            let earlier =
+                earlier.ok_or_else(|| Fatal::new(ExitReason::Conflict, format!("{done}; {other}")))?;
             return output::bytes(format!("{done}\n{}", args.cluster.describe(&earlier, request)).as_bytes());
         }
         Some(Occupant::Unusable(error)) => return Err(data_refused(&error)),

@@ -1,6 +1,7 @@
 //! `holdfast standby promote`: makes the data directory of a new cluster from a standby.
 
 use clap::{Args, Subcommand};
+use holdfast_api::client::{AttemptError, ClientError};
 use holdfast_api::query::{Consistency, SnapshotQuery};
 use holdfast_api::terminal::printable;
 use holdfast_cli::progress::ByteProgress;
@@ -14,6 +15,7 @@ use crate::cli::new_cluster::NewClusterArgs;
 use crate::cli::restore::exit_reason;
 
 const WHAT: &str = "promote the standby";
+const FORCE: &str = "if the primary is lost, make sure that no client reaches it, and repeat with --force";
 
 /// The subcommands of `holdfast standby`.
 #[derive(Debug, Subcommand)]
@@ -57,11 +59,21 @@ pub(super) async fn promote(args: &PromoteArgs, target: &ClientTarget) -> Result
     } else {
         cluster.request(RestoreKind::Switchover, QuietPeriod::Unspecified)?
     };
-    check_standby(target, *force).await?;
     // Unless it is stale, the backup waits for a poll that begins after this request.
     let query = SnapshotQuery { consistency: force.then_some(Consistency::Stale) };
-    let mut backup =
-        target.client().back_up(&query).await.map_err(|error| target.failed(WHAT, &error))?.value;
+    let not_served = |error: ClientError| {
+        if let (ClientError::Unreachable { last: AttemptError::Problem(problem), .. }, false) =
+            (&error, force)
+        {
+            return target.refused(ExitReason::Conflict, WHAT, &problem.to_string(), FORCE);
+        }
+        target.failed(WHAT, &error)
+    };
+    // The check must not delay the download: a standby denies the status only after all retries, and the TTLs are running.
+    let mut backup = tokio::select! {
+        Err(refused) = Box::pin(check_standby(target, *force)) => return Err(refused),
+        backup = Box::pin(target.client().back_up(&query)) => backup.map_err(not_served)?.value,
+    };
 
     let failed = |error: RestoreError| {
         let of_source =
@@ -87,11 +99,9 @@ pub(super) async fn promote(args: &PromoteArgs, target: &ClientTarget) -> Result
 
 /// Reports at once what the download would report only after its retries.
 async fn check_standby(target: &ClientTarget, force: bool) -> Result<(), Fatal> {
-    let health = match target.client().cluster_health().await {
-        Ok(health) => health.value,
-        // The role backup may not read the status.
-        Err(error) if error.code().is_some() => return Ok(()),
-        Err(error) => return Err(target.failed(WHAT, &error)),
+    // The role backup may not read the status, and the download reports any other failure.
+    let Ok(health) = target.client().cluster_health().await.map(|response| response.value) else {
+        return Ok(());
     };
     let refused = |why: &str, advice: &str| Err(target.refused(ExitReason::Conflict, WHAT, why, advice));
     let Some(progress) = &health.standby else {
@@ -105,10 +115,7 @@ async fn check_standby(target: &ClientTarget, force: bool) -> Result<(), Fatal> 
     if !force && !is_retired && progress.cause.as_ref().is_some_and(|cause| cause != "loading") {
         let why =
             format!("the primary is not known to be retired, and the standby does not follow it: {problems}");
-        return refused(
-            &why,
-            "if the primary is lost, make sure that no client reaches it, and repeat with --force",
-        );
+        return refused(&why, FORCE);
     }
     Ok(())
 }

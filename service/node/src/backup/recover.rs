@@ -34,8 +34,8 @@ impl Survivor {
         // The databases have locks of their own. That of the directory must be free for its replacement.
         let data = data.map_err(|error| data_refused(&error))?.with_keys(keys);
         let opened = StoppedNode::open(&data).map_err(|error| start_failed(dir, &error, ADVICE))?;
-        let complete_as_of =
-            data.complete_as_of().ok().flatten().and_then(|ms| Timestamp::from_millisecond(ms).ok());
+        let unix_ms = data.standby_marker().unwrap_or_default().complete_as_of;
+        let complete_as_of = unix_ms.and_then(|unix_ms| Timestamp::from_millisecond(unix_ms).ok());
         Ok(Self { node: opened, complete_as_of, cluster_id: node.cluster_id.clone().unwrap_or_default() })
     }
 
@@ -55,13 +55,19 @@ impl Survivor {
         let new = NewCluster::begin(&request, false)?;
         self.node.copy_to(&new.state).map_err(RestoreError::Rows)?;
         drop(self.node);
-        new.finish_copy(None, checksum(&self.cluster_id))
+        new.finish_copy(None, request.with_kind(checksum(&self.cluster_id)))
     }
 }
 
-/// Returns the result of an earlier [`Survivor::rebuild`] of this cluster, if that made the directory.
-pub fn earlier_rebuild(cluster_id: &str, node: &NodeIdentity, restored: &Restored) -> Option<Restoration> {
-    (restored.backup == checksum(cluster_id)).then(|| Restoration::earlier(node.clone(), restored))
+/// Returns the result of an earlier [`Survivor::rebuild`] of this cluster, if that made the directory for the same request.
+pub fn earlier_rebuild(
+    cluster_id: &str,
+    request: &RestoreRequest<'_>,
+    node: &NodeIdentity,
+    restored: &Restored,
+) -> Option<Restoration> {
+    let is_repetition = request.is_met_by(request.with_kind(checksum(cluster_id)), node, restored);
+    is_repetition.then(|| Restoration::earlier(node.clone(), restored))
 }
 
 fn checksum(cluster_id: &str) -> [u8; 32] {

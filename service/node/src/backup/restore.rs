@@ -96,7 +96,7 @@ impl RestoreRequest<'_> {
 
     /// Gives a restore with other options another checksum than a plain restore of the same file, so that none counts as a
     /// retry of another.
-    fn with_kind(&self, checksum: [u8; 32]) -> [u8; 32] {
+    pub(super) fn with_kind(&self, checksum: [u8; 32]) -> [u8; 32] {
         let mut checksum = if self.is_move { Sha256::digest(checksum).into() } else { checksum };
         if let Some(KeyFingerprint(key)) = self.encryption.key() {
             checksum = extend(checksum, key);
@@ -108,7 +108,7 @@ impl RestoreRequest<'_> {
     }
 
     /// Whether a directory already holds the result of this request, which may be a retry.
-    fn is_met_by(&self, checksum: [u8; 32], node: &NodeIdentity, restored: &Restored) -> bool {
+    pub(super) fn is_met_by(&self, checksum: [u8; 32], node: &NodeIdentity, restored: &Restored) -> bool {
         restored.backup == checksum
             && self.revision_min.as_u64() <= restored.revision
             && self.name.as_ref().is_none_or(|name| *name == node.name)

@@ -9,6 +9,7 @@ use bytes::{Bytes, BytesMut};
 use holdfast_api::client::Client;
 use holdfast_raft::{EntryId, Followed, LogBatch, Origin};
 use holdfast_runtime::seeded_bugs::{SeededBug, active};
+use holdfast_storage::data_dir::StandbyMarker;
 use jiff::Timestamp;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -29,6 +30,7 @@ const STORE_PERIOD: Duration = Duration::from_secs(1);
 pub(super) struct Follower {
     pub(super) service: Arc<Service>,
     config: StandbyConfig,
+    marker: StandbyMarker,
     stored_at: Option<Instant>,
     /// The endpoints and causes that were logged since it last followed.
     logged: BTreeSet<(String, &'static str)>,
@@ -40,10 +42,23 @@ pub(super) struct Follower {
 pub(crate) async fn follow(service: Arc<Service>, config: StandbyConfig) {
     let endpoints = config.endpoints.clone();
     let pause = RETRY_PERIOD.div_f64(endpoints.len() as f64);
-    let mut follower =
-        Follower { service, config, stored_at: None, logged: BTreeSet::new(), next_load: Instant::now() };
+    let marker = service.data.standby_marker().unwrap_or_else(|error| {
+        tracing::warn!(%error, "cannot read the time up to which this standby is complete");
+        StandbyMarker::default()
+    });
+    let mut follower = Follower {
+        service,
+        config,
+        marker,
+        stored_at: None,
+        logged: BTreeSet::new(),
+        next_load: Instant::now(),
+    };
     follower.resume().await;
     for endpoint in endpoints.iter().cycle() {
+        if follower.marker.has_diverged {
+            break;
+        }
         let Err(Problem { cause, detail }) = Box::pin(follower.follow_member(endpoint)).await;
         if follower.logged.insert((endpoint.clone(), cause)) {
             tracing::warn!(endpoint, cause, detail, "cannot follow the primary");
@@ -51,6 +66,12 @@ pub(crate) async fn follow(service: Arc<Service>, config: StandbyConfig) {
         follower.service.following.report(Some(Problem { cause, detail: format!("{endpoint}: {detail}") }));
         sleep(pause).await;
     }
+    // The proof goes when the primary purges its log, and a load would then destroy the only copy of the lost entries.
+    follower.service.following.report(Some(Problem::diverged()));
+    while !follower.store_marker().await {
+        sleep(RETRY_PERIOD).await;
+    }
+    std::future::pending().await
 }
 
 impl Follower {
@@ -60,11 +81,7 @@ impl Follower {
         if self.service.raft.apply_own_log().await.is_err() {
             return;
         }
-        let stored = self.service.data.complete_as_of().unwrap_or_else(|error| {
-            tracing::warn!(%error, "cannot read the time up to which this standby is complete");
-            None
-        });
-        let time = stored.and_then(|unix_ms| Timestamp::from_millisecond(unix_ms).ok());
+        let time = self.marker.complete_as_of.and_then(|unix_ms| Timestamp::from_millisecond(unix_ms).ok());
         self.service.following.progress.send_modify(|progress| progress.complete_as_of = time);
     }
 
@@ -80,7 +97,11 @@ impl Follower {
             };
             match if followed == Followed::Purged { Box::pin(self.load(&client)).await? } else { followed } {
                 Followed::Applied | Followed::Purged => sleep_until(next).await,
-                Followed::Diverged => return Err(Problem::diverged()),
+                Followed::Diverged => {
+                    self.marker.has_diverged = true;
+                    self.store_marker().await;
+                    return Err(Problem::diverged());
+                }
                 Followed::LevelUnsupported(level) => return Err(Problem::level(level.0)),
                 Followed::Full => return Err(Problem::disk_full()),
             }
@@ -153,16 +174,22 @@ impl Follower {
             progress.complete_at = Some(at);
             progress.complete_as_of = Some(time);
         });
-        if self.stored_at.is_some_and(|stored| stored.elapsed() < STORE_PERIOD) {
-            return;
+        self.marker.complete_as_of = Some(time.as_millisecond());
+        if self.stored_at.is_none_or(|stored| STORE_PERIOD <= stored.elapsed()) {
+            self.stored_at = Some(Instant::now());
+            // If this fails, the earlier time stays true.
+            self.store_marker().await;
         }
-        self.stored_at = Some(Instant::now());
+    }
+
+    /// Returns whether the marker was stored.
+    async fn store_marker(&self) -> bool {
         let data = Arc::clone(&self.service.data);
-        let storing =
-            tokio::task::spawn_blocking(move || data.store_complete_as_of(Some(time.as_millisecond())));
-        // The earlier time stays true.
-        if let Ok(Err(error)) = storing.await {
-            tracing::debug!(%error, "cannot store the time up to which this standby is complete");
+        let marker = self.marker;
+        let stored = tokio::task::spawn_blocking(move || data.store_standby_marker(marker)).await;
+        if let Ok(Err(error)) = &stored {
+            tracing::debug!(%error, "cannot store the progress of this standby");
         }
+        matches!(stored, Ok(Ok(())))
     }
 }

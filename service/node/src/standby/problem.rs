@@ -63,7 +63,7 @@ impl Problem {
     }
 
     pub(super) fn diverged() -> Self {
-        let detail = "its log differs from this standby's, so it has lost committed entries; promote this standby to keep \
+        let detail = "the primary has lost committed entries that this standby has; promote this standby with --force to keep \
                       them, or start it on an empty directory";
         Self::new("diverged", detail)
     }

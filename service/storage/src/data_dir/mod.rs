@@ -23,6 +23,7 @@ pub use repair::{Repair, RepairError};
 pub use restoring::{NewDirectory, Occupant, RestoreTarget, Restored};
 use rustix::fs::FlockOperation;
 use serde::{Deserialize, Serialize};
+pub use standby::StandbyMarker;
 use tokio::sync::watch;
 
 use crate::durable::{self, TEMPORARY};

@@ -1,10 +1,19 @@
-//! The file `STANDBY`, which marks the directory of a standby and has the time up to which its log is complete.
+//! The file `STANDBY`, which marks the directory of a standby and has what that knows about its primary.
 
 use super::{DataDir, OpenError, read, write};
 use crate::record::RecordKind;
 
 const STANDBY: &str = "STANDBY";
 const STANDBY_RECORD: RecordKind = RecordKind { what: "standby marker", version: 1 };
+
+/// The contents of the file.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct StandbyMarker {
+    /// Whether the primary was found to lack committed entries that this log has.
+    pub has_diverged: bool,
+    /// The Unix time in milliseconds before which the log has every acknowledged write of the primary.
+    pub complete_as_of: Option<i64>,
+}
 
 impl DataDir {
     /// Checks that the directory has this role. A new one gets it permanently.
@@ -13,7 +22,9 @@ impl DataDir {
     /// [`OpenError::OtherRole`]: a standby is no member and has no vote, and a member's log can have uncommitted entries.
     pub fn assume_role(&mut self, is_standby: bool) -> Result<(), OpenError> {
         match (self.is_standby, is_standby) {
-            (false, true) if self.cluster_id().is_none() => self.store_complete_as_of(None)?,
+            (false, true) if self.cluster_id().is_none() => {
+                self.store_standby_marker(StandbyMarker::default())?
+            }
             (found, wanted) if found == wanted => {}
             (was_standby, _) => return Err(OpenError::OtherRole { path: self.root.clone(), was_standby }),
         }
@@ -26,18 +37,25 @@ impl DataDir {
         self.is_standby
     }
 
-    /// Returns the Unix time in milliseconds before which the log has every acknowledged write of the primary.
-    pub fn complete_as_of(&self) -> Result<Option<i64>, OpenError> {
+    /// Returns the marker, or the default on a member.
+    pub fn standby_marker(&self) -> Result<StandbyMarker, OpenError> {
         if !self.is_standby {
-            return Ok(None);
+            return Ok(StandbyMarker::default());
         }
         let (_, payload) = read(&self.root, STANDBY, STANDBY_RECORD)?;
-        Ok(payload[..].try_into().ok().map(i64::from_le_bytes))
+        let time = payload.get(1..).and_then(|time| time.try_into().ok());
+        Ok(StandbyMarker {
+            has_diverged: payload.first() == Some(&1),
+            complete_as_of: time.map(i64::from_le_bytes),
+        })
     }
 
-    /// Stores that time. The log must be synced first. Blocks.
-    pub fn store_complete_as_of(&self, unix_ms: Option<i64>) -> Result<(), OpenError> {
-        let payload = |out: &mut Vec<u8>| out.extend(unix_ms.iter().flat_map(|time| time.to_le_bytes()));
+    /// Stores the marker. The log must be synced first. Blocks.
+    pub fn store_standby_marker(&self, marker: StandbyMarker) -> Result<(), OpenError> {
+        let payload = |out: &mut Vec<u8>| {
+            out.push(u8::from(marker.has_diverged));
+            out.extend(marker.complete_as_of.iter().flat_map(|time| time.to_le_bytes()));
+        };
         write(&self.root, STANDBY, &STANDBY_RECORD.seal(STANDBY.as_bytes(), payload))
     }
 }

@@ -40,8 +40,29 @@ async fn a_retired_cluster_serves_only_stale_reads_and_backups_under_any_leader(
     run(&shell, &["cluster", "retire", "--cluster-id", &id]).await?;
 
     refusal(&shell, 4, &["cluster", "resume"]).await?;
-    run(&shell, &["cluster", "resume", "--yes"]).await?;
+    run(&shell, &["cluster", "resume", "--cluster-id", &id, "--yes"]).await?;
     check_value(&all, "key", "value").await?;
     all.keepalive(lock.session()).await?;
+    Ok(())
+}
+
+#[tokio::test]
+async fn with_the_endpoints_of_two_clusters_only_the_named_one_is_retired_or_resumed() -> Result<()> {
+    let (old, new) = tokio::try_join!(Cluster::start(1), Cluster::start(1))?;
+    let old_id = cluster_id(&client(&old)?).await?;
+    let new_id = cluster_id(&client(&new)?).await?;
+    let old_first = Shell::at(&[old.endpoints(), new.endpoints()].concat())?;
+    let new_first = Shell::at(&[new.endpoints(), old.endpoints()].concat())?;
+    run(&new_first, &["cluster", "retire", "--cluster-id", &old_id, "--wait"]).await?;
+
+    refusal(&old_first, 2, &["cluster", "resume", "--yes"]).await?;
+    refusal(&old_first, 2, &["cluster", "resume", "--yes", "--cluster-id", "another"]).await?;
+    run(&old_first, &["cluster", "resume", "--yes", "--cluster-id", &new_id]).await?;
+    rejected(put(&impatient(&client(&old)?), "key", "value").await, "cluster-retired")?;
+    let backup = old_first.run(&["backup", "-"])?;
+    ensure!(String::from_utf8(backup.stderr)?.contains("this cluster is retired"));
+
+    run(&new_first, &["cluster", "resume", "--yes", "--cluster-id", &old_id]).await?;
+    put(&client(&old)?, "key", "value").await?;
     Ok(())
 }

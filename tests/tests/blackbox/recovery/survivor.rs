@@ -36,6 +36,8 @@ async fn a_survivor_keeps_every_entry_of_its_log_and_the_old_members_cannot_serv
     refusal(&shell, 12, &[&show[..], &["--cluster-id", "0123"]].concat()).await?;
     ensure!(run(&shell, &recover).await?.contains(".before-restore-1"));
     ensure!(run(&shell, &recover).await?.contains("nothing was changed"), "it cannot be repeated");
+    let longer = [&show[..], &["--cluster-id", &old_id, "--quiet-period=2h"]].concat();
+    ensure!(refusal(&shell, 4, &longer).await?.contains("other flags"));
 
     cluster.node_mut(survivor).start()?;
     cluster.node_mut(behind).start()?;

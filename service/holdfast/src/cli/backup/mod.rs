@@ -137,6 +137,11 @@ pub(super) async fn run(args: BackupArgs, target: &ClientTarget) -> Result<(), F
             "the cluster encrypts its data, but this backup is plaintext; encrypt it with --recipient",
         );
     }
+    if summary.manifest.retired {
+        output::warning(
+            "this cluster is retired; if it has a successor, the backup lacks all writes to that",
+        );
+    }
     let text = describe(&summary, &stored);
     if matches!(sink, BackupSink::Output) {
         output::notice(text.trim_end());

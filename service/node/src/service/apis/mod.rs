@@ -69,6 +69,10 @@ struct Knowledge {
 impl Service {
     /// Returns whether this node may serve its namespace of an API, or why not. `None` means that it does not know yet.
     pub fn agreement(&self, api: Api) -> Option<std::result::Result<(), String>> {
+        // A standby is no member, and takes no write.
+        if self.raft.is_standby() {
+            return Some(Ok(()));
+        }
         self.apis.0.borrow().agreements.get(&api).cloned()
     }
 

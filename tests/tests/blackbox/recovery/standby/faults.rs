@@ -9,6 +9,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
+use super::following::wait_gone;
 use super::{flags, restart, start, status, stores, wait_caught_up, wait_cause, wait_status};
 use crate::recovery::{TIMEOUT, client, cluster_id, get, put, refusal, run, stale, wait_value};
 
@@ -33,11 +34,27 @@ fn seeded(bug: &str) -> Vec<(String, String)> {
 }
 
 #[tokio::test]
-async fn an_emptied_or_rolled_back_primary_never_changes_its_standby() -> Result<()> {
+async fn an_emptied_primary_never_changes_its_standby() -> Result<()> {
     let (mut primary, standby) = following().await?;
     let far = client(&primary)?;
     let id = cluster_id(&far).await?;
     let shell = Shell::at(&primary.endpoints())?;
+    for (new_id, cause) in [("another", "other-cluster"), (&*id, "diverged")] {
+        primary.node_mut(0).kill()?;
+        primary.node_mut(0).wipe()?;
+        primary.node_mut(0).start()?;
+        run(&shell, &["cluster", "bootstrap", "--cluster-id", new_id]).await?;
+        put(&far, "key", "other").await?;
+        check_stopped(&standby, cause).await?;
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_rolled_back_primary_never_changes_its_standby_even_after_it_has_purged_its_log() -> Result<()> {
+    const SECRET: &str = "q7Zk2LmX9vTb4Rw8Ny1C";
+    let (mut primary, mut standby) = following().await?;
+    let far = client(&primary)?;
     let scratch = Scratch::new()?;
     let dir = primary.nodes()[0].data_dir().to_owned();
     let copy = scratch.path().join("copy");
@@ -60,15 +77,15 @@ async fn an_emptied_or_rolled_back_primary_never_changes_its_standby() -> Result
     put(&far, "key", "other").await?;
     check_stopped(&standby, "diverged").await?;
 
-    for (new_id, cause) in [("another", "other-cluster"), (&*id, "diverged")] {
-        primary.node_mut(0).kill()?;
-        primary.node_mut(0).wipe()?;
-        primary.node_mut(0).start()?;
-        run(&shell, &["cluster", "bootstrap", "--cluster-id", new_id]).await?;
-        put(&far, "key", "other").await?;
-        check_stopped(&standby, cause).await?;
-    }
-    Ok(())
+    standby.node_mut(0).kill()?;
+    // An erase purges the log.
+    put(&far, "password", SECRET).await?;
+    put(&far, "password", "replaced").await?;
+    run(&Shell::at(&primary.endpoints())?, &["config", "erase", "password", "--yes"]).await?;
+    wait_gone(&primary, SECRET).await?;
+    standby.node_mut(0).start()?;
+    check_stopped(&standby, "diverged").await?;
+    wait_value(&client(&standby)?, "later", "write").await
 }
 
 #[tokio::test]

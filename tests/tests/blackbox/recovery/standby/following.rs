@@ -6,9 +6,10 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use holdfast_api::client::{Client, WatchItem};
 use holdfast_api::query::{Consistency, EventsQuery, ReadQuery};
-use holdfast_tests::harness::{Cluster, NodeOptions, Polled, Shell, cpu, poll, soak};
+use holdfast_etcd_wire::{RangeRequest, RangeResponse};
+use holdfast_tests::harness::{Cluster, GrpcClient, NodeOptions, Polled, Shell, cpu, poll, soak};
 
-use super::{start, status, stores, wait_caught_up, wait_cause};
+use super::{flags, start, status, stores, wait_caught_up, wait_cause};
 use crate::recovery::{
     NAMESPACE, TIMEOUT, check_value, client, get, impatient, put, refusal, rejected, run, wait_value,
 };
@@ -34,6 +35,10 @@ async fn it_serves_stale_reads_and_watches_even_without_its_primary_and_nothing_
     rejected(impatient(&near).lock(NAMESPACE, "job").acquire().await, "standby")?;
     let shell = Shell::at(&standby.endpoints())?;
     refusal(&shell, 5, &["cluster", "bootstrap", "--timeout=1s"]).await?;
+    let add = ["cluster", "add", &standby.nodes()[0].api_url()];
+    ensure!(refusal(&Shell::at(&primary.endpoints())?, 4, &add).await?.contains("is a standby"));
+    let watch_once = ["config", "watch", "--stale", "--initial", "--exec", "--exit-on-error", "--", "false"];
+    ensure!(String::from_utf8(shell.run(&watch_once)?.stderr)?.contains("false"), "the handler did not run");
     ensure!(std::net::TcpStream::connect(standby.nodes()[0].addresses().peer).is_err(), "it has a peer port");
 
     let before = wait_caught_up(&near).await?;
@@ -52,6 +57,25 @@ async fn it_serves_stale_reads_and_watches_even_without_its_primary_and_nothing_
         .await?
         .error_for_status()?;
     standby.wait_metric_above(0, "holdfast_standby_lag_seconds", 1.0, TIMEOUT).await.map(drop)
+}
+
+#[tokio::test]
+async fn it_serves_the_serializable_reads_of_etcd_clients() -> Result<()> {
+    let primary = Cluster::start_with(1, &NodeOptions::default().with_etcd()).await?;
+    primary.wait_etcd().await?;
+    put(&client(&primary)?, "key", "value").await?;
+    let options = NodeOptions { args: flags(&primary.endpoints(), &[]), env: Vec::new() };
+    let standby = Cluster::launch(1, &options.with_etcd()).await?;
+    wait_caught_up(&client(&standby)?).await?;
+
+    let etcd = GrpcClient::plain(standby.nodes()[0].etcd_address())?;
+    let range = |serializable| {
+        let request = RangeRequest { key: "key".into(), serializable, ..RangeRequest::default() };
+        etcd.call::<_, RangeResponse>("/etcdserverpb.KV/Range", request)
+    };
+    ensure!(range(true).await?.count == 1);
+    ensure!(range(false).await.is_err(), "it served a linearizable read");
+    Ok(())
 }
 
 #[tokio::test]
@@ -85,7 +109,7 @@ async fn it_loads_the_state_again_after_a_purge_and_an_erased_value_leaves_its_f
     Ok(())
 }
 
-async fn wait_gone(node: &Cluster, text: &str) -> Result<()> {
+pub(super) async fn wait_gone(node: &Cluster, text: &str) -> Result<()> {
     let gone = poll("the erasure", TIMEOUT, async || match stores(node, text) {
         Ok(false) => Polled::Ready(()),
         other => Polled::NotYet(format!("{other:?}")),

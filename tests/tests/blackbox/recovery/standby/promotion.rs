@@ -7,9 +7,11 @@ use anyhow::{Result, ensure};
 use holdfast_api::client::{Client, WatchItem};
 use holdfast_api::query::EventsQuery;
 use holdfast_etcd_wire::{LeaseGrantRequest, LeaseId, LeaseResponse, PutRequest, PutResponse};
-use holdfast_tests::harness::{Cluster, GrpcClient, NodeOptions, Shell};
+use holdfast_tests::harness::{
+    AccessMode, Binary, Cluster, GrpcClient, NodeOptions, Scratch, Security, Shell,
+};
 
-use super::{start, wait_caught_up, wait_cause};
+use super::{flags, start, wait_caught_up, wait_cause};
 use crate::recovery::{
     NAMESPACE, Successor, TIMEOUT, check_value, client, cluster_id, impatient, put, refusal, rejected, run,
 };
@@ -124,8 +126,42 @@ async fn a_forced_promotion_waits_out_the_leases_and_the_old_primary_shows_what_
     ensure!(held.fencing_token().max(put(&old, "lost", "again").await?) < put(&new, "next", "yes").await?);
 
     run(&shell, &["cluster", "retire", "--wait", "--cluster-id", &cluster_id(&old).await?]).await?;
+    ensure!(run(&shell, &["namespace", "list", "--stale"]).await?.contains(NAMESPACE));
     let lost = shell.run(&["config", "diff", "--stale", "--prefix", "", &kept.to_string()])?;
     let lost = String::from_utf8(lost.stdout)?;
     ensure!(lost.contains("+again") && !lost.contains("kept"), "{lost}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_role_backup_promotes_without_a_delay_and_only_while_the_primary_responds() -> Result<()> {
+    let mut primary = Cluster::start_secure(1, AccessMode::Enforced).await?;
+    let token = primary.token_with_role("standby", "backup", None).await?;
+    let scratch = Scratch::new()?;
+    let token_file = scratch.path().join("token");
+    std::fs::write(&token_file, &token)?;
+    let security = primary.security().clone();
+    let secure = [
+        format!("--standby-token-file={}", token_file.display()),
+        format!("--standby-ca-file={}", security.ca_file().display()),
+        format!("--standby-tls-name={}", Security::TLS_NAME),
+    ];
+    let args = flags(&primary.endpoints(), &secure.each_ref().map(String::as_str));
+    let options = NodeOptions { args, env: Vec::new() };
+    let standby =
+        Cluster::launch_secured(&Binary::locate()?, 1, AccessMode::Enforced, &security, &options).await?;
+    let admin = primary.shell()?.with_env("HOLDFAST_TOKEN", security.admin_token());
+    run(&admin, &["cluster", "retire", "--cluster-id", &cluster_id(&primary.admin()?).await?]).await?;
+    wait_caught_up(&standby.admin()?).await?;
+
+    let shell = standby.shell()?.with_env("HOLDFAST_TOKEN", &token);
+    let url = standby.nodes()[0].api_url();
+    let [first, second] = ["first", "second"].map(|name| scratch.path().join(name).display().to_string());
+    // A request that is retried until this timeout would outlast the test.
+    run(&shell, &["standby", "promote", &url, "--data-dir", &first, "--timeout=1h"]).await?;
+    primary.node_mut(0).kill()?;
+    let error =
+        refusal(&shell, 4, &["standby", "promote", &url, "--data-dir", &second, "--timeout=5s"]).await?;
+    ensure!(error.contains("--force"), "{error}");
     Ok(())
 }
