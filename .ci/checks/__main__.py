@@ -23,7 +23,7 @@ RUN_SECONDS = 25 * 60
 TEST_SECONDS = 3 * 60
 # The checks of `make test` that run beside the tests.
 BACKGROUND = (
-    ".ci/run-sim sweep --first 8 --seeds 12 --repeat-every 8 --all-commands",
+    ".ci/run-sim sweep --first 24 --seeds 12 --repeat-every 8 --all-commands",
     ".ci/run-sim sweep --first 6 --seeds 2 --repeat-every 1 --focus slow-election",
     ".ci/run-sim bugs --first 3 --seeds 10 answer-before-fsync guard-before-propose",
     "cargo test --workspace --locked --doc",

@@ -112,7 +112,7 @@ rules:
   - apiGroups: [""]
     resources: [nodes]
     verbs: [get, list]
-  # `patch` is used only to retain a removed member's volume (`spec.storage.onScaleIn: RetainVolume`).
+  # `patch` is used only to retain a removed member's volume: with `spec.storage.onScaleIn: RetainVolume`, and in a recovery.
   - apiGroups: [""]
     resources: [persistentvolumes]
     verbs: [get, patch]

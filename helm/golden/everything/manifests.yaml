@@ -494,7 +494,7 @@ rules:
   - apiGroups: [""]
     resources: [nodes]
     verbs: [get, list]
-  # `patch` is used only to retain a removed member's volume (`spec.storage.onScaleIn: RetainVolume`).
+  # `patch` is used only to retain a removed member's volume: with `spec.storage.onScaleIn: RetainVolume`, and in a recovery.
   - apiGroups: [""]
     resources: [persistentvolumes]
     verbs: [get, patch]
@@ -848,10 +848,20 @@ spec:
         runbook_url: https://docs.example.com/holdfast/runbooks.md#holdfastnoleader
         summary: '{{ $labels.namespace }}/{{ $labels.pod }} has had no leader for two
           minutes.'
-      expr: holdfast_raft_has_leader == 0
+      expr: holdfast_raft_has_leader == 0 unless holdfast_is_standby == 1
       for: 2m
       labels:
         severity: critical
+    - alert: HoldfastStandbyLagging
+      annotations:
+        description: A forced promotion could lose the writes of that time. `holdfast
+          cluster status` on the standby names the cause.
+        runbook_url: https://docs.example.com/holdfast/runbooks.md#holdfaststandbylagging
+        summary: The standby {{ $labels.namespace }}/{{ $labels.pod }} is more than
+          30 seconds behind its primary.
+      expr: holdfast_standby_lag_seconds > 30
+      labels:
+        severity: warning
     - alert: HoldfastStateDiffers
       annotations:
         description: The member failed the consistency check and is out of service.

@@ -22,6 +22,9 @@ are the rules that JSON Schema cannot express.
 {{- $errors = append $errors "storage.size must be a quantity of at least 1Gi" -}}
 {{- end -}}
 
+{{- if and .standby .bootstrap -}}
+{{- $errors = append $errors "standby: at most one of standby and bootstrap may be set" -}}
+{{- end -}}
 {{- range $field, $from := dict "bootstrap" (.bootstrap).fromBackup "recovery" (.recovery).fromBackup -}}
 {{- if and (kindIs "map" $from) (or (eq (not $from.s3) (not $from.claimName)) (ne (not $from.claimName) (not $from.file))) -}}
 {{- $errors = append $errors (printf "%s.fromBackup: set either claimName and file, or s3" $field) -}}

@@ -42,7 +42,7 @@ enum Command {
         #[arg(long, value_name = "ID")]
         cluster_id: Option<String>,
     },
-    /// Show the leader, the cluster level, and each member's role, health, lag and version
+    /// Show the leader, the cluster level, and each member's role, health and version
     ///
     /// LAG is the number of log entries that a member is behind the leader. HEALTH and LAG come
     /// from the leader, and are shown as - when it cannot be reached. LEVEL is the highest cluster

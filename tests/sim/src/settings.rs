@@ -117,7 +117,10 @@ impl Settings {
         let voters = pick(&[1, 3, 3, 3, 3, 3, 3, 5]);
         let drift = pick(&[0.0, 0.0, 0.009, 0.009, 0.009, 0.1]);
         let is_complete = seed.is_multiple_of(8);
+        // Chance alone hardly ever leaves a cluster at a low level until it compacts its history.
+        let is_plain = seed % 16 == 9;
         let is_chosen = |feature: &Feature| match feature {
+            _ if is_plain => matches!(feature, Feature::Keys | Feature::Watches),
             // Its checkers compare TTLs with the clients' clock.
             Feature::History => drift == 0.0 && random_bool(0.3),
             _ if is_complete => true,
@@ -144,7 +147,7 @@ impl Settings {
             snapshot_bytes: pick(&[16 << 10, 16 << 10, 64 << 10, 1 << 20]),
             // A minority and a new member share this rate. Each needs more than the rate at which the log grows.
             transfer_bytes_per_second: pick(&[20_000 * (voters as u64 / 2 + 1), 100_000_000]),
-            retention_ms: pick(&[5_000, 30_000, 3_600_000]),
+            retention_ms: if is_plain { 5_000 } else { pick(&[5_000, 30_000, 3_600_000]) },
             latency: micros(50)..micros(pick(&[200, 1_000, 5_000])),
             sync_time: micros(100)..micros(pick(&[500, 3_000, 10_000])),
             drift,

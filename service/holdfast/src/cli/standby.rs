@@ -62,10 +62,14 @@ pub(super) async fn promote(args: &PromoteArgs, target: &ClientTarget) -> Result
     // Unless it is stale, the backup waits for a poll that begins after this request.
     let query = SnapshotQuery { consistency: force.then_some(Consistency::Stale) };
     let not_served = |error: ClientError| {
-        if let (ClientError::Unreachable { last: AttemptError::Problem(problem), .. }, false) =
-            (&error, force)
-        {
-            return target.refused(ExitReason::Conflict, WHAT, &problem.to_string(), FORCE);
+        // A standby holds the request while it tries to reach its primary, and then rejects it.
+        let is_unconfirmed = matches!(
+            &error,
+            ClientError::Unreachable { last: AttemptError::Problem(_) | AttemptError::Silent(_), .. }
+        );
+        if is_unconfirmed && !force {
+            let why = format!("the standby did not confirm that its primary is retired: {error}");
+            return target.refused(ExitReason::Conflict, WHAT, &why, FORCE);
         }
         target.failed(WHAT, &error)
     };

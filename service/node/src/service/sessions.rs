@@ -128,9 +128,10 @@ impl Service {
                 calls.push(self.call(caller, executor, keepalive));
             }
             let mut results = join_all(calls).await;
-            // Any error but a rejection concerns the leader, and with it the whole request.
-            let failed =
-                results.iter().position(|result| !matches!(result, Ok(_) | Err(ServiceError::Rejected(_))));
+            // Any error but the rejection of a session concerns the leader, and with it the whole request.
+            let is_general =
+                |error: &ServiceError| error.is_retired() || !matches!(error, ServiceError::Rejected(_));
+            let failed = results.iter().position(|result| result.as_ref().is_err_and(is_general));
             failed.map(|at| results.swap_remove(at)).transpose()?;
             Ok(results)
         };

@@ -12,6 +12,8 @@ use tokio::net::TcpStream;
 use super::{all_rejected, request, routes_with_error};
 use crate::rest::wire::{RawRequest, RawResponse, connect, exchange, raw_request, read_response};
 
+const LOG_PATH: &str = "/v1/cluster/log";
+
 fn api(cluster: &Cluster, index: usize) -> SocketAddr {
     cluster.nodes()[index].addresses().api
 }
@@ -56,7 +58,54 @@ async fn every_route_distinguishes_an_unknown_outcome_from_no_leader() {
     all_rejected(api(&cluster, asked), routes_with_error("outcome-unknown"), 504, "outcome-unknown").await;
     // With the leader dead, no node accepts a request, so each is definitely not applied.
     cluster.node_mut(leader).kill().unwrap_or_else(|error| panic!("{error:#}"));
-    all_rejected(api(&cluster, asked), routes_with_error("no-leader"), 503, "no-leader").await;
+    // A member serves its log without a leader.
+    let mut needing_leader = routes_with_error("no-leader");
+    needing_leader.retain(|route| !route.path.starts_with(LOG_PATH));
+    all_rejected(api(&cluster, asked), needing_leader, 503, "no-leader").await;
+}
+
+#[tokio::test]
+async fn a_standby_does_not_serve_the_log() -> anyhow::Result<()> {
+    let primary = Cluster::start(1).await?;
+    let args = vec![format!("--standby-of={}", primary.endpoints().join(","))];
+    let standby = Cluster::launch(1, &NodeOptions { args, env: vec![] }).await?;
+    let mut routes = routes_with_error("no-leader");
+    routes.retain(|route| route.path.starts_with(LOG_PATH));
+    assert_eq!(routes.len(), 2);
+    all_rejected(api(&standby, 0), routes, 503, "no-leader").await;
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_operating_state_and_the_revision_change_only_once_all_members_have_level_5() -> anyhow::Result<()>
+{
+    let mut cluster = Cluster::start(3).await?;
+    let leader = cluster.wait_leader().await?;
+    let address = api(&cluster, leader);
+    let id = sent(address, raw_request("GET", "/v1/cluster")).await.value()["cluster_id"].clone();
+    let requests = || {
+        [
+            raw_request("POST", "/v1/cluster/revision").json(&json!({ "cluster_id": id, "revision": 1_000 })),
+            raw_request("POST", "/v1/cluster/state").json(&json!({ "cluster_id": id, "change": "retire" })),
+        ]
+    };
+    cluster.node_mut((leader + 1) % 3).kill()?;
+    for request in requests() {
+        sent(address, request).await.rejected(409, "not-caught-up");
+    }
+    cluster.node_mut((leader + 1) % 3).start()?;
+    for request in requests() {
+        let accepted = poll("the change", Duration::from_secs(20), async || {
+            match exchange(address, &request.bytes()).await.map(|response| response.status) {
+                Ok(200) => Polled::Ready(()),
+                other => Polled::NotYet(format!("{other:?}")),
+            }
+        });
+        accepted.await?;
+    }
+    let keepalives = raw_request("POST", "/v1/keepalives").json(&json!({ "sessions": ["a", "b"] }));
+    sent(address, keepalives).await.rejected(503, "no-leader");
+    Ok(())
 }
 
 /// The number of connections to an address and the bytes on them that the server has not read, from proc_net_tcp(5).

@@ -32,7 +32,9 @@ async fn a_survivor_keeps_every_entry_of_its_log_and_the_old_members_cannot_serv
         "it ran on the directory of a running node"
     );
     cluster.node_mut(survivor).kill()?;
-    ensure!(refusal(&shell, 4, &show).await?.contains(&format!("--cluster-id {old_id}")));
+    let shown = shell.run(&show)?;
+    ensure!(shown.status.code() == Some(4) && String::from_utf8(shown.stdout)?.contains("ends in term"));
+    ensure!(String::from_utf8(shown.stderr)?.contains(&format!("--cluster-id {old_id}")));
     refusal(&shell, 12, &[&show[..], &["--cluster-id", "0123"]].concat()).await?;
     ensure!(run(&shell, &recover).await?.contains(".before-restore-1"));
     ensure!(run(&shell, &recover).await?.contains("nothing was changed"), "it cannot be repeated");

@@ -131,6 +131,7 @@ fn history(seed: u64, len: usize, tree_quarters: usize) -> Vec<(LeaderId, Propos
                     | Command::History(_)
                     | Command::Tree(_)
                     | Command::Lock(_)
+                    | Command::Operate(_)
             );
         applied.outcome.iter().for_each(|success| generator.tree.follow(success));
         let command = if is_followed { command.clone() } else { Command::Tick };

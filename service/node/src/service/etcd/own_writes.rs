@@ -65,7 +65,8 @@ impl Service {
     /// # Errors
     /// The node does not catch up in time, or has not reached a leader since its start.
     pub async fn apply_own_writes(&self, caller: &Caller) -> Result<()> {
-        if !self.etcd_writes.covers_restart.load(Ordering::SeqCst) {
+        // A standby has never acknowledged a write.
+        if !self.etcd_writes.covers_restart.load(Ordering::SeqCst) && !self.raft.is_standby() {
             return Box::pin(self.apply_committed(caller)).await;
         }
         let newest = self.etcd_writes.newest();
