@@ -33,6 +33,7 @@ pub(crate) struct OperatorKiller<'a> {
     rng: StdRng,
     /// The steps after which an operator was killed, in order.
     killed_after: Vec<String>,
+    last_kill: Option<Timestamp>,
 }
 
 /// A running operator, ready to be killed.
@@ -47,7 +48,7 @@ impl<'a> OperatorKiller<'a> {
     pub(crate) fn new(release: &'a HelmRelease, nodes: Option<&'a NodeControl>) -> Result<Self> {
         let steps = StepWatch::follow(&release.kube)?;
         let rng = StdRng::seed_from_u64(seed()?);
-        Ok(Self { release, nodes, steps, rng, killed_after: Vec::new() })
+        Ok(Self { release, nodes, steps, rng, killed_after: Vec::new(), last_kill: None })
     }
 
     /// Kills operators until `work` completes.
@@ -80,6 +81,7 @@ impl<'a> OperatorKiller<'a> {
             if let Some(pod_processes) = &victim.pod_processes {
                 pod_processes.kill();
             }
+            self.last_kill = Some(Timestamp::now());
             self.killed_after.push(step);
             let kube = &self.release.kube;
             // The kubelet would restart the container with a growing backoff; a new pod starts at once.
@@ -115,6 +117,13 @@ impl<'a> OperatorKiller<'a> {
             let is_new = !self.killed_after.contains(&event.step);
             if is_fresh && (is_new || self.rng.random_bool(REPEAT_PROBABILITY)) {
                 return Ok(event.step);
+            }
+            // The victim can complete another step during the delay. The kill then came right after that one.
+            let is_right_after = |kill: Timestamp| {
+                (SignedDuration::ZERO..=EVENT_AGE_MAX).contains(&kill.duration_since(event.at))
+            };
+            if is_new && self.last_kill.is_some_and(is_right_after) {
+                self.killed_after.push(event.step);
             }
         }
     }

@@ -47,7 +47,7 @@ pub(crate) async fn run_steps(suite: &Suite, nodes: Option<&NodeControl>) -> Res
     };
     let primary = suite.stage("the first region follows the second", turned).await?;
     let forced = killed_during(suite, &near_release, nodes, switch_by_force(suite, &standby, &primary));
-    suite.stage("a forced switch back retires the lost region when it returns", forced).await?;
+    suite.step("a forced switch back retires the lost region when it returns", forced).await?;
     tokio::try_join!(near_release.uninstall(), far_release.uninstall()).map(drop)
 }
 
