@@ -79,7 +79,7 @@ async fn follow(primary: &KubeCluster, kube: &Kube) -> Result<KubeCluster> {
     Ok(standby)
 }
 
-/// Acquires a lock that nobody renews, and returns its token.
+/// Acquires a lock without keepalives, and returns its token.
 async fn acquire(cluster: &KubeCluster, lock: &str) -> Result<u64> {
     cluster.holdfast(&["lock", "acquire", lock, "--ttl=10m"]).await?.text()?;
     fencing_token(&cluster.holdfast(&["lock", "get", lock, "-o", "json"]).await?.text()?)

@@ -13,7 +13,7 @@ use crate::cluster::standby::{self, Standby};
 
 /// The lag up to which a standby's report of the retirement counts as current.
 const SWITCHOVER_LAG_MS_MAX: u64 = 3_000;
-/// How long a forced promotion waits for a pod that is starting, and may have newer data.
+/// The time that a forced promotion waits for a pod that is starting, and may have newer data.
 const START_SECONDS: i64 = 60;
 
 /// Keeps the desired number of standbys running. It always applies while the pods are standbys.

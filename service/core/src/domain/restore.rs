@@ -36,7 +36,7 @@ pub struct Lineage {
     pub member: NodeId,
 }
 
-/// How much a restore can keep, which depends on what the old cluster may have done after the copy.
+/// The kind of a restore. The state that it keeps depends on what the old cluster may have done after the copy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum RestoreKind {

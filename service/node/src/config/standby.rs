@@ -48,7 +48,7 @@ impl StandbyArgs {
         let ca_file = self.standby_ca_file.or(file.standby_ca_file);
         let tls_name = self.standby_tls_name.or(file.standby_tls_name);
         let Some(endpoints) = self.standby_of.or(file.standby_of) else {
-            // The node would wait to become a member, and nobody might notice.
+            // The node would wait to become a member, without any error.
             let files = [("standby-token-file", token_file), ("standby-ca-file", ca_file)];
             let given = files.into_iter().find_map(|(flag, path)| Some((flag, path?)));
             return given.map_or(Ok(None), |(flag, path)| {

@@ -13,11 +13,11 @@ use crate::service::backup::backup_request;
 use crate::service::status::api_id;
 use crate::service::{BackupReader, Result, Revised, Service, ServiceError};
 
-/// How long a poll waits for a quorum. Without one, the standby still gets the applied entries.
+/// The timeout of a poll's read index. Without a quorum, the standby still gets the applied entries.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long a poll waits for an entry. A standby of an idle cluster lags by up to twice that.
+/// The timeout for a new entry in a poll. A standby of an idle cluster lags by up to twice that.
 const ENTRY_TIMEOUT: Duration = Duration::from_millis(500);
-/// How long a standby's backup waits for a later poll.
+/// The timeout for the next poll, which a standby's backup needs.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Service {

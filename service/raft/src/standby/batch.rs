@@ -27,7 +27,7 @@ impl Origin {
     }
 }
 
-/// What a member has after the standby's last entry.
+/// A member's log after the standby's last entry.
 #[derive(Debug, Clone)]
 pub(super) enum Continuation {
     /// Applied entries, if any.

@@ -1,4 +1,4 @@
-//! What a standby serves, and how it keeps up.
+//! The reads that a standby serves, and its replication.
 
 use std::io::Write as _;
 use std::time::{Duration, Instant};
