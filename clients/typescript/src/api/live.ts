@@ -1,0 +1,40 @@
+import type { CallOptions } from "./client.js";
+import type { Item } from "./config.js";
+
+/** The merged layers at one revision, which never change. Names are relative to their prefix. */
+export interface Snapshot {
+  readonly revision: number;
+  /** The name of its release. */
+  readonly release: string | undefined;
+  readonly items: ReadonlyMap<string, Item>;
+  text(name: string): string | undefined;
+}
+
+export interface LiveOptions extends CallOptions {
+  /** Follows the releases of the last prefix, instead of the keys. */
+  released?: boolean | undefined;
+  /** Gets each config before it takes effect, one at a time. If it throws, the previous one stays. */
+  onChange?: ((next: Snapshot) => unknown) | undefined;
+  /** Judges the running program once a second during a rollout. It fails if it throws, returns `false` or takes 5 s. */
+  health?: ((signal: AbortSignal) => unknown) | undefined;
+  /** The number of failed checks that withdraws a release. Default: 5. */
+  healthFailures?: number | undefined;
+  /** Keeps the last good config, to start from if the cluster does not respond within 2 s or has no usable one. */
+  cacheFile?: string | undefined;
+  /** Accepts a prefix without keys. */
+  allowEmpty?: boolean | undefined;
+  /** Keeps the first config, for a short job. */
+  once?: boolean | undefined;
+  /** By which a rollout can select this consumer. */
+  labels?: Readonly<Record<string, string>> | undefined;
+}
+
+/** It does not keep the process alive. */
+export interface LiveConfig extends AsyncDisposable {
+  /** Read it once for values that belong together. */
+  readonly current: Snapshot;
+  /** The same as `current.text(name)`. */
+  text(name: string): string | undefined;
+  /** Stops following, and reports a graceful shutdown. With an error, it withdraws a release that is being rolled out. */
+  close(error?: unknown): Promise<void>;
+}

@@ -1,0 +1,185 @@
+/** The connections to one endpoint, and single attempts on them. */
+
+import http, { type IncomingHttpHeaders, type IncomingMessage } from "node:http";
+import https from "node:https";
+import { isIP } from "node:net";
+import { checkServerIdentity, connect, type SecureContext, type TLSSocket } from "node:tls";
+
+import { now } from "../clock.js";
+import { describe } from "../errors.js";
+
+/** Idle connections do not keep the process alive. A node closes them after 120 s. */
+const POOL = { keepAlive: true, timeout: 50_000, maxFreeSockets: 64 };
+const CONNECTION_ERRORS = ["ECONNRESET", "EPIPE", "ETIMEDOUT"];
+
+export interface EndpointSettings {
+  url: URL;
+  token: (() => string) | undefined;
+  tls: (() => SecureContext) | undefined;
+  serverName: string | undefined;
+}
+
+export interface Request {
+  method: "GET" | "PUT" | "POST" | "DELETE";
+  /** Encoded, from `/v1` on. */
+  path: string;
+  /** An array repeats its parameter. */
+  query?: Record<string, string | number | string[] | undefined>;
+  headers?: Record<string, string | undefined>;
+  body?: Uint8Array;
+  /** Returns a JSON body. It is called for each attempt. */
+  json?: () => unknown;
+  /** Leaves the body of a successful response unread. */
+  isStream?: boolean;
+}
+
+export interface Reply {
+  status: number;
+  headers: IncomingHttpHeaders;
+  body: Buffer;
+  stream: IncomingMessage;
+  /** The time at which its request was sent. */
+  sentAt: number;
+  endpoint: Endpoint;
+}
+
+export interface Failure {
+  message: string;
+  /** Whether it comes from a wrong setting, so that a retry will hardly help. */
+  isPermanent: boolean;
+}
+
+export interface AttemptHooks {
+  background: boolean;
+  /** Called once there is a connection, immediately before anything is sent. */
+  maySend(): boolean;
+  onReply(reply: Reply): void;
+  onFailure(failure: Failure): void;
+}
+
+export class Endpoint {
+  readonly #settings: EndpointSettings;
+  readonly #host: string;
+  readonly #isSecure: boolean;
+  readonly #agent: http.Agent;
+
+  constructor(settings: EndpointSettings) {
+    this.#settings = settings;
+    this.#host = settings.url.hostname.replace(/^\[|\]$/g, "");
+    this.#isSecure = settings.url.protocol === "https:";
+    this.#agent = this.#isSecure
+      ? new SecureAgent(settings.serverName ?? this.#host, settings.tls)
+      : new http.Agent(POOL);
+  }
+
+  toString(): string {
+    return this.#settings.url.href.replace(/\/$/, "");
+  }
+
+  /** Makes the next attempt connect again. Behind a Service, that can reach another node. */
+  closeIdleConnections(): void {
+    Object.values(this.#agent.freeSockets).forEach((sockets) => sockets?.forEach((socket) => socket.destroy()));
+  }
+
+  /** Starts an attempt, and returns a function that ends it. It can report further failures after its outcome. */
+  attempt(request: Request, hooks: AttemptHooks): () => void {
+    const outgoing = this.#open(request);
+    let sentAt = 0;
+    let isInHandshake = false;
+    function send(): void {
+      isInHandshake = false;
+      if (hooks.maySend()) {
+        const body = request.json === undefined ? request.body : Buffer.from(JSON.stringify(request.json()));
+        sentAt = now();
+        outgoing.end(body);
+      }
+    }
+    function fail(error: NodeJS.ErrnoException): void {
+      const code = error.code ?? "";
+      const isTlsFault = isInHandshake ? !CONNECTION_ERRORS.includes(code) : code.startsWith("ERR_SSL_");
+      // OpenSSL's own message for this is "wrong version number".
+      const message =
+        isInHandshake && /wrong version number|packet length/.test(error.message)
+          ? "it does not speak TLS"
+          : describe(error);
+      hooks.onFailure({ message, isPermanent: isTlsFault || code.startsWith("HPE_") });
+    }
+    outgoing.on("error", fail);
+    outgoing.on("socket", (socket) => {
+      if (hooks.background) {
+        socket.unref();
+      }
+      if (outgoing.reusedSocket) {
+        send();
+      } else if (this.#isSecure) {
+        socket.once("connect", () => (isInHandshake = true));
+        socket.once("secureConnect", send);
+      } else {
+        socket.once("connect", send);
+      }
+    });
+    outgoing.on("response", (stream) => {
+      const head = { status: stream.statusCode ?? 0, headers: stream.headers, stream, sentAt, endpoint: this };
+      stream.on("error", fail);
+      if (request.isStream && stream.headers["content-type"]?.startsWith("text/event-stream")) {
+        stream.socket.unref();
+        hooks.onReply({ ...head, body: Buffer.alloc(0) });
+        return;
+      }
+      const chunks: Buffer[] = [];
+      stream.on("data", (chunk: Buffer) => chunks.push(chunk));
+      stream.on("end", () => hooks.onReply({ ...head, body: Buffer.concat(chunks) }));
+    });
+    return () => outgoing.destroy();
+  }
+
+  #open(request: Request): http.ClientRequest {
+    const { url, token } = this.#settings;
+    const headers = {
+      ...request.headers,
+      authorization: token && `Bearer ${token()}`,
+      ...(request.json && { "content-type": "application/json" }),
+      // A proxy that decodes the path could otherwise turn this into another request.
+      "holdfast-path": request.path.includes("%2F") ? request.path : undefined,
+    };
+    const options = {
+      agent: this.#agent,
+      host: this.#host,
+      port: url.port,
+      method: request.method,
+      path: url.pathname.replace(/\/+$/, "") + request.path + queryString(request.query ?? {}),
+      headers: Object.fromEntries(Object.entries(headers).filter(([, value]) => value !== undefined)),
+    };
+    return this.#isSecure ? https.request(options) : http.request(options);
+  }
+}
+
+/** Reads the CA and the client certificate for each new connection. */
+class SecureAgent extends https.Agent {
+  readonly #name: string;
+  readonly #context: EndpointSettings["tls"];
+
+  constructor(name: string, context: EndpointSettings["tls"]) {
+    super(POOL);
+    this.#name = name;
+    this.#context = context;
+  }
+
+  override createConnection(options: http.ClientRequestArgs): TLSSocket {
+    return connect({
+      host: options.host ?? undefined,
+      port: Number(options.port),
+      servername: isIP(this.#name) === 0 ? this.#name : undefined,
+      checkServerIdentity: (_, certificate) => checkServerIdentity(this.#name, certificate),
+      rejectUnauthorized: true,
+      secureContext: this.#context?.(),
+    }).setNoDelay();
+  }
+}
+
+function queryString(query: NonNullable<Request["query"]>): string {
+  const pairs = Object.entries(query).flatMap(([name, values]) =>
+    [values ?? []].flat().map((value) => `${name}=${encodeURIComponent(value)}`),
+  );
+  return pairs.length === 0 ? "" : `?${pairs.join("&")}`;
+}

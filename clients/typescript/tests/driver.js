@@ -1,0 +1,151 @@
+// Maps the commands of clients/DRIVER.md to the client's public API.
+import { once } from "node:events";
+import { appendFileSync } from "node:fs";
+import { createInterface } from "node:readline";
+import { setTimeout as sleep } from "node:timers/promises";
+
+import { AbortError, Client, HoldfastError, LockLostError } from "holdfast-client";
+
+const OWN_CODES = ["lock-lost", "unavailable", "aborted", "closed", "config-unusable"];
+const REASONS = { deadline: "deadline", "max-hold": "deadline", revoked: "revoked", "session-ended": "revoked" };
+
+const client = new Client({ onWarning: (message) => process.stderr.write(`${message}\n`) });
+const sessions = new Map();
+const locks = new Map();
+let watch;
+
+function claimOptions(command) {
+  return {
+    ...(command.session ? { session: sessions.get(command.session) } : { ttlMs: command.ttl_ms }),
+    waitMs: command.wait_ms ?? 0,
+    shared: command.shared,
+    minHoldMs: command.min_hold_ms || undefined,
+    maxHoldMs: command.max_hold_ms || undefined,
+  };
+}
+
+function guardOf({ lock, token }) {
+  return lock ? { lock, token } : undefined;
+}
+
+function errorFields(error) {
+  const isServers = error instanceof HoldfastError && !OWN_CODES.includes(error.code);
+  return { code: isServers ? error.code : "", message: String(error) };
+}
+
+/** The wall clock has only milliseconds, and the monotonic clock may have drifted from it. */
+function timeUs() {
+  const precise = performance.timeOrigin + performance.now();
+  return Math.round((Math.abs(precise - Date.now()) < 2 ? precise : Date.now()) * 1000);
+}
+
+async function work(command) {
+  function record(event, fields = {}) {
+    const line = { worker: command.worker, lock: command.lock, event, at_us: timeUs(), ...fields };
+    appendFileSync(process.env.DRIVER_JOURNAL, `${JSON.stringify(line)}\n`);
+  }
+  async function block(lock) {
+    const { token } = lock;
+    const end = performance.now() + (command.work_ms ?? 0);
+    for (;;) {
+      const at_us = timeUs();
+      if (!lock.held) {
+        record("lost", { token, reason: REASONS[lock.reason] ?? "closed" });
+        await sleep(command.cleanup_ms ?? 0);
+        break;
+      }
+      record("step", { token, at_us });
+      if (performance.now() >= end) {
+        break;
+      }
+      await sleep(20);
+    }
+    record("end", { token });
+  }
+  try {
+    for (let round = 0; round < command.rounds; round += 1) {
+      await client.withLock(command.lock, claimOptions(command), block);
+    }
+  } catch (error) {
+    record(error instanceof LockLostError ? "lost" : "error", {
+      ...errorFields(error),
+      reason: REASONS[error.reason] ?? "closed",
+    });
+  }
+  record("done");
+}
+
+const commands = {
+  async session(command) {
+    const session = await client.session({ ttlMs: command.ttl_ms, lockDelayMs: command.lock_delay_ms });
+    sessions.set(command.session, session);
+    return { id: session.id };
+  },
+  end_session: (command) => sessions.get(command.session).close(),
+  async lock(command) {
+    const signal = command.cancel_ms ? AbortSignal.timeout(command.cancel_ms) : undefined;
+    try {
+      const lock = await client.lock(command.lock, { ...claimOptions(command), signal });
+      locks.set(command.lock, lock);
+      return { token: lock.token };
+    } catch (error) {
+      if (error instanceof AbortError) {
+        return { cancelled: true };
+      }
+      throw error;
+    }
+  },
+  held: (command) => ({ held: locks.get(command.lock).held }),
+  holding: () => ({ locks: [...locks].filter(([, lock]) => lock.held).map(([name]) => name) }),
+  async lost(command) {
+    const { signal } = locks.get(command.lock);
+    if (!signal.aborted) {
+      await once(signal, "abort");
+    }
+    return { reason: REASONS[signal.reason.reason] ?? "closed" };
+  },
+  downgrade: (command) => locks.get(command.lock).downgrade(),
+  release: (command) => locks.get(command.lock).release(),
+  work: (command) => void work(command),
+  nest(command) {
+    const options = claimOptions(command);
+    return client.withLock(command.lock, options, ({ signal }) =>
+      client.withLock(command.lock, { ...options, signal }, () => undefined),
+    );
+  },
+  close: (command) => client.close({ keepSessions: command.keep_sessions }),
+  async get(command) {
+    const item = await client.get(command.key);
+    return { value: item.text, revision: item.modRevision };
+  },
+  async put(command) {
+    const options = { ifRevision: command.if_revision ?? undefined, guard: guardOf(command) };
+    return { revision: await client.put(command.key, command.value, options) };
+  },
+  async txn(command) {
+    const { key, value } = command;
+    const compare = [{ key, target: "modRevision", op: "=", value: command.if_revision }];
+    const result = await client.txn({ compare, success: [{ put: key, value }] }, { guard: guardOf(command) });
+    return { revision: result.succeeded ? result.revision : 0 };
+  },
+  watch(command) {
+    watch?.close();
+    watch = client.watch(command.key);
+  },
+  async next() {
+    const { value: event } = await watch.next();
+    return { values: event.changes.map((change) => change.item?.text) };
+  },
+};
+
+for await (const line of createInterface({ input: process.stdin })) {
+  const command = JSON.parse(line);
+  let result;
+  try {
+    result = await commands[command.op](command);
+  } catch (error) {
+    result = { error: errorFields(error) };
+  }
+  process.stdout.write(`${JSON.stringify(result ?? {})}\n`);
+}
+process.exit();
